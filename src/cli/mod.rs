@@ -2,71 +2,34 @@
 //!
 //! Every failure names its cause, the evidence and the next step; exit codes are 0, 1, 2, 3 and 78.
 
-mod acme;
 mod arguments;
 mod author;
-mod clusters;
-mod commit;
 mod completion;
 mod connection;
 mod help;
-mod node_arguments;
+mod json;
 #[cfg(test)]
 mod reference;
 mod settings_file;
-mod shared_store;
-mod top;
-mod traces;
-mod traffic;
 mod values;
 
-mod node;
-mod orchestrator;
-mod password;
-mod pools;
-mod recovery;
-mod serve;
-
-mod apply;
-mod certificate;
-mod differences;
-mod drain;
-mod drain_arguments;
-mod entrances;
-mod explain;
+mod access;
 mod fleet;
-mod groups;
-mod history;
-mod identity;
-mod import;
-mod inspect;
-mod joining;
-mod keys;
-mod maintenance;
-mod never_matching;
-mod nodes;
-mod purge;
-mod rollback;
-mod rollout;
-mod rollout_progress;
-mod rule_files;
 mod rules;
-mod schema;
-mod site_effects;
-mod sites;
-mod staging;
-mod sync;
-mod sync_ingress;
-mod sync_pools;
-mod tap;
-mod uploads;
+mod servers;
+mod sources;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use arguments::{Arguments, Command};
 use clap::{CommandFactory, FromArgMatches};
 
+use self::access::{certificate, clusters, identity, keys, password};
+use self::arguments::{Arguments, Command};
+use self::fleet::{drain, inspect, nodes, purge, status, tap, top};
+use self::rules::{apply, differences, explain, maintenance, rollback, rollout, rule, schema};
+use self::servers::{node, orchestrator, serve};
+use self::sources::{import, sync};
 use crate::console::failure::Failure;
 use crate::console::output::say;
 use crate::console::runtime::wait_for;
@@ -109,7 +72,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Validate(paths) => apply::validate(&paths),
         Command::Schema => schema::print(),
         Command::Explain(arguments) => wait_for(explain::run(&arguments)),
-        Command::Rule(command) => wait_for(rules::run(&command)),
+        Command::Rule(command) => wait_for(rule::run(&command)),
         Command::Rollback(arguments) => wait_for(rollback::run(&arguments)),
         Command::Rollout(command) => wait_for(rollout::run(&command)),
         Command::Maintenance(command) => wait_for(maintenance::run(&command)),
@@ -117,16 +80,16 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Certificate(command) => wait_for(certificate::run(command)),
         Command::Import(arguments) => import::run(&arguments),
         Command::Sync(command) => wait_for(sync::run(&command)),
-        Command::Get(arguments) => wait_for(rules::get(&arguments)),
-        Command::Status(arguments) => wait_for(fleet::status(&arguments)),
+        Command::Get(arguments) => wait_for(rule::get(&arguments)),
+        Command::Status(arguments) => wait_for(status::status(&arguments)),
         Command::Propagation { rule, client } => {
-            wait_for(fleet::propagation(rule.as_deref(), client.fleet()))
+            wait_for(status::propagation(rule.as_deref(), client.fleet()))
         }
         Command::Latency(client) => wait_for(inspect::latency(&client)),
         Command::Neighbours { name, client } => {
             wait_for(inspect::neighbours(name.as_deref(), &client))
         }
-        Command::Check(client) => wait_for(fleet::check(&client)),
+        Command::Check(client) => wait_for(status::check(&client)),
         Command::Tap(arguments) => wait_for(tap::run(&arguments)),
         Command::Top(client) => wait_for(top::run(&client)),
         Command::Drain(arguments) => wait_for(drain::drain(&arguments)),

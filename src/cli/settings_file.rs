@@ -180,7 +180,7 @@ mod tests {
 
     use super::*;
     use crate::cli::arguments::{self, Arguments};
-    use crate::cli::node_arguments::NodeArguments;
+    use crate::cli::servers::node_arguments::NodeArguments;
 
     fn expanded(
         text: &str,

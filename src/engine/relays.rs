@@ -20,7 +20,7 @@ use tradewind_model::limits;
 use tradewind_model::marks::{JOINED, revocation_of_node};
 use tradewind_model::moment::Moment;
 
-use super::followers::{Follower, Followers};
+use crate::fleet::followers::{Follower, Followers};
 
 /// Everything that an orchestrator knows about relays.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

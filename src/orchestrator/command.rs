@@ -2,11 +2,11 @@
 
 use tokio::sync::oneshot;
 use tradewind_control::wire::rules::readiness::NoHealthCheck;
-use tradewind_engine::followers::Forgetting;
+use tradewind_engine::commits::recovery::{Consent, Offer, RecoverError, Recovered};
+use tradewind_engine::commits::write::{Answer, Write};
+use tradewind_engine::commits::write_error::WriteError;
+use tradewind_engine::fleet::followers::Forgetting;
 use tradewind_engine::protection::older_nodes::NodesTooOld;
-use tradewind_engine::recovery::{Consent, Offer, RecoverError, Recovered};
-use tradewind_engine::write::{Answer, Write};
-use tradewind_engine::write_error::WriteError;
 use tradewind_model::follow::{Hello, Settled};
 use tradewind_model::head::{Head, Position, SignedHead};
 use tradewind_model::ids::{NodeId, RuleId};

@@ -11,8 +11,8 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tradewind_engine::node_state::Severity;
-use tradewind_engine::problems::Problem;
+use tradewind_engine::fleet::node_state::Severity;
+use tradewind_engine::fleet::problem::Problem;
 use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;
 

@@ -1,6 +1,6 @@
 //! What rules said after an earlier revision, from their histories: for `tradewind rollback`.
 
-use tradewind_engine::filed::{Filed, FiledKind};
+use tradewind_engine::commits::filed::{Filed, FiledKind};
 use tradewind_model::ids::Revision;
 use tradewind_model::limits;
 use tradewind_model::record::Record;

@@ -5,7 +5,7 @@
 //! in the ledger already counts and is never refused.
 
 use bytes::Bytes;
-use tradewind_engine::write::Intent;
+use tradewind_engine::commits::write::Intent;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::limits;

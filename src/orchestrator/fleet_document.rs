@@ -7,10 +7,10 @@ use tradewind_control::wire::fleet_document::{FleetFacts, NodeRow, fleet_documen
 use tradewind_control::wire::groups_proto::{group_json, group_rows};
 use tradewind_control::wire::purges::response::{DASHBOARD_PURGES, list_json};
 use tradewind_control::wire::readiness_document::add_readiness;
-use tradewind_engine::followers::{Follower, Followers};
-use tradewind_engine::groups::groups;
-use tradewind_engine::node_state::{Observation, is_lost, node_state};
-use tradewind_engine::relay_regions::relay_address;
+use tradewind_engine::fleet::followers::{Follower, Followers};
+use tradewind_engine::fleet::node_state::{Observation, is_lost, node_state};
+use tradewind_engine::problems::groups::groups;
+use tradewind_engine::problems::relay_regions::relay_address;
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::moment::Moment;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use tradewind_control::port::token::{ClusterState, Token};
-use tradewind_engine::followers::Followers;
-use tradewind_engine::groups::groups_with_token_of;
+use tradewind_engine::fleet::followers::Followers;
+use tradewind_engine::problems::groups::groups_with_token_of;
 use tradewind_model::ids::{ClusterId, RuleId};
 use tradewind_model::key::{PrivateKey, PublicKey};
 use tradewind_model::ledger::Ledger;

@@ -1,7 +1,7 @@
 //! What an orchestrator does for a node in its own process, which needs no credentials for it.
 
 use rustls::pki_types::CertificateDer;
-use tradewind_engine::write::Write;
+use tradewind_engine::commits::write::Write;
 use tradewind_model::certificate::NameOrigin;
 use tradewind_model::commit_note::CommitNote;
 use tradewind_model::ids::{NodeId, RuleId};

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use tradewind_control::wire::fleet_inventory::Inventory;
-use tradewind_engine::certificate_states::{
+use tradewind_engine::problems::certificate_states::{
     CertificateState, CertificateStates, CertificateStatus,
 };
-use tradewind_engine::overview::Rules;
-use tradewind_engine::relay_states::{RelayCondition, cut_off_nodes, relay_overviews};
-use tradewind_engine::sync_sources::SourceState;
+use tradewind_engine::problems::relay_states::{RelayCondition, cut_off_nodes, relay_overviews};
+use tradewind_engine::problems::sync_sources::SourceState;
+use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ledger::Ledger;
 use tradewind_platform::telemetry::metric_text::samples;
 

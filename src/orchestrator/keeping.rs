@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
-use tradewind_engine::recovery::{Consent, RecoverError};
+use tradewind_engine::commits::recovery::{Consent, RecoverError};
 use tradewind_model::head::Position;
 use tradewind_model::ids::Epoch;
 use tradewind_model::key::{KeyLink, PublicKey};

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tradewind_engine::fence::Fence;
+use tradewind_engine::commits::fence::Fence;
 use tradewind_model::moment::WallTime;
 
 use super::etcd::address::EtcdOptions;

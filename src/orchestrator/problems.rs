@@ -6,25 +6,27 @@
 use std::net::IpAddr;
 
 use tradewind_control::wire::rules::readiness::required_rule;
-use tradewind_engine::auth_problems::auth_problems;
-use tradewind_engine::credentials::{former_key_problem, old_token_problems, peer_auth_problem};
-use tradewind_engine::expiry::{certificate_problems, token_problems};
-use tradewind_engine::fence::Fence;
-use tradewind_engine::filed::Filed;
-use tradewind_engine::groups::{group_problems, groups};
-use tradewind_engine::node_state::Severity;
-use tradewind_engine::overview::{Overview, Rules};
-use tradewind_engine::problems::{Problem, node_problems};
-use tradewind_engine::readiness::{
+use tradewind_engine::commits::fence::Fence;
+use tradewind_engine::commits::filed::Filed;
+use tradewind_engine::fleet::node_state::Severity;
+use tradewind_engine::fleet::problem::{Problem, node_problems};
+use tradewind_engine::problems::auth_problems::auth_problems;
+use tradewind_engine::problems::credentials::{
+    former_key_problem, old_token_problems, peer_auth_problem,
+};
+use tradewind_engine::problems::expiry::{certificate_problems, token_problems};
+use tradewind_engine::problems::groups::{group_problems, groups};
+use tradewind_engine::problems::readiness::{
     drain_notices, drain_problems, ignored_rule_problems, not_ready_problems,
     refused_check_problems, unreported_nodes,
 };
-use tradewind_engine::refused_clients::refused_clients;
-use tradewind_engine::relay_problems::relay_problems;
-use tradewind_engine::releases::mixed_releases;
-use tradewind_engine::sync_sources::source_problems;
-use tradewind_engine::traffic_problems::traffic_problems;
-use tradewind_engine::{fleet_certificates, uploads};
+use tradewind_engine::problems::refused_clients::refused_clients;
+use tradewind_engine::problems::relay_problems::relay_problems;
+use tradewind_engine::problems::releases::mixed_releases;
+use tradewind_engine::problems::sync_sources::source_problems;
+use tradewind_engine::problems::traffic_problems::traffic_problems;
+use tradewind_engine::problems::{fleet_certificates, uploads};
+use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::moment::Moment;
 

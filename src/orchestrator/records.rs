@@ -4,8 +4,8 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::{mpsc, oneshot};
-use tradewind_engine::readiness::DrainedRegion;
-use tradewind_engine::write::{Answer, Write};
+use tradewind_engine::commits::write::{Answer, Write};
+use tradewind_engine::problems::readiness::DrainedRegion;
 use tradewind_model::moment::WallTime;
 use tradewind_platform::telemetry::clock::Clock;
 

@@ -10,7 +10,7 @@ use http_body_util::BodyExt;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tradewind_control::wire::peer::pull::PullDecoder;
-use tradewind_engine::recovery::{Offer, RecoverError, named_ledger};
+use tradewind_engine::commits::recovery::{Offer, RecoverError, named_ledger};
 use tradewind_model::delta::Delta;
 use tradewind_model::exchange::PullFrame;
 use tradewind_model::ids::NodeId;

@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tradewind_engine::filed::Filed;
-use tradewind_engine::problems::Problem;
-use tradewind_engine::refusal_problems::{Versions, refusal_problems, suspects};
+use tradewind_engine::commits::filed::Filed;
+use tradewind_engine::fleet::problem::Problem;
+use tradewind_engine::problems::refusal_problems::{Versions, refusal_problems, suspects};
 use tradewind_engine::refusals::changes::{BLAME_PERIOD, PastVersion};
 use tradewind_model::ids::{Revision, RuleId, Version};
 use tradewind_model::ledger::Ledger;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 use tradewind_control::port::explain::Explain;
-use tradewind_engine::overview::{Overview, Rules};
+use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;

@@ -27,10 +27,10 @@ use redb::{
 };
 use tradewind_control::wire::admin_proto::{decode_remembered, encode_remembered};
 use tradewind_control::wire::ledger_proto as coding;
-use tradewind_engine::commits::{Commits, Filed, FiledKind};
-use tradewind_engine::fence::Fence;
-use tradewind_engine::recovery::named_ledger;
-use tradewind_engine::write_memory::Remembered;
+use tradewind_engine::commits::fence::Fence;
+use tradewind_engine::commits::recovery::named_ledger;
+use tradewind_engine::commits::sequencer::{Commits, Filed, FiledKind};
+use tradewind_engine::commits::write_memory::Remembered;
 use tradewind_model::delta::{Basis, Delta};
 use tradewind_model::head::SignedHead;
 use tradewind_model::ids::{NodeId, WriteId};

@@ -3,33 +3,33 @@
 pub use tradewind_engine::Engine;
 
 pub mod adoption {
-    pub use tradewind_engine::adoption::Adoption;
+    pub use tradewind_engine::commits::adoption::Adoption;
 }
 
 pub mod auth_problems {
-    pub use tradewind_engine::auth_problems::auth_problems;
+    pub use tradewind_engine::problems::auth_problems::auth_problems;
 }
 
 pub mod cache_figures {
-    pub use tradewind_engine::cache_figures::{CacheSums, RuleCacheSums};
+    pub use tradewind_engine::traffic::cache_figures::{CacheSums, RuleCacheSums};
 }
 
 pub mod certificate_states {
-    pub use tradewind_engine::certificate_states::{
+    pub use tradewind_engine::problems::certificate_states::{
         CertificateState, CertificateStates, CertificateStatus,
     };
 }
 
 pub mod clocks {
-    pub use tradewind_engine::clocks::Clocks;
+    pub use tradewind_engine::problems::clocks::Clocks;
 }
 
 pub mod colleagues {
-    pub use tradewind_engine::colleagues::Colleagues;
+    pub use tradewind_engine::problems::colleagues::Colleagues;
 }
 
 pub mod commits {
-    pub use tradewind_engine::commits::{
+    pub use tradewind_engine::commits::sequencer::{
         Answer, Commits, Decision, Filed, FiledKind, Intent, IntentResult, Outcome, Write,
     };
 }
@@ -41,61 +41,61 @@ pub mod config {
 }
 
 pub mod credentials {
-    pub use tradewind_engine::credentials::{
+    pub use tradewind_engine::problems::credentials::{
         former_key_problem, old_token_problems, peer_auth_problem,
     };
 }
 
 pub mod expiry {
-    pub use tradewind_engine::expiry::{certificate_problems, token_problems};
+    pub use tradewind_engine::problems::expiry::{certificate_problems, token_problems};
 }
 
 pub mod fence {
-    pub use tradewind_engine::fence::{Fence, HeadVerdict, judge_head};
+    pub use tradewind_engine::commits::fence::{Fence, HeadVerdict, judge_head};
 }
 
 pub mod filed {
-    pub use tradewind_engine::filed::{Filed, FiledKind};
+    pub use tradewind_engine::commits::filed::{Filed, FiledKind};
 }
 
 pub mod fleet_certificates {
-    pub use tradewind_engine::fleet_certificates::{
+    pub use tradewind_engine::problems::fleet_certificates::{
         account_failure, certificate_problems, of_other_ca, older_nodes, skipped_hosts, superseded,
     };
 }
 
 pub mod fleet_traffic {
-    pub use tradewind_engine::fleet_traffic::{
+    pub use tradewind_engine::traffic::fleet_traffic::{
         FleetTraffic, Median, NodeTraffic, Refused, RuleSums, STEP, Step, Sums, TargetPlace, WINDOW,
     };
 }
 
 pub mod followers {
-    pub use tradewind_engine::followers::{
+    pub use tradewind_engine::fleet::followers::{
         Follower, Followers, Forgetting, Gate, Since, StreamId, reconnect_spread,
     };
 }
 
 pub mod groups {
-    pub use tradewind_engine::groups::{
+    pub use tradewind_engine::problems::groups::{
         Group, RECONNECT_GRACE, departed, group_problems, groups, groups_with_token_of,
     };
 }
 
 pub mod known_heads {
-    pub use tradewind_engine::known_heads::{KnownHeads, Line};
+    pub use tradewind_engine::commits::known_heads::{KnownHeads, Line};
 }
 
 pub mod level_problems {
-    pub use tradewind_engine::level_problems::{level_problems, standbys_in_use};
+    pub use tradewind_engine::problems::level_problems::{level_problems, standbys_in_use};
 }
 
 pub mod log_copy {
-    pub use tradewind_engine::log_copy::TakenOver;
+    pub use tradewind_engine::commits::log_copy::TakenOver;
 }
 
 pub mod log_entry {
-    pub use tradewind_engine::log_entry::LogEntry;
+    pub use tradewind_engine::commits::log_entry::LogEntry;
 }
 
 pub mod merge {
@@ -103,14 +103,16 @@ pub mod merge {
 }
 
 pub mod node_state {
-    pub use tradewind_engine::node_state::{
+    pub use tradewind_engine::fleet::node_state::{
         Condition, NodeState, Observation, SAME_NAME, Severity, conditions, is_lost,
         longest_silence, node_state,
     };
 }
 
 pub mod overview {
-    pub use tradewind_engine::overview::{Failure, Overview, Rules, TargetOverview, TargetState};
+    pub use tradewind_engine::traffic::overview::{
+        Failure, Overview, Rules, TargetOverview, TargetState,
+    };
 }
 
 pub mod port {
@@ -121,11 +123,11 @@ pub mod port {
 }
 
 pub mod problems {
-    pub use tradewind_engine::problems::{Problem, node_problems};
+    pub use tradewind_engine::fleet::problem::{Problem, node_problems};
 }
 
 pub mod propagation {
-    pub use tradewind_engine::propagation::{Propagation, Spread};
+    pub use tradewind_engine::fleet::propagation::{Propagation, Spread};
 }
 
 pub mod protection {
@@ -196,7 +198,7 @@ pub mod purges {
 }
 
 pub mod readiness {
-    pub use tradewind_engine::readiness::{
+    pub use tradewind_engine::problems::readiness::{
         DrainedRegion, NotReadyNodes, ReadyRule, RequiredRule, drain_notices, drain_problems,
         ignored_rule_problems, not_ready_problems, not_ready_regions, refused_check_problems,
         unreported_nodes,
@@ -204,13 +206,13 @@ pub mod readiness {
 }
 
 pub mod recovery {
-    pub use tradewind_engine::recovery::{
+    pub use tradewind_engine::commits::recovery::{
         Consent, Offer, RecoverError, Recovered, named_ledger, offered_ledger,
     };
 }
 
 pub mod refusal_problems {
-    pub use tradewind_engine::refusal_problems::{
+    pub use tradewind_engine::problems::refusal_problems::{
         ERROR_PERIOD, Versions, refusal_problems, suspects,
     };
 }
@@ -233,25 +235,25 @@ pub mod refusals {
 }
 
 pub mod refused_clients {
-    pub use tradewind_engine::refused_clients::refused_clients;
+    pub use tradewind_engine::problems::refused_clients::refused_clients;
 }
 
 pub mod relay_problems {
-    pub use tradewind_engine::relay_problems::{relay_problems, relay_problems_of_rule};
+    pub use tradewind_engine::problems::relay_problems::{relay_problems, relay_problems_of_rule};
 }
 
 pub mod relay_regions {
-    pub use tradewind_engine::relay_regions::{RelayRegions, relay_address};
+    pub use tradewind_engine::problems::relay_regions::{RelayRegions, relay_address};
 }
 
 pub mod relay_states {
-    pub use tradewind_engine::relay_states::{
+    pub use tradewind_engine::problems::relay_states::{
         RelayCondition, RelayOverview, cut_off_nodes, relay_overviews,
     };
 }
 
 pub mod relay_warnings {
-    pub use tradewind_engine::relay_warnings::{RelayUse, relay_warnings};
+    pub use tradewind_engine::problems::relay_warnings::{RelayUse, relay_warnings};
 }
 
 pub mod relays {
@@ -278,7 +280,7 @@ pub mod relays {
 }
 
 pub mod releases {
-    pub use tradewind_engine::releases::mixed_releases;
+    pub use tradewind_engine::problems::releases::mixed_releases;
 }
 
 pub mod rollout {
@@ -311,7 +313,7 @@ pub mod rollout {
 }
 
 pub mod sync_sources {
-    pub use tradewind_engine::sync_sources::{
+    pub use tradewind_engine::problems::sync_sources::{
         SourceState, SourceStatus, SyncSources, TooManySources, source_problems,
     };
 }
@@ -321,31 +323,31 @@ pub mod times {
 }
 
 pub mod traffic_problems {
-    pub use tradewind_engine::traffic_problems::traffic_problems;
+    pub use tradewind_engine::problems::traffic_problems::traffic_problems;
 }
 
 pub mod uploads {
-    pub use tradewind_engine::uploads::{
+    pub use tradewind_engine::problems::uploads::{
         displaced_problem, expiry_problems, exposed_problem, older_nodes_problem,
     };
 }
 
 pub mod usage {
-    pub use tradewind_engine::usage::{SeenReports, UsageGossip, UsageSums};
+    pub use tradewind_engine::traffic::usage::{SeenReports, UsageGossip, UsageSums};
 }
 
 pub mod usage_delay {
-    pub use tradewind_engine::usage_delay::{NodeDelays, SenderDelay};
+    pub use tradewind_engine::traffic::usage_delay::{NodeDelays, SenderDelay};
 }
 
 pub mod write {
-    pub use tradewind_engine::write::{Answer, Intent, IntentResult, Outcome, Write};
+    pub use tradewind_engine::commits::write::{Answer, Intent, IntentResult, Outcome, Write};
 }
 
 pub mod write_error {
-    pub use tradewind_engine::write_error::{Fault, FaultKind, Faults, WriteError};
+    pub use tradewind_engine::commits::write_error::{Fault, FaultKind, Faults, WriteError};
 }
 
 pub mod write_memory {
-    pub use tradewind_engine::write_memory::{Remembered, WriteMemory, WritePrint};
+    pub use tradewind_engine::commits::write_memory::{Remembered, WriteMemory, WritePrint};
 }

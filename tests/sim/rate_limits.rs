@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind_engine::usage::UsageSums;
+use tradewind_engine::traffic::usage::UsageSums;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
 use tradewind_model::rate_limit::{BucketId, REPORT_DELAY_MAX, RateLimit, Usage, UsageReport};

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind_engine::fleet_traffic::FleetTraffic;
-use tradewind_engine::node_state::Severity;
-use tradewind_engine::problems::Problem;
-use tradewind_engine::refusal_problems::{Versions, refusal_problems, suspects};
+use tradewind_engine::fleet::node_state::Severity;
+use tradewind_engine::fleet::problem::Problem;
+use tradewind_engine::problems::refusal_problems::{Versions, refusal_problems, suspects};
 use tradewind_engine::refusals::changes::PastVersion;
+use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::clients::ClientSet;
 use tradewind_model::ids::{NodeId, Revision, RuleId, Version};
 use tradewind_model::moment::Moment;

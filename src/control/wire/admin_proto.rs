@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use prost::Message;
-use tradewind_engine::commits::{Answer, Filed, Intent, IntentResult, Outcome, Write};
+use tradewind_engine::commits::sequencer::{Answer, Filed, Intent, IntentResult, Outcome, Write};
+use tradewind_engine::commits::write_memory::{Remembered, WritePrint};
 use tradewind_engine::protection::warnings::Warning;
-use tradewind_engine::write_memory::{Remembered, WritePrint};
 use tradewind_model::delta::Delta;
 use tradewind_model::ids::{RuleId, Version, WriteId};
 use tradewind_model::limits;

@@ -1,8 +1,8 @@
 //! The labels of a rule in the fleet document that show its levels and its sticky cookie.
 
 use serde_json::{Value, json};
-use tradewind_engine::level_problems::standbys_in_use;
-use tradewind_engine::overview::Overview;
+use tradewind_engine::problems::level_problems::standbys_in_use;
+use tradewind_engine::traffic::overview::Overview;
 use tradewind_model::balance::{RegionName, RegionPreference};
 use tradewind_model::ids::RuleId;
 use tradewind_model::plural::plural;

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use serde_json::{Map, Value, json};
-use tradewind_engine::fleet_traffic::FleetTraffic;
+use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::cache_traffic::{CacheRequests, CacheResult, CacheSize};
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::Rule;

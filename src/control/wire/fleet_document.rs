@@ -11,10 +11,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
-use tradewind_engine::fleet_traffic::{FleetTraffic, STEP};
-use tradewind_engine::node_state::Severity;
-use tradewind_engine::overview::{Overview, Rules, TargetOverview, TargetState};
-use tradewind_engine::problems::Problem;
+use tradewind_engine::fleet::node_state::Severity;
+use tradewind_engine::fleet::problem::Problem;
+use tradewind_engine::traffic::fleet_traffic::{FleetTraffic, STEP};
+use tradewind_engine::traffic::overview::{Overview, Rules, TargetOverview, TargetState};
 use tradewind_model::head::Position;
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::latencies::Latencies;

@@ -4,10 +4,10 @@
 //! Each list has at most `MAX_ROWS` entries, the worst first, and a total beside it.
 
 use serde_json::{Value, json};
-use tradewind_engine::certificate_states::{CertificateStates, CertificateStatus};
-use tradewind_engine::overview::Rules;
-use tradewind_engine::relay_states::RelayOverview;
-use tradewind_engine::sync_sources::SourceStatus;
+use tradewind_engine::problems::certificate_states::{CertificateStates, CertificateStatus};
+use tradewind_engine::problems::relay_states::RelayOverview;
+use tradewind_engine::problems::sync_sources::SourceStatus;
+use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::moment::{Moment, WallTime, millis};

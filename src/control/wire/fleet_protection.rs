@@ -7,8 +7,8 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use tradewind_engine::overview::Rules;
 use tradewind_engine::protection::scope::{Scope, SiteIndex};
+use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::{Action, Rule};
 use tradewind_rules::filters;

@@ -1,11 +1,11 @@
 //! The messages of the fleet service: what the orchestrator knows of its nodes.
 
 use prost::Message;
-use tradewind_engine::followers::{Follower, Followers};
-use tradewind_engine::node_state::{Observation, SAME_NAME, is_lost, node_state};
-use tradewind_engine::problems::Problem;
-use tradewind_engine::propagation::Spread;
-use tradewind_engine::relay_regions::relay_address;
+use tradewind_engine::fleet::followers::{Follower, Followers};
+use tradewind_engine::fleet::node_state::{Observation, SAME_NAME, is_lost, node_state};
+use tradewind_engine::fleet::problem::Problem;
+use tradewind_engine::fleet::propagation::Spread;
+use tradewind_engine::problems::relay_regions::relay_address;
 use tradewind_model::head::Position;
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::Ledger;

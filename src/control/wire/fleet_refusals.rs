@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 
 use serde_json::{Map, Value, json};
-use tradewind_engine::fleet_traffic::STEP;
 use tradewind_engine::refusals::figures::{RefusalStep, RefusalSums, RefusedShare};
+use tradewind_engine::traffic::fleet_traffic::STEP;
 use tradewind_model::ids::RuleId;
 use tradewind_model::refusal::StatusClasses;
 use tradewind_model::traffic::share;

@@ -1,7 +1,7 @@
 //! Groups of nodes in the fleet service and in the fleet document.
 
 use serde_json::{Value, json};
-use tradewind_engine::groups::Group;
+use tradewind_engine::problems::groups::Group;
 use tradewind_proto::v1 as proto;
 
 /// Groups that a message or a document lists.

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message;
-use tradewind_engine::filed::{Filed, FiledKind};
-use tradewind_engine::known_heads::{KnownHeads, Line};
-use tradewind_engine::log_entry::LogEntry;
+use tradewind_engine::commits::filed::{Filed, FiledKind};
+use tradewind_engine::commits::known_heads::{KnownHeads, Line};
+use tradewind_engine::commits::log_entry::LogEntry;
 use tradewind_model::commit_note::CommitNote;
 use tradewind_model::delta::Delta;
 use tradewind_model::head::Position;

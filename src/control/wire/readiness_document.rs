@@ -1,8 +1,8 @@
 //! The keys `drained` and `notReady` of the regions in the fleet document.
 
 use serde_json::{Value, json};
-use tradewind_engine::fleet_traffic::FleetTraffic;
-use tradewind_engine::readiness::{DrainedRegion, not_ready_regions};
+use tradewind_engine::problems::readiness::{DrainedRegion, not_ready_regions};
+use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::moment::Moment;
 
 /// Adds these keys to a document that `fleet_document` has made.

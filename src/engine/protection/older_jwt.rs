@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use super::older_nodes::Held;
-use crate::followers::Followers;
-use crate::node_state::Severity;
-use crate::problems::{Problem, named};
+use crate::fleet::followers::Followers;
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::{Problem, named};
 
 /// The first rule format whose nodes find nested claims, and compare scopes word by word.
 const FLEXIBLE_CLAIMS: u32 = 3;

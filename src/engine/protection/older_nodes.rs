@@ -12,9 +12,9 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::outline::{Outline, RuleChange, host_text};
 use tradewind_model::rule::HostPattern;
 
-use crate::followers::{Follower, Followers};
-use crate::node_state::Severity;
-use crate::problems::{Problem, named};
+use crate::fleet::followers::{Follower, Followers};
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::{Problem, named};
 
 /// The first rule format whose nodes answer 503 for protection that they reject, and apply the
 /// protection of all sites of a host.

@@ -15,7 +15,7 @@ use super::older_nodes::{Held, check_formats, open_hosts};
 use super::order::prerequisites;
 use super::scope::{Scope, ServedHosts, SiteIndex};
 use super::warnings::{applies_nowhere, removed_protection, unenforced_protection};
-use crate::followers::Followers;
+use crate::fleet::followers::Followers;
 
 fn id(text: &str) -> RuleId {
     RuleId::parse(text).unwrap()

@@ -12,8 +12,8 @@ use tradewind_model::rule::{HostPattern, NodeSelector};
 
 use super::host_index::HostIndex;
 use super::scope::ServedHosts;
-use crate::followers::Followers;
-use crate::problems::named;
+use crate::fleet::followers::Followers;
+use crate::fleet::problem::named;
 
 /// A warning about one rule of a write.
 pub type Warning = (RuleId, String);

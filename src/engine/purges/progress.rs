@@ -3,7 +3,7 @@
 use tradewind_model::moment::Moment;
 
 use super::issuer::Receipt;
-use crate::followers::{Follower, Followers, reconnect_spread};
+use crate::fleet::followers::{Follower, Followers, reconnect_spread};
 use crate::times::TIMES;
 
 /// Names in one list; the rest is only counted.

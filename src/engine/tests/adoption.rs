@@ -7,9 +7,9 @@ use tradewind_model::overrides::AuthorCertificate;
 use tradewind_model::record::Body;
 use tradewind_model::writer::{WriterCertificate, WriterKey};
 
-use super::super::commits::tests::{NOW, commits, id, key, live, put, write};
 use super::*;
-use crate::write::{Intent, Write};
+use crate::commits::sequencer::tests::{NOW, commits, id, key, live, put, write};
+use crate::commits::write::{Intent, Write};
 
 fn author(seed: u8) -> PrivateKey {
     PrivateKey::from_seed([seed; 32])
@@ -185,7 +185,7 @@ fn what_does_not_hold_changes_nothing() {
 #[test]
 fn behind_a_fence_nothing_is_settled() {
     let mut commits = commits();
-    commits.raise_fence(crate::fence::Fence::LostStore);
+    commits.raise_fence(crate::commits::fence::Fence::LostStore);
     assert!(commits.adopt(&[offered("a", 1, 0, "x")], NOW).settled.is_empty());
 }
 

@@ -4,7 +4,7 @@ use rand::SeedableRng;
 
 use super::*;
 use crate::config::Pace;
-use crate::followers::reconnect_spread;
+use crate::fleet::followers::reconnect_spread;
 
 const SECOND: Duration = Duration::from_secs(1);
 

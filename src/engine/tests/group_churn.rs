@@ -8,8 +8,8 @@ use tradewind_model::samples::{at, report, s};
 
 use super::tests::member;
 use super::*;
-use crate::followers::StreamId;
-use crate::problems::node_problems;
+use crate::fleet::followers::StreamId;
+use crate::fleet::problem::node_problems;
 
 const NODES: usize = 1_000;
 /// The group has between half as many running nodes and this many.

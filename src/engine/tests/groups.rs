@@ -4,8 +4,8 @@ use tradewind_model::follow::Hello;
 use tradewind_model::samples::{at, hello, report, s};
 
 use super::*;
-use crate::followers::StreamId;
-use crate::problems::node_problems;
+use crate::fleet::followers::StreamId;
+use crate::fleet::problem::node_problems;
 use crate::relays::AnnouncedRelays;
 
 const DAY: u64 = 86_400_000;

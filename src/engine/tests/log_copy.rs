@@ -5,10 +5,10 @@ use tradewind_model::ids::{NodeId, WriteId};
 use tradewind_model::record::Body;
 
 use super::*;
-use crate::commits::tests::{NOW, commits, id, key, live, put, write};
-use crate::fence::HeadVerdict;
-use crate::log_entry::LogEntry;
-use crate::write::Write;
+use crate::commits::fence::HeadVerdict;
+use crate::commits::log_entry::LogEntry;
+use crate::commits::sequencer::tests::{NOW, commits, id, key, live, put, write};
+use crate::commits::write::Write;
 
 fn written(mut commits: Commits, rules: &[(&str, &str)]) -> Commits {
     for (rule, text) in rules {

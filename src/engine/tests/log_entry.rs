@@ -6,10 +6,10 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::record::Body;
 
 use super::*;
-use crate::commits::tests::{NOW, commits, id, key, put, write};
-use crate::fence::Fence;
-use crate::recovery::Offer;
-use crate::write::{Intent, Write};
+use crate::commits::fence::Fence;
+use crate::commits::recovery::Offer;
+use crate::commits::sequencer::tests::{NOW, commits, id, key, put, write};
+use crate::commits::write::{Intent, Write};
 
 /// Decides writes as one group; gives the entry for the others.
 fn group(commits: &mut Commits, writes: &[Write]) -> LogEntry {

@@ -8,7 +8,7 @@ use tradewind_model::delta::Changes;
 use tradewind_model::trust::Trust;
 
 use super::*;
-use crate::commits::tests::{NOW, id, key, live};
+use crate::commits::sequencer::tests::{NOW, id, key, live};
 
 fn genesis() -> Ledger {
     Ledger::genesis(key().public().cluster(), |head| head.sign(&key()))

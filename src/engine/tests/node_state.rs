@@ -5,7 +5,7 @@ use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::samples::{at, hello, report, s};
 
 use super::*;
-use crate::followers::StreamId;
+use crate::fleet::followers::StreamId;
 
 /// A fleet of two nodes, of which `a` reported revision 1 at second 10.
 struct Bed {

@@ -8,10 +8,10 @@ use tradewind_model::samples::hello;
 use tradewind_model::traffic::{RuleTraffic, TargetTraffic, TrafficSummary};
 
 use super::*;
-use crate::followers::Followers;
-use crate::problems::Problem;
-use crate::relay_regions::RelayRegions;
-use crate::traffic_problems::traffic_problems;
+use crate::fleet::followers::Followers;
+use crate::fleet::problem::Problem;
+use crate::problems::relay_regions::RelayRegions;
+use crate::problems::traffic_problems::traffic_problems;
 
 fn address(port: u16) -> TargetAddress {
     let (scheme, host) = (tradewind_model::rule::Scheme::Http, "10.1.0.10".to_owned());

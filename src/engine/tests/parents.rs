@@ -5,7 +5,7 @@ use tradewind_model::ids::NodeId;
 use tradewind_model::samples::{at, hello, report, s};
 
 use super::*;
-use crate::followers::{Followers, StreamId};
+use crate::fleet::followers::{Followers, StreamId};
 
 /// Connects a node whose region is the first three letters of its name.
 fn connect(followers: &mut Followers, name: &str, address: &str, caches: bool) -> StreamId {

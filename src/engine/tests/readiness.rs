@@ -5,7 +5,7 @@ use tradewind_model::samples::hello;
 use tradewind_model::traffic::{Requests, TrafficSummary};
 
 use super::*;
-use crate::overview::Rules;
+use crate::traffic::overview::Rules;
 
 const NOW: Moment = Moment::START;
 

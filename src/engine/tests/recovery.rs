@@ -3,9 +3,9 @@
 use tradewind_model::delta::Changes;
 use tradewind_model::record::Body;
 
-use super::super::commits::tests::{NOW, commits, id, key, live, put, write};
 use super::*;
-use crate::commits::Commits;
+use crate::commits::sequencer::Commits;
+use crate::commits::sequencer::tests::{NOW, commits, id, key, live, put, write};
 
 /// A history of rule `a` with these texts.
 fn history(texts: &[&str]) -> Commits {
@@ -191,7 +191,7 @@ fn a_ledger_of_a_replaced_key_is_archived_and_never_merged() {
     let named = named_ledger(&old.ledger().replacement()).unwrap();
     let offers = vec![Offer { from: Some(node("n1")), ledger: named }];
     let mut lost = lost_store();
-    let own = super::super::commits::tests::key();
+    let own = crate::commits::sequencer::tests::key();
     let refused = lost.recover(offers.clone(), Consent::default(), &own, NOW);
     assert_eq!(refused.unwrap_err(), RecoverError::NothingFound);
     let mut well = history(&["1"]);

@@ -16,10 +16,10 @@ use tradewind_model::rule::HostPattern;
 use tradewind_model::traffic::{RefusedClient, TrafficSummary};
 
 use super::{Versions, refusal_problems, suspects};
-use crate::fleet_traffic::FleetTraffic;
-use crate::node_state::Severity;
-use crate::problems::Problem;
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::Problem;
 use crate::refusals::changes::PastVersion;
+use crate::traffic::fleet_traffic::FleetTraffic;
 
 /// Client addresses, as numbers.
 const MANY: Range<u32> = 0xcb00_7100..0xcb00_7140;

@@ -10,9 +10,9 @@ use tradewind_model::samples::hello;
 use tradewind_model::traffic::TrafficSummary;
 
 use super::*;
-use crate::followers::Followers;
-use crate::relay_states::{RelayCondition, cut_off_nodes, relay_overviews};
-use crate::relay_warnings::{RelayUse, relay_warnings};
+use crate::fleet::followers::Followers;
+use crate::problems::relay_states::{RelayCondition, cut_off_nodes, relay_overviews};
+use crate::problems::relay_warnings::{RelayUse, relay_warnings};
 
 const NOW: Moment = Moment::START;
 const RELAY: &str = "10.2.0.5:7600";

@@ -5,7 +5,7 @@ use tradewind_model::ids::PeerAddr;
 use tradewind_model::samples::{at, hello, report, s};
 
 use super::*;
-use crate::followers::StreamId;
+use crate::fleet::followers::StreamId;
 
 fn id(name: &str) -> NodeId {
     NodeId::parse(name).unwrap()

@@ -9,7 +9,7 @@ use rand::SeedableRng;
 
 use super::*;
 use crate::config::Pace;
-use crate::followers::reconnect_spread;
+use crate::fleet::followers::reconnect_spread;
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);

@@ -49,7 +49,7 @@ use super::state::PeerState;
 
 /// How a write is to be made.
 pub(super) struct Options {
-    dry_run: bool,
+    pub dry_run: bool,
     /// For this node only, for so long.
     overlay: Option<Duration>,
     condition: Condition,

@@ -1,6 +1,6 @@
 //! The answers of `ready` rules and the drained regions, for the metrics and the dashboard.
 
-use tradewind_engine::readiness::DrainedRegion;
+use tradewind_engine::problems::readiness::DrainedRegion;
 use tradewind_model::rule::Action;
 use tradewind_model::rule_set::RuleSet;
 use tradewind_platform::telemetry::metric_text::samples;

@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
-use tradewind_engine::usage::UsageGossip;
-use tradewind_engine::usage_delay::{NodeDelays, SenderDelay};
+use tradewind_engine::traffic::usage::UsageGossip;
+use tradewind_engine::traffic::usage_delay::{NodeDelays, SenderDelay};
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::{Moment, WallTime, millis};
 use tradewind_model::rate_limit::{OthersUsage, REPORT_DELAY_MAX, UsageReport};

@@ -8,7 +8,7 @@ use instant_acme::Account;
 use tokio::sync::Notify;
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::Instant;
-use tradewind_engine::followers::Follower;
+use tradewind_engine::fleet::followers::Follower;
 use tradewind_model::certificate::{AcmeAccount, CertificateRecord};
 use tradewind_model::commit_note::CommitNote;
 use tradewind_model::moment::{WallTime, millis};

@@ -153,7 +153,7 @@ pub(super) async fn change(
     records: &Records,
     name: &str,
     note: CommitNote,
-    intents: impl Fn(&HeldName) -> Vec<tradewind_engine::write::Intent>,
+    intents: impl Fn(&HeldName) -> Vec<tradewind_engine::commits::write::Intent>,
 ) -> Result<(), NameError> {
     for _ in 0..ATTEMPTS {
         let held = records.certificates().names.remove(name);

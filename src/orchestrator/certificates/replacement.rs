@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tradewind_engine::write::Intent;
+use tradewind_engine::commits::write::Intent;
 use tradewind_model::certificate::{AcmeAccount, CertificateRecord, ManagedName};
 use tradewind_model::commit_note::CommitNote;
 use tradewind_model::moment::{WallTime, millis};

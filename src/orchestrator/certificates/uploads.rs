@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tradewind_engine::write::Intent;
+use tradewind_engine::commits::write::Intent;
 use tradewind_model::certificate::{
     CertificateRecord, FleetCertificate, SealingKeyId, Upload, upload_id,
 };

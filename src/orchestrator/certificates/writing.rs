@@ -1,8 +1,8 @@
 //! Writes records about certificates, each only if it is as it was read.
 
 use tradewind_control::wire::certificate_proto::encode;
-use tradewind_engine::write::{Intent, Write};
-use tradewind_engine::write_error::{FaultKind, WriteError};
+use tradewind_engine::commits::write::{Intent, Write};
+use tradewind_engine::commits::write_error::{FaultKind, WriteError};
 use tradewind_model::certificate::CertificateRecord;
 use tradewind_model::commit_note::CommitNote;
 use tradewind_model::ids::RuleId;

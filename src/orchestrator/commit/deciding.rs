@@ -5,15 +5,15 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use tradewind_engine::adoption::Adoption;
-use tradewind_engine::commits::Commits;
-use tradewind_engine::filed::{Filed, FiledKind};
-use tradewind_engine::followers::Forgetting;
-use tradewind_engine::log_entry::LogEntry;
+use tradewind_engine::commits::adoption::Adoption;
+use tradewind_engine::commits::filed::{Filed, FiledKind};
+use tradewind_engine::commits::log_entry::LogEntry;
+use tradewind_engine::commits::recovery::{Offer, RecoverError};
+use tradewind_engine::commits::sequencer::Commits;
+use tradewind_engine::commits::write::{Answer, Write};
+use tradewind_engine::commits::write_memory::Remembered;
+use tradewind_engine::fleet::followers::Forgetting;
 use tradewind_engine::protection::older_nodes::has_older_nodes;
-use tradewind_engine::recovery::{Offer, RecoverError};
-use tradewind_engine::write::{Answer, Write};
-use tradewind_engine::write_memory::Remembered;
 use tradewind_model::commit_note::CommitNote;
 use tradewind_model::delta::Refusal;
 use tradewind_model::head::{Head, SignedHead};

@@ -12,8 +12,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use tradewind_engine::fence::Fence;
-use tradewind_engine::followers::{Forgetting, Gate};
+use tradewind_engine::commits::fence::Fence;
+use tradewind_engine::fleet::followers::{Forgetting, Gate};
 use tradewind_engine::times::TIMES;
 use tradewind_model::head::Beacon;
 use tradewind_model::moment::Moment;

@@ -4,7 +4,7 @@
 use std::fmt::Display;
 
 use tradewind_control::wire::log_proto::decode_entry;
-use tradewind_engine::log_entry::LogEntry;
+use tradewind_engine::commits::log_entry::LogEntry;
 
 use super::deciding::Turn;
 use super::driver::Loop;

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use tradewind_control::wire::log_proto::{decode_entries, decode_entry};
-use tradewind_engine::commits::Commits;
-use tradewind_engine::filed::{Filed, FiledKind};
-use tradewind_engine::log_entry::LogEntry;
+use tradewind_engine::commits::filed::{Filed, FiledKind};
+use tradewind_engine::commits::log_entry::LogEntry;
+use tradewind_engine::commits::sequencer::Commits;
 use tradewind_model::delta::Refusal;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tradewind_control::wire::log_proto::{LogId, encode_entry, join_entries};
-use tradewind_engine::log_entry::LogEntry;
+use tradewind_engine::commits::log_entry::LogEntry;
 use tradewind_model::key::PublicKey;
 
 use super::deciding::{Newest, State, Turn};

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
-use tradewind_engine::followers::StreamId;
+use tradewind_engine::fleet::followers::StreamId;
 use tradewind_model::fingerprint::Fingerprint;
 use tradewind_model::head::{Head, Position};
 

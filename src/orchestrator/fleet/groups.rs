@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
-use tradewind_engine::followers::Forgetting;
-use tradewind_engine::groups::departed;
+use tradewind_engine::fleet::followers::Forgetting;
+use tradewind_engine::problems::groups::departed;
 use tradewind_model::ids::NodeId;
 
 use super::state::FleetState;

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::broadcast;
 use tradewind_control::wire::sync_source::read_markers;
-use tradewind_engine::sync_sources::{SourceStatus, SyncSources, TooManySources};
+use tradewind_engine::problems::sync_sources::{SourceStatus, SyncSources, TooManySources};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::moment::WallTime;
 use tradewind_model::sync_source::{Heartbeat, Marker, Markers};

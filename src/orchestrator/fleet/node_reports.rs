@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use tokio::sync::broadcast;
-use tradewind_engine::followers::StreamId;
+use tradewind_engine::fleet::followers::StreamId;
 use tradewind_model::exchange::FromNode;
 use tradewind_model::ids::NodeId;
 

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
-use tradewind_engine::followers::StreamId;
+use tradewind_engine::fleet::followers::StreamId;
 
 type Frames = mpsc::Sender<Vec<Bytes>>;
 

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use tokio::sync::watch;
-use tradewind_engine::colleagues::Colleagues;
+use tradewind_engine::problems::colleagues::Colleagues;
 use tradewind_model::moment::WallTime;
 
 use super::node_reports::NodeReports;

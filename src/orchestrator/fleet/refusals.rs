@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use tradewind_engine::node_state::Severity;
-use tradewind_engine::problems::Problem;
+use tradewind_engine::fleet::node_state::Severity;
+use tradewind_engine::fleet::problem::Problem;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
 

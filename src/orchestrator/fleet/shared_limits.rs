@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, broadcast};
 use tokio_util::sync::CancellationToken;
-use tradewind_engine::usage::{SeenReports, UsageSums};
-use tradewind_engine::usage_delay::NodeDelays;
+use tradewind_engine::traffic::usage::{SeenReports, UsageSums};
+use tradewind_engine::traffic::usage_delay::NodeDelays;
 use tradewind_model::exchange::FromOrchestrator;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;

@@ -17,7 +17,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tradewind_control::port::caller::Caller;
 use tradewind_control::port::problem;
-use tradewind_engine::write::{Intent, Write};
+use tradewind_engine::commits::write::{Intent, Write};
 use tradewind_model::commit_note::CommitNote;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_rules::wire::document::rule_data_to_json;

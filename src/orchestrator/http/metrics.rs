@@ -3,9 +3,9 @@
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering::Relaxed;
 
-use tradewind_engine::fence::Fence;
-use tradewind_engine::groups::groups;
-use tradewind_engine::node_state::{NodeState, is_lost, node_state};
+use tradewind_engine::commits::fence::Fence;
+use tradewind_engine::fleet::node_state::{NodeState, is_lost, node_state};
+use tradewind_engine::problems::groups::groups;
 use tradewind_model::expiry::Expiry;
 use tradewind_platform::telemetry::histogram;
 use tradewind_platform::telemetry::metric_text::{own_expiry, samples, usage_dropped, value};

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use tradewind_engine::followers::Followers;
-use tradewind_engine::problems::named;
+use tradewind_engine::commits::write::Intent;
+use tradewind_engine::fleet::followers::Followers;
+use tradewind_engine::fleet::problem::named;
 use tradewind_engine::protection::host_index::HostIndex;
 use tradewind_engine::protection::warnings::Warning;
-use tradewind_engine::write::Intent;
 use tradewind_model::follow::Hello;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;

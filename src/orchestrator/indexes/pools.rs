@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tradewind_engine::followers::Followers;
-use tradewind_engine::node_state::Severity;
-use tradewind_engine::problems::{Problem, named};
+use tradewind_engine::commits::write::Intent;
+use tradewind_engine::fleet::followers::Followers;
+use tradewind_engine::fleet::node_state::Severity;
+use tradewind_engine::fleet::problem::{Problem, named};
 use tradewind_engine::protection::warnings::Warning;
-use tradewind_engine::write::Intent;
 use tradewind_model::head::Position;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;

@@ -7,9 +7,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use tradewind_control::wire::rules::scope;
-use tradewind_engine::followers::Followers;
-use tradewind_engine::node_state::Severity;
-use tradewind_engine::problems::Problem;
+use tradewind_engine::commits::write::Intent;
+use tradewind_engine::fleet::followers::Followers;
+use tradewind_engine::fleet::node_state::Severity;
+use tradewind_engine::fleet::problem::Problem;
 use tradewind_engine::protection::auth_services::{
     REMEDY, auth_service_warning, protected_auth_service,
 };
@@ -20,7 +21,6 @@ use tradewind_engine::protection::older_nodes::{
 };
 use tradewind_engine::protection::scope::ServedHosts;
 use tradewind_engine::protection::warnings::{Warning, applies_nowhere, removed_protection};
-use tradewind_engine::write::Intent;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::moment::WallTime;

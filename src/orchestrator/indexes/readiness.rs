@@ -5,8 +5,8 @@ use std::sync::{Mutex, PoisonError};
 use tradewind_control::wire::rules::readiness::{
     NoHealthCheck, check_health_checks, drain, ready_rule,
 };
-use tradewind_engine::readiness::{DrainedRegion, ReadyRule};
-use tradewind_engine::write::Intent;
+use tradewind_engine::commits::write::Intent;
+use tradewind_engine::problems::readiness::{DrainedRegion, ReadyRule};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::readiness::Drain;

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
+use tradewind_engine::commits::write::{Intent, Write};
+use tradewind_engine::commits::write_error::{FaultKind, WriteError};
 use tradewind_engine::rollout::decision::{Decision, Situation};
 use tradewind_engine::rollout::stages::{Member, Step};
-use tradewind_engine::write::{Intent, Write};
-use tradewind_engine::write_error::{FaultKind, WriteError};
 use tradewind_model::commit_note::CommitNote;
 use tradewind_model::ids::{NodeId, RuleId, WriteId};
 use tradewind_model::moment::Moment;

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use tradewind_control::wire::rules::readiness::{drain, ready_rule};
+use tradewind_engine::commits::write::Intent;
 use tradewind_engine::protection::order::prerequisites;
-use tradewind_engine::write::Intent;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::outline::{OutlineReader, RuleChange};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use tradewind_engine::commits::write::Write;
 use tradewind_engine::rollout::stages::next;
-use tradewind_engine::write::Write;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::limits;

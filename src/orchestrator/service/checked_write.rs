@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use tradewind_control::wire::rules::relay_use::relay_use;
+use tradewind_engine::commits::write::{Answer, Intent, Write};
+use tradewind_engine::problems::relay_warnings::{RelayUse, relay_warnings};
 use tradewind_engine::protection::warnings::Warning;
-use tradewind_engine::relay_warnings::{RelayUse, relay_warnings};
-use tradewind_engine::write::{Answer, Intent, Write};
 use tradewind_model::record_kind::RecordKind;
 
 use crate::command::DriverError;

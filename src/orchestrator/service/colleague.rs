@@ -17,7 +17,7 @@ use tradewind_control::port::background;
 use tradewind_control::wire::node_reports_proto::{NodeReport, read_node_report};
 use tradewind_control::wire::purges::batch_proto::{positions_message, read_update};
 use tradewind_control::wire::sync_source::read_heartbeat;
-use tradewind_engine::followers::StreamId;
+use tradewind_engine::fleet::followers::StreamId;
 use tradewind_model::exchange::FromNode;
 use tradewind_model::head::Position;
 use tradewind_model::ids::NodeId;

@@ -5,7 +5,7 @@
 use std::net::IpAddr;
 
 use tonic::Status;
-use tradewind_engine::fence::Fence;
+use tradewind_engine::commits::fence::Fence;
 use tradewind_model::group::{GROUP_PREFIX, GroupMembership, GroupName, MAX_NAME_LENGTH};
 use tradewind_model::limits;
 use tradewind_model::moment::WallTime;

@@ -15,8 +15,8 @@ use tradewind_control::wire::node_reports_proto::{
     NodeReport, node_report_message, passed_on_heartbeat, purges_message, state_message,
 };
 use tradewind_control::wire::purges::batch_proto::read_positions;
-use tradewind_engine::fence::Fence;
-use tradewind_engine::followers::StreamId;
+use tradewind_engine::commits::fence::Fence;
+use tradewind_engine::fleet::followers::StreamId;
 use tradewind_engine::purges::cursor::Cursor;
 use tradewind_model::exchange::FromNode;
 use tradewind_model::ids::NodeId;

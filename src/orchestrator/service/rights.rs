@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tonic::{Request, Status};
 use tradewind_control::port::caller::Caller;
 use tradewind_control::port::host_rights::{RuleChange, refuse_changes, refuse_hosts};
-use tradewind_engine::write::Intent;
+use tradewind_engine::commits::write::Intent;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::record::Body;

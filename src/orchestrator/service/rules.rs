@@ -15,7 +15,7 @@ use tradewind_control::port::bodies::HeldBody;
 use tradewind_control::port::caller::Caller;
 use tradewind_control::wire::admin_proto as words;
 use tradewind_control::wire::commit_note::note_from_headers;
-use tradewind_engine::commits::Write;
+use tradewind_engine::commits::sequencer::Write;
 use tradewind_model::commit_note::CommitNote;
 use tradewind_model::delta::Changes;
 use tradewind_model::head::Position;

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, FieldViolation, StatusExt};
-use tradewind_engine::recovery::RecoverError;
-use tradewind_engine::write_error::{Fault, FaultKind, Faults, WriteError};
+use tradewind_engine::commits::recovery::RecoverError;
+use tradewind_engine::commits::write_error::{Fault, FaultKind, Faults, WriteError};
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_proto::error::WireError;
 use tradewind_rules::schema::problems::Problems;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rand::RngExt;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
-use tradewind_engine::write::Answer;
+use tradewind_engine::commits::write::Answer;
 use tradewind_model::moment::Moment;
 use tradewind_model::span::{Span, SpanKind, SpanValue, TraceContext};
 use tradewind_platform::telemetry::tracer::Tracer;

@@ -2,8 +2,8 @@
 
 use redb::ReadableTable;
 use tradewind_control::wire::log_proto::encode_entry;
-use tradewind_engine::filed::Filed;
-use tradewind_engine::log_entry::LogEntry;
+use tradewind_engine::commits::filed::Filed;
+use tradewind_engine::commits::log_entry::LogEntry;
 
 use super::error::StoreError;
 use super::history::{HISTORY, read_filed};

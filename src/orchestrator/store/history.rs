@@ -13,7 +13,7 @@ use std::sync::Arc;
 use redb::{ReadableDatabase, ReadableTable, Table, TableDefinition, WriteTransaction};
 use tradewind_control::wire::commit_note::{decode_noted, encode_noted};
 use tradewind_control::wire::ledger_proto::decode_record;
-use tradewind_engine::filed::{Filed, FiledKind};
+use tradewind_engine::commits::filed::{Filed, FiledKind};
 use tradewind_model::commit_note::CommitNote;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::Ledger;

@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use tradewind_engine::filed::Filed;
+use tradewind_engine::commits::filed::Filed;
 use tradewind_model::commit_note::CommitNote;
 use tradewind_model::head::Position;
 use tradewind_model::ids::{Revision, RuleId};
@@ -195,7 +195,7 @@ const HOUR: u64 = 3_600_000;
 
 #[cfg(test)]
 mod tests {
-    use tradewind_engine::commits::{Commits, Intent, Write};
+    use tradewind_engine::commits::sequencer::{Commits, Intent, Write};
     use tradewind_model::key::PrivateKey;
     use tradewind_model::record::Body;
 

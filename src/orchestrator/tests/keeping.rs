@@ -5,7 +5,7 @@ use std::path::Path;
 
 use axum::routing::get;
 use tradewind_control::wire::peer::pull::encode_pull_frame;
-use tradewind_engine::recovery::RecoverError;
+use tradewind_engine::commits::recovery::RecoverError;
 use tradewind_model::exchange::PullFrame;
 use tradewind_model::ledger::Ledger;
 

@@ -1,6 +1,6 @@
 //! Claims about what followers are sent.
 
-use tradewind_engine::commits::{Intent, Write};
+use tradewind_engine::commits::sequencer::{Intent, Write};
 use tradewind_model::ids::RuleId;
 use tradewind_model::key::PrivateKey;
 use tradewind_model::moment::WallTime;

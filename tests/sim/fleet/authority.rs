@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tradewind_engine::commits::Commits;
-use tradewind_engine::fence::{Fence, HeadVerdict};
-use tradewind_engine::followers::reconnect_spread;
+use tradewind_engine::commits::fence::{Fence, HeadVerdict};
+use tradewind_engine::commits::recovery::{Consent, Offer, RecoverError};
+use tradewind_engine::commits::sequencer::Commits;
+use tradewind_engine::commits::write::{Intent, Write};
+use tradewind_engine::fleet::followers::reconnect_spread;
 use tradewind_engine::port::Ticket;
-use tradewind_engine::recovery::{Consent, Offer, RecoverError};
-use tradewind_engine::write::{Intent, Write};
 use tradewind_model::delta::{Changes, Delta};
 use tradewind_model::follow::{Hello, Settled, Welcome};
 use tradewind_model::head::{Beacon, Position, SignedHead};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tradewind_engine::fence::Fence;
+use tradewind_engine::commits::fence::Fence;
 use tradewind_engine::port::Event;
 use tradewind_model::follow::FeedState;
 use tradewind_model::ids::RuleId;

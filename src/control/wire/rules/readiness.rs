@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message;
-use tradewind_engine::readiness::{ReadyRule, RequiredRule};
+use tradewind_engine::problems::readiness::{ReadyRule, RequiredRule};
 use tradewind_model::ids::RuleId;
 use tradewind_model::readiness::{Drain, drain_rule_id, is_drain_rule_id};
 use tradewind_model::rule::NodeSelector;

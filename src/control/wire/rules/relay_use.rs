@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use prost::Message;
-use tradewind_engine::relay_warnings::RelayUse;
+use tradewind_engine::problems::relay_warnings::RelayUse;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::NodeSelector;
 use tradewind_proto::v1 as proto;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tradewind_engine::traffic_problems::traffic_problems;
+use tradewind_engine::problems::traffic_problems::traffic_problems;
 use tradewind_model::ids::{Epoch, Revision};
 use tradewind_model::refusal::{RefusalSummary, StatusClasses};
 use tradewind_model::traffic::{

@@ -1,8 +1,8 @@
 //! Claims about entries of the shared log as bytes.
 
-use tradewind_engine::commits::Commits;
-use tradewind_engine::filed::FiledKind;
-use tradewind_engine::write::{Intent, Write};
+use tradewind_engine::commits::filed::FiledKind;
+use tradewind_engine::commits::sequencer::Commits;
+use tradewind_engine::commits::write::{Intent, Write};
 use tradewind_model::ids::NodeId;
 use tradewind_model::key::PrivateKey;
 use tradewind_model::ledger::Ledger;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tonic::Status;
 use tradewind_control::wire::stream::follow_proto::follow_frames;
-use tradewind_engine::fence::{HeadVerdict, judge_head};
+use tradewind_engine::commits::fence::{HeadVerdict, judge_head};
 use tradewind_model::exchange::FromOrchestrator;
 use tradewind_model::head::{Position, SignedHead};
 

@@ -1,0 +1,239 @@
+//! `certificate add | put | list | renew | remove`: the certificates of the fleet.
+
+use std::time::{Duration, Instant};
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+use tradewind_model::certificate::Challenge;
+use tradewind_rules::schema::quantity::parse_duration;
+
+use super::uploads::{self, PutArguments, RemoveArguments};
+use crate::cli::connection::FleetArguments;
+use crate::console::client::{CertificateList, CertificateRow, Client};
+use crate::console::failure::Failure;
+use crate::console::output::{self, Format, say};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum CertificateCommand {
+    /// Order certificates for names, and keep renewing them
+    Add(AddArguments),
+    /// Upload a certificate with its private key, for all nodes; you have to renew it yourself
+    Put(PutArguments),
+    /// List the names, their certificates, and what went wrong
+    List(FleetArguments),
+    /// Order the next certificate of a name now
+    Renew(NameArguments),
+    /// Stop serving and renewing the certificate of a name
+    Remove(RemoveArguments),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AddArguments {
+    /// Host names; *.example.com stands for all names of one label below it
+    #[arg(required = true)]
+    names: Vec<String>,
+    /// Verify the names by DNS, with the orchestrator's --acme-dns-hook, so that they need not
+    /// resolve to the fleet yet. Renewals use DNS too
+    #[arg(long, conflicts_with = "http")]
+    dns: bool,
+    /// Verify the names by HTTP again, after --dns. This is the default for new names, except
+    /// wildcards
+    #[arg(long)]
+    http: bool,
+    #[command(flatten)]
+    waiting: WaitArguments,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct NameArguments {
+    /// The name, as `certificate list` shows it
+    name: String,
+    #[command(flatten)]
+    waiting: WaitArguments,
+}
+
+#[derive(Debug, Args)]
+struct WaitArguments {
+    /// How long to wait for the certificates; 0s returns at once
+    #[arg(long, default_value = "2m")]
+    timeout: String,
+    #[command(flatten)]
+    client: FleetArguments,
+}
+
+/// `tradewind certificate …`.
+pub(crate) async fn run(command: CertificateCommand) -> Result<(), Failure> {
+    match command {
+        CertificateCommand::Add(arguments) => {
+            let challenge = arguments.challenge();
+            let AddArguments { names, waiting, .. } = arguments;
+            let patience = waiting.patience()?;
+            let client = waiting.client.connect_to_write().await?;
+            client.add_certificates(&names, challenge).await?;
+            let names = names.iter().map(|name| name.trim_end_matches('.').to_ascii_lowercase());
+            wait(&client, names.collect(), challenge, patience, waiting.client.output).await
+        }
+        CertificateCommand::List(client) => list(&client).await,
+        CertificateCommand::Renew(NameArguments { name, waiting }) => {
+            let patience = waiting.patience()?;
+            let client = waiting.client.connect_to_write().await?;
+            let name = name.trim_end_matches('.').to_ascii_lowercase();
+            uploads::check_renewable(&client.certificates().await?, &name)?;
+            client.renew_certificate(&name).await?;
+            wait(&client, vec![name], None, patience, waiting.client.output).await
+        }
+        CertificateCommand::Put(arguments) => uploads::put(&arguments).await,
+        CertificateCommand::Remove(arguments) => uploads::remove(&arguments).await,
+    }
+}
+
+impl AddArguments {
+    fn challenge(&self) -> Option<Challenge> {
+        if self.dns { Some(Challenge::Dns) } else { self.http.then_some(Challenge::Http) }
+    }
+}
+
+impl WaitArguments {
+    fn patience(&self) -> Result<Duration, Failure> {
+        let wrong = |_| Failure::usage("--timeout is not a duration such as 2m");
+        parse_duration(&self.timeout).map_err(wrong)
+    }
+}
+
+/// Waits until no certificate is due any more, or an attempt has failed.
+async fn wait(
+    client: &Client,
+    mut names: Vec<String>,
+    chosen: Option<Challenge>,
+    patience: Duration,
+    format: Format,
+) -> Result<(), Failure> {
+    let (begun, mut ready) = (Instant::now(), Vec::new());
+    while begun.elapsed() < patience && !names.is_empty() {
+        let rows = client.certificates().await?.ordered;
+        let state = |name: &String| rows.iter().find(|row| row.name == *name);
+        for row in names.iter().filter_map(state) {
+            check_order(row, chosen)?;
+        }
+        let is_new = |row: &&CertificateRow| row.expires > 0 && row.renewed > 0;
+        let (done, rest): (Vec<String>, Vec<String>) =
+            names.into_iter().partition(|name| state(name).filter(is_new).is_some());
+        for row in done.iter().filter_map(state) {
+            if format == Format::Table {
+                say!("{}: a certificate until {}", row.name, output::time(row.expires));
+            }
+            ready.push(row_json(row));
+        }
+        names = rest;
+        if !names.is_empty() {
+            tokio::time::sleep(LOOK).await;
+        }
+    }
+    if format != Format::Table {
+        output::print(format, &json!({ "certificates": ready, "ordered": names }), String::new)?;
+    } else if !names.is_empty() {
+        say!("ordered: {}; see `tradewind certificate list`", names.join(", "));
+    }
+    Ok(())
+}
+
+/// Fails if the last attempt for a name has failed, or if the name has lost the `chosen` challenge.
+fn check_order(row: &CertificateRow, chosen: Option<Challenge>) -> Result<(), Failure> {
+    let name = &row.name;
+    if let Some(chosen) = chosen.filter(|chosen| *chosen != row.challenge) {
+        let flag = chosen.as_str();
+        let why = "an orchestrator of an older release, or another command, has changed the name";
+        return Err(Failure::failed(format!("--{flag} no longer applies to {name}"))
+            .evidence(why)
+            .next(format!(
+                "upgrade all orchestrators, then: tradewind certificate add {name} --{flag}"
+            )));
+    }
+    if row.failure.is_empty() {
+        return Ok(());
+    }
+    let mut next = format!("correct it, then: tradewind certificate renew {name}");
+    if row.challenge == Challenge::Http && row.expires == 0 {
+        next = format!("{next}; if its clients move later: tradewind certificate add {name} --dns");
+    }
+    let cause = format!("there is no new certificate for {name}");
+    Err(Failure::failed(cause).evidence(row.failure.clone()).next(next))
+}
+
+async fn list(client: &FleetArguments) -> Result<(), Failure> {
+    let listed = client.connect().await?.certificates().await?;
+    let CertificateList { ordered: rows, uploads } = &listed;
+    let value = json!({
+        "certificates": rows.iter().map(row_json).collect::<Vec<_>>(),
+        "uploads": uploads.iter().map(uploads::row_json).collect::<Vec<_>>(),
+    });
+    output::print(client.output, &value, || {
+        if rows.is_empty() && uploads.is_empty() {
+            return "no names; tradewind certificate add NAME, or tradewind certificate put FILE"
+                .to_owned();
+        }
+        let time = |at: u64| if at == 0 { "-".to_owned() } else { output::time(at) };
+        let cells = rows.iter().map(|row| {
+            let state = match row {
+                _ if !row.ordered_by.is_empty() => format!("ordered by {}", row.ordered_by),
+                _ if !row.failure.is_empty() => row.failure.clone(),
+                _ if row.expires == 0 || row.renewed == 0 => "waits for its order".to_owned(),
+                _ => String::new(),
+            };
+            vec![
+                row.name.clone(),
+                row.origin.clone(),
+                time(row.expires),
+                time(row.renewed),
+                row.challenge.as_str().to_owned(),
+                state,
+            ]
+        });
+        output::table(
+            &["NAME", "FROM", "EXPIRES", "NEXT RENEWAL", "CHALLENGE", "STATE"],
+            cells.chain(uploads::table_rows(&listed)).collect(),
+        )
+    })
+}
+
+fn row_json(row: &CertificateRow) -> serde_json::Value {
+    let time = |at: u64| (at > 0).then(|| output::time(at));
+    json!({
+        "name": row.name,
+        "origin": row.origin,
+        "challenge": row.challenge.as_str(),
+        "begins": time(row.begins),
+        "expires": time(row.expires),
+        "renewed": time(row.renewed),
+        "orderedBy": Some(&row.ordered_by).filter(|by| !by.is_empty()),
+        "failure": Some(&row.failure).filter(|why| !why.is_empty()),
+        "retry": time(row.retry),
+    })
+}
+
+/// Between two looks at an order.
+const LOOK: Duration = Duration::from_millis(250);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_choice_that_an_older_orchestrator_has_dropped_is_reported() {
+        let row = CertificateRow {
+            name: "shop.example.com".to_owned(),
+            origin: "operator".to_owned(),
+            challenge: Challenge::Http,
+            begins: 0,
+            expires: 0,
+            renewed: 0,
+            ordered_by: String::new(),
+            failure: String::new(),
+            retry: 0,
+        };
+        assert!(check_order(&row, None).is_ok());
+        assert!(check_order(&row, Some(Challenge::Http)).is_ok());
+        let failure = check_order(&row, Some(Challenge::Dns)).unwrap_err();
+        assert!(format!("{failure:?}").contains("--dns no longer applies to shop.example.com"));
+    }
+}

@@ -1,0 +1,190 @@
+//! `login`, `logout` and `cluster`: which clusters a user knows, and the one that commands use.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+use tradewind_platform::identity::grant;
+use tradewind_platform::identity::grant::{BadToken, Grant};
+use tradewind_platform::identity::group_token::JoinToken;
+
+use crate::cli::connection::{FleetArguments, HERE, ORCHESTRATOR};
+use crate::cli::values::entries;
+use crate::console::client::Client;
+use crate::console::clusters::{Cluster, Clusters};
+use crate::console::credential::GET_A_TOKEN;
+use crate::console::failure::Failure;
+use crate::console::output::{self, Format, say};
+use crate::console::token;
+
+#[derive(Debug, Args)]
+pub(crate) struct LoginArguments {
+    /// The token [default: read from standard input]
+    token: Option<String>,
+    /// What to call the cluster [default: the host of its orchestrator]
+    #[arg(long)]
+    name: Option<String>,
+    /// The orchestrator, if the token is one that the whole cluster shares. A personal token
+    /// contains that address (repeatable) [default: http://127.0.0.1:7400]
+    #[arg(long, value_name = "URL", value_delimiter = ',')]
+    orchestrator: Vec<String>,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ClusterCommand {
+    /// List the clusters; the current one, which commands use, has a *
+    List {
+        /// The output format
+        #[arg(short, long, value_enum, default_value_t)]
+        output: Format,
+    },
+    /// Let commands use another cluster; `local` is the orchestrator on this machine
+    Use {
+        /// Its name
+        name: String,
+    },
+    /// Add a cluster without logging in: --orchestrator URL, and --token-file if it has a token
+    Add {
+        /// What to call it
+        name: String,
+        #[command(flatten)]
+        client: FleetArguments,
+    },
+}
+
+/// `tradewind login TOKEN`.
+pub(crate) async fn log_in(arguments: LoginArguments) -> Result<(), Failure> {
+    let token = match arguments.token {
+        Some(token) => token,
+        None => std::io::read_to_string(std::io::stdin())
+            .map_err(|error| Failure::usage(format!("standard input cannot be read: {error}")))?,
+    };
+    let (token, mut urls) = (token.trim(), entries(&arguments.orchestrator));
+    let name = arguments.name.map(check_name).transpose()?;
+    if JoinToken::parse(token).is_some() {
+        return Err(Failure::usage(BadToken::ForJoining.as_str()));
+    }
+    let mut saved = Clusters::read()?;
+    let (name, place) = match Grant::parse(token) {
+        Some(grant) => {
+            check_personal(&grant, &urls)?;
+            (saved.log_in(name, &grant, token), format!("{} as {}", grant.address, grant.identity))
+        }
+        None => {
+            if urls.is_empty() {
+                urls.push(ORCHESTRATOR.to_owned());
+            }
+            check_shared(token, &urls).await?;
+            let place = format!("{} with the cluster's token", urls.join(", "));
+            (saved.log_in_shared(name, urls, token), place)
+        }
+    };
+    say!("logged in at {place}; the token is in {}", saved.save()?.display());
+    say!("commands now use this cluster, {name}; for another one: tradewind cluster use NAME");
+    Ok(())
+}
+
+fn check_personal(grant: &Grant, urls: &[String]) -> Result<(), Failure> {
+    if !urls.is_empty() {
+        let cause = format!("this token names its orchestrator itself: {}", grant.address);
+        return Err(Failure::usage(cause).next("leave out --orchestrator"));
+    }
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    if u128::from(grant.expires.0) <= now.as_millis() {
+        return Err(Failure::usage(BadToken::Expired.as_str()));
+    }
+    Ok(())
+}
+
+/// Any text can be the token of a cluster, so only its orchestrator can tell whether this one is.
+async fn check_shared(token: &str, urls: &[String]) -> Result<(), Failure> {
+    // A personal token that was cut off must not be sent without encryption.
+    let is_damaged = token.contains(grant::PREFIX) || token.contains(['\r', '\n']);
+    if is_damaged || token.len() < token::SHORTEST {
+        let cause = "this is no token of `tradewind token`: copy it as a whole";
+        return Err(Failure::usage(cause));
+    }
+    let checked = Client::connect_any(urls, Some(token)).await?.propagation(0, "").await;
+    checked.map(drop).map_err(|failure| {
+        Failure::failed(format!("{} did not accept this token", urls.join(", ")))
+            .evidence(failure.reason())
+            .next(GET_A_TOKEN)
+    })
+}
+
+/// `tradewind logout [NAME]`.
+pub(crate) fn log_out(name: Option<String>) -> Result<(), Failure> {
+    let mut saved = Clusters::read()?;
+    let Some(name) = name.or_else(|| saved.current.clone()) else {
+        say!("you are not logged in");
+        return Ok(());
+    };
+    saved.clusters.remove(&name).ok_or_else(|| unknown(&name, &saved))?;
+    saved.current.take_if(|current| *current == name);
+    saved.save()?;
+    say!("removed {name} and its login; commands use {}", saved.current.as_deref().unwrap_or(HERE));
+    Ok(())
+}
+
+/// `tradewind cluster …`.
+pub(crate) fn run(command: ClusterCommand) -> Result<(), Failure> {
+    let mut saved = Clusters::read()?;
+    match command {
+        ClusterCommand::List { output } => return list(&saved, output),
+        ClusterCommand::Use { name } => {
+            if name != HERE && !saved.clusters.contains_key(&name) {
+                return Err(unknown(&name, &saved));
+            }
+            say!("commands use {name}");
+            saved.current = Some(name).filter(|name| name != HERE);
+        }
+        ClusterCommand::Add { name, client } => {
+            let (name, orchestrator) = (check_name(name)?, client.urls()?);
+            let token_file = client.token_file.map(std::path::absolute).transpose();
+            let token_file = token_file.map_err(|error| Failure::usage(error.to_string()))?;
+            saved.clusters.insert(name.clone(), Cluster { orchestrator, token: None, token_file });
+            say!("added {name}; to use it: tradewind cluster use {name}");
+        }
+    }
+    saved.save().map(|_| ())
+}
+
+fn list(saved: &Clusters, format: Format) -> Result<(), Failure> {
+    let here = (HERE.to_owned(), Cluster::default());
+    let known = std::iter::once((&here.0, &here.1)).chain(&saved.clusters);
+    let current = saved.current.as_deref().unwrap_or(HERE);
+    let rows = known.map(|(name, cluster)| {
+        let grant = cluster.token.as_deref().and_then(Grant::parse);
+        let login = grant.map(|grant| grant.identity.name);
+        (name, cluster.orchestrator.join(", "), login, name == current)
+    });
+    let rows: Vec<_> = rows.collect();
+    let value = rows.iter().map(|(name, orchestrator, login, is_current)| {
+        json!({
+            "name": name, "orchestrator": orchestrator, "login": login, "current": is_current,
+        })
+    });
+    output::print(format, &value.collect(), || {
+        let rows = rows.iter().map(|(name, orchestrator, login, is_current)| {
+            let mark = if *is_current { "*" } else { "" };
+            let url = if *name == HERE { "on this machine" } else { orchestrator };
+            let login = login.as_deref().unwrap_or("-");
+            [mark, name, login, url].map(str::to_owned).to_vec()
+        });
+        output::table(&["", "CLUSTER", "LOGIN", "ORCHESTRATOR"], rows.collect())
+    })
+}
+
+fn unknown(name: &str, saved: &Clusters) -> Failure {
+    let known = saved.clusters.keys().map(String::as_str).chain([HERE]);
+    Failure::usage(format!("there is no cluster {name}"))
+        .evidence(format!("known: {}", known.collect::<Vec<_>>().join(", ")))
+}
+
+/// A name can't be taken for a URL, or for a list of them.
+fn check_name(name: String) -> Result<String, Failure> {
+    if name.is_empty() || name == HERE || name.contains(['/', ',']) {
+        return Err(Failure::usage(format!("a cluster can't have the name {name:?}")));
+    }
+    Ok(name)
+}

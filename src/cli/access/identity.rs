@@ -1,0 +1,260 @@
+//! `join-token`, `token NAME`, `revoke`: who may do what in a cluster with an authority.
+
+use std::io::IsTerminal;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use serde_json::json;
+use tradewind_model::group::GroupName;
+use tradewind_model::ids::NodeId;
+use tradewind_model::plural::plural;
+use tradewind_model::readiness::DRAIN_PREFIX;
+use tradewind_platform::identity::grant::Grant;
+use tradewind_platform::identity::group_token::JoinToken;
+use tradewind_platform::storage::private_file;
+use tradewind_rules::schema::quantity::parse_duration;
+
+use super::groups;
+use super::uploads::exposure_warning;
+use crate::cli::connection::FleetArguments;
+use crate::console::client::{GroupTokenRequest, TokenRequest};
+use crate::console::credential::GET_A_TOKEN;
+use crate::console::failure::Failure;
+use crate::console::output::{self, say};
+use crate::console::token;
+
+#[derive(Debug, Args)]
+pub(crate) struct JoinTokenArguments {
+    /// The name of the node: [a-z0-9-]{1,63}
+    #[arg(long, required_unless_present = "group")]
+    id: Option<String>,
+    /// Make a token with which any number of nodes join this group, for a launch template or a
+    /// Deployment. Whoever has the token gets the private keys of all certificates of the fleet
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["id", "replace"])]
+    group: Option<String>,
+    /// The region of the node, or of the nodes of the group
+    #[arg(long, default_value = "")]
+    region: String,
+    /// Accept the token of a group only from this network, such as 10.1.0.0/16 (repeatable)
+    #[arg(long, value_name = "NETWORK", value_delimiter = ',', conflicts_with = "id")]
+    from: Vec<String>,
+    /// Allow only rules whose ids start with this to be written at the node (repeatable). Nodes of a
+    /// group write no rules without it, and every rule with '*'
+    #[arg(long = "write", value_name = "PREFIX")]
+    write: Vec<String>,
+    /// How long the token is valid, up to a year [default: 1h, and 90d with --group]
+    #[arg(long)]
+    valid: Option<String>,
+    /// Revoke the certificate of a node that has this name already
+    #[arg(long)]
+    replace: bool,
+    #[command(flatten)]
+    client: FleetArguments,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct TokenArguments {
+    /// The person or the program: [a-z0-9-]{1,63}
+    name: Option<String>,
+    /// reader, writer, operator, or purger, which can only purge the cache and needs --host
+    #[arg(long, default_value = "reader")]
+    role: String,
+    /// The token can write only rules whose ids start with this (repeatable)
+    #[arg(long, value_name = "PREFIX")]
+    prefix: Vec<String>,
+    /// The token can write only rules for these hosts, such as '*.shop.example.com' (repeatable).
+    /// '*' also allows maintenance rules and rules without hosts. With --prefix alone, the token
+    /// can use any host that no rule outside the prefix names
+    #[arg(long, value_name = "HOST")]
+    host: Vec<String>,
+    /// The token can add to and use only these pools, such as prod/shop or 'prod/*' (repeatable).
+    /// With --prefix or --host and without this flag, the token has no pools
+    #[arg(long, value_name = "POOL")]
+    pool: Vec<String>,
+    /// How long the token is valid, up to a year
+    #[arg(long, default_value = "90d")]
+    valid: String,
+    /// Write the token to this file, which only its owner can read. Without NAME, create a shared
+    /// cluster token there, unless the file already has one
+    #[arg(long)]
+    out: Option<PathBuf>,
+    /// Print the token that commands use here, for curl, grpcurl or the dashboard
+    #[arg(long, conflicts_with_all = ["name", "out", "role", "prefix", "host", "pool", "valid"])]
+    show: bool,
+    #[command(flatten)]
+    client: FleetArguments,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RevokeArguments {
+    /// The node, person or program
+    #[arg(required_unless_present = "group")]
+    name: Option<String>,
+    /// Revoke the tokens and certificates of this group of nodes, and order the certificates of the
+    /// fleet anew
+    #[arg(long, value_name = "NAME", conflicts_with = "name")]
+    group: Option<String>,
+    /// Revoke only the tokens of the group: no node joins or renews with them, and running nodes go
+    /// on until their certificates expire
+    #[arg(long, conflicts_with = "name")]
+    tokens_only: bool,
+    /// Revoke the group even if the orchestrator knows none of its nodes
+    #[arg(long, conflicts_with = "name")]
+    force: bool,
+    #[command(flatten)]
+    client: FleetArguments,
+}
+
+/// `tradewind join-token`.
+pub(crate) async fn join_token(arguments: JoinTokenArguments) -> Result<(), Failure> {
+    let JoinTokenArguments { id, group, region, from, write, valid, replace, client } = arguments;
+    if let Some(group) = group {
+        let valid = duration(valid.as_deref().unwrap_or("90d"))?;
+        let connected = client.connect_to_write().await?;
+        groups::warn_of_other_region(&connected, &group, &region).await;
+        let may_drain =
+            write.iter().any(|prefix| prefix == "*" || DRAIN_PREFIX.starts_with(prefix.as_str()));
+        let request = GroupTokenRequest { group, region, from, write, valid };
+        let (token, expires) = connected.create_group_token(request).await?;
+        eprintln!(
+            "note: whoever has this token can join the fleet and gets the private keys of all its \
+             certificates; keep it in a store for secrets, not in user data or an image"
+        );
+        if may_drain {
+            eprintln!("note: whoever has this token can also drain every region");
+        } else {
+            eprintln!(
+                "note: to drain regions at these nodes while no orchestrator runs, the token needs \
+                 --write {DRAIN_PREFIX} (with the dot)"
+            );
+        }
+        return hand_out(token, expires, &client, None);
+    }
+    let valid = duration(valid.as_deref().unwrap_or("1h"))?;
+    let (name, role, hosts) = (id.unwrap_or_default(), "node".into(), Vec::new());
+    let request =
+        TokenRequest { name, role, region, write, hosts, pools: Vec::new(), valid, replace };
+    create(request, &client, None).await
+}
+
+/// `tradewind token`.
+pub(crate) async fn token(arguments: TokenArguments) -> Result<(), Failure> {
+    let TokenArguments { name, role, prefix, host, pool, valid, out, show, client } = arguments;
+    if show {
+        let missing = || Failure::failed("commands use no token here").next(GET_A_TOKEN);
+        let token = client.token()?.ok_or_else(missing)?;
+        return output::print(client.output, &json!({ "token": token }), || token);
+    }
+    match (name, out) {
+        (None, Some(out)) => token::create(&out),
+        (Some(_), _) if role == "node" => {
+            Err(Failure::usage("nodes join with another token")
+                .next("tradewind join-token --id NAME"))
+        }
+        (Some(name), out) => {
+            let (region, replace, valid) = (String::new(), false, duration(&valid)?);
+            let request = TokenRequest {
+                name,
+                role,
+                region,
+                write: prefix,
+                hosts: host,
+                pools: pool,
+                valid,
+                replace,
+            };
+            create(request, &client, out.as_deref()).await
+        }
+        (None, None) => Err(Failure::usage(
+            "give a name for a personal token, --out FILE for a new cluster token, or --show",
+        )),
+    }
+}
+
+async fn create(
+    request: TokenRequest,
+    client: &FleetArguments,
+    out: Option<&Path>,
+) -> Result<(), Failure> {
+    let (token, expires) = client.connect_to_write().await?.create_token(request).await?;
+    hand_out(token, expires, client, out)
+}
+
+/// Prints a new token, or writes it to a file.
+fn hand_out(
+    token: String,
+    expires: u64,
+    client: &FleetArguments,
+    out: Option<&Path>,
+) -> Result<(), Failure> {
+    warn_of_loopback(&token);
+    if let Some(out) = out {
+        return private_file::replace(out, token.as_bytes()).map_err(|error| {
+            Failure::failed(format!("{} cannot be written", out.display()))
+                .evidence(error.to_string())
+        });
+    }
+    let value = json!({ "token": token, "expires": output::time(expires) });
+    output::print(client.output, &value, || token)
+}
+
+/// Tells a person that a new token is of no use on another machine.
+fn warn_of_loopback(token: &str) {
+    let address = match JoinToken::parse(token) {
+        Some(token) => token.addresses().into_iter().next(),
+        None => Grant::parse(token).map(|grant| grant.address),
+    };
+    let address = address.and_then(|address| address.parse::<SocketAddr>().ok());
+    if let Some(address) = address
+        && address.ip().is_loopback()
+        && std::io::stderr().is_terminal()
+    {
+        eprintln!(
+            "warning: this token leads to {address}, which only this machine reaches; for other \
+             machines, restart the orchestrator or `tradewind serve` with --advertise HOST first"
+        );
+    }
+}
+
+/// `tradewind revoke`.
+pub(crate) async fn revoke(arguments: RevokeArguments) -> Result<(), Failure> {
+    let RevokeArguments { name, group, tokens_only, force, client } = arguments;
+    if let Some(group) = group {
+        return groups::revoke(&group, tokens_only, force, &client).await;
+    }
+    let name = name.unwrap_or_default();
+    let revoked = client.connect_to_write().await?.revoke(&name).await?;
+    if revoked.is_node {
+        say!("revoked the certificate of node {name}");
+    } else {
+        say!("revoked the tokens of {name}; there is no node of this name");
+    }
+    if revoked.certificates > 0 {
+        say!(
+            "replacing {} of the fleet, because the node had the keys; see `tradewind \
+             certificate list`",
+            plural(revoked.certificates, "certificate")
+        );
+    }
+    for line in exposure_warning(&revoked.uploads) {
+        say!("{line}");
+    }
+    if let Some(group) = NodeId::parse(&name).as_ref().and_then(GroupName::suggested_by) {
+        say!(
+            "if it joined with the token of a group, that token is still valid: tradewind revoke \
+             --group {group}"
+        );
+    }
+    if name == "local" {
+        say!("each orchestrator writes a new operator.token for the commands on its machine");
+    }
+    Ok(())
+}
+
+fn duration(text: &str) -> Result<std::time::Duration, Failure> {
+    let days = text.strip_suffix('d').and_then(|days| days.parse::<u64>().ok());
+    let days = days.map(|days| std::time::Duration::from_secs(days.saturating_mul(86_400)));
+    days.or_else(|| parse_duration(text).ok())
+        .ok_or_else(|| Failure::usage(format!("{text} is not a duration such as 1h or 90d")))
+}

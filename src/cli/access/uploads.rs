@@ -1,0 +1,283 @@
+//! `certificate put` and `certificate remove`, and how other commands show uploaded certificates.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use serde_json::{Value, json};
+use tradewind_model::certificate::MANUAL_SOURCE;
+use tradewind_model::plural::plural;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_platform::tls::certified_key::{CertificateError, CertificateFiles, UnusableFile};
+use tradewind_platform::tls::files::certificate_files;
+use tradewind_platform::tls::upload::CertificatePair;
+
+use crate::cli::connection::FleetArguments;
+use crate::console::client::{CertificateList, UploadRow};
+use crate::console::failure::Failure;
+use crate::console::output;
+
+#[derive(Debug, Args)]
+pub(crate) struct PutArguments {
+    /// A PEM file with the certificate and its issuers, or a directory of certbot or of a Kubernetes
+    /// secret. The key is in the same file, or beside it in a file of the same name that ends in .key
+    file: PathBuf,
+    /// The PEM file with the private key, if it has another name
+    #[arg(long, value_name = "FILE")]
+    key: Option<PathBuf>,
+    /// Serve the certificate only for this name (repeatable) [default: all its names]
+    #[arg(long = "name", value_name = "NAME")]
+    names: Vec<String>,
+    #[command(flatten)]
+    client: FleetArguments,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RemoveArguments {
+    /// The name, as `certificate list` shows it [default: all names of the uploads of --from]
+    #[arg(required_unless_present = "from")]
+    name: Option<String>,
+    /// Which certificate, if the name has several: the column FROM of `certificate list`. A text that
+    /// ends in a slash, such as kubernetes-secret/, stands for all sources that begin with it
+    #[arg(long, value_name = "SOURCE")]
+    from: Option<String>,
+    #[command(flatten)]
+    client: FleetArguments,
+}
+
+/// `tradewind certificate put`.
+pub(super) async fn put(arguments: &PutArguments) -> Result<(), Failure> {
+    let pair = read(&arguments.file, arguments.key.as_deref())?;
+    let mut names: Vec<String> = arguments.names.iter().map(|name| normal(name)).collect();
+    if names.is_empty() {
+        names.clone_from(&pair.names);
+    }
+    let client = arguments.client.connect_to_write().await?;
+    let changed = client.put_certificate(&pair.chain, &pair.key, &names, MANUAL_SOURCE).await?;
+    if pair.lacks_issuer() {
+        eprintln!(
+            "warning: the file has no certificate of the issuer; unless that is a root CA, many \
+             clients will refuse the connection, so upload the full chain"
+        );
+    }
+    let listed = client.certificates().await?;
+    let states = States::of(&listed);
+    let is_new = |row: &&UploadRow| row.source == MANUAL_SOURCE && names.contains(&row.name);
+    let rows: Vec<&UploadRow> = listed.uploads.iter().filter(is_new).collect();
+    let uploads: Vec<Value> = rows.iter().copied().map(row_json).collect();
+    let value = json!({ "uploads": uploads, "changed": changed });
+    output::print(arguments.client.output, &value, || {
+        output::lines(rows.iter().map(|row| {
+            let what = if changed.contains(&row.name) { "stored" } else { "unchanged" };
+            let line = format!("{}: {what}, valid until {}", row.name, output::time(row.expires));
+            let state = states.of_row(row);
+            if state.is_empty() { line } else { format!("{line}; {state}") }
+        }))
+    })
+}
+
+/// `tradewind certificate remove`.
+pub(super) async fn remove(arguments: &RemoveArguments) -> Result<(), Failure> {
+    let client = arguments.client.connect_to_write().await?;
+    let listed = client.certificates().await?;
+    let (name, from) = (arguments.name.as_deref().map(normal), arguments.from.as_deref());
+    let uploads = chosen_uploads(&listed, name.as_deref(), from)?;
+    for (source, names) in &uploads {
+        client.remove_uploads(source, names).await?;
+    }
+    if let Some(name) = name.as_ref().filter(|_| uploads.is_empty()) {
+        client.remove_certificate(name).await?;
+    }
+    let value = json!({ "name": arguments.name, "removed": true, "uploads": uploads });
+    output::print(arguments.client.output, &value, || {
+        let what = match &arguments.name {
+            Some(name) => format!("the certificate for {name}"),
+            None => {
+                plural(uploads.values().map(Vec::len).sum::<usize>(), "certificate").to_string()
+            }
+        };
+        let mut lines = vec![match from {
+            Some(from) => format!("nodes do not serve {what} from {from} any more"),
+            None => format!("nodes do not serve {what} any more"),
+        }];
+        if uploads.keys().any(|source| *source != MANUAL_SOURCE) {
+            let note = "a running `sync --secrets` uploads a Secret again while an object names it";
+            lines.push(note.to_owned());
+        }
+        output::lines(lines)
+    })
+}
+
+/// Refuses to renew a name that has only uploaded certificates.
+pub(super) fn check_renewable(listed: &CertificateList, name: &str) -> Result<(), Failure> {
+    let is_ordered = listed.ordered.iter().any(|row| row.name == name);
+    if is_ordered || !listed.uploads.iter().any(|row| row.name == name) {
+        return Ok(());
+    }
+    let cause =
+        format!("the fleet cannot renew the certificate for {name}, because it was uploaded");
+    Err(Failure::failed(cause).next(format!(
+        "renew its file or Secret, or order one by ACME: tradewind certificate add {name}"
+    )))
+}
+
+/// The rows of the uploads in the table of `certificate list`.
+pub(super) fn table_rows(listed: &CertificateList) -> Vec<Vec<String>> {
+    let states = States::of(listed);
+    let cells = |row: &UploadRow| {
+        let (expires, none) = (output::time(row.expires), "-".to_owned());
+        vec![row.name.clone(), row.source.clone(), expires, none.clone(), none, states.of_row(row)]
+    };
+    listed.uploads.iter().map(cells).collect()
+}
+
+pub(super) fn row_json(row: &UploadRow) -> Value {
+    json!({
+        "name": row.name,
+        "source": row.source,
+        "begins": output::time(row.begins),
+        "expires": output::time(row.expires),
+        "exposed": row.is_exposed,
+        "selfSigned": row.is_self_signed,
+    })
+}
+
+/// The lines with which `revoke` lists the uploads whose private keys are exposed.
+pub(super) fn exposure_warning(uploads: &[String]) -> Vec<String> {
+    if uploads.is_empty() {
+        return Vec::new();
+    }
+    let heading = "the private keys of these uploaded certificates are exposed, and the fleet cannot \
+                   replace them; issue them again with new keys, and revoke the old ones at their CA:";
+    [heading.to_owned()].into_iter().chain(uploads.iter().map(|it| format!("  {it}"))).collect()
+}
+
+/// Describes uploads in comparison with the other certificates of their names.
+struct States<'a> {
+    now: u64,
+    /// For each name, the preferred certificate of those that are valid now: whether it has an issuer,
+    /// its expiry and its source.
+    best: BTreeMap<&'a str, (bool, u64, &'a str)>,
+}
+
+impl<'a> States<'a> {
+    fn of(listed: &'a CertificateList) -> States<'a> {
+        let now = Clock::new().wall().0;
+        let ordered =
+            listed.ordered.iter().map(|it| (&it.name, it.begins, it.expires, true, "ACME"));
+        let uploads = listed
+            .uploads
+            .iter()
+            .map(|it| (&it.name, it.begins, it.expires, !it.is_self_signed, &*it.source));
+        let mut best: BTreeMap<&str, (bool, u64, &str)> = BTreeMap::new();
+        for (name, begins, expires, has_issuer, source) in ordered.chain(uploads) {
+            if (begins..expires).contains(&now) {
+                let known = best.entry(name).or_default();
+                *known = (has_issuer, expires, source).max(*known);
+            }
+        }
+        States { now, best }
+    }
+
+    /// Empty if nothing is special.
+    fn of_row(&self, row: &UploadRow) -> String {
+        let best = self.best.get(row.name.as_str());
+        let longer = best.filter(|it| (it.0, it.1) > (!row.is_self_signed, row.expires));
+        let parent = row.name.split_once('.').map(|(_, parent)| parent);
+        let wildcard = parent.and_then(|parent| self.best.get(format!("*.{parent}").as_str()));
+        let issued = best.into_iter().chain(wildcard).find(|it| it.0 && row.is_self_signed);
+        let mut parts = Vec::new();
+        if row.expires <= self.now {
+            parts.push("expired".to_owned());
+        } else if row.begins > self.now {
+            parts.push(format!("not valid before {}", output::time(row.begins)));
+        } else if let Some((.., source)) = issued {
+            parts.push(format!(
+                "not in use, because it is self-signed and the one from {source} is not"
+            ));
+        } else if let Some((.., source)) = longer {
+            parts.push(format!("not in use, because the one from {source} lasts longer"));
+        }
+        if row.digest.is_empty() {
+            parts.push("its key cannot be decrypted, so upload it again".to_owned());
+        }
+        if row.is_exposed {
+            parts.push("its private key may be exposed".to_owned());
+        }
+        parts.join("; ")
+    }
+}
+
+/// The names to remove, by their sources. None means that the ordered certificate of `name` is meant.
+fn chosen_uploads<'a>(
+    listed: &'a CertificateList,
+    name: Option<&str>,
+    from: Option<&str>,
+) -> Result<BTreeMap<&'a str, Vec<String>>, Failure> {
+    let is_chosen = |source: &str| {
+        from.is_none_or(|from| source == from || from.ends_with('/') && source.starts_with(from))
+    };
+    let mut uploads: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for row in listed.uploads.iter().filter(|row| name.is_none_or(|name| row.name == name)) {
+        if is_chosen(&row.source) {
+            uploads.entry(&row.source).or_default().push(row.name.clone());
+        }
+    }
+    let ordered = listed.ordered.iter().filter(|row| Some(row.name.as_str()) == name);
+    let origins = ordered.map(|row| row.origin.as_str()).filter(|origin| is_chosen(origin));
+    let sources: Vec<&str> = origins.chain(uploads.keys().copied()).collect();
+    match from {
+        Some(from) if sources.is_empty() => {
+            let of_name = name.map_or_else(String::new, |name| format!(" for {name}"));
+            let cause = format!("there is no certificate{of_name} from {from}");
+            Err(Failure::failed(cause).next("tradewind certificate list"))
+        }
+        None if sources.len() > 1 => {
+            let cause = format!(
+                "nothing was removed, because this name has {} certificates",
+                sources.len()
+            );
+            Err(Failure::usage(cause).next(format!("add --from {}", sources.join(", or --from "))))
+        }
+        _ => Ok(uploads),
+    }
+}
+
+/// Reads the one certificate of a file or a directory.
+fn read(path: &Path, key: Option<&Path>) -> Result<CertificatePair, Failure> {
+    let unusable = |file: UnusableFile| Failure::configuration(file.to_string());
+    let found = certificate_files(path);
+    let found = found.map_err(|why| unusable(CertificateError::Read(why).at(path)))?;
+    let file = match &found[..] {
+        [file] => file,
+        [] => return Err(unusable(CertificateError::NoCertificate(Vec::new()).at(path))),
+        [first, ..] => {
+            let cause = format!("{} has {} certificate files", path.display(), found.len());
+            let next =
+                format!("upload each by itself: tradewind certificate put {}", first.display());
+            return Err(Failure::usage(cause).next(next));
+        }
+    };
+    let files = match key {
+        Some(key) => CertificateFiles::read_with_key(file, key),
+        None => CertificateFiles::read(file).map_err(|why| why.at(file)),
+    };
+    CertificatePair::of_files(&files.map_err(unusable)?).map_err(|why| {
+        let next = match why {
+            CertificateError::NoKey => Some("or name the file with the key: --key FILE"),
+            CertificateError::NoCertificate(_) => {
+                Some("name the file with the certificate, and give a separate key with --key FILE")
+            }
+            _ => None,
+        };
+        let failure = unusable(why.at(file));
+        match next {
+            Some(next) => failure.next(next),
+            None => failure,
+        }
+    })
+}
+
+fn normal(name: &str) -> String {
+    name.trim_end_matches('.').to_ascii_lowercase()
+}

@@ -1,0 +1,257 @@
+//! `drain` and `undrain`: takes a region out of service with a rule, or passes a node on to `nodes`.
+//!
+//! The rule makes the `ready` rules of the region answer 503. It holds for nodes that restart or join
+//! later, and can be written at a node while no orchestrator is reachable.
+
+mod regions;
+
+use std::time::Duration;
+
+use http::Method;
+use serde_json::{Value, json};
+use tradewind_control::wire::rules::readiness;
+use tradewind_model::ids::RuleId;
+use tradewind_model::readiness::{READINESS_FORMAT, drain_rule_id};
+use tradewind_rules::wire::document::rule_data_from_json;
+
+use self::regions::Regions;
+use super::drain_arguments::{DrainArguments, SubjectArguments};
+use super::nodes;
+use crate::cli::rules::apply::print_written;
+use crate::cli::rules::commit::{Options, Wait, commit};
+use crate::cli::rules::differences::HeldRules;
+use crate::console::client::{Client, Fleet, Write};
+use crate::console::failure::Failure;
+use crate::console::http::Http;
+use crate::console::output::{Format, say};
+
+/// How long to wait until all nodes have the rule in force.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// A node refreshes its view of the fleet once a second, and only while somebody reads it.
+const NODE_REFRESH_TIME: Duration = Duration::from_millis(1_500);
+
+/// Where the rule of a drain is written.
+enum Destination {
+    Orchestrator(Box<Client>),
+    Node(Box<Http>),
+}
+
+/// `tradewind drain`.
+pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
+    let DrainArguments { subject, force } = arguments;
+    let Some(region) = &subject.region else { return subject.set_node_draining(true).await };
+    let destination = Destination::connect(subject).await?;
+    let held = destination.rules().await?;
+    let regions = Regions::new(&destination.fleet_document().await?, &drained(&held));
+    // Without an orchestrator, a node may know only the regions of its neighbours.
+    let is_at_node = matches!(destination, Destination::Node(_));
+    let region = match regions.find(region) {
+        Ok(known) => known,
+        Err(_) if is_at_node && *force => region,
+        Err(unknown) if is_at_node => {
+            return Err(
+                unknown.next("correct the name, or add --force if this node does not know it")
+            );
+        }
+        Err(unknown) => return Err(unknown),
+    };
+    if !force {
+        regions.check_another_serves(region)?;
+    }
+    let older_nodes = destination.older_nodes_warning(region).await?;
+    let mut data = json!({ "drain": { "region": region } });
+    let note = subject.note.note();
+    if !note.message().is_empty() {
+        data["drain"]["message"] = note.message().into();
+    }
+    let written = destination.write(rule_id(region)?, Some(data), subject).await;
+    // Before the warnings: an older orchestrator shows neither `ready` rules nor what its nodes know.
+    if let Some(too_old) = written.as_ref().err().and_then(older_orchestrator) {
+        return Err(too_old);
+    }
+    let has_ready_rule = warn_without_ready_rule(&held, region);
+    if let Some(warning) = older_nodes {
+        eprintln!("warning: {warning}");
+    }
+    written?;
+    if subject.client.fleet.output == Format::Table {
+        let effect = ": its ready rules answer 503, and kept connections end within a minute";
+        say!("region {region} is drained{}", if has_ready_rule { effect } else { "" });
+        let flags = subject.client.node_flags();
+        say!("the requests that still arrive: tradewind status{flags}");
+        say!("to put it back: tradewind undrain --region {region}{flags}");
+    }
+    Ok(())
+}
+
+/// `tradewind undrain`.
+pub(crate) async fn undrain(subject: &SubjectArguments) -> Result<(), Failure> {
+    let Some(region) = &subject.region else { return subject.set_node_draining(false).await };
+    let destination = Destination::connect(subject).await?;
+    let drained = drained(&destination.rules().await?);
+    if !drained.iter().any(|name| name.eq_ignore_ascii_case(region)) {
+        let list = if drained.is_empty() { "none".to_owned() } else { drained.join(", ") };
+        return Err(Failure::failed(format!("region {region} is not drained"))
+            .evidence(format!("drained regions: {list}")));
+    }
+    destination.write(rule_id(region)?, None, subject).await?;
+    if subject.client.fleet.output == Format::Table {
+        say!("region {region} is in service");
+    }
+    Ok(())
+}
+
+/// The drained regions for `status -o json`, with the requests a second that still arrive in each.
+pub(super) async fn status(client: &Client, fleet: &Fleet) -> Result<Vec<Value>, Failure> {
+    if !fleet.problems.iter().any(|problem| problem.kind.as_deref() == Some("region_drained")) {
+        return Ok(Vec::new());
+    }
+    let document = client.fleet_document().await?;
+    let regions = document["regions"].as_array().into_iter().flatten();
+    let rows = regions.filter(|region| region["drained"].is_object()).map(|region| {
+        let mut row = region["drained"].clone();
+        row["region"] = region["name"].clone();
+        row["requestsPerSecond"] = region["requestsPerSecond"].clone();
+        row
+    });
+    Ok(rows.collect())
+}
+
+impl SubjectArguments {
+    async fn set_node_draining(&self, draining: bool) -> Result<(), Failure> {
+        let name = self.name.as_deref().unwrap_or_default();
+        if self.client.has_node_flag() {
+            let cause = "--node goes with --region: an orchestrator drains a single node";
+            return Err(Failure::usage(cause).next("leave out --node"));
+        }
+        nodes::drain(name, &self.client.fleet, draining).await
+    }
+}
+
+impl Destination {
+    async fn connect(subject: &SubjectArguments) -> Result<Destination, Failure> {
+        if let Some(node) = subject.client.node_to_write().await? {
+            return Ok(Destination::Node(Box::new(node)));
+        }
+        let client = subject.client.fleet.connect_to_write().await.map_err(|failure| {
+            if failure.is_usage() {
+                return failure;
+            }
+            failure.next("write it at a node instead: add --node http://HOST:7500")
+        })?;
+        Ok(Destination::Orchestrator(Box::new(client.with_note(subject.note.note()))))
+    }
+
+    async fn rules(&self) -> Result<HeldRules, Failure> {
+        match self {
+            Destination::Orchestrator(client) => HeldRules::of_orchestrator(client).await,
+            Destination::Node(node) => HeldRules::of_node(node).await,
+        }
+    }
+
+    async fn fleet_document(&self) -> Result<Value, Failure> {
+        match self {
+            Destination::Orchestrator(client) => client.fleet_document().await,
+            Destination::Node(node) => {
+                node.get("/v1/fleet").await?;
+                tokio::time::sleep(NODE_REFRESH_TIME).await;
+                node.get("/v1/fleet").await
+            }
+        }
+    }
+
+    /// Says what the rejection of the rule by nodes of earlier releases means for the drain.
+    async fn older_nodes_warning(&self, region: &str) -> Result<Option<String>, Failure> {
+        let Destination::Orchestrator(client) = self else { return Ok(None) };
+        let mut older = client.nodes().await?.nodes;
+        older.retain(|node| node.connected && node.rule_format < READINESS_FORMAT);
+        let inside = older.iter().filter(|node| node.region.eq_ignore_ascii_case(region));
+        let inside: Vec<&str> = inside.map(|node| node.node.as_str()).collect();
+        if !inside.is_empty() {
+            return Ok(Some(format!(
+                "the release of {} is too old for a drain, so clients may keep coming there; update \
+                 these nodes, or remove their addresses from DNS by hand",
+                inside.join(", ")
+            )));
+        }
+        Ok((!older.is_empty()).then(|| {
+            format!(
+                "older nodes in other regions reject the rule; that does not affect the drain of \
+                 {region}"
+            )
+        }))
+    }
+
+    /// Writes the rule, or deletes it if there is no data.
+    async fn write(
+        &self,
+        id: RuleId,
+        data: Option<Value>,
+        subject: &SubjectArguments,
+    ) -> Result<(), Failure> {
+        let format = subject.client.fleet.output;
+        match self {
+            Destination::Orchestrator(client) => {
+                let rule = data.map(|data| rule_data_from_json(id.as_str(), &data)).transpose();
+                let rule = rule.map_err(|problems| Failure::configuration(problems.to_string()))?;
+                let wait = Some(Wait { share: 1.0, time: Some(PROPAGATION_TIMEOUT) });
+                let options = Options { format, dry_run: false, wait, staging: None };
+                commit(client, &[Write::new(id, rule.map(|rule| rule.data))], options).await
+            }
+            Destination::Node(node) => {
+                let method = if data.is_some() { Method::POST } else { Method::DELETE };
+                let body = data.map(|data| json!({ "data": data }));
+                let (path, headers) = (format!("/v1/configuration/{id}"), subject.note.headers());
+                print_written(&node.json_with(method, &path, body.as_ref(), headers).await?, format)
+            }
+        }
+    }
+}
+
+/// The advice for a write that an orchestrator has refused because it does not know the field `drain`.
+fn older_orchestrator(failure: &Failure) -> Option<Failure> {
+    failure.summary().contains("there is no field with the number").then(|| {
+        Failure::failed("no region was drained: the orchestrator is of a release without drains")
+            .next("upgrade all orchestrators first")
+    })
+}
+
+fn rule_id(region: &str) -> Result<RuleId, Failure> {
+    drain_rule_id(region).ok_or_else(|| {
+        Failure::usage(format!("rules cannot name the region {region:?}"))
+            .next("drain its nodes one by one: tradewind drain NODE")
+    })
+}
+
+/// The names of the drained regions.
+fn drained(held: &HeldRules) -> Vec<String> {
+    held.iter().filter_map(|(id, data)| Some(readiness::drain(id, data)?.region)).collect()
+}
+
+/// Warns unless a `ready` rule applies in the region, and returns whether one does.
+fn warn_without_ready_rule(held: &HeldRules, region: &str) -> bool {
+    let mut rules = held.iter().filter_map(|(id, data)| readiness::ready_rule(id, data));
+    let applies = rules.any(|rule| rule.nodes.selects(region, &rule.nodes.labels));
+    if !applies {
+        eprintln!(
+            "warning: no ready rule applies in region {region}, so the drain moves no client; write \
+             one, and point the health checks of DNS or BGP at it (docs/reference/rules.md#ready)"
+        );
+    }
+    applies
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unknown_field_leads_to_the_advice_to_upgrade() {
+        let is_older = |evidence: &str| {
+            let failure = Failure::failed("the rules were not applied").evidence(evidence);
+            older_orchestrator(&failure).is_some()
+        };
+        assert!(is_older("unknown_key: there is no field with the number 17 here"));
+        assert!(!is_older("writer may not write rule tradewind.drain.sin"));
+    }
+}

@@ -1,0 +1,97 @@
+//! `latency`, `neighbours` and `healthcheck`: one node, over its peer port.
+
+use http::{Method, StatusCode};
+use serde_json::Value;
+
+use crate::cli::connection::ClientArguments;
+use crate::cli::json::{list, word};
+use crate::console::escape::one_line;
+use crate::console::failure::Failure;
+use crate::console::http::Http;
+use crate::console::output::{self, say};
+use crate::console::propagation::span;
+
+/// `tradewind latency --node URL`.
+pub(crate) async fn latency(client: &ClientArguments) -> Result<(), Failure> {
+    let value = client.any_node().await?.get("/v1/latency-info").await?;
+    output::print(client.fleet.output, &value, || {
+        let ms = |of: &Value, name: &str| {
+            of[name].as_f64().map_or("-".to_string(), |ms| format!("{ms:.1} ms"))
+        };
+        let targets = value["targets"].as_object().into_iter().flatten();
+        let rows = targets.clone().flat_map(|(target, row)| {
+            let own = vec![
+                target.clone(),
+                ms(row, "latencyMs"),
+                ms(row, "netMs"),
+                ms(row, "svcMs"),
+                row["ageMs"].as_u64().map_or("-".to_string(), span),
+                word(row, "source"),
+            ];
+            let addresses = list(&row["addresses"]).iter().map(|one| {
+                let address = format!("  {} ({})", word(one, "address"), word(one, "state"));
+                let [net, server, age, source] = std::array::from_fn(|_| String::new());
+                vec![address, ms(one, "latencyMs"), net, server, age, source]
+            });
+            std::iter::once(own).chain(addresses).collect::<Vec<_>>()
+        });
+        let heading = ["TARGET", "LATENCY", "NETWORK", "SERVER", "AGE", "SOURCE"];
+        let mut text = output::table(&heading, rows.collect());
+        for (target, row) in targets {
+            if let Some(why) = row["handicap"].as_str() {
+                let (target, why) = (one_line(target), one_line(why));
+                text.push_str(&format!("\n{target} costs more than its distance: {why}"));
+            }
+        }
+        text
+    })
+}
+
+/// `tradewind neighbours NODE`.
+pub(crate) async fn neighbours(
+    name: Option<&str>,
+    client: &ClientArguments,
+) -> Result<(), Failure> {
+    let node = match name {
+        None => client.any_node().await?,
+        Some(name) => client.fleet.node_at(name).await?,
+    };
+    let value = node.get("/v1/neighbours").await?;
+    output::print(client.fleet.output, &value, || {
+        let rows = list(&value).iter().map(|one| {
+            let rtt = one["rttMs"].as_f64().map_or("-".to_string(), |ms| format!("{ms:.1} ms"));
+            let [node, region, kind, address] =
+                ["node", "region", "kind", "address"].map(|name| word(one, name));
+            vec![node, region, kind, rtt, address]
+        });
+        output::table(&["NODE", "REGION", "KIND", "RTT", "ADDRESS"], rows.collect())
+    })
+}
+
+/// `tradewind healthcheck`: a node's readiness by default, or an orchestrator's.
+pub(crate) async fn healthcheck(
+    node: Option<&str>,
+    orchestrator: Option<&str>,
+) -> Result<(), Failure> {
+    // `--orchestrator` is a flag, `node` may come from TRADEWIND_NODE.
+    let asked: Vec<&str> = match (node, orchestrator) {
+        (_, Some(orchestrator)) => vec![orchestrator],
+        (Some(node), None) => vec![node],
+        (None, None) => vec!["http://127.0.0.1:7500", "http://127.0.0.1:7401"],
+    };
+    let mut last = Failure::failed("no URL was given");
+    for url in asked {
+        match Http::new(url, None).call(Method::GET, "/readyz", None).await {
+            Ok(answer) if answer.status == StatusCode::OK => {
+                say!("ready");
+                return Ok(());
+            }
+            Ok(answer) => {
+                let why = String::from_utf8_lossy(&answer.body).trim_end().to_string();
+                return Err(Failure::failed(format!("{url} is not ready")).evidence(why));
+            }
+            Err(failure) => last = failure,
+        }
+    }
+    Err(last)
+}

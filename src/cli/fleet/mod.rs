@@ -1,0 +1,10 @@
+//! The commands that watch and operate a running fleet.
+
+pub(super) mod drain;
+pub(super) mod drain_arguments;
+pub(super) mod inspect;
+pub(super) mod nodes;
+pub(super) mod purge;
+pub(super) mod status;
+pub(super) mod tap;
+pub(super) mod top;

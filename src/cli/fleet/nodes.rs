@@ -1,0 +1,51 @@
+//! `drain`, `undrain` and `forget`: single nodes, through their orchestrator.
+
+use clap::Args;
+use serde_json::json;
+
+use crate::cli::access::groups;
+use crate::cli::completion;
+use crate::cli::connection::FleetArguments;
+use crate::console::failure::Failure;
+use crate::console::output;
+
+#[derive(Debug, Args)]
+pub(crate) struct ForgetArguments {
+    /// The name of the node
+    #[arg(add = completion::nodes(), required_unless_present = "group")]
+    pub(crate) name: Option<String>,
+    /// Remove the nodes that this group has lost. This revokes nothing
+    #[arg(long, value_name = "NAME", conflicts_with = "name")]
+    pub(crate) group: Option<String>,
+    #[command(flatten)]
+    pub(crate) client: FleetArguments,
+}
+
+/// `tradewind drain NODE` and `tradewind undrain NODE`.
+pub(crate) async fn drain(
+    name: &str,
+    client: &FleetArguments,
+    draining: bool,
+) -> Result<(), Failure> {
+    client.connect_to_write().await?.set_draining(name, draining).await?;
+    let value = json!({ "node": name, "draining": draining });
+    output::print(client.output, &value, || match draining {
+        true => format!(
+            "{name} is out of service: its readiness probe fails, and it serves on; to put it back: \
+             tradewind undrain {name}"
+        ),
+        false => format!("{name} is in service"),
+    })
+}
+
+/// `tradewind forget NODE` and `tradewind forget --group NAME`.
+pub(crate) async fn forget(arguments: &ForgetArguments) -> Result<(), Failure> {
+    let ForgetArguments { name, group, client } = arguments;
+    if let Some(group) = group {
+        return groups::forget(group, client).await;
+    }
+    let name = name.as_deref().unwrap_or_default();
+    client.connect_to_write().await?.forget(name).await?;
+    let value = json!({ "node": name, "forgotten": true });
+    output::print(client.output, &value, || format!("{name} is forgotten"))
+}

@@ -1,0 +1,186 @@
+//! `tradewind purge`: removes responses from the caches of all nodes, and lists recent purges.
+
+use clap::Args;
+use http::Method;
+use serde_json::{Value, json};
+use tradewind_control::wire::purges::request::PurgeFields;
+use tradewind_model::plural::plural;
+use tradewind_rules::schema::quantity::parse_duration;
+
+use crate::cli::author::login;
+use crate::cli::connection::ClientArguments;
+use crate::cli::json::word;
+use crate::console::failure::Failure;
+use crate::console::output;
+
+/// The next step if the orchestrator does not take a purge.
+const AT_A_NODE: &str = "purge at any node instead: add --node http://HOST:7500";
+
+#[derive(Debug, Args)]
+pub(crate) struct PurgeArguments {
+    /// Purge these URLs, for all schemes, ports and variants. A URL without a query covers all its
+    /// queries
+    #[arg(value_name = "URL")]
+    urls: Vec<String>,
+    /// The host for --prefix, --tag and --all, such as shop.example.com or '*.example.com'. '*' is
+    /// every host that your token may purge (repeatable)
+    #[arg(long, value_name = "HOST")]
+    host: Vec<String>,
+    /// Purge this path and everything below it, by whole segments (repeatable)
+    #[arg(long, value_name = "PATH")]
+    prefix: Vec<String>,
+    /// Purge the responses with this tag in Cache-Groups, Surrogate-Key or Cache-Tag (repeatable)
+    #[arg(long)]
+    tag: Vec<String>,
+    /// Purge all responses of the hosts
+    #[arg(long)]
+    all: bool,
+    /// Make the responses stale instead of removing them, so that they can still be revalidated and
+    /// can answer when the targets fail
+    #[arg(long)]
+    soft: bool,
+    /// Wait until all connected nodes have applied the purge; exit code 3 if some have not in time
+    #[arg(long)]
+    wait: bool,
+    /// How long to wait, up to 25s [default: 20s]
+    #[arg(long, requires = "wait")]
+    timeout: Option<String>,
+    /// Show the last 100 purges
+    #[arg(long, conflicts_with_all = ["urls", "host", "prefix", "tag", "all", "soft", "wait"])]
+    list: bool,
+    /// The author of the purge [default: your user name and this machine, such as anna@laptop]
+    #[arg(long, env = "TRADEWIND_AUTHOR", value_name = "NAME")]
+    author: Option<String>,
+    #[command(flatten)]
+    client: ClientArguments,
+}
+
+pub(crate) async fn run(arguments: &PurgeArguments) -> Result<(), Failure> {
+    let client = &arguments.client;
+    if arguments.list {
+        return list(client).await;
+    }
+    let fields = arguments.fields()?;
+    let request = fields.parse().map_err(|invalid| {
+        Failure::usage(invalid.to_string()).next(
+            "tradewind purge URL, or tradewind purge --host HOST with --prefix PATH, --tag TAG or --all",
+        )
+    })?;
+    let answer = match client.node_to_write().await? {
+        Some(node) => node.json(Method::POST, "/v1/purge", Some(&json!(fields))).await?,
+        None => {
+            let orchestrator = client.fleet.connect_to_write().await.map_err(suggest_node)?;
+            orchestrator.purge(fields).await.map_err(|failure| failure.or_next(AT_A_NODE))?.json()
+        }
+    };
+    output::print(client.fleet.output, &answer, || summary(request.purges.len(), &answer))?;
+    for tag in arguments.tag.iter().filter(|tag| tag.contains([',', ' '])) {
+        eprintln!("warning: {tag:?} was purged as one tag; repeat --tag to purge several");
+    }
+    for warning in texts(&answer["warnings"]) {
+        eprintln!("warning: {warning}");
+    }
+    let progress = &answer["progress"];
+    if progress["complete"] == false {
+        let cause = format!("{} did not confirm the purge in time", nodes(progress, "waiting"));
+        return Err(Failure::not_met(cause).next(
+            "the purge is still on its way to them; see `tradewind status` for their state",
+        ));
+    }
+    Ok(())
+}
+
+impl PurgeArguments {
+    fn fields(&self) -> Result<PurgeFields, Failure> {
+        let timeout = self.timeout.as_deref().map(parse_duration).transpose();
+        let timeout =
+            timeout.map_err(|flaw| Failure::usage(format!("--timeout: {}", flaw.detail)))?;
+        // 0 stands for the default.
+        let timeout_ms = timeout.map_or(0, |timeout| timeout.as_millis().max(1));
+        Ok(PurgeFields {
+            urls: self.urls.clone(),
+            hosts: self.host.clone(),
+            prefixes: self.prefix.clone(),
+            tags: self.tag.clone(),
+            all: self.all,
+            soft: self.soft,
+            wait: self.wait,
+            timeout_ms: u32::try_from(timeout_ms).unwrap_or(u32::MAX),
+            author: self.author.clone().unwrap_or_else(login),
+        })
+    }
+}
+
+fn suggest_node(failure: Failure) -> Failure {
+    if failure.is_usage() {
+        return failure;
+    }
+    failure.next(AT_A_NODE)
+}
+
+fn summary(purges: usize, answer: &Value) -> String {
+    let issued = format!("issued {}", plural(purges, "purge"));
+    let progress = &answer["progress"];
+    let Some(applied) = progress["applied"].as_u64() else { return issued };
+    let mut lines = vec![format!("{issued}; applied at {}", plural(applied, "node"))];
+    let count = |key: &str| progress[key].as_u64().unwrap_or_default();
+    if progress["byNeighbours"] == true {
+        let found = applied + count("waiting") + count("absent") + count("withoutCache");
+        let found = plural(found, "node");
+        lines.push(format!("no orchestrator took part: found {found} by following neighbours"));
+    }
+    if count("withoutCache") > 0 {
+        let older = plural(count("withoutCache"), "node");
+        lines.push(format!("skipped {older} of an earlier release, which has no cache"));
+    }
+    if count("absent") > 0 {
+        lines.push(format!("not reachable, and purged on return: {}", nodes(progress, "absent")));
+    }
+    output::lines(lines)
+}
+
+/// Such as `2 nodes (fra1, sin1)`.
+fn nodes(progress: &Value, state: &str) -> String {
+    const MAX_NAMES: usize = 20;
+    let count = progress[state].as_u64().unwrap_or_default();
+    let mut names = texts(&progress[format!("{state}Nodes").as_str()]);
+    if count > MAX_NAMES as u64 {
+        names.truncate(MAX_NAMES);
+        names.push("...");
+    }
+    format!("{} ({})", plural(count, "node"), names.join(", "))
+}
+
+async fn list(client: &ClientArguments) -> Result<(), Failure> {
+    let purges = match client.node().await? {
+        Some(node) => node.get("/v1/purges").await?["purges"].take(),
+        None => client.connect_or_name_nodes("purge --list").await?.purges().await?,
+    };
+    output::print(client.fleet.output, &json!({ "purges": purges }), || {
+        let rows = purges.as_array().into_iter().flatten().map(row);
+        let rows: Vec<Vec<String>> = rows.collect();
+        if rows.is_empty() {
+            return "no recent purges".to_owned();
+        }
+        output::table(&["TIME", "HOSTS", "PURGE", "RULES", "AUTHOR", "NODE"], rows)
+    })
+}
+
+fn row(purge: &Value) -> Vec<String> {
+    let hosts = texts(&purge["hosts"]).join(", ");
+    let soft = if purge["soft"] == true { "soft: " } else { "" };
+    let text = |key: &str| purge[key].as_str().unwrap_or_default().to_owned();
+    let rules = texts(&purge["rulePrefixes"]).into_iter().map(|prefix| format!("{prefix}*"));
+    vec![
+        output::time(purge["at"].as_u64().unwrap_or_default()),
+        if hosts.is_empty() { "*".to_owned() } else { hosts },
+        format!("{soft}{} {}", word(purge, "kind"), text("value")).trim_end().to_owned(),
+        rules.collect::<Vec<_>>().join(", "),
+        text("author"),
+        text("node"),
+    ]
+}
+
+fn texts(list: &Value) -> Vec<&str> {
+    list.as_array().into_iter().flatten().filter_map(Value::as_str).collect()
+}

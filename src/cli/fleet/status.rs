@@ -1,0 +1,195 @@
+//! `status`, `propagation` and `check`: the fleet as the orchestrator sees it.
+
+use clap::Args;
+use serde_json::json;
+use tradewind_model::plural::plural;
+use tradewind_rules::wire::yaml::to_yaml;
+
+use crate::cli::access::groups;
+use crate::cli::connection::{ClientArguments, FleetArguments};
+use crate::console::client::{Fleet, NodeRow, Problem};
+use crate::console::escape::one_line;
+use crate::console::failure::Failure;
+use crate::console::output::{self, Format, say};
+use crate::console::propagation::{ago, propagation_text};
+
+#[derive(Debug, Args)]
+pub(crate) struct StatusArguments {
+    /// List every node of each group, not only those that need attention
+    #[arg(long)]
+    pub(crate) all: bool,
+    #[command(flatten)]
+    pub(crate) client: ClientArguments,
+}
+
+/// `tradewind status`.
+pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), Failure> {
+    let StatusArguments { all, client } = arguments;
+    if let Some(node) = client.node().await? {
+        let value = node.node_status().await?;
+        let known = match value["notFollowing"].is_null() && value["feed"] != "lost" {
+            true => None,
+            false => node.get("/v1/fleet").await.ok(),
+        };
+        return output::print(client.fleet.output, &value, || {
+            let text = to_yaml(&value).unwrap_or_else(|_| value.to_string());
+            // Nobody else tells of the others.
+            let known = known.map(|known| fleet_text(&Fleet::of_node(&known), *all) + "\n\n");
+            known.unwrap_or_default() + &text
+        });
+    }
+    let orchestrator = client.connect_or_name_nodes("status").await?;
+    let fleet = orchestrator.nodes().await?;
+    let value = json!({
+        "epoch": fleet.epoch,
+        "revision": fleet.revision,
+        "fenced": fleet.fenced,
+        "nodes": fleet.nodes,
+        "groups": fleet.groups,
+        "problems": fleet.problems,
+        "drainedRegions": super::drain::status(&orchestrator, &fleet).await?,
+    });
+    output::print(client.fleet.output, &value, || fleet_text(&fleet, *all))
+}
+
+/// The tables, where the fleet is, and what needs attention; with `all` every node of each group.
+fn fleet_text(fleet: &Fleet, all: bool) -> String {
+    let unless_none = |count: u64, unit: &str| match count {
+        0 => "-".to_string(),
+        count => format!("{count}{unit}"),
+    };
+    let rows = fleet.nodes.iter().filter(|node| all || !node.is_summarised()).map(|node| {
+        let seen = match node.last_seen_ms {
+            ms if node.connected && ms < JUST_NOW_MS => "now".to_string(),
+            ms => ago(ms),
+        };
+        vec![
+            node.node.clone(),
+            node.region.clone(),
+            node.state.clone(),
+            node.active_revision.map_or("-".to_string(), |at| at.to_string()),
+            unless_none(node.behind_ms, " ms"),
+            unless_none(node.rejected.len() as u64, ""),
+            unless_none(node.overrides, ""),
+            unless_none(node.requests, ""),
+            seen,
+            node.program_version.clone(),
+            node.relay_address.clone(),
+        ]
+    });
+    let heading = [
+        "NODE",
+        "REGION",
+        "STATE",
+        "REVISION",
+        "BEHIND",
+        "REJECTED",
+        "OVERRIDES",
+        "REQUESTS",
+        "SEEN",
+        "VERSION",
+        "RELAY",
+    ];
+    let rows: Vec<Vec<String>> = rows.collect();
+    let mut tables = Vec::new();
+    if !rows.is_empty() || fleet.groups.is_empty() {
+        tables.push(output::table(&heading, rows));
+    }
+    if !fleet.groups.is_empty() {
+        tables.push(groups::table(&fleet.groups));
+    }
+    let mut text = tables.join("\n\n");
+    text.push_str(&format!("\n\nthe rules are at revision {}", fleet.revision));
+    if fleet.epoch > 1 {
+        text.push_str(&format!(" of epoch {}", fleet.epoch));
+    }
+    if !fleet.fenced.is_empty() {
+        text.push_str(&format!("\nFENCED: {}", one_line(&fleet.fenced)));
+    }
+    for problem in &fleet.problems {
+        text.push_str(&format!("\n{}: {}", problem.severity, problem_line(problem)));
+    }
+    text
+}
+
+/// A problem and the next step; what nodes and rules say in it cannot add lines.
+fn problem_line(problem: &Problem) -> String {
+    let text = one_line(&problem.text);
+    match &problem.next {
+        None => text.into_owned(),
+        Some(next) => format!("{text}\n  next: {}", one_line(next)),
+    }
+}
+
+/// `tradewind propagation [RULE]`.
+pub(crate) async fn propagation(
+    rule: Option<&str>,
+    client: &FleetArguments,
+) -> Result<(), Failure> {
+    let state = client.connect().await?.propagation(0, rule.unwrap_or_default()).await?;
+    output::print(client.output, &json!(state), || {
+        format!("revision   {}\n{}", state.revision, propagation_text(&state))
+    })
+}
+
+/// `tradewind check`.
+pub(crate) async fn check(client: &ClientArguments) -> Result<(), Failure> {
+    let fleet = match client.node().await? {
+        Some(node) => Fleet::of_node(&node.get("/v1/fleet").await?),
+        None => client.connect_or_name_nodes("check").await?.nodes().await?,
+    };
+    let format = client.fleet.output;
+    let of = |severity: &'static str| {
+        fleet.problems.iter().filter(move |problem| problem.severity == severity)
+    };
+    let wrong: Vec<&Problem> = of("error").collect();
+    let nodes = fleet.nodes.iter().filter(|node| !node.is_lost()).count();
+    let revision = fleet.revision;
+    if format != Format::Table {
+        let texts: Vec<&str> = wrong.iter().map(|problem| problem.text.as_str()).collect();
+        let (notices, details) = (&fleet.notices, &fleet.problems);
+        let value = json!({
+            "nodes": nodes, "problems": texts, "notices": notices, "details": details,
+        });
+        output::print(format, &value, String::new)?;
+    } else {
+        for warning in of("warning") {
+            say!("warning: {}", problem_line(warning));
+        }
+        if wrong.is_empty() {
+            say!("{}", summary(&fleet.nodes, revision, of("warning").count()));
+        }
+        for notice in &fleet.notices {
+            say!("notice: {}", one_line(notice));
+        }
+    }
+    if wrong.is_empty() {
+        return Ok(());
+    }
+    let noun = if wrong.len() == 1 { "problem" } else { "problems" };
+    let lines: Vec<String> = wrong.iter().map(|problem| problem_line(problem)).collect();
+    Err(Failure::not_met(format!("{} {noun}", wrong.len()))
+        .evidence(lines.join("\n"))
+        .next("tradewind status"))
+}
+
+/// `9 nodes, all well at revision 48 (1 draining, 2 shut down)`.
+fn summary(nodes: &[NodeRow], revision: u64, warnings: usize) -> String {
+    let apart = [("draining", "draining"), ("shut_down", "shut down")];
+    let counts = apart.map(|(state, shown)| {
+        let count = nodes.iter().filter(|node| node.state == state).count();
+        (count > 0).then(|| format!("{count} {shown}"))
+    });
+    let counts: Vec<String> = counts.into_iter().flatten().collect();
+    let apart = if counts.is_empty() { String::new() } else { format!(" ({})", counts.join(", ")) };
+    let well = match warnings {
+        0 => "all well".to_string(),
+        1 => "no errors, 1 warning,".to_string(),
+        more => format!("no errors, {more} warnings,"),
+    };
+    let nodes = plural(nodes.iter().filter(|node| !node.is_lost()).count(), "node");
+    format!("{nodes}, {well} at revision {revision}{apart}")
+}
+
+/// Nodes report once a second.
+const JUST_NOW_MS: u64 = 2_500;

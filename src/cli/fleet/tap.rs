@@ -1,0 +1,174 @@
+//! `tradewind tap`: requests of the fleet as they pass.
+
+use clap::Args;
+use serde_json::Value;
+use tokio::sync::mpsc;
+use tradewind_model::network::Network;
+
+use crate::cli::completion;
+use crate::cli::connection::ClientArguments;
+use crate::cli::json::{encode, word};
+use crate::console::escape::one_line;
+use crate::console::failure::Failure;
+use crate::console::output::{self, Format, say};
+
+#[derive(Debug, Args)]
+pub(crate) struct TapArguments {
+    /// Only requests that this rule took, or that this rule or site refused
+    #[arg(long, add = completion::rules())]
+    rule: Option<String>,
+    /// Only requests for this host
+    #[arg(long)]
+    host: Option<String>,
+    /// Only requests of this client address or network, such as 203.0.113.7 or 10.0.0.0/8
+    #[arg(long = "client", value_name = "ADDRESS", value_parser = network)]
+    client_network: Option<Network>,
+    /// Only responses with this status, such as 404 or 5xx
+    #[arg(long)]
+    status: Option<String>,
+    /// The maximum number of requests to show each second
+    #[arg(long, default_value_t = 20)]
+    rate: usize,
+    #[command(flatten)]
+    client: ClientArguments,
+}
+
+/// Shows requests until Ctrl-C.
+pub(crate) async fn run(arguments: &TapArguments) -> Result<(), Failure> {
+    let nodes = arguments.client.nodes(NODES).await?;
+    let mut path = format!("/v1/requests?rate={}", arguments.rate.div_ceil(nodes.len()));
+    let client = arguments.client_network.map(|network| network.to_string());
+    let filters = [
+        ("rule", &arguments.rule),
+        ("host", &arguments.host),
+        ("client", &client),
+        ("status", &arguments.status),
+    ];
+    for (name, value) in filters {
+        if let Some(value) = value {
+            path.push_str(&format!("&{name}={}", encode(value)));
+        }
+    }
+    let (requests, mut received) = mpsc::channel(WAITING);
+    let mut following = tokio::task::JoinSet::new();
+    for (name, node) in nodes {
+        let (requests, path) = (requests.clone(), path.clone());
+        following.spawn(async move {
+            let handle = |mut request: Value| {
+                request["node"] = name.clone().into();
+                // Whoever reads slowly misses some.
+                let _ = requests.try_send(request);
+            };
+            let ended = node.events(&path, handle).await;
+            ended.err().map(|failure| (name, failure))
+        });
+    }
+    drop(requests);
+    let mut last = Failure::failed("the nodes have ended");
+    loop {
+        tokio::select! {
+            Some(request) = received.recv() => show(&request, arguments.client.fleet.output)?,
+            Some(ended) = following.join_next() => {
+                if let Ok(Some((node, failure))) = ended {
+                    eprintln!("{node}: {}", one_line(failure.reason()));
+                    last = failure;
+                }
+            }
+            else => return Err(last),
+        }
+    }
+}
+
+fn network(text: &str) -> Result<Network, &'static str> {
+    Network::parse(text)
+        .ok_or("expected an address or a network, such as 203.0.113.7 or 10.0.0.0/8")
+}
+
+/// A line per request; YAML as a stream of documents.
+fn show(request: &Value, format: Format) -> Result<(), Failure> {
+    match format {
+        Format::Json => say!("{request}"),
+        Format::Yaml => {
+            say!("---");
+            output::print(format, request, String::new)?;
+        }
+        Format::Table => {
+            let width = output::terminal().map_or(usize::MAX, |(columns, _)| columns.into());
+            say!("{}", line(request).chars().take(width).collect::<String>());
+        }
+    }
+    Ok(())
+}
+
+fn line(request: &Value) -> String {
+    let node = word(request, "node");
+    if let Some(skipped) = request["skipped"].as_u64() {
+        return one_line(&format!("{node}: {skipped} more requests")).into_owned();
+    }
+    let time = word(request, "time");
+    let time = time.get(11..19).unwrap_or_default();
+    let [method, host, path, rule] =
+        ["method", "host", "path", "rule"].map(|name| word(request, name));
+    let (status, ms) = (&request["status"], request["duration_ms"].as_f64().unwrap_or_default());
+    // Before the URL, because a terminal cuts the line at its end.
+    let refusal = refusal(request).unwrap_or_default();
+    let cache = request["cache"].as_str().map(|it| format!("[cache {it}] ")).unwrap_or_default();
+    let text =
+        format!("{time} {node} {status} {ms:.0} ms {rule} {refusal}{cache}{method} {host}{path}");
+    one_line(&text).into_owned()
+}
+
+/// Such as `[203.0.113.7 refused by basicAuth of office: wrong_password] `.
+fn refusal(request: &Value) -> Option<String> {
+    let cause = request["refusal"].as_str()?;
+    let by = match (request["filter"].as_str(), request["refused_by"].as_str()) {
+        (Some(filter), Some(id)) => format!(" by {filter} of {id}"),
+        (None, Some(id)) => format!(" by {id}"),
+        (_, None) => String::new(),
+    };
+    let detail = match request["auth_failure"].as_str() {
+        Some(reason) => format!(": {reason}"),
+        None if request["filter"].is_string() => String::new(),
+        None => format!(": {cause}"),
+    };
+    Some(format!("[{} refused{by}{detail}] ", word(request, "client")))
+}
+
+/// Nodes that are watched.
+const NODES: usize = 100;
+/// Requests that wait to be printed.
+const WAITING: usize = 256;
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_request_is_one_line() {
+        let request = json!({
+            "time": "2026-03-01T12:00:00.104Z", "node": "fra1", "method": "GET", "status": 200,
+            "host": "shop.example", "path": "/a\nb", "rule": "shop", "duration_ms": 4.3,
+        });
+        let expected = "12:00:00 fra1 200 4 ms shop GET shop.example/a\\u000ab";
+        assert_eq!(line(&request), expected);
+        assert_eq!(line(&json!({ "node": "fra1", "skipped": 7 })), "fra1: 7 more requests");
+    }
+
+    #[test]
+    fn a_refusal_names_the_client_the_filter_and_the_site() {
+        let shown = |mut request: Value| {
+            request["client"] = "10.0.0.7".into();
+            refusal(&request).unwrap()
+        };
+        let denied = json!({ "refusal": "access", "refused_by": "office", "filter": "access" });
+        assert_eq!(shown(denied), "[10.0.0.7 refused by access of office] ");
+        let expired = json!({
+            "refusal": "authentication", "refused_by": "api", "filter": "jwt",
+            "auth_failure": "token_expired",
+        });
+        assert_eq!(shown(expired), "[10.0.0.7 refused by jwt of api: token_expired] ");
+        assert_eq!(shown(json!({ "refusal": "no_rule" })), "[10.0.0.7 refused: no_rule] ");
+    }
+}

@@ -1,0 +1,25 @@
+//! Small helpers for the commands that query HTTP endpoints and print their JSON.
+
+use serde_json::Value;
+
+/// The entries of a JSON array.
+pub(super) fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// A text in a JSON object.
+pub(super) fn word(of: &Value, name: &str) -> String {
+    of[name].as_str().filter(|word| !word.is_empty()).unwrap_or("-").to_owned()
+}
+
+/// Percent-encodes a query value.
+pub(super) fn encode(text: &str) -> String {
+    text.bytes()
+        .map(|byte| match byte {
+            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' | b'/' | b':' => {
+                char::from(byte).to_string()
+            }
+            other => format!("%{other:02X}"),
+        })
+        .collect()
+}

@@ -1,0 +1,212 @@
+//! `apply` and `validate`: rules from files.
+
+use http::header::{IF_MATCH, IF_NONE_MATCH};
+use http::{HeaderName, Method};
+use serde_json::{Map, Value, json};
+use tradewind_control::wire::rules::readiness::check_health_checks;
+use tradewind_model::plural::plural;
+use tradewind_model::rule::Action;
+use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_rules::wire::document::{ParsedRule, rule_data_to_json};
+
+use super::arguments::ApplyArguments;
+use super::commit::{Options, Wait, commit};
+use super::differences::{HeldRules, NOT_IN_FILES, print_difference};
+use super::never_matching;
+use super::rule_files::{RulePaths, read, warn, warn_of_protected_auth_services};
+use super::site_effects::SiteEffects;
+use crate::console::client::Write;
+use crate::console::confirm::confirm;
+use crate::console::failure::Failure;
+use crate::console::http::Http;
+use crate::console::output::{self, Format, say};
+
+/// `tradewind validate PATH…`.
+pub(crate) fn validate(paths: &RulePaths) -> Result<(), Failure> {
+    let rules = read(&paths.all()?)?;
+    let written = rules.iter().map(|rule| (&rule.id, Some(&rule.data))).collect();
+    check_health_checks(&written, &[], |_| None)
+        .map_err(|why| Failure::configuration(why.to_string()))?;
+    warn(&rules);
+    warn_of_protected_auth_services(&rules);
+    match rules.len() {
+        1 => say!("1 rule is valid"),
+        count => say!("{count} rules are valid"),
+    }
+    Ok(())
+}
+
+/// `tradewind apply PATH…`.
+pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
+    let rules = read(&arguments.what.paths.all()?)?;
+    if rules.is_empty() {
+        return Err(Failure::usage("the input contains no rule"));
+    }
+    if arguments.if_version.is_some() && rules.len() != 1 {
+        return Err(Failure::usage("--if-version goes with exactly one rule"));
+    }
+    warn(&rules);
+    let share = arguments.wait.as_deref().map(read_share).transpose()?;
+    let patience = arguments.timeout.as_deref().map(parse_duration).transpose();
+    let patience =
+        patience.map_err(|_| Failure::usage("--timeout is not a duration such as 30s"))?;
+    let staging = arguments.rollout.staging()?;
+    if let Some(node) = arguments.what.client.node_to_write().await? {
+        if staging.as_ref().is_some_and(|staging| !staging.by_prefix) {
+            let cause = "--rollout needs an orchestrator: a node cannot compare itself with others";
+            return Err(Failure::usage(cause).next("leave out --node or --rollout"));
+        }
+        if share.is_some() {
+            let cause = "--wait needs an orchestrator: a node knows of its own rules only";
+            return Err(Failure::usage(cause).next("leave out --node or --wait"));
+        }
+        return apply_at(&node, &rules, arguments).await;
+    }
+    let client =
+        arguments.what.client.fleet.connect_to_write().await?.with_note(arguments.note.note());
+    let format = arguments.what.client.fleet.output;
+    let shows_changes = arguments.dry_run && format == Format::Table;
+    let put = |rule: &ParsedRule| Write {
+        expected: arguments.if_version,
+        ..Write::new(rule.id.clone(), Some(rule.data.clone()))
+    };
+    let mut writes: Vec<Write> = rules.iter().map(put).collect();
+    let (mut differences, mut effects) = (Vec::new(), SiteEffects::default());
+    if arguments.prune.prune || shows_changes || has_sites(&rules) {
+        let held = HeldRules::of_orchestrator(&client).await?;
+        let gone = held.surplus(&rules, &arguments.prune);
+        effects = held.site_effects(&rules, &gone);
+        confirm_deletions(&gone, arguments)?;
+        writes.extend(gone);
+        if shows_changes {
+            differences = held.changed_by(&rules);
+        }
+    }
+    // Before the commit, which may wait for a rollout.
+    effects.warn();
+    effects.print(format);
+    let wait = share.map(|share| Wait { share, time: patience });
+    commit(&client, &writes, Options { format, dry_run: arguments.dry_run, wait, staging }).await?;
+    if !arguments.dry_run {
+        never_matching::check_after(&client, &rules).await?;
+    }
+    if shows_changes {
+        // New rules are named above.
+        let changed = differences.iter().filter(|difference| !difference["before"].is_null());
+        changed.for_each(|difference| print_difference(difference, NOT_IN_FILES));
+    }
+    Ok(())
+}
+
+fn has_sites(rules: &[ParsedRule]) -> bool {
+    rules.iter().any(|rule| rule.rule.action == Action::Site)
+}
+
+/// Shows which rules `--prune` deletes, and asks.
+fn confirm_deletions(gone: &[Write], arguments: &ApplyArguments) -> Result<(), Failure> {
+    if gone.is_empty() || arguments.yes || arguments.dry_run {
+        return Ok(());
+    }
+    for write in gone.iter().take(DELETIONS) {
+        eprintln!("{}   v{}   not in the files", write.id, write.expected.unwrap_or(0));
+    }
+    if gone.len() > DELETIONS {
+        eprintln!("{} more; `tradewind diff --prune` lists all", gone.len() - DELETIONS);
+    }
+    let noun = if gone.len() == 1 { "rule" } else { "rules" };
+    confirm(&format!("Delete {} {noun}?", gone.len()), "--yes")
+}
+
+/// Writes through a node's peer port, which responds when the rules are in force there.
+async fn apply_at(
+    node: &Http,
+    rules: &[ParsedRule],
+    arguments: &ApplyArguments,
+) -> Result<(), Failure> {
+    let mut body = Map::new();
+    for rule in rules {
+        let data = rule_data_to_json(&rule.data)
+            .map(|data| json!({ "data": data }))
+            .map_err(|problems| Failure::configuration(problems.to_string()))?;
+        body.insert(rule.id.to_string(), data);
+    }
+    let query = if arguments.dry_run { "?dry_run=true" } else { "" };
+    let path = format!("/v1/configuration{query}");
+    let body = Value::Object(body);
+    let condition = arguments.if_version.map(condition).into_iter();
+    let headers = condition.chain(arguments.note.headers()).collect();
+    let format = arguments.what.client.fleet.output;
+    if has_sites(rules) {
+        let effects = HeldRules::of_node(node).await?.site_effects(rules, &[]);
+        effects.warn();
+        effects.print(format);
+    }
+    let answer = node.json_with(Method::POST, &path, Some(&body), headers).await?;
+    if format == Format::Table && arguments.dry_run {
+        say!("the node would accept {}", plural(rules.len(), "rule"));
+        let differences = HeldRules::of_node(node).await?.changed_by(rules);
+        differences.iter().for_each(|difference| print_difference(difference, NOT_IN_FILES));
+        return Ok(());
+    }
+    print_written(&answer, format)
+}
+
+/// Prints a node's response to a write, and its warnings.
+pub(crate) fn print_written(answer: &Value, format: Format) -> Result<(), Failure> {
+    for (id, one) in answer["results"].as_object().into_iter().flatten() {
+        let warnings = one["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        warnings.for_each(|warning| eprintln!("warning: {id}: {warning}"));
+    }
+    output::print(format, answer, || written_text(answer))
+}
+
+/// A node's response to a write, a line per rule.
+fn written_text(answer: &Value) -> String {
+    let through = answer["through"].as_str().unwrap_or("?");
+    let mut lines = Vec::new();
+    for (id, one) in answer["results"].as_object().into_iter().flatten() {
+        let state = one["state"].as_str().unwrap_or("?");
+        let mut why = one["why"].as_str().map_or(String::new(), |why| format!(": {why}"));
+        if one["endedRollout"] == true {
+            why.push_str("; this ends its rollout");
+        }
+        lines.push(format!("{id}   v{}   {state} here (through {through}){why}", one["version"]));
+    }
+    output::lines(lines)
+}
+
+/// `--if-version` as a precondition of HTTP (RFC 9110, section 13.1).
+pub(crate) fn condition(version: u64) -> (HeaderName, String) {
+    match version {
+        0 => (IF_NONE_MATCH, "*".to_string()),
+        version => (IF_MATCH, format!("\"v{version}\"")),
+    }
+}
+
+fn read_share(text: &str) -> Result<f64, Failure> {
+    let wrong = || Failure::usage(format!("--wait={text} is neither all nor a share such as 90%"));
+    match text {
+        "all" => Ok(1.0),
+        share => {
+            let number = share.strip_suffix('%').ok_or_else(wrong)?;
+            let number: f64 = number.parse().map_err(|_| wrong())?;
+            if (0.0..=100.0).contains(&number) { Ok(number / 100.0) } else { Err(wrong()) }
+        }
+    }
+}
+
+/// Rules that are named before they are deleted.
+const DELETIONS: usize = 100;
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shares_are_all_or_a_percentage() {
+        assert_eq!(read_share("all").ok(), Some(1.0));
+        assert_eq!(read_share("90%").ok(), Some(0.9));
+        for bad in ["", "90", "101%", "x%"] {
+            assert!(read_share(bad).is_err(), "{bad}");
+        }
+    }
+}

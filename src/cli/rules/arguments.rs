@@ -1,0 +1,178 @@
+//! The command lines of `apply`, `explain` and `rule`.
+
+use clap::{Args, Subcommand};
+
+use super::differences::{FileArguments, PruneArguments};
+use super::staging::StagingArguments;
+use crate::cli::author::{NoteArguments, WriteArguments};
+use crate::cli::completion;
+use crate::cli::connection::{ClientArguments, FleetArguments, FleetOnlyArguments};
+
+#[derive(Debug, Args)]
+pub(crate) struct ApplyArguments {
+    #[command(flatten)]
+    pub(crate) what: FileArguments,
+    #[command(flatten)]
+    pub(crate) prune: PruneArguments,
+    /// Delete without asking; required with --prune where there is no terminal
+    #[arg(long, requires = "prune")]
+    pub(crate) yes: bool,
+    /// Show what would change, without writing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Wait until the rules are in force at all connected nodes, or at this share of them
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "all",
+          value_name = "all|90%")]
+    pub(crate) wait: Option<String>,
+    /// How long to wait [default: 30s; for a rollout until it ends]
+    #[arg(long)]
+    pub(crate) timeout: Option<String>,
+    #[command(flatten)]
+    pub(crate) rollout: StagingArguments,
+    /// Write only if this is the current version (one rule; 0: it must not exist)
+    #[arg(long)]
+    pub(crate) if_version: Option<u64>,
+    #[command(flatten)]
+    pub(crate) note: WriteArguments,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RuleArguments {
+    /// The rule
+    #[arg(add = completion::rules())]
+    pub(crate) id: String,
+    #[command(flatten)]
+    pub(crate) client: ClientArguments,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct GetArguments {
+    #[command(flatten)]
+    pub(crate) rule: RuleArguments,
+    /// An earlier version, from the orchestrator's history
+    #[arg(long, value_name = "VERSION")]
+    pub(crate) version: Option<u64>,
+    /// Include the settings of the sites that apply to the rule, and show where each comes from
+    #[arg(long, conflicts_with = "version")]
+    pub(crate) effective: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum RuleCommand {
+    /// Show one rule
+    #[command(disable_version_flag = true)]
+    Get(GetArguments),
+    /// List all rules
+    List {
+        /// Only rules whose id starts with this
+        #[arg(default_value = "", add = completion::rules())]
+        prefix: String,
+        #[command(flatten)]
+        client: ClientArguments,
+    },
+    /// Delete a rule
+    Delete {
+        #[command(flatten)]
+        rule: RuleArguments,
+        /// Delete only if this is the current version
+        #[arg(long)]
+        if_version: Option<u64>,
+        #[command(flatten)]
+        note: NoteArguments,
+    },
+    /// Give a rule another id; it keeps its precedence
+    Rename {
+        /// The rule
+        #[arg(add = completion::rules())]
+        old: String,
+        /// Its new id
+        new: String,
+        #[command(flatten)]
+        note: WriteArguments,
+        #[command(flatten)]
+        client: FleetArguments,
+    },
+    /// List the stored versions of a rule, or the changes of all rules in the last hour
+    History {
+        /// The rule [default: all rules]
+        #[arg(add = completion::rules())]
+        id: Option<String>,
+        #[command(flatten)]
+        client: FleetOnlyArguments,
+    },
+    /// Write an earlier version of a rule again, as a new version
+    Rollback {
+        /// The rule
+        #[arg(add = completion::rules())]
+        id: String,
+        /// The version to write again [default: the newest one with other contents]
+        #[arg(long, value_name = "VERSION")]
+        to: Option<u64>,
+        #[command(flatten)]
+        note: WriteArguments,
+        #[command(flatten)]
+        client: FleetArguments,
+    },
+    /// List the versions that a recovery has replaced with conflicting ones
+    Archived {
+        /// Only versions of this rule
+        #[arg(default_value = "", add = completion::rules())]
+        id: String,
+        #[command(flatten)]
+        client: FleetArguments,
+    },
+    /// Write an archived version of a rule again, as a new version
+    Restore {
+        /// The rule
+        #[arg(add = completion::rules())]
+        id: String,
+        /// Its number in `rule archived` [default: the last one]
+        #[arg(long, default_value_t = 0, hide_default_value = true)]
+        number: u64,
+        #[command(flatten)]
+        note: WriteArguments,
+        #[command(flatten)]
+        client: FleetArguments,
+    },
+    /// Delete archived versions of a rule
+    Discard {
+        /// The rule
+        #[arg(add = completion::rules())]
+        id: String,
+        /// Its number in `rule archived` [default: all archived versions of the rule]
+        #[arg(long, default_value_t = 0, hide_default_value = true)]
+        number: u64,
+        #[command(flatten)]
+        client: FleetArguments,
+    },
+    /// List pairs of rules that match the same requests: the older rule gets them
+    ///
+    /// If two sites have the same host, the protection of both applies. All other settings come
+    /// from the older site.
+    Conflicts(FleetOnlyArguments),
+    /// Print every change from now on
+    Watch {
+        /// Only rules whose id starts with this
+        #[arg(default_value = "", add = completion::rules())]
+        prefix: String,
+        #[command(flatten)]
+        client: FleetOnlyArguments,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ExplainArguments {
+    /// The request's URL
+    pub(crate) url: String,
+    /// Its method
+    #[arg(short = 'X', long, default_value = "GET")]
+    pub(crate) method: String,
+    /// A header, as NAME: VALUE
+    #[arg(short = 'H', long)]
+    pub(crate) header: Vec<String>,
+    /// The address of its client, for rules that depend on it
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) from: Option<String>,
+    #[command(flatten)]
+    pub(crate) client: ClientArguments,
+}

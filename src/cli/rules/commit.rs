@@ -1,0 +1,203 @@
+//! One commit as commands make it: sent, awaited in the fleet, and printed.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use tradewind_model::plural::plural;
+
+use super::rollout_progress;
+use crate::console::client::{Applied, Client, Propagation, Staging, Started, Write};
+use crate::console::failure::Failure;
+use crate::console::output::{self, Format, say};
+use crate::console::propagation::propagation_text;
+
+/// How a commit is made and shown.
+pub(crate) struct Options {
+    pub(crate) format: Format,
+    pub(crate) dry_run: bool,
+    pub(crate) wait: Option<Wait>,
+    /// In stages where this says so.
+    pub(crate) staging: Option<Staging>,
+}
+
+/// For how many nodes to wait, and how long.
+pub(crate) struct Wait {
+    /// Of the connected nodes, from 0.0 to 1.0.
+    pub(crate) share: f64,
+    /// None for as long as a rollout takes, and `PATIENCE` otherwise.
+    pub(crate) time: Option<Duration>,
+}
+
+/// Sends the writes, waits if asked to, and prints the result. Fails if too few nodes have it in
+/// force.
+pub(crate) async fn commit(
+    client: &Client,
+    writes: &[Write],
+    options: Options,
+) -> Result<(), Failure> {
+    let Options { format, dry_run, wait, staging } = options;
+    let (applied, started) = match &staging {
+        Some(staging) => client.stage(writes, dry_run, staging).await?,
+        None => (client.apply(writes, dry_run).await?, None),
+    };
+    print_warnings(&applied);
+    if format == Format::Table {
+        say_applied(&applied, dry_run);
+    }
+    let mut outcome = applied_json(&applied, dry_run);
+    let mut result = Ok(());
+    if let Some(Started { id, rules }) = started.filter(|_| !dry_run) {
+        if format == Format::Table {
+            say!("rollout {id} begins: {}", rules.join(", "));
+        }
+        outcome["rollout"] = json!({ "id": id, "rules": rules });
+        match wait {
+            Some(wait) => {
+                let (state, ended) = rollout_progress::wait(client, &id, wait.time, format).await;
+                (outcome["rollout"], result) = (state, ended);
+            }
+            None if format == Format::Table => say!("its state: tradewind rollout status {id}"),
+            None => {}
+        }
+    } else if let (Some(wait), Some(position), false) = (wait, applied.position, dry_run) {
+        let state = wait.reached(client, position.revision.0).await?;
+        result = wait.enough(&state);
+        outcome["propagation"] = json!(state);
+        if format == Format::Table {
+            say!("{}", propagation_text(&state));
+        }
+    }
+    if format != Format::Table {
+        output::print(format, &outcome, String::new)?;
+    }
+    result
+}
+
+/// Prints what a commit made.
+pub(super) fn print_applied(applied: &Applied, format: Format) -> Result<(), Failure> {
+    print_warnings(applied);
+    if format == Format::Table {
+        say_applied(applied, false);
+        return Ok(());
+    }
+    output::print(format, &applied_json(applied, false), String::new)
+}
+
+fn print_warnings(applied: &Applied) {
+    for rule in &applied.rules {
+        rule.warnings.iter().for_each(|warning| eprintln!("warning: {}: {warning}", rule.id));
+    }
+}
+
+/// Prints the result of each rule on a line.
+fn say_applied(applied: &Applied, dry_run: bool) {
+    let revision = applied.position.map_or(0, |at| at.revision.0);
+    let longest = applied.rules.iter().map(|rule| rule.id.len()).max().unwrap_or(0);
+    for rule in &applied.rules {
+        let from = if rule.previous_version == 0 {
+            "new".to_string()
+        } else {
+            format!("v{}", rule.previous_version)
+        };
+        let (id, to) = (&rule.id, rule.version);
+        let ended = if rule.ended_rollout { "; this ends its rollout" } else { "" };
+        match rule.outcome.as_str() {
+            "unchanged" => say!("{id:longest$}   v{to}   unchanged"),
+            "retired" if dry_run => say!("{id:longest$}   {from} -> v{to}   would be deleted"),
+            _ if dry_run => say!("{id:longest$}   {from} -> v{to}   would be accepted"),
+            "retired" => {
+                say!("{id:longest$}   {from} -> v{to}   revision {revision}   retired{ended}")
+            }
+            _ => say!("{id:longest$}   {from} -> v{to}   revision {revision}   accepted{ended}"),
+        }
+    }
+}
+
+/// The same as JSON.
+fn applied_json(applied: &Applied, dry_run: bool) -> Value {
+    json!({
+        "dryRun": dry_run,
+        "epoch": applied.position.map(|at| at.epoch.0),
+        "revision": applied.position.map(|at| at.revision.0),
+        "rules": applied.rules,
+    })
+}
+
+impl Wait {
+    /// Polls until enough nodes have the commit in force or the time is over; returns the last state.
+    async fn reached(&self, client: &Client, revision: u64) -> Result<Propagation, Failure> {
+        let begun = Instant::now();
+        loop {
+            let state = client.propagation(revision, "").await?;
+            // A node that rejects the rule will not have it in force later.
+            let settled = state.connected > 0 && state.waiting.is_empty();
+            if settled || self.has_reached(&state) || begun.elapsed() >= self.patience() {
+                return Ok(state);
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    fn patience(&self) -> Duration {
+        self.time.unwrap_or(PATIENCE)
+    }
+
+    fn has_reached(&self, state: &Propagation) -> bool {
+        state.connected > 0
+            && f64::from(state.reached) >= (f64::from(state.connected) * self.share).ceil()
+    }
+
+    /// Fails unless enough nodes have the commit in force. A node that rejects a rule does not.
+    fn enough(&self, state: &Propagation) -> Result<(), Failure> {
+        if self.has_reached(state) {
+            return Ok(());
+        }
+        if state.connected == 0 {
+            let cause = "it is written, and no node is connected that could have it in force";
+            return Err(Failure::not_met(cause).next("tradewind status"));
+        }
+        let refusing: BTreeSet<&str> =
+            state.rejections.iter().map(|one| one.node.as_str()).collect();
+        if refusing.is_empty() || !state.waiting.is_empty() {
+            let cause = format!("not enough nodes have it in force after {:?}", self.patience());
+            return Err(Failure::not_met(cause)
+                .evidence(format!("waiting for: {}", state.waiting.join(", ")))
+                .next("tradewind status"));
+        }
+        let names: Vec<&str> = refusing.into_iter().collect();
+        let all = plural(state.connected, "node");
+        Err(Failure::not_met(format!("rejected by {} of {all}", names.len()))
+            .evidence(format!("rejected at: {}", names.join(", ")))
+            .next("tradewind check"))
+    }
+}
+
+/// The interval between requests for the propagation.
+const POLL: Duration = Duration::from_millis(50);
+/// How long to wait for nodes, unless it is said.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::console::client::Rejection;
+
+    #[test]
+    fn a_node_that_rejects_a_rule_does_not_have_it_in_force() {
+        let wait = |share| Wait { share, time: Some(Duration::ZERO) };
+        let [node, rule, why] = ["n1", "a", "no such region"].map(str::to_string);
+        let rejection = Rejection { node, rule, why };
+        let state = Propagation {
+            connected: 3,
+            reached: 2,
+            rejections: vec![rejection.clone(), rejection],
+            ..Propagation::default()
+        };
+        let failure = wait(1.0).enough(&state).unwrap_err().to_string();
+        assert!(failure.contains("rejected by 1 of 3 nodes"), "{failure}");
+        assert!(wait(0.6).enough(&state).is_ok());
+        let nobody = Propagation { connected: 0, ..Propagation::default() };
+        assert!(wait(1.0).enough(&nobody).is_err());
+    }
+}

@@ -1,0 +1,237 @@
+//! What rules from files would change: `diff`, and what `apply` shows before it writes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use clap::Args;
+use serde_json::{Value, json};
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::plural::plural;
+use tradewind_model::readiness::is_drain_rule_id;
+use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json, rule_data_to_json};
+use tradewind_rules::wire::secrets::{hide_json, is_hidden};
+use tradewind_rules::wire::yaml::to_yaml;
+
+use super::rule_files::RulePaths;
+use super::site_effects::SiteEffects;
+use super::{never_matching, rule_files};
+use crate::cli::connection::ClientArguments;
+use crate::console::client::{Client, Write};
+use crate::console::failure::Failure;
+use crate::console::http::Http;
+use crate::console::output::{self, Format, say};
+
+#[derive(Debug, Args)]
+pub(crate) struct FileArguments {
+    #[command(flatten)]
+    pub(crate) paths: RulePaths,
+    #[command(flatten)]
+    pub(crate) client: ClientArguments,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DiffArguments {
+    #[command(flatten)]
+    pub(crate) what: FileArguments,
+    #[command(flatten)]
+    pub(crate) prune: PruneArguments,
+}
+
+/// Which rules are deleted because no file has them.
+#[derive(Debug, Args)]
+pub(crate) struct PruneArguments {
+    /// Delete the rules that are not in the files, too
+    #[arg(long)]
+    pub(crate) prune: bool,
+    /// With --prune: delete only rules whose id starts with this
+    #[arg(long, value_name = "TEXT", requires = "prune", default_value = "")]
+    #[arg(hide_default_value = true)]
+    pub(crate) prefix: String,
+}
+
+/// The rules of an orchestrator or a node.
+pub(crate) struct HeldRules(BTreeMap<RuleId, HeldRule>);
+
+struct HeldRule {
+    version: u64,
+    data: Bytes,
+    /// When it began to live; a node does not say.
+    created: Option<WallTime>,
+}
+
+/// `tradewind diff PATH…`.
+pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
+    let paths = arguments.what.paths.all()?;
+    let rules = rule_files::read(&paths)?;
+    let held = HeldRules::read(&arguments.what.client, &arguments.prune).await?;
+    let gone = held.surplus(&rules, &arguments.prune);
+    let left = held.0.iter().filter(|(id, _)| gone.iter().all(|write| write.id != **id));
+    let left = left.map(|(id, held)| (id, &held.data, held.created));
+    never_matching::warn_before(&rules, left);
+    let mut differences = held.changed_by(&rules);
+    differences.extend(held.deleted(&gone));
+    let effects = held.site_effects(&rules, &gone);
+    effects.warn();
+    let format = arguments.what.client.fleet.output;
+    if format != Format::Table {
+        differences.iter_mut().for_each(|difference| effects.add_to(difference));
+        output::print(format, &json!({ "differences": differences }), String::new)?;
+    } else if differences.is_empty() {
+        say!("no differences in {}", plural(rules.len(), "rule"));
+    }
+    if differences.is_empty() {
+        return Ok(());
+    }
+    if format == Format::Table {
+        differences.iter().for_each(|difference| print_difference(difference, NOT_IN_FILES));
+        effects.print(format);
+    }
+    let prune = if gone.is_empty() { "" } else { " --prune" };
+    let all = plural(rules.len() + gone.len(), "rule");
+    Err(Failure::not_met(format!("differences in {} of {all}", differences.len()))
+        .next(format!("tradewind apply -f {}{prune}", paths.join(" -f "))))
+}
+
+impl HeldRules {
+    /// Those of the node that is given, or else of the orchestrator.
+    pub(super) async fn read(
+        client: &ClientArguments,
+        prune: &PruneArguments,
+    ) -> Result<HeldRules, Failure> {
+        if let Some(node) = client.node().await? {
+            prune.refuse_at_node()?;
+            return HeldRules::of_node(&node).await;
+        }
+        HeldRules::of_orchestrator(&client.connect().await?).await
+    }
+
+    pub(crate) async fn of_orchestrator(client: &Client) -> Result<HeldRules, Failure> {
+        let listed = client.list("").await?;
+        let rules = listed.into_iter().filter_map(|one| {
+            let (version, created) = (one.version, Some(WallTime(one.created_ms)));
+            Some((RuleId::parse(&one.id)?, HeldRule { version, data: one.data?, created }))
+        });
+        Ok(HeldRules(rules.collect()))
+    }
+
+    pub(crate) async fn of_node(node: &Http) -> Result<HeldRules, Failure> {
+        let answer = node.get("/v1/configuration").await?;
+        let mut held = BTreeMap::new();
+        for (id, entry) in answer.as_object().into_iter().flatten() {
+            let parsed = rule_data_from_json(id, &entry["data"]);
+            if let Ok(parsed) = parsed {
+                let version = entry["version"].as_u64().unwrap_or(0);
+                held.insert(parsed.id, HeldRule { version, data: parsed.data, created: None });
+            }
+        }
+        Ok(HeldRules(held))
+    }
+
+    /// The id and the data of each rule.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&RuleId, &Bytes)> {
+        self.0.iter().map(|(id, held)| (id, &held.data))
+    }
+
+    /// The rules that no file has, as writes that delete them unless they change meanwhile. Drains stay:
+    /// a deployment must not send clients back to a region that an operator has taken out.
+    pub(super) fn surplus(&self, rules: &[ParsedRule], prune: &PruneArguments) -> Vec<Write> {
+        if !prune.prune {
+            return Vec::new();
+        }
+        let kept: BTreeSet<&RuleId> = rules.iter().map(|rule| &rule.id).collect();
+        let held = self.0.iter().filter(|(id, _)| id.as_str().starts_with(&prune.prefix));
+        held.filter(|(id, _)| !kept.contains(id) && !is_drain_rule_id(id.as_str()))
+            .map(|(id, held)| Write {
+                expected: Some(held.version),
+                ..Write::new(id.clone(), None)
+            })
+            .collect()
+    }
+
+    /// A value per rule that is new or has other data.
+    pub(super) fn changed_by(&self, rules: &[ParsedRule]) -> Vec<Value> {
+        let changed = rules.iter().filter_map(|rule| match self.0.get(&rule.id) {
+            Some(held) if held.data == rule.data => None,
+            Some(held) if is_hidden(&held.data) => self.difference_without_passwords(rule),
+            _ => Some(self.difference(&rule.id, Some(&rule.data))),
+        });
+        changed.collect()
+    }
+
+    /// What the sites affect that are written or deleted.
+    pub(super) fn site_effects(&self, rules: &[ParsedRule], writes: &[Write]) -> SiteEffects {
+        let held = self.0.iter().map(|(id, held)| (id, &held.data)).collect();
+        let written = rules.iter().map(|rule| (&rule.id, Some(&rule.data)));
+        let further = writes.iter().map(|write| (&write.id, write.data.as_ref()));
+        SiteEffects::of(&held, &written.chain(further).collect())
+    }
+
+    /// A value per rule that is deleted.
+    pub(super) fn deleted(&self, gone: &[Write]) -> Vec<Value> {
+        gone.iter().map(|write| self.difference(&write.id, None)).collect()
+    }
+
+    /// The difference to a rule whose password hashes this token may not see.
+    fn difference_without_passwords(&self, rule: &ParsedRule) -> Option<Value> {
+        eprintln!(
+            "note: the passwords of {} are not compared: this token may not see them",
+            rule.id
+        );
+        let mut difference = self.difference(&rule.id, Some(&rule.data));
+        hide_json(&mut difference);
+        (difference["before"] != difference["after"]).then_some(difference)
+    }
+
+    fn difference(&self, id: &RuleId, after: Option<&Bytes>) -> Value {
+        difference(id, self.0.get(id).map(|held| (held.version, &held.data)), after)
+    }
+}
+
+/// A rule now, with its version, and afterwards.
+pub(super) fn difference(id: &RuleId, held: Option<(u64, &Bytes)>, after: Option<&Bytes>) -> Value {
+    let shown = |data: &Bytes| rule_data_to_json(data).unwrap_or(Value::Null);
+    json!({
+        "id": id.as_str(),
+        "version": held.map(|(version, _)| version),
+        "before": held.map(|(_, data)| shown(data)),
+        "after": after.map(shown),
+    })
+}
+
+impl PruneArguments {
+    pub(super) fn refuse_at_node(&self) -> Result<(), Failure> {
+        if !self.prune {
+            return Ok(());
+        }
+        let cause = "--prune needs an orchestrator: only that has all rules";
+        Err(Failure::usage(cause).next("leave out --node or --prune"))
+    }
+}
+
+/// A heading, and the lines that only one of the two versions has. `gone` says why a rule is deleted.
+pub(super) fn print_difference(difference: &Value, gone: &str) {
+    let id = difference["id"].as_str().unwrap_or_default();
+    let Some(version) = difference["version"].as_u64() else {
+        say!("+ {id} (new)");
+        return;
+    };
+    if difference["after"].is_null() {
+        say!("- {id} (v{version}, {gone})");
+        return;
+    }
+    say!("~ {id} (v{version})");
+    let lines = |value: &Value| -> Vec<String> {
+        to_yaml(value).unwrap_or_default().lines().map(str::to_string).collect()
+    };
+    let (old, new) = (lines(&difference["before"]), lines(&difference["after"]));
+    for line in old.iter().filter(|line| !new.contains(line)) {
+        say!("  - {line}");
+    }
+    for line in new.iter().filter(|line| !old.contains(line)) {
+        say!("  + {line}");
+    }
+}
+
+/// Why `--prune` deletes a rule.
+pub(super) const NOT_IN_FILES: &str = "not in the files";

@@ -1,0 +1,361 @@
+//! Earlier versions of rules, and who wrote them: `rule history | rollback`, `rule get --version`.
+
+use bytes::Bytes;
+use serde_json::{Value, json};
+use tradewind_model::ids::RuleId;
+use tradewind_rules::wire::document::rule_data_to_json;
+use tradewind_rules::wire::protection::is_site;
+use tradewind_rules::wire::rollout_proto::rollout_json;
+
+use super::commit::print_applied;
+use super::differences::HeldRules;
+use crate::cli::author::WriteArguments;
+use crate::cli::connection::FleetArguments;
+use crate::cli::values::rule_id;
+use crate::console::client::{Changed, Client, RuleChange, Stored, Write};
+use crate::console::confirm::{ask, can_ask};
+use crate::console::failure::Failure;
+use crate::console::output;
+
+/// `tradewind rule history RULE`.
+pub(super) async fn show(id: &str, client: &FleetArguments) -> Result<(), Failure> {
+    let versions = client.connect().await?.history(id).await?;
+    let value: Vec<Value> = versions.iter().map(shown).collect();
+    output::print(client.output, &Value::Array(value), || {
+        let rows = versions.iter().map(|one| {
+            let author = match (one.node.as_str(), one.author.as_str()) {
+                ("", author) => author.to_owned(),
+                (node, author) if author.is_empty() || author == node => format!("node {node}"),
+                (node, author) => format!("{author} at {node}"),
+            };
+            vec![
+                format!("v{}", one.version),
+                one.revision.to_string(),
+                one.kind.clone(),
+                output::time(one.changed_ms),
+                author,
+                subject(&one.message),
+            ]
+        });
+        let heading = ["VERSION", "REVISION", "KIND", "TIME", "AUTHOR", "MESSAGE"];
+        output::table(&heading, rows.collect())
+    })
+}
+
+/// `tradewind rule history`: the commits of the last hour.
+pub(super) async fn show_recent(client: &FleetArguments) -> Result<(), Failure> {
+    let changes = client.connect().await?.recent_changes().await?;
+    output::print(client.output, &json!(changes), || {
+        if changes.is_empty() {
+            return "no rule has changed in the last hour".to_string();
+        }
+        let rows = changes.iter().map(|one| {
+            vec![
+                one.revision.unwrap_or(0).to_string(),
+                output::time(one.changed_ms),
+                one.author.clone(),
+                changed_rules(one),
+                subject(&one.message),
+            ]
+        });
+        output::table(&["REVISION", "TIME", "AUTHOR", "RULES", "MESSAGE"], rows.collect())
+    })
+}
+
+/// Such as `shop v7 -> v8, blog new, 12 more`.
+fn changed_rules(one: &Changed) -> String {
+    let mut parts: Vec<String> = one.rules.iter().take(NAMED).map(change).collect();
+    let more = one.rules_total.saturating_sub(parts.len() as u64);
+    parts.extend((more > 0).then(|| format!("{more} more")));
+    parts.join(", ")
+}
+
+fn change(RuleChange { id, from, to }: &RuleChange) -> String {
+    match (from, to) {
+        (_, None) => format!("{id} deleted"),
+        (0, Some(to)) => format!("{id} v{to} (new)"),
+        (from, Some(to)) => format!("{id} v{from} -> v{to}"),
+    }
+}
+
+/// The first line of a message.
+fn subject(message: &str) -> String {
+    message.lines().next().unwrap_or_default().to_string()
+}
+
+/// One version of a rule, from its history.
+pub(super) async fn version(client: &Client, id: &str, version: u64) -> Result<Stored, Failure> {
+    find(client.history(id).await?, id, |one| one.version == version)
+        .map_err(|failure| failure.next(format!("tradewind rule history {id}")))
+}
+
+/// `tradewind rule rollback RULE`: the write fails if the rule changes meanwhile.
+pub(super) async fn roll_back(
+    id: &str,
+    to: Option<u64>,
+    note: &WriteArguments,
+    arguments: &FleetArguments,
+) -> Result<(), Failure> {
+    let rule = rule_id(id)?;
+    let client = arguments.connect_to_write().await?.with_note(note.note());
+    let versions = client.history(id).await?;
+    let was_site = versions.iter().filter_map(|one| one.data.as_ref()).any(|data| is_site(data));
+    let current = versions.iter().find(|one| was_in_force(one));
+    let is_staged = current.is_some_and(|one| one.rollout.is_some());
+    let write = match version_of_new_rule(&versions).filter(|_| to.is_none()) {
+        Some(version) => {
+            offer_deletion(id, version, arguments)?;
+            Write { expected: Some(version), ..Write::new(rule, None) }
+        }
+        None => {
+            let write = rollback(rule, versions, to)?;
+            // A new rule whose rollout still runs is withdrawn, as `rollout abort` does. Scripts rely
+            // on the deletion, so only a person is asked.
+            if write.data.is_none() && !is_staged && can_ask() {
+                ask(&format!("The rule {id} did not exist before its last change. Delete it?"))?;
+            }
+            write
+        }
+    };
+    let writes = [write];
+    if was_site {
+        let effects = HeldRules::of_orchestrator(&client).await?.site_effects(&[], &writes);
+        effects.warn();
+        effects.print(arguments.output);
+    }
+    let applied = client.apply(&writes, false).await?;
+    print_applied(&applied, arguments.output)
+}
+
+/// The current version of a rule that has not changed since it was created.
+fn version_of_new_rule(versions: &[Stored]) -> Option<u64> {
+    let used: Vec<&Stored> = versions.iter().filter(|one| was_in_force(one)).collect();
+    let (current, first) = (used.first()?, used.last()?);
+    let is_unchanged = used.iter().all(|one| one.data == current.data && one.rollout.is_none());
+    (first.version == 1 && current.data.is_some() && is_unchanged).then_some(current.version)
+}
+
+/// Asks whether to delete a new rule. Without a terminal it fails, and names the command that does.
+fn offer_deletion(id: &str, version: u64, arguments: &FleetArguments) -> Result<(), Failure> {
+    let cause = format!("rule {id} is new, so it has no earlier version");
+    if can_ask() {
+        return ask(&format!("The {cause}. Delete it?"));
+    }
+    let flags = arguments.destination_flags();
+    Err(Failure::failed(format!("{cause}; deleting it undoes the change"))
+        .next(format!("tradewind rule delete {id} --if-version {version}{flags}")))
+}
+
+/// The write that brings an earlier version back. `versions` are the newest first.
+fn rollback(id: RuleId, versions: Vec<Stored>, to: Option<u64>) -> Result<Write, Failure> {
+    let current = versions.iter().find(|one| was_in_force(one));
+    // A precondition of 0 means that there is no such rule: a retired one.
+    let expected = current.filter(|one| !one.retired).map_or(0, |one| one.version);
+    let data = match to {
+        Some(version) => {
+            let is_wanted = |one: &Stored| one.version == version && one.data.is_some();
+            find(versions, id.as_str(), is_wanted)?.data
+        }
+        None => before_current(versions, id.as_str())?,
+    };
+    Ok(Write { expected: Some(expected), ..Write::new(id, data) })
+}
+
+/// What was in force before the present version; `None` where there was no rule. A version in a
+/// rollout was not yet in force: that is the one beside it.
+fn before_current(versions: Vec<Stored>, id: &str) -> Result<Option<Bytes>, Failure> {
+    let current = versions.iter().find(|one| was_in_force(one));
+    let current = current.map(|one| (one.rollout.is_some(), settled(one).cloned()));
+    let data = match current {
+        Some((true, before)) => return Ok(before),
+        Some((false, data)) => data,
+        None => None,
+    };
+    let before = find(versions, id, |one| was_in_force(one) && settled(one) != data.as_ref())?;
+    match settled(&before).cloned() {
+        None if !before.retired && before.rollout.is_none() => {
+            let what = format!("version {} of rule {id} is of a later release", before.version);
+            Err(Failure::failed(what).next(format!("tradewind rule rollback {id} --to VERSION")))
+        }
+        data => Ok(data),
+    }
+}
+
+/// What all nodes used while this was the newest version: the old one during a rollout.
+pub(super) fn settled(version: &Stored) -> Option<&Bytes> {
+    // Where there was no rule before a rollout, its new version is shown.
+    let is_new = |data: &&Bytes| version.rollout.as_ref().is_some_and(|it| it.next == **data);
+    version.data.as_ref().filter(|data| !is_new(data))
+}
+
+/// Not an override that lost against another version, nor one that a recovery left behind.
+fn was_in_force(version: &Stored) -> bool {
+    !matches!(version.kind.as_str(), "conflict" | "orphaned" | "archived")
+}
+
+/// The newest match; a version that was in force comes before others with its number.
+fn find(
+    versions: Vec<Stored>,
+    id: &str,
+    is_wanted: impl Fn(&Stored) -> bool,
+) -> Result<Stored, Failure> {
+    let known: Vec<String> = versions.iter().map(|one| format!("v{}", one.version)).collect();
+    let (used, others): (Vec<Stored>, Vec<Stored>) = versions.into_iter().partition(was_in_force);
+    used.into_iter().chain(others).find(|one| is_wanted(one)).ok_or_else(|| {
+        let what = if known.len() < 2 { "earlier" } else { "such" };
+        Failure::failed(format!("the history of rule {id} has no {what} version"))
+            .evidence(format!("known: {}", known.join(", ")))
+    })
+}
+
+/// A rule for programs.
+pub(super) fn shown(rule: &Stored) -> Value {
+    let data = rule.data.as_ref().and_then(|data| rule_data_to_json(data).ok());
+    let mut value = json!({
+        "id": rule.id,
+        "version": rule.version,
+        "revision": rule.revision,
+        "changedMs": rule.changed_ms,
+    });
+    if rule.retired {
+        value["retired"] = Value::Bool(true);
+    }
+    let words = [
+        ("kind", &rule.kind),
+        ("node", &rule.node),
+        ("author", &rule.author),
+        ("message", &rule.message),
+    ];
+    for (name, word) in words.into_iter().filter(|(_, word)| !word.is_empty()) {
+        value[name] = json!(word);
+    }
+    if let Some(data) = data {
+        value["data"] = data;
+    }
+    if let Some(rollout) = &rule.rollout {
+        value["rollout"] = rollout_json(rollout);
+    }
+    value
+}
+
+/// Rules of a commit that its row names.
+const NAMED: usize = 3;
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tradewind_model::moment::WallTime;
+    use tradewind_model::rollout::{Rollout, Scope, Unclear};
+
+    use super::*;
+
+    fn stored(version: u64, data: Option<&'static str>, kind: &str) -> Stored {
+        Stored {
+            id: "one".to_string(),
+            data: data.map(Into::into),
+            version,
+            revision: version,
+            created_ms: 0,
+            changed_ms: 0,
+            retired: data.is_none(),
+            kind: kind.to_string(),
+            node: String::new(),
+            author: String::new(),
+            message: String::new(),
+            rollout: None,
+        }
+    }
+
+    fn written(versions: Vec<Stored>, to: Option<u64>) -> Option<(String, u64)> {
+        let write = rollback(RuleId::parse("one").unwrap(), versions, to).ok()?;
+        let data = String::from_utf8(write.data?.to_vec()).unwrap();
+        Some((data, write.expected.unwrap()))
+    }
+
+    #[test]
+    fn a_rollback_writes_the_newest_version_with_other_contents() {
+        let versions = || {
+            vec![
+                stored(4, Some("b"), "written"),
+                stored(4, Some("lost"), "conflict"),
+                stored(3, Some("b"), "adopted"),
+                stored(2, Some("a"), "written"),
+                stored(1, Some("first"), "written"),
+            ]
+        };
+        assert_eq!(written(versions(), None), Some(("a".to_string(), 4)));
+        assert_eq!(written(versions(), Some(1)), Some(("first".to_string(), 4)));
+        assert_eq!(written(versions(), Some(4)), Some(("b".to_string(), 4)));
+        assert_eq!(written(versions(), Some(9)), None);
+        assert_eq!(written(vec![stored(1, Some("a"), "written")], None), None);
+    }
+
+    #[test]
+    fn a_rule_is_new_while_its_whole_history_has_the_same_contents() {
+        let written = |version, data| stored(version, Some(data), "written");
+        assert_eq!(version_of_new_rule(&[written(1, "a")]), Some(1));
+        let lost = stored(2, Some("b"), "conflict");
+        assert_eq!(version_of_new_rule(&[written(2, "a"), lost, written(1, "a")]), Some(2));
+        let others = [
+            vec![written(2, "b"), written(1, "a")],
+            // The earlier versions are forgotten.
+            vec![written(30, "a")],
+            vec![stored(2, None, "retired"), written(1, "a")],
+            vec![staged(1, None, "a")],
+            Vec::new(),
+        ];
+        for versions in others {
+            assert_eq!(version_of_new_rule(&versions), None);
+        }
+    }
+
+    #[test]
+    fn a_rollback_brings_a_retired_rule_back() {
+        let versions = vec![stored(2, None, "retired"), stored(1, Some("a"), "written")];
+        assert_eq!(written(versions, None), Some(("a".to_string(), 0)));
+    }
+
+    /// What a rollback writes: `None` where it fails, an empty text where it deletes the rule.
+    fn restored(versions: Vec<Stored>) -> Option<String> {
+        let write = rollback(RuleId::parse("one").unwrap(), versions, None).ok()?;
+        Some(String::from_utf8(write.data.unwrap_or_default().to_vec()).unwrap())
+    }
+
+    /// The old version is shown, or the new one where there was none.
+    fn staged(version: u64, old: Option<&'static str>, next: &'static str) -> Stored {
+        let rollout = Rollout {
+            id: "r1".to_string(),
+            next: next.into(),
+            stages: Vec::new(),
+            begun: 1,
+            scope: Scope::default(),
+            paused: false,
+            stage_time: Duration::ZERO,
+            unclear: Unclear::Wait,
+            began: WallTime(0),
+            author: String::new(),
+            message: String::new(),
+        };
+        let shown = stored(version, old.or(Some(next)), "written");
+        Stored { rollout: Some(rollout), ..shown }
+    }
+
+    #[test]
+    fn a_rollback_restores_what_was_in_force_before_and_around_a_rollout() {
+        let written = |version, data| stored(version, Some(data), "written");
+        let retired = |version| stored(version, None, "retired");
+        let (a, b) = (|| written(1, "a"), || written(2, "b"));
+        let during = || vec![staged(3, Some("b"), "c"), b(), a()];
+        assert_eq!(restored(during()).as_deref(), Some("b"));
+        let followed_by = |last| std::iter::once(last).chain(during()).collect();
+        assert_eq!(restored(followed_by(written(4, "c"))).as_deref(), Some("b"), "completed");
+        assert_eq!(restored(followed_by(written(4, "b"))).as_deref(), Some("a"), "aborted");
+        // Of a new rule.
+        assert_eq!(restored(vec![staged(1, None, "c")]).as_deref(), Some(""));
+        assert_eq!(restored(vec![written(2, "c"), staged(1, None, "c")]).as_deref(), Some(""));
+        assert_eq!(restored(vec![retired(2), staged(1, None, "c")]), None, "aborted");
+        // A rule that was deleted and written again.
+        assert_eq!(restored(vec![written(3, "b"), retired(2), a()]).as_deref(), Some(""));
+    }
+}

@@ -1,0 +1,266 @@
+//! `maintenance on | off | list`: a response that all requests for a host get, whatever its rules.
+//!
+//! Each host has a rule of its own with the action `maintenance`; the other rules stay as they are.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_rules::wire::document::{
+    rule_data_from_json, rule_data_to_json, rules_from_yaml_or_json,
+};
+
+use super::commit::{Options, Wait, commit};
+use crate::cli::author::NoteArguments;
+use crate::cli::connection::FleetArguments;
+use crate::cli::values;
+use crate::console::client::{Client, Stored, Write};
+use crate::console::failure::Failure;
+use crate::console::output::{self, Format};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum MaintenanceCommand {
+    /// Answer all requests for these hosts with a fixed response
+    On(OnArguments),
+    /// Let the rules of these hosts serve again
+    Off {
+        /// The hosts, as given to `maintenance on`
+        #[arg(required = true)]
+        hosts: Vec<String>,
+        #[command(flatten)]
+        note: NoteArguments,
+        #[command(flatten)]
+        client: FleetArguments,
+    },
+    /// List the hosts that are in maintenance
+    List(FleetArguments),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct OnArguments {
+    /// Host names; *.example.com stands for all names below it, * for every host
+    #[arg(required = true)]
+    hosts: Vec<String>,
+    /// The status of the response
+    #[arg(long, default_value_t = 503)]
+    status: u16,
+    /// The body of the response
+    #[arg(long, value_name = "TEXT", default_value = "Down for maintenance.\n")]
+    #[arg(hide_default_value = true, conflicts_with = "body_file")]
+    body: String,
+    /// A file with the body: .html and .json are sent as such, others as plain text
+    #[arg(long, value_name = "FILE")]
+    body_file: Option<PathBuf>,
+    /// When clients should try again, such as 10m
+    #[arg(long, value_name = "DURATION")]
+    retry_after: Option<String>,
+    #[command(flatten)]
+    note: NoteArguments,
+    #[command(flatten)]
+    client: FleetArguments,
+}
+
+/// A rule with the action `maintenance`.
+struct MaintenanceRule {
+    rule: Stored,
+    data: Value,
+    /// As in `maintenance on`.
+    hosts: Vec<String>,
+}
+
+/// `tradewind maintenance …`.
+pub(crate) async fn run(command: &MaintenanceCommand) -> Result<(), Failure> {
+    match command {
+        MaintenanceCommand::On(arguments) => on(arguments).await,
+        MaintenanceCommand::Off { hosts, note, client } => off(hosts, note, client).await,
+        MaintenanceCommand::List(client) => list(client).await,
+    }
+}
+
+async fn on(arguments: &OnArguments) -> Result<(), Failure> {
+    let response = response(arguments)?;
+    let mut writes = Vec::new();
+    for host in &arguments.hosts {
+        let mut data = json!({ "maintenance": response });
+        if host != EVERY_HOST {
+            data["match"] = json!({ "hosts": [host] });
+        }
+        let rule = json!({ "id": rule_id(host), "data": data });
+        let rules = rules_from_yaml_or_json(&rule.to_string()).map_err(|problems| {
+            Failure::configuration(format!("{host} cannot be put in maintenance"))
+                .evidence(problems.to_string())
+        })?;
+        writes.extend(rules.into_iter().map(|rule| Write::new(rule.id, Some(rule.data))));
+    }
+    let client = arguments.client.connect_to_write().await?.with_note(arguments.note.note());
+    commit(&client, &writes, everywhere(arguments.client.output)).await
+}
+
+/// The response as a rule has it.
+fn response(arguments: &OnArguments) -> Result<Value, Failure> {
+    let mut headers = Vec::new();
+    let mut body = arguments.body.clone();
+    if let Some(file) = &arguments.body_file {
+        body = std::fs::read_to_string(file).map_err(|error| {
+            Failure::failed(format!("{} cannot be read: {error}", file.display()))
+        })?;
+        let content_type = content_type(file);
+        headers.extend(content_type.map(|value| json!({ "name": "content-type", "value": value })));
+    }
+    if let Some(text) = &arguments.retry_after {
+        let wait = parse_duration(text)
+            .map_err(|_| Failure::usage("--retry-after is not a duration such as 10m"))?;
+        headers.push(json!({ "name": "retry-after", "value": wait.as_secs().to_string() }));
+    }
+    Ok(json!({ "status": arguments.status, "headers": headers, "body": body }))
+}
+
+fn content_type(file: &Path) -> Option<&'static str> {
+    match file.extension()?.to_str()? {
+        "html" | "htm" => Some("text/html; charset=utf-8"),
+        "json" => Some("application/json"),
+        _ => None,
+    }
+}
+
+/// The id of the rule for a host. Whoever finds it in a list should see what it is for.
+fn rule_id(host: &str) -> String {
+    let host = if host == EVERY_HOST { "every-host" } else { host };
+    let host = host.trim_end_matches('.').to_ascii_lowercase().replace("*.", "any.");
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || ".-_".contains(c);
+    let host: String = host.chars().map(|c| if is_allowed(c) { c } else { '-' }).collect();
+    let id = format!("maintenance-{}", host.trim_matches('-'));
+    if id.len() <= ID_BYTES {
+        return id;
+    }
+    let hash = blake3::hash(host.as_bytes()).to_hex();
+    format!("{}-{}", &id[..ID_BYTES - 17], &hash[..16])
+}
+
+async fn off(
+    hosts: &[String],
+    note: &NoteArguments,
+    arguments: &FleetArguments,
+) -> Result<(), Failure> {
+    let client = arguments.connect_to_write().await?;
+    let rules = rules(&client).await?;
+    let named = |host: &String| hosts.iter().any(|off| same_host(off, host));
+    let known: Vec<&String> = rules.iter().flat_map(|rule| &rule.hosts).collect();
+    if let Some(unknown) = hosts.iter().find(|off| !known.iter().any(|host| same_host(off, host))) {
+        let list = known.iter().map(|host| host.as_str()).collect::<Vec<_>>().join(", ");
+        let list = if list.is_empty() { "none".to_string() } else { list };
+        return Err(Failure::failed(format!("{unknown} is not in maintenance"))
+            .evidence(format!("in maintenance: {list}")));
+    }
+    let mut writes = Vec::new();
+    for one in rules.iter().filter(|rule| rule.hosts.iter().any(&named)) {
+        let rest: Vec<&String> = one.hosts.iter().filter(|host| !named(host)).collect();
+        let data = if rest.is_empty() { None } else { Some(with_hosts(one, &rest)?) };
+        let id = values::rule_id(&one.rule.id)?;
+        writes.push(Write { expected: Some(one.rule.version), ..Write::new(id, data) });
+    }
+    let client = client.with_note(note.note());
+    commit(&client, &writes, everywhere(arguments.output)).await
+}
+
+/// The rule's data for these hosts only.
+fn with_hosts(one: &MaintenanceRule, hosts: &[&String]) -> Result<bytes::Bytes, Failure> {
+    let mut data = one.data.clone();
+    data["match"]["hosts"] = json!(hosts);
+    let parsed = rule_data_from_json(&one.rule.id, &data);
+    parsed.map(|rule| rule.data).map_err(|problems| Failure::failed(problems.to_string()))
+}
+
+fn same_host(one: &str, other: &str) -> bool {
+    one.trim_end_matches('.').eq_ignore_ascii_case(other)
+}
+
+async fn list(arguments: &FleetArguments) -> Result<(), Failure> {
+    let client = arguments.connect().await?;
+    let mut rows = Vec::new();
+    for one in rules(&client).await? {
+        let written = client.history(&one.rule.id).await?.into_iter();
+        let mut written = written.filter(|version| version.version == one.rule.version);
+        let (author, message) =
+            written.next().map_or_else(Default::default, |it| (it.author, it.message));
+        rows.extend(one.hosts.iter().map(|host| {
+            json!({
+                "host": host,
+                "status": one.data["maintenance"]["status"].as_u64().unwrap_or(503),
+                "changedMs": one.rule.changed_ms,
+                "author": author,
+                "message": message,
+                "rule": one.rule.id,
+            })
+        }));
+    }
+    output::print(arguments.output, &json!(rows), || {
+        if rows.is_empty() {
+            return "no host is in maintenance".to_string();
+        }
+        let word = |row: &Value, key: &str| row[key].as_str().unwrap_or_default().to_string();
+        let cells = rows.iter().map(|row| {
+            vec![
+                word(row, "host"),
+                row["status"].to_string(),
+                output::time(row["changedMs"].as_u64().unwrap_or(0)),
+                word(row, "author"),
+                word(row, "message"),
+            ]
+        });
+        output::table(&["HOST", "STATUS", "SINCE", "AUTHOR", "MESSAGE"], cells.collect())
+    })
+}
+
+async fn rules(client: &Client) -> Result<Vec<MaintenanceRule>, Failure> {
+    let rules = client.list("").await?.into_iter().filter_map(|rule| {
+        let data = rule_data_to_json(rule.data.as_ref()?).ok()?;
+        data.get("maintenance")?;
+        let hosts = data["match"]["hosts"].as_array().into_iter().flatten();
+        let mut hosts: Vec<String> =
+            hosts.filter_map(|host| Some(host.as_str()?.to_string())).collect();
+        if hosts.is_empty() {
+            hosts.push(EVERY_HOST.to_string());
+        }
+        Some(MaintenanceRule { rule, data, hosts })
+    });
+    Ok(rules.collect())
+}
+
+/// Waits until all nodes have it in force, and names those that do not.
+fn everywhere(format: Format) -> Options {
+    let wait = Some(Wait { share: 1.0, time: Some(PATIENCE) });
+    Options { format, dry_run: false, wait, staging: None }
+}
+
+const EVERY_HOST: &str = "*";
+/// How long to wait for the nodes.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Bytes of a rule id.
+const ID_BYTES: usize = 128;
+
+#[cfg(test)]
+mod tests {
+    use tradewind_model::ids::RuleId;
+
+    use super::*;
+
+    #[test]
+    fn every_host_has_a_rule_id_of_its_own() {
+        let long = format!("{}.example.com", "x".repeat(200));
+        let other = format!("{}.example.org", "x".repeat(200));
+        for (host, id) in [
+            ("Shop.Example.com.", "maintenance-shop.example.com"),
+            ("*.example.com", "maintenance-any.example.com"),
+            ("[2001:db8::1]", "maintenance-2001-db8--1"),
+            ("*", "maintenance-every-host"),
+        ] {
+            assert_eq!(rule_id(host), id);
+            assert!(RuleId::parse(id).is_some(), "{id}");
+        }
+        assert!(RuleId::parse(&rule_id(&long)).is_some());
+        assert_ne!(rule_id(&long), rule_id(&other));
+    }
+}

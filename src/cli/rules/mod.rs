@@ -1,0 +1,21 @@
+//! The commands that read, write and explain rules.
+
+pub(super) mod apply;
+pub(super) mod arguments;
+pub(super) mod commit;
+pub(super) mod differences;
+pub(super) mod explain;
+pub(super) mod history;
+pub(super) mod maintenance;
+pub(super) mod never_matching;
+pub(super) mod pools;
+pub(super) mod recovery;
+pub(super) mod rollback;
+pub(super) mod rollout;
+pub(super) mod rollout_progress;
+pub(super) mod rule;
+pub(super) mod rule_files;
+pub(super) mod schema;
+pub(super) mod site_effects;
+pub(super) mod sites;
+pub(super) mod staging;

@@ -1,0 +1,74 @@
+//! Pools in commands: their targets, each with the rule that added it.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use tradewind_model::ids::RuleId;
+use tradewind_model::pool::{PoolEntry, UsedPools};
+use tradewind_model::rule::{Action, Rule};
+use tradewind_routing::pools::Pools;
+use tradewind_rules::wire::pools::{pool, pool_targets_json};
+
+use crate::cli::json::{list, word};
+use crate::console::client::Stored;
+use crate::console::escape::one_line;
+use crate::console::failure::Failure;
+use crate::console::output::{self, Format};
+
+/// The targets that a rule gets from its pools. For a pool rule they are those of the whole pool.
+pub(super) fn effective_targets(rule: &Rule, all: &[Stored]) -> Vec<Value> {
+    let mut user = rule.clone();
+    if let Action::Pool(own) = &rule.action {
+        let entry = PoolEntry { name: own.name.clone(), weight: 1, priority: 0, position: 0 };
+        user.pools = Some(Box::new(UsedPools { entries: vec![entry], ..UsedPools::default() }));
+    }
+    if user.pools.is_none() {
+        return Vec::new();
+    }
+    let mut pools = Pools::default();
+    for stored in all {
+        if let (Some(id), Some(data)) = (RuleId::parse(&stored.id), &stored.data) {
+            pools.set(&id, pool(data).as_ref());
+        }
+    }
+    let targets = pools.join(&user, "").map(|joined| pool_targets_json(&joined));
+    list(&targets.unwrap_or_default()).to_vec()
+}
+
+/// `tradewind rule get RULE --effective` for a pool rule, to which no site applies.
+pub(super) fn show_pool(targets: &[Value], format: Format) -> Result<(), Failure> {
+    let shown = json!([{ "hosts": [], "settings": [], "poolTargets": targets }]);
+    output::print(format, &shown, || targets_table(targets))
+}
+
+/// Targets of pools, one in each row.
+pub(super) fn targets_table(targets: &[Value]) -> String {
+    if targets.is_empty() {
+        return "no rule adds a target to the pool".to_owned();
+    }
+    let row = |target: &Value| ["url", "region", "pool", "addedBy"].map(|key| word(target, key));
+    let rows = targets.iter().map(|target| row(target).to_vec());
+    output::table(&["TARGET", "REGION", "POOL", "ADDED BY"], rows.collect())
+}
+
+/// A line for each rule that has added some of these targets; each line begins with a line break.
+pub(super) fn origins_text(targets: &[Value]) -> String {
+    let mut urls: BTreeMap<(String, String), Vec<String>> = BTreeMap::new();
+    for target in targets.iter().filter(|target| target["addedBy"].is_string()) {
+        let source = (word(target, "pool"), word(target, "addedBy"));
+        urls.entry(source).or_default().push(word(target, "url"));
+    }
+    let line = |((pool, rule), urls): (&(String, String), &Vec<String>)| {
+        let text = format!("rule {rule} adds to pool {pool}: {}", urls.join(", "));
+        format!("\n{}", one_line(&text))
+    };
+    urls.iter().map(line).collect()
+}
+
+/// An entry of `targets` in a list of rules: its URL, or its pool.
+pub(super) fn target_name(target: &Value) -> String {
+    match target["pool"].as_str() {
+        Some(pool) => format!("pool {pool}"),
+        None => word(target, "url"),
+    }
+}

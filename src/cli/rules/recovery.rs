@@ -1,0 +1,216 @@
+//! `orchestrator recover`, and `rule archived | restore | discard` for versions that lost in it.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use serde_json::{Value, json};
+use tradewind_model::head::Position;
+use tradewind_model::plural::plural;
+use tradewind_orchestrator::keeping;
+use tradewind_orchestrator::keeping::{RecoverFailure, RecoverOptions};
+use tradewind_platform::telemetry::logs;
+
+use super::commit::print_applied;
+use super::history::shown;
+use crate::cli::author::WriteArguments;
+use crate::cli::connection::FleetArguments;
+use crate::console::client::{RecoverRequest, Recovery};
+use crate::console::failure::Failure;
+use crate::console::output::{self, Format, say};
+use crate::console::token;
+
+#[derive(Debug, Args)]
+pub(crate) struct RecoverArguments {
+    /// URLs of peer ports of further nodes to ask (repeatable)
+    #[arg(long = "from")]
+    pub(crate) from: Vec<String>,
+    /// The directory of a stopped orchestrator
+    #[arg(long)]
+    pub(crate) data: Option<PathBuf>,
+    /// Start without rules if no node has any. If a node with rules connects later, writes stop
+    /// again
+    #[arg(long)]
+    pub(crate) new_fleet: bool,
+    /// Continue although nodes may have newer rules that they have not sent
+    #[arg(long)]
+    pub(crate) yes: bool,
+    /// Show the nodes and the changes, without recovering
+    #[arg(long, conflicts_with = "data")]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) client: FleetArguments,
+}
+
+/// `tradewind orchestrator recover`.
+pub(crate) async fn run(arguments: RecoverArguments) -> Result<(), Failure> {
+    if let Some(data) = arguments.data.clone() {
+        return recover_stopped(&data, arguments).await;
+    }
+    let format = arguments.client.output;
+    let client = arguments.client.connect_to_write().await?;
+    let request = |dry_run| RecoverRequest {
+        from: arguments.from.clone(),
+        new_fleet: arguments.new_fleet,
+        accept_loss: arguments.yes,
+        dry_run,
+    };
+    // What is found is also of use if the recovery is then refused.
+    if format == Format::Table || arguments.dry_run {
+        let found = client.recover(request(true)).await?;
+        output::print(format, &recovery_json(&found), || found_text(&found))?;
+        if arguments.dry_run {
+            return Ok(());
+        }
+    }
+    let recovery = client.recover(request(false)).await?;
+    if format != Format::Table {
+        return output::print(format, &recovery_json(&recovery), String::new);
+    }
+    let (Some(position), Some(branch)) = (recovery.position, recovery.branch) else {
+        return Err(Failure::failed("the response has no position"));
+    };
+    if position == branch && recovery.changes.is_empty() && !arguments.new_fleet {
+        say!("nothing to recover: {} has everything that the nodes have", place(position));
+    } else {
+        say_recovered(recovery.rules, position, branch);
+    }
+    say_details(recovery.archived, &recovery.failures);
+    Ok(())
+}
+
+async fn recover_stopped(data: &Path, arguments: RecoverArguments) -> Result<(), Failure> {
+    let RecoverArguments { from, new_fleet, yes: accept_loss, client, .. } = arguments;
+    if from.is_empty() && !new_fleet {
+        let cause = "a stopped orchestrator has no followers: name nodes with --from URL";
+        return Err(Failure::usage(cause));
+    }
+    logs::begin("error");
+    let token = token::read(client.token_file.as_deref())?;
+    let options = RecoverOptions { data: data.to_owned(), from, token, new_fleet, accept_loss };
+    let report = keeping::recover(options).await.map_err(|failure| {
+        let why = Failure::failed(format!("nothing was recovered: {failure}"));
+        match failure {
+            RecoverFailure::Start(_) => {
+                why.next("if the orchestrator is running, leave out --data")
+            }
+            _ => why,
+        }
+    })?;
+    say_recovered(report.rules as u64, report.position, report.branch);
+    say_details(report.orphaned as u64, &report.failures);
+    Ok(())
+}
+
+fn say_recovered(rules: u64, at: Position, left: Position) {
+    say!(
+        "recovered {}: epoch {} goes on at revision {} (left epoch {} at revision {})",
+        plural(rules, "rule"),
+        at.epoch.0,
+        at.revision.0,
+        left.epoch.0,
+        left.revision.0
+    );
+}
+
+fn say_details(archived: u64, failures: &[(String, String)]) {
+    if archived > 0 {
+        say!("archived {}: tradewind rule archived", plural(archived, "conflicting version"));
+    }
+    let failures = failures.iter().map(|(node, why)| format!("no rules from {node}: {why}"));
+    let failures = output::lines(failures);
+    if !failures.is_empty() {
+        say!("{failures}");
+    }
+}
+
+/// The nodes, and the changes that their rules make.
+fn found_text(found: &Recovery) -> String {
+    let rows = found.nodes.iter().map(|node| {
+        let state = match (node.lacking, node.connected) {
+            (true, _) => "may have newer rules",
+            (false, true) => "connected",
+            (false, false) => "not connected",
+        };
+        vec![node.node.clone(), node.position.map_or("-".to_string(), place), state.to_string()]
+    });
+    let mut text = output::table(&["NODE", "RULES", "STATE"], rows.collect());
+    if !found.changes.is_empty() {
+        let rows = found
+            .changes
+            .iter()
+            .take(CHANGES)
+            .map(|rule| vec![rule.id.clone(), format!("v{}", rule.version), rule.kind.clone()]);
+        text.push_str("\n\n");
+        text.push_str(&output::table(&["RULE", "VERSION", "CHANGE"], rows.collect()));
+    }
+    if found.changes.len() > CHANGES {
+        text.push_str(&format!("\nand {} more", found.changes.len() - CHANGES));
+    }
+    text
+}
+
+fn recovery_json(found: &Recovery) -> Value {
+    let at = |position: Option<Position>| {
+        position.map(|at| json!({ "epoch": at.epoch.0, "revision": at.revision.0 }))
+    };
+    json!({
+        "position": at(found.position),
+        "branch": at(found.branch),
+        "rules": found.rules,
+        "archived": found.archived,
+        "failures": found.failures.iter().map(|(node, why)| {
+            json!({ "from": node, "why": why })
+        }).collect::<Vec<_>>(),
+        "nodes": found.nodes.iter().map(|node| json!({
+            "node": node.node,
+            "position": at(node.position),
+            "connected": node.connected,
+            "mayHaveNewerRules": node.lacking,
+        })).collect::<Vec<_>>(),
+        "changes": found.changes.iter().map(shown).collect::<Vec<_>>(),
+    })
+}
+
+fn place(at: Position) -> String {
+    format!("revision {} of epoch {}", at.revision.0, at.epoch.0)
+}
+
+/// `tradewind rule archived [RULE]`.
+pub(super) async fn archived(id: &str, client: &FleetArguments) -> Result<(), Failure> {
+    let versions = client.connect().await?.archived(id).await?;
+    let value = versions.iter().map(|(number, rule)| {
+        let mut value = shown(rule);
+        value["number"] = Value::from(*number);
+        value
+    });
+    output::print(client.output, &Value::Array(value.collect()), || {
+        let rows = versions.iter().map(|(number, rule)| {
+            let version = format!("v{}", rule.version);
+            vec![rule.id.clone(), number.to_string(), version, rule.node.clone()]
+        });
+        output::table(&["RULE", "NUMBER", "VERSION", "NODE"], rows.collect())
+    })
+}
+
+/// `tradewind rule restore RULE`.
+pub(super) async fn restore(
+    id: &str,
+    number: u64,
+    note: &WriteArguments,
+    client: &FleetArguments,
+) -> Result<(), Failure> {
+    let applied =
+        client.connect_to_write().await?.with_note(note.note()).restore(id, number).await?;
+    print_applied(&applied, client.output)
+}
+
+/// `tradewind rule discard RULE`.
+pub(super) async fn discard(id: &str, number: u64, client: &FleetArguments) -> Result<(), Failure> {
+    let discarded = client.connect_to_write().await?.discard(id, number).await?;
+    output::print(client.output, &json!({ "discarded": discarded }), || {
+        format!("deleted {discarded} archived versions")
+    })
+}
+
+/// Changes that are listed before a recovery.
+const CHANGES: usize = 20;

@@ -1,0 +1,164 @@
+//! `tradewind rollback`: undoes a commit, or returns rules to an earlier revision, as one new commit.
+//!
+//! The history says what was in force; a rollback of one rule is in `history`.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use clap::Args;
+use serde_json::{Value, json};
+use tradewind_model::readiness::is_drain_rule_id;
+use tradewind_rules::wire::pools::is_pool;
+
+use super::commit::print_applied;
+use super::differences::{difference, print_difference};
+use super::history::settled;
+use crate::cli::author::WriteArguments;
+use crate::cli::connection::FleetArguments;
+use crate::cli::values::rule_id;
+use crate::console::client::{Earlier, Stored, Write};
+use crate::console::confirm::confirm;
+use crate::console::failure::Failure;
+use crate::console::output::{self, Format, say};
+
+/// `tradewind rollback REVISION`.
+#[derive(Debug, Args)]
+pub(crate) struct RollbackArguments {
+    /// Undo what this revision changed; `rule history` lists them
+    #[arg(required_unless_present = "to", value_parser = clap::value_parser!(u64).range(1..))]
+    revision: Option<u64>,
+    /// Return all rules except pools to what they were after this revision
+    #[arg(long, value_name = "REVISION", conflicts_with = "revision")]
+    to: Option<u64>,
+    /// Only rules whose id starts with this
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    prefix: String,
+    /// Show what would change, without writing
+    #[arg(long)]
+    dry_run: bool,
+    /// Write without asking; required where there is no terminal
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    note: WriteArguments,
+    #[command(flatten)]
+    client: FleetArguments,
+}
+
+pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), Failure> {
+    let RollbackArguments { revision, to, prefix, .. } = arguments;
+    let message = match (revision, to) {
+        (Some(revision), _) => format!("undo revision {revision}"),
+        (None, to) => format!("return to revision {}", to.unwrap_or(0)),
+    };
+    let client = arguments.client.connect_to_write().await?;
+    let client = client.with_note(arguments.note.note_or(&message));
+    let (before, next_only) = match revision {
+        Some(revision) => (revision - 1, true),
+        None => (to.unwrap_or(0), false),
+    };
+    let mut changed = client.changed_since(before, prefix, next_only).await?;
+    // A return to earlier rules neither ends a drain nor brings back a former one.
+    changed.retain(|rule| next_only || !is_drain_rule_id(&rule.id));
+    let held = client.list(prefix).await?.into_iter().map(|rule| (rule.id.clone(), rule));
+    let held: BTreeMap<String, Stored> = held.collect();
+    // The targets of pools are where the servers are now, and the earlier ones may be gone.
+    changed.retain(|rule| next_only || !is_only_a_pool(rule, held.get(&rule.id)));
+    if let Some(revision) = revision {
+        check_undone(&changed, *revision)?;
+    }
+    let writes = writes(&changed, &held, before)?;
+    let differences = writes.iter().map(|write| {
+        let held = held.get(write.id.as_str());
+        let held = held.and_then(|held| Some((held.version, held.data.as_ref()?)));
+        difference(&write.id, held, write.data.as_ref())
+    });
+    let differences: Vec<Value> = differences.collect();
+    let is_text = arguments.client.output == Format::Table;
+    if is_text {
+        differences.iter().for_each(|difference| print_difference(difference, "was not there"));
+    }
+    match writes.len() {
+        0 if is_text => {
+            say!("nothing to do: the rules are as they were after revision {before}");
+            return Ok(());
+        }
+        0 => {}
+        _ if arguments.dry_run => {}
+        count => {
+            if !arguments.yes {
+                let noun = if count == 1 { "rule" } else { "rules" };
+                confirm(&format!("Write {count} {noun}?"), "--yes")?;
+            }
+            let applied = client.apply(&writes, false).await?;
+            return print_applied(&applied, arguments.client.output);
+        }
+    }
+    if is_text {
+        return Ok(());
+    }
+    output::print(arguments.client.output, &json!({ "differences": differences }), String::new)
+}
+
+/// Whether a rule is a pool now or was one then, and was no other kind of rule at either time.
+fn is_only_a_pool(earlier: &Earlier, current: Option<&Stored>) -> bool {
+    let versions = earlier.then.iter().chain(current).filter_map(|rule| rule.data.as_ref());
+    let kinds: Vec<bool> = versions.map(|data| is_pool(data)).collect();
+    !kinds.is_empty() && !kinds.contains(&false)
+}
+
+/// A commit can be undone while nothing was built on it.
+fn check_undone(changed: &[Earlier], revision: u64) -> Result<(), Failure> {
+    if changed.is_empty() {
+        let cause = format!("revision {revision} changed no rule whose history reaches back to it");
+        return Err(Failure::failed(cause).next("tradewind rule history"));
+    }
+    let later = changed.iter().filter(|one| one.revision > revision);
+    let later = later.map(|one| format!("  {}: by revision {}", one.id, one.revision));
+    let later: Vec<String> = later.collect();
+    if later.is_empty() {
+        return Ok(());
+    }
+    let (count, all) = (later.len(), changed.len());
+    let cause = format!("{count} of {all} rules have changed again since revision {revision}");
+    let next = format!(
+        "`tradewind rollback --to {}` undoes all changes since then, `tradewind rule rollback ID --to \
+         VERSION` those of one rule",
+        revision - 1
+    );
+    Err(Failure::failed(cause).evidence(output::lines(later)).next(next))
+}
+
+/// What leads back; each only if the rule does not change meanwhile.
+fn writes(
+    changed: &[Earlier],
+    held: &BTreeMap<String, Stored>,
+    revision: u64,
+) -> Result<Vec<Write>, Failure> {
+    let unknown = |one: &&Earlier| {
+        let is_later = |then: &Stored| then.data.is_none() && then.rollout.is_none();
+        one.is_forgotten || one.then.as_ref().is_some_and(is_later)
+    };
+    let unknown: Vec<String> =
+        changed.iter().filter(unknown).map(|one| format!("  {}", one.id)).collect();
+    if !unknown.is_empty() {
+        let cause =
+            format!("what these rules said after revision {revision} is not known any more");
+        let next = "tradewind rule history ID, or leave them out with --prefix";
+        return Err(Failure::failed(cause).evidence(output::lines(unknown)).next(next));
+    }
+    let mut writes = Vec::new();
+    for one in changed {
+        let data: Option<Bytes> = one.then.as_ref().and_then(settled).cloned();
+        let current = held.get(&one.id);
+        let is_same = match current {
+            Some(current) => current.data == data && current.rollout.is_none(),
+            None => data.is_none(),
+        };
+        if !is_same {
+            writes
+                .push(Write { expected: Some(one.version), ..Write::new(rule_id(&one.id)?, data) });
+        }
+    }
+    Ok(writes)
+}

@@ -1,0 +1,131 @@
+//! `rollout status | pause | resume | abort`.
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use crate::cli::author::NoteArguments;
+use crate::cli::completion;
+use crate::cli::connection::FleetArguments;
+use crate::console::client::{Comparison, Figures};
+use crate::console::failure::Failure;
+use crate::console::output;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum RolloutCommand {
+    /// Show the rollouts under way, and those that ended in the last hour
+    Status {
+        /// The name of a rollout, or of one of its rules [default: all rollouts]
+        #[arg(default_value = "", hide_default_value = true, add = completion::rules())]
+        name: String,
+        #[command(flatten)]
+        client: FleetArguments,
+    },
+    /// Do not start the next stage; a new version that is worse is still rolled back
+    Pause(RolloutArguments),
+    /// Continue a paused rollout
+    Resume(RolloutArguments),
+    /// Return to the old version at all nodes
+    Abort(RolloutArguments),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RolloutArguments {
+    /// The name of the rollout, or of one of its rules
+    #[arg(add = completion::rules())]
+    name: String,
+    #[command(flatten)]
+    note: NoteArguments,
+    #[command(flatten)]
+    client: FleetArguments,
+}
+
+/// `tradewind rollout …`.
+pub(crate) async fn run(command: &RolloutCommand) -> Result<(), Failure> {
+    match command {
+        RolloutCommand::Status { name, client } => status(name, client).await,
+        RolloutCommand::Pause(arguments) => control(arguments, "pause", "paused").await,
+        RolloutCommand::Resume(arguments) => control(arguments, "resume", "resumed").await,
+        RolloutCommand::Abort(arguments) => control(arguments, "abort", "aborted").await,
+    }
+}
+
+async fn control(arguments: &RolloutArguments, action: &str, done: &str) -> Result<(), Failure> {
+    let RolloutArguments { name, note, client } = arguments;
+    let connected = client.connect_to_write().await?.with_note(note.note());
+    let (revision, warnings) = connected.control_rollout(name, action).await?;
+    warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    let value = json!({ "name": name, "outcome": done, "revision": revision });
+    output::print(client.output, &value, || {
+        output::lines([format!("rollout {name}   revision {revision}   {done}")])
+    })
+}
+
+async fn status(name: &str, arguments: &FleetArguments) -> Result<(), Failure> {
+    let rollouts = arguments.connect().await?.rollouts(name).await?;
+    output::print(arguments.output, &json!(rollouts), || {
+        if rollouts.is_empty() {
+            return "no rollout is under way, and none ended in the last hour".to_string();
+        }
+        let rows = rollouts.iter().map(|one| {
+            let nodes = one.nodes_new + one.nodes_old;
+            let (stage, nodes) = match one.stages.len() {
+                0 => (String::new(), String::new()),
+                all => (
+                    format!("{}/{all} {}", one.stage_number, one.stage),
+                    format!("{}/{nodes}", one.nodes_new),
+                ),
+            };
+            vec![
+                one.id.clone(),
+                one.rules.join(", "),
+                one.state.clone(),
+                stage,
+                nodes,
+                one.detail.clone(),
+            ]
+        });
+        let heading = ["ROLLOUT", "RULES", "STATE", "STAGE", "NODES", "DETAIL"];
+        let table = output::table(&heading, rows.collect());
+        let compared = rollouts.iter().flat_map(|one| &one.comparisons).flat_map(figures_rows);
+        let compared: Vec<Vec<String>> = compared.collect();
+        if compared.is_empty() {
+            return table;
+        }
+        let heading = ["RULE", "VERSION", "NODES", "REQUESTS", "FAILED", "P50", "P99"];
+        format!("{table}\n\n{}", output::table(&heading, compared))
+    })
+}
+
+/// The figures of both versions, and those of the same nodes from before.
+fn figures_rows(one: &Comparison) -> Vec<Vec<String>> {
+    let row = |version: &str, nodes: u32, figures: &Figures| {
+        let failed = percent(figures);
+        let millis =
+            |ms: f64| if figures.answered == 0 { "-".into() } else { format!("{ms:.1} ms") };
+        vec![
+            one.rule.clone(),
+            version.to_string(),
+            nodes.to_string(),
+            figures.answered.to_string(),
+            failed,
+            millis(figures.p50_ms),
+            millis(figures.p99_ms),
+        ]
+    };
+    let Comparison { new, old, .. } = one;
+    vec![
+        row("new", new.nodes, &new.now),
+        row("new, before", new.nodes, &new.before),
+        row("old", old.nodes, &old.now),
+        row("old, before", old.nodes, &old.before),
+    ]
+}
+
+fn percent(figures: &Figures) -> String {
+    if figures.answered == 0 {
+        return "-".to_string();
+    }
+    #[allow(clippy::cast_precision_loss, reason = "for display")]
+    let share = figures.failed as f64 / figures.answered as f64;
+    format!("{:.1} %", share * 100.0)
+}

@@ -1,0 +1,252 @@
+//! `rule get | list | delete | rename | conflicts | watch`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use http::Method;
+use serde_json::{Value, json};
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::rollout::Rollout;
+use tradewind_routing::table::{Route, Table};
+use tradewind_rules::wire::document::{decode_rule_data, rule_data_to_json, rule_to_yaml};
+use tradewind_rules::wire::pools::is_same_route;
+use tradewind_rules::wire::yaml::to_yaml;
+
+use super::apply::{condition, print_written};
+use super::arguments::{GetArguments, RuleArguments, RuleCommand};
+use super::commit::print_applied;
+use super::history::{self, shown};
+use super::{pools, recovery, sites};
+use crate::cli::author::{NoteArguments, WriteArguments};
+use crate::cli::connection::FleetArguments;
+use crate::cli::json::list;
+use crate::cli::values::rule_id;
+use crate::console::client::{Stored, Write};
+use crate::console::failure::Failure;
+use crate::console::output::{self, Format, say};
+
+/// `tradewind rule …`.
+pub(crate) async fn run(command: &RuleCommand) -> Result<(), Failure> {
+    match command {
+        RuleCommand::Get(arguments) => get(arguments).await,
+        RuleCommand::List { prefix, client } => {
+            if let Some(node) = client.node().await? {
+                let held = node.get("/v1/configuration").await?;
+                return list_at(&held, prefix, client.fleet.output);
+            }
+            let rules = client.connect().await?.list(prefix).await?;
+            let value: Vec<Value> = rules.iter().map(shown).collect();
+            output::print(client.fleet.output, &json!(value), || {
+                let rows = rules.iter().zip(&value).map(|(rule, shown)| {
+                    let rollout = rule.rollout.as_ref().map_or("", |rollout| &rollout.id);
+                    let version = format!("v{}", rule.version);
+                    let (hosts, action) = summary(&shown["data"]);
+                    vec![rule.id.clone(), version, hosts, action, rollout.to_owned()]
+                });
+                output::table(&["RULE", "VERSION", "FOR", "TARGETS", "ROLLOUT"], rows.collect())
+            })
+        }
+        RuleCommand::Conflicts(client) => {
+            let client = client.fleet();
+            let pairs = conflicts(&client.connect().await?.list("").await?);
+            let rows: Vec<Vec<String>> =
+                pairs.iter().map(|(one, other)| vec![one.to_string(), other.to_string()]).collect();
+            output::print(client.output, &json!(rows), || {
+                if rows.is_empty() {
+                    return "no two rules match the same".to_string();
+                }
+                output::table(&["RULE", "MATCHES THE SAME"], rows.clone())
+            })
+        }
+        RuleCommand::Watch { prefix, client } => watch(prefix, client.fleet()).await,
+        RuleCommand::Delete { rule, if_version, note } => delete(rule, *if_version, note).await,
+        RuleCommand::Rename { old, new, note, client } => rename((old, new), note, client).await,
+        RuleCommand::History { id: Some(id), client } => history::show(id, client.fleet()).await,
+        RuleCommand::History { id: None, client } => history::show_recent(client.fleet()).await,
+        RuleCommand::Archived { id, client } => recovery::archived(id, client).await,
+        RuleCommand::Restore { id, number, note, client } => {
+            recovery::restore(id, *number, note, client).await
+        }
+        RuleCommand::Discard { id, number, client } => recovery::discard(id, *number, client).await,
+        RuleCommand::Rollback { id, to, note, client } => {
+            history::roll_back(id, *to, note, client).await
+        }
+    }
+}
+
+/// `tradewind get RULE`.
+pub(crate) async fn get(arguments: &GetArguments) -> Result<(), Failure> {
+    let (version, effective, arguments) = (arguments.version, arguments.effective, &arguments.rule);
+    let format = arguments.client.fleet.output;
+    if let Some(node) = arguments.client.node().await? {
+        if version.is_some() {
+            let cause = "--version needs an orchestrator: a node has the current version only";
+            return Err(Failure::usage(cause).next("leave out --node"));
+        }
+        if effective {
+            let cause = "--effective needs an orchestrator";
+            return Err(Failure::usage(cause).next("leave out --node, or: tradewind explain URL"));
+        }
+        let mut entry = node.get(&format!("/v1/configuration/{}", arguments.id)).await?;
+        entry["id"] = Value::from(arguments.id.clone());
+        return output::print(format, &entry, || {
+            to_yaml(&entry).unwrap_or_else(|_| entry.to_string())
+        });
+    }
+    let client = arguments.client.connect().await?;
+    if effective {
+        return sites::show_effective(&client, &arguments.id, format).await;
+    }
+    let rule = match version {
+        Some(version) => history::version(&client, &arguments.id, version).await?,
+        None => client.get(&arguments.id).await?,
+    };
+    output::print(format, &shown(&rule), || {
+        // A document that can be saved, edited and applied.
+        let id = RuleId::parse(&rule.id);
+        let text = id.zip(rule.data.as_ref()).map(|(id, data)| rule_to_yaml(&id, data));
+        let text = text.and_then(Result::ok).unwrap_or_else(|| "(retired)\n".to_string());
+        let rollout = rule.rollout.as_ref().map(|rollout| rollout_comment(&rule, rollout));
+        let rollout = rollout.unwrap_or_default();
+        format!("# v{}, revision {}\n{rollout}{text}", rule.version, rule.revision)
+    })
+}
+
+/// The rollout of a rule above its old version. Comments: what is printed can be applied.
+fn rollout_comment(rule: &Stored, rollout: &Rollout) -> String {
+    let stage = rollout.stage().unwrap_or_else(|| "none yet".to_string());
+    let mut text = format!("rollout {}, stage {stage}: ", rollout.id);
+    if rule.data.as_ref() == Some(&rollout.next) {
+        text.push_str("there was no such rule before");
+    } else {
+        let next = rule_data_to_json(&rollout.next).ok();
+        let next = next.and_then(|next| to_yaml(&json!({ "data": next })).ok());
+        text.push_str("below is the old version, this is the new one:\n");
+        text.push_str(&next.unwrap_or_default());
+    }
+    text.lines().map(|line| format!("# {line}\n")).collect()
+}
+
+fn list_at(held: &Value, prefix: &str, format: output::Format) -> Result<(), Failure> {
+    let entries = held.as_object().into_iter().flatten();
+    let entries: Vec<_> = entries.filter(|(id, _)| id.starts_with(prefix)).collect();
+    output::print(format, held, || {
+        let rows = entries.iter().map(|(id, entry)| {
+            let origin = entry["origin"].as_str().unwrap_or("overlay").to_string();
+            let (hosts, action) = summary(&entry["data"]);
+            vec![(*id).clone(), format!("v{}", entry["version"]), hosts, action, origin]
+        });
+        output::table(&["RULE", "VERSION", "FOR", "TARGETS", "ORIGIN"], rows.collect())
+    })
+}
+
+/// Which requests a rule is for, and where they go.
+fn summary(data: &Value) -> (String, String) {
+    let first = |texts: Vec<&str>| match &texts[..] {
+        [] => String::new(),
+        [one] => (*one).to_owned(),
+        [one, rest @ ..] => format!("{one} +{}", rest.len()),
+    };
+    let hosts = list(&data["match"]["hosts"]).iter().filter_map(Value::as_str).collect();
+    let path = match list(&data["match"]["any"]) {
+        [one] => one["path"].as_object().and_then(|path| path.values().next()?.as_str()),
+        _ => None,
+    };
+    let targets: Vec<String> = list(&data["targets"]).iter().map(pools::target_name).collect();
+    let targets = targets.iter().map(String::as_str);
+    let status = |action: &str| match data[action]["status"].as_u64() {
+        Some(status) => format!("{action} {status}"),
+        None => action.to_owned(),
+    };
+    let own = ["redirect", "respond", "maintenance", "site", "ready", "drain"]
+        .into_iter()
+        .find(|it| !data[it].is_null());
+    let requests = match (data["pool"]["name"].as_str(), data["home"].as_str()) {
+        (Some(pool), _) => format!("pool {pool}"),
+        (None, Some(home)) => format!("{}{} (home {home})", first(hosts), path.unwrap_or_default()),
+        (None, None) => format!("{}{}", first(hosts), path.unwrap_or_default()),
+    };
+    (requests, own.map_or_else(|| first(targets.collect()), status))
+}
+
+async fn delete(
+    arguments: &RuleArguments,
+    if_version: Option<u64>,
+    note: &NoteArguments,
+) -> Result<(), Failure> {
+    let id = rule_id(&arguments.id)?;
+    let format = arguments.client.fleet.output;
+    if let Some(node) = arguments.client.node_to_write().await? {
+        let path = format!("/v1/configuration/{id}");
+        let headers = if_version.map(condition).into_iter().chain(note.headers()).collect();
+        let answer = node.json_with(Method::DELETE, &path, None, headers).await?;
+        return print_written(&answer, format);
+    }
+    let write = Write { expected: if_version, ..Write::new(id, None) };
+    let client = arguments.client.fleet.connect_to_write().await?.with_note(note.note());
+    let applied = client.apply(&[write], false).await?;
+    print_applied(&applied, format)
+}
+
+/// `tradewind rule rename OLD NEW`: one commit, so that no request finds neither rule.
+async fn rename(
+    (old, new): (&str, &str),
+    note: &WriteArguments,
+    arguments: &FleetArguments,
+) -> Result<(), Failure> {
+    let (old, new) = (rule_id(old)?, rule_id(new)?);
+    if old == new {
+        return Err(Failure::usage("both ids are the same"));
+    }
+    let client = arguments.connect_to_write().await?;
+    let held = client.get(old.as_str()).await?;
+    let put =
+        Write { expected: Some(0), renamed_from: Some(old.clone()), ..Write::new(new, held.data) };
+    let delete = Write { expected: Some(held.version), ..Write::new(old.clone(), None) };
+    let client = client.with_note(note.note_or(&format!("renamed from {old}")));
+    let applied = client.apply(&[put, delete], false).await?;
+    print_applied(&applied, arguments.output)
+}
+
+/// Pairs of rules that only age and id order, sorted by id. Copies of one route are no such pair.
+fn conflicts(rules: &[Stored]) -> Vec<(RuleId, RuleId)> {
+    let mut table = Table::new(rand::random());
+    for stored in rules {
+        let rule = stored.data.as_ref().and_then(|data| decode_rule_data(data).ok());
+        // The response has no time of creation, and conflicts do not depend on it.
+        let made = WallTime(0);
+        let route = RuleId::parse(&stored.id)
+            .zip(rule)
+            .and_then(|(id, rule)| Route::compile(id, Arc::new(rule), made, |_| ()).ok());
+        if let Some(route) = route {
+            table.insert(Arc::new(route));
+        }
+    }
+    let data: BTreeMap<&str, _> =
+        rules.iter().filter_map(|rule| Some((rule.id.as_str(), rule.data.as_ref()?))).collect();
+    let mut pairs = table.conflicts();
+    pairs.retain(|(one, other)| !is_same_route(data[one.as_str()], data[other.as_str()]));
+    pairs
+}
+
+/// A line per change; JSON on one line each, YAML as a stream of documents.
+async fn watch(prefix: &str, client: &FleetArguments) -> Result<(), Failure> {
+    let mut changes = client.connect().await?.watch().await?;
+    while let Some(changed) = changes.next().await? {
+        for rule in changed.iter().filter(|rule| rule.id.starts_with(prefix)) {
+            match client.output {
+                Format::Json => say!("{}", shown(rule)),
+                Format::Yaml => {
+                    say!("---");
+                    output::print(Format::Yaml, &shown(rule), String::new)?;
+                }
+                Format::Table => {
+                    let what = if rule.retired { "retired" } else { "written" };
+                    say!("{}   v{}   revision {}   {what}", rule.id, rule.version, rule.revision);
+                }
+            }
+        }
+    }
+    Err(Failure::failed("the orchestrator ended the watch").next("tradewind rule watch"))
+}

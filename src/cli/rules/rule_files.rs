@@ -1,0 +1,281 @@
+//! Rules from files, from the files of directories, or from standard input.
+//!
+//! Every problem of every file is reported at once. What a directory holds besides rules is passed
+//! over, and said where it could be meant.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use tradewind_engine::protection::auth_services::auth_service_warning;
+use tradewind_model::file_text;
+use tradewind_model::ids::RuleId;
+use tradewind_model::outline::OutlineReader;
+use tradewind_model::rule::Action;
+use tradewind_rules::wire::document::{ParsedRule, rules_from_file};
+use tradewind_rules::wire::lines::problems_of_file;
+use tradewind_rules::wire::other_proxies::OtherProxy;
+use tradewind_rules::wire::protection::StoredRules;
+use tradewind_rules::wire::warnings::warnings;
+
+use crate::console::escape::one_line;
+use crate::console::failure::Failure;
+
+#[derive(Debug, Args)]
+pub(crate) struct RulePaths {
+    /// Files with rules, directories of such files, or - for standard input [env: TRADEWIND_FILE]
+    #[arg(value_name = "PATH")]
+    paths: Vec<String>,
+    /// The same as PATH (repeatable)
+    #[arg(short, long = "file", value_name = "PATH")]
+    files: Vec<String>,
+}
+
+impl RulePaths {
+    /// The paths on the command line, each once; without any, that of the variable.
+    pub(super) fn all(&self) -> Result<Vec<String>, Failure> {
+        let mut seen = BTreeSet::new();
+        let given = self.files.iter().chain(&self.paths).filter(|path| seen.insert(*path));
+        let given: Vec<String> = given.cloned().collect();
+        if !given.is_empty() {
+            return Ok(given);
+        }
+        match std::env::var("TRADEWIND_FILE") {
+            Ok(path) if !path.is_empty() => Ok(vec![path]),
+            _ => Err(Failure::usage("no rules are named")
+                .next("give a file, a directory, or - for standard input")),
+        }
+    }
+}
+
+/// A text with rules, and where it comes from.
+struct Source {
+    name: String,
+    text: String,
+    /// Where the paths in it begin.
+    folder: PathBuf,
+}
+
+/// All rules of these files, directories or standard input (`-`).
+pub(super) fn read(paths: &[String]) -> Result<Vec<ParsedRule>, Failure> {
+    let mut all = Vec::new();
+    for path in paths {
+        all.extend(sources(path)?);
+    }
+    // Among several files, as in a directory, one may have nothing but comments.
+    if paths.len() > 1 {
+        all.retain(|source| !source.is_blank());
+    }
+    parse(&all)
+}
+
+/// The rules of a file whose content was read already.
+pub(crate) fn read_content(
+    path: &Path,
+    content: std::io::Result<Vec<u8>>,
+) -> Result<Vec<ParsedRule>, Failure> {
+    parse(&[Source::of_file(path, content)?])
+}
+
+/// Prints warnings about settings without effect to standard error.
+pub(crate) fn warn(rules: &[ParsedRule]) {
+    for rule in rules {
+        for warning in warnings(&rule.data) {
+            eprintln!("warning: {}: {}", rule.id, one_line(&warning.to_string()));
+        }
+    }
+}
+
+/// Prints warnings about sites that protect their own auth service. A write gets them from the
+/// server instead, which also knows the rules that are not in these files.
+pub(super) fn warn_of_protected_auth_services(rules: &[ParsedRule]) {
+    let outline_of =
+        |id: &RuleId| StoredRules.outline(&rules.iter().find(|rule| rule.id == *id)?.data);
+    for site in rules.iter().filter(|rule| rule.rule.action == Action::Site) {
+        let outline = StoredRules.outline(&site.data);
+        if let Some(warning) = outline.and_then(|it| auth_service_warning(&it, outline_of)) {
+            eprintln!("warning: {}: {warning}", site.id);
+        }
+    }
+}
+
+fn sources(file: &str) -> Result<Vec<Source>, Failure> {
+    if file == "-" {
+        let mut bytes = Vec::new();
+        let read = std::io::stdin().read_to_end(&mut bytes).map(|_| bytes);
+        return Ok(vec![Source::new("standard input".to_string(), Path::new(""), read)?]);
+    }
+    let path = Path::new(file);
+    let open = |path: &Path| Source::of_file(path, std::fs::read(path));
+    if !path.is_dir() {
+        return Ok(vec![open(path)?]);
+    }
+    let content = Directory::read(path)
+        .map_err(|error| Failure::failed(format!("{} cannot be read: {error}", path.display())))?;
+    for skipped in content.directories.iter().filter(|path| has_rules(path)) {
+        let skipped = skipped.display();
+        eprintln!("warning: skipped the rules in {skipped}; to use them, name that directory");
+    }
+    let sources = content.files.iter().map(|path| open(path)).collect::<Result<Vec<_>, _>>()?;
+    Ok(sources.into_iter().filter(|source| !source.is_blank()).collect())
+}
+
+fn parse(sources: &[Source]) -> Result<Vec<ParsedRule>, Failure> {
+    let mut rules: Vec<ParsedRule> = Vec::new();
+    let mut places: BTreeMap<RuleId, &str> = BTreeMap::new();
+    let mut wrong = Vec::new();
+    for Source { name, text, folder } in sources {
+        let beside = |path: &str| {
+            let bytes = std::fs::read(folder.join(path)).map_err(|error| error.to_string());
+            bytes.and_then(file_text::decode)
+        };
+        match rules_from_file(text, &beside) {
+            Ok(parsed) => {
+                for rule in parsed {
+                    if let Some(other) = places.insert(rule.id.clone(), name) {
+                        wrong.push(format!("{name}: the rule {} is in {other}, too", rule.id));
+                    }
+                    rules.push(rule);
+                }
+            }
+            Err(problems) => match OtherProxy::of(text) {
+                Some(proxy) => return Err(of_other_proxy(name, proxy)),
+                None => wrong.extend(problems_of_file(name, text, &problems)),
+            },
+        }
+    }
+    if wrong.is_empty() {
+        return Ok(rules);
+    }
+    let count = wrong.len();
+    let noun = if count == 1 { "problem" } else { "problems" };
+    Err(Failure::configuration(format!("{count} {noun}; nothing was changed"))
+        .evidence(wrong.join("\n")))
+}
+
+/// A configuration in place of rules.
+pub(crate) fn of_other_proxy(name: &str, proxy: OtherProxy) -> Failure {
+    let cause = format!("{name} is a configuration of {}, not a file of rules", proxy.name());
+    let next = match proxy.translation() {
+        None => {
+            let file = if name == "standard input" { "-" } else { name };
+            format!("translate it: tradewind import {file} > rules.yaml")
+        }
+        Some(translation) => format!(
+            "write rules: {translation}. docs/guides/migrating.md#terms-of-other-proxies has \
+             every feature"
+        ),
+    };
+    Failure::configuration(cause).next(next)
+}
+
+impl Source {
+    fn of_file(path: &Path, read: std::io::Result<Vec<u8>>) -> Result<Source, Failure> {
+        Source::new(path.display().to_string(), path.parent().unwrap_or(Path::new("")), read)
+    }
+
+    fn new(name: String, folder: &Path, read: std::io::Result<Vec<u8>>) -> Result<Source, Failure> {
+        match read.map_err(|error| error.to_string()).and_then(file_text::decode) {
+            Ok(text) => Ok(Source { name, text, folder: folder.to_owned() }),
+            Err(error) => Err(Failure::failed(format!("{name} cannot be read: {error}"))),
+        }
+    }
+
+    /// Whether there are only comments and separators of documents.
+    fn is_blank(&self) -> bool {
+        let is_blank = |line: &str| matches!(line, "" | "---" | "...") || line.starts_with('#');
+        self.text.lines().all(|line| is_blank(line.trim()))
+    }
+}
+
+/// The parts of a directory that matter here, sorted.
+#[derive(Debug, Default)]
+struct Directory {
+    /// Files that can hold rules.
+    files: Vec<PathBuf>,
+    /// Directories in it. Hidden ones belong to programs: repositories, and the content of mounted
+    /// volumes.
+    directories: Vec<PathBuf>,
+}
+
+impl Directory {
+    fn read(path: &Path) -> std::io::Result<Directory> {
+        let mut found = Directory::default();
+        for entry in std::fs::read_dir(path)? {
+            let path = entry?.path();
+            let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+            if is_rules_file(name) && !path.is_dir() {
+                found.files.push(path);
+            } else if !name.starts_with('.') && path.is_dir() {
+                found.directories.push(path);
+            }
+        }
+        found.files.sort();
+        found.directories.sort();
+        Ok(found)
+    }
+}
+
+/// Whether there are rules files in this directory or below it. What links lead to is not searched
+/// further: it may be a directory above.
+fn has_rules(path: &Path) -> bool {
+    let Ok(found) = Directory::read(path) else { return false };
+    let below = || !path.is_symlink() && found.directories.iter().any(|path| has_rules(path));
+    !found.files.is_empty() || below()
+}
+
+fn is_rules_file(name: &str) -> bool {
+    let extension = Path::new(name).extension().and_then(|extension| extension.to_str());
+    let known = |extension: &str| {
+        ["yaml", "yml", "json"].iter().any(|known| extension.eq_ignore_ascii_case(known))
+    };
+    extension.is_some_and(known) && !file_text::is_temporary(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    fn rule(id: &str) -> String {
+        format!("id: {id}\ndata: {{ respond: {{}} }}\n")
+    }
+
+    fn ids(path: &Path) -> Result<Vec<String>, String> {
+        let rules = read(&[path.display().to_string()]).map_err(|failure| failure.to_string())?;
+        Ok(rules.iter().map(|rule| rule.id.to_string()).collect())
+    }
+
+    #[test]
+    fn a_directory_is_read_as_people_and_systems_leave_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let at = |name: &str| directory.path().join(name);
+        for (name, text) in [
+            ("a.yaml", rule("a")),
+            ("B.YML", rule("b")),
+            ("c.JSON", r#"{"id": "c", "data": {"respond": {}}}"#.to_string()),
+            ("notes.yaml", "# rules of the shop\n---\n# none yet\n".to_string()),
+            ("a.yaml~", "id: [".to_string()),
+            ("._a.yaml", "\u{0}\u{5}\u{16}\u{7}".to_string()),
+            (".DS_Store", "\u{0}".to_string()),
+            ("README.md", "about".to_string()),
+        ] {
+            std::fs::write(at(name), text).unwrap();
+        }
+        symlink("somebody@elsewhere.1", at(".#a.yaml")).unwrap();
+        std::fs::create_dir_all(at("old/older")).unwrap();
+        std::fs::write(at("old/older/a.yaml"), rule("a")).unwrap();
+        std::fs::create_dir(at("images")).unwrap();
+        assert_eq!(ids(directory.path()).unwrap(), ["b", "a", "c"]);
+        symlink("..", at("old/up")).unwrap();
+        assert!(has_rules(&at("old")) && !has_rules(&at("images")));
+
+        std::fs::write(at("d.yaml"), rule("a")).unwrap();
+        let failure = ids(directory.path()).unwrap_err();
+        assert!(failure.contains("d.yaml: the rule a is in "), "{failure}");
+        let blank = ids(&at("notes.yaml")).unwrap_err();
+        assert!(blank.contains("there is no rule in this text"), "{blank}");
+    }
+}

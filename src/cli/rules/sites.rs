@@ -1,0 +1,124 @@
+//! Sites in commands: what applies to a rule together with its sites.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::rule::{Action, HostPattern, Rule};
+use tradewind_platform::identity::hosts::covers;
+use tradewind_routing::table::{Route, Table};
+use tradewind_rules::wire::combined_settings::{Level, combined, settings_json};
+use tradewind_rules::wire::document::{decode_rule_data, rule_data_to_json};
+
+use super::pools;
+use crate::cli::json::word;
+use crate::console::client::{Client, Stored};
+use crate::console::escape::one_line;
+use crate::console::failure::Failure;
+use crate::console::output::{self, Format};
+
+/// `tradewind rule get RULE --effective`.
+pub(super) async fn show_effective(
+    client: &Client,
+    id: &str,
+    format: Format,
+) -> Result<(), Failure> {
+    let rule = client.get(id).await?;
+    let all = client.list("").await?;
+    let sites = site_table(&all);
+    let decoded = rule.data.as_ref().and_then(|data| decode_rule_data(data).ok());
+    let decoded = decoded.ok_or_else(|| Failure::failed(format!("{id} cannot be read")))?;
+    let targets = pools::effective_targets(&decoded, &all);
+    if let Action::Pool(_) = decoded.action {
+        return pools::show_pool(&targets, format);
+    }
+    let own = level(&rule).into_iter();
+    let own: Vec<Level> = own.filter(|_| decoded.action != Action::Site).collect();
+    let mut groups: Vec<(Vec<String>, Value)> = Vec::new();
+    for (name, host) in hosts(&decoded) {
+        let levels: Vec<Level> = own.iter().cloned().chain(site_levels(&sites, &host)).collect();
+        let settings = settings_json(&combined(&levels));
+        match groups.iter_mut().find(|(_, known)| *known == settings) {
+            Some((names, _)) => names.push(name),
+            None => groups.push((vec![name], settings)),
+        }
+    }
+    let mut shown: Vec<Value> = groups
+        .iter()
+        .map(|(hosts, settings)| json!({ "hosts": hosts, "settings": settings }))
+        .collect();
+    if decoded.pools.is_some() {
+        shown.iter_mut().for_each(|group| group["poolTargets"] = json!(targets));
+    }
+    output::print(format, &json!(shown), || {
+        let text = |(hosts, settings): &(Vec<String>, Value)| {
+            let settings = settings.as_array().map(Vec::as_slice).unwrap_or_default();
+            format!("{}\n{}", hosts.join(", "), settings_table(settings))
+        };
+        let pooled = decoded.pools.is_some().then(|| pools::targets_table(&targets));
+        groups.iter().map(text).chain(pooled).collect::<Vec<_>>().join("\n\n")
+    })
+}
+
+/// Settings, each with the rule or the site that says it.
+fn settings_table(settings: &[Value]) -> String {
+    let rows = settings.iter().map(|one| {
+        let value = one["value"].as_str().map_or_else(|| one["value"].to_string(), str::to_owned);
+        vec![word(one, "setting"), one_line(&value).into_owned(), word(one, "from")]
+    });
+    output::table(&["SETTING", "VALUE", "FROM"], rows.collect())
+}
+
+/// The patterns of a rule, each with a host that the same sites have.
+fn hosts(rule: &Rule) -> Vec<(String, String)> {
+    if rule.hosts.is_empty() {
+        return vec![("any host".to_owned(), String::new())];
+    }
+    let host = |pattern: &HostPattern| match pattern {
+        HostPattern::Exact(name) => (name.clone(), name.clone()),
+        // No site names a host of this name, so that only those for all of them are found.
+        HostPattern::Suffix(suffix) => (format!("*.{suffix}"), format!("*.{suffix}")),
+    };
+    rule.hosts.iter().map(host).collect()
+}
+
+/// The sites of a host. Of several with the same pattern, the oldest applies as a whole, and the
+/// protection of the others.
+fn site_levels(sites: &Table<Level>, host: &str) -> Vec<Level> {
+    let oldest = sites.sites(host);
+    let host = HostPattern::Exact(host.to_owned());
+    let is_further = |site: &&Arc<Route<Level>>| {
+        let hosts = &site.rule.hosts;
+        oldest.iter().all(|known| known.id != site.id)
+            && (hosts.is_empty() || hosts.iter().any(|pattern| covers(pattern, &host)))
+    };
+    let protection = |site: &Arc<Route<Level>>| {
+        let shown = site.payload.data["filters"].as_array().into_iter().flatten();
+        let protecting = shown.zip(&site.rule.filters).filter(|(_, it)| it.parts().0.protects());
+        let filters: Vec<&Value> = protecting.map(|(shown, _)| shown).collect();
+        Level { id: site.payload.id.clone(), data: json!({ "filters": filters }) }
+    };
+    let further = sites.routes().filter(is_further).map(protection);
+    oldest.iter().map(|site| site.payload.clone()).chain(further).collect()
+}
+
+fn site_table(rules: &[Stored]) -> Table<Level> {
+    let mut table = Table::new(rand::random());
+    for stored in rules {
+        let decoded = stored.data.as_ref().and_then(|data| decode_rule_data(data).ok());
+        let site = decoded.filter(|rule| rule.action == Action::Site);
+        let (Some(site), Some(id)) = (site, RuleId::parse(&stored.id)) else { continue };
+        let Some(level) = level(stored) else { continue };
+        let created = WallTime(stored.created_ms);
+        if let Ok(route) = Route::compile(id, Arc::new(site), created, |_| level) {
+            table.insert(Arc::new(route));
+        }
+    }
+    table
+}
+
+fn level(stored: &Stored) -> Option<Level> {
+    let data = rule_data_to_json(stored.data.as_ref()?).ok()?;
+    Some(Level { id: stored.id.clone(), data })
+}

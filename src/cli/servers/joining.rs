@@ -1,0 +1,58 @@
+//! `tradewind node --join`: from flags to a membership, and the messages when there is none.
+
+use std::path::Path;
+
+use tradewind_node::join_token::TokenSource;
+use tradewind_node::joining::admission;
+use tradewind_node::joining::admission::{Admission, JoinFlags};
+use tradewind_node::joining::error::JoinError;
+
+use super::node_arguments::NodeArguments;
+use crate::cli::values::entries;
+use crate::console::failure::Failure;
+use crate::console::runtime::wait_for;
+
+/// How the node starts; none in a cluster without a CA.
+pub(super) fn admission(arguments: &NodeArguments) -> Result<Option<Admission>, Failure> {
+    let flags = JoinFlags {
+        data: arguments.data.clone(),
+        token: arguments.join.clone().or_else(credential).as_deref().map(TokenSource::of),
+        orchestrators: entries(&arguments.orchestrators),
+        id: arguments.id.clone(),
+        region: arguments.common.region.trim().to_owned(),
+    };
+    let mut decided = None;
+    wait_for(async {
+        decided = admission::decide(&flags).await.map_err(failure)?;
+        Ok(())
+    })?;
+    if let Some(admission) = &decided {
+        let (region, certified) = (&flags.region, &admission.joined().identity.region);
+        if !region.is_empty() && region != certified {
+            tracing::warn!(region, %certified, "--region is ignored: the certificate has another");
+        }
+    }
+    Ok(decided)
+}
+
+/// The path of the token that systemd has passed with `LoadCredential=`, if there is one.
+fn credential() -> Option<String> {
+    let path = format!("{}/{CREDENTIAL}", std::env::var("CREDENTIALS_DIRECTORY").ok()?);
+    Path::new(&path).exists().then_some(path)
+}
+
+/// The message and the exit code. A service manager does not restart a node after a refusal.
+pub(super) fn failure(error: JoinError) -> Failure {
+    match error {
+        JoinError::NoToken(why) => Failure::failed(CANNOT_JOIN).evidence(why).next(ANOTHER_TOKEN),
+        JoinError::Refused(why) => {
+            Failure::configuration(CANNOT_JOIN).evidence(why).next(ANOTHER_TOKEN)
+        }
+        JoinError::Conflict(why) => Failure::configuration(why),
+        JoinError::Failed(why) => Failure::failed(CANNOT_JOIN).evidence(why),
+    }
+}
+
+const CREDENTIAL: &str = "tradewind.join-token";
+const ANOTHER_TOKEN: &str = "start the node with another token of `tradewind join-token`";
+const CANNOT_JOIN: &str = "the node cannot join the cluster";

@@ -1,0 +1,12 @@
+//! The commands that run a node, an orchestrator or both, and their flags.
+
+pub(super) mod acme;
+pub(super) mod joining;
+pub(super) mod node;
+pub(super) mod node_arguments;
+pub(super) mod orchestrator;
+pub(super) mod orchestrator_arguments;
+pub(super) mod serve;
+pub(super) mod shared_store;
+pub(super) mod traces;
+pub(super) mod traffic;

@@ -1,0 +1,389 @@
+//! `tradewind node`: from flags to a running node, and its signals.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::UnixListener;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio_util::sync::CancellationToken;
+use tradewind_control::port::background;
+use tradewind_engine::config::Pace;
+use tradewind_model::ids::{NodeId, PeerAddr};
+use tradewind_model::key::PublicKey;
+use tradewind_model::{file_text, limits};
+use tradewind_node::joined::Joined;
+use tradewind_node::joining::admission::Admission;
+use tradewind_node::joining::error::JoinError;
+use tradewind_node::joining::waiting;
+use tradewind_node::lifecycle::hand_over;
+use tradewind_node::lifecycle::hand_over::{HandoverSocket, OldProcess, TakeError};
+use tradewind_node::{Node, NodeError, NodeOptions, machine, rules_file};
+use tradewind_platform::identity::name::Identity;
+use tradewind_platform::net::sockets::{Inherited, all_interfaces};
+use tradewind_platform::telemetry::access_log::AccessLog;
+use tradewind_platform::telemetry::{logs, service};
+use tradewind_platform::tls::store::Certificates;
+use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_rules::wire::schema::can_name_region;
+
+use super::joining;
+use super::node_arguments::NodeArguments;
+use super::traffic::{each, networks};
+use crate::cli::values::entries;
+use crate::console::failure::Failure;
+use crate::console::runtime::{Command, Signals, control_runtime};
+use crate::console::token;
+use crate::lab::distances::Distances;
+use crate::program::RELEASE;
+
+/// `tradewind node`.
+pub(crate) fn run(arguments: NodeArguments) -> Result<(), Failure> {
+    // Before the settings are read, which warns of those that are ignored.
+    logs::begin("info");
+    let admission = joining::admission(&arguments)?;
+    let options = node_options(&arguments, admission.as_ref().map(|it| it.joined().clone()))?;
+    let pace = drain_pace(&arguments)?;
+    let passed = Inherited::from_service_manager().map_err(|error| {
+        Failure::configuration(format!("the sockets in LISTEN_FDS are unusable: {error}"))
+    })?;
+    // One thread: see `node/blocking.rs`.
+    run_to_end(1, options, async move |options| {
+        let mut signals = Signals::new()?;
+        let joined = options.joined.clone();
+        let (running, before, handover) = tokio::select! {
+            biased;
+            // A process that ends before it serves does not replace the running one.
+            () = signals.ended() => return Ok(()),
+            started = start(options, admission, passed, arguments.hand_over) => started?,
+        };
+        tracing::info!(
+            traffic = ?running.traffic_addrs(), peer = %running.peer_addr(), "the node is up"
+        );
+        if let Some(before) = before
+            && let Err(error) = before.replaced()
+        {
+            running.shutdown(Duration::ZERO, pace.1, CancellationToken::new()).await;
+            return Err(hand_over_failure("the replaced process did not end", &error));
+        }
+        let handover = handover.and_then(HandoverSocket::open);
+        service::notify(&service::ready());
+        let mut refusal = None;
+        let refused = async {
+            match &joined {
+                Some(joined) => refusal = Some(joined.refused().await),
+                None => std::future::pending().await,
+            }
+        };
+        serve(running, handover, signals, pace, refused).await;
+        refusal.map_or(Ok(()), |why| Err(joining::failure(JoinError::Refused(why))))
+    })
+}
+
+/// Joins if necessary, takes over the sockets of the process at `path` if there is one, and starts the
+/// node. `passed` are the sockets of the service manager.
+async fn start(
+    options: NodeOptions,
+    admission: Option<Admission>,
+    mut passed: Inherited,
+    path: Option<PathBuf>,
+) -> Result<(Node, Option<OldProcess>, Option<HandoverSocket>), Failure> {
+    if let Some(Admission::Candidate(candidate)) = admission {
+        // Joining may take long and may use the token up, so wrong settings are reported first.
+        options.check().map_err(|error| Failure::configuration(error.to_string()))?;
+        waiting::join(&candidate, &options, &mut passed).await.map_err(joining::failure)?;
+    }
+    let taken = match &path {
+        Some(path) => take_sockets(path.clone(), &options).await?,
+        None => None,
+    };
+    let (before, inherited) = taken.unzip();
+    let mut inherited = inherited.unwrap_or_default();
+    inherited.extend(passed);
+    // A wrong path is reported before the node serves anything.
+    let handover = path.as_deref().map(HandoverSocket::make).transpose().map_err(|error| {
+        Failure::configuration(format!("cannot listen on the socket of --hand-over: {error}"))
+    })?;
+    let data = options.data.clone();
+    let started = Node::start_with(options, inherited, before.as_ref(), async {}).await;
+    let running = started.map_err(|error| match error {
+        NodeError::Settings(_) => Failure::configuration(error.to_string()),
+        NodeError::NoRules => {
+            Failure::configuration(format!("this process does not take over: {error}"))
+                .evidence(format!("--data is {}", data.display()))
+                .next("give it the directory of the running process, which keeps serving")
+        }
+        other => Failure::failed(format!("the node cannot start: {other}")),
+    })?;
+    Ok((running, before, handover))
+}
+
+/// The sockets of the process at `path`; none if no process listens there.
+async fn take_sockets(
+    path: PathBuf,
+    options: &NodeOptions,
+) -> Result<Option<(OldProcess, Inherited)>, Failure> {
+    let (rules, http3) = (options.rules.clone(), options.traffic.http3);
+    let prepare = move || rules.as_deref().map_or(Ok(()), rules_file::check);
+    let taken = tokio::task::spawn_blocking(move || hand_over::take(&path, http3, prepare)).await;
+    taken.unwrap_or_else(|error| Err(TakeError::Io(error.into()))).map_err(|error| match error {
+        TakeError::Unprepared(why) => {
+            let file = options.rules.as_deref().unwrap_or(Path::new("")).display();
+            Failure::configuration(format!("the rules file {file} cannot be loaded"))
+                .evidence(why)
+                .next("correct it and start again; the running process keeps serving")
+        }
+        TakeError::Io(error) => {
+            hand_over_failure("the running process does not hand over its sockets", &error)
+        }
+    })
+}
+
+fn hand_over_failure(what: &str, error: &std::io::Error) -> Failure {
+    Failure::failed(format!("{what}: {error}")).next("check the process that runs already")
+}
+
+/// Serves until a signal arrives, `stop` resolves, or a new process takes over through `handover`; then
+/// drains.
+pub(super) async fn serve(
+    running: Node,
+    handover: Option<UnixListener>,
+    mut signals: Signals,
+    pace: (Duration, Duration),
+    stop: impl Future<Output = ()>,
+) {
+    let (leaving, hurry) = (CancellationToken::new(), CancellationToken::new());
+    let signalled = async {
+        tokio::select! {
+            () = signals.ended() => service::notify("STOPPING=1"),
+            () = stop => service::notify("STOPPING=1"),
+            () = leaving.cancelled() => {}
+        }
+        leaving.cancel();
+        signals.ended().await;
+        hurry.cancel();
+        tokio::time::sleep(LAST_MOMENT).await;
+    };
+    tokio::select! {
+        () = running.serve(handover.as_ref(), pace, &leaving, &hurry) => {}
+        () = signalled => {}
+    }
+}
+
+/// Runs a process with a node of these options, with so many threads for control tasks. Tasks that
+/// are left when it ends are dropped, such as a name lookup or a hand-over that another process began
+/// and did not continue.
+pub(super) fn run_to_end(
+    threads: usize,
+    options: NodeOptions,
+    work: impl AsyncFnOnce(NodeOptions) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let (runtime, log) = (control_runtime(threads)?, options.access_log.clone());
+    let work = async {
+        let certificates = options.traffic.certificates.clone();
+        background::spawn(reread_on_hangup(options.access_log.clone(), certificates));
+        work(options).await
+    };
+    let done = runtime.block_on(Box::pin(work) as Command<'_>);
+    runtime.shutdown_background();
+    // Also after a failure: requests may have been served before it.
+    if let Some(log) = log {
+        log.flush();
+    }
+    done
+}
+
+/// On SIGHUP, opens the access log again after a rotation and reads renewed certificates.
+async fn reread_on_hangup(log: Option<Arc<AccessLog>>, certificates: Option<Arc<Certificates>>) {
+    let Ok(mut hangups) = signal(SignalKind::hangup()) else { return };
+    while hangups.recv().await.is_some() {
+        if let Some(log) = &log {
+            log.reopen();
+        }
+        let Some(certificates) = certificates.clone() else { continue };
+        match tokio::task::spawn_blocking(move || certificates.reload()).await {
+            Ok(Err(why)) => {
+                tracing::error!(%why, "cannot read the certificates; keeping the previous ones");
+            }
+            Ok(Ok(_)) => tracing::info!("reloaded the certificates"),
+            Err(_) => return,
+        }
+    }
+}
+
+/// How long the node is unready before it refuses connections, and how long requests and
+/// connections may then take to finish.
+pub(super) fn drain_pace(arguments: &NodeArguments) -> Result<(Duration, Duration), Failure> {
+    let parse = |flag: &str, text: &str| {
+        parse_duration(text).map_err(|_| {
+            Failure::configuration(format!("{flag} {text:?} is not a duration such as 500ms"))
+        })
+    };
+    Ok((
+        parse("--drain-delay", &arguments.common.drain_delay)?,
+        parse("--drain-timeout", &arguments.common.drain_timeout)?,
+    ))
+}
+
+fn read_label(text: &str) -> Option<(String, String)> {
+    let (name, value) = text.split_once('=')?;
+    Some((name.trim().to_string(), value.trim().to_string()))
+}
+
+fn read_relay(text: &str) -> Option<(String, SocketAddr)> {
+    let (region, address) = read_label(text)?;
+    Some((region, address.parse().ok()?)).filter(|(region, _)| !region.is_empty())
+}
+
+/// Typed settings, or all problems of the given ones.
+pub(super) fn node_options(
+    arguments: &NodeArguments,
+    joined: Option<Joined>,
+) -> Result<NodeOptions, Failure> {
+    let mut wrong = Vec::new();
+    let own = joined.as_ref().map(|joined| joined.identity.clone());
+    let mut note = |what: String| wrong.push(what);
+    let id = node_id(&arguments.id, own.as_ref().map(|own| own.name.as_str()), &mut note)?;
+    let labels = each(&arguments.common.labels, read_label, &mut note, |label| {
+        format!("--label {label:?} is not NAME=VALUE")
+    });
+    let labels = with_host_label(labels, own.as_ref());
+    let advertise = arguments.common.peer_advertise.as_deref().map(PeerAddr::parse);
+    if advertise == Some(None) {
+        note("--peer-advertise is not http://ADDRESS:PORT with an address literal".to_string());
+    }
+    let trusted = each(&arguments.trust, PublicKey::parse, &mut note, |key| {
+        format!("--trust {key:?} is not 64 hexadecimal digits")
+    });
+    let allow_targets = networks("--allow-target", &arguments.common.allow_target, &mut note);
+    let relays = each(&arguments.relays, read_relay, &mut note, |relay| {
+        format!("--relay {relay:?} is not REGION=ADDRESS:PORT, such as sin=10.2.0.5:7600")
+    });
+    let traffic = arguments.common.traffic.options(&mut note);
+    let distances = match arguments.simulate.as_deref().map(read_distances) {
+        None => None,
+        Some(Ok(distances)) => Some(distances),
+        Some(Err(why)) => {
+            note(why);
+            None
+        }
+    };
+    let (Some(id), true) = (id, wrong.is_empty()) else {
+        return Err(Failure::configuration(wrong.join("\n")));
+    };
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let threads = arguments.common.traffic_threads;
+    let region = own.map_or_else(|| arguments.common.region.trim().to_string(), |own| own.region);
+    if !region.is_empty() && !can_name_region(&region) {
+        tracing::warn!(
+            %region,
+            "rules cannot select this region in nodes.regions: it has other characters than letters, \
+             digits and, inside, -_./"
+        );
+    }
+    let simulated_delay = distances.map(|it| it.delays_from(region.clone()));
+    Ok(NodeOptions {
+        release: RELEASE,
+        id,
+        region,
+        labels,
+        listen: arguments.listen.clone(),
+        traffic,
+        traffic_threads: if threads == 0 { cores } else { threads },
+        peer_listen: peer_listen(arguments, joined.is_some()),
+        peer_advertise: advertise.flatten(),
+        orchestrators: orchestrators(arguments, joined.as_ref()),
+        seeds: entries(&arguments.seeds),
+        neighbours: entries(&arguments.neighbours),
+        near: arguments.near,
+        far: arguments.far,
+        data: arguments.data.clone(),
+        rules: arguments.rules.clone(),
+        trusted: trusted.into_iter().chain(joined.as_ref().map(|joined| joined.key)).collect(),
+        token: token::read(arguments.token_file.as_deref())?,
+        peer_auth: arguments.peer_auth,
+        access_log: access_log(&arguments.common.access_log)?,
+        joined,
+        allow_targets,
+        local_targets: Arc::default(),
+        relays,
+        simulated_delay,
+        pace: Pace::default(),
+    })
+}
+
+/// The name in the certificate, or the given one.
+fn node_id(
+    given: &str,
+    certified: Option<&str>,
+    note: &mut impl FnMut(String),
+) -> Result<Option<NodeId>, Failure> {
+    let name = certified.unwrap_or(given);
+    if name.is_empty() {
+        return Err(Failure::usage("--id is missing: give the node a name, or --join TOKEN"));
+    }
+    let id = NodeId::parse(name);
+    if certified.is_some() && !given.is_empty() && given != name {
+        note(format!("--id {given}: this node joins as {name}"));
+    }
+    if id.is_none() {
+        note(format!("--id {given:?} is not [a-z0-9-]{{1,63}}"));
+    }
+    Ok(id)
+}
+
+/// The default is on loopback, and on all interfaces for a node with a certificate.
+fn peer_listen(arguments: &NodeArguments, has_joined: bool) -> SocketAddr {
+    let ip = if has_joined { all_interfaces() } else { IpAddr::from([127, 0, 0, 1]) };
+    arguments.peer_listen.unwrap_or(SocketAddr::from((ip, 7500)))
+}
+
+/// Those of a membership include the ones of `--orchestrator`.
+fn orchestrators(arguments: &NodeArguments, joined: Option<&Joined>) -> Vec<String> {
+    joined.map_or_else(|| entries(&arguments.orchestrators), |it| it.orchestrators.clone())
+}
+
+/// The name of a node of a group does not show where it runs, so its label `host` does, unless the
+/// operator has set that label.
+fn with_host_label(
+    given: Vec<(String, String)>,
+    own: Option<&Identity>,
+) -> BTreeMap<String, String> {
+    let mut labels: BTreeMap<String, String> = given.into_iter().collect();
+    if own.is_some_and(|own| own.group().is_some())
+        && labels.len() < limits::LABELS
+        && let Some(host) = machine::host_name()
+    {
+        labels.entry("host".to_owned()).or_insert(host);
+    }
+    labels
+}
+
+fn access_log(path: &Path) -> Result<Option<Arc<AccessLog>>, Failure> {
+    let path = match path.to_str() {
+        Some("off" | "false") => {
+            let opened = AccessLog::unwritten();
+            let opened = opened.map_err(|error| Failure::failed(format!("no thread: {error}")))?;
+            return Ok(Some(Arc::new(opened)));
+        }
+        Some("on" | "true") => Path::new("-"),
+        _ => path,
+    };
+    let opened = AccessLog::open(path).map_err(|error| {
+        Failure::configuration(format!("--access-log {}: {error}", path.display()))
+    })?;
+    Ok(Some(Arc::new(opened)))
+}
+
+fn read_distances(path: &Path) -> Result<Arc<Distances>, String> {
+    let read = std::fs::read(path).map_err(|error| error.to_string()).and_then(file_text::decode);
+    let text = read.map_err(|error| format!("--simulate {}: {error}", path.display()))?;
+    Distances::parse(&text, |text| parse_duration(text).ok())
+        .map(Arc::new)
+        .map_err(|error| format!("--simulate {}: {error}", path.display()))
+}
+
+/// From a second signal to the end of the process, whatever still runs: time to close the disk.
+const LAST_MOMENT: Duration = Duration::from_secs(2);

@@ -1,0 +1,183 @@
+//! The flags of `tradewind node`. `node.rs` converts them to typed settings.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use clap::Args;
+use tradewind_node::PeerAuth;
+
+use super::traffic::TrafficArguments;
+use crate::cli::values::listener;
+
+#[derive(Debug, Args)]
+pub(crate) struct NodeArguments {
+    /// A TOML file whose keys are flags of this command; flags and variables take precedence
+    #[arg(long, env = "TRADEWIND_CONFIG", value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// The node's name: [a-z0-9-]{1,63}; required unless the node has joined with a token
+    #[arg(long, env = "TRADEWIND_ID", default_value = "", hide_default_value = true)]
+    pub(crate) id: String,
+    /// A token from `tradewind join-token`, a file that contains it, or - for standard input. The
+    /// token gives the node its name, region, certificate and orchestrator. A node that has joined
+    /// keeps its name. A node of a group reads the file again to renew its certificate
+    /// [default: the systemd credential tradewind.join-token, if there is one]
+    #[arg(long, env = "TRADEWIND_JOIN", value_name = "TOKEN", hide_env_values = true)]
+    pub(crate) join: Option<String>,
+    /// An address for HTTP from clients; :8080 stands for all interfaces (repeatable)
+    #[arg(
+        long,
+        env = "TRADEWIND_LISTEN",
+        value_name = "ADDRESS",
+        default_value = "127.0.0.1:8080",
+        value_delimiter = ',',
+        value_parser = listener
+    )]
+    pub(crate) listen: Vec<SocketAddr>,
+    #[command(flatten)]
+    pub(crate) common: CommonArguments,
+    /// The peer port, for other nodes, commands and metrics [default: 127.0.0.1:7500; :7500 for a
+    /// node that joined with a token]
+    #[arg(
+        long,
+        env = "TRADEWIND_PEER_LISTEN",
+        value_name = "ADDRESS",
+        value_parser = listener
+    )]
+    pub(crate) peer_listen: Option<SocketAddr>,
+    /// An orchestrator's gRPC port, as http://HOST:7400 (repeatable). The node learns the other
+    /// orchestrators from it
+    #[arg(
+        long = "orchestrator",
+        env = "TRADEWIND_ORCHESTRATOR",
+        value_name = "URL",
+        value_delimiter = ','
+    )]
+    pub(crate) orchestrators: Vec<String>,
+    /// The peer port of another node, through which this node finds the fleet. A node of a group gets
+    /// its rules there if it cannot join at an orchestrator (repeatable)
+    #[arg(long = "seed", env = "TRADEWIND_SEED", value_name = "URL", value_delimiter = ',')]
+    pub(crate) seeds: Vec<String>,
+    /// The --relay-listen port of a node in another region, besides those that an orchestrator names
+    /// (repeatable)
+    #[arg(
+        long = "relay",
+        env = "TRADEWIND_RELAY",
+        value_name = "REGION=ADDRESS",
+        value_delimiter = ','
+    )]
+    pub(crate) relays: Vec<String>,
+    /// Use exactly these nodes as neighbours [default: the node chooses them]
+    #[arg(long, env = "TRADEWIND_NEIGHBOURS", value_name = "URL,…", value_delimiter = ',')]
+    pub(crate) neighbours: Vec<String>,
+    /// How many of the closest nodes to keep as neighbours; at most 16 together with --far
+    #[arg(long, env = "TRADEWIND_NEAR", default_value_t = NEAR)]
+    pub(crate) near: usize,
+    /// How many random nodes to keep as neighbours
+    #[arg(long, env = "TRADEWIND_FAR", default_value_t = FAR)]
+    pub(crate) far: usize,
+    /// The directory of the rules and the key of the node
+    #[arg(long, env = "TRADEWIND_DATA", default_value = "tradewind-node")]
+    pub(crate) data: PathBuf,
+    /// A rules file, reloaded when it changes; rules from elsewhere take precedence
+    #[arg(long, env = "TRADEWIND_RULES")]
+    pub(crate) rules: Option<PathBuf>,
+    /// A trusted cluster key, as 64 hexadecimal digits (repeatable) [default: the first key that
+    /// the node sees]
+    #[arg(long = "trust", env = "TRADEWIND_TRUST", value_delimiter = ',')]
+    pub(crate) trust: Vec<String>,
+    /// A Unix socket over which a new process takes over the sockets of the running one
+    #[arg(long, env = "TRADEWIND_HAND_OVER", value_name = "PATH")]
+    pub(crate) hand_over: Option<PathBuf>,
+    /// A file with simulated distances between regions; for demonstrations only
+    #[arg(long, env = "TRADEWIND_SIMULATE")]
+    pub(crate) simulate: Option<PathBuf>,
+    /// A file with one token that the whole cluster shares, in place of certificates (--join).
+    /// Nothing is encrypted, so use it only in a network that you trust
+    #[arg(long, env = "TRADEWIND_TOKEN_FILE")]
+    pub(crate) token_file: Option<PathBuf>,
+    /// How nodes prove to each other that they have the shared token. With signed, they only sign
+    /// their requests. With compatible, they also send the token itself to nodes that accept no
+    /// signatures
+    #[arg(
+        long,
+        env = "TRADEWIND_PEER_AUTH",
+        value_name = "compatible|signed",
+        default_value_t = PeerAuth::Compatible
+    )]
+    pub(crate) peer_auth: PeerAuth,
+}
+
+/// The flags that `tradewind serve` has, too.
+#[derive(Debug, Args)]
+pub(crate) struct CommonArguments {
+    /// The region of the node, such as fra. `serve` keeps the region of its last start
+    #[arg(long, env = "TRADEWIND_REGION", default_value = "")]
+    pub(crate) region: String,
+    /// A label, by which rules select nodes (repeatable)
+    #[arg(long = "label", env = "TRADEWIND_LABEL", value_name = "K=V", value_delimiter = ',')]
+    pub(crate) labels: Vec<String>,
+    #[command(flatten)]
+    pub(crate) traffic: TrafficArguments,
+    /// The URL at which other nodes reach the peer port, for a node behind NAT: http://ADDRESS:PORT
+    /// [default: the address of its connections to them]
+    #[arg(long, env = "TRADEWIND_PEER_ADVERTISE")]
+    pub(crate) peer_advertise: Option<String>,
+    /// Allow targets on the node's own machine in this network, such as 127.0.0.0/8. Not needed if
+    /// all ports of the node are on loopback (repeatable)
+    #[arg(
+        long = "allow-target",
+        env = "TRADEWIND_ALLOW_TARGET",
+        value_name = "CIDR",
+        value_delimiter = ','
+    )]
+    pub(crate) allow_target: Vec<String>,
+    /// Where to write the access log: a file, - for standard output, or off
+    #[arg(long, env = "TRADEWIND_ACCESS_LOG", value_name = "FILE", default_value = "-")]
+    pub(crate) access_log: PathBuf,
+    /// On shutdown, how long the node reports that it is not ready before it refuses connections
+    #[arg(long, env = "TRADEWIND_DRAIN_DELAY", default_value = "500ms")]
+    pub(crate) drain_delay: String,
+    /// On shutdown, how long running requests may take to finish
+    #[arg(long, env = "TRADEWIND_DRAIN_TIMEOUT", default_value = "15s")]
+    pub(crate) drain_timeout: String,
+    /// The number of threads that serve clients; 0 means one for each core
+    #[arg(long, env = "TRADEWIND_TRAFFIC_THREADS", default_value_t = 0)]
+    pub(crate) traffic_threads: usize,
+}
+
+impl NodeArguments {
+    /// Those of a node that is told nothing about its fleet.
+    pub(super) fn alone(
+        id: String,
+        listen: Vec<SocketAddr>,
+        data: PathBuf,
+        common: CommonArguments,
+    ) -> NodeArguments {
+        NodeArguments {
+            config: None,
+            id,
+            join: None,
+            listen,
+            common,
+            peer_listen: None,
+            orchestrators: Vec::new(),
+            seeds: Vec::new(),
+            relays: Vec::new(),
+            neighbours: Vec::new(),
+            near: NEAR,
+            far: FAR,
+            data,
+            rules: None,
+            trust: Vec::new(),
+            hand_over: None,
+            simulate: None,
+            token_file: None,
+            peer_auth: PeerAuth::Compatible,
+        }
+    }
+}
+
+/// The default number of closest neighbours.
+const NEAR: usize = 5;
+/// The default number of random neighbours.
+const FAR: usize = 2;

@@ -1,0 +1,100 @@
+//! `tradewind orchestrator`, and `backup | keys` for its data.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use tradewind_orchestrator::{Orchestrator, OrchestratorOptions, keeping};
+use tradewind_platform::net::sockets::{Inherited, all_interfaces};
+use tradewind_platform::telemetry::{logs, service};
+
+use super::orchestrator_arguments::{OrchestratorArguments, OrchestratorCommand};
+use crate::cli::rules::recovery;
+use crate::console::failure::Failure;
+use crate::console::output::say;
+use crate::console::runtime::{Signals, run_control, wait_for};
+use crate::console::{local_data, token};
+use crate::program::local_orchestrator;
+
+/// `tradewind orchestrator`.
+pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {
+    if let Some(command) = arguments.command {
+        return run_command(command);
+    }
+    let token = token::read(arguments.token_file.as_deref())?;
+    let store = arguments.store.as_deref().filter(|store| !store.is_empty());
+    let store = store.map(|store| arguments.etcd.options(store)).transpose()?;
+    let acme = arguments.acme.settings()?;
+    let mut wrong = Vec::new();
+    let traces = arguments.traces.options(&mut |what| wrong.push(what));
+    if !wrong.is_empty() {
+        return Err(Failure::configuration(wrong.join("\n")));
+    }
+    logs::begin("info");
+    let inherited = Inherited::from_service_manager().map_err(|error| {
+        let cause =
+            format!("the sockets of the service manager (LISTEN_FDS) are unusable: {error}");
+        Failure::configuration(cause).next("pass stream sockets only: ListenStream=")
+    })?;
+    let loopback = IpAddr::from([127, 0, 0, 1]);
+    let ip = if arguments.advertise.is_some() { all_interfaces() } else { loopback };
+    let or_default =
+        |given: Option<SocketAddr>, port: u16| given.unwrap_or(SocketAddr::from((ip, port)));
+    let grpc_listen = or_default(arguments.grpc_listen, 7400);
+    let http_listen = or_default(arguments.http_listen, 7401);
+    run_control(async move {
+        let mut signals = Signals::new()?;
+        let options = OrchestratorOptions {
+            grpc_listen,
+            http_listen,
+            keys: arguments.keys,
+            cluster: arguments.cluster,
+            token,
+            // With several, nodes notice sooner that they have to go on to the next.
+            beacon_interval: Duration::from_millis(if store.is_some() { 500 } else { 1_000 }),
+            store,
+            traces,
+            advertise: arguments.advertise.clone(),
+            rollouts: arguments.rollouts,
+            acme,
+            ..local_orchestrator(arguments.data)
+        };
+        let running = tokio::select! {
+            started = Orchestrator::start_with(options, inherited) => started,
+            // It may wait for etcd.
+            () = signals.ended() => return Ok(()),
+        };
+        let running = running
+            .map_err(|error| Failure::failed(format!("the orchestrator cannot start: {error}")))?;
+        service::notify(&service::ready());
+        signals.ended().await;
+        service::notify("STOPPING=1");
+        tokio::select! {
+            () = running.shutdown() => {}
+            () = signals.ended() => {}
+        }
+        Ok(())
+    })
+}
+
+/// `tradewind orchestrator move | recover | backup | keys`.
+fn run_command(command: OrchestratorCommand) -> Result<(), Failure> {
+    match command {
+        OrchestratorCommand::Move(arguments) => wait_for(arguments.run()),
+        OrchestratorCommand::Recover(arguments) => wait_for(recovery::run(arguments)),
+        OrchestratorCommand::Backup { to, data } => {
+            keeping::back_up(&local_data::or_found(data), &to)
+                .map_err(|error| Failure::failed(format!("the backup failed: {error}")))?;
+            say!(
+                "wrote the store to {}; back up cluster.key and any authority.key, too",
+                to.display()
+            );
+            Ok(())
+        }
+        OrchestratorCommand::Keys { data } => {
+            let key = keeping::show_key(&local_data::or_found(data))
+                .map_err(|error| Failure::failed(format!("the key cannot be shown: {error}")))?;
+            say!("{key}");
+            Ok(())
+        }
+    }
+}

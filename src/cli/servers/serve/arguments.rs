@@ -1,0 +1,216 @@
+//! The flags of `tradewind serve`, and their conversion to the settings of its two servers.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use tradewind_model::ids::NodeId;
+use tradewind_node::NodeOptions;
+use tradewind_orchestrator::{AcmeSettings, OrchestratorOptions};
+use tradewind_platform::net::sockets::all_interfaces;
+
+use super::source::RuleSource;
+use crate::cli::servers::acme::AcmeArguments;
+use crate::cli::servers::node::{drain_pace, node_options};
+use crate::cli::servers::node_arguments::{CommonArguments, NodeArguments};
+use crate::cli::values::{advertised, listener};
+use crate::console::failure::Failure;
+use crate::console::local_data;
+use crate::program::local_orchestrator;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  tradewind serve --from shop.example.com --to 127.0.0.1:3000 --acme letsencrypt"
+)]
+pub(crate) struct ServeArguments {
+    /// A TOML file whose keys are flags of this command; flags and variables take precedence
+    #[arg(long, env = "TRADEWIND_CONFIG", value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// The hosts whose requests go to --to [default: every host]
+    #[arg(long, env = "TRADEWIND_FROM", value_name = "HOST,…")]
+    from: Vec<String>,
+    /// The targets for all hosts of --from, each as HOST:PORT, as :PORT on this machine, or as a
+    /// URL
+    #[arg(long, env = "TRADEWIND_TO", value_name = "TARGET,…")]
+    to: Vec<String>,
+    /// A rules file, applied again when it changes
+    #[arg(long, env = "TRADEWIND_RULES", value_name = "FILE")]
+    rules: Option<PathBuf>,
+    /// The directory of rules, keys and certificates [default: $XDG_DATA_HOME/tradewind, or
+    /// ~/.local/share/tradewind]
+    #[arg(long, env = "TRADEWIND_DATA", value_name = "DIRECTORY")]
+    data: Option<PathBuf>,
+    /// The node's name: [a-z0-9-]{1,63}. It cannot be changed after the first start [default: the
+    /// name of this machine]
+    #[arg(long, env = "TRADEWIND_ID")]
+    id: Option<String>,
+    /// An address for HTTP from clients (repeatable). With --acme or --certificate, HTTPS is served on
+    /// port 443 of the same addresses, unless --listen-tls names others
+    #[arg(
+        long,
+        env = "TRADEWIND_LISTEN",
+        value_name = "ADDRESS",
+        default_value = ":80",
+        value_delimiter = ',',
+        value_parser = listener
+    )]
+    listen: Vec<SocketAddr>,
+    #[command(flatten)]
+    node: CommonArguments,
+    #[command(flatten)]
+    acme: AcmeArguments,
+    /// The host at which other machines reach this one, so that their nodes can join. Opens the control
+    /// ports on all interfaces, with TLS: see `tradewind join-token`
+    #[arg(long, env = "TRADEWIND_ADVERTISE", value_name = "HOST[:PORT]", value_parser = advertised)]
+    advertise: Option<String>,
+    /// The orchestrator's gRPC port [default: 127.0.0.1:7400; with --advertise :7400]
+    #[arg(long, env = "TRADEWIND_GRPC_LISTEN", value_name = "ADDRESS", value_parser = listener)]
+    grpc_listen: Option<SocketAddr>,
+    /// The orchestrator's HTTP port, with the dashboard [default: 127.0.0.1:7401; with --advertise :7401]
+    #[arg(long, env = "TRADEWIND_HTTP_LISTEN", value_name = "ADDRESS", value_parser = listener)]
+    http_listen: Option<SocketAddr>,
+    /// The node's peer port [default: 127.0.0.1:7500; with --advertise :7500]
+    #[arg(long, env = "TRADEWIND_PEER_LISTEN", value_name = "ADDRESS", value_parser = listener)]
+    peer_listen: Option<SocketAddr>,
+}
+
+/// What the flags say.
+pub(super) struct Settings {
+    pub(super) orchestrator: OrchestratorOptions,
+    /// Without its membership, which needs the running orchestrator.
+    pub(super) node: NodeOptions,
+    /// Whether `--id` was given.
+    pub(super) is_named: bool,
+    /// Whether `--advertise` was given.
+    pub(super) is_advertised: bool,
+    pub(super) source: RuleSource,
+    /// The delay and the timeout of a graceful shutdown.
+    pub(super) drain: (Duration, Duration),
+}
+
+impl ServeArguments {
+    /// Checks the flags. Creates nothing but the access log.
+    pub(super) fn settings(mut self) -> Result<Settings, Failure> {
+        let acme = self.acme.settings()?.map(|acme| AcmeSettings { from_rules: true, ..acme });
+        self.choose_https(acme.is_some())?;
+        let source = RuleSource::new(&self.from, &self.to, self.rules, acme.as_ref())?;
+        let data = self.data.or_else(local_data::of_user).ok_or_else(|| {
+            Failure::usage("there is no home directory for the data").next("name one with --data")
+        })?;
+        let is_advertised = self.advertise.is_some();
+        let control = if is_advertised { all_interfaces() } else { LOOPBACK };
+        let or_default = |given: Option<SocketAddr>, port| given.unwrap_or((control, port).into());
+
+        let is_named = self.id.is_some();
+        let id = self.id.unwrap_or_else(|| node_name(&machine_name()));
+        let node = NodeArguments {
+            peer_listen: Some(or_default(self.peer_listen, 7500)),
+            ..NodeArguments::alone(id, self.listen, data.join("node"), self.node)
+        };
+        let (drain, node) = (drain_pace(&node)?, node_options(&node, None)?);
+
+        let grpc_listen = or_default(self.grpc_listen, 7400);
+        let orchestrator = OrchestratorOptions {
+            grpc_listen,
+            http_listen: or_default(self.http_listen, 7401),
+            advertise: self.advertise.or_else(|| Some(own_host(grpc_listen.ip()))),
+            traces: node.traffic.traces.clone(),
+            acme,
+            ..local_orchestrator(data)
+        };
+        Ok(Settings { orchestrator, node, is_named, is_advertised, source, drain })
+    }
+
+    /// HTTPS is served if there is a source of certificates.
+    fn choose_https(&mut self, has_acme: bool) -> Result<(), Failure> {
+        let traffic = &mut self.node.traffic;
+        if has_acme || traffic.has_certificates() {
+            let addresses = self.listen.iter().map(|plain| SocketAddr::new(plain.ip(), 443));
+            traffic.default_to_https(addresses.collect());
+        } else if let Some(flag) = traffic.flag_for_https() {
+            return Err(Failure::configuration(format!("{flag} needs certificates"))
+                .next("order them with --acme letsencrypt, or name files with --certificate"));
+        }
+        Ok(())
+    }
+}
+
+/// The host in URLs at which programs on this machine reach a port that listens at this address.
+pub(super) fn own_host(listen: IpAddr) -> String {
+    match listen {
+        ip if ip.is_unspecified() => LOOPBACK.to_string(),
+        IpAddr::V4(ip) => ip.to_string(),
+        IpAddr::V6(ip) => format!("[{ip}]"),
+    }
+}
+
+fn machine_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+/// The first label of a machine's name, if a node can have it.
+fn node_name(machine: &str) -> String {
+    let label = machine.split('.').next().unwrap_or_default().to_ascii_lowercase();
+    // `tradewind revoke local` refers to the operator's token.
+    let is_usable = NodeId::parse(&label).is_some() && label != "local";
+    if is_usable { label } else { "first".to_owned() }
+}
+
+const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use tradewind_node::HttpsRedirect;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Command {
+        #[command(flatten)]
+        serve: ServeArguments,
+    }
+
+    fn settings(words: &str) -> Result<Settings, String> {
+        let words = format!("serve --data unused --access-log off {words}");
+        let arguments = Command::parse_from(words.split_whitespace()).serve;
+        arguments.settings().map_err(|failure| failure.to_string())
+    }
+
+    fn control_ports(settings: &Settings) -> [SocketAddr; 3] {
+        let OrchestratorOptions { grpc_listen, http_listen, .. } = settings.orchestrator;
+        [grpc_listen, http_listen, settings.node.peer_listen]
+    }
+
+    #[test]
+    fn clients_are_served_on_80_and_443_and_control_ports_stay_on_the_loopback() {
+        let https = settings("--from shop.example.com --to :3000 --acme letsencrypt").unwrap();
+        assert_eq!(https.node.listen, [SocketAddr::new(all_interfaces(), 80)]);
+        assert_eq!(https.node.traffic.listen_tls, [SocketAddr::new(all_interfaces(), 443)]);
+        assert_eq!(https.node.traffic.redirect_https, HttpsRedirect::On);
+        assert!(control_ports(&https).iter().all(|at| at.ip().is_loopback()));
+
+        let plain = settings("--to :3000 --advertise one.example.com").unwrap();
+        assert!(plain.node.traffic.listen_tls.is_empty());
+        assert_eq!(plain.node.traffic.redirect_https, HttpsRedirect::Off);
+        assert!(control_ports(&plain).iter().all(|at| at.ip().is_unspecified()));
+    }
+
+    #[test]
+    fn flags_for_https_need_certificates() {
+        for flag in ["--listen-tls :8443", "--http3", "--redirect-https"] {
+            let why = settings(flag).err().unwrap();
+            assert!(why.contains("needs certificates") && why.contains("--acme"), "{why}");
+        }
+        assert!(settings("--redirect-https off").is_ok());
+    }
+
+    #[test]
+    fn the_node_has_the_name_of_its_machine_where_that_is_possible() {
+        assert_eq!(node_name("Web-1.example.com"), "web-1");
+        for machine in ["", "my_box", "local"] {
+            assert_eq!(node_name(machine), "first");
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! Starts and stops the orchestrator and the node of `tradewind serve`.
+//!
+//! The orchestrator starts first. After a restart it takes writes only once the node follows it, so the
+//! node starts next, and holds its clients back until the rules of the command line are in force.
+//! Certificates are ordered last, when the node can answer challenges.
+
+use std::path::Path;
+use std::time::Duration;
+
+use tradewind_model::ids::NodeId;
+use tradewind_node::joined::Joined;
+use tradewind_node::{Node, NodeError, NodeOptions};
+use tradewind_orchestrator::{Orchestrator, OrchestratorError, OrchestratorOptions};
+use tradewind_platform::identity::name::Identity;
+use tradewind_platform::net::sockets::Inherited;
+use tradewind_platform::telemetry::{logs, service};
+use tradewind_rules::wire::document::ParsedRule;
+
+use super::arguments::{ServeArguments, Settings, own_host};
+use super::keeper::Keeper;
+use super::source::loopback_targets;
+use super::writer::{RuleWriter, connect};
+use crate::cli::servers::node::{run_to_end, serve};
+use crate::console::clusters::Clusters;
+use crate::console::failure::Failure;
+use crate::console::local_data;
+use crate::console::runtime::Signals;
+
+/// `tradewind serve`.
+pub(crate) fn run(arguments: ServeArguments) -> Result<(), Failure> {
+    logs::begin("info");
+    let Settings { orchestrator, node, is_named, is_advertised, mut source, drain } =
+        arguments.settings()?;
+    let inherited = Inherited::from_service_manager().map_err(|error| {
+        Failure::configuration(format!("the sockets in LISTEN_FDS are unusable: {error}"))
+    })?;
+    let data = orchestrator.data.clone();
+    let local_targets = node.local_targets.clone();
+    let writer = RuleWriter { data: data.clone(), local_targets, deletes: source.has_file() };
+    writer.allow(source.resolved_targets());
+    // One thread for the node, and one for the orchestrator.
+    run_to_end(2, node, async move |node| {
+        let signals = Signals::new()?;
+        let rules = source.first().await?;
+        if is_advertised {
+            warn_of_loopback_targets(&rules);
+        }
+        let orchestrator = start_orchestrator(orchestrator).await?;
+        let served = async {
+            let (options, identity) = with_membership(node, is_named, &orchestrator, &data)?;
+            writer.allow_targets(&rules).await?;
+            let mut is_written = false;
+            let prepared = async {
+                // If the orchestrator takes no writes, the node serves what it has, and the keeper
+                // says why.
+                is_written = writer.write(&rules).await.is_ok();
+                if is_written && orchestrator.fenced().is_none() {
+                    wait_for_node(&data, &identity.name).await;
+                }
+            };
+            let node = Node::start_with(options, inherited, None, prepared).await;
+            let node = node.map_err(node_failure)?;
+            announce(&node, &orchestrator, &data);
+            let keeper = Keeper { source, writer, orchestrator: &orchestrator, identity };
+            let keeping = keeper.run(rules, is_written, node.alarm());
+            tokio::select! {
+                () = serve(node, None, signals, drain, std::future::pending()) => {}
+                () = keeping => {}
+            }
+            Ok(())
+        };
+        let served = served.await;
+        orchestrator.shutdown().await;
+        served
+    })
+}
+
+async fn start_orchestrator(options: OrchestratorOptions) -> Result<Orchestrator, Failure> {
+    Orchestrator::start(options).await.map_err(|error| {
+        let failure = Failure::failed(format!("the orchestrator cannot start: {error}"));
+        match error {
+            OrchestratorError::Listen(..) => failure.next(OTHER_CONTROL_PORTS),
+            _ => failure,
+        }
+    })
+}
+
+/// The options of the node as a member of the orchestrator's cluster, and who it is there. It gets a
+/// new certificate at each start, so no rotation, revocation or long pause can lock it out.
+fn with_membership(
+    options: NodeOptions,
+    is_named: bool,
+    orchestrator: &Orchestrator,
+    data: &Path,
+) -> Result<(NodeOptions, Identity), Failure> {
+    // Only the name and the region of an earlier membership are used, so a damaged one is replaced.
+    let known = Joined::read(&options.data).ok().flatten().map(|known| known.identity);
+    let known_id = known.as_ref().and_then(|known| NodeId::parse(&known.name));
+    let id = known_id.unwrap_or_else(|| options.id.clone());
+    if is_named && id != options.id {
+        let cause = format!("--id {}: the node of {} is {id}", options.id, data.display());
+        return Err(Failure::configuration(cause).next("leave out --id"));
+    }
+    let region = match known {
+        Some(known) if options.region.is_empty() => known.region,
+        _ => options.region.clone(),
+    };
+    let grpc = orchestrator.grpc_addr();
+    let address = format!("{}:{}", own_host(grpc.ip()), grpc.port());
+    let orchestrators = vec![format!("http://{address}")];
+    let certify = |key: &[u8]| orchestrator.certify_node(&id, &region, key);
+    let joined = Joined::certified_by(&options.data, address, orchestrator.public_key(), certify)
+        .map_err(|why| Failure::failed("the node gets no certificate").evidence(why))?;
+    let identity = joined.identity.clone();
+    let trusted = vec![orchestrator.first_key()];
+    Ok((
+        NodeOptions { id, region, orchestrators, trusted, joined: Some(joined), ..options },
+        identity,
+    ))
+}
+
+fn node_failure(error: NodeError) -> Failure {
+    let failure = Failure::failed(format!("the node cannot start: {error}"));
+    match error {
+        NodeError::Settings(_) => Failure::configuration(error.to_string()),
+        NodeError::Listen { .. } => failure.next(OTHER_CONTROL_PORTS),
+        NodeError::Traffic(_) => failure.next(
+            "ports 80 and 443 have to be free, and need root or CAP_NET_BIND_SERVICE; name others \
+             with --listen and --listen-tls",
+        ),
+        _ => failure,
+    }
+}
+
+/// Waits a short time until the node of this name uses the newest rules.
+async fn wait_for_node(data: &Path, name: &str) {
+    let following = async {
+        let client = connect(data).await?;
+        loop {
+            let state = client.propagation(0, "").await?;
+            let is_behind = state.waiting.iter().any(|node| node == name)
+                || state.unreachable.iter().any(|away| away.node == name);
+            if state.connected > 0 && !is_behind {
+                return Ok::<(), Failure>(());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    if !matches!(tokio::time::timeout(FOLLOW_TIMEOUT, following).await, Ok(Ok(()))) {
+        tracing::warn!("the node does not have the newest rules yet; `tradewind check` says why");
+    }
+}
+
+/// Lets commands find the orchestrator, and tells the operator and the service manager that it runs.
+fn announce(node: &Node, orchestrator: &Orchestrator, data: &Path) {
+    if let Err(error) = local_data::remember(data)
+        && std::env::var_os("TRADEWIND_DATA").is_none()
+    {
+        tracing::info!(%error, "commands need TRADEWIND_DATA={} to find the token", data.display());
+    }
+    if let Some(current) = Clusters::read().ok().and_then(|clusters| clusters.current) {
+        tracing::warn!(
+            "commands go to the cluster {current}, not to this one; to change that: tradewind \
+             cluster use local"
+        );
+    }
+    let http = orchestrator.http_addr();
+    tracing::info!(
+        traffic = ?node.traffic_addrs(), data = %data.display(),
+        "ready; the dashboard is at http://{}:{}/, and `tradewind token --show` prints its token",
+        own_host(http.ip()), http.port()
+    );
+    service::notify(&service::ready());
+}
+
+fn warn_of_loopback_targets(rules: &[ParsedRule]) {
+    if let Some(rule) = rules.iter().find(|rule| !loopback_targets(&rule.rule).is_empty()) {
+        tracing::warn!(
+            rule = %rule.id,
+            "a target is on the loopback, so nodes on other machines reject this rule; name an \
+             address that they reach"
+        );
+    }
+}
+
+const OTHER_CONTROL_PORTS: &str = "stop the other orchestrator or node on this machine, or name other \
+                                   ports with --grpc-listen, --http-listen and --peer-listen";
+/// The longest wait at the start for the node to get its rules.
+const FOLLOW_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);

@@ -1,0 +1,233 @@
+//! The rules that the command line of `tradewind serve` asks for, and what they need besides: their
+//! targets on the loopback have to be allowed, and their hosts need certificates.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+use tradewind_model::rule::{HostPattern, Rule};
+use tradewind_node::rules_file::WatchedFile;
+use tradewind_orchestrator::{AcmeSettings, certifiable_name};
+use tradewind_rules::schema::section::Normal;
+use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json};
+
+use crate::cli::rules::rule_files;
+use crate::console::failure::Failure;
+
+/// `--from` with `--to`, and `--rules`.
+pub(super) struct RuleSource {
+    of_flags: Option<ParsedRule>,
+    file: Option<(PathBuf, WatchedFile)>,
+    /// None if no certificates are ordered.
+    acme: Option<AcmeSettings>,
+}
+
+impl RuleSource {
+    pub(super) fn new(
+        from: &[String],
+        to: &[String],
+        file: Option<PathBuf>,
+        acme: Option<&AcmeSettings>,
+    ) -> Result<RuleSource, Failure> {
+        let of_flags = rule_of_flags(from, to)?;
+        if let (Some(flags), Some(acme)) = (&of_flags, acme) {
+            check_hosts(&flags.rule.hosts, acme)?;
+        }
+        if let Some(directory) = file.as_ref().filter(|path| path.is_dir()) {
+            let directory = directory.display();
+            return Err(Failure::configuration(format!("--rules {directory} is a directory"))
+                .next(format!("name one file, or run `tradewind apply {directory}` afterwards")));
+        }
+        let file = file.map(|path| (path.clone(), WatchedFile::new(path)));
+        Ok(RuleSource { of_flags, file, acme: acme.cloned() })
+    }
+
+    pub(super) fn has_file(&self) -> bool {
+        self.file.is_some()
+    }
+
+    /// The rules at the start.
+    pub(super) async fn first(&mut self) -> Result<Vec<ParsedRule>, Failure> {
+        if self.file.is_some() { self.next().await } else { self.with_flags(Vec::new()) }
+    }
+
+    /// The rules after the next change of the file. Without a file this never returns.
+    pub(super) async fn next(&mut self) -> Result<Vec<ParsedRule>, Failure> {
+        let Some((path, file)) = &mut self.file else { return std::future::pending().await };
+        let rules = rule_files::read_content(path, file.next_content().await)?;
+        self.with_flags(rules)
+    }
+
+    fn with_flags(&self, mut rules: Vec<ParsedRule>) -> Result<Vec<ParsedRule>, Failure> {
+        if self.of_flags.is_some() && rules.iter().any(|rule| rule.id.as_str() == ID) {
+            let cause = format!("--rules has a rule with the id {ID}, which is that of --to");
+            return Err(Failure::configuration(cause).next("give the rule another id"));
+        }
+        rules.extend(self.of_flags.clone());
+        rule_files::warn(&rules);
+        Ok(rules)
+    }
+
+    /// The hosts of these rules for which certificates are ordered. Logs the others.
+    pub(super) fn certified_hosts(&self, rules: &[ParsedRule]) -> Vec<String> {
+        let Some(acme) = &self.acme else { return Vec::new() };
+        let mut names = Vec::new();
+        let hosts = rules.iter().flat_map(|rule| &rule.rule.hosts).map(|host| host.normal());
+        for host in hosts.collect::<BTreeSet<_>>() {
+            match certified_name(&host, acme) {
+                Ok(name) => names.extend(name),
+                Err(why) => tracing::warn!(why, "no certificate is ordered for a host of a rule"),
+            }
+        }
+        names
+    }
+
+    /// The addresses on the loopback to which the names of `--to` resolve. Names in a file are not
+    /// looked up: whoever controls their DNS could lead requests to other ports of this machine.
+    pub(super) fn resolved_targets(&self) -> Vec<SocketAddr> {
+        let targets = self.of_flags.iter().flat_map(|flags| flags.rule.targets());
+        let resolved = targets.filter_map(|target| {
+            (target.address.host.as_str(), target.address.port).to_socket_addrs().ok()
+        });
+        resolved.flatten().filter(|address| address.ip().is_loopback()).collect()
+    }
+}
+
+/// The targets of a rule that are written as an address on the loopback, or as `localhost`.
+pub(super) fn loopback_targets(rule: &Rule) -> Vec<SocketAddr> {
+    let mut found = Vec::new();
+    for address in rule.written_targets().iter().map(|target| &target.address) {
+        let ips: Vec<IpAddr> = match address.literal() {
+            Some(ip) => vec![ip.to_canonical()],
+            None if address.host == "localhost" => {
+                vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]
+            }
+            None => Vec::new(),
+        };
+        let on_loopback = ips.into_iter().filter(IpAddr::is_loopback);
+        found.extend(on_loopback.map(|ip| SocketAddr::new(ip, address.port)));
+    }
+    found
+}
+
+/// The rule that sends the requests for all hosts of `--from` to all targets of `--to`.
+fn rule_of_flags(from: &[String], to: &[String]) -> Result<Option<ParsedRule>, Failure> {
+    if from.len() > 1 && to.len() > 1 {
+        let cause = "--from and --to make one rule, and cannot be repeated in pairs";
+        return Err(Failure::usage(cause).next(
+            "for hosts with targets of their own, write a rules file and give --rules FILE; for hosts \
+             that share their targets, write lists with commas: --from A,B --to X,Y",
+        ));
+    }
+    let (hosts, targets) = (entries(from), entries(to));
+    if targets.is_empty() {
+        if hosts.is_empty() {
+            return Ok(None);
+        }
+        return Err(Failure::usage("--from needs a target").next("add --to 127.0.0.1:PORT"));
+    }
+    let targets = targets.iter().map(|target| json!({ "url": target_url(target) }));
+    let mut data = json!({ "targets": targets.collect::<Vec<Value>>() });
+    if !hosts.is_empty() {
+        data["match"] = json!({ "hosts": hosts });
+    }
+    rule_data_from_json(ID, &data).map(Some).map_err(|problems| {
+        let lines = problems.list().iter().map(|problem| {
+            let flag = if problem.pointer.contains("/match") { "--from" } else { "--to" };
+            let hint = problem.hint.as_ref().map_or(String::new(), |hint| format!(" ({hint})"));
+            format!("{flag}: {}{hint}", problem.detail)
+        });
+        Failure::configuration(lines.collect::<Vec<String>>().join("\n"))
+    })
+}
+
+fn entries(lists: &[String]) -> Vec<&str> {
+    let entries = lists.iter().flat_map(|list| list.split(',')).map(str::trim);
+    entries.filter(|entry| !entry.is_empty()).collect()
+}
+
+/// A target without a scheme speaks plain HTTP, and one that is only a port is on this machine.
+fn target_url(target: &str) -> String {
+    let port = target.strip_prefix(':').unwrap_or(target);
+    if port.bytes().all(|byte| byte.is_ascii_digit()) {
+        format!("http://127.0.0.1:{port}")
+    } else if target.contains("://") {
+        target.to_owned()
+    } else {
+        format!("http://{target}")
+    }
+}
+
+/// Refuses hosts of `--from` that would be redirected to HTTPS and never get a certificate.
+fn check_hosts(hosts: &[HostPattern], acme: &AcmeSettings) -> Result<(), Failure> {
+    if hosts.is_empty() && acme.ask.is_none() {
+        return Err(Failure::usage("--acme needs the name of the site for its certificate")
+            .next("add --from shop.example.com"));
+    }
+    for host in hosts {
+        certified_name(&host.normal(), acme).map_err(|why| {
+            Failure::configuration(format!("--from {why}"))
+                .next("without --acme it is served over plain HTTP, or with your own --certificate")
+        })?;
+    }
+    Ok(())
+}
+
+/// The name for which a certificate is ordered; none if those of this host are ordered on demand.
+fn certified_name(host: &str, acme: &AcmeSettings) -> Result<Option<String>, String> {
+    let name = certifiable_name(host)?;
+    if !name.starts_with('*') || acme.dns_hook.is_some() {
+        Ok(Some(name))
+    } else if acme.ask.is_some() {
+        Ok(None)
+    } else {
+        Err(format!("{host} is a wildcard, which needs --acme-dns-hook or --acme-ask"))
+    }
+}
+
+/// The id of the rule of `--from` and `--to`.
+const ID: &str = "serve";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn source(from: &[&str], to: &[&str], has_acme: bool) -> Result<RuleSource, String> {
+        let owned = |list: &[&str]| list.iter().map(ToString::to_string).collect::<Vec<_>>();
+        let acme = has_acme.then(|| AcmeSettings::at("https://ca.invalid/dir".to_owned()));
+        RuleSource::new(&owned(from), &owned(to), None, acme.as_ref()).map_err(|it| it.to_string())
+    }
+
+    #[test]
+    fn targets_are_read_as_people_write_them_and_those_on_the_loopback_are_found() {
+        let to = ["3000, :3001,localhost:3002", "https://[::1]:3003", "192.0.2.1:80,app.example"];
+        let source = source(&["Shop.Example.com,www.example.com"], &to, true).unwrap();
+        let rules = source.with_flags(Vec::new()).unwrap();
+        assert_eq!(rules[0].rule.targets().len(), 6);
+        let found: Vec<String> =
+            loopback_targets(&rules[0].rule).iter().map(ToString::to_string).collect();
+        let expected =
+            ["127.0.0.1:3000", "127.0.0.1:3001", "127.0.0.1:3002", "[::1]:3002", "[::1]:3003"];
+        assert_eq!(found, expected);
+        assert_eq!(source.certified_hosts(&rules), ["shop.example.com", "www.example.com"]);
+    }
+
+    #[test]
+    fn mistakes_name_the_flag_and_the_next_step() {
+        for (from, to, has_acme, expected) in [
+            (&["a.example", "b.example"][..], &[":1", ":2"][..], false, "--rules FILE"),
+            (&["a.example"], &[], false, "add --to"),
+            (&["https://a.example/"], &[":1"], false, "--from: "),
+            (&["a.example"], &["ftp://files"], false, "--to: "),
+            (&["a.example"], &[":70000"], false, "--to: "),
+            (&[], &[":1"], true, "add --from"),
+            (&["localhost"], &[":1"], true, "--from localhost is no public name"),
+            (&["*.a.example"], &[":1"], true, "needs --acme-dns-hook"),
+        ] {
+            let why = source(from, to, has_acme).err().unwrap();
+            assert!(why.contains(expected), "{from:?} {to:?}: {why}");
+        }
+        assert!(source(&["localhost", "*.a.example"], &[":1"], false).is_ok());
+    }
+}

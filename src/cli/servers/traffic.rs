@@ -1,0 +1,275 @@
+//! The flags of a node's traffic ports, and their conversion to typed settings.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use clap::Args;
+use tradewind_model::network::Network;
+use tradewind_node::{HttpsRedirect, NodeLimits, TrafficOptions};
+use tradewind_platform::tls::store::Certificates;
+use tradewind_proxy::exchange::shedding;
+use tradewind_rules::schema::quantity::{parse_duration, parse_size};
+
+use super::traces::TraceArguments;
+use crate::cli::values::{entries, listener, paths};
+
+#[derive(Debug, Args)]
+pub(crate) struct TrafficArguments {
+    /// An address for HTTPS from clients (repeatable). Certificates come from --certificate, or from the
+    /// fleet: see `tradewind certificate`
+    #[arg(
+        long = "listen-tls",
+        env = "TRADEWIND_LISTEN_TLS",
+        value_name = "ADDRESS",
+        value_delimiter = ',',
+        value_parser = listener
+    )]
+    listen_tls: Vec<SocketAddr>,
+    /// Also serve HTTP/3 at the addresses of --listen-tls, over UDP
+    #[arg(long, env = "TRADEWIND_HTTP3")]
+    http3: bool,
+    /// Redirect all plain HTTP requests to HTTPS, before any rule applies. Give a port if clients
+    /// reach --listen-tls through a port mapping [default: off; on for `serve` with HTTPS]
+    #[arg(
+        long,
+        env = "TRADEWIND_REDIRECT_HTTPS",
+        value_name = "on|off|PORT",
+        num_args = 0..=1,
+        default_missing_value = "on",
+        value_parser = https_redirect
+    )]
+    redirect_https: Option<HttpsRedirect>,
+    /// An address for other nodes, which send requests here for targets that only this region reaches
+    /// (`via: region` in rules); may be one of --listen-tls (repeatable)
+    #[arg(
+        long = "relay-listen",
+        env = "TRADEWIND_RELAY_LISTEN",
+        value_name = "ADDRESS",
+        value_delimiter = ',',
+        value_parser = listener
+    )]
+    listen_relay: Vec<SocketAddr>,
+    /// The IP address and port at which other regions reach --relay-listen, such as those of a TCP load
+    /// balancer; several nodes of a region may have the same [default: that of --relay-listen]
+    #[arg(
+        long,
+        env = "TRADEWIND_RELAY_ADVERTISE",
+        value_name = "ADDRESS",
+        value_parser = relay_address
+    )]
+    relay_advertise: Option<SocketAddr>,
+    /// A PEM file with a certificate chain and its key, or a directory of such files, of certbot or
+    /// of a Kubernetes secret. The key can also be in a file of the same name that ends in .key.
+    /// The client's server name (SNI) selects the certificate, and the first one is the default.
+    /// Files are reloaded when they change (repeatable)
+    #[arg(
+        long = "certificate",
+        env = "TRADEWIND_CERTIFICATE",
+        value_name = "PATH",
+        value_delimiter = ','
+    )]
+    certificates: Vec<PathBuf>,
+    /// A network of load balancers that send a PROXY protocol header (repeatable)
+    #[arg(
+        long = "proxy-protocol",
+        env = "TRADEWIND_PROXY_PROTOCOL",
+        value_name = "CIDR",
+        value_delimiter = ','
+    )]
+    proxy_protocol: Vec<String>,
+    /// A network of proxies whose X-Forwarded-* and Forwarded headers are trusted (repeatable)
+    #[arg(
+        long = "trusted-proxies",
+        env = "TRADEWIND_TRUSTED_PROXIES",
+        value_name = "CIDR",
+        value_delimiter = ','
+    )]
+    trusted_proxies: Vec<String>,
+    /// Verify https targets with the CAs in this PEM file, or in a directory of such files
+    /// (repeatable) [default: the public CAs]
+    #[arg(
+        long = "target-ca",
+        env = "TRADEWIND_TARGET_CA",
+        value_name = "PATH",
+        value_delimiter = ','
+    )]
+    target_ca: Vec<PathBuf>,
+    /// A client certificate and its key for https targets that request one, in the same forms as
+    /// --certificate
+    #[arg(long = "target-certificate", env = "TRADEWIND_TARGET_CERTIFICATE", value_name = "PATH")]
+    target_certificate: Option<PathBuf>,
+    /// How long a client connection may be idle or take to send a request head; set it longer than
+    /// the idle timeout of a load balancer in front of this node
+    #[arg(long, env = "TRADEWIND_KEEP_ALIVE", value_name = "DURATION", default_value = "75s")]
+    keep_alive: String,
+    /// The maximum number of client connections; 0 means the default [default: what the limit of
+    /// open files allows]
+    #[arg(long, env = "TRADEWIND_MAX_CONNECTIONS", value_name = "N")]
+    max_connections: Option<u32>,
+    /// The maximum number of idle connections to all targets; the least useful ones are closed first.
+    /// 0 means no limit [default: 4096 or 256 per thread, plus the recent peak of concurrent requests]
+    #[arg(long, env = "TRADEWIND_MAX_IDLE_TARGET_CONNECTIONS", value_name = "N")]
+    max_idle_target_connections: Option<usize>,
+    /// The maximum number of concurrent requests; further ones get a 503. 0 means no limit
+    #[arg(
+        long,
+        env = "TRADEWIND_MAX_REQUESTS",
+        value_name = "N",
+        default_value_t = shedding::REQUESTS
+    )]
+    max_requests: u32,
+    /// Requests get a 503 while the node uses more than 90 % of this memory. 0 means no limit
+    /// [default: the memory limit of the system]
+    #[arg(long, env = "TRADEWIND_MAX_MEMORY", value_name = "SIZE")]
+    max_memory: Option<String>,
+    /// The memory for responses of rules with the filter `cache`. The cache shrinks while the node
+    /// uses more than 80 % of --max-memory. 0 turns it off [default: an eighth of --max-memory]
+    #[arg(long, env = "TRADEWIND_CACHE_MEMORY", value_name = "SIZE")]
+    cache_memory: Option<String>,
+    /// The maximum size of a request body; a rule can set a lower one. 0 means no limit [default:
+    /// no limit]
+    #[arg(long, env = "TRADEWIND_MAX_REQUEST_BODY", value_name = "SIZE")]
+    max_request_body: Option<String>,
+    #[command(flatten)]
+    traces: TraceArguments,
+}
+
+impl TrafficArguments {
+    /// Whether there are files with certificates.
+    pub(super) fn has_certificates(&self) -> bool {
+        !self.certificates.is_empty()
+    }
+
+    /// The first flag that is given and that has no effect without HTTPS.
+    pub(super) fn flag_for_https(&self) -> Option<&'static str> {
+        let redirects = self.redirect_https.is_some_and(|how| how != HttpsRedirect::Off);
+        let flags = [
+            (!self.listen_tls.is_empty(), "--listen-tls"),
+            (self.http3, "--http3"),
+            (redirects, "--redirect-https"),
+        ];
+        flags.into_iter().find(|(is_given, _)| *is_given).map(|(_, flag)| flag)
+    }
+
+    /// Serves HTTPS at these addresses and redirects to it, unless flags say otherwise.
+    pub(super) fn default_to_https(&mut self, addresses: BTreeSet<SocketAddr>) {
+        if self.listen_tls.is_empty() {
+            self.listen_tls.extend(addresses);
+        }
+        self.redirect_https.get_or_insert(HttpsRedirect::On);
+    }
+
+    /// Typed settings; `note` gets every problem.
+    pub(crate) fn options(&self, note: &mut impl FnMut(String)) -> TrafficOptions {
+        // Without files, the orchestrator orders them.
+        let of_fleet = !self.listen_tls.is_empty() && self.certificates.is_empty();
+        let mut certificates = of_fleet.then(|| Arc::new(Certificates::of_fleet()));
+        if !self.certificates.is_empty() {
+            match Certificates::read(paths(&self.certificates)) {
+                Ok(read) => certificates = Some(Arc::new(read)),
+                Err(why) => note(format!("--certificate {why}")),
+            }
+        }
+        let announcers = networks("--proxy-protocol", &self.proxy_protocol, note);
+        let believed = networks("--trusted-proxies", &self.trusted_proxies, note);
+        let mut read_size = |flag: &str, size: Option<&String>| {
+            let size = size?.trim();
+            if size == "0" {
+                return Some(u64::MAX);
+            }
+            let read = parse_size(size).map(|size| if size == 0 { u64::MAX } else { size });
+            if let Err(why) = &read {
+                let hint = why.hint.as_deref().map_or(String::new(), |hint| format!(" ({hint})"));
+                note(format!("{flag} {size}: {}{hint}", why.detail));
+            }
+            read.ok()
+        };
+        let memory = read_size("--max-memory", self.max_memory.as_ref());
+        let body = read_size("--max-request-body", self.max_request_body.as_ref());
+        // For the cache, 0 means no memory instead of no limit.
+        let cache = read_size("--cache-memory", self.cache_memory.as_ref());
+        let cache = cache.map(|size| if size == u64::MAX { 0 } else { size });
+        if cache.zip(memory).is_some_and(|(cache, memory)| cache >= memory) {
+            note("--cache-memory is a part of --max-memory, so it must be smaller".to_owned());
+        }
+        let idle = parse_duration(&self.keep_alive).ok().filter(|idle| !idle.is_zero());
+        if idle.is_none() {
+            let what = "is not a duration such as 75s, longer than zero";
+            note(format!("--keep-alive {:?} {what}", self.keep_alive));
+        }
+        let connections = self.max_connections.filter(|most| *most > 0);
+        let requests = if self.max_requests == 0 { u32::MAX } else { self.max_requests };
+        TrafficOptions {
+            ceilings: NodeLimits {
+                connections: connections.and_then(|most| usize::try_from(most).ok()),
+                idle_connections: self
+                    .max_idle_target_connections
+                    .map(|most| if most == 0 { usize::MAX } else { most }),
+                requests: Some(requests),
+                memory,
+                cache,
+                body,
+                idle,
+            },
+            announcers,
+            believed,
+            listen_tls: self.listen_tls.clone(),
+            http3: self.http3,
+            redirect_https: self.redirect_https.unwrap_or_default(),
+            listen_relay: self.listen_relay.clone(),
+            relay_advertise: self.relay_advertise,
+            certificates,
+            target_authorities: paths(&self.target_ca),
+            target_identity: self.target_certificate.clone(),
+            traces: self.traces.options(note),
+        }
+    }
+}
+
+fn relay_address(text: &str) -> Result<SocketAddr, &'static str> {
+    let address = text.trim().parse::<SocketAddr>().ok();
+    address.filter(|address| !address.ip().is_unspecified() && address.port() != 0).ok_or(
+        "write the IP address and port that other regions connect to, such as 203.0.113.7:7600; \
+         host names are not supported",
+    )
+}
+
+fn https_redirect(text: &str) -> Result<HttpsRedirect, &'static str> {
+    match text.trim() {
+        "on" | "true" => Ok(HttpsRedirect::On),
+        "off" | "false" => Ok(HttpsRedirect::Off),
+        port => {
+            port.parse().map(HttpsRedirect::To).map_err(|_| "write on, off or a port such as 443")
+        }
+    }
+}
+
+/// The networks given by a flag; `note` gets every value that is none.
+pub(super) fn networks(
+    flag: &str,
+    texts: &[String],
+    note: &mut impl FnMut(String),
+) -> Vec<Network> {
+    each(texts, Network::parse, note, |text| {
+        format!("{flag} {text:?} is not a network such as 10.0.0.0/8")
+    })
+}
+
+/// Parses each entry of a list; `note` gets a message for each that is invalid.
+pub(super) fn each<T>(
+    texts: &[String],
+    read: impl Fn(&str) -> Option<T>,
+    note: &mut impl FnMut(String),
+    wrong: impl Fn(&str) -> String,
+) -> Vec<T> {
+    let mut all = Vec::new();
+    for text in entries(texts) {
+        match read(&text) {
+            Some(one) => all.push(one),
+            None => note(wrong(&text)),
+        }
+    }
+    all
+}

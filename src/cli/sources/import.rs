@@ -1,0 +1,135 @@
+//! `import`: rules from files of Traefik, Compose and Kubernetes.
+
+use std::collections::BTreeSet;
+use std::io::Read;
+use std::path::Path;
+
+use clap::Args;
+use serde_json::Value;
+use tradewind_import::documents::Documents;
+use tradewind_import::host::Host;
+use tradewind_import::translation::Import;
+use tradewind_model::file_text;
+use tradewind_rules::wire::lines::problems_of_file;
+use tradewind_rules::wire::other_proxies::OtherProxy;
+
+use super::entrances::{KubernetesEntrances, TraefikEntrances};
+use crate::cli::rules::rule_files::of_other_proxy;
+use crate::console::escape::one_line;
+use crate::console::failure::Failure;
+use crate::console::output::{self, Format};
+use crate::sync::disk::{Disk, files_below};
+
+#[derive(Debug, Args)]
+pub(crate) struct ImportArguments {
+    /// Traefik's dynamic configuration, Compose files with Traefik labels, Kubernetes manifests,
+    /// directories of these, or - for standard input. Give files that refer to each other in one
+    /// command
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<String>,
+    /// What the ids of the rules begin with
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
+    prefix: String,
+    /// Exit with code 3 unless every route was translated without a change
+    #[arg(long)]
+    strict: bool,
+    #[command(flatten)]
+    traefik: TraefikEntrances,
+    #[command(flatten)]
+    kubernetes: KubernetesEntrances,
+}
+
+/// `tradewind import FILE…`: prints the rules, and on standard error what they leave out.
+pub(crate) fn run(arguments: &ImportArguments) -> Result<(), Failure> {
+    let mut documents = Documents::new(arguments.kubernetes.added_to(arguments.traefik.choices()));
+    let mut wrong = Vec::new();
+    for InputFile { path: file, is_nested } in files(&arguments.files)? {
+        let (name, text) = read(&file)?;
+        let variable = |name: &str| Disk.variable(name);
+        if let Err(problems) = documents.read(&name, &text, &variable) {
+            if is_nested && documents.skip(&name, &text) {
+                continue;
+            }
+            match OtherProxy::of(&text) {
+                Some(proxy) if proxy.translation().is_some() => {
+                    return Err(of_other_proxy(&name, proxy));
+                }
+                _ => wrong.extend(problems_of_file(&name, &text, &problems)),
+            }
+        }
+    }
+    if !wrong.is_empty() {
+        let failure = Failure::configuration("not every file can be read; nothing was translated");
+        return Err(failure.evidence(wrong.join("\n")));
+    }
+    let translated = documents.translate_on(&Disk).map_err(|problems| {
+        Failure::configuration("not every file can be read; nothing was translated")
+            .evidence(problems.to_string())
+            .next("let Compose resolve the files: docker compose config | tradewind import -")
+    })?;
+    let import = translated.translation.finish(&arguments.prefix);
+    report(&import);
+    if import.rules.is_empty() {
+        return Err(Failure::configuration("the files have nothing that becomes a rule"));
+    }
+    let text = import.to_yaml().map_err(|problems| Failure::failed(problems.to_string()))?;
+    output::print(Format::Table, &Value::Null, || text)?;
+    if arguments.strict && !import.summary.is_whole() {
+        return Err(Failure::not_met(import.summary.to_string()));
+    }
+    eprintln!("{}", import.summary);
+    Ok(())
+}
+
+/// Lists what the rules leave out, and what to do about it.
+pub(super) fn report(import: &Import) {
+    let mut seen = BTreeSet::new();
+    for (place, note) in import.all_notes() {
+        if !seen.insert((place, note)) {
+            continue;
+        }
+        let (place, what, instead) =
+            (one_line(place), one_line(&note.what), one_line(&note.instead));
+        let step = if note.is_advice { "next" } else { "instead" };
+        eprintln!("{}: {place}: {what}\n  {step}: {instead}", note.heading());
+        if note.closes {
+            eprintln!("  until then the rule refuses everybody: see its filter `access`");
+        }
+    }
+}
+
+/// A file to import.
+struct InputFile {
+    path: String,
+    /// It was found in a subdirectory, where files of other programs are common.
+    is_nested: bool,
+}
+
+/// The files that are named, and those below directories that are named.
+fn files(named: &[String]) -> Result<Vec<InputFile>, Failure> {
+    let mut files = Vec::new();
+    for name in named {
+        if name == "-" || !Path::new(name).is_dir() {
+            files.push(InputFile { path: name.clone(), is_nested: false });
+            continue;
+        }
+        let unreadable = |error| Failure::failed(format!("{name} cannot be read: {error}"));
+        let inside = files_below(Path::new(name)).map_err(unreadable)?;
+        files.extend(inside.iter().map(|path| InputFile {
+            path: path.display().to_string(),
+            is_nested: path.parent() != Some(Path::new(name)),
+        }));
+    }
+    Ok(files)
+}
+
+fn read(file: &str) -> Result<(String, String), Failure> {
+    let mut bytes = Vec::new();
+    let (name, read) = match file {
+        "-" => ("standard input", std::io::stdin().read_to_end(&mut bytes).map(|_| bytes)),
+        file => (file, std::fs::read(file)),
+    };
+    let text = read.map_err(|error| error.to_string()).and_then(file_text::decode);
+    let text = text.map_err(|error| Failure::failed(format!("{name} cannot be read: {error}")))?;
+    Ok((name.to_owned(), text))
+}

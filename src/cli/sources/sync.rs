@@ -1,0 +1,188 @@
+//! `sync docker | kubernetes`: rules that follow containers and objects of a cluster.
+
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use clap::{Args, Subcommand};
+use tradewind_import::choices::Choices;
+use tradewind_model::moment::WallTime;
+use tradewind_model::sync_source::HEARTBEAT_TIMEOUTS;
+use tradewind_platform::telemetry::logs;
+use tradewind_rules::schema::quantity::parse_duration;
+
+use super::entrances::{KubernetesEntrances, TraefikEntrances};
+use super::sync_ingress::IngressArguments;
+use super::sync_pools::PoolArguments;
+use crate::cli::author::{WriteArguments, headers};
+use crate::cli::connection::FleetArguments;
+use crate::console::failure::Failure;
+use crate::console::runtime::Signals;
+use crate::sync::docker::daemon::Docker;
+use crate::sync::docker::files::TraefikFiles;
+use crate::sync::heartbeats::Heartbeats;
+use crate::sync::kubernetes::Kubernetes;
+use crate::sync::node_writer::NodeWriter;
+use crate::sync::prefix::{Claim, Prefix, Source};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum SyncCommand {
+    /// Keep rules in sync with the Traefik labels of the running containers
+    Docker {
+        /// The socket of the daemon
+        #[arg(
+            long,
+            env = "DOCKER_HOST",
+            default_value = "/var/run/docker.sock",
+            value_name = "PATH"
+        )]
+        socket: String,
+        /// The Docker network in which nodes reach the containers; the label traefik.docker.network
+        /// takes precedence
+        #[arg(long, env = "TRADEWIND_DOCKER_NETWORK", value_name = "NAME")]
+        network: Option<String>,
+        /// Use the published ports as targets, at this name or address of the Docker host
+        #[arg(
+            long,
+            env = "TRADEWIND_PUBLISHED_AT",
+            value_name = "HOST",
+            conflicts_with = "network"
+        )]
+        published_at: Option<String>,
+        /// Traefik's static configuration file, which is reloaded when it changes [default: the
+        /// flags or variables of Traefik's container]
+        #[arg(long, env = "TRADEWIND_TRAEFIK_CONFIG", value_name = "FILE")]
+        traefik_config: Option<PathBuf>,
+        /// A file or directory with Traefik's dynamic configuration, which is reloaded when it
+        /// changes; repeat the flag for several
+        #[arg(long, env = "TRADEWIND_TRAEFIK_DYNAMIC", value_name = "PATH")]
+        traefik_dynamic: Vec<PathBuf>,
+        #[command(flatten)]
+        entrances: TraefikEntrances,
+        #[command(flatten)]
+        what: SyncArguments,
+    },
+    /// Keep rules in sync with the routes and ingresses of a Kubernetes cluster, and update their
+    /// status
+    Kubernetes {
+        /// The kubeconfig file, or several separated by colons [default: the service account of
+        /// this pod, or ~/.kube/config]
+        #[arg(long, env = "KUBECONFIG", value_name = "FILE")]
+        kubeconfig: Option<PathBuf>,
+        /// The controller name in the GatewayClass and IngressClass objects to follow
+        #[arg(long, default_value = "tradewind.dev/controller", value_name = "NAME")]
+        controller: String,
+        #[command(flatten)]
+        entrances: KubernetesEntrances,
+        #[command(flatten)]
+        ingress: IngressArguments,
+        #[command(flatten)]
+        what: SyncArguments,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SyncArguments {
+    /// The prefix for the ids of the rules. All other rules with this prefix are deleted [default:
+    /// docker- or kubernetes-]
+    #[arg(long, env = "TRADEWIND_PREFIX", value_name = "TEXT")]
+    prefix: Option<String>,
+    /// Run as one of several replicas that follow the same daemon or cluster
+    #[arg(long, env = "TRADEWIND_REPLICA")]
+    replica: bool,
+    /// Take over a prefix from a daemon or cluster that no longer exists
+    #[arg(long)]
+    take_over: bool,
+    /// `check` reports this process once it has been silent or failing for so long; `off` sends no
+    /// heartbeats
+    #[arg(
+        long,
+        env = "TRADEWIND_HEARTBEAT_TIMEOUT",
+        default_value = "1m",
+        value_name = "DURATION",
+        value_parser = heartbeat_timeout
+    )]
+    heartbeat_timeout: Duration,
+    #[command(flatten)]
+    pools: PoolArguments,
+    #[command(flatten)]
+    note: WriteArguments,
+    #[command(flatten)]
+    client: FleetArguments,
+}
+
+/// `tradewind sync …`: runs until it is ended.
+pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
+    logs::begin("info");
+    let mut signals = Signals::new()?;
+    let follow = async {
+        match command {
+            SyncCommand::Docker {
+                socket,
+                network,
+                published_at,
+                traefik_config,
+                traefik_dynamic,
+                entrances,
+                what,
+            } => {
+                let mut docker = Docker::at(socket)?;
+                docker.addressing.network.clone_from(network);
+                docker.addressing.published_at.clone_from(published_at);
+                docker.files = TraefikFiles::read(traefik_config.as_deref(), traefik_dynamic)?;
+                docker.choices = entrances.choices();
+                docker.choices.placement = what.pools.placement();
+                let (mut prefix, ids) = what.prefix(docker.source().await?).await?;
+                Err(Heartbeats::new(&prefix).send_during(docker.follow(&mut prefix, &ids)).await)
+            }
+            SyncCommand::Kubernetes { kubeconfig, controller, entrances, ingress, what } => {
+                let mut kubernetes = Kubernetes::find(kubeconfig.as_deref(), controller)?;
+                kubernetes.choices = entrances.added_to(Choices::default());
+                kubernetes.duties = ingress.duties();
+                kubernetes.choices.placement = what.pools.placement();
+                let (mut prefix, ids) = what.prefix(kubernetes.source().await?).await?;
+                kubernetes.duties.check(&prefix)?;
+                let heartbeats = Heartbeats::new(&prefix);
+                Err(heartbeats.send_during(kubernetes.follow(&mut prefix, &ids, now)).await)
+            }
+        }
+    };
+    tokio::select! {
+        ended = follow => ended,
+        () = signals.ended() => Ok(()),
+    }
+}
+
+impl SyncArguments {
+    async fn prefix(&self, source: Source) -> Result<(Prefix, String), Failure> {
+        let ids = self.prefix.clone().unwrap_or_else(|| format!("{}-", source.kind.as_str()));
+        let source = source.with_timeout(self.heartbeat_timeout);
+        let name = source.description();
+        let client = self.pools.connect(&self.client).await?;
+        let note = self.note.note_or(&format!("sync with {name}"));
+        let nodes = self.pools.node.iter().map(|url| client.node(url)).collect();
+        let nodes = NodeWriter::new(nodes, headers(&note), &ids);
+        let client = client.with_note(note);
+        let claim = Claim {
+            is_replica: self.replica,
+            takes_over: self.take_over,
+            sends_heartbeats: !self.heartbeat_timeout.is_zero(),
+        };
+        let prefix = Prefix::new(client, nodes, &ids, source, claim)?;
+        tracing::info!("rules that begin with {ids} follow {name}");
+        Ok((prefix, ids))
+    }
+}
+
+/// Reads `--heartbeat-timeout`; zero stands for `off`.
+fn heartbeat_timeout(text: &str) -> Result<Duration, &'static str> {
+    if text == "off" {
+        return Ok(Duration::ZERO);
+    }
+    let timeout = parse_duration(text).ok().filter(|time| HEARTBEAT_TIMEOUTS.contains(time));
+    timeout.ok_or("give a duration from 1s to 24h, such as 5m, or `off`")
+}
+
+fn now() -> WallTime {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    WallTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}

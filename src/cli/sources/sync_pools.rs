@@ -1,0 +1,83 @@
+//! The flags of `sync` for one service in several clusters: `--pools`, `--region`, `--via` and `--node`.
+
+use clap::Args;
+use tradewind_import::placement::Placement;
+use tradewind_model::limits::LABEL_BYTES;
+use tradewind_model::pool::PoolName;
+use tradewind_rules::schema::text;
+
+use crate::cli::connection::FleetArguments;
+use crate::console::client::Client;
+use crate::console::failure::Failure;
+use crate::console::http::check_url;
+
+#[derive(Debug, Args)]
+pub(crate) struct PoolArguments {
+    /// Add the endpoints of each service to a pool below this name. Services of the same name are
+    /// then one service in all clusters or Docker hosts that use this name
+    #[arg(long, env = "TRADEWIND_POOLS", value_name = "NAME", value_parser = pools)]
+    pools: Option<String>,
+    /// The region of the pods or containers. With --pools, its nodes prefer the routes of this source
+    #[arg(long, env = "TRADEWIND_SYNC_REGION", value_parser = region)]
+    region: Option<String>,
+    /// Only the nodes of --region connect to the targets, and relay the requests of other regions
+    #[arg(
+        long,
+        env = "TRADEWIND_VIA",
+        value_name = "region",
+        value_parser = ["region"],
+        hide_possible_values = true,
+        requires = "region"
+    )]
+    via: Option<String>,
+    /// The peer port of a node at which pools are written while no orchestrator answers. Of several
+    /// URLs, the first that works is used (repeatable)
+    #[arg(
+        long,
+        env = "TRADEWIND_SYNC_NODE",
+        value_name = "URL",
+        value_delimiter = ',',
+        value_parser = node_url,
+        requires = "pools"
+    )]
+    pub(super) node: Vec<String>,
+}
+
+impl PoolArguments {
+    pub(super) fn placement(&self) -> Placement {
+        Placement {
+            pools: self.pools.clone(),
+            region: self.region.clone(),
+            is_relayed: self.via.is_some(),
+        }
+    }
+
+    /// Connects to an orchestrator. With `--node`, the process also starts while none answers.
+    pub(super) async fn connect(&self, fleet: &FleetArguments) -> Result<Client, Failure> {
+        match fleet.connect_to_write().await {
+            Err(failure) if !self.node.is_empty() && !failure.is_usage() => {
+                tracing::warn!(why = failure.summary(), "starting without an orchestrator");
+                fleet.unconnected(&self.node).await
+            }
+            connected => connected,
+        }
+    }
+}
+
+fn pools(name: &str) -> Result<String, String> {
+    match PoolName::parse(name) {
+        Some(_) if name.len() <= LABEL_BYTES => Ok(name.to_owned()),
+        _ => Err(format!("give 1 to {LABEL_BYTES} of a-z, 0-9 and, inside, -_./ such as prod")),
+    }
+}
+
+fn region(name: &str) -> Result<String, &'static str> {
+    text::label(name).map_err(|_| "give the --region of the nodes beside the targets, such as fra")
+}
+
+fn node_url(url: &str) -> Result<String, &'static str> {
+    // With a personal token, either scheme means TLS. Without one, the client refuses https.
+    check_url(&url.replacen("https://", "http://", 1), "")
+        .map_err(|_| "give the URL of a node's peer port, such as http://10.1.0.5:7500")?;
+    Ok(url.to_owned())
+}

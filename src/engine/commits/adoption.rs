@@ -1,0 +1,235 @@
+//! Taking overrides into the ledger: what nodes wrote while there was no orchestrator.
+//!
+//! An override that is not void goes in at its own version with its own bytes, so that nothing
+//! changes in force. Invariants: what does not hold changes nothing; the same override handed in
+//! twice is adopted once; a body that loses is filed, never dropped in silence; an override is not
+//! adopted without those that it requires.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::follow::{Settled, SettledOutcome};
+use tradewind_model::ids::{ClusterId, RuleId};
+use tradewind_model::ledger::Change;
+use tradewind_model::limits;
+use tradewind_model::marks::retirement_of_key;
+use tradewind_model::moment::WallTime;
+use tradewind_model::overrides::{AuthorCertificate, Override, Void};
+use tradewind_model::record::Record;
+
+use super::sequencer::{Commits, Filed, FiledKind};
+use crate::protection::prerequisites::ready;
+use crate::times::TIMES;
+
+/// What became of overrides that were handed in.
+#[derive(Clone, Debug, Default)]
+pub struct Adoption {
+    /// One per override, in the order of the hand-in.
+    pub settled: Vec<Settled>,
+    /// For the rules' histories.
+    pub filed: Vec<Filed>,
+    /// An author was pinned.
+    pub pinned: bool,
+    /// Rules whose history went two ways: for an operator's eyes.
+    pub conflicts: Vec<RuleId>,
+}
+
+impl Commits {
+    /// Settles what a node handed in. The ledger has moved if anything was adopted.
+    ///
+    /// Of several for one rule the greatest goes first, as at the nodes; rules go in the order in
+    /// which nodes rank them, by the time of the greatest. Behind a fence nothing is settled: an
+    /// answer of any kind would let the author forget what it wrote.
+    pub fn adopt(&mut self, handed_in: &[Override], now: WallTime) -> Adoption {
+        let mut adoption = Adoption::default();
+        if self.fence.is_some() {
+            return adoption;
+        }
+        if self.ledger.head().revision.0 == 0 && !handed_in.is_empty() {
+            self.founded = Some(now);
+        }
+        let founding = TIMES.founding.as_secs() * 1_000;
+        let is_first = self.founded.is_some_and(|at| now.0 < at.0 + founding);
+        let mut settled: Vec<Option<Settled>> = vec![None; handed_in.len()];
+        let refusals = self.refusals(handed_in, is_first);
+        for at in in_order(handed_in) {
+            let offered = &handed_in[at];
+            // An author may have been pinned since.
+            settled[at] =
+                Some(match refusals[at].or_else(|| self.author_refusal(offered, is_first)) {
+                    Some(why) => Settled {
+                        mark: offered.mark(),
+                        outcome: SettledOutcome::Refused,
+                        why: why.to_owned(),
+                    },
+                    None => self.settle(offered, now, &mut adoption),
+                });
+        }
+        adoption.settled = settled.into_iter().flatten().collect();
+        adoption
+    }
+
+    fn settle(&mut self, offered: &Override, now: WallTime, adoption: &mut Adoption) -> Settled {
+        let mark = offered.mark();
+        let answer = |outcome, why: &str| Settled { mark, outcome, why: why.to_owned() };
+        let held = self.ledger.record(&offered.id).cloned();
+        let known = held.as_ref().map_or(0, |record| record.version.get());
+        // Two edits of one author in one outage stand on the same base; the later one replaced the
+        // earlier by intent. Of two authors nobody knows: both are filed.
+        let moved_on = known != offered.base && !self.adopted.stands_on(offered, known);
+        // Versions up to `top` may have been used by rules that are forgotten: a new rule among them
+        // goes in above.
+        let is_new = held.is_none() && offered.base == 0 && !offered.body.is_retired();
+        let raised = is_new && !self.adopted.knows(offered);
+        let raised = self.ledger.next_version(&offered.id).filter(|_| raised);
+        match offered.void_beside(Some(&self.ledger)) {
+            Some(Void::Overtaken) if raised.is_some() => {}
+            Some(Void::Overtaken) => {
+                let same = held.as_ref().is_some_and(|record| record.body == offered.body);
+                // A copied machine writes under the same name as the original.
+                let is_twin = known == offered.version.get();
+                if same || self.adopted.knows(offered) || !moved_on && !is_twin {
+                    return answer(SettledOutcome::Void, "");
+                }
+                self.adopted.insert(offered);
+                adoption.filed.push(self.filed(offered, FiledKind::Conflict, now));
+                adoption.conflicts.push(offered.id.clone());
+                return answer(SettledOutcome::Conflict, "the ledger had moved on from its base");
+            }
+            Some(Void::TooFar) | None => {}
+        }
+        if offered.certificate.is_none() {
+            self.pin(offered.node.clone(), offered.key);
+            adoption.pinned = true;
+        }
+        let version = raised.map_or(offered.version, |raised| raised.max(offered.version));
+        let change = Change { id: offered.id.clone(), version, body: offered.body.clone() };
+        let created = BTreeMap::from([(offered.id.clone(), offered.written)]);
+        match self.commit_created(&[change], &created, now) {
+            Ok(ledger) => self.ledger = ledger,
+            Err(_) => return answer(SettledOutcome::Refused, "the ledger cannot hold more rules"),
+        }
+        self.adopted.insert(offered);
+        self.adopted.note_base(offered, version);
+        adoption.filed.push(self.filed(offered, FiledKind::Adopted, now));
+        if !moved_on {
+            return answer(SettledOutcome::Adopted, "");
+        }
+        // It is in force at the nodes whatever is said here, so that it has to be adopted; the
+        // version it displaced stands in the history beside it.
+        adoption.conflicts.push(offered.id.clone());
+        answer(SettledOutcome::Adopted, "the ledger had moved on from its base: see its history")
+    }
+
+    /// For each override, why it is refused, if so. A node hands in the prerequisites of an override
+    /// before it or together with it: one that is neither here nor in the ledger was refused.
+    fn refusals(&self, handed_in: &[Override], is_first: bool) -> Vec<Option<&'static str>> {
+        let mut refusals: Vec<_> =
+            handed_in.iter().map(|one| self.refusal(one, is_first)).collect();
+        let valid = handed_in.iter().zip(&mut refusals).filter(|(_, refusal)| refusal.is_none());
+        let (valid, open): (Vec<&Override>, Vec<_>) = valid.unzip();
+        let ready = ready(&valid, |mark| mark.is_void_beside(&self.ledger));
+        for (refusal, is_ready) in open.into_iter().zip(ready) {
+            if !is_ready {
+                *refusal = Some("it requires another change of its hosts, which was refused");
+            }
+        }
+        refusals
+    }
+
+    /// Why an override is not valid by itself, if so.
+    fn refusal(&self, offered: &Override, is_first: bool) -> Option<&'static str> {
+        if !offered.holds() {
+            return Some("its signature does not hold");
+        }
+        if let Some(fault) = offered.writer_fault(&self.trust, Some(&self.ledger)) {
+            return Some(fault.text());
+        }
+        let of_author = match &offered.certificate {
+            Some(certificate) => self.certificate_refusal(certificate),
+            None => self.author_refusal(offered, is_first),
+        };
+        let is_too_far = offered.void_beside(Some(&self.ledger)) == Some(Void::TooFar);
+        of_author.or(is_too_far.then_some("its version is too far above the ledger"))
+    }
+
+    /// Why the certificate of an author is not valid, if so.
+    fn certificate_refusal(&self, certificate: &AuthorCertificate) -> Option<&'static str> {
+        let accepted = self.trust.accepts_certificate(certificate, self.ledger.head().cluster);
+        // Who has the former key can certify anybody. Nodes that connected since are known.
+        let retired = retirement_of_key(&certificate.issuer);
+        let is_retired = retired.is_some_and(|id| self.ledger.record(&id).is_some());
+        let is_member = self.members.get(&certificate.node) == Some(&certificate.key);
+        match accepted {
+            false => Some("its certificate is not of this cluster"),
+            true if is_retired && !is_member => Some("its certificate is of a replaced key"),
+            true => None,
+        }
+    }
+
+    /// Why the author of an override without a certificate may not write, if so.
+    ///
+    /// One without a certificate was written while its author had no orchestrator. It counts if the
+    /// author has connected since. What is handed in to an empty ledger, and soon after, is the
+    /// configuration of a fleet that had no orchestrator: all its authors count, at their first key.
+    fn author_refusal(&self, offered: &Override, is_first: bool) -> Option<&'static str> {
+        if offered.certificate.is_some() {
+            return None;
+        }
+        if offered.cluster != ClusterId([0; 32]) {
+            return Some("it has no certificate, and is not from before the first orchestrator");
+        }
+        if self.members.get(&offered.node) == Some(&offered.key) {
+            return None;
+        }
+        match self.pinned.get(&offered.node) {
+            Some(key) if *key == offered.key => None,
+            Some(_) => Some("another key is pinned for its author"),
+            None if !is_first => {
+                Some("its author never connected to an orchestrator of this cluster")
+            }
+            None if self.pinned.len() < limits::PINNED_AUTHORS => None,
+            None => Some("too many authors without a certificate"),
+        }
+    }
+
+    fn filed(&self, offered: &Override, kind: FiledKind, now: WallTime) -> Filed {
+        let adopted = (kind == FiledKind::Adopted).then(|| self.ledger.record(&offered.id));
+        let record = match adopted.flatten() {
+            Some(record) => (**record).clone(),
+            None => Record {
+                id: offered.id.clone(),
+                version: offered.version,
+                revision: self.ledger.head().revision,
+                created: offered.written,
+                changed: now,
+                body: offered.body.clone(),
+            },
+        };
+        let note = CommitNote::new(offered.author(), ADOPTED);
+        Filed { record, kind, node: Some(offered.node.clone()), note }
+    }
+}
+
+/// Indexes of overrides in the order in which they are settled.
+fn in_order(handed_in: &[Override]) -> Vec<usize> {
+    let mut order: Vec<usize> = (0..handed_in.len()).collect();
+    order.sort_by_cached_key(|at| {
+        let offered = &handed_in[*at];
+        (&offered.id, Reverse(offered.version), &offered.node, offered.hash())
+    });
+    let mut written: BTreeMap<&RuleId, WallTime> = BTreeMap::new();
+    for at in &order {
+        written.entry(&handed_in[*at].id).or_insert(handed_in[*at].written);
+    }
+    order.sort_by_key(|at| written.get(&handed_in[*at].id));
+    order
+}
+
+/// The message of what was written at a node.
+const ADOPTED: &str = "written at a node while it had no orchestrator";
+
+#[cfg(test)]
+#[path = "../tests/adoption.rs"]
+mod tests;

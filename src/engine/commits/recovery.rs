@@ -1,0 +1,335 @@
+//! How an orchestrator comes to know what its fleet knows: it merges the ledgers of nodes.
+//!
+//! A node says which head it holds; a head that is news fences the orchestrator until the node's
+//! ledger is merged, so that no write is lost to it. Invariants: each head is merged once; a merge
+//! that changes anything opens a new epoch; nothing that a node was seen to hold is given up
+//! without an operator's consent.
+
+use std::sync::Arc;
+
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::delta::{Delta, Refusal};
+use tradewind_model::head::{Branch, Head, Position, SignedHead};
+use tradewind_model::ids::{ClusterId, Epoch, NodeId};
+use tradewind_model::key::PrivateKey;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::moment::WallTime;
+use tradewind_model::record::Record;
+use tradewind_model::trust::Trust;
+
+use super::fence::{Fence, HeadVerdict, judge_head, place_head};
+use super::filed::{Filed, FiledKind};
+use super::known_heads::{KnownHeads, Line};
+use super::sequencer::{Commits, unsigned};
+use super::unmerged::NOT_KNOWN;
+use crate::merge::{Merge, merge};
+
+/// A ledger that was handed in, and by which node.
+#[derive(Clone, Debug)]
+pub struct Offer {
+    /// The node, or where it was asked.
+    pub from: Option<NodeId>,
+    /// What it holds.
+    pub ledger: Ledger,
+}
+
+/// What an operator agrees to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Consent {
+    /// Where no node has a ledger: begin with no rules.
+    pub new_fleet: bool,
+    /// Go on without what nodes were seen with and have not sent.
+    pub loss: bool,
+}
+
+/// What was recovered.
+#[derive(Clone, Debug)]
+pub struct Recovered {
+    /// Where the history was left, or begun; the end of it where nothing had to change.
+    pub branch: Position,
+    /// For the rules' histories: what was taken over, and what lost.
+    pub filed: Vec<Filed>,
+    /// What nodes were seen with and have not sent.
+    pub lacking: Vec<(NodeId, Position)>,
+}
+
+impl Recovered {
+    /// Versions that lost.
+    pub fn archived(&self) -> impl Iterator<Item = &Filed> {
+        self.filed.iter().filter(|filed| filed.kind == FiledKind::Archived)
+    }
+}
+
+/// Why nothing was recovered. Nothing was touched.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RecoverError {
+    /// No node answered with a ledger that holds.
+    #[error(
+        "no node answered with a ledger of this cluster; name nodes that may hold one with `--from \
+         URL`, or say `--new-fleet` where there is no fleet to lose"
+    )]
+    NothingFound,
+    /// A node was seen with more than was sent.
+    #[error(
+        "the best ledger found is at revision {} of epoch {}, but node {node} holds revision {} of \
+         epoch {} and has not sent it; name it with `--from URL`, or go on without it with `--yes`",
+        .found.revision, .found.epoch, .known.revision, .known.epoch
+    )]
+    Less {
+        /// The best that was found.
+        found: Position,
+        /// What the node was seen with.
+        known: Position,
+        /// Which node.
+        node: NodeId,
+    },
+    /// The new epoch could not be written.
+    #[error("the merged ledger {0}")]
+    Refused(Refusal),
+}
+
+impl Commits {
+    /// What a node's head says about this orchestrator.
+    pub fn judge(&self, signed: &SignedHead) -> HeadVerdict {
+        judge_head(signed, &self.ledger, &self.trust, &self.known)
+    }
+
+    /// The heads whose content is here.
+    pub fn known(&self) -> &KnownHeads {
+        &self.known
+    }
+
+    /// Knows heads from before the start.
+    pub fn restore_known(&mut self, known: KnownHeads) {
+        self.known = known;
+        self.known.insert(self.ledger.head(), Line::Own);
+    }
+
+    /// A node holds this head. Where that is news no more writes are taken until its ledger is
+    /// merged; whether it is.
+    pub fn saw(&mut self, node: &NodeId, signed: &SignedHead) -> bool {
+        let verdict = self.judge(signed);
+        if !verdict.is_news() {
+            return false;
+        }
+        if !self.unmerged.insert(signed.head, node) {
+            return true;
+        }
+        let (node, position) = (node.clone(), signed.position());
+        self.raise_fence(match verdict {
+            HeadVerdict::Ahead => Fence::Ahead { node, position },
+            _ => Fence::Forked { node, position },
+        });
+        true
+    }
+
+    /// Merges the ledger that a node sent. Gives what is to be filed.
+    ///
+    /// # Errors
+    /// Together they hold too many rules. Nothing was touched.
+    pub fn merge(
+        &mut self,
+        offer: &Offer,
+        key: &PrivateKey,
+        now: WallTime,
+    ) -> Result<Vec<Filed>, Refusal> {
+        let theirs = offer.ledger.signed();
+        if !self.judge(theirs).is_news() {
+            self.end_fence();
+            return Ok(Vec::new());
+        }
+        if self.is_continued_by(&offer.ledger) {
+            let (node, position) = (offer.from.clone(), theirs.position());
+            self.fence = Some(Fence::Twin { node, position });
+            return Ok(Vec::new());
+        }
+        let merged = merge(&self.ledger, &offer.ledger);
+        let mut filed: Vec<Filed> =
+            merged.archived.iter().filter_map(|lost| offer.archived(lost)).collect();
+        let goes_on = merged.base.head() == self.ledger.head();
+        // Nodes of an earlier epoch follow without another one where they add nothing.
+        let same_epoch = theirs.head.epoch == self.ledger.head().epoch;
+        if !goes_on || same_epoch || !merged.changes.is_empty() {
+            self.commit_merge(&merged, key, now)?;
+            let taken = merged.changes.iter().filter_map(|change| self.ledger.record(&change.id));
+            filed.extend(taken.map(|record| Filed {
+                record: (**record).clone(),
+                kind: FiledKind::Merged,
+                node: offer.from.clone(),
+                note: CommitNote::default(),
+            }));
+        }
+        self.known.insert(&theirs.head, if goes_on { Line::Merged } else { Line::Own });
+        self.end_fence();
+        Ok(filed)
+    }
+
+    fn commit_merge(
+        &mut self,
+        merged: &Merge,
+        key: &PrivateKey,
+        now: WallTime,
+    ) -> Result<(), Refusal> {
+        let epoch = self.next_epoch(merged.joined.head.epoch.max(merged.base.head().epoch));
+        let branch = |parent: &Head| Branch::sign(parent, epoch, key);
+        let ledger = merged.commit(epoch, now, branch, |head| unsigned(head, self.key))?;
+        if merged.base.head() != self.ledger.head() {
+            self.known.insert(self.ledger.head(), Line::Own);
+            self.known.leave_line();
+        }
+        self.ledger = ledger;
+        self.unmerged.opened = Some(epoch);
+        Ok(())
+    }
+
+    /// Above every epoch that was seen, so that every node follows.
+    fn next_epoch(&self, at_least: Epoch) -> Epoch {
+        let seen = self.unmerged.heads().map(|(head, _)| head.epoch);
+        let next =
+            seen.chain([at_least, self.ledger.head().epoch]).max().map_or(0, |seen| seen.0) + 1;
+        self.first_epoch().map_or(Epoch(next), |first| first.max(Epoch(next)))
+    }
+
+    /// Whether another history left this one in the epoch that this process opened last: only an
+    /// orchestrator that runs beside this one, with the same key, can have done that.
+    fn is_continued_by(&self, theirs: &Ledger) -> bool {
+        let mine = self.ledger.branches();
+        let left_here = |branch: &&Branch| {
+            let (epoch, revision, fingerprint) =
+                (branch.parent, branch.revision, branch.fingerprint);
+            let left = Head { epoch, revision, fingerprint, ..*self.ledger.head() };
+            Some(epoch) == self.unmerged.opened && self.known.line(&left) == Some(Line::Own)
+        };
+        theirs.branches().iter().filter(left_here).any(|branch| !mine.contains(branch))
+    }
+
+    /// The node that was asked for the ledger with this head has moved on. Another one that holds
+    /// it says so itself.
+    pub fn forget_head(&mut self, head: &Head) {
+        self.unmerged.retain(|held| held != head);
+        self.end_fence();
+    }
+
+    /// Forgets the heads that are known by now; the fence ends with the last of them.
+    pub(super) fn end_fence(&mut self) {
+        self.unmerged.retain(|head| match head.fingerprint == NOT_KNOWN {
+            true => head.position() > self.ledger.position(),
+            false => place_head(head, &self.ledger, &self.known).is_news(),
+        });
+        if self.fence.as_ref().is_some_and(Fence::awaits_merge) {
+            let next = self.unmerged.awaited();
+            self.fence = next.map(|(node, position)| Fence::Ahead { node, position });
+        }
+    }
+
+    /// Merges what was offered, and takes writes again.
+    ///
+    /// # Errors
+    /// Says why not. Nothing was touched.
+    pub fn recover(
+        &mut self,
+        mut offers: Vec<Offer>,
+        consent: Consent,
+        key: &PrivateKey,
+        now: WallTime,
+    ) -> Result<Recovered, RecoverError> {
+        let mut next = self.clone();
+        if matches!(next.fence, Some(Fence::Twin { .. })) {
+            next.fence = None;
+            next.unmerged.opened = None;
+        }
+        offers.sort_by_key(|offer| std::cmp::Reverse(offer.ledger.position()));
+        let (mut filed, mut found) = (Vec::new(), false);
+        for offer in &offers {
+            if next.judge(offer.ledger.signed()) == HeadVerdict::Unfounded {
+                // Of a replaced key or of another cluster: kept for an operator, never merged.
+                filed.extend(offer.ledger.records().filter_map(|record| offer.archived(record)));
+                continue;
+            }
+            found = true;
+            filed.extend(next.merge(offer, key, now).map_err(RecoverError::Refused)?);
+        }
+        next.end_fence();
+        let held = next.unmerged.heads();
+        let lacking: Vec<_> = held.map(|(head, node)| (node.clone(), head.position())).collect();
+        let furthest = lacking.iter().max_by_key(|(_, position)| *position);
+        if let Some((node, known)) = furthest.filter(|_| !consent.loss) {
+            let (found, node) = (next.ledger.position(), node.clone());
+            return Err(RecoverError::Less { found, known: *known, node });
+        }
+        let lost = next.fence == Some(Fence::LostStore) && !found;
+        if lost && !consent.new_fleet {
+            return Err(RecoverError::NothingFound);
+        }
+        if !lacking.is_empty() {
+            next.go_on_without(key);
+        }
+        next.fence = None;
+        next.seal(key);
+        let left = next
+            .ledger
+            .branches()
+            .last()
+            .filter(|_| next.ledger.position() != self.ledger.position());
+        let branch = left.map_or(next.ledger.position(), |branch| Position {
+            epoch: branch.parent,
+            revision: branch.revision,
+        });
+        *self = next;
+        Ok(Recovered { branch, filed, lacking })
+    }
+
+    /// Opens an epoch above what nodes hold and did not send. They are merged when they do, but
+    /// don't fence this orchestrator any more.
+    fn go_on_without(&mut self, key: &PrivateKey) {
+        let epoch = self.next_epoch(self.ledger.head().epoch);
+        let heads = self.unmerged.heads().map(|(head, _)| *head);
+        let highest = heads.max_by_key(|head| head.revision).unwrap_or(*self.ledger.head());
+        let branch = |parent: &Head| Branch::sign(parent, epoch, key);
+        let sign = |head| unsigned(head, self.key);
+        self.ledger = self.ledger.open_epoch_after(&highest, epoch, branch, sign);
+        self.unmerged.opened = Some(epoch);
+        self.unmerged.excuse();
+    }
+}
+
+impl Offer {
+    /// A version that is not in force; it was this ledger's or the orchestrator's. A retired one has
+    /// no body to keep.
+    fn archived(&self, record: &Arc<Record>) -> Option<Filed> {
+        let theirs = self.ledger.record(&record.id) == Some(record);
+        let node = self.from.clone().filter(|_| theirs);
+        let (kind, note) = (FiledKind::Archived, CommitNote::default());
+        let filed = Filed { record: (**record).clone(), kind, node, note };
+        (!record.body.is_retired()).then_some(filed)
+    }
+}
+
+/// Reads a ledger that an operator named or that a node stored, whoever signed it: what it holds is
+/// what its own head says.
+///
+/// # Errors
+/// It does not hold.
+pub fn named_ledger(offered: &Delta) -> Result<Ledger, Refusal> {
+    let signers = offered.branches.iter().map(|branch| branch.key).chain([offered.to.key]);
+    Ledger::from_replace(offered, &Trust::configured(signers.collect()))
+}
+
+/// Reads a ledger that somebody offered.
+///
+/// # Errors
+/// It does not hold, or is not of this cluster.
+pub fn offered_ledger(
+    offered: &Delta,
+    cluster: ClusterId,
+    trust: &Trust,
+) -> Result<Ledger, Refusal> {
+    if offered.to.head.cluster != cluster {
+        return Err(Refusal::OtherCluster);
+    }
+    Ledger::from_replace(offered, trust)
+}
+
+#[cfg(test)]
+#[path = "../tests/recovery.rs"]
+mod tests;

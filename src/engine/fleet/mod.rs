@@ -1,0 +1,7 @@
+//! What an orchestrator knows about its nodes, and the form in which it reports a problem.
+
+pub mod followers;
+mod next_command;
+pub mod node_state;
+pub mod problem;
+pub mod propagation;

@@ -1,0 +1,309 @@
+//! The state of a node, from what its orchestrator knows of it: a word, a detail, the next step.
+//!
+//! Pure. A node may have several conditions at a time; its state is the worst of them. Invariant:
+//! what a node reported is not judged once it is silent or gone, because it may be outdated.
+
+use std::time::Duration;
+
+use tradewind_model::follow::RejectedRule;
+use tradewind_model::group::LOST_RETENTION;
+use tradewind_model::head::Position;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::RULE_FORMAT;
+use tradewind_model::words;
+
+use super::followers::{Follower, Followers};
+use crate::times::TIMES;
+
+/// What a node is judged against.
+#[derive(Clone, Copy, Debug)]
+pub struct Observation {
+    /// Where the orchestrator is.
+    pub head: Position,
+    /// From one beacon to the next.
+    pub beacon_interval: Duration,
+    /// Nodes with an open stream: one alone needs no neighbours.
+    pub connected: usize,
+    /// When the orchestrator looks.
+    pub now: Moment,
+}
+
+words! {
+    /// The state of a node, the worst first.
+    pub enum NodeState {
+        /// Its stream ended without a goodbye.
+        Gone = "gone",
+        /// Its stream is open, and nothing came for several beacon intervals.
+        Silent = "silent",
+        /// It reports something that needs an operator.
+        Alarm = "alarm",
+        /// A rule is not in force there at its newest version.
+        Rejecting = "rejecting",
+        /// It has not had the newest revision in force for some time.
+        Behind = "behind",
+        /// It gossips with no other node, so it would learn nothing without the orchestrator.
+        NoNeighbours = "no_neighbours",
+        /// An operator takes it out of service.
+        Draining = "draining",
+        /// It ended normally.
+        ShutDown = "shut_down",
+        /// All is well.
+        Live = "live",
+    }
+
+    /// How much a condition matters.
+    pub enum Severity {
+        /// Something does not work.
+        Error = "error",
+        /// Something will not work if another part fails, or is probably a mistake.
+        Warning = "warning",
+        /// Worth knowing.
+        Notice = "notice",
+    }
+}
+
+/// A state that holds for a node now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Condition {
+    /// Which one.
+    pub state: NodeState,
+    /// What was seen, for people; empty when all is well.
+    pub detail: String,
+    /// What to do about it, for people; may be empty.
+    pub next: String,
+    /// Since when, where that is known.
+    pub since: Option<Moment>,
+}
+
+impl NodeState {
+    /// How much it matters; none where an operator wanted it so, or all is well.
+    pub fn severity(self) -> Option<Severity> {
+        match self {
+            NodeState::Gone
+            | NodeState::Silent
+            | NodeState::Alarm
+            | NodeState::Rejecting
+            | NodeState::Behind => Some(Severity::Error),
+            NodeState::NoNeighbours => Some(Severity::Warning),
+            NodeState::Draining | NodeState::ShutDown | NodeState::Live => None,
+        }
+    }
+}
+
+impl Observation {
+    /// What nodes are judged against at `now`.
+    pub fn of(
+        followers: &Followers,
+        head: Position,
+        beacon_interval: Duration,
+        now: Moment,
+    ) -> Observation {
+        Observation { head, beacon_interval, connected: followers.connected(), now }
+    }
+
+    /// For how long a connected node may say nothing.
+    fn longest_silence(&self) -> Duration {
+        longest_silence(self.beacon_interval)
+    }
+}
+
+/// After how long without a message a connected node is silent.
+pub fn longest_silence(beacon_interval: Duration) -> Duration {
+    beacon_interval.max(TIMES.pace.report) * SILENT_INTERVALS
+}
+
+/// Whether this is a node of a group that is silent or gone. Nobody has to look after it, and nothing
+/// waits for it.
+pub fn is_lost(node: &Follower, state: NodeState) -> bool {
+    matches!(state, NodeState::Gone | NodeState::Silent) && node.hello.group().is_some()
+}
+
+/// The state of a node: the worst of its conditions.
+pub fn node_state(follower: &Follower, seen: &Observation) -> Condition {
+    conditions(follower, seen).swap_remove(0)
+}
+
+/// Everything that holds for a node, the worst first; never empty.
+pub fn conditions(follower: &Follower, seen: &Observation) -> Vec<Condition> {
+    if follower.stream.is_none() {
+        return vec![disconnected(follower, seen.now)];
+    }
+    if follower.is_new(seen.now) {
+        return vec![Condition::live()];
+    }
+    let silence = follower.last_seen.map_or(Duration::ZERO, |at| seen.now.since(at));
+    if silence >= seen.longest_silence() {
+        return vec![Condition {
+            state: NodeState::Silent,
+            detail: format!("its stream is open, and nothing came for {}", span(silence)),
+            next: "check that its process is not stopped or overloaded, and its network".to_owned(),
+            since: follower.last_seen,
+        }];
+    }
+    let mut found = Vec::new();
+    found.extend(alarm(follower, seen.now));
+    found.extend(rejecting(follower));
+    found.extend(behind(follower, seen));
+    found.extend(alone(follower, seen));
+    if follower.report.as_ref().is_some_and(|report| report.draining) {
+        let node = &follower.hello.node;
+        found.push(Condition {
+            state: NodeState::Draining,
+            detail: "it is taken out of service".to_owned(),
+            next: format!("tradewind undrain {node}"),
+            since: follower.since.draining,
+        });
+    }
+    if found.is_empty() {
+        found.push(Condition::live());
+    }
+    found
+}
+
+impl Condition {
+    fn live() -> Condition {
+        let (detail, next) = (String::new(), String::new());
+        Condition { state: NodeState::Live, detail, next, since: None }
+    }
+}
+
+fn disconnected(follower: &Follower, now: Moment) -> Condition {
+    let node = &follower.hello.node;
+    let ago = follower.lost.map(|at| format!("{} ago", span(now.since(at))));
+    if follower.shut_down {
+        let when = ago.unwrap_or_else(|| "before this orchestrator started".to_owned());
+        return Condition {
+            state: NodeState::ShutDown,
+            detail: format!("it ended normally {when}"),
+            next: format!("if it does not come back: tradewind forget {node}"),
+            since: follower.lost,
+        };
+    }
+    let started = now.since(Moment::START);
+    let detail = match ago {
+        Some(ago) => format!("its stream ended {ago}"),
+        None => {
+            format!("it has not connected since this orchestrator started {} ago", span(started))
+        }
+    };
+    let next = match follower.hello.group() {
+        Some(_) => format!("nodes of a group are forgotten after {}", span(LOST_RETENTION)),
+        None => format!("check its process, its log and its network, or: tradewind forget {node}"),
+    };
+    Condition { state: NodeState::Gone, detail, next, since: follower.lost }
+}
+
+fn alarm(follower: &Follower, now: Moment) -> Option<Condition> {
+    let own = follower.report.as_ref().map_or("", |report| &report.alarm);
+    let contested = follower.is_contested(now);
+    let next = if contested { "give one of the two nodes another --id" } else { "" };
+    let detail = match (contested, own) {
+        (false, "") => return None,
+        (false, own) => own.to_owned(),
+        (true, "") => SAME_NAME.to_owned(),
+        (true, own) => format!("{SAME_NAME}; {own}"),
+    };
+    let since = follower.since.alarm.or(follower.contested);
+    Some(Condition { state: NodeState::Alarm, detail, next: next.to_owned(), since })
+}
+
+/// Why a rule is rejected at a node that knows this format of rules. An orchestrator has accepted it, so
+/// what an older node does not understand is right.
+pub(crate) fn reason(rejected: &RejectedRule, format: u32) -> &str {
+    if is_too_new(rejected, format) { TOO_NEW } else { &rejected.why }
+}
+
+/// In place of what an older node says of a field that it does not know.
+const TOO_NEW: &str = "it needs a newer release";
+
+fn is_too_new(rejected: &RejectedRule, format: u32) -> bool {
+    let is_misunderstood = format < RULE_FORMAT && rejected.why.starts_with("/data");
+    is_misunderstood || rejected.why.contains("belongs to a later release")
+}
+
+/// What to do about a rule that is rejected.
+pub fn correct(rejected: &RejectedRule, format: u32) -> String {
+    if is_too_new(rejected, format) {
+        return "update the node; until then it uses an earlier version, if it has one".to_owned();
+    }
+    let id = &rejected.id;
+    let way = if rejected.version.get() > 1 { "rollback" } else { "delete" };
+    format!("correct the rule, or: tradewind rule {way} {id}")
+}
+
+fn rejecting(follower: &Follower) -> Option<Condition> {
+    let rejected = &follower.report.as_ref()?.rejected;
+    let first = rejected.first()?;
+    let more = match rejected.len() {
+        1 => String::new(),
+        all => format!("; and {} more", all - 1),
+    };
+    Some(Condition {
+        state: NodeState::Rejecting,
+        detail: format!(
+            "rule {} v{} is rejected: {}{more}",
+            first.id,
+            first.version.get(),
+            reason(first, follower.hello.rule_format)
+        ),
+        next: correct(first, follower.hello.rule_format),
+        since: follower.since.rejecting,
+    })
+}
+
+fn behind(follower: &Follower, seen: &Observation) -> Option<Condition> {
+    let behind = follower.behind(seen.head, seen.now);
+    // A node of a group may be starting, or may have been switched off and not be silent yet. It is
+    // behind only by what it has reported itself.
+    if behind > TIMES.catching_up && follower.hello.group().is_some() {
+        let silence = follower.last_seen.map_or(Duration::ZERO, |at| seen.now.since(at));
+        if behind.saturating_sub(silence) <= seen.longest_silence() {
+            return None;
+        }
+    }
+    let active = follower.report.as_ref().and_then(|report| report.active);
+    let at = active.map_or("nothing".to_owned(), |active| format!("revision {}", active.revision));
+    (behind > TIMES.catching_up).then(|| Condition {
+        state: NodeState::Behind,
+        detail: format!(
+            "behind for {}: {at} is in force there, and the newest revision is {}",
+            span(behind),
+            seen.head.revision
+        ),
+        next: format!("tradewind status --node {}", follower.hello.node),
+        since: Some(seen.now - behind),
+    })
+}
+
+fn alone(follower: &Follower, seen: &Observation) -> Option<Condition> {
+    let since = follower.since.alone?;
+    (seen.connected > 1 && seen.now.since(since) >= TIMES.first_neighbour).then(|| Condition {
+        state: NodeState::NoNeighbours,
+        detail: "it reaches no other node: without the orchestrator it would get no rules"
+            .to_owned(),
+        next: "check that its peer port and those of other nodes reach each other \
+               (--peer-advertise, firewalls)"
+            .to_owned(),
+        since: Some(since),
+    })
+}
+
+/// `850 ms`, `41 s`, `12 min`, `3 h`, `9 days`.
+pub(crate) fn span(time: Duration) -> String {
+    match time.as_secs() {
+        0 => format!("{} ms", time.as_millis()),
+        seconds if seconds < 120 => format!("{seconds} s"),
+        seconds if seconds < 7_200 => format!("{} min", seconds / 60),
+        seconds if seconds < 172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// What is said of two nodes with one name.
+pub const SAME_NAME: &str = "another node goes by the same name";
+/// A node that misses this many reports is silent: one or two may wait behind a large ledger.
+const SILENT_INTERVALS: u32 = 5;
+
+#[cfg(test)]
+#[path = "../tests/node_state.rs"]
+mod tests;

@@ -1,0 +1,122 @@
+//! Password files, keys and auth services that nodes cannot use: one problem for each, however many
+//! nodes have it.
+
+use std::collections::BTreeMap;
+
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::login::{AuthFault, AuthProblem};
+use tradewind_model::moment::Moment;
+
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::{Problem, named};
+use crate::traffic::fleet_traffic::FleetTraffic;
+
+/// One fault of one source, and the nodes that report it.
+pub(super) struct Reported<'a> {
+    problem: &'a AuthProblem,
+    nodes: Vec<&'a NodeId>,
+}
+
+/// The problems that nodes have reported lately.
+pub fn auth_problems(traffic: &FleetTraffic, now: Moment) -> Vec<Problem> {
+    reported(traffic, now, |_| true).iter().map(Reported::to_problem).collect()
+}
+
+/// The worst of the faults because of which requests of this rule fail.
+pub(super) fn blocking_rule<'a>(
+    traffic: &'a FleetTraffic,
+    rule: &RuleId,
+    now: Moment,
+) -> Option<Reported<'a>> {
+    let is_blocking = |problem: &AuthProblem| {
+        problem.fault.blocks_requests()
+            && (problem.rule == *rule || problem.failing_rules.contains(rule))
+    };
+    reported(traffic, now, is_blocking).into_iter().next()
+}
+
+fn reported(
+    traffic: &FleetTraffic,
+    now: Moment,
+    is_wanted: impl Fn(&AuthProblem) -> bool,
+) -> Vec<Reported<'_>> {
+    let mut found: BTreeMap<(AuthFault, &str), Reported<'_>> = BTreeMap::new();
+    for (node, summary) in traffic.nodes(now) {
+        for problem in summary.auth_problems.iter().filter(|problem| is_wanted(problem)) {
+            let key = (problem.fault, problem.source.as_str());
+            found.entry(key).or_insert(Reported { problem, nodes: Vec::new() }).nodes.push(node);
+        }
+    }
+    found.into_values().collect()
+}
+
+impl Reported<'_> {
+    /// The cause, to follow the statement that the requests of a rule fail.
+    pub(super) fn cause(&self) -> String {
+        let AuthProblem { fault, source, .. } = self.problem;
+        let what = match fault {
+            AuthFault::UnusableFile | AuthFault::BadLines => "the file",
+            AuthFault::NoKeys | AuthFault::StaleKeys => "the keys of",
+            AuthFault::NoService | AuthFault::ServiceDown => "the auth service",
+        };
+        format!("{} cannot use {what} {source} for authentication", self.node_names())
+    }
+
+    /// What an operator should do.
+    pub(super) fn next_step(&self) -> String {
+        self.problem.next_step(&self.node_names())
+    }
+
+    fn node_names(&self) -> String {
+        named(&self.nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>(), "nodes")
+    }
+
+    fn to_problem(&self) -> Problem {
+        let (severity, kind) = if self.problem.fault.blocks_requests() {
+            (Severity::Error, "auth_unavailable")
+        } else {
+            (Severity::Warning, "auth_degraded")
+        };
+        let text = format!("{}: {}", self.node_names(), self.problem);
+        Problem {
+            node: (self.nodes.len() == 1).then(|| self.nodes[0].clone()),
+            rule: Some(self.problem.rule.clone()),
+            ..Problem::new(severity, kind, text, self.next_step())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tradewind_model::traffic::TrafficSummary;
+
+    use super::*;
+
+    #[test]
+    fn one_source_at_many_nodes_is_one_problem_until_they_have_it() {
+        let of = |fault, source: &str| AuthProblem {
+            fault,
+            source: source.to_owned(),
+            cause: "the cause".to_owned(),
+            rule: RuleId::parse("shop").unwrap(),
+            failing_rules: Vec::new(),
+        };
+        let reported =
+            [of(AuthFault::UnusableFile, "staff"), of(AuthFault::StaleKeys, "https://id")];
+        let mut traffic = FleetTraffic::default();
+        let mut report = |node: &str, problems: &[AuthProblem]| {
+            let summary = TrafficSummary { auth_problems: problems.to_vec(), ..Default::default() };
+            traffic.heard(&NodeId::parse(node).unwrap(), "fra", &summary, Moment::START);
+            auth_problems(&traffic, Moment::START)
+        };
+        report("a", &reported);
+        let problems = report("b", &reported[..1]);
+        let [missing, stale] = &problems[..] else { panic!("{problems:?}") };
+        assert!(missing.text.starts_with("2 nodes (a, b): rule shop: "), "{}", missing.text);
+        assert!(missing.text.ends_with("(staff: the cause)"), "{}", missing.text);
+        assert_eq!((missing.severity, &missing.node), (Severity::Error, &None));
+        assert_eq!((stale.severity, stale.node.is_some()), (Severity::Warning, true));
+        report("a", &[]);
+        assert_eq!(report("b", &[]), []);
+    }
+}

@@ -1,0 +1,206 @@
+//! The state of each certificate of a fleet, and of the certificates for the hosts of a rule.
+//!
+//! Certificates are ordered by orchestrators, are uploaded, or are files at nodes. Cost: O(n log n) for
+//! n names, and four lookups for each host.
+
+use std::collections::BTreeMap;
+
+use tradewind_model::certificate::{FleetCertificate, ManagedName, Upload};
+use tradewind_model::expiry::{FileCertificate, is_ending};
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::rule::HostPattern;
+use tradewind_model::words;
+
+use crate::traffic::fleet_traffic::FleetTraffic;
+
+words! {
+    /// The state of the certificate for a name, the worst last.
+    pub enum CertificateState {
+        /// Nothing is wrong.
+        Valid = "valid",
+        /// The first certificate is being ordered.
+        Ordering = "ordering",
+        /// No certificate covers the name.
+        Uncovered = "none",
+        /// It should have been renewed by now.
+        Expiring = "expiring",
+        /// The last order has failed. An earlier certificate may still be valid.
+        Failing = "failing",
+        /// It has expired.
+        Expired = "expired",
+    }
+}
+
+/// The certificate for one name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CertificateStatus {
+    /// A host name, or a wildcard such as `*.example.com`.
+    pub name: String,
+    /// How it is.
+    pub state: CertificateState,
+    /// None before the first certificate is issued.
+    pub expires: Option<WallTime>,
+    /// Why the last order has failed, and when the next attempt is made.
+    pub failure: Option<(String, WallTime)>,
+    /// For a file: the node at which it expires first.
+    pub node: Option<NodeId>,
+    /// For an uploaded certificate: where it comes from.
+    pub source: Option<String>,
+    /// Whether it is a self-signed upload.
+    pub is_self_signed: bool,
+}
+
+/// The certificates of a fleet.
+#[derive(Clone, Debug, Default)]
+pub struct CertificateStates {
+    /// The ordered and uploaded ones of each name.
+    of_fleet: BTreeMap<String, Vec<CertificateStatus>>,
+    files: BTreeMap<String, CertificateStatus>,
+    /// Whether all nodes have reported all names in their files.
+    knows_all_files: bool,
+}
+
+impl CertificateStatus {
+    /// The status of a name that orchestrators order certificates for.
+    pub fn of_ordered(
+        name: &ManagedName,
+        certificate: Option<&FleetCertificate>,
+        now: WallTime,
+    ) -> CertificateStatus {
+        let failure = (!name.failure.is_empty()).then(|| (name.failure.clone(), name.retry));
+        let state = match certificate {
+            Some(certificate) if certificate.ends <= now => CertificateState::Expired,
+            _ if failure.is_some() => CertificateState::Failing,
+            Some(certificate) if certificate.is_late(now) => CertificateState::Expiring,
+            Some(_) => CertificateState::Valid,
+            None => CertificateState::Ordering,
+        };
+        let expires = certificate.map(|certificate| certificate.ends);
+        let name = name.name.clone();
+        CertificateStatus {
+            name,
+            state,
+            expires,
+            failure,
+            node: None,
+            source: None,
+            is_self_signed: false,
+        }
+    }
+
+    /// The status of an uploaded certificate.
+    pub fn of_upload(upload: &Upload, now: WallTime) -> CertificateStatus {
+        let FleetCertificate { name, begins, ends, .. } = &upload.certificate;
+        let state = if *ends <= now {
+            CertificateState::Expired
+        } else if is_ending(*begins, *ends, now) {
+            CertificateState::Expiring
+        } else {
+            CertificateState::Valid
+        };
+        let (name, source) = (name.clone(), Some(upload.source.clone()));
+        CertificateStatus {
+            name,
+            state,
+            expires: Some(*ends),
+            failure: None,
+            node: None,
+            source,
+            is_self_signed: upload.is_self_signed,
+        }
+    }
+
+    fn of_file(file: &FileCertificate, node: &NodeId, now: WallTime) -> CertificateStatus {
+        let state = if file.ends <= now {
+            CertificateState::Expired
+        } else if file.is_ending {
+            CertificateState::Expiring
+        } else {
+            CertificateState::Valid
+        };
+        let (name, node) = (file.name.clone(), Some(node.clone()));
+        CertificateStatus {
+            name,
+            state,
+            expires: Some(file.ends),
+            failure: None,
+            node,
+            source: None,
+            is_self_signed: false,
+        }
+    }
+
+    fn is_usable(&self) -> bool {
+        self.expires.is_some() && self.state != CertificateState::Expired
+    }
+}
+
+impl CertificateStates {
+    /// The ordered and uploaded certificates, together with the files that nodes have reported lately.
+    pub fn new(
+        in_ledger: Vec<CertificateStatus>,
+        traffic: &FleetTraffic,
+        now: Moment,
+        wall: WallTime,
+    ) -> CertificateStates {
+        let mut files: BTreeMap<String, CertificateStatus> = BTreeMap::new();
+        let mut knows_all_files = traffic.nodes(now).next().is_some();
+        for (node, summary) in traffic.nodes(now) {
+            let reported = summary.file_certificates.as_ref();
+            knows_all_files &= reported.is_some_and(|reported| !reported.is_partial);
+            for file in reported.iter().flat_map(|reported| &reported.names) {
+                if files.get(&file.name).is_none_or(|known| Some(file.ends) < known.expires) {
+                    files.insert(file.name.clone(), CertificateStatus::of_file(file, node, wall));
+                }
+            }
+        }
+        let mut of_fleet: BTreeMap<String, Vec<CertificateStatus>> = BTreeMap::new();
+        for status in in_ledger {
+            of_fleet.entry(status.name.clone()).or_default().push(status);
+        }
+        CertificateStates { of_fleet, files, knows_all_files }
+    }
+
+    /// All certificates: the worst first, and then those that expire first.
+    pub fn worst_first(&self) -> Vec<&CertificateStatus> {
+        let mut all: Vec<&CertificateStatus> =
+            self.of_fleet.values().flatten().chain(self.files.values()).collect();
+        all.sort_by_key(|status| (std::cmp::Reverse(status.state), status.expires));
+        all
+    }
+
+    /// The worst state among these hosts, and the first expiry of a certificate in that state. None
+    /// without hosts, and if a node may have certificates for all of them that it has not reported.
+    pub fn of_hosts(&self, hosts: &[HostPattern]) -> Option<(CertificateState, Option<WallTime>)> {
+        // Markers of `sync` and auth services have such hosts, which no client requests.
+        let is_real = |host: &&HostPattern| !matches!(host, HostPattern::Exact(name) if name.ends_with(".invalid"));
+        let states = hosts.iter().filter(is_real).filter_map(|host| match self.of_host(host) {
+            Some(status) => Some((status.state, status.expires)),
+            None => self.knows_all_files.then_some((CertificateState::Uncovered, None)),
+        });
+        states.min_by_key(|(state, expires)| (std::cmp::Reverse(*state), *expires))
+    }
+
+    /// The certificate that clients get. As in `tls::store`, files take precedence, one that has
+    /// expired is the last choice after self-signed uploads, and a wildcard covers one label.
+    fn of_host(&self, host: &HostPattern) -> Option<&CertificateStatus> {
+        let (exact, parent) = match host {
+            HostPattern::Exact(name) => (Some(name), name.split_once('.').map(|(_, rest)| rest)),
+            HostPattern::Suffix(suffix) => (None, Some(suffix.as_str())),
+        };
+        let wildcard = parent.map(|parent| format!("*.{parent}"));
+        let names = || exact.into_iter().chain(&wildcard);
+        let files = names().filter_map(|name| self.files.get(name));
+        let of_fleet = names().filter_map(|name| self.of_fleet.get(name)).flatten();
+        let mut candidates: Vec<&CertificateStatus> = files.chain(of_fleet).collect();
+        candidates.sort_by_key(|status| {
+            (status.node.is_none(), status.is_self_signed, std::cmp::Reverse(status.expires))
+        });
+        candidates.iter().find(|status| status.is_usable()).or(candidates.first()).copied()
+    }
+}
+
+#[cfg(test)]
+#[path = "../tests/certificate_states.rs"]
+mod tests;

@@ -1,0 +1,146 @@
+//! Clocks that differ: what nodes and other orchestrators say the time is, against the own clock.
+//!
+//! A message takes a while, so a difference looks larger by that for who is behind, never smaller for
+//! who is ahead: of the last readings the one counts that has travelled least.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tradewind_model::limits;
+use tradewind_model::moment::{Moment, WallTime};
+
+use crate::fleet::node_state::{Severity, span};
+use crate::fleet::problem::{Problem, named};
+
+/// The last readings, by who said them.
+#[derive(Clone, Debug, Default)]
+pub struct Clocks {
+    read: BTreeMap<String, Reading>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Reading {
+    /// By how many milliseconds that clock is ahead.
+    ahead: i64,
+    at: Moment,
+}
+
+impl Clocks {
+    /// Somebody said what the time is there, when it was `own` here.
+    pub fn heard(&mut self, who: &str, theirs: WallTime, own: WallTime, now: Moment) {
+        let ahead = difference(theirs, own);
+        let held = self.read.get(who).filter(|held| now.since(held.at) < FRESH);
+        // The reading that came faster; a clock may also have been corrected since.
+        if held.is_some_and(|held| held.ahead > ahead && held.ahead.abs_diff(ahead) < LIMIT_MS) {
+            return;
+        }
+        if self.read.len() < limits::FOLLOWERS || self.read.contains_key(who) {
+            self.read.insert(who.to_owned(), Reading { ahead, at: now });
+        }
+    }
+
+    /// Drops the reading of a machine that has left the fleet.
+    pub fn forget(&mut self, who: &str) {
+        self.read.remove(who);
+    }
+
+    /// The largest difference to a clock that was heard of lately.
+    pub fn largest(&self, now: Moment) -> Duration {
+        let fresh = self.current(now).map(|(_, ahead)| ahead.unsigned_abs());
+        Duration::from_millis(fresh.max().unwrap_or(0))
+    }
+
+    /// What is wrong: the own clock, where it differs from most others in the same direction.
+    pub fn problem(&self, now: Moment) -> Option<Problem> {
+        let wrong: Vec<(&str, i64)> =
+            self.current(now).filter(|(_, ahead)| ahead.unsigned_abs() >= LIMIT_MS).collect();
+        let (_, first) = *wrong.first()?;
+        let all = self.current(now).count();
+        let is_same = wrong.iter().all(|(_, ahead)| ahead.signum() == first.signum());
+        let names: Vec<&str> = wrong.iter().map(|(who, _)| *who).collect();
+        let largest = wrong.iter().map(|(_, ahead)| *ahead).max_by_key(|ahead| ahead.abs())?;
+        let by = span(Duration::from_millis(largest.unsigned_abs()));
+        let others = named(&names, "machines");
+        let text = match (is_same, largest > 0) {
+            (true, is_ahead) if wrong.len() >= 2 && wrong.len() * 2 > all => {
+                let direction = if is_ahead { "behind" } else { "ahead of" };
+                format!("the clock of this orchestrator is {by} {direction} {others}")
+            }
+            (true, true) => format!("{by} ahead of this orchestrator: the clock of {others}"),
+            (true, false) => format!("{by} behind this orchestrator: the clock of {others}"),
+            (false, _) => format!("the clocks of {others} differ by up to {by}"),
+        };
+        let next = "let a time server set the clocks: chronyc tracking, or timedatectl".to_owned();
+        Some(Problem::new(Severity::Warning, "clock", text, next))
+    }
+
+    fn current(&self, now: Moment) -> impl Iterator<Item = (&str, i64)> {
+        let fresh = self.read.iter().filter(move |(_, held)| now.since(held.at) < KEPT);
+        fresh.map(|(who, held)| (who.as_str(), held.ahead))
+    }
+}
+
+fn difference(theirs: WallTime, own: WallTime) -> i64 {
+    let signed = |time: WallTime| i64::try_from(time.0).unwrap_or(i64::MAX);
+    signed(theirs).saturating_sub(signed(own))
+}
+
+/// A difference that is no matter: what messages take, and what clocks without a time server lose in a
+/// few days.
+const LIMIT_MS: u64 = 5_000;
+/// For so long a faster reading counts instead of a slower one.
+const FRESH: Duration = Duration::from_secs(10);
+/// Who said nothing for so long is left out.
+const KEPT: Duration = Duration::from_secs(60);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OWN: WallTime = WallTime(1_800_000_000_000);
+
+    fn clocks(ahead: &[(&str, i64)]) -> (Clocks, Moment) {
+        let (mut clocks, now) = (Clocks::default(), Moment::START + Duration::from_secs(100));
+        for (who, ahead) in ahead {
+            clocks.heard(who, WallTime(OWN.0.saturating_add_signed(*ahead)), OWN, now);
+        }
+        (clocks, now)
+    }
+
+    fn text(ahead: &[(&str, i64)]) -> Option<String> {
+        let (clocks, now) = clocks(ahead);
+        clocks.problem(now).map(|problem| problem.text)
+    }
+
+    #[test]
+    fn a_clock_that_differs_is_named_and_the_own_one_where_most_others_disagree() {
+        assert_eq!(text(&[("a", 900), ("b", -4_000)]), None);
+        let one = text(&[("a", 0), ("b", 0), ("c", 60_000)]).unwrap();
+        assert_eq!(one, "60 s ahead of this orchestrator: the clock of c");
+        let one = text(&[("a", -9_000)]).unwrap();
+        assert_eq!(one, "9 s behind this orchestrator: the clock of a");
+        let month = -30 * 86_400_000;
+        assert_eq!(
+            text(&[("a", month), ("b", month), ("c", month + 20)]).unwrap(),
+            "the clock of this orchestrator is 30 days ahead of 3 machines (a, b, c)"
+        );
+        assert_eq!(
+            text(&[("a", 9_000), ("b", 9_000)]).unwrap(),
+            "the clock of this orchestrator is 9 s behind 2 machines (a, b)"
+        );
+        assert!(
+            text(&[("a", 9_000), ("b", -8_000), ("c", 0)]).unwrap().contains("differ by up to")
+        );
+    }
+
+    #[test]
+    fn a_message_that_took_long_does_not_make_a_clock_wrong() {
+        let (mut clocks, now) = clocks(&[("a", -20)]);
+        let later = now + Duration::from_secs(1);
+        clocks.heard("a", WallTime(OWN.0 - 3_000), OWN, later);
+        assert_eq!(clocks.largest(later), Duration::from_millis(20));
+        clocks.heard("a", WallTime(OWN.0 - 60_000), OWN, later);
+        assert_eq!(clocks.largest(later), Duration::from_secs(60), "it was set");
+        assert!(clocks.problem(later + KEPT).is_none(), "it says nothing any more");
+    }
+}

@@ -1,0 +1,123 @@
+//! The other orchestrators of a cluster: which of them answer, and what is wrong with each.
+//!
+//! One that ends normally is not named any more and forgotten; one that stopped answering before is
+//! remembered for a day, because somebody has to look at its machine.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tradewind_model::moment::Moment;
+
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::Problem;
+
+/// What is known of them, by URL.
+#[derive(Clone, Debug, Default)]
+pub struct Colleagues {
+    known: BTreeMap<String, Colleague>,
+}
+
+#[derive(Clone, Debug)]
+struct Colleague {
+    /// Since when it does not answer.
+    silent: Option<Moment>,
+    /// What it says is wrong there; empty where all is well.
+    trouble: String,
+}
+
+impl Colleagues {
+    /// The cluster names these orchestrators now, without this one.
+    pub fn named<'a>(&mut self, urls: impl Iterator<Item = &'a String>, now: Moment) {
+        let urls: Vec<&String> = urls.collect();
+        self.known.retain(|url, held| {
+            let is_dead = |since: Moment| (LEAVING..REMEMBERED).contains(&now.since(since));
+            urls.contains(&url) || held.silent.is_some_and(is_dead)
+        });
+        for url in urls {
+            let first = || Colleague { silent: Some(now), trouble: String::new() };
+            self.known.entry(url.clone()).or_insert_with(first);
+        }
+    }
+
+    /// One of them answers, and says what is wrong there.
+    pub fn heard(&mut self, url: &str, trouble: &str) {
+        if let Some(held) = self.known.get_mut(url) {
+            held.silent = None;
+            if held.trouble != trouble {
+                trouble.clone_into(&mut held.trouble);
+            }
+        }
+    }
+
+    /// One of them does not answer.
+    pub fn lost(&mut self, url: &str, now: Moment) {
+        if let Some(held) = self.known.get_mut(url) {
+            held.silent.get_or_insert(now);
+        }
+    }
+
+    /// How many do not answer.
+    pub fn silent(&self, now: Moment) -> usize {
+        self.known.values().filter(|held| held.silent_since(now).is_some()).count()
+    }
+
+    /// What needs attention.
+    pub fn problems(&self, now: Moment) -> Vec<Problem> {
+        let problem = |(url, held): (&String, &Colleague)| {
+            if let Some(since) = held.silent_since(now) {
+                let text = format!("the orchestrator {url} does not answer");
+                let next = "start it again, or look at its machine and its network".to_owned();
+                let gone = Problem::new(Severity::Error, "orchestrator_gone", text, next);
+                return Some(Problem { since: Some(since), ..gone });
+            }
+            let text = format!("the orchestrator {url}: {}", held.trouble);
+            let next = format!("tradewind check --orchestrator {url}");
+            let troubled = || Problem::new(Severity::Error, "orchestrator_trouble", text, next);
+            (!held.trouble.is_empty()).then(troubled)
+        };
+        self.known.iter().filter_map(problem).collect()
+    }
+}
+
+impl Colleague {
+    fn silent_since(&self, now: Moment) -> Option<Moment> {
+        self.silent.filter(|since| (PATIENCE..REMEMBERED).contains(&now.since(*since)))
+    }
+}
+
+/// One that ends has left the list before.
+const LEAVING: Duration = Duration::from_secs(2);
+/// A restart takes less.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// After a day everybody knows.
+const REMEMBERED: Duration = Duration::from_secs(86_400);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_that_died_is_named_until_it_is_back_and_one_that_ended_is_not() {
+        let urls = ["http://a:1", "http://b:1"].map(str::to_owned);
+        let at = |seconds| Moment::START + Duration::from_secs(seconds);
+        let mut colleagues = Colleagues::default();
+        colleagues.named(urls.iter(), at(10));
+        urls.iter().for_each(|url| colleagues.heard(url, ""));
+        assert!(colleagues.problems(at(60)).is_empty());
+        // The first one is killed: its lease lasts longer than its answers. The other one ends.
+        colleagues.lost(&urls[0], at(60));
+        assert!(colleagues.problems(at(61)).is_empty(), "it may be restarted");
+        colleagues.lost(&urls[1], at(69));
+        colleagues.named([].into_iter(), at(70));
+        let problems = colleagues.problems(at(3_600));
+        assert_eq!(problems.len(), 1, "{problems:?}");
+        assert_eq!(problems[0].text, "the orchestrator http://a:1 does not answer");
+        assert_eq!((problems[0].since, colleagues.silent(at(3_600))), (Some(at(60)), 1));
+        colleagues.named(urls[..1].iter(), at(4_000));
+        colleagues.heard(&urls[0], "its disk is full");
+        let problems = colleagues.problems(at(4_001));
+        assert_eq!(problems[0].text, "the orchestrator http://a:1: its disk is full");
+        colleagues.heard(&urls[0], "");
+        assert!(colleagues.problems(at(4_002)).is_empty());
+    }
+}

@@ -1,0 +1,74 @@
+//! Credentials that work and should be replaced, as problems: one for each kind.
+
+use crate::fleet::followers::Followers;
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::{Problem, named};
+
+/// Credentials that a former cluster key has certified, by who uses them.
+pub fn former_key_problem(holders: &[String]) -> Option<Problem> {
+    let holders: Vec<&str> = holders.iter().map(String::as_str).collect();
+    let text = format!(
+        "a former cluster key has certified the credentials of {}",
+        named(&holders, "holders")
+    );
+    let next = "tradewind keys".to_owned();
+    (!holders.is_empty()).then(|| Problem::new(Severity::Notice, "former_key", text, next))
+}
+
+/// Tokens of releases that did not sign what their holders write at nodes.
+pub fn old_token_problems(holders: &[String]) -> Vec<Problem> {
+    let problem = |holder: &String| {
+        let (role, name) = holder.split_once(' ').unwrap_or(("writer", holder));
+        let text = format!(
+            "the token of {name} is of an earlier release: rules that it writes at a node while no \
+             orchestrator can be reached carry the name of the node, and it is not limited to hosts"
+        );
+        let next = format!("tradewind token {name} --role {role}");
+        Problem::new(Severity::Notice, "old_token", text, next)
+    };
+    holders.iter().map(problem).collect()
+}
+
+/// Nodes that would still send the cluster token itself to a peer, though none needs that any more.
+pub fn peer_auth_problem(nodes: &Followers) -> Option<Problem> {
+    let modes = || nodes.iter().map(|node| node.hello.peer_auth.as_str());
+    let sends_token = |mode| mode == "compatible";
+    if !modes().any(sends_token) || modes().any(str::is_empty) {
+        return None;
+    }
+    let text = "all nodes accept signatures in place of the cluster token".to_owned();
+    let next = "restart them with --peer-auth signed".to_owned();
+    Some(Problem::new(Severity::Notice, "peer_auth", text, next))
+}
+
+#[cfg(test)]
+mod tests {
+    use tradewind_model::follow::Hello;
+    use tradewind_model::samples::hello;
+
+    use super::*;
+
+    #[test]
+    fn signatures_are_recommended_once_every_node_accepts_them() {
+        let problem = |modes: &[&str]| {
+            let mut nodes = Followers::default();
+            for (number, mode) in modes.iter().enumerate() {
+                let hello = Hello { peer_auth: mode.to_string(), ..hello(&format!("n{number}")) };
+                nodes.remember(hello);
+            }
+            peer_auth_problem(&nodes).map(|problem| problem.next)
+        };
+        assert_eq!(problem(&["signed", "none"]), None);
+        assert_eq!(problem(&["compatible", ""]), None, "an older node needs the token");
+        assert!(problem(&["compatible", "signed"]).unwrap().contains("--peer-auth signed"));
+    }
+
+    #[test]
+    fn each_holder_is_named() {
+        assert_eq!(former_key_problem(&[]), None);
+        let holders = ["node ams1", "writer anna"].map(str::to_owned);
+        let problem = former_key_problem(&holders).unwrap();
+        assert!(problem.text.contains("(node ams1, writer anna)"), "{}", problem.text);
+        assert_eq!(old_token_problems(&holders[1..])[0].next, "tradewind token anna --role writer");
+    }
+}

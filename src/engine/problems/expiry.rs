@@ -1,0 +1,83 @@
+//! Certificates and tokens whose time is over, or soon will be: one problem for each, however many
+//! nodes have it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tradewind_model::expiry::Expiry;
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::WallTime;
+
+use crate::fleet::node_state::{Severity, span};
+use crate::fleet::problem::{Problem, named};
+
+/// The certificates that nodes report.
+pub fn certificate_problems<'a>(
+    nodes: impl Iterator<Item = (&'a NodeId, &'a [Expiry])>,
+    now: WallTime,
+) -> Vec<Problem> {
+    let mut found: BTreeMap<&str, (WallTime, Vec<&str>)> = BTreeMap::new();
+    for (node, expiring) in nodes {
+        for (what, at) in expiring {
+            let (first, at_nodes) = found.entry(what).or_insert((*at, Vec::new()));
+            *first = (*first).min(*at);
+            at_nodes.push(node.as_str());
+        }
+    }
+    let problem = |(what, (at, nodes)): (&str, (WallTime, Vec<&str>))| {
+        let next = "renew the file: nodes take it by themselves, or their logs say what is wrong";
+        let text = format!("{what} {} at {}", expires(at, now), named(&nodes, "nodes"));
+        expiry_problem("certificate_expires", text, next.to_owned(), at <= now)
+    };
+    found.into_iter().map(problem).collect()
+}
+
+/// The tokens that callers used lately.
+pub fn token_problems(tokens: &[Expiry], now: WallTime) -> Vec<Problem> {
+    let problem = |(holder, at): &Expiry| {
+        let (role, name) = holder.split_once(' ').unwrap_or(("reader", holder));
+        let next = format!("tradewind token {name} --role {role}");
+        let text = format!("the token of {name} {}", expires(*at, now));
+        expiry_problem("token_expires", text, next, *at <= now)
+    };
+    tokens.iter().map(problem).collect()
+}
+
+pub(super) fn expiry_problem(
+    kind: &'static str,
+    text: String,
+    next: String,
+    is_over: bool,
+) -> Problem {
+    let severity = if is_over { Severity::Error } else { Severity::Warning };
+    Problem::new(severity, kind, text, next)
+}
+
+pub(super) fn expires(at: WallTime, now: WallTime) -> String {
+    let time = span(Duration::from_millis(at.0.abs_diff(now.0)));
+    if at <= now { format!("expired {time} ago") } else { format!("expires in {time}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: u64 = 86_400_000;
+
+    #[test]
+    fn one_file_at_many_nodes_is_one_problem() {
+        let now = WallTime(100 * DAY);
+        let nodes = ["a", "b", "c"].map(|name| NodeId::parse(name).unwrap());
+        let of = |what: &str, day: u64| (what.to_owned(), WallTime(day * DAY));
+        let held = [of("shop.pem", 105), of("old.pem", 97)];
+        let reported = nodes.iter().zip([&held[..], &held[..1], &[]]);
+        let problems = certificate_problems(reported, now);
+        let texts: Vec<&str> = problems.iter().map(|one| &*one.text).collect();
+        let soon = "shop.pem expires in 5 days at 2 nodes (a, b)";
+        assert_eq!(texts, ["old.pem expired 3 days ago at a", soon]);
+        assert_eq!(problems[0].severity, Severity::Error);
+        let tokens = token_problems(&[of("writer anna", 102)], now);
+        assert_eq!(tokens[0].text, "the token of anna expires in 2 days");
+        assert_eq!(tokens[0].next, "tradewind token anna --role writer");
+    }
+}

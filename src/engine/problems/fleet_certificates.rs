@@ -1,0 +1,215 @@
+//! What is wrong with the certificates that orchestrators order for the fleet.
+
+use std::time::Duration;
+
+use tradewind_model::certificate::{CA_UNAVAILABLE, FleetCertificate, ManagedName};
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::plural::plural;
+
+use crate::fleet::node_state::{Severity, span};
+use crate::fleet::problem::{Problem, named};
+
+/// A problem for each name without a certificate, or whose certificate is not renewed in time. `orders` says
+/// whether this orchestrator orders certificates.
+pub fn certificate_problems<'a>(
+    names: impl Iterator<Item = (&'a ManagedName, Option<&'a FleetCertificate>)>,
+    orders: bool,
+    now: WallTime,
+) -> Vec<Problem> {
+    let (mut problems, mut replaced) = (Vec::new(), 0);
+    let mut waiting_for_ca = Vec::new();
+    for (state, certificate) in names {
+        replaced += usize::from(state.revoke);
+        problems.extend(match certificate {
+            None if state.failure.starts_with(CA_UNAVAILABLE) => {
+                waiting_for_ca.push(state);
+                None
+            }
+            None => missing(state, orders, now),
+            Some(certificate) => late(state, certificate, now),
+        });
+    }
+    problems.extend(ca_unavailable(&waiting_for_ca, now));
+    if replaced > 0 {
+        let text = format!(
+            "{} still to be replaced: a revoked node, or anyone with a former cluster key, may \
+             know the private keys",
+            plural(replaced, "certificate")
+        );
+        let next = "tradewind certificate list".to_owned();
+        problems.push(Problem::new(Severity::Notice, "certificates_replaced", text, next));
+    }
+    problems
+}
+
+/// Certificates that are not yet replaced by those of the CA with this directory.
+pub fn of_other_ca<'a>(
+    names: impl Iterator<Item = &'a ManagedName>,
+    directory: &str,
+) -> Option<Problem> {
+    let other: Vec<&ManagedName> = names.filter(|name| name.is_of_other_ca(directory)).collect();
+    let issuer = &other.first()?.issued_by;
+    let names: Vec<&str> = other.iter().map(|state| state.name.as_str()).collect();
+    let mut text = format!(
+        "for {}, clients still get a certificate of {issuer} and not of {directory}",
+        named(&names, "names")
+    );
+    let mut severity = Severity::Warning;
+    if let Some(failed) = other.iter().find(|state| !state.failure.is_empty()) {
+        text = format!("{text}; {}: {}", failed.name, failed.failure);
+        severity = Severity::Error;
+    }
+    let next = "tradewind certificate list".to_owned();
+    Some(Problem::new(severity, "certificates_of_former_ca", text, next))
+}
+
+/// The account cannot be moved to another CA, or cannot get a new key.
+pub fn account_failure(why: &str) -> Problem {
+    let text = format!("the ACME account cannot be updated: {why}");
+    let next = "check the CA and the --acme flags; the orchestrator tries again".to_owned();
+    Problem::new(Severity::Warning, "acme_account", text, next)
+}
+
+/// Another orchestrator has moved the fleet from this one's CA to another.
+pub fn superseded(own: &str, of_fleet: &str) -> Problem {
+    let text = format!(
+        "this orchestrator orders no certificates: it has --acme {own}, and another one has moved the \
+         fleet to {of_fleet}"
+    );
+    let next = "start all orchestrators with the same --acme".to_owned();
+    Problem::new(Severity::Warning, "acme_differs", text, next)
+}
+
+/// Hosts of rules for which `--acme-rules` orders nothing, each with its cause. That may be intended, as
+/// for a host behind a CDN, so it is a notice.
+pub fn skipped_hosts(causes: &[(&str, &str)]) -> Option<Problem> {
+    let (_, why) = causes.first()?;
+    let hosts: Vec<&str> = causes.iter().map(|(host, _)| *host).collect();
+    let text = format!("--acme-rules orders no certificate for {}: {why}", named(&hosts, "hosts"));
+    let next = "tradewind certificate list; after a correction, tradewind certificate add NAME";
+    Some(Problem::new(Severity::Notice, "certificates_skipped", text, next.to_owned()))
+}
+
+/// Nodes of earlier releases, which neither answer for the fleet's names nor serve their certificates.
+pub fn older_nodes(nodes: &[&NodeId]) -> Option<Problem> {
+    let names: Vec<&str> = nodes.iter().map(|node| node.as_str()).collect();
+    let at = Some(named(&names, "nodes")).filter(|_| !names.is_empty())?;
+    let text =
+        format!("an earlier release runs at {at}: it does not serve the fleet's certificates");
+    let next = "update the program there".to_owned();
+    Some(Problem::new(Severity::Warning, "certificates_not_served", text, next))
+}
+
+/// One problem for all names that have no certificate because the CA is down.
+fn ca_unavailable(waiting: &[&ManagedName], now: WallTime) -> Option<Problem> {
+    let first = waiting.iter().min_by_key(|state| state.retry)?;
+    let names: Vec<&str> = waiting.iter().map(|state| state.name.as_str()).collect();
+    let text = format!("there is no certificate for {}: {}", named(&names, "names"), first.failure);
+    Some(Problem::new(Severity::Error, "certificate_missing", text, again(first, now)))
+}
+
+fn missing(state: &ManagedName, orders: bool, now: WallTime) -> Option<Problem> {
+    let name = &state.name;
+    let problem = |text, next| Problem::new(Severity::Error, "certificate_missing", text, next);
+    if !state.failure.is_empty() {
+        let text = format!("there is no certificate for {name}: {}", state.failure);
+        return Some(problem(text, again(state, now)));
+    }
+    // Another orchestrator begins within a second.
+    let is_left = !orders && state.order.is_none() && state.retry <= now;
+    is_left.then(|| {
+        let text = format!("nobody orders the certificate for {name}");
+        problem(text, "start an orchestrator with --acme".to_owned())
+    })
+}
+
+fn late(state: &ManagedName, certificate: &FleetCertificate, now: WallTime) -> Option<Problem> {
+    let name = &state.name;
+    if !certificate.is_late(now) {
+        return (state.revoke && !state.failure.is_empty()).then(|| {
+            let why = &state.failure;
+            let text = format!("the key for {name} may be exposed, and is not replaced: {why}");
+            Problem::new(Severity::Warning, "certificate_not_renewed", text, again(state, now))
+        });
+    }
+    let time = span(Duration::from_millis(certificate.ends.0.abs_diff(now.0)));
+    let is_over = certificate.ends <= now;
+    let when = if is_over { format!("expired {time} ago") } else { format!("expires in {time}") };
+    let why = match state.failure.as_str() {
+        "" => "no orchestrator has renewed it",
+        failure => failure,
+    };
+    let text = format!("the certificate for {name} {when}: {why}");
+    let severity = if is_over { Severity::Error } else { Severity::Warning };
+    Some(Problem::new(severity, "certificate_not_renewed", text, again(state, now)))
+}
+
+/// What to do after the cause was corrected.
+fn again(state: &ManagedName, now: WallTime) -> String {
+    let left = Duration::from_millis(state.retry.0.saturating_sub(now.0));
+    let name = &state.name;
+    let by_itself = match left.is_zero() {
+        true => String::new(),
+        false => format!(" (the next attempt is in {})", span(left)),
+    };
+    let correction = if state.failure.starts_with(CA_UNAVAILABLE) {
+        "check that the CA of --acme is up and that the orchestrator reaches it (a private CA needs \
+         --acme-ca)"
+    } else {
+        "correct it"
+    };
+    format!("{correction}, then: tradewind certificate renew {name}{by_itself}")
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use tradewind_model::certificate::{NameOrigin, Sealed, SealingKeyId};
+
+    use super::*;
+
+    const DAY: u64 = 86_400_000;
+
+    #[test]
+    fn a_problem_says_what_is_wrong_and_what_to_do() {
+        let name = |failure: &str| ManagedName {
+            failure: failure.to_owned(),
+            retry: WallTime(60 * DAY + 300_000),
+            ..ManagedName::new("shop.example.com", NameOrigin::Operator)
+        };
+        let certificate = FleetCertificate {
+            name: "shop.example.com".to_owned(),
+            chain: Vec::new(),
+            key: Sealed { key: SealingKeyId([0; 8]), content: Bytes::new() },
+            begins: WallTime(0),
+            ends: WallTime(90 * DAY),
+        };
+        let lines = |state: &ManagedName, certificate: Option<&FleetCertificate>, day: u64| {
+            let names = [(state, certificate)].into_iter();
+            let problems = certificate_problems(names, true, WallTime(day * DAY));
+            problems.iter().map(Problem::line).collect::<Vec<_>>()
+        };
+        let elsewhere = name("it leads to 198.51.100.7, which is not a node");
+        assert_eq!(lines(&name(""), None, 60), [""; 0], "it is being ordered");
+        assert_eq!(
+            lines(&elsewhere, None, 60),
+            [
+                "there is no certificate for shop.example.com: it leads to 198.51.100.7, which is not a \
+              node; next: correct it, then: tradewind certificate renew shop.example.com (the next \
+              attempt is in 5 min)"
+            ]
+        );
+        assert_eq!(lines(&elsewhere, Some(&certificate), 70), [""; 0], "there is time");
+        let exposed = ManagedName { revoke: true, ..elsewhere.clone() };
+        let exposed = lines(&exposed, Some(&certificate), 10);
+        assert!(
+            exposed[0].contains("may be exposed, and is not replaced: it leads"),
+            "{exposed:?}"
+        );
+        let late = lines(&elsewhere, Some(&certificate), 80);
+        assert!(late[0].starts_with("the certificate for shop.example.com expires in 10 days: it"));
+        let over = lines(&name(""), Some(&certificate), 92);
+        assert!(over[0].contains("expired 2 days ago: no orchestrator has renewed it"), "{over:?}");
+    }
+}

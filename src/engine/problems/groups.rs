@@ -1,0 +1,254 @@
+//! The nodes of groups, which come and go by themselves: which of them to forget, and what needs
+//! attention.
+//!
+//! Pure, and without state of its own: everything follows from the known nodes, which are stored and
+//! which orchestrators report to each other. Invariant: a group that has lost all its nodes without a
+//! goodbye keeps one of them until an operator forgets it, so the error survives a restart. Cost:
+//! O(nodes) for each call.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tradewind_model::group::{GroupMembership, GroupName, LOST_RETENTION};
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::key::PublicKey;
+use tradewind_model::moment::{Moment, WallTime};
+
+use super::expiry::{expires, expiry_problem};
+use super::relay_regions::names;
+use crate::fleet::followers::{Follower, Followers};
+use crate::fleet::node_state::{NodeState, Observation, Severity, node_state, span};
+use crate::fleet::problem::Problem;
+
+/// How long a group may be without nodes before that is an error. A hand-over, or the switch to another
+/// orchestrator, takes less.
+pub const RECONNECT_GRACE: Duration = Duration::from_secs(5);
+
+/// One group, as its nodes show it.
+#[derive(Clone, Debug)]
+pub struct Group<'a> {
+    /// Its name.
+    pub name: GroupName,
+    /// The region of its nodes; that of a running one, where tokens differ in it.
+    pub region: &'a str,
+    /// The nodes that are connected and report, each with the token of its certificate.
+    pub running: Vec<(&'a Follower, GroupMembership)>,
+    /// The nodes that are silent or gone without a goodbye.
+    pub lost: Vec<&'a Follower>,
+    /// How many of the running nodes have a problem.
+    pub attention: usize,
+    /// Whether a node has said goodbye and is not forgotten yet.
+    is_leaving: bool,
+}
+
+/// The groups that have a known node, by name.
+pub fn groups<'a>(followers: &'a Followers, seen: &Observation) -> Vec<Group<'a>> {
+    let group = |(name, members): (GroupName, Vec<(&'a Follower, GroupMembership)>)| {
+        let mut group = Group {
+            name,
+            region: members.first().map_or("", |(node, _)| &node.hello.region),
+            running: Vec::new(),
+            lost: Vec::new(),
+            attention: 0,
+            is_leaving: false,
+        };
+        for (node, membership) in members {
+            match node_state(node, seen).state {
+                NodeState::Gone | NodeState::Silent => group.lost.push(node),
+                NodeState::ShutDown => group.is_leaving = true,
+                state => {
+                    group.attention += usize::from(state.severity().is_some());
+                    group.region = &node.hello.region;
+                    group.running.push((node, membership));
+                }
+            }
+        }
+        group
+    };
+    by_group(followers).into_iter().map(group).collect()
+}
+
+/// The nodes to forget now. `written` gives the time of a record of the ledger.
+pub fn departed(
+    followers: &Followers,
+    written: impl Fn(&RuleId) -> Option<WallTime>,
+    now: Moment,
+) -> Vec<NodeId> {
+    let mut departed = Vec::new();
+    if followers.iter().all(|node| node.stream.is_some()) {
+        return departed;
+    }
+    for members in by_group(followers).into_values() {
+        let has_stream = members.iter().any(|(node, _)| node.stream.is_some());
+        let (mut left, mut lost) = (Vec::new(), Vec::new());
+        for (node, membership) in members.into_iter().filter(|(node, _)| node.stream.is_none()) {
+            if node.shut_down || membership.is_revoked(&written) {
+                left.push(node);
+            } else {
+                lost.push(node);
+            }
+        }
+        let last = |nodes: &[&Follower]| nodes.iter().map(|node| lost_since(node)).max();
+        // Without the node that left last, the earlier losses would look like the loss of the group.
+        let is_scaled_to_zero = !has_stream && last(&left) >= last(&lost);
+        if !is_scaled_to_zero {
+            if !has_stream {
+                // By name, so that all orchestrators keep the same one.
+                lost.pop();
+            }
+            lost.retain(|node| now.since(lost_since(node)) >= LOST_RETENTION);
+        }
+        departed.extend(lost.into_iter().chain(left).map(|node| node.hello.node.clone()));
+    }
+    departed
+}
+
+/// What needs attention in these groups. `written` gives the time of a record of the ledger.
+pub fn group_problems(
+    groups: &[Group<'_>],
+    written: impl Fn(&RuleId) -> Option<WallTime>,
+    now: Moment,
+    wall: WallTime,
+) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for group in groups {
+        let found =
+            [group.loss(now, wall), group.ending_token(wall), group.revoked_token(&written)];
+        let region = Some(group.region.to_owned()).filter(|region| !region.is_empty());
+        let located = |problem| Problem { region: region.clone(), ..problem };
+        problems.extend(found.into_iter().flatten().map(located));
+    }
+    problems
+}
+
+/// The groups that use a token which one of these cluster keys has signed. Lost nodes count only while
+/// their group has no connected node, as in the first seconds after an orchestrator has started.
+pub fn groups_with_token_of(followers: &Followers, keys: &[PublicKey]) -> Vec<GroupName> {
+    let mut groups = by_group(followers);
+    groups.retain(|_, members| {
+        let has_stream = members.iter().any(|(node, _)| node.stream.is_some());
+        let mut in_use = members.iter().filter(|(node, _)| node.stream.is_some() || !has_stream);
+        in_use.any(|(_, token)| keys.contains(&token.token_key))
+    });
+    groups.into_keys().collect()
+}
+
+impl Group<'_> {
+    /// The error that running nodes use a token which one of these retired cluster keys has signed.
+    pub fn retired_token(&self, retired: &[PublicKey]) -> Option<Problem> {
+        let affected = self.running.iter().filter(|(_, token)| retired.contains(&token.token_key));
+        let nodes: Vec<&Follower> = affected.map(|(node, _)| *node).collect();
+        if nodes.is_empty() {
+            return None;
+        }
+        let text = format!(
+            "a retired cluster key has signed the token of group {} at {}: no node joins or renews \
+             its certificate with it",
+            self.name,
+            names(&nodes)
+        );
+        let region = Some(self.region.to_owned()).filter(|region| !region.is_empty());
+        let problem =
+            Problem::new(Severity::Error, "token_key_retired", text, self.replace_token());
+        Some(Problem { region, ..problem })
+    }
+
+    /// The token in use that expires first.
+    pub fn first_expiring_token(&self) -> Option<&GroupMembership> {
+        self.running.iter().map(|(_, token)| token).min_by_key(|token| token.token_expires)
+    }
+
+    fn loss(&self, now: Moment, wall: WallTime) -> Option<Problem> {
+        let since = self.lost.iter().map(|node| lost_since(node)).max()?;
+        let name = &self.name;
+        let is_empty = self.running.is_empty() && !self.is_leaving;
+        let problem = if is_empty && now.since(since) >= RECONNECT_GRACE {
+            let mut text = format!("group {name} has lost all its nodes without a goodbye");
+            let tokens = self.lost.iter().filter_map(|node| node.hello.group());
+            if let Some(at) = tokens.map(|token| token.token_expires).max()
+                && at <= wall
+            {
+                text.push_str(&format!("; their token {}", expires(at, wall)));
+            }
+            let next = format!(
+                "check its autoscaler, its machines and their network; if it was removed: tradewind \
+                 forget --group {name}"
+            );
+            Problem::new(Severity::Error, "group_lost", text, next)
+        } else {
+            let text = format!(
+                "group {name} has lost {} without a goodbye; lost nodes are forgotten after {}",
+                names(&self.lost),
+                span(LOST_RETENTION)
+            );
+            Problem::new(Severity::Notice, "group_nodes_lost", text, String::new())
+        };
+        Some(Problem { since: Some(since), ..problem })
+    }
+
+    fn ending_token(&self, now: WallTime) -> Option<Problem> {
+        let ending = self.running.iter().filter(|(_, token)| token.is_token_ending(now));
+        let at = ending.clone().map(|(_, token)| token.token_expires).min()?;
+        let nodes: Vec<&Follower> = ending.map(|(node, _)| *node).collect();
+        let text = format!(
+            "the token of group {} {} at {}: without a valid one, no node joins or renews its \
+             certificate",
+            self.name,
+            expires(at, now),
+            names(&nodes)
+        );
+        Some(expiry_problem("token_expires", text, self.replace_token(), at <= now))
+    }
+
+    fn revoked_token(&self, written: impl Fn(&RuleId) -> Option<WallTime>) -> Option<Problem> {
+        let revoked = self.running.iter().filter(|(_, token)| token.is_token_revoked(&written));
+        let nodes: Vec<&Follower> = revoked.map(|(node, _)| *node).collect();
+        if nodes.is_empty() {
+            return None;
+        }
+        let text = format!(
+            "the token of group {} is revoked at {}: certificates that are not renewed expire \
+             within seven days",
+            self.name,
+            names(&nodes)
+        );
+        Some(Problem::new(Severity::Warning, "token_revoked", text, self.replace_token()))
+    }
+
+    fn replace_token(&self) -> String {
+        let region = match self.region {
+            "" => String::new(),
+            region => format!(" --region {region}"),
+        };
+        format!(
+            "put a new token into the template and into the --join file of the nodes: tradewind \
+             join-token --group {}{region}",
+            self.name
+        )
+    }
+}
+
+/// The nodes of each group, by name.
+fn by_group(followers: &Followers) -> BTreeMap<GroupName, Vec<(&Follower, GroupMembership)>> {
+    let mut groups: BTreeMap<GroupName, Vec<_>> = BTreeMap::new();
+    for node in followers.iter() {
+        if let Some(membership) = node.hello.group() {
+            groups.entry(membership.name.clone()).or_default().push((node, membership));
+        }
+    }
+    groups
+}
+
+/// When the stream of a node ended, or when a silent one last reported. For a node that has not
+/// connected since this orchestrator started, it is that start.
+fn lost_since(node: &Follower) -> Moment {
+    node.lost.or(node.last_seen).unwrap_or(Moment::START)
+}
+
+#[cfg(test)]
+#[path = "../tests/groups.rs"]
+mod tests;
+
+#[cfg(test)]
+#[path = "../tests/group_churn.rs"]
+mod churn;

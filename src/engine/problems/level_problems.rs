@@ -1,0 +1,94 @@
+//! What needs attention in rules with priorities or `balance.regions`: standbys that get requests, and
+//! regions whose nodes may use no target.
+//!
+//! Pure. Cost: O(regions times targets) for each such rule with traffic.
+
+use tradewind_model::balance::RegionPreference;
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::{Rule, Target};
+
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::{Problem, named};
+use crate::traffic::overview::{Overview, Rules};
+
+/// Problems that are listed.
+const MAX_LISTED: usize = 20;
+
+/// The problems of the rules with traffic.
+pub fn level_problems(overview: &Overview, rules: &Rules) -> Vec<Problem> {
+    let with_traffic = rules.iter().filter(|(id, _)| overview.rules.contains_key(*id));
+    let problems = with_traffic.flat_map(|(id, (_, rule))| {
+        [without_target(id, rule, overview), on_standby(id, rule, overview)]
+    });
+    problems.flatten().take(MAX_LISTED).collect()
+}
+
+/// The targets of a rule that have had requests lately from nodes for which they are standbys.
+pub fn standbys_in_use<'r>(id: &RuleId, rule: &'r Rule, overview: &Overview) -> Vec<&'r Target> {
+    let has_requests = |target: &&Target| {
+        target.priority > 0
+            && overview.shares.get(&(id.clone(), target.address.clone())).is_some_and(|it| *it > 0)
+    };
+    let mut standbys: Vec<&Target> = rule.targets().iter().filter(has_requests).collect();
+    if standbys.is_empty() {
+        return standbys;
+    }
+    // Where `balance.regions` leaves out all of priority 0, a later priority is the first.
+    let first = |region: &String| allowed(rule, region).map(|target| target.priority).min();
+    let firsts: Vec<(&String, u8)> =
+        overview.regions.keys().filter_map(|region| Some((region, first(region)?))).collect();
+    standbys.retain(|target| {
+        firsts.iter().any(|(region, first)| {
+            let flow = overview.flows.get(&((*region).clone(), target.address.clone()));
+            *first < target.priority && flow.is_some_and(|(attempts, _)| attempts.total() > 0)
+        })
+    });
+    standbys
+}
+
+fn on_standby(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Problem> {
+    let standbys = standbys_in_use(id, rule, overview);
+    let Target { address, priority, .. } = standbys.first()?;
+    let others = match standbys.len() - 1 {
+        0 => String::new(),
+        more => format!(" and to {more} more"),
+    };
+    let is_leaving = rule.targets().iter().any(|it| it.leaving && it.priority < *priority);
+    let leaving = if is_leaving { "; one that is `leaving` takes no new visitors" } else { "" };
+    let text = format!(
+        "{id}: requests go to the standby {address} (priority {priority}){others}, because too few \
+         targets with a lower priority number are available{leaving}"
+    );
+    let next = "check those targets; `tradewind explain URL` shows their state".to_owned();
+    let problem = Problem::new(Severity::Warning, "standby_in_use", text, next);
+    Some(Problem { rule: Some(id.clone()), ..problem })
+}
+
+fn without_target(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Problem> {
+    let entries = rule.region_preferences();
+    let fails = overview.rules.get(id).is_some_and(|sums| sums.requests.failed > 0);
+    if entries.is_empty() || !fails || rule.targets().iter().all(|target| target.weight == 0) {
+        return None;
+    }
+    let lacks_target = |region: &&str| {
+        // Summaries have no labels, so those of the selector are taken to match.
+        rule.nodes.selects(region, &rule.nodes.labels) && allowed(rule, region).next().is_none()
+    };
+    let regions: Vec<&str> =
+        overview.regions.keys().map(String::as_str).filter(lacks_target).collect();
+    let why = match RegionPreference::of_node(entries, regions.first()?) {
+        None => "no entry of balance.regions is for them",
+        Some(_) => "balance.regions leaves out every target that has a weight",
+    };
+    let text =
+        format!("{id}: the nodes in {} answer 503, because {why}", named(&regions, "regions"));
+    let next = format!("allow them a region with a target: tradewind rule get {id}");
+    let problem = Problem::new(Severity::Warning, "no_allowed_target", text, next);
+    Some(Problem { rule: Some(id.clone()), ..problem })
+}
+
+/// The targets with a weight that the nodes of a region may use.
+fn allowed<'r>(rule: &'r Rule, region: &'r str) -> impl Iterator<Item = &'r Target> {
+    let targets = rule.targets().iter();
+    targets.filter(move |target| target.weight > 0 && rule.allows_region(region, &target.region))
+}

@@ -1,0 +1,22 @@
+//! What needs attention in a fleet, by subject: the findings of `check` and the dashboard.
+
+pub mod auth_problems;
+pub mod certificate_states;
+pub mod clocks;
+pub mod colleagues;
+pub mod credentials;
+pub mod expiry;
+pub mod fleet_certificates;
+pub mod groups;
+pub mod level_problems;
+pub mod readiness;
+pub mod refusal_problems;
+pub mod refused_clients;
+pub mod relay_problems;
+pub mod relay_regions;
+pub mod relay_states;
+pub mod relay_warnings;
+pub mod releases;
+pub mod sync_sources;
+pub mod traffic_problems;
+pub mod uploads;

@@ -1,0 +1,299 @@
+//! What needs attention about `ready` rules and drained regions.
+//!
+//! Pure. Nodes report their answers in their traffic summaries, and the caller reads the rules.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tradewind_model::follow::Hello;
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::moment::{Moment, WallTime, millis};
+use tradewind_model::readiness::{Drain, NotReady, NotReadyCause, READINESS_FORMAT};
+use tradewind_model::refusal::RefusalCause;
+use tradewind_model::rule::NodeSelector;
+
+use crate::fleet::followers::Followers;
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::{Problem, named};
+use crate::refusals::rise::second;
+use crate::traffic::fleet_traffic::FleetTraffic;
+use crate::traffic::overview::Overview;
+
+/// A rule with the action `ready`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReadyRule {
+    /// Which rule.
+    pub id: RuleId,
+    /// The nodes that it is for.
+    pub nodes: NodeSelector,
+    /// The rules that need a usable target.
+    pub rules: Vec<RuleId>,
+}
+
+/// A rule that a `ready` rule names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RequiredRule {
+    /// The nodes that it is for.
+    pub nodes: NodeSelector,
+    /// Whether it has `health.active`.
+    pub has_health_check: bool,
+}
+
+/// A region that an operator has drained.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DrainedRegion {
+    /// What its rule says.
+    pub drain: Drain,
+    /// When the drain began.
+    pub since: WallTime,
+    /// Who wrote the rule; empty if that is not known.
+    pub author: String,
+}
+
+/// The nodes of one region that answer 503, by cause.
+pub type NotReadyNodes<'a> = BTreeMap<NotReadyCause, Vec<(&'a NodeId, &'a NotReady)>>;
+
+impl DrainedRegion {
+    /// Whether it is the region with this name.
+    pub fn is(&self, region: &str) -> bool {
+        self.drain.region.eq_ignore_ascii_case(region)
+    }
+}
+
+/// The regions in which nodes answer 503 for a `ready` rule.
+pub fn not_ready_regions(traffic: &FleetTraffic, now: Moment) -> BTreeMap<&str, NotReadyNodes<'_>> {
+    let mut regions: BTreeMap<&str, NotReadyNodes<'_>> = BTreeMap::new();
+    for (node, reported) in traffic.nodes(now) {
+        if let Some(not_ready) = &reported.not_ready {
+            let causes = regions.entry(&reported.region).or_default();
+            causes.entry(not_ready.cause).or_default().push((node, not_ready));
+        }
+    }
+    regions
+}
+
+/// A problem for each region and cause for which nodes answer 503, except for drained regions.
+pub fn not_ready_problems(traffic: &FleetTraffic, now: Moment) -> Vec<Problem> {
+    let regions = not_ready_regions(traffic, now);
+    let problems = regions.iter().flat_map(|(region, causes)| {
+        causes.values().filter_map(move |nodes| not_ready_problem(region, nodes))
+    });
+    problems.collect()
+}
+
+/// The problem of nodes that answer 503 for the same cause.
+fn not_ready_problem(region: &str, nodes: &[(&NodeId, &NotReady)]) -> Option<Problem> {
+    let (first, NotReady { rule, cause, failed_rule }) = nodes.first()?;
+    let concerned = failed_rule.as_ref().unwrap_or(rule);
+    let (severity, why, next) = match cause {
+        NotReadyCause::Drained => return None,
+        NotReadyCause::NoTarget => (
+            Severity::Error,
+            format!("rule {concerned} has no usable target there"),
+            format!("check the targets of {concerned}: tradewind latency --node {first}"),
+        ),
+        NotReadyCause::Stalled => (
+            Severity::Error,
+            "the control tasks are stalled".to_owned(),
+            format!("read the log of {first}"),
+        ),
+        NotReadyCause::Starting => (
+            Severity::Warning,
+            "the first rules are not loaded completely".to_owned(),
+            format!("tradewind status --node {first}"),
+        ),
+        NotReadyCause::Draining => {
+            (Severity::Notice, "draining or shutting down".to_owned(), String::new())
+        }
+    };
+    let names: Vec<&str> = nodes.iter().map(|(node, _)| node.as_str()).collect();
+    let place = if region.is_empty() { String::new() } else { format!("region {region}: ") };
+    let text = format!("{place}rule {rule} answers 503 at {}: {why}", named(&names, "nodes"));
+    Some(Problem {
+        region: Some(region.to_owned()).filter(|region| !region.is_empty()),
+        rule: Some(concerned.clone()),
+        ..Problem::new(severity, "not_ready", text, next)
+    })
+}
+
+/// A notice for each drained region, with the requests that still arrive there. `wall` is the wall
+/// clock at `now`. `uncounted` names the nodes of a region whose requests `overview` lacks.
+pub fn drain_notices(
+    drains: &[DrainedRegion],
+    overview: &Overview,
+    uncounted: impl Fn(&DrainedRegion) -> Option<String>,
+    now: Moment,
+    wall: WallTime,
+) -> Vec<Problem> {
+    let notice = |drained: &DrainedRegion| {
+        let DrainedRegion { drain: Drain { region, message }, since, author } = drained;
+        let sums = overview.regions.iter().filter(|(name, _)| drained.is(name));
+        let requests: u64 = sums.map(|(_, (requests, _))| requests.answered).sum();
+        // Rounded up, so that 0 means that no request arrives.
+        let rate = requests.saturating_mul(1_000).div_ceil(millis(overview.covered).max(1));
+        let by = if author.is_empty() { String::new() } else { format!(" by {author}") };
+        let why = if message.is_empty() { String::new() } else { format!(" ({message})") };
+        let arriving = match rate {
+            0 => "no requests arrive any more".to_owned(),
+            1 => "up to 1 request a second still arrives".to_owned(),
+            rate => format!("{rate} requests a second still arrive"),
+        };
+        let arriving = match uncounted(drained) {
+            None => arriving,
+            Some(nodes) if rate == 0 => {
+                format!("it is not known whether requests arrive at {nodes}")
+            }
+            Some(nodes) => format!("{arriving}, and an unknown number at {nodes}"),
+        };
+        let text = format!("region {region} is drained{by}{why}: {arriving}");
+        let age = Duration::from_millis(wall.0.saturating_sub(since.0));
+        let next = format!("tradewind undrain --region {region}");
+        Problem {
+            region: Some(region.clone()),
+            since: Some(now - age).filter(|since| *since > Moment::START),
+            ..Problem::new(Severity::Notice, "region_drained", text, next)
+        }
+    };
+    drains.iter().map(notice).collect()
+}
+
+/// Names the nodes of a drained region that may still serve clients, but report no traffic.
+pub fn unreported_nodes(
+    drained: &DrainedRegion,
+    followers: &Followers,
+    traffic: &FleetTraffic,
+    now: Moment,
+) -> Option<String> {
+    let reporting: BTreeSet<&NodeId> = traffic.nodes(now).map(|(node, _)| node).collect();
+    let in_region = running(followers).filter(|node| drained.is(&node.region));
+    names(in_region.filter(|node| !reporting.contains(&node.node)))
+}
+
+/// Drains that do not move the clients of all their nodes, or leave no region in service.
+pub fn drain_problems(
+    drains: &[DrainedRegion],
+    ready: &[ReadyRule],
+    followers: &Followers,
+) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for drained in drains {
+        let region = &drained.drain.region;
+        let nodes = || running(followers).filter(|node| drained.is(&node.region));
+        let mut add = |severity, kind, text, next: &str| {
+            let problem = Problem::new(severity, kind, text, next.to_owned());
+            problems.push(Problem { region: Some(region.clone()), ..problem });
+        };
+        if let Some(older) = names(nodes().filter(|node| node.rule_format < READINESS_FORMAT)) {
+            let text = format!(
+                "region {region} is drained, but the release of {older} knows neither drain nor \
+                 ready rules: other rules answer the health checks there, so clients may keep coming"
+            );
+            let next = "update these nodes, or remove their addresses from DNS by hand";
+            add(Severity::Error, "drain_ignored", text, next);
+        }
+        let lacks_rule = |node: &&Hello| !ready.iter().any(|rule| selects(&rule.nodes, node));
+        if let Some(lacking) = names(nodes().filter(lacks_rule)) {
+            let text = format!(
+                "region {region} is drained, but no ready rule applies at {lacking}, so the drain \
+                 moves no client away from there"
+            );
+            let next = "write a ready rule, and point the health checks of DNS or BGP at it: \
+                        docs/reference/rules.md#ready";
+            add(Severity::Warning, "drain_without_effect", text, next);
+        }
+    }
+    let is_drained = |node: &Hello| drains.iter().any(|drained| drained.is(&node.region));
+    if let Some(node) = running(followers).next()
+        && running(followers).all(is_drained)
+    {
+        let text = "all regions are drained, so no node is ready for clients".to_owned();
+        let next = format!("tradewind undrain --region {}", node.region);
+        problems.push(Problem::new(Severity::Warning, "all_regions_drained", text, next));
+    }
+    problems
+}
+
+/// Warnings about rules that `ready` rules name, but that readiness does not depend on.
+pub fn ignored_rule_problems(
+    ready: &[ReadyRule],
+    required: impl Fn(&RuleId) -> Option<RequiredRule>,
+    followers: &Followers,
+) -> Vec<Problem> {
+    let pairs = ready.iter().flat_map(|ready| ready.rules.iter().map(move |id| (ready, id)));
+    let problems = pairs.filter_map(|(ready, id)| {
+        let (why, remedy) = match required(id) {
+            None => ("does not exist".to_owned(), format!("write rule {id}")),
+            Some(rule) if !rule.has_health_check => {
+                ("has no health.active".to_owned(), format!("give {id} health.active"))
+            }
+            Some(rule) => {
+                let nodes = running(followers).filter(|node| selects(&ready.nodes, node));
+                let left_out = names(nodes.filter(|node| !selects(&rule.nodes, node)))?;
+                let why = format!("is not for {left_out}");
+                (why, "give both rules the same `nodes`".to_owned())
+            }
+        };
+        let text = format!("rule {} ignores rule {id} in its ready.rules: {id} {why}", ready.id);
+        let next = format!("{remedy}, or remove {id} from ready.rules");
+        let problem = Problem::new(Severity::Warning, "ready_rule_ignored", text, next);
+        Some(Problem { rule: Some(ready.id.clone()), ..problem })
+    });
+    problems.take(MAX_WARNINGS).collect()
+}
+
+/// Warnings about `ready` rules whose checks an `access` filter keeps refusing.
+///
+/// Checks that are answered are not counted, so the share of the refused ones is unknown.
+pub fn refused_check_problems(
+    ready: &[ReadyRule],
+    traffic: &FleetTraffic,
+    now: Moment,
+) -> Vec<Problem> {
+    let reasons = traffic.refusal_history().reasons();
+    let problems = reasons.filter_map(|(rule, history, reason)| {
+        if reason.cause != RefusalCause::Access || !ready.iter().any(|one| one.id == *rule) {
+            return None;
+        }
+        let ongoing = history.ongoing(reason, 0..second(now))?;
+        if ongoing.active_seconds < MIN_REFUSED_SECONDS {
+            return None;
+        }
+        let by = reason.by.as_ref()?;
+        let noun = if by == rule { "rule" } else { "site" };
+        let text = format!(
+            "the access filter of {noun} {by} refuses health checks of rule {rule}, so DNS or BGP \
+             may take healthy nodes out of service"
+        );
+        let next = format!(
+            "allow the addresses of your health checkers in {noun} {by}, or exempt their path with \
+             the filter's `when`"
+        );
+        let problem = Problem::new(Severity::Warning, "ready_checks_refused", text, next);
+        Some(Problem { rule: Some(rule.clone()), ..problem })
+    });
+    problems.take(MAX_WARNINGS).collect()
+}
+
+/// The nodes that have not shut down.
+fn running(followers: &Followers) -> impl Iterator<Item = &Hello> {
+    followers.iter().filter(|follower| !follower.shut_down).map(|follower| &follower.hello)
+}
+
+fn selects(selector: &NodeSelector, node: &Hello) -> bool {
+    selector.selects(&node.region, &node.labels)
+}
+
+/// The names of these nodes for a message; `None` if there are none.
+fn names<'a>(nodes: impl Iterator<Item = &'a Hello>) -> Option<String> {
+    let names: Vec<&str> = nodes.map(|node| node.node.as_str()).collect();
+    (!names.is_empty()).then(|| named(&names, "nodes"))
+}
+
+/// Warnings of one kind; the list of all problems holds 100.
+const MAX_WARNINGS: usize = 20;
+/// A health checker keeps asking. Refusals in fewer different seconds are those of a stray client.
+const MIN_REFUSED_SECONDS: usize = 3;
+
+#[cfg(test)]
+#[path = "../tests/readiness.rs"]
+mod tests;

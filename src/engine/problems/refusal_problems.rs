@@ -1,0 +1,357 @@
+//! The refusals that need attention: a rise after a commit, authentication that no longer accepts its
+//! clients, and a rate limit that refuses most clients.
+//!
+//! Each rule is judged by itself, so a busy rule does not hide a quiet one. The rules that one site
+//! refuses for one reason are reported together. Only requests after the last relevant change are
+//! evidence, so a problem ends with the commit that undoes its cause.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use tradewind_model::ids::{Revision, RuleId};
+use tradewind_model::moment::Moment;
+use tradewind_model::refusal::{RefusalCause, RefusalReason};
+
+use super::auth_problems::auth_problems;
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::{Problem, named};
+pub use crate::refusals::changes::Versions;
+use crate::refusals::changes::{PastVersion, relevant_changes};
+use crate::refusals::history::{Ongoing, RuleHistory};
+use crate::refusals::rise::{
+    NEARLY_ALL, RISE_MIN, Rise, are_real_clients, effective_from, find_lockout, find_rise, second,
+};
+use crate::traffic::fleet_traffic::FleetTraffic;
+
+/// A rise is an error for this long after its commit. By then the refusals are probably intended, and
+/// it is a warning until `BLAME_PERIOD` ends.
+pub const ERROR_PERIOD: Duration = Duration::from_secs(1_800);
+/// Fewer refusals, or refusals in fewer different seconds, are never a problem.
+const REFUSALS_MIN: f64 = 5.0;
+const ACTIVE_SECONDS_MIN: usize = 3;
+/// Fewer clients beyond a rate limit are not "most clients", even if there are no others.
+const LIMITED_CLIENTS_MIN: usize = 4;
+/// Problems that are reported.
+const PROBLEMS_MAX: usize = 20;
+
+/// The refusals of one rule's requests that need attention.
+struct Finding<'a> {
+    rule: &'a RuleId,
+    /// The rule or site whose settings lead to them.
+    subject: &'a RuleId,
+    cause: RefusalCause,
+    ongoing: Ongoing,
+    verdict: Verdict<'a>,
+}
+
+enum Verdict<'a> {
+    /// A commit has locked clients out.
+    Rise(Rise<'a>),
+    /// Since this second, authentication refuses the clients that it accepted, and no commit is the cause.
+    CredentialsRefused(u64),
+    /// A rate limit refuses most clients.
+    MostClientsLimited,
+    /// A rate limit refuses the only clients, which have private addresses.
+    OnlyClientLimited,
+    /// Nearly all requests are refused, and no recent commit is the cause.
+    NearlyAll,
+}
+
+/// The rules and sites whose versions `refusal_problems` needs, the most suspicious first, and then the
+/// rules whose requests they refuse. It also uses the versions of their auth services.
+pub fn suspects(traffic: &FleetTraffic, now: Moment) -> Vec<RuleId> {
+    let mut suspects: Vec<(&RuleId, f64)> = Vec::new();
+    for (rule, history, reason) in traffic.refusal_history().reasons() {
+        let ongoing = history.ongoing(reason, 0..second(now));
+        let share = ongoing.filter(|it| it.refused >= REFUSALS_MIN).map(|it| it.share());
+        if let Some((subject, share)) = subject(rule, reason).zip(share) {
+            suspects.extend([(subject, share), (rule, share - 1.0)]);
+        }
+    }
+    suspects.sort_by(|one, other| other.1.total_cmp(&one.1));
+    let mut seen = BTreeSet::new();
+    suspects.into_iter().filter(|(id, _)| seen.insert(*id)).map(|(id, _)| id.clone()).collect()
+}
+
+/// The refusals that need attention, the worst first. Without `versions`, no commit is named.
+pub fn refusal_problems(traffic: &FleetTraffic, versions: &Versions, now: Moment) -> Vec<Problem> {
+    let reasons = traffic.refusal_history().reasons();
+    let mut findings: Vec<Finding<'_>> = reasons
+        .filter_map(|(rule, history, reason)| judge(rule, history, reason, versions, now))
+        .collect();
+    findings.sort_by_key(|it| (it.severity(), Reverse(it.ongoing.refused as u64)));
+    let mut groups: BTreeMap<(&RuleId, &str, Option<Revision>), Vec<usize>> = BTreeMap::new();
+    for (place, finding) in findings.iter().enumerate() {
+        let key = (finding.subject, finding.kind(), finding.revision());
+        groups.entry(key).or_default().push(place);
+    }
+    let mut groups: Vec<Vec<usize>> = groups.into_values().collect();
+    groups.sort();
+    let problems = groups.iter().take(PROBLEMS_MAX).map(|places| {
+        let group: Vec<&Finding<'_>> = places.iter().map(|place| &findings[*place]).collect();
+        problem(&group, traffic, now)
+    });
+    problems.collect()
+}
+
+/// The rule or site whose change can lead to these refusals; none if the node decides alone.
+fn subject<'a>(rule: &'a RuleId, reason: &'a RefusalReason) -> Option<&'a RuleId> {
+    if reason.cause == RefusalCause::NoRule { Some(rule) } else { reason.by.as_ref() }
+}
+
+fn judge<'a>(
+    rule: &'a RuleId,
+    history: &RuleHistory,
+    reason: &'a RefusalReason,
+    versions: &'a Versions,
+    now: Moment,
+) -> Option<Finding<'a>> {
+    let subject = subject(rule, reason)?;
+    let cause = reason.cause;
+    let changes = relevant_changes(versions, rule, subject, cause);
+    let from = changes.first().map_or(0, |newest| effective_from(history, newest, now));
+    let ongoing = history.ongoing(reason, from..second(now))?;
+    let is_enough = ongoing.refused >= REFUSALS_MIN && ongoing.active_seconds >= ACTIVE_SECONDS_MIN;
+    if !is_enough || ongoing.share() < RISE_MIN {
+        return None;
+    }
+    let without_commit = match cause {
+        // A limit that stops a few clients does its job, also if a commit has just added it.
+        RefusalCause::RateLimit => Some(judge_limit(&ongoing)?),
+        RefusalCause::NoCredentials => None,
+        _ if ongoing.share() < NEARLY_ALL || !are_real_clients(&ongoing) => None,
+        RefusalCause::Authentication => {
+            let onset = find_lockout(history, cause, &ongoing, now);
+            Some(onset.map_or(Verdict::NearlyAll, Verdict::CredentialsRefused))
+        }
+        _ => Some(Verdict::NearlyAll),
+    };
+    let rise = find_rise(history, cause, &ongoing, &changes, now).map(Verdict::Rise);
+    let verdict = match (rise, without_commit) {
+        // The limit remains an error for as long as it refuses most clients.
+        (Some(Verdict::Rise(rise)), Some(Verdict::MostClientsLimited))
+            if rise.change.after.age >= ERROR_PERIOD =>
+        {
+            Verdict::MostClientsLimited
+        }
+        (rise, without_commit) => rise.or(without_commit)?,
+    };
+    Some(Finding { rule, subject, cause, ongoing, verdict })
+}
+
+/// Counts clients and not requests, because one abusive client can send most of the requests.
+fn judge_limit(ongoing: &Ongoing) -> Option<Verdict<'static>> {
+    let (refused, clients) = (ongoing.limited.refused(), ongoing.limited.clients());
+    if refused >= LIMITED_CLIENTS_MIN && refused * 2 > clients {
+        return Some(Verdict::MostClientsLimited);
+    }
+    (refused == clients && ongoing.clients.has_private()).then_some(Verdict::OnlyClientLimited)
+}
+
+/// The problem for findings with the same subject and kind. The first one is the worst.
+fn problem(group: &[&Finding<'_>], traffic: &FleetTraffic, now: Moment) -> Problem {
+    let first = group[0];
+    let Finding { subject, cause, .. } = *first;
+    let requests = requests_text(group);
+    let (text, next) = match &first.verdict {
+        Verdict::Rise(rise) => {
+            let mut text = rise_text(subject, cause, &requests, rise);
+            if let Some(address) = shared_address(subject, cause, traffic, now) {
+                text.push_str(&format!("; all clients are counted as {address}"));
+            }
+            (text, undo_step(rise))
+        }
+        Verdict::CredentialsRefused(_) => credentials_texts(subject, &requests, traffic, now),
+        Verdict::MostClientsLimited | Verdict::OnlyClientLimited => {
+            limit_texts(first, &requests, shared_address(subject, cause, traffic, now))
+        }
+        Verdict::NearlyAll if cause == RefusalCause::NoRule => (
+            format!("no rule matches {requests} any more"),
+            format!("if that is not intended: tradewind rule history {subject}"),
+        ),
+        Verdict::NearlyAll => (
+            format!("{subject} refuses {requests}: {}", cause_text(cause)),
+            format!("to see which clients: tradewind tap --rule {subject}"),
+        ),
+    };
+    let since = match first.verdict {
+        Verdict::Rise(Rise { onset, .. }) | Verdict::CredentialsRefused(onset) => {
+            Some(Moment::START + Duration::from_secs(onset))
+        }
+        _ => None,
+    };
+    Problem {
+        rule: Some(subject.clone()),
+        revision: first.revision(),
+        since,
+        ..Problem::new(first.severity(), first.kind(), text, next)
+    }
+}
+
+/// Such as `40 % of the requests for shop`, or `all of its requests` if a rule refuses its own.
+fn requests_text(group: &[&Finding<'_>]) -> String {
+    let refused: f64 = group.iter().map(|it| it.ongoing.refused).sum();
+    let requests: BTreeMap<&str, f64> =
+        group.iter().map(|it| (it.rule.as_str(), it.ongoing.recent.requests)).collect();
+    let share = refused / requests.values().sum::<f64>();
+    let Finding { rule, subject, cause, .. } = *group[0];
+    let is_own = requests.len() == 1 && rule == subject && cause != RefusalCause::NoRule;
+    let rules = named(&requests.into_keys().collect::<Vec<_>>(), "rules");
+    match (is_own, share > 0.995) {
+        (true, true) => "all of its requests".to_owned(),
+        (true, false) => format!("{:.0} % of its requests", share * 100.0),
+        (false, true) => format!("all requests for {rules}"),
+        (false, false) => format!("{:.0} % of the requests for {rules}", share * 100.0),
+    }
+}
+
+fn rise_text(subject: &RuleId, cause: RefusalCause, requests: &str, rise: &Rise<'_>) -> String {
+    let PastVersion { revision, author, sync_source, outline, .. } = rise.change.after;
+    let by = match sync_source {
+        Some(source) => format!(" by the sync with {source}"),
+        None if author.is_empty() => String::new(),
+        None => format!(" by {author}"),
+    };
+    let since = format!("since revision {}{by}", revision.0);
+    if rise.change.is_of_auth_service {
+        let (service, why) = (rise.change.id, cause_text(cause));
+        return format!(
+            "{subject} refuses {requests} {since}, which changed its auth service {service}: {why}"
+        );
+    }
+    let Some(outline) = outline.as_ref().filter(|_| cause != RefusalCause::NoRule) else {
+        let what = if outline.is_some() { "changed what it matches" } else { "deleted it" };
+        return format!("{requests} get 404 (no rule matches) {since}, which {what}");
+    };
+    let noun = outline.noun();
+    let mut text = format!("{noun} {subject} refuses {requests} {since}: {}", cause_text(cause));
+    if let Some(share) = rise.share_before {
+        text.push_str(&format!("; {:.0} % were refused before", share * 100.0));
+    }
+    if outline.is_site && outline.hosts.is_empty() {
+        text.push_str("; the site has no match.hosts, so it applies to every host");
+    }
+    text
+}
+
+fn undo_step(rise: &Rise<'_>) -> String {
+    let change = &rise.change;
+    let id = change.id;
+    if let Some(source) = &change.after.sync_source {
+        return format!(
+            "{id} follows {source}, so correct it there: check that its container is running and has \
+             the right labels, or check its Kubernetes objects"
+        );
+    }
+    let Some(command) = change.undo_command() else {
+        return format!(
+            "if that is not intended, correct the rule and apply it again: tradewind get {id}"
+        );
+    };
+    let later = if change.has_successors() { " and the later ones" } else { "" };
+    format!("if that is not intended, undo this change{later}: {command}")
+}
+
+/// The text and the next step for authentication that has stopped accepting its clients. A fault that
+/// nodes report for the same rule or site is the probable cause.
+fn credentials_texts(
+    subject: &RuleId,
+    requests: &str,
+    traffic: &FleetTraffic,
+    now: Moment,
+) -> (String, String) {
+    let text =
+        format!("{subject} refuses {requests}: it no longer accepts the clients' credentials");
+    let mut faults = auth_problems(traffic, now).into_iter();
+    match faults.find(|fault| fault.rule.as_ref() == Some(subject)) {
+        Some(fault) => (format!("{text}; the probable cause is at {}", fault.text), fault.next),
+        None => (
+            text,
+            format!(
+                "check the password file, the issuer or the auth service of {subject}; \
+                 `auth_failure` in the access log says why each request is refused"
+            ),
+        ),
+    }
+}
+
+/// The text and the next step for a rate limit that no commit is blamed for.
+fn limit_texts(finding: &Finding<'_>, requests: &str, address: Option<IpAddr>) -> (String, String) {
+    let subject = finding.subject;
+    let whom = match finding.verdict {
+        Verdict::MostClientsLimited => "most clients",
+        _ => "every client address",
+    };
+    let text = format!("the rate limit of {subject} refuses {whom}, and {requests}");
+    let raise =
+        format!("raise `rate` in its rateLimit and apply it again: tradewind get {subject}");
+    match address {
+        Some(address) => (
+            format!("{text}; all clients are counted as {address}"),
+            format!(
+                "if {address} is a load balancer, start the nodes with `--trusted-proxies \
+                 {address}` or `--proxy-protocol {address}`; otherwise {raise}"
+            ),
+        ),
+        None => (text, raise),
+    }
+}
+
+/// The address of the refused clients, if the rate limits of a rule or site see only one.
+fn shared_address(
+    subject: &RuleId,
+    cause: RefusalCause,
+    traffic: &FleetTraffic,
+    now: Moment,
+) -> Option<IpAddr> {
+    let refused = traffic.nodes(now).flat_map(|(_, node)| &node.refused);
+    let mut clients = refused.filter(|one| one.rule == *subject && !one.is_dry_run);
+    let first = &clients.next()?.client;
+    let is_shared = cause == RefusalCause::RateLimit && clients.all(|one| one.client == *first);
+    first.parse().ok().filter(|_| is_shared)
+}
+
+fn cause_text(cause: RefusalCause) -> &'static str {
+    match cause {
+        RefusalCause::Access => "its access filter denies them",
+        RefusalCause::NoCredentials => "it requires authentication, and clients do not sign in",
+        RefusalCause::Authentication => "its authentication does not accept their credentials",
+        RefusalCause::RateLimit => "they exceed its rate limit",
+        RefusalCause::ConcurrencyLimit => "they exceed its limits.maxInFlight",
+        RefusalCause::BodyLimit => "they exceed its limits.maxRequestBody",
+        RefusalCause::NoRule | RefusalCause::BadRequest | RefusalCause::Overload => cause.as_str(),
+    }
+}
+
+impl Finding<'_> {
+    fn severity(&self) -> Severity {
+        match &self.verdict {
+            Verdict::Rise(rise) if rise.change.after.age < ERROR_PERIOD => Severity::Error,
+            Verdict::MostClientsLimited | Verdict::CredentialsRefused(_) => Severity::Error,
+            Verdict::Rise(_) | Verdict::OnlyClientLimited => Severity::Warning,
+            Verdict::NearlyAll => Severity::Notice,
+        }
+    }
+
+    fn kind(&self) -> &'static str {
+        match self.verdict {
+            Verdict::Rise(_) => "refusals_rose",
+            Verdict::CredentialsRefused(_) => "credentials_refused",
+            Verdict::MostClientsLimited | Verdict::OnlyClientLimited => "limit_refuses_most",
+            Verdict::NearlyAll => "mostly_refused",
+        }
+    }
+
+    fn revision(&self) -> Option<Revision> {
+        match &self.verdict {
+            Verdict::Rise(rise) => Some(rise.change.after.revision),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "../tests/refusals.rs"]
+mod tests;

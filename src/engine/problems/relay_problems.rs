@@ -1,0 +1,170 @@
+//! Regions whose targets nodes cannot reach over relays: one problem for each region and cause,
+//! however many nodes have it.
+//!
+//! Nodes report what they observe, so a rule that only nodes of the target's region use is no
+//! problem. An orchestrator adds what it knows about the nodes of the region.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::moment::Moment;
+use tradewind_model::relay_problem::{RelayFault, RelayProblem};
+use tradewind_model::rule::{Rule, TargetAddress};
+
+use super::relay_regions::{Diagnosis, RelayRegions};
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::{Problem, named};
+use crate::traffic::fleet_traffic::FleetTraffic;
+use crate::traffic::overview::Overview;
+
+/// One problem, and the nodes that report it.
+pub(super) struct Reported<'a> {
+    pub(super) problem: RelayProblem,
+    pub(super) nodes: Vec<&'a NodeId>,
+}
+
+/// The problems that nodes have reported lately, the worst first. A node has no `regions`.
+pub fn relay_problems(
+    traffic: &FleetTraffic,
+    regions: Option<&RelayRegions<'_>>,
+    now: Moment,
+) -> Vec<Problem> {
+    problems(reported(traffic, now, |_, _| true), regions, now)
+}
+
+/// The problems on the way to the targets of one rule, named for that rule.
+pub fn relay_problems_of_rule(
+    traffic: &FleetTraffic,
+    regions: &RelayRegions<'_>,
+    id: &RuleId,
+    rule: &Rule,
+    now: Moment,
+) -> Vec<Problem> {
+    let mut found = reported_for_rule(traffic, rule, now);
+    found.iter_mut().for_each(|one| one.problem.rule = id.clone());
+    problems(found, Some(regions), now)
+}
+
+/// The reports about the regions of a rule's targets, from the regions in which the rule applies.
+pub(super) fn reported_for_rule<'a>(
+    traffic: &'a FleetTraffic,
+    rule: &Rule,
+    now: Moment,
+) -> Vec<Reported<'a>> {
+    let used = rule.targets().iter().filter(|target| target.weight > 0);
+    let regions: Vec<&str> = used.filter_map(|target| target.address.via.as_deref()).collect();
+    if regions.is_empty() {
+        return Vec::new();
+    }
+    reported(traffic, now, |own_region, problem| {
+        // Summaries have no labels, so those of the selector are taken to match.
+        regions.contains(&problem.region.as_str())
+            && rule.nodes.selects(own_region, &rule.nodes.labels)
+            && rule.allows_region(own_region, &problem.region)
+    })
+}
+
+/// Whether the failures of a target say nothing about it, because all attempts at it came from regions
+/// with nodes that reach no relay of its region. Nodes of earlier releases report such failures as
+/// the target's, and so does any node for requests that were under way when the last relay died.
+pub(super) fn is_hidden_by_relays(
+    target: &TargetAddress,
+    overview: &Overview,
+    traffic: &FleetTraffic,
+    now: Moment,
+) -> bool {
+    let Some(via) = target.via.as_deref() else { return false };
+    // Relays that refuse the requests for one target may forward those for others.
+    let is_blocking = |it: &RelayProblem| {
+        it.region == via && it.fault.blocks_requests() && it.fault != RelayFault::Refused
+    };
+    let nodes = traffic.nodes(now).map(|(_, node)| node);
+    let cut_off = nodes.filter(|node| node.relay_problems.iter().any(is_blocking));
+    let cut_off: BTreeSet<&String> = cut_off.map(|node| &node.region).collect();
+    let is_witness = |(region, address): &(String, TargetAddress)| {
+        address == target && !cut_off.contains(region)
+    };
+    !cut_off.is_empty() && !overview.flows.keys().any(is_witness)
+}
+
+/// The reports for which `is_wanted` holds, which gets the region of the reporting node.
+pub(super) fn reported(
+    traffic: &FleetTraffic,
+    now: Moment,
+    is_wanted: impl Fn(&str, &RelayProblem) -> bool,
+) -> Vec<Reported<'_>> {
+    let mut found: BTreeMap<_, Reported<'_>> = BTreeMap::new();
+    for (node, summary) in traffic.nodes(now) {
+        for problem in summary.relay_problems.iter().filter(|it| is_wanted(&summary.region, it)) {
+            // Nodes that miss different relays of a working region have different problems.
+            let is_partial = problem.fault == RelayFault::PartlyUnreachable;
+            let relays = is_partial.then_some(&problem.unreachable);
+            let entry = found.entry((problem.fault, &problem.region, relays));
+            let first = || Reported { problem: problem.clone(), nodes: Vec::new() };
+            entry.or_insert_with(first).nodes.push(node);
+        }
+    }
+    found.into_values().collect()
+}
+
+impl Reported<'_> {
+    /// `fra1`, or `2 nodes (fra1, fra2)`.
+    pub(super) fn node_names(&self) -> String {
+        named(&self.nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>(), "nodes")
+    }
+}
+
+fn problems(
+    reports: Vec<Reported<'_>>,
+    regions: Option<&RelayRegions<'_>>,
+    now: Moment,
+) -> Vec<Problem> {
+    reports.into_iter().filter_map(|one| problem(one, regions, now)).take(MAX_PROBLEMS).collect()
+}
+
+fn problem(
+    mut reported: Reported<'_>,
+    regions: Option<&RelayRegions<'_>>,
+    now: Moment,
+) -> Option<Problem> {
+    let fault = reported.problem.fault;
+    if let (RelayFault::PartlyUnreachable, Some(regions)) = (fault, regions) {
+        // An operator has stopped those on purpose, and the region has others.
+        reported.problem.unreachable.retain(|relay| !regions.is_shut_down(&relay.node));
+        if reported.problem.unreachable.is_empty() {
+            return None;
+        }
+    }
+    let problem = &reported.problem;
+    let known = match (fault, regions) {
+        (RelayFault::NoRelay, Some(regions)) => regions.missing_relay(&problem.region),
+        (RelayFault::Unreachable, Some(regions)) => {
+            regions.missing_relay(&problem.region).or_else(|| regions.blocked_port(problem, now))
+        }
+        (RelayFault::PartlyUnreachable, Some(regions)) => regions.blocked_port(problem, now),
+        _ => None,
+    };
+    let Diagnosis { cause, next } = known.unwrap_or_else(|| Diagnosis::from(problem));
+    let (severity, kind) = match fault {
+        RelayFault::NoCertificate => (Severity::Error, "relay_needs_certificate"),
+        RelayFault::NoRelay => (Severity::Error, "relay_missing"),
+        RelayFault::Unreachable => (Severity::Error, "relay_unreachable"),
+        RelayFault::Refused => (Severity::Error, "relay_refuses"),
+        RelayFault::Draining | RelayFault::PartlyUnreachable => {
+            (Severity::Warning, "relay_degraded")
+        }
+    };
+    Some(Problem {
+        node: (reported.nodes.len() == 1).then(|| reported.nodes[0].clone()),
+        region: Some(problem.region.clone()),
+        rule: Some(problem.rule.clone()),
+        ..Problem::new(severity, kind, problem.text(&reported.node_names(), &cause), next)
+    })
+}
+
+/// The number of problems with relays that are listed.
+const MAX_PROBLEMS: usize = 20;
+
+#[cfg(test)]
+#[path = "../tests/relay_problems.rs"]
+mod tests;

@@ -1,0 +1,148 @@
+//! Why a region has no relay, or nodes cannot reach one, judged by the nodes that an orchestrator knows.
+//!
+//! A relay that has lost its stream is not taken for dead: other nodes may still reach it.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::Moment;
+use tradewind_model::relay_problem::{RelayName, RelayProblem};
+
+use crate::fleet::followers::{Follower, Followers};
+use crate::fleet::problem::{Problem, named};
+use crate::traffic::overview::Overview;
+
+/// The regions of a fleet and their relays.
+pub struct RelayRegions<'a> {
+    /// The nodes of the fleet.
+    pub followers: &'a Followers,
+    /// Finds the name that was probably meant among the candidates.
+    pub closest: for<'c> fn(&str, &[&'c str]) -> Option<&'c str>,
+}
+
+/// A cause and what to do about it, both for people.
+pub(super) struct Diagnosis {
+    pub(super) cause: String,
+    pub(super) next: String,
+}
+
+impl From<&RelayProblem> for Diagnosis {
+    fn from(problem: &RelayProblem) -> Diagnosis {
+        Diagnosis { cause: problem.cause(), next: problem.next_step() }
+    }
+}
+
+/// The address on which a node accepts requests of other regions, if it is a relay.
+pub fn relay_address(follower: &Follower) -> Option<SocketAddr> {
+    follower.hello.relay_address.parse().ok()
+}
+
+impl RelayRegions<'_> {
+    /// Why a region has no running relay; `None` if it may have one.
+    pub(super) fn missing_relay(&self, region: &str) -> Option<Diagnosis> {
+        let nodes: Vec<&Follower> =
+            self.followers.iter().filter(|node| node.hello.region == region).collect();
+        if nodes.is_empty() {
+            return Some(self.unknown_region(region));
+        }
+        let relays: Vec<&Follower> =
+            nodes.iter().copied().filter(|node| relay_address(node).is_some()).collect();
+        if relays.is_empty() {
+            let some_of = if nodes.len() == 1 { "" } else { "some of " };
+            return Some(Diagnosis {
+                cause: "the region has no relay".to_owned(),
+                next: format!(
+                    "restart {some_of}{} with --relay-listen :7600, and let other regions connect \
+                     to that port",
+                    names(&nodes)
+                ),
+            });
+        }
+        relays.iter().all(|relay| relay.shut_down).then(|| Diagnosis {
+            cause: "all relays of the region are shut down".to_owned(),
+            next: format!(
+                "start {} again, or another node of {region} with --relay-listen",
+                names(&relays)
+            ),
+        })
+    }
+
+    /// The diagnosis if a relay that nodes cannot reach is known to run, because it reports to an
+    /// orchestrator. Then something between them is wrong.
+    pub(super) fn blocked_port(&self, problem: &RelayProblem, now: Moment) -> Option<Diagnosis> {
+        let is_running = |relay: &&RelayName| {
+            let follower = NodeId::parse(&relay.node).and_then(|node| self.followers.get(&node));
+            let seen = follower.filter(|it| it.stream.is_some()).and_then(|it| it.last_seen);
+            seen.is_some_and(|seen| now.since(seen) < RUNNING_WITHIN)
+        };
+        let RelayName { node, address } = problem.unreachable.iter().find(is_running)?;
+        Some(Diagnosis {
+            cause: format!("{}, although {node} is running", problem.cause()),
+            next: format!(
+                "open the firewalls for TCP from these nodes to {address}; if they cannot route to \
+                 that address, give {node} another --relay-listen"
+            ),
+        })
+    }
+
+    /// Corrects problems that blame a target although no relay of its region is connected. Nodes of
+    /// earlier releases do not report that they reach no relay.
+    pub fn suspect_lost_relays(&self, overview: &Overview, problems: &mut [Problem]) {
+        for problem in problems {
+            let Some(blamed) = &problem.target else { continue };
+            let mut relayed = overview.targets.keys().filter(|target| target.via.is_some());
+            let target = relayed.find(|target| target.to_string() == *blamed);
+            let Some(region) = target.and_then(|target| target.via.as_deref()) else { continue };
+            let nodes = self.followers.iter().filter(|node| node.hello.region == region);
+            let relays: Vec<&Follower> = nodes.filter(|it| relay_address(it).is_some()).collect();
+            let is_tried_directly =
+                overview.flows.keys().any(|(from, to)| from == region && Some(to) == target);
+            if relays.is_empty() || is_tried_directly || relays.iter().any(|it| it.stream.is_some())
+            {
+                continue;
+            }
+            problem.text.push_str(&format!(
+                "; no relay of region {region} is connected, so the target itself may be healthy"
+            ));
+            problem.next = format!("first start {} again; then {}", names(&relays), problem.next);
+        }
+    }
+
+    /// Whether the relay of this name has ended normally, was forgotten, or has left its group.
+    pub(super) fn is_shut_down(&self, node: &str) -> bool {
+        match NodeId::parse(node).and_then(|node| self.followers.get(&node)) {
+            Some(relay) => {
+                relay.shut_down || relay.stream.is_none() && relay.hello.group().is_some()
+            }
+            None => self.followers.former_relays().any(|former| former.as_str() == node),
+        }
+    }
+
+    fn unknown_region(&self, region: &str) -> Diagnosis {
+        let known = self.followers.iter().map(|node| node.hello.region.as_str());
+        let known: BTreeSet<&str> = known.filter(|region| !region.is_empty()).collect();
+        let known: Vec<&str> = known.into_iter().collect();
+        let hint = match (self.closest)(region, &known) {
+            Some(meant) => format!("did you mean \"{meant}\"?"),
+            None if known.is_empty() => "no node has a region".to_owned(),
+            None => format!("the fleet has {}", named(&known, "regions")),
+        };
+        Diagnosis {
+            cause: format!("no node is in that region, so it has no relay ({hint})"),
+            next: format!(
+                "correct the target's `region`, or let a node join in {region} with --relay-listen \
+                 :7600"
+            ),
+        }
+    }
+}
+
+/// `sin1`, or `2 nodes (sin1, sin2)`.
+pub(super) fn names(nodes: &[&Follower]) -> String {
+    named(&nodes.iter().map(|node| node.hello.node.as_str()).collect::<Vec<_>>(), "nodes")
+}
+
+/// A node reports every second, so one that is frozen is not taken to run for longer than this.
+const RUNNING_WITHIN: Duration = Duration::from_secs(3);

@@ -1,0 +1,89 @@
+//! The state of each relay of a fleet, from its own stream and from what other nodes report about it.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::Moment;
+use tradewind_model::words;
+
+use super::relay_regions::relay_address;
+use crate::fleet::followers::{Follower, Followers};
+use crate::fleet::problem::named;
+use crate::traffic::fleet_traffic::FleetTraffic;
+
+words! {
+    /// The state of a relay, the worst last.
+    pub enum RelayCondition {
+        /// No node reports a problem with it.
+        Live = "live",
+        /// It is being taken out of service.
+        Draining = "draining",
+        /// It has shut down, or has lost its orchestrator.
+        Gone = "gone",
+        /// It is connected to an orchestrator, but some nodes cannot connect to it.
+        Unreachable = "unreachable",
+    }
+}
+
+/// One relay.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RelayOverview {
+    /// Its name.
+    pub node: NodeId,
+    /// The region that it forwards requests into.
+    pub region: String,
+    /// Its `--relay-listen`.
+    pub address: SocketAddr,
+    /// How it is.
+    pub state: RelayCondition,
+    /// For people; empty if nothing is wrong.
+    pub detail: String,
+}
+
+/// All relays, the worst first.
+pub fn relay_overviews(
+    followers: &Followers,
+    traffic: &FleetTraffic,
+    now: Moment,
+) -> Vec<RelayOverview> {
+    let mut missed_by: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (node, summary) in traffic.nodes(now) {
+        for relay in summary.relay_problems.iter().flat_map(|problem| &problem.unreachable) {
+            missed_by.entry(&relay.node).or_default().push(node.as_str());
+        }
+    }
+    let overview = |relay: &Follower| {
+        let address = relay_address(relay)?;
+        let (node, region) = (relay.hello.node.clone(), relay.hello.region.clone());
+        let (state, detail) = condition(relay, missed_by.get(node.as_str()));
+        Some(RelayOverview { node, region, address, state, detail })
+    };
+    let mut relays: Vec<RelayOverview> = followers.iter().filter_map(overview).collect();
+    relays.sort_by_key(|relay| (std::cmp::Reverse(relay.state), relay.region.clone()));
+    relays
+}
+
+/// For each region, the number of nodes that need its targets and reach them over no relay.
+pub fn cut_off_nodes(traffic: &FleetTraffic, now: Moment) -> BTreeMap<&str, usize> {
+    let mut counts = BTreeMap::new();
+    let problems = traffic.nodes(now).flat_map(|(_, summary)| &summary.relay_problems);
+    for problem in problems.filter(|problem| problem.fault.blocks_requests()) {
+        *counts.entry(problem.region.as_str()).or_default() += 1;
+    }
+    counts
+}
+
+fn condition(relay: &Follower, missed_by: Option<&Vec<&str>>) -> (RelayCondition, String) {
+    if relay.shut_down {
+        (RelayCondition::Gone, "it has shut down".to_owned())
+    } else if relay.stream.is_none() {
+        (RelayCondition::Gone, "it is not connected to an orchestrator".to_owned())
+    } else if let Some(nodes) = missed_by {
+        (RelayCondition::Unreachable, format!("{} cannot connect to it", named(nodes, "nodes")))
+    } else if relay.report.as_ref().is_some_and(|report| report.draining) {
+        (RelayCondition::Draining, "nodes prefer the other relays of its region".to_owned())
+    } else {
+        (RelayCondition::Live, String::new())
+    }
+}

@@ -1,0 +1,106 @@
+//! Warnings about written rules whose targets some nodes will not reach over relays.
+//!
+//! Cost: O(nodes) for each distinct pair of a region and a `nodes` selector in the write.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tradewind_model::balance::RegionPreference;
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::Moment;
+use tradewind_model::relay_problem::{RelayFault, RelayProblem};
+use tradewind_model::rule::NodeSelector;
+
+use super::relay_problems::reported;
+use super::relay_regions::{Diagnosis, RelayRegions, names};
+use crate::fleet::followers::Follower;
+use crate::protection::warnings::Warning;
+use crate::traffic::fleet_traffic::FleetTraffic;
+
+/// What a rule needs relays for.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RelayUse {
+    /// Which rule.
+    pub rule: RuleId,
+    /// Where it applies.
+    pub nodes: NodeSelector,
+    /// The regions of its targets that have `via: region` and get traffic.
+    pub regions: BTreeSet<String>,
+    /// Its `balance.regions`, which may keep some nodes from those targets.
+    pub preferences: Vec<RegionPreference>,
+}
+
+/// The warnings about these rules. Of several rules with the same warning, the first one gets it.
+pub fn relay_warnings(
+    written: &[RelayUse],
+    regions: &RelayRegions<'_>,
+    traffic: &FleetTraffic,
+    now: Moment,
+) -> Vec<Warning> {
+    let mut alike: BTreeMap<_, Vec<&RelayUse>> = BTreeMap::new();
+    for one in written {
+        for region in &one.regions {
+            let key = (region, &one.nodes.regions, &one.nodes.labels, &one.preferences);
+            alike.entry(key).or_default().push(one);
+        }
+    }
+    let mut warnings = Vec::new();
+    for ((region, ..), rules) in alike {
+        let others = match rules.len() - 1 {
+            0 => String::new(),
+            1 => " (the same applies to 1 more rule)".to_owned(),
+            more => format!(" (the same applies to {more} more rules)"),
+        };
+        for (nodes, Diagnosis { cause, next }) in obstacles(rules[0], region, regions, traffic, now)
+        {
+            let text = format!(
+                "{nodes} cannot reach the targets in region {region}{others}: {cause}; next: {next}"
+            );
+            warnings.push((rules[0].rule.clone(), text));
+        }
+    }
+    warnings
+}
+
+/// What keeps nodes that use a rule from one of its regions, each with the names of these nodes.
+fn obstacles(
+    written: &RelayUse,
+    region: &str,
+    regions: &RelayRegions<'_>,
+    traffic: &FleetTraffic,
+    now: Moment,
+) -> Vec<(String, Diagnosis)> {
+    let needs_relay = |node: &&Follower| {
+        let hello = &node.hello;
+        // A release without relays rejects the rule, which is a problem of its own.
+        let knows_relays = !hello.relay_address.is_empty();
+        let is_selected = written.nodes.selects(&hello.region, &hello.labels)
+            && RegionPreference::allows(&written.preferences, &hello.region, region);
+        knows_relays && is_selected && !node.shut_down && hello.region != region
+    };
+    let (certified, uncertified): (Vec<&Follower>, Vec<&Follower>) = regions
+        .followers
+        .iter()
+        .filter(needs_relay)
+        .partition(|node| node.hello.certified_by.is_some());
+    let mut found = Vec::new();
+    if !uncertified.is_empty() {
+        let problem = RelayProblem::new(RelayFault::NoCertificate, region, &written.rule, &[]);
+        found.push((names(&uncertified), Diagnosis::from(&problem)));
+    }
+    if certified.is_empty() {
+        return found;
+    }
+    if let Some(diagnosis) = regions.missing_relay(region) {
+        found.push((names(&certified), diagnosis));
+        return found;
+    }
+    let is_unreachable =
+        |_: &str, it: &RelayProblem| it.fault == RelayFault::Unreachable && it.region == region;
+    for mut report in reported(traffic, now, is_unreachable) {
+        report.nodes.retain(|node| regions.followers.get(node).is_some_and(|it| needs_relay(&it)));
+        if !report.nodes.is_empty() {
+            found.push((report.node_names(), Diagnosis::from(&report.problem)));
+        }
+    }
+    found
+}

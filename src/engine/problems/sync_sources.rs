@@ -1,0 +1,250 @@
+//! Decides from the heartbeats of `sync` processes whether their sources are live, failing or silent.
+//!
+//! Processes are not tracked one by one: a source is live while any of its processes works, so
+//! replicas, restarts and rolling updates need no special case. Only a source that is registered in
+//! the ledger can be silent. Any other is forgotten when its heartbeats end.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tradewind_model::moment::Moment;
+use tradewind_model::sync_source::{
+    Heartbeat, Marker, Markers, SourceKind, SyncFailure, SyncSource,
+};
+use tradewind_model::words;
+
+use crate::fleet::node_state::{Severity, span};
+use crate::fleet::problem::Problem;
+
+/// The heartbeats that one orchestrator has received, by prefix.
+#[derive(Clone, Debug)]
+pub struct SyncSources {
+    /// When the orchestrator began to listen.
+    started: Moment,
+    heard: BTreeMap<String, Heard>,
+}
+
+#[derive(Clone, Debug)]
+struct Heard {
+    source: SyncSource,
+    at: Moment,
+    /// The last heartbeat without a failure, or else the first heartbeat.
+    worked: Moment,
+    failure: Option<SyncFailure>,
+}
+
+/// The orchestrator has no room for another source. Nothing was recorded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the orchestrator knows too many sources of `sync`")]
+pub struct TooManySources;
+
+words! {
+    /// The state of a source, the worst last.
+    pub enum SourceState {
+        /// A process has worked within the timeout.
+        Live = "live",
+        /// Its processes have reported nothing but failures for the timeout.
+        Failing = "failing",
+        /// No process has reported within the timeout.
+        Silent = "silent",
+    }
+}
+
+/// What is known about one source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SourceStatus {
+    /// The prefix of the ids of its rules.
+    pub prefix: String,
+    /// Which source.
+    pub source: SyncSource,
+    /// How it is.
+    pub state: SourceState,
+    /// None if this orchestrator has had no heartbeat since it started.
+    pub last_heard: Option<Moment>,
+    /// Since when the rules may be out of date.
+    pub since: Moment,
+    /// The failure in the last heartbeat.
+    pub failure: Option<SyncFailure>,
+}
+
+impl SyncSources {
+    /// No heartbeat has arrived yet. Registered sources get their timeout from `now` on.
+    pub fn new(now: Moment) -> SyncSources {
+        SyncSources { started: now, heard: BTreeMap::new() }
+    }
+
+    /// Records a heartbeat, unless the `markers` of its prefix name another owner.
+    ///
+    /// # Errors
+    /// The source is new, and there is no room for it.
+    pub fn heard(
+        &mut self,
+        heartbeat: &Heartbeat,
+        markers: &Markers,
+        now: Moment,
+    ) -> Result<(), TooManySources> {
+        let Heartbeat { prefix, source, failure } = heartbeat.clone();
+        if markers.has_other_owner(&source) {
+            return Ok(());
+        }
+        let limit = if markers.is_owned_by(&source) { MAX_SOURCES } else { MAX_WITHOUT_RULES };
+        if !self.heard.contains_key(&prefix) && self.heard.len() >= limit {
+            self.heard.retain(|_, heard| !heard.is_silent(now));
+            if self.heard.len() >= limit {
+                return Err(TooManySources);
+            }
+        }
+        let worked = match self.heard.get(&prefix) {
+            Some(before) if failure.is_some() && before.is_of(&source) => before.worked,
+            _ => now,
+        };
+        self.heard.insert(prefix, Heard { source, at: now, worked, failure });
+        Ok(())
+    }
+
+    /// All sources, the worst first. `registered` has each prefix with a heartbeat marker, and when
+    /// that was written if it was after the start. `markers` reads the markers of a prefix.
+    pub fn statuses(
+        &self,
+        registered: &BTreeMap<String, Option<Moment>>,
+        markers: impl Fn(&str) -> Markers,
+        now: Moment,
+    ) -> Vec<SourceStatus> {
+        let prefixes: BTreeSet<&String> = registered.keys().chain(self.heard.keys()).collect();
+        let status = |prefix: &String| {
+            let markers = markers(prefix);
+            match self.heard.get(prefix).filter(|heard| !markers.has_other_owner(&heard.source)) {
+                Some(heard) if heard.is_silent(now) && markers.registered.is_none() => None,
+                Some(heard) => Some(heard.status(prefix, now)),
+                None => {
+                    let written = registered.get(prefix).copied().flatten();
+                    let since = written.map_or(self.started, |at| at.max(self.started));
+                    Some(not_heard(prefix, markers.registered?, since, now))
+                }
+            }
+        };
+        let mut statuses: Vec<SourceStatus> = prefixes.into_iter().filter_map(status).collect();
+        statuses.sort_by_key(|status| std::cmp::Reverse(status.state));
+        statuses
+    }
+}
+
+impl Heard {
+    fn is_of(&self, source: &SyncSource) -> bool {
+        self.source.fingerprint == source.fingerprint
+    }
+
+    fn is_silent(&self, now: Moment) -> bool {
+        now.since(self.at) >= self.source.timeout
+    }
+
+    fn status(&self, prefix: &str, now: Moment) -> SourceStatus {
+        let (state, since) = if self.is_silent(now) {
+            (SourceState::Silent, self.at)
+        } else if self.at.since(self.worked) >= self.source.timeout {
+            (SourceState::Failing, self.worked)
+        } else {
+            (SourceState::Live, self.worked)
+        };
+        SourceStatus {
+            prefix: prefix.to_owned(),
+            source: self.source.clone(),
+            state,
+            last_heard: Some(self.at),
+            since,
+            failure: self.failure.clone(),
+        }
+    }
+}
+
+/// The status of a registered source whose first heartbeat has been expected `since` then.
+fn not_heard(prefix: &str, source: SyncSource, since: Moment, now: Moment) -> SourceStatus {
+    let is_overdue = now.since(since) >= source.timeout;
+    let state = if is_overdue { SourceState::Silent } else { SourceState::Live };
+    SourceStatus {
+        prefix: prefix.to_owned(),
+        source,
+        state,
+        last_heard: None,
+        since,
+        failure: None,
+    }
+}
+
+impl SourceStatus {
+    /// What is wrong, for people; empty if nothing is.
+    pub fn detail(&self, now: Moment) -> String {
+        let time = span(now.since(self.since));
+        match (self.state, &self.failure) {
+            (SourceState::Silent, Some(SyncFailure { cause, .. })) => {
+                format!("no heartbeat for {time}; its last error was: {cause}")
+            }
+            (SourceState::Silent, None) if self.last_heard.is_none() => {
+                format!("no heartbeat for at least {time}")
+            }
+            (SourceState::Silent, None) => format!("no heartbeat for {time}"),
+            (_, Some(failure)) => failure.cause.clone(),
+            (_, None) if self.last_heard.is_none() => "waiting for its next heartbeat".to_owned(),
+            (_, None) => String::new(),
+        }
+    }
+
+    fn problem(&self, now: Moment) -> Option<Problem> {
+        let SourceStatus { prefix, source, .. } = self;
+        let command = format!("`sync {}`", source.kind.as_str());
+        let correction = self.failure.as_ref().map(|failure| failure.next.as_str());
+        let (kind, what, next) = match self.state {
+            SourceState::Live => return None,
+            SourceState::Failing => {
+                let what = format!("has been failing for {}", span(now.since(self.since)));
+                ("sync_failing", what, correction.unwrap_or_default().to_owned())
+            }
+            SourceState::Silent => {
+                let start = match correction {
+                    Some(correction) => format!("{correction}; then start {command} again"),
+                    None => format!(
+                        "start {command} again, or if it still runs, see in its log why it cannot \
+                         reach an orchestrator"
+                    ),
+                };
+                let marker = Marker::Heartbeat.as_str();
+                let dismiss = format!("tradewind rule delete {prefix}{marker}");
+                let next = format!("{start}; if it was retired on purpose: {dismiss}");
+                ("sync_silent", "has stopped or is cut off".to_owned(), next)
+            }
+        };
+        // A failure may concern only the TLS Secrets or the published addresses.
+        let is_partial =
+            source.kind == SourceKind::Kubernetes && self.state == SourceState::Failing;
+        let others = if is_partial { ", or their certificates or addresses," } else { "" };
+        let text = format!(
+            "{command} for {} {what}, so the rules {prefix}*{others} are not updated: {}",
+            source.description(),
+            self.detail(now)
+        );
+        Some(Problem { since: Some(self.since), ..Problem::new(Severity::Error, kind, text, next) })
+    }
+}
+
+/// A problem for each source that is failing or silent.
+pub fn source_problems(statuses: &[SourceStatus], now: Moment) -> Vec<Problem> {
+    let mut problems: Vec<Problem> = statuses.iter().filter_map(|one| one.problem(now)).collect();
+    let rest = problems.split_off(problems.len().min(MAX_PROBLEMS));
+    if let Some(first) = rest.first() {
+        let text = format!("{} more sources of `sync` are not followed", rest.len());
+        let next = "the dashboard lists them".to_owned();
+        problems.push(Problem::new(Severity::Error, first.kind, text, next));
+    }
+    problems
+}
+
+/// The number of sources whose heartbeats are kept; each takes at most 2.5 KiB.
+const MAX_SOURCES: usize = 10_000;
+/// A source that has written no rule yet is refused above this number, so that heartbeats for
+/// invented prefixes cannot displace real sources.
+const MAX_WITHOUT_RULES: usize = 1_000;
+/// The number of sources that become problems of their own.
+const MAX_PROBLEMS: usize = 20;
+
+#[cfg(test)]
+#[path = "../tests/sync_sources.rs"]
+mod tests;

@@ -1,0 +1,188 @@
+//! What is wrong with uploaded certificates. The fleet cannot renew them, so people have to act.
+
+use std::collections::BTreeMap;
+
+use tradewind_model::certificate::{FleetCertificate, MANUAL_SOURCE, Upload};
+use tradewind_model::expiry::is_ending;
+use tradewind_model::moment::WallTime;
+
+use super::expiry::{expires, expiry_problem};
+use crate::fleet::followers::Followers;
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::{Problem, named};
+
+/// Nodes that know this format of rules also serve uploaded certificates.
+const FIRST_FORMAT: u32 = 6;
+
+/// Of the valid certificates for a name, nodes serve the one with the highest rank: whether it has an
+/// issuer, and when it expires.
+type Rank = (bool, WallTime);
+
+fn rank(upload: &Upload) -> Rank {
+    (!upload.is_self_signed, upload.certificate.ends)
+}
+
+/// The highest rank of each name, among the certificates that `counts` accepts.
+fn best_ranks<'a>(
+    uploads: &[&'a Upload],
+    ordered: &[&'a FleetCertificate],
+    counts: impl Fn(&FleetCertificate) -> bool,
+) -> BTreeMap<&'a str, Rank> {
+    let uploads = uploads.iter().copied().map(|upload| (&upload.certificate, rank(upload)));
+    let ordered = ordered.iter().copied().map(|issued| (issued, (true, issued.ends)));
+    let mut best: BTreeMap<&str, Rank> = BTreeMap::new();
+    for (certificate, rank) in uploads.chain(ordered).filter(|(it, _)| counts(it)) {
+        let known = best.entry(&certificate.name).or_insert(rank);
+        *known = rank.max(*known);
+    }
+    best
+}
+
+/// The names for which a Secret is served in place of a valid certificate of the operator. Its issuer
+/// may be one that clients do not trust.
+pub fn displaced_problem(
+    uploads: &[&Upload],
+    ordered: &[&FleetCertificate],
+    now: WallTime,
+) -> Option<Problem> {
+    let is_valid = |it: &FleetCertificate| (it.begins..it.ends).contains(&now);
+    let (manual, secrets): (Vec<&Upload>, Vec<&Upload>) =
+        uploads.iter().copied().partition(|upload| upload.is_manual());
+    let of_operator = best_ranks(&manual, ordered, is_valid);
+    let displaces = |secret: &&Upload| {
+        is_valid(&secret.certificate)
+            && of_operator.get(secret.name()).is_some_and(|own| *own < rank(secret))
+    };
+    let line = |secret: &Upload| format!("{} from {}", secret.name(), secret.source);
+    let lines: Vec<String> = secrets.into_iter().filter(displaces).map(line).collect();
+    if lines.is_empty() {
+        return None;
+    }
+    let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
+    let text = format!(
+        "clients get the certificate of a Secret in place of an uploaded or ordered one for {}",
+        named(&lines, "names")
+    );
+    let next = "take the host out of the object that names the Secret; or, if the Secret is \
+                meant, remove the other certificate: tradewind certificate remove NAME --from SOURCE";
+    Some(Problem::new(Severity::Warning, "certificate_displaced", text, next.to_owned()))
+}
+
+/// One problem for each uploaded certificate that expires soon or has expired. A name is left out if
+/// another certificate, which may be among the `ordered` ones, is valid and takes precedence.
+pub fn expiry_problems(
+    uploads: &[&Upload],
+    ordered: &[&FleetCertificate],
+    now: WallTime,
+) -> Vec<Problem> {
+    let best = best_ranks(uploads, ordered, |certificate| certificate.begins <= now);
+    let mut ending: BTreeMap<(WallTime, &str), Vec<&str>> = BTreeMap::new();
+    for upload in uploads {
+        let FleetCertificate { name, begins, ends, .. } = &upload.certificate;
+        let is_superseded = best.get(name.as_str()).is_some_and(|best| *best > rank(upload));
+        if !is_superseded && is_ending(*begins, *ends, now) {
+            ending.entry((*ends, upload.source.as_str())).or_default().push(name);
+        }
+    }
+    let problem = |((ends, source), names): ((WallTime, &str), Vec<&str>)| {
+        let (names, when) = (named(&names, "names"), expires(ends, now));
+        let (from, next) = if source == MANUAL_SOURCE {
+            ("certificate put", "renew it, then: tradewind certificate put FILE".to_owned())
+        } else {
+            let next = format!(
+                "renew that Secret; if no `sync --secrets` follows it any more: tradewind \
+                 certificate remove --from {source}"
+            );
+            (source, next)
+        };
+        let text = format!("the certificate for {names}, from {from}, {when}");
+        expiry_problem("certificate_expires", text, next, ends <= now)
+    };
+    ending.into_iter().map(problem).collect()
+}
+
+/// The uploads for these names have private keys that somebody else may know.
+pub fn exposed_problem(names: &[&str]) -> Option<Problem> {
+    if names.is_empty() {
+        return None;
+    }
+    let text = format!(
+        "a revoked node, or anyone with a former cluster key, may know the private keys of the \
+         uploaded certificates for {}",
+        named(names, "names")
+    );
+    let next = "issue them again with new private keys, and revoke the old ones at their CA; \
+                they are marked in: tradewind certificate list";
+    Some(Problem::new(Severity::Warning, "certificates_exposed", text, next.to_owned()))
+}
+
+/// The connected nodes of earlier releases, which ignore uploaded certificates.
+pub fn older_nodes_problem(followers: &Followers) -> Option<Problem> {
+    let connected = followers.iter().filter(|node| node.stream.is_some());
+    let older = connected.filter(|node| node.hello.rule_format < FIRST_FORMAT);
+    let names: Vec<&str> = older.map(|node| node.hello.node.as_str()).collect();
+    if names.is_empty() {
+        return None;
+    }
+    let at = named(&names, "nodes");
+    let text = format!("an earlier release runs at {at}: it does not serve uploaded certificates");
+    let next = "update the program there".to_owned();
+    Some(Problem::new(Severity::Warning, "certificates_not_served", text, next))
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use tradewind_model::certificate::{Sealed, SealingKeyId};
+
+    use super::*;
+
+    const DAY: u64 = 86_400_000;
+
+    fn upload(name: &str, source: &str, begins: u64, ends: u64) -> Upload {
+        let certificate = FleetCertificate {
+            name: name.to_owned(),
+            chain: Vec::new(),
+            key: Sealed { key: SealingKeyId([0; 8]), content: Bytes::new() },
+            begins: WallTime(begins * DAY),
+            ends: WallTime(ends * DAY),
+        };
+        Upload { certificate, source: source.to_owned(), generation: 0, is_self_signed: false }
+    }
+
+    #[test]
+    fn a_certificate_is_reported_once_in_its_last_two_weeks() {
+        let [one, two] = ["a.example", "b.example"].map(|name| upload(name, "upload", 0, 90));
+        let at = |day: u64| expiry_problems(&[&one, &two], &[], WallTime(day * DAY));
+        assert!(at(75).is_empty());
+        let [soon] = &at(80)[..] else { panic!() };
+        assert!(soon.text.contains("(a.example, b.example), from certificate put, expires in 10"));
+        assert_eq!((soon.severity, at(91)[0].severity), (Severity::Warning, Severity::Error));
+    }
+
+    #[test]
+    fn a_self_signed_secret_hides_no_expiry_and_one_with_an_issuer_is_reported() {
+        let own = upload("a.example", "upload", 0, 90);
+        let issued = upload("a.example", "k-secret/team/tls", 0, 3_650);
+        let self_signed = Upload { is_self_signed: true, ..issued.clone() };
+        let now = WallTime(80 * DAY);
+        assert_eq!(expiry_problems(&[&own, &self_signed], &[], now).len(), 1);
+        assert!(displaced_problem(&[&own, &self_signed], &[], now).is_none());
+        let problem = displaced_problem(&[&own, &issued], &[], now).unwrap();
+        assert!(problem.text.contains("a.example from k-secret/team/tls"), "{}", problem.text);
+        assert!(displaced_problem(&[&issued], &[&own.certificate], now).is_some());
+        assert!(displaced_problem(&[&issued], &[], now).is_none());
+        assert!(displaced_problem(&[&own, &issued], &[], WallTime(91 * DAY)).is_none());
+    }
+
+    #[test]
+    fn only_a_valid_successor_ends_the_warning() {
+        let old = upload("a.example", "k-secret/shop/tls", 0, 90);
+        let now = WallTime(80 * DAY);
+        let (valid, early) = (upload("a.example", "x", 70, 160), upload("a.example", "x", 85, 175));
+        assert!(expiry_problems(&[&old, &valid], &[], now).is_empty());
+        assert!(expiry_problems(&[&old], &[&valid.certificate], now).is_empty());
+        let problems = expiry_problems(&[&old, &early], &[], now);
+        assert!(problems[0].line().contains("remove --from k-secret/shop/tls"));
+    }
+}

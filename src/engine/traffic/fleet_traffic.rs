@@ -1,0 +1,451 @@
+//! The traffic of the fleet: adds up the summaries of nodes.
+//!
+//! Keeps sums per second for a short window, one line per ten seconds for the last hour, and the
+//! last state of each node. Memory depends on the rules, targets and regions with traffic, not on
+//! the number of nodes times rules. Invariant: at most `FLOWS` entries per second are kept.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use tradewind_model::cache_traffic::CacheSize;
+use tradewind_model::expiry::{Expiry, FileCertificates};
+use tradewind_model::ids::{NodeId, RuleId, Version};
+use tradewind_model::latencies::Latencies;
+use tradewind_model::login::AuthProblem;
+use tradewind_model::moment::Moment;
+use tradewind_model::readiness::NotReady;
+use tradewind_model::relay_problem::RelayProblem;
+use tradewind_model::traffic::{
+    Attempts, Figures, RefusedClient, Requests, RuleTraffic, TargetCondition, TargetTraffic,
+    TrafficSummary,
+};
+
+use super::cache_figures::{CacheFigures, CacheSums};
+use crate::refusals::figures::{RefusalFigures, RefusalStep, RefusalSums};
+use crate::refusals::history::RefusalHistory;
+use crate::rollout::figures::RolloutTraffic;
+use crate::times::TIMES;
+
+/// The traffic of all nodes that send summaries.
+#[derive(Clone, Debug, Default)]
+pub struct FleetTraffic {
+    nodes: BTreeMap<NodeId, NodeTraffic>,
+    seconds: VecDeque<(u64, Sums)>,
+    hour: VecDeque<(u64, Step)>,
+    // Since when requests of a rule fail, and when the last one did.
+    failing: BTreeMap<RuleId, (Moment, Moment)>,
+    // The last word on each target.
+    evidence: BTreeMap<TargetPlace, Evidence>,
+    medians: BTreeMap<(String, TargetPlace), Median>,
+    refusals: RefusalFigures,
+    refusal_history: RefusalHistory,
+    cache: CacheFigures,
+    /// Of rules that are being rolled out.
+    pub rollouts: RolloutTraffic,
+}
+
+/// Whether a target answered, as the last summaries say.
+#[derive(Clone, Copy, Debug, Default)]
+struct Evidence {
+    answered: Option<Moment>,
+    // Nothing but failures since, and when the last of them was heard.
+    refused: Option<(Refused, Moment)>,
+}
+
+/// The median latency of a target from one region, in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Median {
+    /// Of the last requests.
+    pub last_ms: f64,
+    /// What it was over a longer time.
+    pub usual_ms: f64,
+    at: Moment,
+}
+
+/// A target that answers no request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Refused {
+    /// Since when.
+    pub since: Moment,
+    /// All attempts since then; none where only a health check failed.
+    pub attempts: Attempts,
+    /// What nodes do with it.
+    pub state: TargetCondition,
+}
+
+/// The last summary of one node.
+#[derive(Clone, Debug)]
+pub struct NodeTraffic {
+    /// Its region; empty when it has none.
+    pub region: String,
+    /// When it came.
+    pub heard: Moment,
+    /// The time that it covers.
+    pub window: Duration,
+    /// All of its requests in that time.
+    pub requests: Requests,
+    /// Until the heads of their responses, in milliseconds.
+    pub p99_ms: Option<f64>,
+    /// The targets that it does not use, and since when.
+    pub troubled: BTreeMap<TargetPlace, (TargetCondition, Moment)>,
+    /// The shortest round trip to each other region.
+    pub distances: Vec<(String, Duration)>,
+    /// Its certificates that have expired or should have been renewed.
+    pub expiring: Vec<Expiry>,
+    /// Clients beyond a rate limit.
+    pub refused: Vec<RefusedClient>,
+    /// Password files, keys and auth services that it cannot use.
+    pub auth_problems: Vec<AuthProblem>,
+    /// Its problems with the relays of other regions.
+    pub relay_problems: Vec<RelayProblem>,
+    /// A `ready` rule that answers 503 there, if there is one.
+    pub not_ready: Option<NotReady>,
+    /// The names in its certificate files, if it reports them.
+    pub file_certificates: Option<FileCertificates>,
+    /// What its response cache holds.
+    pub cache_size: CacheSize,
+}
+
+/// One target of one version of a rule.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TargetPlace {
+    /// Which rule.
+    pub rule: RuleId,
+    /// Which version; none for an overlay without a rule.
+    pub version: Option<Version>,
+    /// The place among its targets.
+    pub place: u32,
+}
+
+/// What happened in a time, at all nodes.
+#[derive(Clone, Debug, Default)]
+pub struct Sums {
+    /// All requests.
+    pub requests: Requests,
+    /// Until the heads of their responses.
+    pub latencies: Latencies,
+    /// By region of the nodes.
+    pub regions: BTreeMap<String, (Requests, Latencies)>,
+    /// By rule.
+    pub rules: BTreeMap<RuleId, RuleSums>,
+    /// By region of the nodes, and target.
+    pub flows: BTreeMap<(String, TargetPlace), (Attempts, Latencies)>,
+}
+
+/// The requests of one rule at all nodes.
+#[derive(Clone, Debug, Default)]
+pub struct RuleSums {
+    /// All of them.
+    pub requests: Requests,
+    /// The status of the last failure; 0 where there was none.
+    pub failed_with: u16,
+    /// Until the heads of the responses.
+    pub latencies: Latencies,
+}
+
+/// All requests in ten seconds.
+pub type Step = Figures;
+
+impl FleetTraffic {
+    /// A node sent a summary.
+    pub fn heard(&mut self, node: &NodeId, region: &str, summary: &TrafficSummary, now: Moment) {
+        self.forget_old(now);
+        self.rollouts.heard(node, summary, now);
+        let second = seconds(now);
+        if self.seconds.back().is_none_or(|(last, _)| *last < second) {
+            self.seconds.push_back((second, Sums::default()));
+        }
+        if let Some((_, sums)) = self.seconds.back_mut() {
+            sums.add_summary(region, summary);
+        }
+        let number = second / STEP.as_secs();
+        if self.hour.back().is_none_or(|(last, _)| *last < number) {
+            self.hour.push_back((number, Step::default()));
+            self.learn_medians(now);
+        }
+        if let Some((_, step)) = self.hour.back_mut() {
+            step.requests.add(summary.total);
+            step.latencies += &summary.latencies;
+        }
+        self.refusals.add(region, summary, second, number);
+        self.refusal_history.add(summary, second);
+        if let Some(cache) = &summary.cache {
+            self.cache.add(cache, second);
+        }
+        self.note_failures(summary, now);
+        self.note_evidence(summary, now);
+        let before = self.nodes.get(node);
+        let mut troubled = BTreeMap::new();
+        for rule in &summary.rules {
+            let targets = rule.targets.iter();
+            for target in targets.filter(|target| target.state > TargetCondition::Failing) {
+                let place = TargetPlace::of(rule, target);
+                let since = before.and_then(|node| node.troubled.get(&place));
+                troubled.insert(place, (target.state, since.map_or(now, |(_, since)| *since)));
+            }
+        }
+        let traffic = NodeTraffic {
+            region: region.to_owned(),
+            heard: now,
+            window: summary.window,
+            requests: summary.total,
+            p99_ms: summary.latencies.quantile(0.99),
+            troubled,
+            distances: summary.distances.clone(),
+            expiring: summary.expiring.clone(),
+            refused: summary.refused.clone(),
+            auth_problems: summary.auth_problems.clone(),
+            relay_problems: summary.relay_problems.clone(),
+            not_ready: summary.not_ready.clone(),
+            file_certificates: summary.file_certificates.clone(),
+            cache_size: summary.cache.as_ref().map(|cache| cache.size).unwrap_or_default(),
+        };
+        self.nodes.insert(node.clone(), traffic);
+    }
+
+    fn note_failures(&mut self, summary: &TrafficSummary, now: Moment) {
+        for rule in summary.rules.iter().filter(|rule| rule.requests.failed > 0) {
+            if self.failing.len() < FLOWS {
+                self.failing.entry(rule.rule.clone()).or_insert((now, now)).1 = now;
+            }
+        }
+        self.failing.retain(|_, (_, last)| now.since(*last) < WINDOW);
+    }
+
+    fn note_evidence(&mut self, summary: &TrafficSummary, now: Moment) {
+        for rule in &summary.rules {
+            for target in &rule.targets {
+                let place = TargetPlace::of(rule, target);
+                if self.evidence.len() >= FLOWS && !self.evidence.contains_key(&place) {
+                    continue;
+                }
+                let Evidence { answered, refused } = self.evidence.entry(place).or_default();
+                // In the second in which it ends, a target answers first: the state is the last word.
+                if target.state == TargetCondition::Used && target.attempts.succeeded > 0 {
+                    (*answered, *refused) = (Some(now), None);
+                } else if target.state != TargetCondition::Used || target.attempts.total() > 0 {
+                    let (attempts, state) = (Attempts::default(), target.state);
+                    let new = Refused { since: now, attempts, state };
+                    let (held, last) = refused.get_or_insert((new, now));
+                    held.attempts.add(target.attempts);
+                    (held.state, *last) = (target.state, now);
+                }
+            }
+        }
+    }
+
+    /// Follows the median latency of each target: quickly where it falls, and so slowly where it
+    /// rises that a slow target is noticed for some minutes.
+    fn learn_medians(&mut self, now: Moment) {
+        let (sums, _) = self.recent(now);
+        for (flow, (_, latencies)) in sums.flows {
+            let Some(last_ms) = latencies.quantile(0.5) else { continue };
+            let known = self.medians.get(&flow).map(|known| known.usual_ms);
+            let usual_ms = known.map_or(last_ms, |usual| {
+                usual + (last_ms - usual) * if last_ms < usual { FALLS } else { RISES }
+            });
+            self.medians.insert(flow, Median { last_ms, usual_ms, at: now });
+        }
+        self.medians.retain(|_, median| now.since(median.at) < TIMES.traffic_retention);
+        let is_current = |of: &Evidence| {
+            let last = of.refused.map(|(_, last)| last).max(of.answered);
+            last.is_some_and(|last| now.since(last) < TIMES.traffic_retention)
+        };
+        self.evidence.retain(|_, of| is_current(of));
+    }
+
+    /// Since when requests of a rule fail; none where the last ones did not.
+    pub fn failing_since(&self, rule: &RuleId) -> Option<Moment> {
+        self.failing.get(rule).map(|(since, _)| *since)
+    }
+
+    /// The median latency of each target from each region, where it had requests lately.
+    pub fn medians(&self) -> impl Iterator<Item = (&(String, TargetPlace), &Median)> {
+        self.medians.iter()
+    }
+
+    /// The targets that answered no node lately, although some tried or check them.
+    pub fn refused(&self, now: Moment) -> impl Iterator<Item = (&TargetPlace, Refused)> {
+        self.evidence.iter().filter_map(move |(place, of)| {
+            let (refused, last) = of.refused?;
+            // Others may reach it: they say so once a second.
+            let is_answered = of.answered.is_some_and(|at| now.since(at) < ANSWERED);
+            (!is_answered && now.since(last) < WINDOW).then_some((place, refused))
+        })
+    }
+
+    /// Drops what is older than the window, the hour, or a node's patience.
+    fn forget_old(&mut self, now: Moment) {
+        let second = seconds(now);
+        while self.seconds.front().is_some_and(|(at, _)| at + WINDOW.as_secs() < second) {
+            self.seconds.pop_front();
+        }
+        let first = (second / STEP.as_secs()).saturating_sub(STEPS);
+        while self.hour.front().is_some_and(|(at, _)| *at < first) {
+            self.hour.pop_front();
+        }
+        self.refusals.forget_before(second.saturating_sub(WINDOW.as_secs()), first);
+        self.cache.forget_before(second.saturating_sub(WINDOW.as_secs()));
+        if self.nodes.len() >= tradewind_model::limits::FOLLOWERS {
+            self.nodes.retain(|_, node| now.since(node.heard) < WINDOW);
+        }
+    }
+
+    /// Drops the last summary of a node that has left the fleet. Its requests stay in the sums.
+    pub fn forget(&mut self, node: &NodeId) {
+        self.nodes.remove(node);
+        self.rollouts.forget(node);
+    }
+
+    /// The last summaries of the nodes that still send them.
+    pub fn nodes(&self, now: Moment) -> impl Iterator<Item = (&NodeId, &NodeTraffic)> {
+        self.nodes
+            .iter()
+            .filter(move |(_, node)| now.since(node.heard) < WINDOW.max(node.window * 3))
+    }
+
+    /// The sums over the last whole seconds, at most `WINDOW`, and the time that they cover.
+    pub fn recent(&self, now: Moment) -> (Sums, Duration) {
+        let second = seconds(now);
+        let from = second.saturating_sub(WINDOW.as_secs());
+        let mut sums = Sums::default();
+        // The current second is not over.
+        let covered = self.seconds.iter().filter(|(at, _)| (from..second).contains(at));
+        let first = covered.clone().next().map_or(second, |(at, _)| *at);
+        covered.for_each(|(_, of)| sums.add(of));
+        (sums, Duration::from_secs((second - first).max(1)))
+    }
+
+    /// The rules that were heard of lately.
+    pub fn rules(&self, now: Moment) -> BTreeSet<&RuleId> {
+        let troubled = self.refused(now).map(|(place, _)| &place.rule);
+        let busy = self.seconds.iter().flat_map(|(_, sums)| sums.rules.keys());
+        busy.chain(troubled).chain(self.refusals.sites()).collect()
+    }
+
+    /// The requests of each rule in the last two or three seconds.
+    pub fn latest_rules(&self, now: Moment) -> BTreeMap<&RuleId, Requests> {
+        let from = seconds(now).saturating_sub(2);
+        let mut latest: BTreeMap<&RuleId, Requests> = BTreeMap::new();
+        for (_, sums) in self.seconds.iter().filter(|(at, _)| *at >= from) {
+            for (rule, sums) in &sums.rules {
+                latest.entry(rule).or_default().add(sums.requests);
+            }
+        }
+        latest
+    }
+
+    /// The last hour in steps of `STEP`, the oldest first; none where nothing was heard. The last
+    /// step is the last one that is over.
+    pub fn hour(&self, now: Moment) -> Vec<Option<&Step>> {
+        let end = seconds(now) / STEP.as_secs();
+        let Some((first, _)) = self.hour.front() else { return Vec::new() };
+        let held: BTreeMap<u64, &Step> = self.hour.iter().map(|(at, step)| (*at, step)).collect();
+        let first = (*first).max(end.saturating_sub(STEPS));
+        (first..end).map(|at| held.get(&at).copied()).collect()
+    }
+
+    /// The refusals in the time that `recent` covers.
+    pub fn recent_refusals(&self, now: Moment) -> RefusalSums {
+        let second = seconds(now);
+        self.refusals.sums(second.saturating_sub(WINDOW.as_secs())..second)
+    }
+
+    /// What the caches did in the time that `recent` covers.
+    pub fn recent_cache(&self, now: Moment) -> CacheSums {
+        let second = seconds(now);
+        self.cache.sums(second.saturating_sub(WINDOW.as_secs())..second)
+    }
+
+    /// The refusals and status classes in each step of `hour`.
+    pub fn refusal_hour(&self, now: Moment) -> Vec<Option<&RefusalStep>> {
+        let end = seconds(now) / STEP.as_secs();
+        let first = end - self.hour(now).len() as u64;
+        (first..end).map(|number| self.refusals.step(number)).collect()
+    }
+
+    /// What each rule has served and refused in the last hour.
+    pub fn refusal_history(&self) -> &RefusalHistory {
+        &self.refusal_history
+    }
+}
+
+impl TargetPlace {
+    fn of(rule: &RuleTraffic, target: &TargetTraffic) -> TargetPlace {
+        TargetPlace { rule: rule.rule.clone(), version: rule.version, place: target.place }
+    }
+}
+
+impl Sums {
+    fn add_summary(&mut self, region: &str, summary: &TrafficSummary) {
+        self.requests.add(summary.total);
+        self.latencies += &summary.latencies;
+        let (requests, latencies) = self.regions.entry(region.to_owned()).or_default();
+        requests.add(summary.total);
+        *latencies += &summary.latencies;
+        for rule in &summary.rules {
+            if self.flows.len() >= FLOWS || self.rules.len() >= FLOWS {
+                return;
+            }
+            let sums = self.rules.entry(rule.rule.clone()).or_default();
+            sums.requests.add(rule.requests);
+            if rule.failed_with > 0 {
+                sums.failed_with = rule.failed_with;
+            }
+            for target in &rule.targets {
+                sums.latencies += &target.latencies;
+                if target.attempts.total() > 0 {
+                    let place = (region.to_owned(), TargetPlace::of(rule, target));
+                    let flow = self.flows.entry(place).or_default();
+                    flow.0.add(target.attempts);
+                    flow.1 += &target.latencies;
+                }
+            }
+        }
+    }
+
+    fn add(&mut self, more: &Sums) {
+        self.requests.add(more.requests);
+        self.latencies += &more.latencies;
+        for (region, (requests, latencies)) in &more.regions {
+            let sums = self.regions.entry(region.clone()).or_default();
+            sums.0.add(*requests);
+            sums.1 += latencies;
+        }
+        for (rule, more) in &more.rules {
+            let sums = self.rules.entry(rule.clone()).or_default();
+            sums.requests.add(more.requests);
+            sums.latencies += &more.latencies;
+            if more.failed_with > 0 {
+                sums.failed_with = more.failed_with;
+            }
+        }
+        for (flow, (attempts, latencies)) in &more.flows {
+            let sums = self.flows.entry(flow.clone()).or_default();
+            sums.0.add(*attempts);
+            sums.1 += latencies;
+        }
+    }
+}
+
+fn seconds(now: Moment) -> u64 {
+    now.since(Moment::START).as_secs()
+}
+
+/// The time that rates and latencies cover.
+pub const WINDOW: Duration = Duration::from_secs(10);
+/// One point of the last hour.
+pub const STEP: Duration = Duration::from_secs(10);
+/// Parts of the difference that the usual latency moves by in ten seconds.
+const FALLS: f64 = 0.3;
+const RISES: f64 = 0.01;
+/// A target that answered a node within this time is in use.
+const ANSWERED: Duration = Duration::from_millis(1_250);
+/// Points of the last hour.
+const STEPS: u64 = 360;
+/// Entries kept per second: of 20 regions, 500 rules with two targets each.
+const FLOWS: usize = 20_000;
+
+#[cfg(test)]
+#[path = "../tests/fleet_traffic.rs"]
+mod tests;

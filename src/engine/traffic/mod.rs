@@ -1,0 +1,7 @@
+//! The fleet's traffic, added up from the summaries and usage reports of its nodes.
+
+pub mod cache_figures;
+pub mod fleet_traffic;
+pub mod overview;
+pub mod usage;
+pub mod usage_delay;
