@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use http::Uri;
 use tokio::net::TcpStream;
+use tradewind_model::network::without_brackets;
 use tradewind_node::net::connect::Connector;
 use tradewind_platform::identity::grant::{Grant, cluster_key_of};
 use tradewind_platform::identity::stream;
@@ -89,7 +90,7 @@ async fn personal_token(tokens: &[String], url: &str) -> Result<Option<String>, 
     let host = uri.host().filter(|_| uri.scheme().is_some() && !known.is_empty());
     let Some(host) = host else { return Ok(None) };
     let port = uri.port_u16().unwrap_or(80);
-    let host = host.trim_start_matches('[').trim_end_matches(']');
+    let host = without_brackets(host);
     let Ok(tls) = ControlTls::new(known.iter().map(|(_, grant)| grant.key).collect(), None) else {
         return Ok(None);
     };

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use rand::Rng;
 use tradewind_model::file_text;
+use tradewind_model::hex::hex;
 
 use super::failure::Failure;
 use super::output::say;
@@ -71,7 +72,7 @@ pub(crate) fn create(out: &Path) -> Result<(), Failure> {
     }
     let mut bytes = [0u8; 32];
     rand::rng().fill_bytes(&mut bytes);
-    let token: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let token = hex(&bytes);
     let failed = |error: std::io::Error| {
         Failure::failed(format!("{} cannot be written", out.display())).evidence(error.to_string())
     };

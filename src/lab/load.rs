@@ -9,7 +9,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -22,6 +22,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::task::{JoinSet, yield_now};
 use tokio_rustls::TlsConnector;
+use tradewind_model::lock::Locked;
 use tradewind_platform::http_client::stream::Stream;
 
 /// Why something that is measured, or measures, does not work.
@@ -140,11 +141,11 @@ impl Load {
                 let good = operation.await;
                 let ms = since.elapsed().as_secs_f64() * 1e3;
                 let due = since.duration_since(begun);
-                lock(&noted).push(Sample { due, ms, good });
+                noted.locked().push(Sample { due, ms, good });
             }
         })
         .await;
-        let mut samples = std::mem::take(&mut *lock(&samples));
+        let mut samples = std::mem::take(&mut *samples.locked());
         samples.sort_by_key(|sample| sample.due);
         Outcome { samples, took: begun.elapsed() }
     }
@@ -290,7 +291,7 @@ impl Clients {
         read: impl FnOnce(Answer<'_>) -> T,
     ) -> Result<T, AnyError> {
         let Requests { sent, expected, fresh, tls } = &self.requests;
-        let idle = lock(&self.idle).pop();
+        let idle = self.idle.locked().pop();
         let mut client = idle.unwrap_or_else(|| Client::new(self.at.clone(), tls.clone()));
         // All are sent equally often, neighbours far apart from each other in time: what was asked
         // for just now is of no help to what comes next.
@@ -306,7 +307,7 @@ impl Clients {
             Ok(read(answer))
         };
         if !fresh {
-            lock(&self.idle).push(client);
+            self.idle.locked().push(client);
         }
         result
     }
@@ -316,7 +317,7 @@ impl Clients {
         let mut held = Vec::with_capacity(connections);
         while held.len() < connections {
             self.ask(held.len(), |_| ()).await?;
-            held.extend(lock(&self.idle).pop());
+            held.extend(self.idle.locked().pop());
         }
         Ok(held)
     }
@@ -326,7 +327,7 @@ impl Clients {
         let begun = Instant::now();
         while begun.elapsed() < STARTING {
             if self.ask(0, |_| ()).await.is_ok() {
-                lock(&self.idle).clear();
+                self.idle.locked().clear();
                 return true;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -442,10 +443,6 @@ async fn is_quiet(stream: &mut Box<dyn Stream>) -> bool {
         Poll::Ready(Pin::new(&mut *stream).poll_read(cx, &mut buffer).is_pending())
     })
     .await
-}
-
-fn lock<T>(what: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    what.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// When a client gives up.

@@ -4,16 +4,17 @@
 //! before it has used all of them.
 
 use std::net::{SocketAddr, TcpListener};
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
 
 use tokio::net::TcpStream;
+use tradewind_model::lock::Locked;
 
 use crate::console::failure::Failure;
 
 /// Different ports of this host that are not in use.
 pub(super) fn free_ports<const N: usize>() -> Result<[SocketAddr; N], Failure> {
-    let mut next = NEXT.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut next = NEXT.locked();
     let free: Vec<SocketAddr> = (*next..HIGHEST)
         .chain(LOWEST..*next)
         .map(|port| SocketAddr::from(([127, 0, 0, 1], port)))

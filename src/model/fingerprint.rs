@@ -7,6 +7,8 @@
 
 use std::fmt;
 
+use crate::hex::hex;
+
 /// The sum of a set's elements: 2 KiB, kept locally, never sent.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Lattice(Box<[u16; LANES]>);
@@ -63,13 +65,13 @@ impl fmt::Debug for Lattice {
 
 impl fmt::Display for Fingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|b| write!(f, "{b:02x}"))
+        f.write_str(&hex(&self.0))
     }
 }
 
 impl fmt::Debug for Fingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0[..6].iter().try_for_each(|b| write!(f, "{b:02x}"))
+        f.write_str(&hex(&self.0[..6]))
     }
 }
 

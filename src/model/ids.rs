@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::record_kind::RecordKind;
+use crate::hex::hex;
 
 macro_rules! text_ids {
     ($($(#[$doc:meta])+ $name:ident => $is_valid:expr,)+) => {$(
@@ -122,7 +123,7 @@ impl fmt::Display for PeerAddr {
 impl ClusterId {
     /// The first eight bytes in hexadecimal: enough for people.
     pub fn short(&self) -> String {
-        self.0[..8].iter().map(|b| format!("{b:02x}")).collect()
+        hex(&self.0[..8])
     }
 }
 
@@ -154,7 +155,7 @@ plain_text! {
     Version => |version, f| write!(f, "v{}", version.0),
     Revision => |revision, f| write!(f, "{}", revision.0),
     Epoch => |epoch, f| write!(f, "{}", epoch.0),
-    ClusterId => |id, f| id.0.iter().try_for_each(|b| write!(f, "{b:02x}")),
+    ClusterId => |id, f| f.write_str(&hex(&id.0)),
 }
 
 debug_as_display!(RuleId, NodeId, WriteId, Version, Revision, Epoch, ClusterId, PeerAddr);

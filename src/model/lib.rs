@@ -62,7 +62,9 @@ pub mod relay;
 pub mod required_purges;
 
 pub mod file_text;
+pub mod hex;
 pub mod invisible;
+pub mod lock;
 pub mod plural;
 pub mod words;
 

@@ -12,6 +12,7 @@ use super::moment::{WallTime, millis};
 use super::record::Record;
 pub use super::record_kind::{CERTIFICATE, JOINED, REVOKED};
 use super::record_kind::{RETIRED_KEY, RecordKind};
+use crate::hex::hex;
 
 /// The longest lifetime of a credential, and some days more.
 const MAX_CREDENTIAL_AGE: Duration = Duration::from_secs(400 * 86_400);
@@ -40,7 +41,7 @@ pub fn revocation_of_node(name: &str) -> Option<RuleId> {
 
 /// The id of the record that refuses what a former cluster key signed.
 pub fn retirement_of_key(key: &PublicKey) -> Option<RuleId> {
-    let short: String = key.0[..16].iter().map(|byte| format!("{byte:02x}")).collect();
+    let short = hex(&key.0[..16]);
     RuleId::parse(&format!("{RETIRED_KEY}{short}"))
 }
 

@@ -125,6 +125,11 @@ pub fn is_private(address: IpAddr) -> bool {
     }
 }
 
+/// The host of a URL without the brackets of an IPv6 address.
+pub fn without_brackets(host: &str) -> &str {
+    host.trim_start_matches('[').trim_end_matches(']')
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -140,11 +140,7 @@ impl RuleChange {
 
 /// A host pattern as rules have it, for messages.
 pub fn host_text(pattern: Option<&HostPattern>) -> String {
-    match pattern {
-        None => "every host".to_owned(),
-        Some(HostPattern::Exact(name)) => name.clone(),
-        Some(HostPattern::Suffix(suffix)) => format!("*.{suffix}"),
-    }
+    pattern.map_or_else(|| "every host".to_owned(), HostPattern::text)
 }
 
 /// Whether earlier releases compare the claim of this name differently. The dots in a URL, such as

@@ -68,6 +68,17 @@ pub enum HostPattern {
     Suffix(String),
 }
 
+impl HostPattern {
+    /// The pattern as a rule writes it, such as `*.shop.example`.
+    #[doc(hidden)]
+    pub fn text(&self) -> String {
+        match self {
+            HostPattern::Exact(name) => name.clone(),
+            HostPattern::Suffix(suffix) => format!("*.{suffix}"),
+        }
+    }
+}
+
 /// One way to match: everything given must hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Alternative {

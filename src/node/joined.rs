@@ -6,7 +6,7 @@
 //! them. `joining` decides when a node joins and renews; nothing here uses the network.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use rcgen::{KeyPair, PublicKeyData};
 use rustls::pki_types::CertificateDer;
@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tradewind_model::group::GroupMembership;
 use tradewind_model::key::PublicKey;
+use tradewind_model::lock::Locked;
 use tradewind_model::marks::retirement_of_key;
 use tradewind_model::trust::keys_since;
 use tradewind_platform::identity::name::Identity;
@@ -297,7 +298,7 @@ impl Joined {
     }
 
     fn current(&self) -> MutexGuard<'_, Current> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+        self.current.locked()
     }
 }
 

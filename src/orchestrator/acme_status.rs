@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use tradewind_model::certificate::AcmeAccount;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 
 use super::acme_settings::AcmeSettings;
@@ -54,10 +55,10 @@ impl AcmeStatus {
 
     /// Why the account has not moved to another CA or to a new key yet.
     pub(crate) fn account_failure(&self) -> MutexGuard<'_, Option<String>> {
-        self.account_failure.lock().unwrap_or_else(PoisonError::into_inner)
+        self.account_failure.locked()
     }
 
     pub(crate) fn skipped_hosts(&self) -> MutexGuard<'_, BTreeMap<String, SkippedHost>> {
-        self.skipped_hosts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.skipped_hosts.locked()
     }
 }

@@ -16,6 +16,7 @@ use tradewind_model::key::{PrivateKey, PublicKey};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::marks::retirement_of_key;
 use tradewind_model::moment::{WallTime, millis};
+use tradewind_model::network::without_brackets;
 use tradewind_model::trust::Trust;
 use tradewind_platform::identity::authority::{Authority, SKEW, Voucher};
 use tradewind_platform::identity::grant::Grant;
@@ -92,7 +93,7 @@ fn own(
 ) -> io::Result<tradewind_platform::identity::tls::Credentials> {
     let host = advertised.rsplit_once(':').map_or(advertised, |(host, _)| host);
     let identity = identity(cluster, Role::Orchestrator, "orchestrator", issued);
-    let host = host.trim_start_matches('[').trim_end_matches(']');
+    let host = without_brackets(host);
     let names = [host.to_owned(), "localhost".to_owned(), "127.0.0.1".to_owned()];
     authority.credentials(&identity, &names, OWN_CERTIFICATE).map_err(io::Error::other)
 }

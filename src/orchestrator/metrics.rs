@@ -1,8 +1,9 @@
 //! What an orchestrator counts. `http/metrics.rs` writes these numbers and those of its state.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
+use tradewind_model::lock::Locked;
 use tradewind_platform::telemetry::histogram::{Count, FROM_A_MILLISECOND, Histogram};
 
 /// What is counted; the driver alone writes the counters.
@@ -29,6 +30,6 @@ impl Metrics {
 
     /// A node reported a commit this long after it was made.
     pub(crate) fn observe_propagation(&self, took: Duration) {
-        self.propagation.lock().unwrap_or_else(PoisonError::into_inner).observe(took);
+        self.propagation.locked().observe(took);
     }
 }

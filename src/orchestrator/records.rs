@@ -1,11 +1,12 @@
 //! The records of the ledger as services see them: the newest commit, its indexes and its history,
 //! and the queue of the driver, which alone changes them.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::{mpsc, oneshot};
 use tradewind_engine::commits::write::{Answer, Write};
 use tradewind_engine::problems::readiness::DrainedRegion;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_platform::telemetry::clock::Clock;
 
@@ -64,11 +65,11 @@ impl Records {
 
     /// Why the store takes no writes now, if so.
     pub(crate) fn trouble(&self) -> Option<String> {
-        self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.trouble.locked().clone()
     }
 
     pub(crate) fn set_trouble(&self, trouble: Option<String>) {
-        *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
+        *self.trouble.locked() = trouble;
     }
 
     /// The commits of the last hour, newest first.

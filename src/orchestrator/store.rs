@@ -15,7 +15,7 @@ pub(super) mod recent_changes;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use error::StoreError;
 use history::{HISTORY, read_filed};
@@ -37,6 +37,7 @@ use tradewind_model::ids::{NodeId, WriteId};
 use tradewind_model::key::PublicKey;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::limits;
+use tradewind_model::lock::Locked;
 use tradewind_model::record::Record;
 use tradewind_model::trust::Trust;
 use tradewind_platform::storage::creation::open_or_create;
@@ -177,7 +178,7 @@ impl Store {
     /// Opens the file again after it failed, and reads what it holds.
     pub(crate) fn reopen(&self, keys: &ClusterKeys) -> Result<Held, StoreError> {
         self.check_place(keys)?;
-        let mut database = self.database.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut database = self.database.locked();
         // Two at once cannot be open.
         drop(database.take());
         *database = Some(Arc::new(open_database(&self.path)?));
@@ -238,11 +239,11 @@ impl Store {
 
     /// Lets go of the directory; every later call fails.
     pub(crate) fn close(&self) {
-        drop(self.database.lock().unwrap_or_else(PoisonError::into_inner).take());
+        drop(self.database.locked().take());
     }
 
     pub(crate) fn database(&self) -> Result<Arc<Database>, StoreError> {
-        let database = self.database.lock().unwrap_or_else(PoisonError::into_inner);
+        let database = self.database.locked();
         database.clone().ok_or(StoreError::Closed)
     }
 

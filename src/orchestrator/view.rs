@@ -4,7 +4,7 @@
 //! the newest beacon. There is no queue per follower: a cursor and this are all it takes.
 //! Invariant: the frames follow each other and end at the ledger's position, or there are none.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -19,6 +19,7 @@ use tradewind_model::exchange::FromOrchestrator;
 use tradewind_model::head::{Beacon, Position, SignedHead};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 
 /// One state of the orchestrator.
@@ -95,9 +96,9 @@ impl View {
         };
         let from = self.ledger.position();
         if next.ledger.position() == from {
-            let joined = self.joined.lock().unwrap_or_else(PoisonError::into_inner);
+            let joined = self.joined.locked();
             next.joined = Mutex::new(joined.clone());
-            let large = self.large.lock().unwrap_or_else(PoisonError::into_inner);
+            let large = self.large.locked();
             next.large = Mutex::new(large.clone());
             return (next, 0);
         }
@@ -139,7 +140,7 @@ impl View {
         {
             return Next::Frame(frame.1.clone());
         }
-        let mut joined = self.joined.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut joined = self.joined.locked();
         if let Some(frame) = joined.iter().find(|frame| frame.from == cursor) {
             return Next::Frame(frame.clone());
         }
@@ -160,7 +161,7 @@ impl View {
     /// Encodes a large delta, or takes what another follower is sent. Others wait meanwhile, as they
     /// need the same.
     fn large(&self, cursor: Option<Position>, delta: &Delta) -> Arc<Frame> {
-        let mut large = self.large.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut large = self.large.locked();
         let mut sent = large.iter().filter_map(Weak::upgrade);
         if let Some(frame) = sent.find(|frame| frame.from == cursor) {
             return frame;

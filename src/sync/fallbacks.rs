@@ -11,6 +11,7 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use tradewind_model::ids::RuleId;
+use tradewind_model::network::without_brackets;
 use tradewind_model::pool::PoolName;
 use tradewind_model::rule::{Action, Filter, HostPattern, Rule};
 use tradewind_platform::identity::hosts::{covers, overlap};
@@ -276,7 +277,7 @@ pub(super) fn without_addresses(id: &RuleId, pool: &Bytes) -> Option<ParsedRule>
     let has_name = |target: &Value| {
         let url = target["url"].as_str().and_then(|url| url.parse::<http::Uri>().ok());
         let host = url.as_ref().and_then(http::Uri::host);
-        host.is_some_and(|host| host.trim_matches(['[', ']']).parse::<IpAddr>().is_err())
+        host.is_some_and(|host| without_brackets(host).parse::<IpAddr>().is_err())
     };
     edited(id, pool, |data| {
         if let Some(Value::Array(targets)) = data.get_mut("targets") {

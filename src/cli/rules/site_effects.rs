@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 use tradewind_control::wire::rules::scope::{rule_scope, site_scope};
 use tradewind_engine::protection::scope::{Scope, SiteIndex};
 use tradewind_model::ids::RuleId;
-use tradewind_model::outline::host_text;
 use tradewind_model::plural::plural;
 use tradewind_rules::wire::protection::is_site;
 
@@ -130,7 +129,7 @@ fn effects(ids: &[&RuleId], rules: &BTreeMap<&RuleId, &Bytes>) -> BTreeMap<RuleI
     let scopes: Vec<(&RuleId, Scope)> =
         rules.iter().filter_map(|(id, data)| Some((*id, rule_scope(data)?))).collect();
     let effect = |site: &Scope| Effect {
-        hosts: site.hosts.iter().map(|host| host_text(Some(host))).collect(),
+        hosts: site.hosts.iter().map(|host| host.text()).collect(),
         rules: Vec::new(),
         rules_total: scopes.len(),
     };
@@ -149,7 +148,7 @@ fn effects(ids: &[&RuleId], rules: &BTreeMap<&RuleId, &Bytes>) -> BTreeMap<RuleI
 
 /// `sync` stores its markers as sites for a host that no client requests.
 fn is_marker(site: &Scope) -> bool {
-    site.hosts.first().is_some_and(|host| host_text(Some(host)).ends_with(".owner.invalid"))
+    site.hosts.first().is_some_and(|host| host.text().ends_with(".owner.invalid"))
 }
 
 fn first_few(names: &[String]) -> String {

@@ -75,12 +75,8 @@ fn hosts(rule: &Rule) -> Vec<(String, String)> {
     if rule.hosts.is_empty() {
         return vec![("any host".to_owned(), String::new())];
     }
-    let host = |pattern: &HostPattern| match pattern {
-        HostPattern::Exact(name) => (name.clone(), name.clone()),
-        // No site names a host of this name, so that only those for all of them are found.
-        HostPattern::Suffix(suffix) => (format!("*.{suffix}"), format!("*.{suffix}")),
-    };
-    rule.hosts.iter().map(host).collect()
+    // No site names a host `*.SUFFIX`, so that name finds only the sites for all of its hosts.
+    rule.hosts.iter().map(|pattern| (pattern.text(), pattern.text())).collect()
 }
 
 /// The sites of a host. Of several with the same pattern, the oldest applies as a whole, and the

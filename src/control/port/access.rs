@@ -12,6 +12,7 @@ use http::header::{
 use http::{Method, Request, StatusCode, Version};
 use http_body::Body;
 use tradewind_model::ids::PeerAddr;
+use tradewind_model::network::without_brackets;
 use tradewind_platform::identity::tls::Peer;
 
 use super::caller::{Caller, Right, required};
@@ -335,7 +336,7 @@ fn is_own(host: &str, names: &[String]) -> bool {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => host,
     };
-    let literal = name.trim_start_matches('[').trim_end_matches(']');
+    let literal = without_brackets(name);
     literal.parse::<IpAddr>().is_ok()
         || name.eq_ignore_ascii_case("localhost")
         || names.iter().any(|own| own.eq_ignore_ascii_case(name))

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use axum::Router;
@@ -16,6 +16,7 @@ use hyper_util::server::conn::auto;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tower::ServiceExt;
+use tradewind_model::lock::Locked;
 use tradewind_platform::identity::stream;
 use tradewind_platform::identity::tls::ControlTls;
 use tradewind_platform::net::stall::WriteTimeout;
@@ -231,7 +232,7 @@ impl ConnectionLimiter {
         }
         let permit = self.room.clone().try_acquire_owned();
         let permit = permit.map_err(|_| "connections to this port")?;
-        let mut sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sources = self.sources.locked();
         if sources.get(&source).is_some_and(|held| *held >= self.per_source) {
             return Err("connections from one address without credentials");
         }
@@ -246,9 +247,9 @@ impl ConnectionPermit {
     /// Somebody with credentials is there, who no longer counts towards the limit of its address:
     /// thousands of nodes may share one behind NAT.
     pub fn proved(&self) {
-        let source = self.source.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let source = self.source.locked().take();
         let Some(source) = source else { return };
-        let mut sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sources = self.sources.locked();
         if let Some(held) = sources.get_mut(&source) {
             *held -= 1;
             if *held == 0 {

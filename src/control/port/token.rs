@@ -3,13 +3,14 @@
 //! Invariant: comparing takes the same time whatever is offered, and no message shows a token.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use http::HeaderMap;
 use tradewind_model::expiry::Expiry;
 use tradewind_model::ids::{ClusterId, RuleId};
 use tradewind_model::key::PublicKey;
+use tradewind_model::lock::Locked;
 use tradewind_model::marks::retirement_of_key;
 use tradewind_model::moment::WallTime;
 use tradewind_platform::identity::grant::{BadToken, Grant, REVOKED_CERTIFICATE};
@@ -230,7 +231,7 @@ impl Token {
     /// Logs that a call was refused; at most once a minute.
     pub fn log_refusal(&self, from: Option<SocketAddr>) {
         let now = Instant::now();
-        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refused = self.refused.locked();
         refused.last = Some((now, from));
         if refused.logged.is_some_and(|last| now - last < LOG_INTERVAL) {
             return;
@@ -249,7 +250,7 @@ impl Token {
 impl Token {
     /// Where the last call without the token came from, if there was one within a minute.
     pub fn refused_lately(&self) -> Option<Option<IpAddr>> {
-        let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let refused = self.refused.locked();
         let (at, from) = refused.last?;
         (at.elapsed() < LOG_INTERVAL).then(|| from.map(|from| from.ip().to_canonical()))
     }

@@ -4,11 +4,12 @@
 //! Tokens are not stored, so only those are known that somebody has sent since the start.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use tradewind_model::expiry::{Expiry, is_ending};
 use tradewind_model::key::PublicKey;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_platform::identity::grant::Grant;
 use tradewind_platform::identity::name::Role;
@@ -77,7 +78,7 @@ impl TokensInUse {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, InUse>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }
 

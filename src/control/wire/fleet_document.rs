@@ -361,7 +361,7 @@ fn rules(facts: &FleetFacts<'_>, targets: &Targets<'_>, seconds: f64) -> Vec<Val
         for (name, value) in [
             ("id", json!(id.to_string())),
             ("version", json!(version.get())),
-            ("hosts", rule.hosts.iter().take(NAMES).map(host).collect()),
+            ("hosts", rule.hosts.iter().take(NAMES).map(HostPattern::text).collect()),
             ("paths", rule.alternatives.iter().filter_map(path).take(NAMES).collect()),
             ("action", json!(action(rule))),
             ("targets", used.take(NAMES).collect()),
@@ -409,13 +409,6 @@ fn canary(id: &RuleId, rule: &Rule, overview: &Overview, targets: &Targets<'_>) 
         label["target"] = targets.places.get(address).copied().into();
     }
     Some(label)
-}
-
-fn host(pattern: &HostPattern) -> String {
-    match pattern {
-        HostPattern::Exact(name) => name.clone(),
-        HostPattern::Suffix(suffix) => format!("*.{suffix}"),
-    }
 }
 
 /// `POST /api`, `= /exact`, `~ regex`, with the headers and the scheme that it needs; none where all

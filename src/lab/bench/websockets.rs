@@ -5,7 +5,7 @@
 //! same bytes. No proxy looks into them.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use http::{Request, StatusCode};
@@ -17,6 +17,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tradewind_control::port::background;
+use tradewind_model::lock::Locked;
 use tradewind_platform::http_client::stream::Stream;
 
 use crate::lab::load::{AnyError, PATIENCE, connect, read_head};
@@ -146,7 +147,7 @@ impl HeldWebSockets {
                         return;
                     }
                     let ms = begun.elapsed().as_secs_f64() * 1e3;
-                    times.lock().unwrap_or_else(PoisonError::into_inner).push(ms);
+                    times.locked().push(ms);
                     tokio::time::sleep(EVERY).await;
                 }
             });
@@ -178,7 +179,7 @@ impl HeldWebSockets {
 
     /// Milliseconds, sorted, of those that talk all the time, since this was asked last.
     pub(super) fn times(&self) -> Vec<f64> {
-        let mut times = self.times.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut times = self.times.locked();
         let mut times = std::mem::take(&mut *times);
         times.sort_by(f64::total_cmp);
         times

@@ -6,10 +6,11 @@
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tradewind_control::port::background;
+use tradewind_model::lock::Locked;
 
 use super::load::{self, Tally};
 use super::target::TARGET_HEADER;
@@ -68,7 +69,7 @@ impl Clients {
     async fn send(self: Arc<Clients>) -> (Arc<Tally>, Result<String, AnyError>) {
         let (place, mut client) = self.connection().await;
         let answered = target_of_response(&mut client).await;
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner).push((place, client));
+        self.idle.locked().push((place, client));
         (self.nearest[place].tally.clone(), answered)
     }
 
@@ -77,7 +78,7 @@ impl Clients {
         // If no node is ready, DNS answers as if all were.
         let resolved = self.nearest.iter().position(|it| it.is_ready.load(Relaxed)).unwrap_or(0);
         loop {
-            let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
+            let idle = self.idle.locked().pop();
             let Some((place, mut client)) = idle else { break };
             // Nothing ends the connections to a farther node, so the demo drops them when a nearer
             // one is back.

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use tradewind_control::port::background;
+use tradewind_model::lock::Locked;
 use tradewind_platform::telemetry::logs;
 
 use super::target::TARGET_HEADER;
@@ -47,7 +48,7 @@ impl Tally {
             self.why.get_or_init(|| format!("{why} after {took:.1?}"));
         }
         let at = Instant::now();
-        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.recent.locked();
         recent.push_back(Sample { at, took, target: answered.ok() });
         while recent.front().is_some_and(|old| at.duration_since(old.at) > WINDOW) {
             recent.pop_front();
@@ -60,7 +61,7 @@ impl Tally {
     }
 
     pub(super) fn recent(&self) -> Recent {
-        let recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent = self.recent.locked();
         let fresh = || recent.iter().filter(|sample| sample.at.elapsed() <= WINDOW);
         let mut times: Vec<Duration> = fresh().map(|sample| sample.took).collect();
         times.sort();

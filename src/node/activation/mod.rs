@@ -22,12 +22,13 @@ use tokio::sync::watch;
 use tradewind_engine::port::{Changed, Input};
 use tradewind_model::head::Position;
 use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::lock::Locked;
 use tradewind_model::rule_set::RuleSet;
 use tradewind_platform::telemetry::histogram::{FROM_50_MICROSECONDS, Histogram};
 use tradewind_proxy::routes::table::RoutesState;
 use tradewind_rules::wire::document::has_expressions;
 pub(crate) use worker::{Activated, LocalNode};
-use worker::{RuleStates, Worker, lock};
+use worker::{RuleStates, Worker};
 
 use super::disk::Disk;
 
@@ -93,7 +94,7 @@ impl Activator {
         std::thread::Builder::new().name("activation".to_string()).spawn(move || {
             while let Some(batch) = next_batch(&waiting) {
                 if let Some((set, changed)) = batch.rules {
-                    let result = lock(&shared).activate(&set, changed, batch.submissions);
+                    let result = shared.locked().activate(&set, changed, batch.submissions);
                     activated(result);
                 }
                 for done in batch.done {
@@ -109,9 +110,9 @@ impl Activator {
     /// which reports the result later. The driver must pass that one to `acknowledge`.
     pub(crate) fn activate(&self, set: &RuleSet, changed: Changed) -> Option<Activated> {
         if self.in_progress.load(Ordering::Acquire) == 0 && is_small(set, &changed) {
-            let mut worker = lock(&self.worker);
+            let mut worker = self.worker.locked();
             // Trying refused rules again may take long, and so may a pool that many rules use.
-            if worker.refused.is_empty() && !lock(&worker.routes).has_pool_users() {
+            if worker.refused.is_empty() && !worker.routes.locked().has_pool_users() {
                 return Some(worker.activate(set, changed, 0));
             }
         }
@@ -147,7 +148,7 @@ impl Activator {
 
     /// The state of a rule at this node.
     pub(crate) fn rule_state(&self, id: &RuleId) -> RuleState {
-        let states = lock(&self.states);
+        let states = self.states.locked();
         if let Some(rejected) = states.rejected.get(id) {
             RuleState::Rejected(rejected.why.clone())
         } else if states.active.contains(id) {
@@ -161,13 +162,13 @@ impl Activator {
 
     /// The rules in a rollout.
     pub(crate) fn staged(&self) -> Vec<(RuleId, Staged)> {
-        let states = lock(&self.states);
+        let states = self.states.locked();
         states.staged.iter().map(|(id, staged)| (id.clone(), staged.clone())).collect()
     }
 
     /// The numbers of active rules, rules for other nodes, and rejected rules.
     pub(crate) fn counts(&self) -> (usize, usize, usize) {
-        let states = lock(&self.states);
+        let states = self.states.locked();
         (states.active.len(), states.elsewhere.len(), states.rejected.len())
     }
 }

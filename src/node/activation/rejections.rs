@@ -9,6 +9,7 @@ use bytes::Bytes;
 use tradewind_engine::protection::host_index::HostIndex;
 use tradewind_engine::protection::warnings::{Compared, lost_protection};
 use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::lock::Locked;
 use tradewind_model::outline::{Outline, OutlineReader, RuleChange};
 use tradewind_model::rule::NodeSelector;
 use tradewind_model::rule_set::{RuleSet, Serving};
@@ -16,7 +17,7 @@ use tradewind_proxy::routes::protection::RejectedVersion;
 use tradewind_rules::wire::pools::is_pool;
 use tradewind_rules::wire::protection::StoredRules;
 
-use super::worker::{Worker, lock, refused_hosts};
+use super::worker::{Worker, refused_hosts};
 
 /// The rules of one activation as they were before it.
 pub(super) struct Before(BTreeMap<RuleId, Earlier>);
@@ -36,7 +37,7 @@ impl Before {
 impl Worker {
     /// Notes the state of rules that are about to be activated.
     pub(super) fn before(&self, ids: &BTreeSet<RuleId>) -> Before {
-        let states = lock(&self.states);
+        let states = self.states.locked();
         let earlier = |id: &RuleId| Earlier {
             active: self.active.get(id).map(|serving| serving.data.clone()),
             rejected: states.rejected.get(id).map(|rejected| rejected.version),
@@ -50,7 +51,7 @@ impl Worker {
         self.exposed.retain(|id| rejected.contains_key(id));
         let exposed = self.newly_exposed(&rejected, before);
         self.exposed.extend(exposed.iter().cloned());
-        let mut routes = lock(&self.routes);
+        let mut routes = self.routes.locked();
         let unchanged = exposed.iter().filter(|id| !before.0.contains_key(*id));
         for id in before.0.keys().chain(unchanged) {
             let Some(serving) = rejected.get(id) else {
@@ -84,7 +85,7 @@ impl Worker {
     }
 
     fn rejected_versions(&self, set: &RuleSet) -> BTreeMap<RuleId, Serving> {
-        let states = lock(&self.states);
+        let states = self.states.locked();
         states.rejected.keys().filter_map(|id| Some((id.clone(), set.serving(id)?))).collect()
     }
 

@@ -7,17 +7,18 @@ use std::panic::catch_unwind;
 
 use bytes::Bytes;
 use tradewind_model::ids::RuleId;
+use tradewind_model::lock::Locked;
 use tradewind_model::rule::{Action, Rule, Target};
 use tradewind_model::rule_set::{RuleSet, Serving};
 use tradewind_rules::wire::document::decode_rule_data;
 use tradewind_rules::wire::rollout_proto;
 
-use super::worker::{LocalNode, Worker, lock, refused_hosts};
+use super::worker::{LocalNode, Worker, refused_hosts};
 
 impl Worker {
     /// Updates what this node serves as a relay, after these rules were activated.
     pub(super) fn update_relayed<'a>(&self, set: &RuleSet, ids: impl Iterator<Item = &'a RuleId>) {
-        if lock(&self.routes).relay_routes().is_none() {
+        if self.routes.locked().relay_routes().is_none() {
             return;
         }
         for id in ids {
@@ -25,7 +26,7 @@ impl Worker {
             let versions = serving.iter().flat_map(|serving| self.other_versions(set, serving));
             let rules: Vec<Rule> = versions.filter_map(|data| self.node.relayed(&data)).collect();
             let version = serving.and_then(|serving| serving.version);
-            lock(&self.routes).set_other_versions(id, version, &rules);
+            self.routes.locked().set_other_versions(id, version, &rules);
         }
     }
 

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use tradewind_engine::port::Changed;
 use tradewind_model::follow::RejectedRule;
 use tradewind_model::head::Position;
 use tradewind_model::ids::{NodeId, RuleId, Version};
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::{Action, Rule, TargetAddress};
 use tradewind_model::rule_set::{RuleSet, Serving};
@@ -99,14 +100,14 @@ impl Worker {
         let mut ids: BTreeSet<RuleId> = match changed {
             Changed::Rules(ids) => ids.into_iter().collect(),
             Changed::Everything => {
-                let states = lock(&self.states);
+                let states = self.states.locked();
                 let known = self.active.keys().chain(states.rejected.keys());
                 set.ids().into_iter().chain(known.chain(&states.elsewhere).cloned()).collect()
             }
         };
         // The rules of a former cluster serve until this one has any, and so do its cookies.
         let ledger = set.former.as_ref().or(set.ledger.as_ref());
-        lock(&self.routes).set_cluster(ledger.map(|ledger| ledger.head().cluster));
+        self.routes.locked().set_cluster(ledger.map(|ledger| ledger.head().cluster));
         ids.extend(self.refused.drain(..self.refused.len().min(RETRIED)));
         let before = self.before(&ids);
         let mut changes = Vec::new();
@@ -117,7 +118,7 @@ impl Worker {
                 // The active version is the newest again, for example after an overlay was
                 // rejected.
                 Some(serving) if self.active.get(&id) == Some(&serving) => {
-                    if !lock(&self.states).staged.get(&id).is_some_and(|staged| staged.failed) {
+                    if !self.states.locked().staged.get(&id).is_some_and(|staged| staged.failed) {
                         self.clear_rejection(&id);
                     }
                 }
@@ -128,7 +129,7 @@ impl Worker {
                     }
                     Ok(Chosen { rule: None, stage }) => {
                         changes.extend(self.remove(&id));
-                        lock(&self.states).elsewhere.insert(id);
+                        self.states.locked().elsewhere.insert(id);
                         self.note_failure(&serving, stage.and_then(|stage| stage.failed));
                     }
                     Err(why) => changes.extend(self.reject(&serving, why)),
@@ -138,7 +139,7 @@ impl Worker {
         self.apply(changes, accepted);
         self.update_relayed(set, before.ids());
         self.publish(set, &before);
-        lock(&self.states).rejected.values().cloned().collect()
+        self.states.locked().rejected.values().cloned().collect()
     }
 
     /// Changes the next route table. `accepted` are the rules that become active unless the table
@@ -147,7 +148,7 @@ impl Worker {
         let in_stages = accepted.iter().filter(|(_, (_, stage))| stage.is_some());
         let in_stages: Vec<RuleId> = in_stages.map(|(id, _)| id.clone()).collect();
         let (refused, mut figures) = {
-            let mut routes = lock(&self.routes);
+            let mut routes = self.routes.locked();
             let before: Vec<Figures> = in_stages.iter().map(|id| routes.figures(id)).collect();
             let refused = routes.apply(changes);
             // Nobody uses the new routes yet: the figures of this stage begin here.
@@ -166,7 +167,7 @@ impl Worker {
                 }
                 None => {
                     self.active.remove(&id);
-                    lock(&self.states).active.remove(&id);
+                    self.states.locked().active.remove(&id);
                 }
             }
         }
@@ -183,7 +184,7 @@ impl Worker {
 
     /// Keeps where the figures of a rule in a rollout begin; those from before it stay the same.
     fn set_staged(&self, serving: &Serving, stage: Option<(Side, (Figures, Figures))>) {
-        let mut states = lock(&self.states);
+        let mut states = self.states.locked();
         let known = states.staged.remove(&serving.id);
         let (Some((side, (before, from))), Some(version)) = (stage, serving.version) else {
             return;
@@ -202,12 +203,12 @@ impl Worker {
         tracing::warn!(rule = %id, %version, %why, "cannot use the new version of a rollout");
         let why = format!("the new version of its rollout: {why}");
         let rejected = RejectedRule { id: id.clone(), version, why };
-        lock(&self.states).rejected.insert(id, rejected);
+        self.states.locked().rejected.insert(id, rejected);
     }
 
     fn set_active(&mut self, serving: Serving) {
         let id = serving.id.clone();
-        let mut states = lock(&self.states);
+        let mut states = self.states.locked();
         states.active.insert(id.clone());
         states.elsewhere.remove(&id);
         drop(states);
@@ -217,7 +218,7 @@ impl Worker {
 
     /// Removes the record of a rejection, and the version stored as its fallback.
     fn clear_rejection(&mut self, id: &RuleId) {
-        let was_rejected = lock(&self.states).rejected.remove(id).is_some();
+        let was_rejected = self.states.locked().rejected.remove(id).is_some();
         // Remove a fallback without a rejection, too: a later rejection would activate it.
         let was_kept = self.fallback.remove(id).is_some();
         if was_rejected || was_kept {
@@ -227,7 +228,7 @@ impl Worker {
 
     fn remove(&mut self, id: &RuleId) -> Vec<RouteChange> {
         self.active.remove(id);
-        let mut states = lock(&self.states);
+        let mut states = self.states.locked();
         states.active.remove(id);
         states.elsewhere.remove(id);
         states.staged.remove(id);
@@ -242,7 +243,7 @@ impl Worker {
         let id = &serving.id;
         let version = serving.version.unwrap_or(Version::FIRST);
         let rejected = RejectedRule { id: id.clone(), version, why };
-        let before = lock(&self.states).rejected.insert(id.clone(), rejected.clone());
+        let before = self.states.locked().rejected.insert(id.clone(), rejected.clone());
         if before.as_ref() == Some(&rejected) {
             return Vec::new();
         }
@@ -261,7 +262,7 @@ impl Worker {
         let stored = Serving { version: Some(version), data, overlay: false, ..serving.clone() };
         match self.node.choose(&stored.data) {
             Ok(Chosen { rule: Some(rule), .. }) => {
-                lock(&self.states).active.insert(id.clone());
+                self.states.locked().active.insert(id.clone());
                 let change = change(&stored, rule);
                 self.active.insert(id.clone(), stored);
                 vec![change]
@@ -350,10 +351,6 @@ fn change(serving: &Serving, rule: Arc<Rule>) -> RouteChange {
         rule: Some(rule),
         created: serving.created,
     }
-}
-
-pub(super) fn lock<T>(what: &Mutex<T>) -> MutexGuard<'_, T> {
-    what.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Refused rules that are tried again with each change.

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -18,6 +18,7 @@ use tradewind_model::certificate::{CertificateRecord, FleetCertificate, SealingK
 use tradewind_model::head::Position;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::Ledger;
+use tradewind_model::lock::Locked;
 use tradewind_platform::identity::sealing::{KeyRing, SealingKey};
 use tradewind_platform::tls::on_demand::Demand;
 use tradewind_platform::tls::store::{Certificate, Certificates};
@@ -85,7 +86,7 @@ impl SealingKeys {
     }
 
     fn lock(&self) -> MutexGuard<'_, KeyRing> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }
 

@@ -16,7 +16,7 @@ mod writer;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -27,6 +27,7 @@ use tradewind_engine::config::StoredState;
 use tradewind_engine::port::Ticket;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::key::PrivateKey;
+use tradewind_model::lock::Locked;
 use tradewind_model::overrides::Override;
 use tradewind_platform::storage::format::NewerFormat;
 use tradewind_platform::storage::private_file;
@@ -143,7 +144,7 @@ impl Disk {
     }
 
     fn add(&self, request: impl FnOnce(&mut Pending)) {
-        request(&mut self.pending.lock().unwrap_or_else(PoisonError::into_inner));
+        request(&mut self.pending.locked());
         // A full channel means that the thread is awake already; a closed one, that the node ends.
         let _ = self.wake.try_send(());
     }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use tradewind_engine::config::StoredState;
 use tradewind_engine::port::Ticket;
 use tradewind_model::delta::Changes;
 use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::lock::Locked;
 use tradewind_model::overrides::{Override, OverrideSet};
 use tradewind_platform::storage::format::{FORMAT_NAME, META};
 
@@ -84,8 +85,7 @@ impl Writer {
             if abandoned {
                 return;
             }
-            let mut pending =
-                std::mem::take(&mut *requests.lock().unwrap_or_else(PoisonError::into_inner));
+            let mut pending = std::mem::take(&mut *requests.locked());
             self.state = pending.state.take().or(self.state.take());
             self.fallbacks.append(&mut pending.fallbacks);
             let ending = pending.end.is_some();

@@ -1,7 +1,8 @@
 //! The token of a node that has no certificate yet. An operator may replace its file meanwhile.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
+use tradewind_model::lock::Locked;
 use tradewind_platform::identity::name::Identity;
 
 use crate::join_token::{SignedToken, TokenSource};
@@ -24,7 +25,7 @@ impl CurrentToken {
     /// Reads the source again. Gives the previous token while the file is missing or half written, or
     /// if it has a token that would give the node another name or region.
     pub(super) fn read(&self) -> SignedToken {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.locked();
         if let Some(source) = &self.source
             && source.text().is_ok_and(|text| text != last.text)
             && let Ok(token) = source.read()

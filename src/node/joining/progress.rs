@@ -1,7 +1,9 @@
 //! Why a node has no certificate yet, in words for its log and its health checks.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use tradewind_model::lock::Locked;
 
 /// How many different reasons of seeds get a warning of their own.
 const MAX_LOGGED_REASONS: usize = 32;
@@ -55,7 +57,7 @@ impl Progress {
     }
 
     fn lock(&self) -> MutexGuard<'_, Attempts> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }
 

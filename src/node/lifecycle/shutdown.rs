@@ -3,7 +3,7 @@
 use std::io;
 use std::net::TcpListener;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -11,6 +11,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tradewind_engine::port::Input;
+use tradewind_model::lock::Locked;
 use tradewind_platform::net::sockets::Datagrams;
 use tradewind_proxy::listener::quic::sockets::RunningSockets;
 use tradewind_proxy::listener::threads::{DrainCause, ProxyHandle};
@@ -64,7 +65,7 @@ impl Node {
                 // After a hand-over, the other process answers the readiness probes.
                 _ = over.wait_for(|over| *over) => {}
             }
-            let proxy = proxy.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let proxy = proxy.locked().take();
             if let Some(proxy) = proxy {
                 let cause =
                     if *over.borrow() { DrainCause::HandOver } else { DrainCause::Shutdown };
@@ -142,12 +143,12 @@ impl HandedOver<'_> {
     }
 
     fn http3(&self) -> io::Result<Option<Datagrams>> {
-        let proxy = self.proxy.lock().unwrap_or_else(PoisonError::into_inner);
+        let proxy = self.proxy.locked();
         proxy.as_ref().and_then(ProxyHandle::http3).map(RunningSockets::pass_on).transpose()
     }
 
     fn sockets(&self) -> io::Result<Vec<TcpListener>> {
-        let proxy = self.proxy.lock().unwrap_or_else(PoisonError::into_inner);
+        let proxy = self.proxy.locked();
         let traffic = proxy.iter().flat_map(ProxyHandle::sockets);
         traffic.chain([&self.peer_socket]).map(TcpListener::try_clone).collect()
     }

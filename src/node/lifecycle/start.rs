@@ -5,8 +5,8 @@
 //! up to a limit, for the password files, keys and first health checks of those rules.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -18,6 +18,7 @@ use tradewind_engine::config::{EngineConfig, StoredState, Topology};
 use tradewind_engine::port::Input;
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::key::PrivateKey;
+use tradewind_model::lock::Locked;
 use tradewind_platform::net::sockets::{Inherited, Sockets};
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::listener::threads::ProxyHandle;
@@ -214,7 +215,7 @@ async fn rules_active(
         // Fails only while the node ends.
         let _ = settled.await;
     }
-    let unseen = server.routes.lock().unwrap_or_else(PoisonError::into_inner).unseen_checks();
+    let unseen = server.routes.locked().unseen_checks();
     tokio::join!(unseen.looked_at(FIRST_CHECKS), server.auth_sources.first_loads());
 }
 

@@ -4,11 +4,12 @@
 //! Peers in another network get a different address: see `peers/client.rs`.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tradewind_control::port::own_address::OwnAddress;
 use tradewind_model::follow::Hello;
 use tradewind_model::ids::PeerAddr;
+use tradewind_model::lock::Locked;
 
 use super::address_policy::PeerPolicy;
 
@@ -33,7 +34,7 @@ impl AnnouncedAddress {
 
     /// Completes what the node says to an orchestrator, over a connection that comes from `local`.
     pub(crate) fn complete(&self, hello: &mut Hello, local: Option<IpAddr>) {
-        let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shown = self.shown.locked();
         if self.own.varies() && shown.is_none_or(|at| !self.own.is_own(at)) {
             let local = local.filter(|ip| !ip.to_canonical().is_loopback());
             *shown = local.and_then(|ip| self.own.at(ip));

@@ -14,6 +14,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tower::Service;
 use tradewind_control::port::token::Token;
+use tradewind_model::network::without_brackets;
 use tradewind_platform::http_client::stream::Stream;
 use tradewind_platform::identity::stream;
 use tradewind_platform::identity::tls::{ControlTls, Peer};
@@ -136,7 +137,7 @@ impl Connector {
     /// The addresses of a server, and the simulated distance to it.
     async fn look_up(&self, uri: &Uri) -> io::Result<(Vec<SocketAddr>, Duration)> {
         let host = uri.host().ok_or(io::ErrorKind::InvalidInput)?;
-        let host = host.trim_start_matches('[').trim_end_matches(']').to_string();
+        let host = without_brackets(host).to_string();
         let port = uri.port_u16().unwrap_or(80);
         let delay = self
             .distance

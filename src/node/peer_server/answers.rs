@@ -5,7 +5,7 @@
 //! repeat may know the outcome of the first attempt.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use http::StatusCode;
@@ -13,6 +13,7 @@ use serde_json::Value;
 use tradewind_engine::port::OverrideWrite;
 use tradewind_model::ids::WriteId;
 use tradewind_model::limits;
+use tradewind_model::lock::Locked;
 
 /// What is known of a write with a key.
 pub(crate) struct Remembered {
@@ -73,7 +74,7 @@ pub(super) fn look_up<'a>(
     key: &WriteId,
     write: blake3::Hash,
 ) -> Lookup<'a> {
-    let mut known = answers.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = answers.locked();
     if let Some(before) = known.iter_mut().find(|before| before.key == *key) {
         return match &before.state {
             _ if before.write != write => Lookup::OtherWrite,
@@ -106,7 +107,7 @@ impl Attempt<'_> {
     /// Changes what is known of the key; with nothing, it is forgotten.
     fn end(&mut self, state: Option<State>) {
         self.is_over = true;
-        let mut known = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.answers.locked();
         // Many later writes may have taken its place.
         let Some(at) = known.iter().position(|one| one.key == self.key) else { return };
         match state {

@@ -1,6 +1,6 @@
 //! The requests that nodes send each other regularly: digests, neighbours, relays, latency.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::State;
@@ -13,6 +13,7 @@ use tradewind_control::wire::peer::json;
 use tradewind_control::wire::peer::json::ListedNeighbour;
 use tradewind_control::wire::stream::usage_proto;
 use tradewind_engine::times::TIMES;
+use tradewind_model::lock::Locked;
 
 use super::super::message::Message;
 use super::state::PeerState;
@@ -101,7 +102,7 @@ pub(super) async fn parents(State(server): State<Arc<PeerState>>) -> Response {
 /// GET latency-info.
 pub(super) async fn latency_info(State(server): State<Arc<PeerState>>) -> Response {
     let rows = || {
-        let routes = server.routes.lock().unwrap_or_else(PoisonError::into_inner);
+        let routes = server.routes.locked();
         let now = server.clock.now();
         (routes.latency_rows(now), routes.address_rows(now), routes.handicaps(now))
     };

@@ -1,7 +1,7 @@
 //! Status, events, health and metrics of a node; and taking it out of service.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, PoisonError};
 
 use axum::extract::{RawQuery, State};
 use axum::response::{IntoResponse, Response};
@@ -16,6 +16,7 @@ use tradewind_control::port::{exposition, problem};
 use tradewind_control::wire::stream::traffic_proto;
 use tradewind_engine::port::{Event, Input};
 use tradewind_model::head::Position;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::millis;
 use tradewind_model::readiness::NotReadyCause;
 use tradewind_model::release;
@@ -237,7 +238,7 @@ pub(super) async fn metrics(State(server): State<Arc<PeerState>>, headers: Heade
 fn scrape(server: &PeerState) -> String {
     let now = server.clock.now();
     let (rows, budgets, verdicts, ejected) = {
-        let routes = server.routes.lock().unwrap_or_else(PoisonError::into_inner);
+        let routes = server.routes.locked();
         let budgets = routes.retry_budgets(RULES_SHOWN, now);
         (routes.latency_rows(now), budgets, routes.verdicts(), routes.ejected(now))
     };

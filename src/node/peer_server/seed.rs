@@ -5,7 +5,7 @@
 //! check, as refusing any other token does.
 
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Extension;
@@ -19,6 +19,7 @@ use tradewind_control::wire::problem_document::ProblemDocument;
 use tradewind_model::exchange::PullFrame;
 use tradewind_model::ids::RuleId;
 use tradewind_model::limits;
+use tradewind_model::lock::Locked;
 use tradewind_model::overrides::OverrideSet;
 use tradewind_platform::identity::grant::BadToken;
 use tradewind_platform::identity::group_token::{GroupRefusal, GroupToken};
@@ -131,7 +132,7 @@ fn page(all: &OverrideSet, after: Option<&RuleId>) -> Vec<PullFrame> {
 }
 
 fn log_refusal(server: &PeerState, from: IpAddr, why: &GroupRefusal) {
-    let mut logged = server.seed_refusal_logged.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut logged = server.seed_refusal_logged.locked();
     if logged.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
         *logged = Some(Instant::now());
         let from = from.to_canonical();

@@ -4,7 +4,7 @@
 //! weights their estimates. The task is active only while there are targets without measurements.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tradewind_model::head::Position;
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::latency::LatencyInfoRow;
+use tradewind_model::lock::Locked;
 use tradewind_model::rule::TargetAddress;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::routes::table::RoutesState;
@@ -35,7 +36,7 @@ pub(crate) async fn run(
         // A later change of the rules wakes the task.
         active.mark_unchanged();
         let unknown = {
-            let routes = routes.lock().unwrap_or_else(PoisonError::into_inner);
+            let routes = routes.locked();
             routes.unknown_targets(clock.now())
         };
         if unknown.iter().any(|target| previous.binary_search(target).is_err()) {
@@ -44,7 +45,7 @@ pub(crate) async fn run(
         if !unknown.is_empty() {
             let estimates = ask(&view.load_full(), &peers).await;
             let priors = match_targets(&unknown, &estimates);
-            let routes = routes.lock().unwrap_or_else(PoisonError::into_inner);
+            let routes = routes.locked();
             let imported = routes.import(&priors, clock.now());
             if imported > 0 {
                 tracing::debug!(imported, "imported latency estimates from peers");

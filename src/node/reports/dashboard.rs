@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -31,6 +31,7 @@ use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::follow::FeedState;
 use tradewind_model::head::Position;
 use tradewind_model::ids::{Epoch, NodeId, PeerAddr, Revision};
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::RULE_FORMAT;
 use tradewind_model::traffic::TrafficSummary;
@@ -107,7 +108,7 @@ impl FleetPage {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.locked()
     }
 
     /// Takes in what the requests of this node were like.

@@ -3,7 +3,7 @@
 //! Counts events, and reads gauges from the published view at each scrape.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tradewind_engine::config::Status;
@@ -11,6 +11,7 @@ use tradewind_engine::port::Event;
 use tradewind_model::follow::{FeedState, Path};
 use tradewind_model::head::Position;
 use tradewind_model::latency::LatencyInfoRow;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::{Moment, WallTime};
 use tradewind_platform::telemetry::histogram;
 use tradewind_platform::telemetry::histogram::{FROM_A_MILLISECOND, Histogram};
@@ -48,11 +49,11 @@ impl NodeMetrics {
         match event {
             Event::Applied { path, replaced, .. } => {
                 let result = if *replaced { "replaced" } else { "applied" };
-                let mut deltas = self.deltas.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut deltas = self.deltas.locked();
                 *deltas.entry((path.as_str(), result)).or_default() += 1;
             }
             Event::Refused { reason, .. } => {
-                let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut refused = self.refused.locked();
                 *refused.entry(reason).or_default() += 1;
             }
             _ => {}
@@ -91,12 +92,12 @@ impl NodeMetrics {
         now: Moment,
         out: &mut String,
     ) {
-        let deltas = self.deltas.lock().unwrap_or_else(PoisonError::into_inner);
+        let deltas = self.deltas.locked();
         let deltas = deltas
             .iter()
             .map(|((path, result), count)| (format!("path=\"{path}\",result=\"{result}\""), count));
         samples("tradewind_deltas_total", "counter", "Changes of rules taken.", deltas, out);
-        let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let refused = self.refused.locked();
         let refused = refused.iter().map(|(reason, count)| (format!("reason=\"{reason}\""), count));
         let help = "Changes of rules that were not believed.";
         samples("tradewind_verification_failures_total", "counter", help, refused, out);

@@ -3,10 +3,11 @@
 //! The node keeps its view of the fleet current only while there are readers. So the first reader
 //! after a pause waits for an update, and so do those who come while that update is under way.
 
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::Notify;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 
 /// Connects the threads that serve the document with the task that updates it.
@@ -52,7 +53,7 @@ impl Readers {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.locked()
     }
 }
 

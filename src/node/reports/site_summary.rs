@@ -1,9 +1,10 @@
 //! The sites of a node's routing table, for the document that it makes without an orchestrator.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use tradewind_control::wire::fleet_protection::SiteSummary;
 use tradewind_engine::protection::scope::Scope;
+use tradewind_model::lock::Locked;
 use tradewind_model::rule::Action;
 use tradewind_proxy::routes::sites::Routes;
 
@@ -14,7 +15,7 @@ pub(super) struct LastSiteSummary(Mutex<(Weak<Routes>, Arc<SiteSummary>)>);
 impl LastSiteSummary {
     /// The summary of this table. Its rules are searched only if it is another table than the last one.
     pub(super) fn of(&self, routes: &Arc<Routes>) -> Arc<SiteSummary> {
-        let (summarized, summary) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (summarized, summary) = &mut *self.0.locked();
         if summarized.as_ptr() != Arc::as_ptr(routes) {
             let sites = routes.routes().filter(|route| route.is_site());
             let rules = routes.routes().filter(|route| !route.is_site() && !route.is_maintenance());

@@ -25,6 +25,7 @@ use tradewind_control::wire::purges::request::PurgeRequest;
 use tradewind_control::wire::purges::response::Purged;
 use tradewind_model::commit_note::CommitNote;
 use tradewind_model::ids::WriteId;
+use tradewind_model::network::without_brackets;
 use tradewind_platform::identity::sealing::SealingKey;
 use tradewind_proto::v1::certificate_service_client::CertificateServiceClient;
 use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
@@ -334,7 +335,7 @@ async fn connect(endpoint: &Endpoint, connector: Connector) -> Option<Channel> {
 fn is_on_loopback(url: &str) -> bool {
     let uri = url.parse::<http::Uri>().ok();
     let host = uri.as_ref().and_then(http::Uri::host).unwrap_or_default();
-    let literal = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
+    let literal = without_brackets(host).parse::<IpAddr>();
     literal.map_or(host.eq_ignore_ascii_case("localhost"), |ip| ip.to_canonical().is_loopback())
 }
 

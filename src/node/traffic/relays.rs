@@ -6,7 +6,7 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use rustls::pki_types::CertificateDer;
@@ -16,6 +16,7 @@ use tradewind_control::port::token::Token;
 use tradewind_engine::relays::directory::{KnownRelay, RelayDirectory};
 use tradewind_model::follow::{RelayList, RelayNode};
 use tradewind_model::ids::NodeId;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::relay::RelayState;
 use tradewind_platform::identity::tls::ControlTls;
@@ -101,12 +102,12 @@ impl FleetRelays {
 
     /// The relays that neighbours may learn from this node.
     pub(crate) fn for_neighbours(&self) -> Vec<RelayNode> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).directory.for_neighbours()
+        self.state.locked().directory.for_neighbours()
     }
 
     /// Changes the directory, and passes the result on to the traffic threads and the disk.
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut RelayDirectory, Moment) -> T) -> T {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.locked();
         let result = change(&mut state.directory, self.clock.now());
         let known = state.directory.for_traffic();
         if known != state.published {

@@ -4,12 +4,13 @@
 
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use tradewind_engine::traffic::usage::UsageGossip;
 use tradewind_engine::traffic::usage_delay::{NodeDelays, SenderDelay};
 use tradewind_model::ids::NodeId;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::{Moment, WallTime, millis};
 use tradewind_model::rate_limit::{OthersUsage, REPORT_DELAY_MAX, UsageReport};
 use tradewind_platform::telemetry::clock::Clock;
@@ -63,7 +64,7 @@ impl SharedLimits {
     pub(crate) fn take_reports(&self) -> Vec<UsageReport> {
         let now = self.clock.now();
         let usage = self.limiter.report(now);
-        let mut gossip = lock(&self.gossip);
+        let mut gossip = self.gossip.locked();
         if !usage.is_empty() {
             let (node, number) = (self.node.clone(), self.report_number(now));
             gossip.say(UsageReport { node, started: self.started.0, number, usage });
@@ -75,19 +76,19 @@ impl SharedLimits {
     /// without one they count at once. Gives what a neighbour without an orchestrator has to know.
     pub(crate) fn heard(&self, mut reports: Vec<UsageReport>) -> Vec<UsageReport> {
         let now = self.clock.now();
-        reports.retain(|report| lock(&self.gossip).heard(report));
+        reports.retain(|report| self.gossip.locked().heard(report));
         if !reports.is_empty() {
             self.limiter.used.notify_one();
         }
         if self.follows() {
             // The neighbour may have counted older reports when it still had its orchestrator.
             let oldest = self.report_number(now - REPORT_DELAY_MAX);
-            let mut own = lock(&self.gossip).own();
+            let mut own = self.gossip.locked().own();
             own.retain(|report| report.number >= oldest);
             return own;
         }
         for mut report in reports {
-            lock(&self.delays).discount(&mut report, now);
+            self.delays.locked().discount(&mut report, now);
             self.limiter.learn(&report.usage, now);
         }
         Vec::new()
@@ -105,7 +106,7 @@ impl SharedLimits {
     /// Writes the metrics of rate limits as Prometheus text.
     pub(crate) fn write_metrics(&self, out: &mut String) {
         self.limiter.write_metrics(out);
-        let dropped = self.limiter.dropped.load(Relaxed) + lock(&self.gossip).dropped();
+        let dropped = self.limiter.dropped.load(Relaxed) + self.gossip.locked().dropped();
         metric_text::usage_dropped(dropped, out);
     }
 
@@ -119,12 +120,8 @@ impl StreamLimits {
     pub(crate) fn learn(&self, mut others: OthersUsage) {
         let now = self.limits.clock.now();
         if let Some(uptime) = others.uptime {
-            lock(&self.delay).discount(&mut others.usage, uptime, now);
+            self.delay.locked().discount(&mut others.usage, uptime, now);
         }
         self.limits.limiter.learn(&others.usage, now);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

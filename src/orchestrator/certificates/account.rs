@@ -6,12 +6,13 @@
 //! After a rotation of the cluster key the account gets a new key in three steps, each of which any
 //! orchestrator can repeat: the next key is stored, the CA accepts it, and it is stored as the current one.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use instant_acme::{Account, Error, ExternalAccountKey, NewAccount};
 use tokio::sync::Mutex;
 use tradewind_model::certificate::{AcmeAccount, CertificateRecord, ManagedName, Sealed};
 use tradewind_model::commit_note::CommitNote;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_platform::identity::sealing::SealingKey;
 
@@ -87,7 +88,7 @@ impl Authority {
     pub(super) fn failed(&self, error: &Error, account: &Account) -> Failed {
         if matches!(error, Error::Api(problem) if is_of_type(problem, "accountDoesNotExist")) {
             let thumbprint = Some(account.key_thumbprint().to_owned());
-            *self.lost.lock().unwrap_or_else(PoisonError::into_inner) = thumbprint;
+            *self.lost.locked() = thumbprint;
             return Failed::early(
                 "the certificate authority has forgotten the account: it is made again",
             );
@@ -262,7 +263,7 @@ impl Authority {
     }
 
     fn is_lost(&self, account: &AcmeAccount) -> bool {
-        let lost = self.lost.lock().unwrap_or_else(PoisonError::into_inner);
+        let lost = self.lost.locked();
         lost.as_ref() == Some(&account.thumbprint)
     }
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use http::header::RETRY_AFTER;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
 use instant_acme::{BodyWrapper, BytesResponse, Error};
+use tradewind_model::lock::Locked;
 use tradewind_platform::http_client::client::{HttpClient, Options};
 use tradewind_platform::http_client::dialer::Dialer;
 
@@ -31,7 +32,7 @@ impl AuthorityClient {
 
     /// How long the CA asks clients to wait, if its last refusal said so.
     pub(super) fn wait(&self) -> Option<Duration> {
-        *self.wait.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.wait.locked()
     }
 
     /// Returns the whole response, whatever its status.
@@ -47,7 +48,7 @@ impl AuthorityClient {
         let is_refusal = response.status().is_client_error() || response.status().is_server_error();
         let said = response.headers().get(RETRY_AFTER).filter(|_| is_refusal);
         let wait = said.and_then(|said| read_wait(said.to_str().ok()?, SystemTime::now()));
-        *self.wait.lock().unwrap_or_else(PoisonError::into_inner) = wait;
+        *self.wait.locked() = wait;
     }
 }
 

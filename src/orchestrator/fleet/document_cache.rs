@@ -1,7 +1,7 @@
 //! What is kept from one document of the fleet to the next: its text, and the rules that it lists.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_rules::wire::document::decode_rule_data;
@@ -56,7 +57,7 @@ impl DocumentCache {
         make: impl FnOnce(Moment) -> Value,
     ) -> Bytes {
         let asked_at = clock.now();
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.locked();
         let now = clock.now();
         let usable = last.as_ref().filter(|last| match reader {
             Reader::Dashboard => now < last.expires_at,
@@ -72,7 +73,7 @@ impl DocumentCache {
     }
 
     pub(super) fn rules(&self) -> MutexGuard<'_, Rules> {
-        self.rules.lock().unwrap_or_else(PoisonError::into_inner)
+        self.rules.locked()
     }
 }
 

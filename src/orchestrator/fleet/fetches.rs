@@ -3,12 +3,13 @@
 //! Decides nothing about heads. Invariant: a claim ends with its stream, and others are notified.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use tokio::sync::watch;
 use tradewind_engine::fleet::followers::StreamId;
 use tradewind_model::fingerprint::Fingerprint;
 use tradewind_model::head::{Head, Position};
+use tradewind_model::lock::Locked;
 
 /// Which ledgers are being fetched from followers.
 #[derive(Default)]
@@ -20,7 +21,7 @@ pub(crate) struct Fetches {
 
 impl Fetches {
     fn claimed(&self) -> MutexGuard<'_, BTreeMap<(Position, Fingerprint), Option<StreamId>>> {
-        self.claimed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.claimed.locked()
     }
 
     /// Whether this stream is to fetch the ledger with this head.

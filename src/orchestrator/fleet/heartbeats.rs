@@ -4,12 +4,13 @@
 //! Cost: a heartbeat reads two records, and each source sends one every ten seconds.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::broadcast;
 use tradewind_control::wire::sync_source::read_markers;
 use tradewind_engine::problems::sync_sources::{SourceStatus, SyncSources, TooManySources};
 use tradewind_model::ledger::Ledger;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_model::sync_source::{Heartbeat, Marker, Markers};
 use tradewind_platform::telemetry::clock::Clock;
@@ -42,7 +43,7 @@ impl Heartbeats {
         ledger: &Ledger,
     ) -> Result<Markers, TooManySources> {
         let markers = read_markers(ledger, &heartbeat.prefix);
-        let mut sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sources = self.sources.locked();
         sources.heard(heartbeat, &markers, self.clock.now())?;
         Ok(markers)
     }
@@ -62,7 +63,7 @@ impl Heartbeats {
     pub(crate) fn statuses(&self, ledger: &Ledger) -> Vec<SourceStatus> {
         let mut registered = BTreeMap::new();
         {
-            let mut index = self.markers.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut index = self.markers.locked();
             index.follow(ledger, |record| {
                 let is_marker = Marker::Heartbeat.prefix(&record.id).is_some();
                 (is_marker && record.is_live_rule()).then_some(record.changed)
@@ -72,7 +73,7 @@ impl Heartbeats {
                 registered.insert(prefix.to_owned(), self.clock.moment_at(*written));
             }
         }
-        let sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
+        let sources = self.sources.locked();
         sources.statuses(&registered, |prefix| read_markers(ledger, prefix), self.clock.now())
     }
 }

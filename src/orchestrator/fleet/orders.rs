@@ -3,11 +3,12 @@
 //! Knows which streams are open, not what is said. Invariant: an entry ends with its stream.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
 use tradewind_engine::fleet::followers::StreamId;
+use tradewind_model::lock::Locked;
 
 type Frames = mpsc::Sender<Vec<Bytes>>;
 
@@ -38,6 +39,6 @@ impl Orders {
     }
 
     fn streams(&self) -> MutexGuard<'_, BTreeMap<StreamId, Frames>> {
-        self.streams.lock().unwrap_or_else(PoisonError::into_inner)
+        self.streams.locked()
     }
 }

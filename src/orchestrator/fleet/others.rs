@@ -4,10 +4,11 @@
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use tokio::sync::watch;
 use tradewind_engine::problems::colleagues::Colleagues;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 
 use super::node_reports::NodeReports;
@@ -47,7 +48,7 @@ impl Others {
 
     /// Which of the other orchestrators answer, and the trouble that they report.
     pub(crate) fn colleagues(&self) -> MutexGuard<'_, Colleagues> {
-        self.colleagues.lock().unwrap_or_else(PoisonError::into_inner)
+        self.colleagues.locked()
     }
 
     /// Another orchestrator has sent a beacon with this tick: the next ones here are above it. Counts

@@ -4,12 +4,13 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::Problem;
 use tradewind_model::ids::NodeId;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 
 /// Nodes that were refused lately.
@@ -28,7 +29,7 @@ impl Refusals {
     /// Remembers a refusal, and logs it if it is news.
     pub(crate) fn note(&self, node: &NodeId, why: impl Into<Cow<'static, str>>, now: Moment) {
         let why = why.into();
-        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut nodes = self.nodes.locked();
         nodes.retain(|_, refusal| now.since(refusal.at) < RETENTION);
         let held = nodes.get(node).filter(|held| held.why == why);
         let logged = held.map(|held| held.logged).filter(|at| now.since(*at) < RETENTION);
@@ -43,12 +44,12 @@ impl Refusals {
 
     /// The node was admitted: the reason of its last refusal is gone.
     pub(crate) fn forget(&self, node: &NodeId) {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner).remove(node);
+        self.nodes.locked().remove(node);
     }
 
     /// A notice for each node that was refused within the last minute.
     pub(crate) fn recent(&self, now: Moment) -> Vec<Problem> {
-        let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let nodes = self.nodes.locked();
         let recent = nodes.iter().filter(|(_, refusal)| now.since(refusal.at) < RETENTION);
         let notice = |(node, refusal): (&NodeId, &Refusal)| {
             let (text, next) = (format!("refused node {node}: {}", refusal.why), String::new());

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::{Notify, broadcast};
@@ -11,6 +11,7 @@ use tradewind_engine::traffic::usage::{SeenReports, UsageSums};
 use tradewind_engine::traffic::usage_delay::NodeDelays;
 use tradewind_model::exchange::FromOrchestrator;
 use tradewind_model::ids::NodeId;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::rate_limit::{OthersUsage, UsageReport};
 use tradewind_platform::telemetry::clock::Clock;
@@ -74,7 +75,7 @@ impl SharedLimits {
     }
 
     fn collected(&self) -> MutexGuard<'_, Collected> {
-        self.collected.lock().unwrap_or_else(PoisonError::into_inner)
+        self.collected.locked()
     }
 }
 

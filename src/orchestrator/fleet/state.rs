@@ -1,6 +1,6 @@
 //! What an orchestrator knows about the nodes of its fleet. None of it is in the ledger.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -14,6 +14,7 @@ use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::head::Position;
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::NodeSelector;
 use tradewind_model::traffic::TrafficSummary;
@@ -70,15 +71,15 @@ impl FleetState {
     }
 
     pub(crate) fn followers(&self) -> MutexGuard<'_, Followers> {
-        self.followers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.followers.locked()
     }
 
     pub(crate) fn clocks(&self) -> MutexGuard<'_, Clocks> {
-        self.clocks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.clocks.locked()
     }
 
     pub(crate) fn traffic(&self) -> MutexGuard<'_, FleetTraffic> {
-        self.traffic.lock().unwrap_or_else(PoisonError::into_inner)
+        self.traffic.locked()
     }
 
     /// Drops everything about a node, unless it is connected.

@@ -1,12 +1,12 @@
 //! The text of `/metrics`. Gauges are read from the orchestrator's state at each scrape.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering::Relaxed;
 
 use tradewind_engine::commits::fence::Fence;
 use tradewind_engine::fleet::node_state::{NodeState, is_lost, node_state};
 use tradewind_engine::problems::groups::groups;
 use tradewind_model::expiry::Expiry;
+use tradewind_model::lock::Locked;
 use tradewind_platform::telemetry::histogram;
 use tradewind_platform::telemetry::metric_text::{own_expiry, samples, usage_dropped, value};
 
@@ -57,7 +57,7 @@ pub(super) fn text(shared: &Shared) -> String {
     }
     usage_dropped(shared.fleet.shared_limits.dropped.load(Relaxed), &mut text);
     let help = "From a commit to a node's report that it is active.";
-    let propagation = propagation.lock().unwrap_or_else(PoisonError::into_inner);
+    let propagation = propagation.locked();
     histogram::write("tradewind_propagation_seconds", help, &[("", &propagation)], &mut text);
     text
 }

@@ -1,13 +1,14 @@
 //! The hosts for which a rule or a site has a `cache` filter, to warn about purges that cover nothing.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use tradewind_control::wire::rules::scope::{rule_scope, site_scope};
 use tradewind_engine::protection::host_index::HostIndex;
 use tradewind_engine::protection::scope::Scope;
 use tradewind_model::head::Position;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::lock::Locked;
 use tradewind_model::purge::Purge;
 use tradewind_model::record::Record;
 use tradewind_model::rule::HostPattern;
@@ -33,7 +34,7 @@ struct State {
 impl CachedHosts {
     /// A warning if no rule or site has a cache for some hosts of these purges.
     pub(crate) fn warning(&self, ledger: &Ledger, purges: &[Purge]) -> Option<String> {
-        let state = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = &mut *self.0.locked();
         if state.indexed < Some(ledger.position()) {
             state.scopes.follow(ledger, caching_scopes);
             state.hosts = HostIndex::default();
@@ -47,7 +48,7 @@ impl CachedHosts {
         lists.dedup();
         let is_uncached = |host: &&HostPattern| state.hosts.overlapping(Some(*host)).is_empty();
         let uncached: BTreeSet<String> =
-            lists.into_iter().flatten().filter(is_uncached).map(name).collect();
+            lists.into_iter().flatten().filter(is_uncached).map(HostPattern::text).collect();
         let more = if uncached.len() > MAX_NAMED_HOSTS { ", ..." } else { "" };
         let named: Vec<String> = uncached.into_iter().take(MAX_NAMED_HOSTS).collect();
         (!named.is_empty()).then(|| {
@@ -64,11 +65,4 @@ fn caching_scopes(record: &Record) -> Option<Vec<Scope>> {
     let scopes: Vec<Scope> =
         caching.filter_map(|data| rule_scope(data).or_else(|| site_scope(data))).collect();
     Some(scopes).filter(|scopes| !scopes.is_empty())
-}
-
-fn name(host: &HostPattern) -> String {
-    match host {
-        HostPattern::Exact(name) => name.clone(),
-        HostPattern::Suffix(suffix) => format!("*.{suffix}"),
-    }
 }

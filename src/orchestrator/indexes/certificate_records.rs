@@ -1,7 +1,7 @@
 //! What the ledger says about certificates, kept up to date by its changes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use tradewind_control::wire::certificate_proto::decode;
 use tradewind_model::certificate::{
@@ -10,6 +10,7 @@ use tradewind_model::certificate::{
 use tradewind_model::follow::Report;
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_model::record_kind::RecordKind;
 
@@ -67,7 +68,7 @@ impl OlderNodes {
     pub(crate) fn hear(&self, node: &NodeId, report: &mut Report) {
         let before = report.rejected.len();
         report.rejected.retain(|rejected| rejected.id.kind() != RecordKind::Certificate);
-        let mut older = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut older = self.0.locked();
         if report.rejected.len() < before {
             older.insert(node.clone());
         } else if !older.is_empty() {
@@ -76,7 +77,7 @@ impl OlderNodes {
     }
 
     pub(crate) fn all(&self) -> BTreeSet<NodeId> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.locked().clone()
     }
 }
 
@@ -124,7 +125,7 @@ impl CertificateRecords {
     }
 
     fn index(&self, ledger: &Ledger) -> MutexGuard<'_, LedgerIndex<Versioned<CertificateRecord>>> {
-        let mut index = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut index = self.0.locked();
         index.follow(ledger, |record| {
             if record.id.kind() != RecordKind::Certificate {
                 return None;

@@ -1,8 +1,9 @@
 //! Which hosts are in maintenance: nobody should forget one.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use tradewind_model::ledger::Ledger;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_rules::wire::document::maintenance_hosts;
 
@@ -15,7 +16,7 @@ pub(crate) struct Maintenance(Mutex<LedgerIndex<(Vec<String>, WallTime)>>);
 impl Maintenance {
     /// Each host in maintenance, `*` for all, and since when.
     pub(crate) fn hosts(&self, ledger: &Ledger) -> Vec<(String, WallTime)> {
-        let mut index = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut index = self.0.locked();
         index.follow(ledger, |record| {
             let hosts = maintenance_hosts(record.body.data()?)?;
             Some((hosts, record.changed))

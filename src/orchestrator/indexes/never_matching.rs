@@ -4,7 +4,7 @@
 //! found last. What is certain stands in `routing/shadowing.rs`.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use tokio::task::JoinError;
@@ -15,6 +15,7 @@ use tradewind_engine::protection::warnings::{UNENFORCED_REMEDY, unenforced_prote
 use tradewind_model::head::Position;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::lock::Locked;
 use tradewind_model::outline::OutlineReader;
 use tradewind_model::record::Record;
 use tradewind_routing::shadowing::Shadowing;
@@ -98,7 +99,7 @@ impl NeverMatching {
 
     /// Takes in what has changed, and gives what is found now; may take a second.
     fn update(&self, ledger: &Ledger) -> Arc<Pairs> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.locked();
         let position = ledger.position();
         // A reader may come with an older view than the last one.
         if state.at >= Some(position) {

@@ -3,7 +3,7 @@
 //! The index follows the changes of the ledger. Finding the problems costs O(rules that use pools).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use tradewind_engine::commits::write::Intent;
@@ -15,6 +15,7 @@ use tradewind_model::head::Position;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::limits::TARGETS_PER_RULE;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::plural::plural;
 use tradewind_model::pool::{POOLS_FORMAT, PoolName};
@@ -120,7 +121,7 @@ impl PoolIndex {
     }
 
     fn follow(&self, ledger: &Ledger) -> MutexGuard<'_, State> {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.locked();
         let position = ledger.position();
         match state.seen {
             // A reader may come with an older view than the last one.

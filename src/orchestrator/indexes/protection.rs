@@ -3,7 +3,7 @@
 //! Collects what `engine/protection` decides on. Of a rule in a rollout both versions are kept.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use tradewind_control::wire::rules::scope;
@@ -23,6 +23,7 @@ use tradewind_engine::protection::scope::ServedHosts;
 use tradewind_engine::protection::warnings::{Warning, applies_nowhere, removed_protection};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_model::outline::{Outline, OutlineReader, RuleChange};
 use tradewind_model::record::Record;
@@ -56,7 +57,7 @@ pub(crate) struct ProtectionChanges(Vec<RuleChange>);
 impl ProtectionIndex {
     /// What this ledger has, or a newer one.
     pub(crate) fn of(&self, ledger: &Ledger) -> Protection {
-        let mut index = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut index = self.0.locked();
         index.follow(ledger, |record| Entry::of(record).map(Arc::new));
         Protection(index.rules.values().cloned().collect())
     }

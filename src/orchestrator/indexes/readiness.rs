@@ -1,6 +1,6 @@
 //! The `ready` rules and the drains of the ledger.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use tradewind_control::wire::rules::readiness::{
     NoHealthCheck, check_health_checks, drain, ready_rule,
@@ -9,6 +9,7 @@ use tradewind_engine::commits::write::Intent;
 use tradewind_engine::problems::readiness::{DrainedRegion, ReadyRule};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::lock::Locked;
 use tradewind_model::readiness::Drain;
 use tradewind_model::record::Record;
 
@@ -57,7 +58,7 @@ impl ReadinessIndex {
     }
 
     fn entries(&self, ledger: &Ledger) -> Vec<(RuleId, Entry)> {
-        let mut index = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut index = self.0.locked();
         index.follow(ledger, Entry::of);
         // A deleted rule may have been forgotten before the index saw its deletion.
         let live = index.rules.iter().filter(|(id, _)| ledger.record(id).is_some());

@@ -3,13 +3,14 @@
 //! Each rule is read once per version, and the summary is made once per position of the ledger that
 //! somebody asks about. A ledger without sites keeps nothing about its rules.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tradewind_control::wire::fleet_protection::SiteSummary;
 use tradewind_control::wire::rules::scope::rule_scope;
 use tradewind_engine::protection::scope::Scope;
 use tradewind_model::head::Position;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::lock::Locked;
 use tradewind_model::record::Record;
 use tradewind_model::rule::Rule;
 use tradewind_rules::wire::document::decode_rule_data;
@@ -32,7 +33,7 @@ struct State {
 impl SitesIndex {
     /// The summary of this ledger, or of a newer one.
     pub(crate) fn of(&self, ledger: &Ledger) -> Arc<SiteSummary> {
-        let state = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = &mut *self.0.locked();
         if state.summarized < Some(ledger.position()) {
             let site =
                 |record: &Record| decode_rule_data(data(record).filter(|it| is_site(it))?).ok();

@@ -4,11 +4,12 @@
 //! a stage begins anew with another orchestrator.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use serde_json::Value;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::Ledger;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::record::Record;
 use tradewind_model::rollout::Rollout;
@@ -54,17 +55,17 @@ impl Rollouts {
 
     /// For the document of the dashboard.
     pub(crate) fn documents(&self) -> Vec<Value> {
-        self.documents.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.documents.locked().clone()
     }
 
     /// The controller has looked.
     pub(crate) fn set_documents(&self, documents: Vec<Value>) {
-        *self.documents.lock().unwrap_or_else(PoisonError::into_inner) = documents;
+        *self.documents.locked() = documents;
     }
 
     /// All rollouts in this ledger.
     pub(crate) fn groups(&self, ledger: &Ledger, now: Moment) -> Vec<Group> {
-        let mut staged = self.staged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut staged = self.staged.locked();
         staged.follow(ledger, |record| Staged::of(record, now).map(Arc::new));
         let mut groups: BTreeMap<&str, Vec<Arc<Staged>>> = BTreeMap::new();
         for staged in staged.rules.values() {

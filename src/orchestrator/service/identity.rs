@@ -4,7 +4,7 @@
 //! the fleet has told it, and nodes know them, too.
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use rustls::pki_types::CertificateDer;
@@ -18,6 +18,7 @@ use tradewind_model::group::GROUP_PREFIX;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::key::PublicKey;
 use tradewind_model::limits;
+use tradewind_model::lock::Locked;
 use tradewind_model::marks::retirement_of_key;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::HostPattern;
@@ -67,7 +68,7 @@ impl Identities {
 
     /// Logs why a node may not join; at most once in a few seconds, as this call needs no credentials.
     pub(super) fn log_refusal(&self, why: &str) {
-        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.logged.locked();
         if logged.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
             *logged = Some(Instant::now());
             tracing::warn!(why, "refused a node that wants to join");

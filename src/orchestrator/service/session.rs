@@ -7,7 +7,7 @@ pub(super) mod receiving;
 mod sending;
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,6 +24,7 @@ use tradewind_model::head::{Head, SignedHead};
 use tradewind_model::ids::NodeId;
 use tradewind_model::key::PublicKey;
 use tradewind_model::limits;
+use tradewind_model::lock::Locked;
 use tradewind_model::overrides::AuthorCertificate;
 use tradewind_model::purge::PurgePositions;
 use tradewind_model::trust::Trust;
@@ -253,7 +254,7 @@ impl Following {
     }
 
     fn fetching(&self) -> MutexGuard<'_, Option<Head>> {
-        self.fetching.lock().unwrap_or_else(PoisonError::into_inner)
+        self.fetching.locked()
     }
 }
 

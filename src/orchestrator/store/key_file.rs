@@ -17,6 +17,7 @@ use tradewind_control::wire::certificate_proto::{
 };
 use tradewind_control::wire::ledger_proto::{decode_key_link, encode_key_link};
 use tradewind_model::file_text;
+use tradewind_model::hex::hex;
 use tradewind_model::ids::ClusterId;
 use tradewind_model::key::{KeyLink, PrivateKey, Signature};
 use tradewind_model::trust::Trust;
@@ -189,10 +190,6 @@ fn write(path: &Path, keys: &ClusterKeys) -> io::Result<()> {
         writeln!(file, "vouched {}", hex(&vouched.0))?;
     }
     file.sync_all()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn parse_hex(text: &str) -> Option<Vec<u8>> {

@@ -12,6 +12,7 @@ use tradewind_model::head::Position;
 use tradewind_model::ids::{Revision, RuleId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::limits;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_model::record::Record;
 use tradewind_model::record_kind::RecordKind;
@@ -156,12 +157,12 @@ impl RecentChanges {
     /// Those of a store that was written anew.
     pub(crate) fn replace(&self, with: RecentChanges) {
         let with = with.changes.into_inner().unwrap_or_else(PoisonError::into_inner);
-        *self.changes.lock().unwrap_or_else(PoisonError::into_inner) = with;
+        *self.changes.locked() = with;
     }
 
     /// Adds commits; the oldest make room.
     pub(crate) fn add(&self, changes: Vec<RecentChange>) {
-        let mut held = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.changes.locked();
         held.extend(changes.into_iter().map(Arc::new));
         let surplus = held.len().saturating_sub(limits::RECENT_COMMITS);
         held.drain(..surplus);
@@ -169,7 +170,7 @@ impl RecentChanges {
 
     /// The commits of the last hour, newest first.
     pub(crate) fn list(&self, now: WallTime) -> Vec<Arc<RecentChange>> {
-        let held = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let held = self.changes.locked();
         let since = now.0.saturating_sub(HOUR);
         held.iter().rev().filter(|change| change.at.0 >= since).cloned().collect()
     }

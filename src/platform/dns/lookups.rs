@@ -8,10 +8,11 @@
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tradewind_model::lock::Locked;
 
 /// A name whose query takes this long is slow: resolvers repeat a query after 1 s at the earliest.
 pub(super) const SLOW_QUERY: Duration = Duration::from_secs(1);
@@ -147,6 +148,6 @@ impl Lookups {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.locked()
     }
 }

@@ -5,6 +5,8 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
+use tradewind_model::network::without_brackets;
+
 use super::lookups::{Answer, Lookups};
 
 /// Threads that may wait for the resolver at the same time, unless `limit_threads` allows fewer.
@@ -14,7 +16,7 @@ static LOOKUPS: LazyLock<Arc<Lookups>> = LazyLock::new(|| Lookups::new(query, MA
 
 /// The addresses of a host name or an IP literal, with this port.
 pub async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    let host = host.trim_matches(['[', ']']);
+    let host = without_brackets(host);
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, port)]);
     }

@@ -21,6 +21,7 @@ use rustls::pki_types::ServerName;
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 use tower::{BoxError, Service, ServiceExt, service_fn};
+use tradewind_model::network::without_brackets;
 
 use super::client::root_cause;
 use super::stream::Stream;
@@ -73,7 +74,7 @@ impl Dialer {
     }
 
     async fn open(self, url: Uri) -> Result<TokioIo<Box<dyn Stream>>, BoxError> {
-        let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+        let host = without_brackets(url.host().unwrap_or_default());
         let (tls, default_port) = match (url.scheme_str(), &self.tls) {
             (Some("http"), _) => (None, 80),
             (Some("https"), Some(tls)) => (Some(TlsConnector::from(tls.clone())), 443),

@@ -15,6 +15,7 @@ use rcgen::{
     SignatureAlgorithm,
 };
 use rustls::pki_types::CertificateDer;
+use tradewind_model::hex::hex;
 use tradewind_model::ids::{ClusterId, Epoch};
 use tradewind_model::key::{Domain, KeyLink, PrivateKey, PublicKey, Signature};
 
@@ -202,10 +203,6 @@ fn parse_link(cluster: ClusterId, text: &str) -> Option<KeyLink> {
     let (old, new) = (PublicKey::parse(parts.next()?)?, PublicKey::parse(parts.next()?)?);
     let signature = parse_signature(parts.next()?)?;
     Some(KeyLink { cluster, serial, old, new, first_epoch, signature })
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn parse_signature(text: &str) -> Option<Signature> {

@@ -15,10 +15,11 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::mpsc::{Sender, channel, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::Notify;
+use tradewind_model::lock::Locked;
 
 use super::access_line::{self, Lengths, LineTexts, Texts};
 use super::access_writer::{self, Writer, WriterMessage};
@@ -181,7 +182,7 @@ impl LogSender {
     /// Sends the batch to the writer thread and begins another one.
     fn pass_on(&self, batch: &mut Batch) {
         self.in_flight.waiting.fetch_add(1, Relaxed);
-        let spare = self.in_flight.spare.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let spare = self.in_flight.spare.locked().pop();
         let full = std::mem::replace(batch, spare.unwrap_or_else(Batch::new));
         // The writer thread runs for as long as there is a sender.
         let _ = self.messages.send(WriterMessage::Batch(full, self.in_flight.clone()));
@@ -226,7 +227,7 @@ impl InFlight {
     pub(super) fn written(&self, mut batch: Batch) {
         batch.lines.clear();
         batch.texts.clear();
-        let mut spare = self.spare.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut spare = self.spare.locked();
         if spare.len() < SPARE_BATCHES {
             spare.push(batch);
         }

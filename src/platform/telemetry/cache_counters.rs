@@ -3,9 +3,10 @@
 use std::fmt::Write;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
 
 use tradewind_model::cache_traffic::{CacheRequests, CacheResult};
+use tradewind_model::lock::Locked;
 use tradewind_model::traffic::Requests;
 
 use crate::telemetry::metric_text;
@@ -91,7 +92,7 @@ impl CacheCounters {
     /// The requests since the last call, and their most frequent reason not to store.
     pub fn take(&self) -> (CacheRequests, Option<(&'static str, u64)>) {
         let now = self.requests();
-        let mut summarized = self.summarized.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut summarized = self.summarized.locked();
         let earlier = std::mem::replace(&mut *summarized, now);
         let counts = self.unstored.used().map(|(reason, count)| (reason, count.swap(0, Relaxed)));
         let unstored = counts.filter(|(_, count)| *count > 0).max_by_key(|(_, count)| *count);

@@ -5,10 +5,11 @@
 //! comes here.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use tradewind_model::clients::ClientSet;
 use tradewind_model::ids::RuleId;
+use tradewind_model::lock::Locked;
 use tradewind_model::refusal::{RefusalCause, RefusalReason, Refusals};
 
 use crate::telemetry::metric_text;
@@ -48,7 +49,7 @@ impl ThreadRefusals {
     }
 
     fn table(&self) -> MutexGuard<'_, RefusalTable> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }
 

@@ -7,9 +7,10 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use tradewind_model::ids::RuleId;
+use tradewind_model::lock::Locked;
 use tradewind_model::refusal::{Refusals, StatusClasses};
 
 use crate::telemetry::cache_counters::{self, ReasonCounts};
@@ -155,14 +156,14 @@ impl RequestMetrics {
     /// The counters of one more thread.
     pub fn tally(&self) -> Arc<Tally> {
         let tally = Arc::<Tally>::default();
-        self.tallies.lock().unwrap_or_else(PoisonError::into_inner).push(tally.clone());
+        self.tallies.locked().push(tally.clone());
         tally
     }
 
     /// The sums over all threads.
     fn together(&self) -> Tally {
         let sum = Tally::default();
-        for tally in &*self.tallies.lock().unwrap_or_else(PoisonError::into_inner) {
+        for tally in &*self.tallies.locked() {
             sum.by_status.iter().zip(&tally.by_status).for_each(|(sum, own)| sum.add(own.get()));
             sum.sticky.iter().zip(&tally.sticky).for_each(|(sum, own)| sum.add(own.get()));
             sum.idle_target_connections.add(tally.idle_target_connections.get());
@@ -190,8 +191,8 @@ impl RequestMetrics {
 
     /// The refusals, with those that the threads have counted meanwhile.
     fn collected_refusals(&self) -> MutexGuard<'_, NodeRefusals> {
-        let mut refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
-        for tally in &*self.tallies.lock().unwrap_or_else(PoisonError::into_inner) {
+        let mut refusals = self.refusals.locked();
+        for tally in &*self.tallies.locked() {
             refusals.collect(&tally.refusals);
         }
         refusals
@@ -199,14 +200,14 @@ impl RequestMetrics {
 
     /// Shows these counters for a rule.
     pub fn count(&self, id: RuleId, counted: Arc<dyn Counted>) {
-        let mut rules = self.rules.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rules = self.rules.locked();
         rules.all.insert(id, (counted, Series::None));
     }
 
     /// Removes the series of a deleted rule.
     pub fn forget(&self, id: &RuleId) {
         self.collected_refusals().forget(id);
-        let mut rules = self.rules.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rules = self.rules.locked();
         if let Some((rule, Series::Other)) = rules.all.remove(id) {
             rules.apart.change(&rule.counters().sums(), u64::wrapping_add);
         }
@@ -214,7 +215,7 @@ impl RequestMetrics {
 
     /// Writes all metrics as Prometheus text.
     pub fn write(&self, out: &mut String) {
-        let (own, other) = self.rules.lock().unwrap_or_else(PoisonError::into_inner).shown();
+        let (own, other) = self.rules.locked().shown();
         let name = "tradewind_requests_total";
         declare(name, "counter", "Requests answered.", out);
         for (id, rule) in &own {

@@ -6,12 +6,13 @@
 use std::fmt::{Debug, Write};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU16, AtomicU32, AtomicU64};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use http::Version;
 use tradewind_model::cache_traffic::CacheResult;
 use tradewind_model::clients::ClientSample;
 use tradewind_model::latencies::Latencies;
+use tradewind_model::lock::Locked;
 use tradewind_model::refusal::SiteRequests;
 use tradewind_model::responses::Responses;
 use tradewind_model::rule::TargetAddress;
@@ -242,7 +243,7 @@ impl RuleCounters {
 
     /// Sets the targets of the rule; returns where each is counted.
     pub fn targets(&self, now: Vec<Arc<TargetAddress>>) -> Vec<CountedAt> {
-        let mut targets = self.targets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut targets = self.targets.locked();
         let Targets { list, first_taken } = &mut *targets;
         let counters = |address: &Arc<TargetAddress>| match list
             .binary_search_by(|held| held.0.cmp(address))
@@ -269,14 +270,14 @@ impl RuleCounters {
 
     /// Each target with how its attempts ended.
     pub(super) fn attempts(&self) -> Vec<(Arc<TargetAddress>, [u64; OUTCOMES.len()])> {
-        let targets = self.targets.lock().unwrap_or_else(PoisonError::into_inner);
+        let targets = self.targets.locked();
         targets.list.iter().map(|(address, at)| (address.clone(), self.counts(at))).collect()
     }
 
     /// The latencies and the traffic of each target that ever responded; those of all targets
     /// together as `_all` where there are many.
     pub(super) fn exchanges_by_target(&self) -> Vec<(String, Arc<Exchanges>)> {
-        let targets = self.targets.lock().unwrap_or_else(PoisonError::into_inner);
+        let targets = self.targets.locked();
         let held = targets.list.iter().filter_map(|(address, at)| {
             Some((address.to_string(), self.at(at).exchanges.get()?.clone()))
         });
@@ -291,7 +292,7 @@ impl RuleCounters {
     /// All counts, former targets included.
     pub(super) fn sums(&self) -> Sums {
         // Holds the lock throughout: a target that is removed meanwhile is counted once.
-        let targets = self.targets.lock().unwrap_or_else(PoisonError::into_inner);
+        let targets = self.targets.locked();
         let mut sums = Sums::default();
         if let Some(others) = self.others.get() {
             let load = |counts: &Classes| counts.each_ref().map(|count| count.load(Relaxed));

@@ -3,13 +3,14 @@
 //! The thread that writes the access log offers each line while somebody watches. Without a
 //! watcher, a request costs one look at `is_watched`.
 
+use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
+use tradewind_model::lock::Locked;
 use tradewind_model::network::Network;
 
 use super::access_line::Texts;
@@ -54,7 +55,7 @@ impl Tap {
     pub fn watch(&self, filter: TapFilter) -> mpsc::Receiver<Bytes> {
         let (lines, received) = mpsc::channel(WAITING);
         let second = (Instant::now(), filter.per_second);
-        let mut watchers = self.watchers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watchers = self.watchers.locked();
         watchers.push(Watcher { filter, lines, second, skipped: 0 });
         self.is_watched.store(true, Relaxed);
         received
@@ -62,7 +63,7 @@ impl Tap {
 
     /// Passes a line on to those who want it.
     pub(super) fn offer(&self, status: u16, texts: &Texts<'_>, line: &[u8]) {
-        let mut watchers = self.watchers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watchers = self.watchers.locked();
         watchers.retain(|watcher| !watcher.lines.is_closed());
         self.is_watched.store(!watchers.is_empty(), Relaxed);
         let now = Instant::now();

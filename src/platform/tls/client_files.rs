@@ -2,10 +2,11 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use rustls::ClientConfig;
+use tradewind_model::lock::Locked;
 
 use super::certified_key::{CertificateError, CertificateFiles, UnusableFile, digest};
 use super::client::{self, Trust};
@@ -60,7 +61,7 @@ impl ClientFiles {
     /// Reads the files again if they have changed, and returns whether they have. New connections use
     /// them. After an error the previous configuration stays in use.
     pub fn reload(&self) -> Result<bool, UnusableFile> {
-        let mut watch = self.watch.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watch = self.watch.locked();
         if watch.as_mut().is_some_and(|watch| !watch.poll()) {
             return Ok(false);
         }

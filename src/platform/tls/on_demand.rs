@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, watch};
+use tradewind_model::lock::Locked;
 
 /// What handshakes and the control side share.
 #[derive(Debug)]
@@ -76,7 +77,7 @@ impl Demand {
     }
 
     fn asked(&self) -> MutexGuard<'_, BTreeMap<String, (Instant, bool)>> {
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
+        self.asked.locked()
     }
 }
 

@@ -11,7 +11,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwap;
@@ -20,6 +20,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tradewind_model::certificate::Upload;
+use tradewind_model::lock::Locked;
 
 use crate::tls::certified_key::{self, CertificateError, CertificateFiles};
 use crate::tls::file_watch::FileWatch;
@@ -123,7 +124,7 @@ impl Certificates {
 
     /// Replaces the certificates of the fleet.
     pub fn set_fleet(&self, fleet: &[Arc<Certificate>]) {
-        let _alone = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.replacing.locked();
         let before = self.current.load();
         let of_files = before.all[..before.of_files].to_vec();
         self.current.store(Arc::new(CertificateSet::new(of_files, fleet)));
@@ -155,8 +156,8 @@ impl Certificates {
         if self.are_of_fleet() {
             return Ok(false);
         }
-        let _alone = self.replacing.lock().unwrap_or_else(PoisonError::into_inner);
-        *self.watch.lock().unwrap_or_else(PoisonError::into_inner) = watch(&self.paths);
+        let _alone = self.replacing.locked();
+        *self.watch.locked() = watch(&self.paths);
         let before = self.current.load();
         let (of_files, fleet) = before.all.split_at(before.of_files);
         let (all, flaws) = read_all(&self.paths, of_files);
@@ -173,7 +174,7 @@ impl Certificates {
     pub fn reload_if_changed(&self) -> Result<bool, Unusable> {
         let unusable = self.unusable.load_full();
         let is_due = {
-            let (watch, read_at) = &mut *self.watch.lock().unwrap_or_else(PoisonError::into_inner);
+            let (watch, read_at) = &mut *self.watch.locked();
             watch.poll() || !unusable.is_empty() && read_at.elapsed() >= RETRY_INTERVAL
         };
         if is_due {

@@ -4,12 +4,13 @@
 //! then finds no fetch therefore finds the entry with a second lookup.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use http::{HeaderMap, StatusCode};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tradewind_model::ids::NodeId;
+use tradewind_model::lock::Locked;
 use tradewind_model::rule::TargetAddress;
 use tradewind_routing::cache::credentials::Credentials;
 use tradewind_routing::cache::terms::Terms;
@@ -117,7 +118,7 @@ impl Fetches {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<FetchKey, ListedFetch>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }
 

@@ -5,10 +5,11 @@
 //! cost is O(changed rules). `node/auth_loading/` does the loading.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use tokio::sync::mpsc;
 use tradewind_model::ids::RuleId;
+use tradewind_model::lock::Locked;
 use tradewind_model::login::{AuthFault, AuthProblem, KeySource, User};
 use tradewind_model::moment::Moment;
 use tradewind_routing::cell::Standing;
@@ -151,7 +152,7 @@ impl AuthSources {
     }
 
     fn lock(&self) -> MutexGuard<'_, Registry> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }
 

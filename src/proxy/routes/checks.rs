@@ -11,10 +11,11 @@ use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicI32};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use tokio::sync::Notify;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::{Moment, millis};
 use tradewind_model::rule::{
     ActiveHealth, Filter, HostPattern, Probe, Rule, Scheme, Target, TargetAddress,
@@ -110,7 +111,7 @@ impl Check {
     /// Records what the probes of the target's addresses have found, if there are several; returns
     /// the addresses whose state changed, with the new one.
     pub(crate) fn record_addresses(&self, found: &[(IpAddr, bool)]) -> Vec<(IpAddr, bool)> {
-        let mut known = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.addresses.locked();
         known.retain(|known| found.iter().any(|(ip, _)| *ip == known.ip));
         let mut changed = Vec::new();
         for &(ip, healthy) in found {
@@ -130,7 +131,7 @@ impl Check {
 
     /// What relays say about this check.
     pub(crate) fn relay_verdicts(&self) -> MutexGuard<'_, RelayVerdicts> {
-        self.relay_verdicts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.relay_verdicts.locked()
     }
 
     /// Updates what relays say, and applies the result at once: they have waited for `THRESHOLD`.

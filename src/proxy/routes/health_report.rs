@@ -4,9 +4,10 @@
 //! empty while all targets are healthy, and costs O(failing checks) otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
+use tradewind_model::lock::Locked;
 
 use crate::routes::checks::Check;
 
@@ -46,7 +47,7 @@ impl FailingChecks {
     /// Adds a check if it fails and other regions depend on it.
     pub(crate) fn note(&self, check: &Arc<Check>) {
         if check.is_down() && check.endpoint.address.via.is_some() {
-            let mut failing = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut failing = self.0.locked();
             failing.insert(check.id, Arc::downgrade(check));
         }
     }
@@ -54,13 +55,13 @@ impl FailingChecks {
     /// The checks that fail now.
     pub(crate) fn report(&self) -> HealthReport {
         self.prune();
-        let failing = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let failing = self.0.locked();
         HealthReport(failing.keys().copied().collect())
     }
 
     /// Removes the checks that pass again or have ended.
     pub(crate) fn prune(&self) {
-        let mut failing = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failing = self.0.locked();
         failing.retain(|_, check| check.upgrade().is_some_and(|check| check.is_down()));
     }
 }

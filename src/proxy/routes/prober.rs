@@ -10,7 +10,7 @@ use std::future::poll_fn;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::RawFd;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use http::header::{ACCEPT, CONTENT_TYPE, HOST, TE, USER_AGENT};
@@ -19,6 +19,7 @@ use rand::RngExt;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::timeout;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::Probe;
 use tradewind_platform::telemetry::clock::Clock;
@@ -78,7 +79,7 @@ impl Prober {
         let pool = Pool::new(dialer, IdleBudget::unlimited());
         tokio::task::spawn_local(pool.clone().keep());
         tokio::task::spawn_local(measure_unvisited(self.routes.clone(), pool.clone(), self.clock));
-        let routes = || self.routes.lock().unwrap_or_else(PoisonError::into_inner);
+        let routes = || self.routes.locked();
         let added = routes().checks_added();
         let relay_routes = routes().relay_routes();
         if let Some(relay_routes) = relay_routes.clone() {
@@ -125,8 +126,7 @@ async fn measure_unvisited(routes: Arc<Mutex<RoutesState>>, pool: Rc<Pool>, cloc
 /// estimate does not decay, so a target that has become nearer would not be used again. A
 /// connection shows it without risk for a request.
 pub(crate) async fn visit(routes: &Mutex<RoutesState>, pool: &Rc<Pool>, now: Moment) {
-    let unvisited =
-        routes.lock().unwrap_or_else(PoisonError::into_inner).unvisited(MEASURED_MAX, now);
+    let unvisited = routes.locked().unvisited(MEASURED_MAX, now);
     let mut visiting = JoinSet::new();
     for known in unvisited {
         let pool = pool.clone();

@@ -8,12 +8,13 @@
 //! region, or that one named until `GRACE_PERIOD` ago.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use imbl::OrdMap;
 use tradewind_model::ids::RuleId;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::millis;
 use tradewind_model::rule::Timeouts;
 use tradewind_routing::hash;
@@ -152,7 +153,7 @@ impl RelayRoutes {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<(Instant, RuleId)>> {
-        self.expiries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.expiries.locked()
     }
 }
 

@@ -5,10 +5,11 @@
 //! whether or not its client goes on waiting.
 
 use std::pin::Pin;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;
 
@@ -51,7 +52,7 @@ impl ServiceWatch {
 
     /// Whether several recent calls are overdue, and the service has responded to none since they began.
     pub(super) fn is_frozen(&self, now: Moment) -> bool {
-        let overdue = *self.overdue.lock().unwrap_or_else(PoisonError::into_inner);
+        let overdue = *self.overdue.locked();
         overdue.is_some_and(|overdue| {
             self.is_current(overdue, now)
                 && overdue.count >= FROZEN_CALLS
@@ -67,7 +68,7 @@ impl ServiceWatch {
         if self.has_responded_since(began) {
             return;
         }
-        let mut overdue = self.overdue.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut overdue = self.overdue.locked();
         let earlier = overdue.filter(|earlier| self.is_current(*earlier, began));
         *overdue = Some(Overdue {
             count: earlier.map_or(1, |earlier| earlier.count.saturating_add(1)),

@@ -4,11 +4,12 @@
 //! only for a load that is in progress, and for `LOAD_WAIT` at most. No traffic thread reads a file or
 //! fetches a URL.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout_at};
+use tradewind_model::lock::Locked;
 use tradewind_model::login::AuthFault;
 
 /// How long after the start of a load requests, and a starting node, wait for its result.
@@ -67,7 +68,7 @@ impl<T> Source<T> {
     /// Requests another load and waits for it. Callers within `RELOAD_INTERVAL` share one load.
     pub async fn reload(&self) -> Option<Arc<T>> {
         let load = {
-            let mut last = self.last_reload.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut last = self.last_reload.locked();
             last.take_if(|load| load.requested.elapsed() >= RELOAD_INTERVAL);
             *last.get_or_insert_with(|| {
                 let loads_before = self.state.borrow().loads;

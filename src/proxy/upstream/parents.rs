@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tradewind_model::ids::NodeId;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_routing::{hash, parents};
 
@@ -144,7 +145,7 @@ impl Parent {
     }
 
     fn refusals(&self) -> MutexGuard<'_, BTreeMap<u64, Moment>> {
-        self.refusals.lock().unwrap_or_else(PoisonError::into_inner)
+        self.refusals.locked()
     }
 }
 

@@ -1,8 +1,9 @@
 //! The round trips that decide which region has the parents of a target.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_routing::parents::Distances;
 
@@ -17,7 +18,7 @@ pub(crate) struct RoundTrips {
 impl RoundTrips {
     /// The round trips over the parents of each region.
     pub(crate) fn over_regions(&self) -> MutexGuard<'_, Distances> {
-        self.over_regions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.over_regions.locked()
     }
 
     /// The round trip from this node; `None` if the endpoint is unreachable. A recent result is reused,

@@ -5,7 +5,9 @@
 //! compromised node could state any name in its responses.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use tradewind_model::lock::Locked;
 
 use crate::transport::node_identity::NodePeer;
 
@@ -37,7 +39,7 @@ impl SeenCertificates {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Arc<NodePeer>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
@@ -16,6 +16,7 @@ use rustls::{AlertDescription, ClientConfig};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tradewind_model::lock::Locked;
 use tradewind_platform::delegate_writes;
 use tradewind_platform::tls::certified_key::UnusableFile;
 use tradewind_platform::tls::client_files::ClientFiles;
@@ -89,7 +90,7 @@ impl TargetTls {
 
     /// Whether to log a problem with this name: at most once a minute for each.
     fn is_news(&self, name: &str) -> bool {
-        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.logged.locked();
         logged.retain(|_, at| at.elapsed() < LOG_INTERVAL);
         let is_news = logged.len() < LOGGED_NAMES && !logged.contains_key(name);
         if is_news {

@@ -1,7 +1,7 @@
 //! The sender's part: signs requests, and remembers per peer how it wants to be convinced.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use aws_lc_rs::hmac;
@@ -11,6 +11,7 @@ use bytes::Bytes;
 use http::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use http::{Method, StatusCode};
 use tradewind_model::ids::PeerAddr;
+use tradewind_model::lock::Locked;
 
 use super::{
     ACCEPT_SIGNATURE, CONTENT_DIGEST, Covered, LABEL, PeerAuth, SIGNATURE, SIGNATURE_INPUT,
@@ -60,7 +61,7 @@ impl Signer {
         if self.secret.is_none() {
             return Credentials::Nothing;
         }
-        let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.locked();
         match peers.get(&peer) {
             // A peer that wanted the token itself may have been upgraded since.
             Some((Credentials::Token | Credentials::Nothing, since))
@@ -162,7 +163,7 @@ impl Signer {
 
     /// Returns whether that is new, or was learnt long ago.
     fn remember(&self, peer: PeerAddr, credentials: Credentials) -> bool {
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.locked();
         let known = peers.get(&peer);
         if known.is_some_and(|(known, since)| *known == credentials && since.elapsed() <= RECHECK) {
             return false;

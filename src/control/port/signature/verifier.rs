@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use aws_lc_rs::hmac;
@@ -10,6 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::Request;
 use http::header::{HOST, HeaderMap, HeaderValue};
+use tradewind_model::lock::Locked;
 
 use super::{
     CONTENT_DIGEST, Covered, LABEL, SIGNATURE, SIGNATURE_INPUT, content_digest, derive_key,
@@ -51,7 +52,7 @@ impl Verifier {
 
     /// The value of `Accept-Signature` for a response.
     pub(crate) fn accept_signature(&self) -> Option<HeaderValue> {
-        let mut challenges = self.challenges.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut challenges = self.challenges.locked();
         let [current, _] = &*challenges;
         if current.since.elapsed() > LIFETIME || current.used.len() >= NONCES {
             challenges.swap(0, 1);
@@ -95,7 +96,7 @@ impl Verifier {
             digest,
             parameters,
         };
-        let mut challenges = self.challenges.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut challenges = self.challenges.locked();
         let challenge = challenges.iter_mut().find(|known| known.word == challenge)?;
         hmac::verify(&challenge.key, covered.base().as_bytes(), &signature).ok()?;
         // Only senders with the token get here, so others can't fill the set.

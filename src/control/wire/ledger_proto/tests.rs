@@ -2,6 +2,7 @@
 
 use proptest::prelude::*;
 use prost::Message;
+use tradewind_model::hex::hex;
 use tradewind_model::samples;
 use tradewind_test_support::repository_path;
 
@@ -32,7 +33,6 @@ fn every_message_survives_its_bytes() {
 /// `UPDATE_EXPECT=1 cargo test --lib ledger_proto` rewrites the file.
 #[test]
 fn bytes_and_signatures_are_those_of_the_golden_file() {
-    let hex = |bytes: Vec<u8>| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
     let live = samples::record("shop-api", 48_000, Some(b"body".to_vec()));
     let lines = [
         ("record", encode_record(&live)),
@@ -45,7 +45,7 @@ fn bytes_and_signatures_are_those_of_the_golden_file() {
         ("certificate", encode_certificate(&samples::certificate())),
     ];
     let shown: String =
-        lines.into_iter().map(|(name, bytes)| format!("{name} {}\n", hex(bytes))).collect();
+        lines.into_iter().map(|(name, bytes)| format!("{name} {}\n", hex(&bytes))).collect();
     let path = repository_path("tests/data/ledger/messages.hex");
     if std::env::var_os("UPDATE_EXPECT").is_some() {
         std::fs::write(&path, &shown).unwrap();

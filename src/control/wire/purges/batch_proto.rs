@@ -96,12 +96,8 @@ pub(super) fn purge_message(purge: &Purge) -> proto::Purge {
         PurgeScope::Tag(tag) => Some(Scope::Tag(tag.clone())),
         PurgeScope::All => None,
     };
-    let host = |host: &HostPattern| match host {
-        HostPattern::Exact(name) => name.clone(),
-        HostPattern::Suffix(suffix) => format!("*.{suffix}"),
-    };
     proto::Purge {
-        hosts: purge.hosts.iter().map(host).collect(),
+        hosts: purge.hosts.iter().map(HostPattern::text).collect(),
         scope,
         soft: purge.soft,
         author: purge.author.clone(),

@@ -6,6 +6,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use tradewind_model::limits;
+use tradewind_model::network::without_brackets;
 
 /// Reads a list of URLs. An address of a later form is no reason to do without the others.
 pub fn read_list(urls: &[String]) -> Vec<String> {
@@ -32,7 +33,7 @@ pub fn canonical(url: &str) -> Option<String> {
         port => port.strip_prefix(':')?.parse::<u16>().ok()?,
     };
     let host = authority.host().to_ascii_lowercase();
-    let ip = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>().ok();
+    let ip = without_brackets(&host).parse::<IpAddr>().ok();
     let reaches_nobody = ip.is_some_and(|ip| ip.is_unspecified() || ip.is_multicast());
     if uri.scheme_str() != Some("http") || !is_bare || port == 0 || reaches_nobody {
         return None;

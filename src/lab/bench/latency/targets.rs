@@ -9,7 +9,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use http::{Request, Response, StatusCode};
@@ -23,6 +23,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 use tradewind_control::port::background;
+use tradewind_model::lock::Locked;
 use tradewind_platform::http_client::stream::Stream;
 use tradewind_proxy::upstream::distance::Delayed;
 
@@ -101,7 +102,7 @@ impl Target {
 
     /// When requests came, in seconds from the beginning on.
     pub(super) fn came(&self, begun: Instant) -> Vec<f64> {
-        let came = self.state.came.lock().unwrap_or_else(PoisonError::into_inner);
+        let came = self.state.came.locked();
         let since = came.iter().filter_map(|at| at.checked_duration_since(begun));
         since.map(|since| since.as_secs_f64()).collect()
     }
@@ -135,7 +136,7 @@ async fn answer(
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let probed = request.uri().path() == "/health";
     if !probed {
-        state.came.lock().unwrap_or_else(PoisonError::into_inner).push(Instant::now());
+        state.came.locked().push(Instant::now());
     }
     let mut faults = state.fault.subscribe();
     // The sender is dropped with its target.
@@ -152,7 +153,7 @@ async fn answer(
             _ => 1.0,
         };
         let ms = {
-            let rng = &mut *state.rng.lock().unwrap_or_else(PoisonError::into_inner);
+            let rng = &mut *state.rng.locked();
             let is_report = state.is_mixed.load(Relaxed) && rng.random_bool(REPORT_SHARE);
             if is_report { REPORT_MS } else { service_ms(rng) }
         };

@@ -10,10 +10,11 @@ mod verdict;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use tradewind_model::lock::Locked;
 use verdict::Sample;
 
 use super::certificate::{Identity, NAME};
@@ -66,7 +67,7 @@ struct Tally {
 
 impl Site {
     fn tally(&self) -> MutexGuard<'_, Tally> {
-        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tally.locked()
     }
 }
 

@@ -7,6 +7,7 @@ mod relayed;
 use std::path::Path;
 
 use tradewind_model::ids::NodeId;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rollout::{Rollout, Scope, Stage};
 use tradewind_model::rule::{Action, Target};
@@ -133,7 +134,7 @@ fn a_rule_without_memory_for_its_expressions_is_activated_when_there_is_some() {
     let directory = tempfile::tempdir().unwrap();
     let mut worker = worker(directory.path(), BTreeMap::new());
     let one = compiled_bytes("/a[0-9]+").unwrap();
-    lock(&worker.routes).limit_expressions(one + one / 2);
+    worker.routes.locked().limit_expressions(one + one / 2);
     let text = "id: one\ndata: { match: { any: [{ path: { regex: '/a[0-9]+' } }] }, respond: {} }";
     let data = rules_from_yaml_or_json(text).unwrap().remove(0).data;
     let ids = ["a", "b", "c"].map(|id| RuleId::parse(id).unwrap());
@@ -143,11 +144,11 @@ fn a_rule_without_memory_for_its_expressions_is_activated_when_there_is_some() {
     file_rule(&mut set, &ids[2], 1, &plain);
     let rejected = worker.update_routes(&set, Changed::Everything);
     assert_eq!(rejected.iter().map(|one| &one.id).collect::<Vec<_>>(), [&ids[1]]);
-    assert_eq!(lock(&worker.states).active.len(), 2, "the others are active");
+    assert_eq!(worker.states.locked().active.len(), 2, "the others are active");
     set.file.remove(&ids[0]);
     let rejected = worker.update_routes(&set, Changed::Rules(vec![ids[0].clone()]));
     assert!(rejected.is_empty(), "{rejected:?}");
-    assert_eq!(lock(&worker.states).active.len(), 2);
+    assert_eq!(worker.states.locked().active.len(), 2);
 }
 
 #[test]
@@ -164,7 +165,7 @@ fn a_deleted_and_recreated_rule_does_not_fall_back_to_its_old_version() {
             file_rule(&mut set, &id, version, &data);
         }
         let rejected = worker.update_routes(&set, Changed::Rules(vec![id.clone()])).len();
-        (rejected, worker.active.len(), lock(&worker.states).active.len())
+        (rejected, worker.active.len(), worker.states.locked().active.len())
     };
     assert_eq!(activate(2, Some(b"not a rule")), (1, 1, 1), "the stored version is active");
     assert_eq!(activate(2, None), (0, 0, 0));
@@ -206,12 +207,12 @@ fn a_node_uses_the_version_that_its_stage_says_and_the_old_one_if_it_cannot() {
         file_rule(&mut set, &id, version, data);
         let changed = changed.unwrap_or_else(|| Changed::Rules(vec![id.clone()]));
         let rejected = worker.update_routes(&set, changed);
-        let table = lock(&worker.routes).published().load_full();
+        let table = worker.routes.locked().published().load_full();
         let status = table.route(&id).map(|route| match &route.rule.action {
             Action::Respond(respond) => respond.status,
             _ => 0,
         });
-        let uses_new = lock(&worker.states).staged.get(&id).map(|staged| staged.uses_new);
+        let uses_new = worker.states.locked().staged.get(&id).map(|staged| staged.uses_new);
         (status, uses_new, rejected.into_iter().map(|one| one.why).collect::<Vec<_>>())
     };
     let (old, new) = ("{ respond: { status: 201 } }", "{ respond: { status: 202 } }");

@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use tradewind_model::limits::TARGETS_PER_RULE;
+use tradewind_model::lock::Locked;
 use tradewind_proxy::routes::active::{ActiveRoute, RouteTraffic};
 use tradewind_proxy::routes::relay_routes::GRACE_PERIOD;
 use tradewind_proxy::routes::sites::Routes;
@@ -24,8 +25,8 @@ impl Node {
         let directory = tempfile::tempdir().unwrap();
         let mut worker = worker(directory.path(), BTreeMap::new());
         worker.node.region = region.to_owned();
-        lock(&worker.routes).set_region(region);
-        lock(&worker.routes).serve_as_relay();
+        worker.routes.locked().set_region(region);
+        worker.routes.locked().serve_as_relay();
         Node { worker, set: RuleSet::default(), version: 0, _directory: directory }
     }
 
@@ -44,7 +45,7 @@ impl Node {
     }
 
     fn routes(&self) -> Arc<Routes> {
-        lock(&self.worker.routes).published().load_full()
+        self.worker.routes.locked().published().load_full()
     }
 
     fn route(&self, name: &str) -> Arc<ActiveRoute> {
@@ -264,7 +265,7 @@ fn a_relay_serves_the_pool_targets_of_both_versions_of_a_rollout() {
     node.write("old", &pool_with("old", &[1], via));
     node.write("new", &pool_with("new", &[2], via));
     node.write("unused", &pool_with("unused", &[3], via));
-    let relay = lock(&node.worker.routes).relay_routes().unwrap();
+    let relay = node.worker.routes.locked().relay_routes().unwrap();
     let served = || {
         let url = |number| format!("http://10.0.0.{number}:80 via sin");
         [1, 2, 3, 4].map(|number| relay.find(&id("shop"), &url(number), None).is_some())

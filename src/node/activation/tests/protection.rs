@@ -5,6 +5,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
+use tradewind_model::lock::Locked;
 use tradewind_proxy::phases::explain::explain;
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_rules::wire::document::{rule_data_from_json, rule_data_to_json};
@@ -49,7 +50,7 @@ impl TestNode {
     }
 
     fn routes(&self) -> Arc<Routes> {
-        lock(&self.worker.routes).published().load_full()
+        self.worker.routes.locked().published().load_full()
     }
 
     fn shown(&self) -> String {
@@ -281,7 +282,7 @@ fn no_rejection_lets_a_request_through_that_the_complete_configuration_refuses()
             one.put("other", &bytes(&json!({ "targets": [{ "url": ALLOWED }] })));
         }
         let room = rng.random_range(0..4) * compiled_bytes("/(admin|shop)/.+").unwrap();
-        lock(&node.worker.routes).limit_expressions(room);
+        node.worker.routes.locked().limit_expressions(room);
         let mut changed = Vec::new();
         for commit in 0..10 {
             for _ in 0..rng.random_range(1..4) {

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use tradewind_model::lock::Locked;
 use tradewind_proxy::routes::relay_routes::{GRACE_PERIOD, RelayRoutes};
 
 use super::*;
@@ -23,9 +24,9 @@ impl Relay {
         let directory = tempfile::tempdir().unwrap();
         let mut worker = worker(directory.path(), BTreeMap::new());
         worker.node.region = "sin".to_owned();
-        lock(&worker.routes).set_region("sin");
-        lock(&worker.routes).serve_as_relay();
-        let routes = lock(&worker.routes).relay_routes().unwrap();
+        worker.routes.locked().set_region("sin");
+        worker.routes.locked().serve_as_relay();
+        let routes = worker.routes.locked().relay_routes().unwrap();
         let id = RuleId::parse("one").unwrap();
         Relay { worker, routes, id, version: 0, _directory: directory }
     }
@@ -52,7 +53,7 @@ impl Relay {
 
     /// The first target of the version that the relay's own clients use.
     fn own_target(&self) -> Option<String> {
-        let table = lock(&self.worker.routes).published().load_full();
+        let table = self.worker.routes.locked().published().load_full();
         table.route(&self.id).map(|route| route.payload.upstreams[0].known.text.to_string())
     }
 }
@@ -118,7 +119,7 @@ fn only_allowed_targets_with_via_for_the_region_of_the_relay_are_served() {
 #[test]
 fn a_version_for_other_nodes_has_its_health_check_only_for_as_long_as_it_is_served() {
     let mut relay = Relay::new();
-    let checks = |relay: &Relay| lock(&relay.worker.routes).verdicts().len();
+    let checks = |relay: &Relay| relay.worker.routes.locked().verdicts().len();
     let more = "nodes: { labels: { tier: edge } }, health: { active: { path: /health } }";
     relay.activate(plain(&via_sin(OLD, more)));
     assert_eq!(checks(&relay), 1);

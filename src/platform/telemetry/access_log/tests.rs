@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use http::Version;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 
 use super::*;
@@ -204,7 +205,7 @@ struct Stuck(Arc<Mutex<()>>);
 
 impl Write for Stuck {
     fn write(&mut self, _: &[u8]) -> io::Result<usize> {
-        let _open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let _open = self.0.locked();
         Err(io::ErrorKind::StorageFull.into())
     }
 

@@ -7,7 +7,9 @@
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use tradewind_model::lock::Locked;
 
 use super::entry::Entry;
 use super::eviction::{Evicted, EvictionPolicy};
@@ -174,7 +176,7 @@ impl Contents {
     }
 
     fn change(&self) -> Change<'_> {
-        let sizes = self.sizes.lock().unwrap_or_else(PoisonError::into_inner);
+        let sizes = self.sizes.locked();
         Change { contents: self, sizes, removed: Vec::new() }
     }
 }

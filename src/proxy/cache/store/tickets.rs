@@ -1,8 +1,9 @@
 //! What the store notes when a fetch begins, so that a purge during the fetch covers its response.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use tradewind_model::lock::Locked;
 use tradewind_routing::cache::resource::Resource;
 use tradewind_routing::cache::stamps::Stamp;
 
@@ -40,19 +41,19 @@ impl FetchTicket {
 
 impl RunningFetches {
     pub(super) fn begin(self: &Arc<Self>, stamp: Stamp) -> RunningFetch {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(stamp).or_default() += 1;
+        *self.0.locked().entry(stamp).or_default() += 1;
         RunningFetch { stamp, all: self.clone() }
     }
 
     /// The stamp of the oldest one.
     pub(super) fn oldest(&self) -> Option<Stamp> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).keys().next().copied()
+        self.0.locked().keys().next().copied()
     }
 }
 
 impl Drop for RunningFetch {
     fn drop(&mut self) {
-        let mut counts = self.all.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.all.0.locked();
         if let Some(count) = counts.get_mut(&self.stamp) {
             *count -= 1;
             if *count == 0 {

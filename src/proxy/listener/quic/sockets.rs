@@ -4,9 +4,10 @@
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
+use tradewind_model::lock::Locked;
 use tradewind_platform::net::sockets::{BRIDGE_STATE, Datagrams, ListenError};
 
 use super::hand_over::{self, Bridge};
@@ -85,7 +86,7 @@ impl RunningSockets {
     pub fn pass_on(&self) -> io::Result<Datagrams> {
         let (own, bridge) = hand_over::pair()?;
         let next = Bridge::start(own, &self.steering)?;
-        *self.steering.next.lock().unwrap_or_else(PoisonError::into_inner) = Some(next);
+        *self.steering.next.locked() = Some(next);
         let mut state = [self.steering.generation; BRIDGE_STATE];
         state[..SECRET].copy_from_slice(&self.steering.secret.0);
         let sockets = self.sockets.iter().map(UdpSocket::try_clone).collect::<Result<_, _>>()?;
@@ -106,7 +107,7 @@ fn steering(
     let generation = state[SECRET].wrapping_add(1);
     let steering = Arc::new(Steering::new(Secret(secret), generation, endpoints));
     let before = Bridge::start(bridge, &steering)?;
-    *steering.before.lock().unwrap_or_else(PoisonError::into_inner) = Some(before);
+    *steering.before.locked() = Some(before);
     Ok(steering)
 }
 

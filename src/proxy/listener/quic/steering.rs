@@ -13,13 +13,14 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use aws_lc_rs::aead::quic::{AES_128, HeaderProtectionKey};
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, ConnectionId, ConnectionIdGenerator, UdpPoller};
+use tradewind_model::lock::Locked;
 
 use super::hand_over::Bridge;
 
@@ -89,14 +90,14 @@ impl Steering {
 
     /// From now on the next process reads the sockets, if there is one.
     pub(crate) fn leave(&self) {
-        let has_next = self.next.lock().unwrap_or_else(PoisonError::into_inner).is_some();
+        let has_next = self.next.locked().is_some();
         self.has_left.store(has_next, Relaxed);
     }
 
     /// The process at the other end has ended.
     pub(crate) fn forget(&self, bridge: &Arc<Bridge>) {
         for process in [&self.before, &self.next] {
-            let mut process = process.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut process = process.locked();
             process.take_if(|process| Arc::ptr_eq(process, bridge));
         }
     }
@@ -152,7 +153,7 @@ impl Steering {
         } else {
             let is_later = place.generation.wrapping_sub(self.generation) < 128;
             let process = if is_later { &self.next } else { &self.before };
-            let process = process.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let process = process.locked().clone();
             let Some(process) = process else { return false };
             process.send(&about, datagram);
         }
@@ -169,7 +170,7 @@ impl fmt::Debug for Steering {
 
 impl Mailbox {
     fn put(&self, about: RecvMeta, datagram: &[u8]) {
-        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.0.locked();
         if waiting.datagrams.len() < WAITING_MAX {
             waiting.datagrams.push_back((about, datagram.to_vec()));
         }
@@ -186,7 +187,7 @@ impl Mailbox {
         buffers: &mut [IoSliceMut<'_>],
         about: &mut [RecvMeta],
     ) -> usize {
-        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.0.locked();
         let mut count = 0;
         for (buffer, about) in buffers.iter_mut().zip(about) {
             let Some((of, datagram)) = waiting.datagrams.pop_front() else { break };

@@ -3,9 +3,10 @@
 
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 
 /// The most results of one kind.
@@ -26,13 +27,13 @@ pub(super) struct Digest(blake3::Hasher);
 impl<T: Clone> Results<T> {
     /// The result under this key, unless it has expired.
     pub(super) fn get(&self, key: &Key, now: Moment) -> Option<T> {
-        let results = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let results = self.0.locked();
         results.get(key).filter(|(until, _)| *until > now).map(|(_, result)| result.clone())
     }
 
     /// Extends the life of a result that has not expired; returns whether there is one.
     pub(super) fn renew(&self, key: &Key, now: Moment, lifetime: Duration) -> bool {
-        let mut results = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut results = self.0.locked();
         let Some((until, _)) = results.get_mut(key).filter(|(until, _)| *until > now) else {
             return false;
         };
@@ -42,7 +43,7 @@ impl<T: Clone> Results<T> {
 
     /// Remembers a result for at most `lifetime`.
     pub(super) fn insert(&self, key: Key, result: T, now: Moment, lifetime: Duration) {
-        let mut results = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut results = self.0.locked();
         if results.len() >= MAX_RESULTS {
             results.retain(|_, (until, _)| *until > now);
             // With little room, the next insertions would go through all results again.

@@ -4,9 +4,10 @@
 //! limit. A thread that needs several shards locks them in ascending order.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use tradewind_model::limits::NODE_BUCKETS;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::rate_limit::{BucketId, BucketLevel, RateLimit, Usage};
 use tradewind_routing::rate_limit::Bucket;
@@ -173,7 +174,7 @@ fn shard_index(id: BucketId) -> usize {
 }
 
 fn lock(shard: &Mutex<Shard>) -> MutexGuard<'_, Shard> {
-    shard.lock().unwrap_or_else(PoisonError::into_inner)
+    shard.locked()
 }
 
 /// So many that threads seldom wait for each other, and one for each bit of `LockedBuckets::mask`.

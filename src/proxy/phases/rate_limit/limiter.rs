@@ -4,11 +4,12 @@
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tradewind_model::limits::REPORT_BUCKETS;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::rate_limit::{BucketId, BucketLevel, Usage};
 use tradewind_model::traffic::RefusedClient;
@@ -241,7 +242,7 @@ impl RateLimiter {
     }
 
     fn refusals(&self) -> MutexGuard<'_, Refusals> {
-        self.refusals.lock().unwrap_or_else(PoisonError::into_inner)
+        self.refusals.locked()
     }
 }
 
