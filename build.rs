@@ -9,6 +9,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=build.rs");
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     compile_malloc_conf(&out)?;
+    println!("cargo:rustc-env=TRADEWIND_OPT_LEVEL={}", std::env::var("OPT_LEVEL")?);
     name_release()
 }
 

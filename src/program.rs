@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use tradewind_model::release::commit_of;
 use tradewind_orchestrator::OrchestratorOptions;
+use tradewind_platform::telemetry::logs;
 
 /// The version, followed by the commit if the build knew it: `0.2.0+3f76e102`.
 pub const RELEASE: &str = env!("TRADEWIND_RELEASE");
@@ -27,4 +28,20 @@ pub(crate) fn complete(options: OrchestratorOptions) -> OrchestratorOptions {
 /// The options of an orchestrator on free loopback ports, without a token.
 pub(crate) fn local_orchestrator(data: impl Into<PathBuf>) -> OrchestratorOptions {
     complete(OrchestratorOptions::local(data))
+}
+
+/// The warning of servers and benchmarks in a build without optimisation; none in other builds.
+pub(crate) fn unoptimised_warning() -> Option<&'static str> {
+    (env!("TRADEWIND_OPT_LEVEL") == "0").then_some(
+        "this build is not optimised, and is many times slower than a release: for production \
+         and benchmarks, run `cargo install --locked --profile dist --path .`",
+    )
+}
+
+/// Sets up the log of a server, and warns in it if this build is not optimised.
+pub(crate) fn begin_server_log() {
+    logs::begin("info");
+    if let Some(warning) = unoptimised_warning() {
+        tracing::warn!("{warning}");
+    }
 }

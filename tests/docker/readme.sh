@@ -36,7 +36,8 @@ say "a first start"
 start=$(tests/readme.sh show 'containers, start')
 eval "$start" >/dev/null 2>&1 || fail "up"
 "${compose[@]}" logs --no-color >"$scratch/logs"
-! grep -E '"level":"(WARN|ERROR)"|warning:|error:' "$scratch/logs" || fail "the start has warnings"
+! grep -E '"level":"(WARN|ERROR)"|warning:|error:' "$scratch/logs" | grep -v 'this build is not optimised' ||
+    fail "the start has warnings"
 "${compose[@]}" ps >"$scratch/services"
 ! grep -E '(0\.0\.0\.0|::):[0-9]+->' "$scratch/services" || fail "a port is published beyond loopback"
 "${compose[@]}" down --volumes --timeout 5 >/dev/null 2>&1

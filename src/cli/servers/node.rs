@@ -24,7 +24,7 @@ use tradewind_node::{Node, NodeError, NodeOptions, machine, rules_file};
 use tradewind_platform::identity::name::Identity;
 use tradewind_platform::net::sockets::{Inherited, all_interfaces};
 use tradewind_platform::telemetry::access_log::AccessLog;
-use tradewind_platform::telemetry::{logs, service};
+use tradewind_platform::telemetry::service;
 use tradewind_platform::tls::store::Certificates;
 use tradewind_rules::schema::quantity::parse_duration;
 use tradewind_rules::wire::schema::can_name_region;
@@ -37,12 +37,12 @@ use crate::console::failure::Failure;
 use crate::console::runtime::{Command, Signals, control_runtime};
 use crate::console::token;
 use crate::lab::distances::Distances;
-use crate::program::RELEASE;
+use crate::program::{RELEASE, begin_server_log};
 
 /// `tradewind node`.
 pub(crate) fn run(arguments: NodeArguments) -> Result<(), Failure> {
     // Before the settings are read, which warns of those that are ignored.
-    logs::begin("info");
+    begin_server_log();
     let admission = joining::admission(&arguments)?;
     let options = node_options(&arguments, admission.as_ref().map(|it| it.joined().clone()))?;
     let pace = drain_pace(&arguments)?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tradewind_orchestrator::{Orchestrator, OrchestratorOptions, keeping};
 use tradewind_platform::net::sockets::{Inherited, all_interfaces};
-use tradewind_platform::telemetry::{logs, service};
+use tradewind_platform::telemetry::service;
 
 use super::orchestrator_arguments::{OrchestratorArguments, OrchestratorCommand};
 use crate::cli::rules::recovery;
@@ -13,7 +13,7 @@ use crate::console::failure::Failure;
 use crate::console::output::say;
 use crate::console::runtime::{Signals, run_control, wait_for};
 use crate::console::{local_data, token};
-use crate::program::local_orchestrator;
+use crate::program::{begin_server_log, local_orchestrator};
 
 /// `tradewind orchestrator`.
 pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {
@@ -29,7 +29,7 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {
     if !wrong.is_empty() {
         return Err(Failure::configuration(wrong.join("\n")));
     }
-    logs::begin("info");
+    begin_server_log();
     let inherited = Inherited::from_service_manager().map_err(|error| {
         let cause =
             format!("the sockets of the service manager (LISTEN_FDS) are unusable: {error}");

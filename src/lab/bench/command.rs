@@ -16,6 +16,7 @@ use crate::console::failure::Failure;
 use crate::console::output::say;
 use crate::console::runtime::run_control;
 use crate::lab::load::AnyError;
+use crate::program::unoptimised_warning;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BenchCommand {
@@ -74,6 +75,9 @@ pub(crate) fn run(command: BenchCommand) -> Result<(), Failure> {
     }
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     say!("machine    {cores} cores, load {}", load());
+    if let Some(warning) = unoptimised_warning() {
+        say!("warning    {warning}");
+    }
     let directory = std::env::temp_dir().join(format!("tradewind-bench-{}", std::process::id()));
     std::fs::create_dir_all(&directory).map_err(|error| Failure::failed(error.to_string()))?;
     let measured = run_control(async {

@@ -13,7 +13,7 @@ use tradewind_node::{Node, NodeError, NodeOptions};
 use tradewind_orchestrator::{Orchestrator, OrchestratorError, OrchestratorOptions};
 use tradewind_platform::identity::name::Identity;
 use tradewind_platform::net::sockets::Inherited;
-use tradewind_platform::telemetry::{logs, service};
+use tradewind_platform::telemetry::service;
 use tradewind_rules::wire::document::ParsedRule;
 
 use super::arguments::{ServeArguments, Settings, own_host};
@@ -25,10 +25,11 @@ use crate::console::clusters::Clusters;
 use crate::console::failure::Failure;
 use crate::console::local_data;
 use crate::console::runtime::Signals;
+use crate::program::begin_server_log;
 
 /// `tradewind serve`.
 pub(crate) fn run(arguments: ServeArguments) -> Result<(), Failure> {
-    logs::begin("info");
+    begin_server_log();
     let Settings { orchestrator, node, is_named, is_advertised, mut source, drain } =
         arguments.settings()?;
     let inherited = Inherited::from_service_manager().map_err(|error| {
