@@ -21,7 +21,7 @@ pub use crate::template::{RequestValue, TemplatePart, UrlTemplates};
 use crate::words;
 
 /// The rule format of this release, which nodes report. It rises with each release that adds fields to
-/// rules; `wire/rules/format.rs` has the format of each field.
+/// rules; `rules/wire/format.rs` has the format of each field.
 pub const RULE_FORMAT: u32 = 6;
 
 /// What a rule decides: which requests it takes, what it changes about them, and what answers them.
@@ -126,7 +126,7 @@ pub enum Filter {
     ResponseHeaders(HeaderEdits),
     /// Another host or path for the target.
     Rewrite(Rewrite),
-    /// Any other filter: only its file in `filters/` knows its settings.
+    /// Any other filter: only its file in `rules/filters/` knows its settings.
     Other(Arc<dyn FilterSettings>),
     /// One of the above for some requests only.
     Conditional(Box<ConditionalFilter>),

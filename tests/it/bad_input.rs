@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::harness::DEADLINE;
 use crate::harness::{
     Fleet, NodeProcess, Process, RulesNode, eventually, http, http_with, respond_rule, run,
 };
@@ -182,7 +183,7 @@ fn a_body_that_never_comes_is_given_up_and_others_are_served_meanwhile() {
 #[test]
 fn rules_that_take_long_to_read_hold_up_nobody_else() {
     let rules = "id: one\ndata: { respond: {} }\n";
-    let node = RulesNode::serving("reading", rules, Duration::from_secs(10));
+    let node = RulesNode::serving("reading", rules, DEADLINE);
     let rule = |number: usize| {
         let path = r#"{ "regex": "/\\p{L}{9}" }"#;
         format!(
@@ -210,7 +211,7 @@ fn rules_that_take_long_to_read_hold_up_nobody_else() {
 fn many_who_ask_for_all_rules_are_answered_one_after_another() {
     let rule = |number| format!("---\nid: r{number}\ndata: {{ respond: {{}} }}\n");
     let rules: String = (0..500).map(rule).collect();
-    let node = RulesNode::serving("asked", &rules, Duration::from_secs(20));
+    let node = RulesNode::serving("asked", &rules, DEADLINE);
     let threads = || std::fs::read_dir(format!("/proc/{}/task", node.id())).unwrap().count();
     let before = threads();
     std::thread::scope(|scope| {
@@ -283,9 +284,8 @@ fn control_ports_beyond_the_loopback_need_a_token() {
         &token,
     ];
     let _node = Process::start(&arguments.map(str::to_string));
-    let answer = eventually(Duration::from_secs(5), "the node is up", || {
-        http(ports[1], "GET", "/v1/configuration", None)
-    });
+    let answer =
+        eventually(DEADLINE, "the node is up", || http(ports[1], "GET", "/v1/configuration", None));
     assert_eq!(answer.status, 401);
     assert_eq!(http(ports[1], "GET", "/readyz", None).unwrap().status, 200);
     let secret = std::fs::read_to_string(&token).unwrap();
@@ -300,7 +300,7 @@ fn a_rules_file_is_enough_and_is_watched() {
     let first = "id: one\ndata: { respond: { body: first } }\n";
     let node = RulesNode::start("solo", first, &[]);
     let says = |body: &str| {
-        eventually(Duration::from_secs(5), body, || {
+        eventually(DEADLINE, body, || {
             http(node.traffic, "GET", "/", None).filter(|answer| answer.body == body)
         });
     };
@@ -308,7 +308,7 @@ fn a_rules_file_is_enough_and_is_watched() {
     std::fs::write(&node.rules, "id: one\ndata: { respond: { body: second } }\n").unwrap();
     says("second");
     std::fs::write(&node.rules, "id: one\ndata: { respnd: {} }\n").unwrap();
-    eventually(Duration::from_secs(5), "the problem shows in the status", || {
+    eventually(DEADLINE, "the problem shows in the status", || {
         let status = http(node.peer, "GET", "/v1/status", None)?.json();
         status["rulesFile"].as_str()?.contains("respnd").then_some(())
     });
@@ -321,7 +321,7 @@ fn an_overlay_that_this_node_refuses_says_so_and_leaves_nothing_behind() {
     // Reachable from elsewhere: targets on this machine are not allowed.
     let node = RulesNode::start("solo", first, &["--listen", "0.0.0.0:0"]);
     let says = |body: &str| http(node.traffic, "GET", "/", None).filter(|a| a.body == body);
-    eventually(Duration::from_secs(20), "the rule is in force", || says("first"));
+    eventually(DEADLINE, "the rule is in force", || says("first"));
     let path = "/v1/configuration/one?scope=node&ttl=10m";
     let set = |method, body: Option<&str>| {
         let answer = http(node.peer, method, path, body).unwrap();
@@ -329,7 +329,7 @@ fn an_overlay_that_this_node_refuses_says_so_and_leaves_nothing_behind() {
         answer.json()["results"]["one"].clone()
     };
     let rejected = |count: usize| {
-        eventually(Duration::from_secs(20), "what is rejected is known", || {
+        eventually(DEADLINE, "what is rejected is known", || {
             let status = http(node.peer, "GET", "/v1/status", None)?.json();
             let listed = status["rejected"].as_array()?.len();
             (listed == count && status["rules"]["rejected"] == count).then_some(())

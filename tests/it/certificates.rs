@@ -104,7 +104,7 @@ impl Fleet {
         let mut command = binary();
         command.args(arguments).args(["--orchestrator", &format!("http://{}", self.grpc)]);
         command.current_dir(self.home.path()).env("HOME", self.home.path());
-        command.env_remove("XDG_CONFIG_HOME").output().unwrap()
+        command.output().unwrap()
     }
 
     fn ok(&self, arguments: &[&str]) -> String {

@@ -2,10 +2,10 @@
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::Stdio;
-use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::harness::DEADLINE;
 use crate::harness::{
     Fleet, RulesNode, binary, eventually, http, http_with, ok, respond_rule, run,
 };
@@ -65,7 +65,7 @@ data:
   match: { hosts: [shop.example], any: [{ path: { prefix: /a%20b } }] }
   respond: { body: shop }
 ";
-    let node = RulesNode::serving("explaining", rules, Duration::from_secs(20));
+    let node = RulesNode::serving("explaining", rules, DEADLINE);
     let peer = format!("http://{}", node.peer);
     let explained = |host: &str, path: &str, headers: &[&str]| {
         let url = format!("http://{host}{path}");
@@ -145,7 +145,7 @@ fn a_watch_tells_of_each_change_as_it_is_committed() {
         line
     });
     let mut round = 0;
-    eventually(Duration::from_secs(10), "a change is seen", || {
+    eventually(DEADLINE, "a change is seen", || {
         round += 1;
         for name in ["other", "watched"] {
             let status = format!("\"status\":{},\"body\"", 200 + round);

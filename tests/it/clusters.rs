@@ -4,10 +4,10 @@
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::harness::DEADLINE;
 use crate::harness::{Fleet, Process, RulesNode, binary, eventually, http, http_with, ok, run};
 use crate::identity::{Cluster, rule};
 
@@ -22,8 +22,7 @@ impl Person {
     pub fn command(&self, words: &[&str]) -> Command {
         let mut command = binary();
         command.args(words).stdin(Stdio::null()).current_dir(self.0.path());
-        command.env("HOME", self.0.path()).env_remove("XDG_CONFIG_HOME");
-        command.env_remove("XDG_DATA_HOME");
+        command.env("HOME", self.0.path());
         command
     }
 
@@ -132,7 +131,7 @@ fn any_node_answers_while_the_orchestrator_is_gone() {
     for command in ["check", "top", "status"] {
         let failed = all(&run(&[command, "--orchestrator", &url]));
         assert!(failed.contains(&format!("tradewind {command} --node http://")), "{failed}");
-        eventually(Duration::from_secs(20), "the node tells of its neighbour", || {
+        eventually(DEADLINE, "the node tells of its neighbour", || {
             let output = run(&[command, "--node", &node]);
             let said = all(&output);
             assert!(output.status.success(), "{said}");
@@ -156,7 +155,7 @@ data: { match: { hosts: [store.example.com], any: [{ path: { prefix: /api } }] }
 id: closed
 data: { match: { hosts: [old.example] }, maintenance: { status: 410 } }
 ";
-    let node = RulesNode::serving("explaining", rules, Duration::from_secs(20));
+    let node = RulesNode::serving("explaining", rules, DEADLINE);
     let peer = format!("http://{}", node.peer);
     let explain = |url: &str| ok(&["explain", url, "--node", &peer]);
     let found = explain("store.example.com/docs");
@@ -182,7 +181,7 @@ fn requests_are_shown_as_they_pass_without_secrets() {
         lines.read_line(&mut line).unwrap();
         line
     });
-    eventually(Duration::from_secs(20), "a request is seen", || {
+    eventually(DEADLINE, "a request is seen", || {
         for host in ["blog.example", "shop.example"] {
             let headers = [
                 ("host", host),
@@ -239,7 +238,7 @@ fn the_token_of_a_whole_cluster_is_a_login_for_its_orchestrator_and_its_nodes() 
     let _orchestrator = Process::of(orchestrator);
     fleet.nodes[0].arguments.extend(["--token-file".to_owned(), file.clone()]);
     fleet.nodes[0].start();
-    eventually(Duration::from_secs(20), "the node follows", || {
+    eventually(DEADLINE, "the node follows", || {
         let status = anna.run(&["status", "--orchestrator", &url, "--token-file", &file]);
         all(&status).contains("live").then_some(())
     });

@@ -1,13 +1,12 @@
 //! Conditions and Idempotency-Keys of writes at a node hold, or the write is refused.
 
-use std::time::Duration;
-
+use crate::harness::DEADLINE;
 use crate::harness::{Answer, RulesNode, http_with, respond_rule};
 
 const RULES: &str = "id: file\ndata: { respond: {} }\n";
 
 fn node() -> RulesNode {
-    RulesNode::serving("conditions", RULES, Duration::from_secs(10))
+    RulesNode::serving("conditions", RULES, DEADLINE)
 }
 
 /// A request for a rule with one more header.

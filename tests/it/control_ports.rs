@@ -2,8 +2,8 @@
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
 
+use crate::harness::DEADLINE;
 use crate::harness::{Fleet, eventually, http, read_answer};
 
 fn status(at: SocketAddr, line: &str) -> u16 {
@@ -26,7 +26,7 @@ fn health_checks_of_load_balancers_need_no_host() {
     }
     let peer = fleet.nodes[0].peer;
     assert_eq!(http(peer, "POST", "/v1/drain", None).unwrap().status, 200);
-    eventually(Duration::from_secs(10), "it is not ready", || {
+    eventually(DEADLINE, "it is not ready", || {
         (status(peer, "OPTIONS /readyz HTTP/1.0") == 503).then_some(())
     });
 }

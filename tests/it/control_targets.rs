@@ -4,8 +4,8 @@ use std::io::Read;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
-use std::time::Duration;
 
+use crate::harness::DEADLINE;
 use crate::harness::{RulesNode, eventually, http};
 
 #[test]
@@ -31,9 +31,7 @@ fn a_name_that_leads_to_the_orchestrator_is_no_target() {
     let url = format!("http://127.0.0.1:{port}");
     let node =
         RulesNode::start("edge", &rules, &["--traffic-threads", "1", "--orchestrator", &url]);
-    let answer = eventually(Duration::from_secs(20), "the node answers", || {
-        http(node.traffic, "GET", "/", None)
-    });
+    let answer = eventually(DEADLINE, "the node answers", || http(node.traffic, "GET", "/", None));
     assert!([502, 503].contains(&answer.status), "{answer:?}");
     let status = http(node.peer, "GET", "/v1/status", None).unwrap().json();
     let rejected = status["rejected"].to_string();

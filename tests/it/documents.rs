@@ -1,8 +1,7 @@
 //! The largest documents within the limits are processed within a stated amount of memory, and what
 //! is beyond a limit is refused before it takes any.
 
-use std::time::Duration;
-
+use crate::harness::DEADLINE;
 use crate::harness::{RulesNode, http, http_with};
 
 /// The limit for the node's peak resident memory.
@@ -19,7 +18,7 @@ fn rules(count: usize, values: usize) -> String {
 #[test]
 fn the_largest_documents_take_no_more_memory_than_stated() {
     let first = "id: first\ndata: { respond: {} }\n";
-    let node = RulesNode::serving("n1", first, Duration::from_secs(20));
+    let node = RulesNode::serving("n1", first, DEADLINE);
     let peer = node.peer;
     let path = "/v1/configuration?dry_run=true";
     let post = |body: &str| http(peer, "POST", path, Some(body)).unwrap();

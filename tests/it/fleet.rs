@@ -4,8 +4,9 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
+use crate::harness::DEADLINE;
 use crate::harness::{Fleet, RulesNode, eventually, free_ports, http, ok, respond_rule, run};
 
 #[test]
@@ -17,7 +18,7 @@ fn a_rule_reaches_every_node_whichever_way_it_is_written() {
     assert!(printed.contains("hello   new -> v1   revision 2   accepted"), "{printed}");
     assert!(printed.contains("reached    3/3  p50 "), "{printed}");
     assert!(printed.contains("3 from an orchestrator, 0 from a neighbour"), "{printed}");
-    fleet.all_serve("hello", Duration::from_secs(1));
+    fleet.all_serve("hello", DEADLINE);
 
     let path = "/v1/configuration/posted";
     let answer = http(fleet.nodes[1].peer, "POST", path, Some(&respond_rule("posted"))).unwrap();
@@ -25,7 +26,7 @@ fn a_rule_reaches_every_node_whichever_way_it_is_written() {
     let body = answer.json();
     assert_eq!(body["through"], "orchestrator");
     assert_eq!(body["results"]["posted"]["state"], "active");
-    fleet.all_serve("posted", Duration::from_secs(2));
+    fleet.all_serve("posted", DEADLINE);
     let listed = ok(&["rule", "list", "--orchestrator", &fleet.url()]);
     for id in ["demo", "hello", "posted"] {
         assert!(listed.contains(id), "{listed}");
@@ -34,7 +35,7 @@ fn a_rule_reaches_every_node_whichever_way_it_is_written() {
     let answer = http(fleet.nodes[2].peer, "DELETE", path, None).unwrap();
     assert_eq!(answer.status, 200, "{answer:?}");
     for node in &fleet.nodes {
-        eventually(Duration::from_secs(3), "the rule is gone", || {
+        eventually(DEADLINE, "the rule is gone", || {
             let gone = http(node.peer, "GET", path, None)?;
             (gone.status == 404).then_some(())
         });
@@ -47,8 +48,7 @@ fn a_rule_reaches_every_node_whichever_way_it_is_written() {
 
 #[test]
 fn who_writes_a_rule_can_read_it_at_once() {
-    let node =
-        RulesNode::serving("alone", "id: a\ndata: { respond: {} }\n", Duration::from_secs(10));
+    let node = RulesNode::serving("alone", "id: a\ndata: { respond: {} }\n", DEADLINE);
     for number in 0..50 {
         let (path, rule) = (format!("/v1/configuration/r{number}"), respond_rule("r"));
         // The second request is there before the first is answered.
@@ -77,7 +77,7 @@ fn without_its_orchestrator_the_fleet_serves_restarts_learns_and_takes_rules() {
     let path = "/v1/configuration/by-hand";
     let answer = http(fleet.nodes[1].peer, "POST", path, Some(&respond_rule("by-hand"))).unwrap();
     assert_eq!(answer.json()["through"], "override", "{answer:?}");
-    let took = fleet.all_serve("by-hand", Duration::from_secs(5));
+    let took = fleet.all_serve("by-hand", DEADLINE);
     println!("a rule by hand reached every node in {took:?}");
     let tag = http(fleet.nodes[3].peer, "GET", path, None).unwrap();
     assert!(tag.head.contains("\"v1.n2\""), "{tag:?}");
@@ -86,7 +86,7 @@ fn without_its_orchestrator_the_fleet_serves_restarts_learns_and_takes_rules() {
     let begun = Instant::now();
     fleet.nodes[2].start();
     let traffic = fleet.nodes[2].traffic;
-    eventually(Duration::from_secs(10), "the restarted node serves from its disk", || {
+    eventually(DEADLINE, "the restarted node serves from its disk", || {
         http(traffic, "GET", "/by-hand", None).filter(|answer| answer.body == "by-hand")
     });
     println!("a restarted node served after {:?}", begun.elapsed());
@@ -95,13 +95,13 @@ fn without_its_orchestrator_the_fleet_serves_restarts_learns_and_takes_rules() {
     std::fs::remove_dir_all(&fleet.nodes[3].data).unwrap();
     fleet.nodes[3].start();
     let traffic = fleet.nodes[3].traffic;
-    eventually(Duration::from_secs(10), "an empty disk learns from a peer", || {
+    eventually(DEADLINE, "an empty disk learns from a peer", || {
         http(traffic, "GET", "/", None).filter(|answer| answer.status == 200)
     });
 
     load.goes_on(20);
     fleet.start_orchestrator();
-    fleet.all_equal(Duration::from_secs(30));
+    fleet.all_equal(DEADLINE);
     load.goes_on(20);
     let history = ok(&["rule", "history", "by-hand", "--orchestrator", &fleet.url()]);
     assert!(history.contains("adopted") && history.contains("n2"), "{history}");
@@ -119,7 +119,7 @@ fn without_its_orchestrator_the_fleet_serves_restarts_learns_and_takes_rules() {
 #[test]
 fn an_orchestrator_that_lost_its_disk_takes_everything_back_from_the_nodes() {
     let mut fleet = Fleet::start(3);
-    let before = fleet.all_equal(Duration::from_secs(10));
+    let before = fleet.all_equal(DEADLINE);
     fleet.orchestrator.take().unwrap().kill();
     let data = fleet.orchestrator_data();
     for entry in std::fs::read_dir(&data).unwrap() {
@@ -145,7 +145,7 @@ fn an_orchestrator_that_lost_its_disk_takes_everything_back_from_the_nodes() {
     let listed = ok(&["rule", "list", "--orchestrator", &fleet.url()]);
     assert!(listed.contains("demo"), "{listed}");
     ok(&["apply", "-f", &file, "--wait=all", "--orchestrator", &fleet.url()]);
-    let after = fleet.all_equal(Duration::from_secs(20));
+    let after = fleet.all_equal(DEADLINE);
     assert_eq!(after["active"]["epoch"], 2);
     assert!(after["active"]["revision"].as_u64() > before["active"]["revision"].as_u64());
 }
@@ -164,8 +164,8 @@ fn a_silent_stream_is_noticed_and_the_rule_comes_from_a_peer() {
     }
     let rules = fleet.rules_file("demo.yaml", &fleet.demo_rule());
     ok(&["apply", "-f", &rules, "--orchestrator", &fleet.url()]);
-    fleet.all_forward(Duration::from_secs(10));
-    eventually(Duration::from_secs(10), "every stream is live", || {
+    fleet.all_forward(DEADLINE);
+    eventually(DEADLINE, "every stream is live", || {
         let live = |node: &crate::harness::NodeProcess| Some(node.status()?["feed"] == "live");
         fleet.nodes.iter().all(|node| live(node) == Some(true)).then_some(())
     });
@@ -174,7 +174,7 @@ fn a_silent_stream_is_noticed_and_the_rule_comes_from_a_peer() {
     let file =
         fleet.rules_file("late.yaml", &format!("{{\"id\":\"late\",{}", &respond_rule("late")[1..]));
     ok(&["apply", "-f", &file, "--orchestrator", &fleet.url()]);
-    let took = fleet.all_serve("late", Duration::from_secs(5));
+    let took = fleet.all_serve("late", DEADLINE);
     println!("the rule came past a silent stream in {took:?}");
     assert!(relay.swallowed() > 0, "the stream was silent");
     for (node, counter) in [
@@ -182,7 +182,7 @@ fn a_silent_stream_is_noticed_and_the_rule_comes_from_a_peer() {
         (2, "rule_propagation_seconds_count{path=\"peer\"}"),
         (2, "peer_bytes_total{kind=\"configuration\",direction=\"in\"}"),
     ] {
-        eventually(Duration::from_secs(2), counter, || {
+        eventually(DEADLINE, counter, || {
             let metrics = http(fleet.nodes[node].peer, "GET", "/metrics", None)?.body;
             let count = metrics.lines().find_map(|line| {
                 line.strip_prefix("tradewind_")?.strip_prefix(counter)?.trim().parse::<u64>().ok()
@@ -190,7 +190,7 @@ fn a_silent_stream_is_noticed_and_the_rule_comes_from_a_peer() {
             (count > Some(0)).then_some(())
         });
     }
-    eventually(Duration::from_secs(6), "the silence is noticed", || {
+    eventually(DEADLINE, "the silence is noticed", || {
         (fleet.nodes[2].status()?["feed"] == "lost").then_some(())
     });
 }
@@ -206,9 +206,9 @@ fn a_port_that_accepts_and_hangs_up_is_no_orchestrator() {
     }
     let rules = fleet.rules_file("demo.yaml", &fleet.demo_rule());
     ok(&["apply", "-f", &rules, "--orchestrator", &fleet.url()]);
-    fleet.all_forward(Duration::from_secs(10));
+    fleet.all_forward(DEADLINE);
     // Only then is the node certified: the rule may have come from its neighbour.
-    eventually(Duration::from_secs(10), "the stream is live", || {
+    eventually(DEADLINE, "the stream is live", || {
         (fleet.nodes[0].status()?["feed"] == "live").then_some(())
     });
     fleet.orchestrator.take().unwrap().kill();
@@ -266,7 +266,7 @@ impl Load {
     /// happened under load.
     fn goes_on(&self, more: u64) {
         let enough = self.answered.load(Relaxed) + more;
-        eventually(Duration::from_secs(30), "the load goes on", || {
+        eventually(DEADLINE, "the load goes on", || {
             (self.answered.load(Relaxed) >= enough).then_some(())
         });
     }

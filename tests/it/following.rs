@@ -3,9 +3,9 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
 
+use crate::harness::DEADLINE;
+use crate::harness::isolated;
 use crate::harness::{Process, binary, eventually, free_ports, http, run};
 
 /// A process whose log is in a file.
@@ -17,7 +17,7 @@ struct Logged {
 impl Logged {
     fn start(directory: &Path, name: &str, arguments: &[&str]) -> Logged {
         let log = directory.join(format!("{name}.log"));
-        let mut command = Command::new("sh");
+        let mut command = isolated("sh");
         command.args(["-c", "exec \"$@\" 2>\"$LOG\"", "sh"]).env("LOG", &log);
         command.arg(binary().get_program()).args(arguments);
         Logged { log, _process: Process::of(command) }
@@ -26,7 +26,12 @@ impl Logged {
     fn warnings(&self) -> Vec<String> {
         let log = std::fs::read_to_string(&self.log).unwrap_or_default();
         let is_warning = |line: &&str| line.contains("WARN") || line.contains("ERROR");
-        log.lines().filter(is_warning).map(str::to_string).collect()
+        let is_about_build = |line: &str| line.contains("this build is not optimised");
+        log.lines()
+            .filter(is_warning)
+            .filter(|line| !is_about_build(line))
+            .map(str::to_string)
+            .collect()
     }
 }
 
@@ -88,7 +93,7 @@ fn a_node_that_cannot_follow_its_orchestrator_logs_the_cause_and_the_remedy() {
         .map(|((name, url, more, cause), ports)| (node(at, name, url, ports, more), cause))
         .collect();
     for (node, cause) in &nodes {
-        let warnings = eventually(Duration::from_secs(30), cause, || {
+        let warnings = eventually(DEADLINE, cause, || {
             Some(node.warnings()).filter(|warnings| !warnings.is_empty())
         });
         assert!(warnings[0].contains(cause), "{cause}: {warnings:?}");
@@ -109,7 +114,7 @@ fn a_normal_first_start_logs_no_warning() {
     let _orchestrator = orchestrator(at, (ports[0], ports[1]), &[]);
     let second = node(at, "second", &url, &ports[4..6], &[]);
     for peer in [ports[3], ports[5]] {
-        eventually(Duration::from_secs(20), "the node is ready", || {
+        eventually(DEADLINE, "the node is ready", || {
             http(peer, "GET", "/readyz", None).filter(|answer| answer.status == 200)
         });
     }

@@ -11,6 +11,10 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+/// How long a test waits for something that must happen. It only ends a test that would hang:
+/// claims about speed belong in simulations and benchmarks.
+pub const DEADLINE: Duration = Duration::from_secs(60);
+
 /// A process that ends with the test; of one that fails, the last words are shown.
 pub struct Process {
     child: Child,
@@ -106,7 +110,18 @@ impl Drop for Process {
 
 /// The binary under test.
 pub fn binary() -> Command {
-    Command::new(env!("CARGO_BIN_EXE_tradewind"))
+    isolated(env!("CARGO_BIN_EXE_tradewind"))
+}
+
+/// A program that sees nothing of the user's settings: no saved login, proxy or `TRADEWIND_*`
+/// variable. Programs that start the binary need this, too.
+pub fn isolated(program: &str) -> Command {
+    const INHERITED: [&str; 5] = ["PATH", "USER", "TMPDIR", "RUST_BACKTRACE", "LLVM_PROFILE_FILE"];
+    let mut command = Command::new(program);
+    command.env_clear();
+    command.envs(std::env::vars_os().filter(|(name, _)| INHERITED.iter().any(|it| name == it)));
+    command.env("HOME", format!("{}/home-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id()));
+    command
 }
 
 /// Runs a command to its end.
@@ -131,7 +146,13 @@ pub fn ok(arguments: &[&str]) -> String {
 pub fn skip_without(tool: &str, packages: &str) {
     let message = format!("{tool} is not installed (apt-get install {packages})");
     assert!(!std::env::var("CI").is_ok_and(|value| value == "true"), "{message}");
-    eprintln!("SKIPPED: {message}");
+    skip(&message);
+}
+
+/// Reports that a test is skipped. Unlike `eprintln!`, this is also shown when the test passes.
+pub fn skip(reason: &str) {
+    let test = std::thread::current().name().unwrap_or_default().to_owned();
+    std::io::stderr().write_all(format!("SKIPPED: {test}: {reason}\n").as_bytes()).unwrap();
 }
 
 /// Ports that nobody listens at. None is given twice, and none is one that the system gives to
@@ -361,7 +382,7 @@ impl Fleet {
         let rules = fleet.rules_file("demo.yaml", &fleet.demo_rule());
         let printed = ok(&["apply", "-f", &rules, "--orchestrator", &fleet.url()]);
         assert!(printed.contains("new -> v1"), "{printed}");
-        fleet.all_forward(Duration::from_secs(10));
+        fleet.all_forward(DEADLINE);
         fleet
     }
 
@@ -423,9 +444,7 @@ impl Fleet {
         ]
         .map(str::to_string);
         self.orchestrator = Some(Process::start(&arguments));
-        eventually(Duration::from_secs(10), "the orchestrator listens", || {
-            TcpStream::connect(self.grpc).ok()
-        });
+        eventually(DEADLINE, "the orchestrator listens", || TcpStream::connect(self.grpc).ok());
     }
 
     pub fn orchestrator_data(&self) -> PathBuf {

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
+use crate::harness::DEADLINE;
 use crate::harness::{
     Process, Running, binary, eventually, free_ports, http, http_with, respond_rule,
 };
@@ -51,7 +52,7 @@ impl Cluster {
 
     pub fn start_orchestrator(&mut self) {
         self.orchestrator = Some(Process::start(&self.arguments));
-        eventually(Duration::from_secs(20), "the orchestrator answers", || {
+        eventually(DEADLINE, "the orchestrator answers", || {
             self.run(&["status"]).status.success().then_some(())
         });
     }
@@ -72,7 +73,6 @@ impl Cluster {
         let mut command = binary();
         command.args(arguments).args(["--orchestrator", &orchestrator]);
         command.current_dir(self.home.path()).env("HOME", self.home.path());
-        command.env_remove("XDG_CONFIG_HOME");
         command
     }
 
@@ -284,7 +284,7 @@ fn a_revoked_token_of_the_own_machine_is_replaced() {
     let path = cluster.home.path().join("orchestrator").join("operator.token");
     let leaked = cluster.file("leaked", &std::fs::read_to_string(&path).unwrap());
     cluster.ok(&["revoke", "local"]);
-    eventually(Duration::from_secs(10), "commands work again", || {
+    eventually(DEADLINE, "commands work again", || {
         cluster.run(&["rule", "list"]).status.success().then_some(())
     });
     assert!(!cluster.run(&["rule", "list", "--token-file", &leaked]).status.success());

@@ -29,7 +29,7 @@ fn move_to_other_machine(data: &Path) -> bool {
     let mut stored: serde_json::Value =
         serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
     if stored["machine"].is_null() {
-        eprintln!("SKIPPED: this machine has no /etc/machine-id");
+        crate::harness::skip("this machine has no /etc/machine-id");
         return false;
     }
     stored["machine"] = "0".repeat(32).into();

@@ -8,6 +8,8 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
+use crate::harness::DEADLINE;
+use crate::harness::isolated;
 use crate::harness::{
     Process, binary, eventually, free_ports, http, respond_rule, run, with_rules,
 };
@@ -79,23 +81,19 @@ impl Solo {
     }
 
     fn is_up(&self) {
-        eventually(Duration::from_secs(10), "the node serves", || self.answers().then_some(()));
-        eventually(Duration::from_secs(10), "it can hand over", || {
-            self.socket().exists().then_some(())
-        });
+        eventually(DEADLINE, "the node serves", || self.answers().then_some(()));
+        eventually(DEADLINE, "it can hand over", || self.socket().exists().then_some(()));
     }
 
     fn is_unready(&self) {
-        eventually(Duration::from_secs(5), "it is unready", || {
+        eventually(DEADLINE, "it is unready", || {
             let answer = http(self.peer, "GET", "/readyz", None)?;
             (answer.status == 503).then_some(())
         });
     }
 
     fn is_closed(&self) {
-        eventually(Duration::from_secs(20), "it takes no connections", || {
-            TcpStream::connect(self.traffic).err()
-        });
+        eventually(DEADLINE, "it takes no connections", || TcpStream::connect(self.traffic).err());
     }
 
     /// An override by hand, which needs the disk.
@@ -129,7 +127,7 @@ fn another_process_takes_over_and_no_new_connection_fails() {
             let next = solo.start(threads);
             assert_eq!(running.ended(Duration::from_secs(30)), Some(0), "the one before leaves");
             running = next;
-            eventually(Duration::from_secs(10), "requests go on", || {
+            eventually(DEADLINE, "requests go on", || {
                 (served.load(SeqCst) > at + 20).then_some(())
             });
         }
@@ -154,9 +152,7 @@ fn a_newcomer_that_gives_up_changes_nothing() {
     assert_eq!(solo.writes("meanwhile"), 507, "the directory is lent: it happened");
     assert!(solo.answers());
     drop(newcomer);
-    eventually(Duration::from_secs(10), "the disk is taken back", || {
-        (solo.writes("later") == 200).then_some(())
-    });
+    eventually(DEADLINE, "the disk is taken back", || (solo.writes("later") == 200).then_some(()));
     let mut stranger = UnixStream::connect(solo.socket()).unwrap();
     stranger.write_all(b"something else entirely\n").unwrap();
     assert_eq!(stranger.read(&mut word).unwrap_or(0), 0, "strangers are let go");
@@ -196,7 +192,7 @@ fn whoever_comes_while_a_node_leaves_takes_its_place() {
             solo.is_closed();
         }
         let _newcomer = solo.start_with(&flags);
-        eventually(Duration::from_secs(20), "the newcomer serves", || {
+        eventually(DEADLINE, "the newcomer serves", || {
             let answer = http(solo.peer, "GET", "/readyz", None)?;
             (answer.status == 200 && solo.answers()).then_some(())
         });
@@ -245,16 +241,14 @@ fn a_newcomer_that_is_told_to_end_takes_nobodys_place() {
     solo.is_up();
     let mut newcomer = solo.start(1);
     let mut written = 0;
-    eventually(Duration::from_secs(10), "the directory is lent: it happened", || {
+    eventually(DEADLINE, "the directory is lent: it happened", || {
         written += 1;
         (solo.writes(&format!("rule-{written}")) == 507).then_some(())
     });
     assert_eq!(solo.writes("lost"), 507, "the newcomer takes nothing yet that it may not keep");
     newcomer.signal("TERM");
     assert_eq!(newcomer.ended(Duration::from_secs(10)), Some(0));
-    eventually(Duration::from_secs(10), "the disk is taken back", || {
-        (solo.writes("later") == 200).then_some(())
-    });
+    eventually(DEADLINE, "the disk is taken back", || (solo.writes("later") == 200).then_some(()));
     assert!(solo.answers());
     assert_eq!(running.terminate(), Some(0));
 }
@@ -280,9 +274,7 @@ fn a_process_that_is_killed_while_it_hands_over_takes_nobody_with_it() {
     let solo = Solo::new();
     let (newcomer, door, stream) = takes_over(&solo);
     drop((door, stream));
-    eventually(Duration::from_secs(20), "the newcomer can hand over", || {
-        UnixStream::connect(solo.socket()).ok()
-    });
+    eventually(DEADLINE, "the newcomer can hand over", || UnixStream::connect(solo.socket()).ok());
     assert!(solo.answers());
     assert_eq!(newcomer.terminate(), Some(0));
 }
@@ -367,7 +359,7 @@ fn a_socket_left_behind_by_a_killed_process_is_no_obstacle() {
     running.kill();
     assert!(solo.socket().exists());
     let _again = solo.start(1);
-    eventually(Duration::from_secs(10), "the node serves", || solo.answers().then_some(()));
+    eventually(DEADLINE, "the node serves", || solo.answers().then_some(()));
 }
 
 #[test]
@@ -377,7 +369,7 @@ fn sockets_of_a_service_manager_are_used_and_those_who_wait_in_them_are_answered
     // Nobody accepts yet; the connection waits.
     let mut early = TcpStream::connect(solo.traffic).unwrap();
     early.write_all(b"GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").unwrap();
-    let mut command = std::process::Command::new("sh");
+    let mut command = isolated("sh");
     let script = "exec 3<&0 0</dev/null; LISTEN_FDS=1 LISTEN_PID=$$ exec \"$0\" \"$@\"";
     command.arg("-c").arg(script).arg(binary().get_program()).args(solo.arguments(2));
     command.stdin(Stdio::from(std::os::fd::OwnedFd::from(held)));
@@ -394,7 +386,7 @@ fn sockets_of_a_service_manager_are_used_and_those_who_wait_in_them_are_answered
 #[cfg(target_os = "linux")]
 fn a_full_disk_stops_neither_traffic_nor_rules_and_heals_when_there_is_room() {
     let solo = Solo::new();
-    let mut command = std::process::Command::new("sh");
+    let mut command = isolated("sh");
     let script = "trap '' XFSZ; exec \"$0\" \"$@\"";
     command.arg("-c").arg(script).arg(binary().get_program()).args(solo.arguments(1));
     command.stdin(Stdio::null());
@@ -417,21 +409,19 @@ fn a_full_disk_stops_neither_traffic_nor_rules_and_heals_when_there_is_room() {
                  id: two\ndata: { match: { any: [{ path: { exact: /two } }] }, \
                  respond: { body: two } }\n";
     std::fs::write(solo.directory.path().join("rules.yaml"), rules).unwrap();
-    eventually(Duration::from_secs(10), "rules go on changing", || {
+    eventually(DEADLINE, "rules go on changing", || {
         http(solo.traffic, "GET", "/two", None).filter(|answer| answer.body == "two")
     });
     assert!(solo.answers());
     limit("unlimited");
-    eventually(Duration::from_secs(30), "it heals", || {
-        (status()?["diskFailing"] == false).then_some(())
-    });
+    eventually(DEADLINE, "it heals", || (status()?["diskFailing"] == false).then_some(()));
     assert_eq!(solo.writes("after"), 200);
     running.kill();
     let _again = solo.start(1);
     let held = |name: &str| {
         http(solo.traffic, "GET", &format!("/{name}"), None).map(|answer| answer.body == name)
     };
-    eventually(Duration::from_secs(10), "it serves again", || solo.answers().then_some(()));
+    eventually(DEADLINE, "it serves again", || solo.answers().then_some(()));
     assert_eq!((held("before"), held("after")), (Some(true), Some(true)));
     assert_eq!(held("refused"), Some(false), "what was refused did not come back");
 }
@@ -445,11 +435,9 @@ fn a_terminated_node_answers_everybody_and_says_that_the_connection_closes() {
     std::thread::scope(|scope| {
         let clients: Vec<_> =
             (0..8).map(|_| scope.spawn(|| until_closed(&solo, &served))).collect();
-        eventually(Duration::from_secs(10), "all are served", || {
-            (served.load(SeqCst) > 200).then_some(())
-        });
+        eventually(DEADLINE, "all are served", || (served.load(SeqCst) > 200).then_some(()));
         let code = scope.spawn(|| running.terminate());
-        eventually(Duration::from_secs(5), "it is unready before it closes", || {
+        eventually(DEADLINE, "it is unready before it closes", || {
             let answer = http(solo.peer, "GET", "/readyz", None)?;
             (answer.status == 503).then_some(())
         });

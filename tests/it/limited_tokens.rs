@@ -1,10 +1,9 @@
 //! A token with `--prefix` or `--host` changes nothing that other hosts depend on, and can still do its
 //! own work. Which requests each role may send at all is in `rights`.
 
-use std::time::Duration;
-
 use serde_json::json;
 
+use crate::harness::DEADLINE;
 use crate::harness::{eventually, free_ports, http_with};
 use crate::identity::Cluster;
 
@@ -143,7 +142,7 @@ fn no_person_gets_the_name_of_the_token_of_the_orchestrators_machine() {
     anna.may_not(&["token", "local"], "choose another name");
     anna.may(&["token", "local-ci"]);
     anna.may(&["revoke", "local"]);
-    eventually(Duration::from_secs(20), "operator.token is replaced", || {
+    eventually(DEADLINE, "operator.token is replaced", || {
         cluster.run(&["status"]).status.success().then_some(())
     });
 }

@@ -1,9 +1,8 @@
 //! A host in maintenance, as operators put it there and its clients see it.
 
-use std::time::Duration;
-
 use serde_json::Value;
 
+use crate::harness::DEADLINE;
 use crate::harness::{Answer, Fleet, eventually, http_with, ok, run};
 
 const RULES: &str = "id: api
@@ -79,6 +78,6 @@ fn a_rule_for_several_hosts_stays_for_those_that_are_not_named() {
         let answer = http_with(fleet.nodes[0].traffic, "GET", "/", &[("host", host)], None)?;
         Some(answer.status)
     };
-    eventually(Duration::from_secs(10), "a.org serves", || (status("a.org")? == 200).then_some(()));
+    eventually(DEADLINE, "a.org serves", || (status("a.org")? == 200).then_some(()));
     assert_eq!(status("b.org"), Some(503));
 }

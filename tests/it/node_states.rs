@@ -1,9 +1,8 @@
 //! What `status` and `check` say of nodes that end, hang, are replaced and come back.
 
-use std::time::Duration;
-
 use serde_json::Value;
 
+use crate::harness::DEADLINE;
 use crate::harness::{Fleet, eventually, http, ok, run};
 
 fn row(fleet: &Fleet, node: usize) -> Value {
@@ -13,7 +12,7 @@ fn row(fleet: &Fleet, node: usize) -> Value {
 }
 
 fn becomes(fleet: &Fleet, node: usize, state: &str) -> Value {
-    eventually(Duration::from_secs(20), &format!("node {node} is {state}"), || {
+    eventually(DEADLINE, &format!("node {node} is {state}"), || {
         Some(row(fleet, node)).filter(|row| row["state"] == state)
     })
 }
@@ -68,7 +67,7 @@ fn a_node_that_dies_without_an_orchestrator_stays_on_the_page_of_the_others() {
     becomes(&fleet, 2, "live");
     let page = fleet.nodes[0].peer;
     let shown = |name: &str, state: &str| {
-        eventually(Duration::from_secs(20), &format!("{name} is {state} on the page"), || {
+        eventually(DEADLINE, &format!("{name} is {state} on the page"), || {
             let document = http(page, "GET", "/v1/fleet", None)?.json();
             let nodes = document["nodes"].as_array()?.clone();
             let node = nodes.into_iter().find(|node| node["name"] == name);
@@ -78,7 +77,7 @@ fn a_node_that_dies_without_an_orchestrator_stays_on_the_page_of_the_others() {
     // The node reads the document of its orchestrator, and its neighbours answer it.
     shown("n3", "live");
     fleet.orchestrator.take().unwrap().kill();
-    eventually(Duration::from_secs(20), "the node works without an orchestrator", || {
+    eventually(DEADLINE, "the node works without an orchestrator", || {
         shown("n3", "live").as_str().map(str::to_owned)
     });
     fleet.nodes[2].kill();

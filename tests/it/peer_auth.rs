@@ -3,8 +3,8 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
+use crate::harness::DEADLINE;
 use crate::harness::{Process, eventually, free_ports, http_with, respond_rule, with_rules};
 
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
@@ -73,7 +73,7 @@ fn a_seed_receives_a_signature_and_not_the_token() {
     let seed = listener.local_addr().unwrap();
     let heads = record(listener);
     let _node = Node::start(directory.path(), ("n1", "compatible"), seed, free_ports(1)[0]);
-    eventually(Duration::from_secs(20), "the seed receives a signature", || {
+    eventually(DEADLINE, "the seed receives a signature", || {
         let heads = heads.lock().unwrap();
         heads.iter().any(|head| head.contains("signature: peer=:")).then_some(())
     });
@@ -92,12 +92,12 @@ fn nodes_with_a_token_exchange_rules() {
     let bearer = format!("Bearer {TOKEN}");
     let headers = [("authorization", bearer.as_str())];
     let path = "/v1/configuration/by-hand";
-    eventually(Duration::from_secs(20), "a node takes a rule", || {
+    eventually(DEADLINE, "a node takes a rule", || {
         let body = respond_rule("by-hand");
         http_with(nodes[0].peer, "POST", path, &headers, Some(&body))
             .filter(|answer| answer.status == 200)
     });
-    eventually(Duration::from_secs(20), "the other one has it", || {
+    eventually(DEADLINE, "the other one has it", || {
         http_with(nodes[1].peer, "GET", path, &headers, None).filter(|answer| answer.status == 200)
     });
     let post = |to: usize| {

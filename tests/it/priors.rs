@@ -5,6 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::time::Duration;
 
+use crate::harness::DEADLINE;
 use crate::harness::{Process, eventually, free_ports, http, with_rules};
 
 /// A target that answers everything.
@@ -56,8 +57,7 @@ fn a_node_with_a_peer_knows_what_that_has_measured_before_its_own_first_request(
         http(ports[3], "GET", "/readyz", None).filter(|answer| answer.status == 200)
     });
     let known = [(format!("http://{target}"), "\"peer\"".to_string())];
-    let soon = Duration::from_secs(3);
-    eventually(soon, "the second node knows what the first one has measured", || {
+    eventually(DEADLINE, "the second node knows what the first one has measured", || {
         (sources(ports[3])? == known).then_some(())
     });
 }

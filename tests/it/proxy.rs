@@ -5,6 +5,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
+use crate::harness::DEADLINE;
 use crate::harness::{Process, RulesNode, eventually, free_ports, http, with_rules};
 
 /// What an origin shall do with the next requests.
@@ -83,7 +84,7 @@ struct Proxy(RulesNode);
 
 impl Proxy {
     fn start(rules: &str) -> Proxy {
-        Proxy(RulesNode::serving("edge", rules, Duration::from_secs(10)))
+        Proxy(RulesNode::serving("edge", rules, DEADLINE))
     }
 
     fn to(origin: SocketAddr, more: &str) -> Proxy {
@@ -359,7 +360,7 @@ fn bodies_stream_both_ways_while_they_come() {
 fn clients_targets_and_peers_may_have_addresses_of_ipv6() {
     let free = || TcpListener::bind("[::1]:0");
     let Ok(listener) = free() else {
-        println!("SKIPPED: this machine has no ::1");
+        crate::harness::skip("this machine has no ::1");
         return;
     };
     let origin = Origin::of(listener, hello);
@@ -371,7 +372,7 @@ fn clients_targets_and_peers_may_have_addresses_of_ipv6() {
         .unwrap();
     let data = directory.path().join("data");
     let _node = Process::start(&with_rules("six", (traffic, peer), &data, &file, &[]));
-    eventually(Duration::from_secs(20), "it serves", || {
+    eventually(DEADLINE, "it serves", || {
         http(traffic, "GET", "/", None).filter(|answer| answer.body == "hello")
     });
     let (_, head) = origin.next();

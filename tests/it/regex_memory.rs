@@ -2,8 +2,8 @@
 //! rule comes from disk.
 
 use std::fmt::Write;
-use std::time::Duration;
 
+use crate::harness::DEADLINE;
 use crate::harness::{Process, eventually, free_ports, http, with_rules};
 
 /// How much the node's peak memory may grow. The rule takes about 22 MiB, and more than 500 MiB if
@@ -20,7 +20,7 @@ fn a_rule_of_a_thousand_expressions_fits_into_little_memory() {
     let data = directory.path().join("data");
     let arguments = with_rules("a", (traffic, peer), &data, &file, &["--traffic-threads", "1"]);
     let serves = |path: &str, body: &str| {
-        eventually(Duration::from_secs(60), body, || {
+        eventually(DEADLINE, body, || {
             http(traffic, "GET", path, None).filter(|answer| answer.body == body).map(|_| ())
         });
     };

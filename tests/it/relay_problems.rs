@@ -225,7 +225,7 @@ fn is_in_own_network(test: &str) -> bool {
         command
     };
     if !unshare().args(["ip", "rule"]).output().is_ok_and(|output| output.status.success()) {
-        eprintln!("SKIPPED: this test needs user namespaces and iproute2");
+        crate::harness::skip("this test needs user namespaces and iproute2");
         return false;
     }
     let program = std::env::current_exe().unwrap();

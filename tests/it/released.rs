@@ -1,7 +1,8 @@
 //! A script written for the first release: its commands, flags and keys of JSON still work.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
+use crate::harness::isolated;
 use crate::harness::{Fleet, binary};
 
 #[test]
@@ -10,7 +11,7 @@ fn a_script_of_the_first_release_runs_unchanged() {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/released/commands.sh");
     let expected = include_str!("../data/released/expected.txt");
     let home = tempfile::tempdir().unwrap();
-    let mut command = Command::new("sh");
+    let mut command = isolated("sh");
     command.arg(script).current_dir(home.path()).stdin(Stdio::null());
     command.env("TRADEWIND", binary().get_program()).env("ORCHESTRATOR", fleet.url());
     let output = command.env("NODE", format!("http://{}", fleet.nodes[0].peer)).output().unwrap();

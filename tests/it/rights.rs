@@ -18,6 +18,7 @@ use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
+use crate::harness::DEADLINE;
 use crate::harness::eventually;
 use crate::identity::Cluster;
 
@@ -143,7 +144,7 @@ fn every_port_keeps_to_the_table_whatever_the_credential() {
     let cluster = Cluster::start();
     let joining = cluster.ok(&["join-token", "--id", "fra1"]);
     let (_node, peer) = cluster.node("fra1", &joining);
-    eventually(Duration::from_secs(20), "fra1 follows", || cluster.live("fra1").then_some(()));
+    eventually(DEADLINE, "fra1 follows", || cluster.live("fra1").then_some(()));
     let make = |name: &str, role: &str| cluster.ok(&["token", name, "--role", role]);
     let elsewhere = Cluster::start();
     let mut tokens = BTreeMap::from([

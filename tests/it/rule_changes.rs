@@ -1,9 +1,8 @@
 //! Who changed which rule and why, as users say it and read it again.
 
-use std::time::Duration;
-
 use serde_json::Value;
 
+use crate::harness::DEADLINE;
 use crate::harness::{Fleet, binary, eventually, http_with, ok, respond_rule, run};
 
 /// Commands against the orchestrator of a fleet.
@@ -95,7 +94,7 @@ fn the_changes_of_all_rules_are_listed_with_their_versions() {
 fn a_rule_written_without_an_orchestrator_is_a_change_by_its_node() {
     let mut fleet = Fleet::start(1);
     fleet.orchestrator.take().unwrap().terminate();
-    let written = eventually(Duration::from_secs(20), "the node writes itself", || {
+    let written = eventually(DEADLINE, "the node writes itself", || {
         let body = respond_rule("by-hand");
         let node = fleet.nodes[0].peer;
         let answer = http_with(node, "POST", "/v1/configuration/by-hand", &[], Some(&body))?;
@@ -104,7 +103,7 @@ fn a_rule_written_without_an_orchestrator_is_a_change_by_its_node() {
     assert_eq!(written["through"], "override");
     fleet.start_orchestrator();
     let commands = Commands::of(&fleet);
-    let change = eventually(Duration::from_secs(20), "the rule is adopted", || {
+    let change = eventually(DEADLINE, "the rule is adopted", || {
         let changes = commands.json(&["rule", "history"]);
         changes.get(0).filter(|change| change["rules"][0]["id"] == "by-hand").cloned()
     });
@@ -131,7 +130,7 @@ fn a_renamed_rule_keeps_its_precedence() {
     assert_eq!(renamed["rules"][0]["outcome"], "written");
     assert_eq!(renamed["rules"][1]["outcome"], "retired");
     let reached = || commands.json(&["propagation"])["reached"] == 1;
-    eventually(Duration::from_secs(10), "it is in force", || reached().then_some(()));
+    eventually(DEADLINE, "it is in force", || reached().then_some(()));
     let served = http_with(fleet.nodes[0].traffic, "GET", "/one", &[], None).unwrap();
     assert_eq!(served.body, "older");
     let history = commands.json(&["rule", "history", "shop-one"]);

@@ -7,6 +7,8 @@ use std::os::unix::net::UnixDatagram;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use crate::harness::DEADLINE;
+use crate::harness::isolated;
 use crate::harness::{Running, binary, eventually, free_ports, http, ok};
 
 #[test]
@@ -22,7 +24,7 @@ fn an_orchestrator_takes_the_sockets_of_a_service_manager_and_notifies_it() {
     let [grpc, web] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let [grpc_at, web_at] = [&grpc, &web].map(|socket| socket.local_addr().unwrap());
 
-    let mut command = Command::new("sh");
+    let mut command = isolated("sh");
     let script = "exec 3<&0 4<&1 0</dev/null 1>/dev/null; \
                   LISTEN_FDS=2 LISTEN_PID=$$ exec \"$0\" \"$@\"";
     command.arg("-c").arg(script).arg(binary().get_program()).arg("orchestrator");
@@ -80,7 +82,7 @@ impl Unit {
         assert!(line.contains("/usr/local/bin/tradewind "), "{line}");
         let program = binary().get_program().to_str().unwrap().to_owned();
         let line = line.replace("/usr/local/bin/tradewind", &program).replace("$$", "$");
-        let mut command = Command::new("sh");
+        let mut command = isolated("sh");
         command.args(["-c", &format!("exec {line}")]).current_dir(self.home.path());
         command.envs(self.settings.iter().map(|(name, value)| (name, value)));
         command.env("NOTIFY_SOCKET", self.home.path().join("notify"));
@@ -141,7 +143,7 @@ fn the_documented_units_start() {
     assert!(member.text.contains("\nLoadCredential=tradewind.join-token\n"));
     let _running = Running(member.command("ExecStart=").spawn().unwrap());
     member.ready();
-    eventually(Duration::from_secs(20), "the node has joined", || {
+    eventually(DEADLINE, "the node has joined", || {
         operate(&["status"]).contains("from-credential").then_some(())
     });
 }
@@ -180,7 +182,7 @@ fn the_documented_reload_replaces_the_process_of_a_node_if_the_new_one_has_its_r
     assert_ne!(second, first_id);
     let end = Command::new("kill").args(["-s", "TERM", &second]).status().unwrap();
     assert!(end.success());
-    eventually(Duration::from_secs(20), "the new process has ended", || {
+    eventually(DEADLINE, "the new process has ended", || {
         http(ports[1], "GET", "/livez", None).is_none().then_some(())
     });
 }

@@ -5,8 +5,8 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::time::Duration;
 
+use crate::harness::DEADLINE;
 use crate::harness::{Process, eventually, free_ports, ok, run};
 
 fn orchestrator(directory: &Path, ports: &[SocketAddr]) -> (Process, String) {
@@ -16,7 +16,7 @@ fn orchestrator(directory: &Path, ports: &[SocketAddr]) -> (Process, String) {
         ["orchestrator", "--grpc-listen", &grpc, "--http-listen", &web, "--data", &data];
     let process = Process::start(&arguments.map(str::to_owned));
     let url = format!("http://{grpc}");
-    eventually(Duration::from_secs(20), "the orchestrator answers", || {
+    eventually(DEADLINE, "the orchestrator answers", || {
         run(&["status", "--orchestrator", &url]).status.success().then_some(())
     });
     (process, url)

@@ -2,8 +2,8 @@
 //! available target leaves to others.
 
 use std::net::TcpListener;
-use std::time::Duration;
 
+use crate::harness::DEADLINE;
 use crate::harness::{RulesNode, eventually, free_ports, http, ok};
 
 #[test]
@@ -19,8 +19,8 @@ data:
   health: {{ active: {{ tcp: true, interval: 1s }} }}
 "
     );
-    let node = RulesNode::serving("shares", &rules, Duration::from_secs(20));
-    let out = eventually(Duration::from_secs(20), "the canary is down", || {
+    let node = RulesNode::serving("shares", &rules, DEADLINE);
+    let out = eventually(DEADLINE, "the canary is down", || {
         let explained = http(node.peer, "GET", "/v1/explain?url=http://a/", None)?.json();
         (explained["setsOut"][0] == "canary").then_some(explained)
     });

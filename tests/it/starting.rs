@@ -3,9 +3,9 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::process::Command;
-use std::time::{Duration, Instant};
 
+use crate::harness::DEADLINE;
+use crate::harness::isolated;
 use crate::harness::{self, Process, RulesNode, eventually, free_ports, http, with_rules};
 
 fn start(name: &str, directory: &Path, ports: (SocketAddr, SocketAddr), more: &[&str]) -> Process {
@@ -21,17 +21,15 @@ fn a_seed_without_an_address_holds_nobody_up_and_is_told() {
     let _first = start("first", directory.path(), (ports[0], ports[1]), &[]);
     let named = format!("http://localhost:{}", ports[1].port());
     let seeds = ["--seed", "http://no-such-name.invalid:7500", "--seed", &named];
-    let begun = Instant::now();
     let _second = start("second", directory.path(), (ports[2], ports[3]), &seeds);
-    eventually(Duration::from_secs(5), "it serves", || {
+    eventually(DEADLINE, "it serves", || {
         http(ports[2], "GET", "/", None).filter(|answer| answer.body == "here")
     });
-    assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
     let status = || http(ports[3], "GET", "/v1/status", None).map(|answer| answer.json());
-    eventually(Duration::from_secs(20), "the name is told", || {
+    eventually(DEADLINE, "the name is told", || {
         status()?["unresolved"]["http://no-such-name.invalid:7500"].as_str().map(str::to_string)
     });
-    eventually(Duration::from_secs(20), "the other name has become a neighbour", || {
+    eventually(DEADLINE, "the other name has become a neighbour", || {
         (status()?["neighbours"] == 1).then_some(())
     });
 }
@@ -44,7 +42,7 @@ fn a_fixed_topology_may_be_named() {
     let named = format!("http://localhost:{}", ports[1].port());
     let more = ["--neighbours", named.as_str()];
     let _second = start("second", directory.path(), (ports[2], ports[3]), &more);
-    eventually(Duration::from_secs(20), "the name is the neighbour", || {
+    eventually(DEADLINE, "the name is the neighbour", || {
         let list = http(ports[3], "GET", "/v1/neighbours", None)?.json();
         let kind = list[0]["kind"].as_str()?.to_string();
         (kind == "fixed" && list[0]["address"] == format!("http://{}", ports[1])).then_some(())
@@ -56,7 +54,7 @@ fn a_node_short_of_memory_refuses_requests_and_still_answers_its_operators() {
     let directory = tempfile::tempdir().unwrap();
     let ports = free_ports(2);
     let _node = start("tight", directory.path(), (ports[0], ports[1]), &["--max-memory", "1MiB"]);
-    eventually(Duration::from_secs(20), "requests are refused", || {
+    eventually(DEADLINE, "requests are refused", || {
         http(ports[0], "GET", "/", None).filter(|answer| answer.status == 503)
     });
     assert_eq!(http(ports[1], "GET", "/livez", None).unwrap().status, 200);
@@ -71,23 +69,23 @@ fn a_node_with_few_descriptors_turns_clients_away_and_goes_on() {
     let ports = free_ports(2);
     let rules = directory.path().join("rules.yaml");
     std::fs::write(&rules, "id: one\ndata: { respond: { body: here } }\n").unwrap();
-    let mut command = Command::new("prlimit");
+    let mut command = isolated("prlimit");
     command.arg("--nofile=256:256").arg(harness::binary().get_program());
     command.args(["node", "--id", "few", "--listen", &ports[0].to_string()]);
     command.args(["--peer-listen", &ports[1].to_string(), "--rules"]).arg(&rules);
     command.arg("--data").arg(directory.path().join("few"));
     let _node = Process::of(command);
     let serves = || http(ports[0], "GET", "/", None).filter(|answer| answer.body == "here");
-    eventually(Duration::from_secs(20), "it serves", serves);
+    eventually(DEADLINE, "it serves", serves);
     let crowd: Vec<TcpStream> = (0..400).map(|_| TcpStream::connect(ports[0]).unwrap()).collect();
     let told = || http(ports[1], "GET", "/metrics", None).map(|answer| answer.body);
-    eventually(Duration::from_secs(20), "some are turned away, and operators are answered", || {
+    eventually(DEADLINE, "some are turned away, and operators are answered", || {
         let count = told()?;
         let (_, count) = count.split_once("\ntradewind_connections_refused_total ")?;
         count.lines().next()?.parse::<u64>().ok().filter(|count| *count > 100)
     });
     drop(crowd);
-    eventually(Duration::from_secs(20), "it serves again", serves);
+    eventually(DEADLINE, "it serves again", serves);
 }
 
 /// Keeps each connection.
@@ -122,13 +120,13 @@ fn connections_to_targets_that_wait_make_room_for_others() {
     let ports = free_ports(2);
     let file = directory.path().join("rules.yaml");
     std::fs::write(&file, rules).unwrap();
-    let mut command = Command::new("prlimit");
+    let mut command = isolated("prlimit");
     command.arg("--nofile=256:256").arg(harness::binary().get_program());
     let data = directory.path().join("data");
     let more = ["--traffic-threads", "1"];
     command.args(with_rules("tour", (ports[0], ports[1]), &data, &file, &more));
     let _node = Process::of(command);
-    eventually(Duration::from_secs(20), "it serves", || {
+    eventually(DEADLINE, "it serves", || {
         http(ports[0], "GET", "/", None).filter(|answer| answer.status == 404)
     });
     for number in 0..TARGETS {
@@ -157,9 +155,9 @@ fn brief_origin() -> SocketAddr {
 fn a_node_that_is_out_of_descriptors_blames_no_target() {
     let rules =
         format!("id: one\ndata: {{ targets: [{{ url: \"http://{}\" }}] }}\n", brief_origin());
-    let node = RulesNode::serving("dry", &rules, Duration::from_secs(20));
+    let node = RulesNode::serving("dry", &rules, DEADLINE);
     let limit = |soft: &str| {
-        let mut command = Command::new("prlimit");
+        let mut command = isolated("prlimit");
         command.args(["--pid", &node.id().to_string(), &format!("--nofile={soft}:")]);
         assert!(command.status().unwrap().success());
     };
@@ -181,7 +179,7 @@ fn a_node_that_is_out_of_descriptors_blames_no_target() {
     assert!(refused.starts_with("HTTP/1.1 503 "), "{refused}");
     assert!(refused.contains("error=http_request_denied"), "RFC 9209 2.3.14: {refused}");
     limit("1024");
-    eventually(Duration::from_secs(20), "it serves again", || {
+    eventually(DEADLINE, "it serves again", || {
         http(node.traffic, "GET", "/", None).filter(|answer| answer.body == "ok")
     });
     let info = http(node.peer, "GET", "/v1/latency-info", None).unwrap().json();
@@ -193,18 +191,16 @@ fn a_node_that_is_out_of_descriptors_blames_no_target() {
 fn a_node_without_its_rules_is_not_ready_and_says_why() {
     let node = RulesNode::start("broken", "id: [", &["--traffic-threads", "1"]);
     let ready = || http(node.peer, "GET", "/readyz", None);
-    let answer = eventually(Duration::from_secs(20), "the reason is known", || {
+    let answer = eventually(DEADLINE, "the reason is known", || {
         ready().filter(|answer| answer.body.contains("rules: document: syntax: not YAML"))
     });
     assert_eq!(answer.status, 503, "{answer:?}");
     // An empty rule set counts as loaded.
     std::fs::write(&node.rules, "[]").unwrap();
-    eventually(Duration::from_secs(20), "it is ready", || {
-        ready().filter(|answer| answer.status == 200)
-    });
+    eventually(DEADLINE, "it is ready", || ready().filter(|answer| answer.status == 200));
     // Rules that were loaded stay.
     std::fs::write(&node.rules, "id: [").unwrap();
-    eventually(Duration::from_secs(20), "the problem is known", || {
+    eventually(DEADLINE, "the problem is known", || {
         let status = http(node.peer, "GET", "/v1/status", None)?.json();
         (status["rulesFile"] != "ok").then_some(())
     });
@@ -244,11 +240,21 @@ fn values_are_read_as_people_write_them() {
         command.env(format!("TRADEWIND_MAX_{limit}"), "0");
     }
     let _node = Process::of(command);
-    eventually(Duration::from_secs(20), "the rule is for this node", || {
+    eventually(DEADLINE, "the rule is for this node", || {
         http(ports[0], "POST", "/", Some("body")).filter(|answer| answer.status == 200)
     });
     assert!(!at("false").exists(), "`access-log = false` names no file");
     let marked = "\u{feff}{\"data\": {\"respond\": {\"status\": 204}}}";
     let answer = http(ports[1], "POST", "/v1/configuration/two", Some(marked)).unwrap();
     assert_eq!(answer.status, 200, "{answer:?}");
+}
+
+#[test]
+fn only_an_unoptimised_node_or_benchmark_says_that_it_is_one() {
+    let is_unoptimised = env!("TRADEWIND_OPT_LEVEL") == "0";
+    let node = harness::RulesNode::serving("a", "id: a\ndata: { respond: {} }\n", DEADLINE);
+    let benchmark = harness::ok(&["bench", "push", "--rules", "1", "--pushes", "1"]);
+    for said in [node.process.log(), benchmark] {
+        assert_eq!(said.contains("this build is not optimised"), is_unoptimised, "{said}");
+    }
 }

@@ -256,8 +256,7 @@ fn visitors_keep_their_targets(count: usize, requests: usize) {
         ok(&["apply", "-f", &file, "--orchestrator", &fleet.url()]);
         fleet.all_equal(PATIENCE);
     };
-    let seed = rand::random();
-    println!("seed {seed}");
+    let seed = tradewind_test_support::seed_or(1);
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let nodes: Vec<SocketAddr> = fleet.nodes.iter().map(|node| node.traffic).collect();
     let mut browse = |visitors: &mut [Visitor]| {

@@ -50,7 +50,7 @@ const RANDOM: [&str; 7] =
 const GENERATED: [&str; 8] = [
     "control/wire/",
     "rules/wire/",
-    "rules/schema/descriptor.rs",
+    "rules/schema/",
     "released/",
     "orchestrator/service/",
     "node/subscriber/",

@@ -4,13 +4,14 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::Duration;
 
-use rand::{RngExt, SeedableRng};
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use tradewind_engine::traffic::usage::UsageSums;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
 use tradewind_model::rate_limit::{BucketId, REPORT_DELAY_MAX, RateLimit, Usage, UsageReport};
 use tradewind_routing::rate_limit::Bucket;
+use tradewind_test_support::seeded;
 
 /// The time over which nodes and the orchestrator collect usage.
 const COLLECTING: Duration = Duration::from_millis(100);
@@ -108,13 +109,6 @@ fn limit(count: u32, window_seconds: u64, burst: u32) -> RateLimit {
 /// Requests a second.
 fn rate(limit: &RateLimit) -> f64 {
     f64::from(limit.count) / limit.window.as_secs_f64()
-}
-
-pub fn seeded() -> ChaCha8Rng {
-    let asked = std::env::var("TRADEWIND_SEED").ok().and_then(|text| text.parse().ok());
-    let seed = asked.unwrap_or_else(rand::random);
-    println!("seed {seed}: replay with TRADEWIND_SEED={seed}");
-    ChaCha8Rng::seed_from_u64(seed)
 }
 
 /// Rates from 10/s to 100/h, bursts from 1 to the default, 1 to 50 nodes, and reports that take up to the

@@ -24,6 +24,7 @@ use tradewind_model::refusal::{
     RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals,
 };
 use tradewind_model::traffic::TrafficSummary;
+use tradewind_test_support::seed_or;
 
 /// The judgement is statistical: about one simulated hour in 400 has a false alarm. The seeds are
 /// therefore fixed. With these two, traffic falls for half an hour between two scanners.
@@ -305,12 +306,9 @@ impl World {
     }
 }
 
-/// A generator with this seed, unless `TRADEWIND_SEED` gives another.
+/// A generator with this seed, unless `TEST_SEED` gives another.
 fn seeded(seed: u64) -> ChaCha8Rng {
-    let asked = std::env::var("TRADEWIND_SEED").ok().and_then(|text| text.parse().ok());
-    let seed = asked.unwrap_or(seed);
-    println!("seed {seed}");
-    ChaCha8Rng::seed_from_u64(seed)
+    ChaCha8Rng::seed_from_u64(seed_or(seed))
 }
 
 #[test]

@@ -27,3 +27,11 @@ pub fn seed_or(fixed: u64) -> u64 {
 pub fn seeded() -> ChaCha8Rng {
     ChaCha8Rng::seed_from_u64(seed_or(1))
 }
+
+/// The seeds of a test that repeats a long scenario: `quick` of them in a plain `cargo test`, and
+/// `thorough` in an optimised build, as at night. They begin at `TEST_SEED`.
+pub fn seeds(quick: u64, thorough: u64) -> impl Iterator<Item = u64> {
+    let first = seed_or(0);
+    let count = if cfg!(debug_assertions) { quick } else { thorough };
+    (0..count).map(move |offset| first.wrapping_add(offset))
+}

@@ -2,7 +2,7 @@
 //!
 //! Pure. `figures` adds up the summaries for display, and `history` keeps the last hour of each rule.
 //! `changes` finds the changes of a rule that can lead to refusals, `rise` decides whether one of them
-//! has locked clients out, and `engine/refusal_problems.rs` reports that.
+//! has locked clients out, and `engine/problems/refusal_problems.rs` reports that.
 
 pub mod changes;
 pub mod figures;

@@ -5,6 +5,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tradewind_model::follow::Hello;
 use tradewind_model::samples::{at, report, s};
+use tradewind_test_support::seeds;
 
 use super::tests::member;
 use super::*;
@@ -94,7 +95,7 @@ impl World {
 
 #[test]
 fn a_thousand_nodes_come_and_go_without_an_error_and_leave_nothing_behind() {
-    for seed in 0..2 {
+    for seed in seeds(1, 10) {
         let mut world = World {
             rng: ChaCha8Rng::seed_from_u64(seed),
             second: 0,

@@ -332,6 +332,8 @@ fn a_version_that_takes_three_times_as_long_is_taken_back() {
         let (used, why) = world.run();
         let why = why.unwrap_or_else(|| panic!("seed {seed}: it completed"));
         assert!(used == 1 && why.contains("the median of"), "seed {seed}: {why}");
+        let took = world.now.since(world.since);
+        assert!(took <= Duration::from_secs(6), "seed {seed}: after {took:?}: {why}");
     }
 }
 

@@ -88,8 +88,7 @@ fn random_draft(priority: i64, rng: &mut ChaCha8Rng) -> Draft {
 
 #[test]
 fn every_request_goes_to_the_first_route_that_matches_it() {
-    let seed = rand::random();
-    println!("seed {seed}");
+    let seed = tradewind_test_support::seed_or(1);
     let rng = &mut ChaCha8Rng::seed_from_u64(seed);
     let mut requests = Vec::new();
     for start in ["GET http", "POST http", "GET https"] {

@@ -1,7 +1,7 @@
 //! What the dashboard does besides showing the fleet: versions of rules, rollbacks, and draining
 //! nodes.
 //!
-//! These endpoints have no body: the URL says everything. `control_port/access.rs` accepts the
+//! These endpoints have no body: the URL says everything. `control/port/access.rs` accepts the
 //! cookie of the dashboard for them.
 
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! Checks who calls before a service sees the call. What each method requires is in
-//! `control_port/caller.rs`.
+//! `control/port/caller.rs`.
 
 use std::convert::Infallible;
 use std::future::Future;

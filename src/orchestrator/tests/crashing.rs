@@ -59,7 +59,7 @@ impl Served {
         let mut process = Command::new("sh")
             .args(["-c", &format!("{shell} exec \"$0\" \"$@\"")])
             .arg(std::env::current_exe().unwrap())
-            .args(["--exact", "orchestrator::tests::crashing::serves_until_killed"])
+            .args(["--exact", "tests::crashing::serves_until_killed"])
             .args(["--ignored", "--nocapture"])
             .env(DIRECTORY, directory)
             .stdin(Stdio::piped())

@@ -1,6 +1,6 @@
 //! The hosts of a token, and how patterns of hosts relate to each other.
 //!
-//! `control_port/host_rights.rs` compares them with the rules.
+//! `control/port/host_rights.rs` compares them with the rules.
 
 use tradewind_model::rule::HostPattern;
 

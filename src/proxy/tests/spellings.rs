@@ -13,6 +13,7 @@ use tradewind_model::moment::WallTime;
 use tradewind_routing::condition::Conditions;
 use tradewind_routing::matcher::MatchInput;
 use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_test_support::seeds;
 
 use crate::phases::explain::explain;
 use crate::routes::sites::Routes;
@@ -176,7 +177,7 @@ fn random_spelling(page: &str, rng: &mut ChaCha8Rng) -> String {
 #[test]
 fn no_spelling_reaches_a_page_that_its_plain_path_does_not() {
     let mut refused_spellings = [0; TARGETS.len()];
-    for seed in 0..300 {
+    for seed in seeds(75, 600) {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         let rules = Configuration::random(rng, true);
         let context = format!("seed {seed}: {}", json!(rules.documents));
@@ -195,7 +196,7 @@ fn no_spelling_reaches_a_page_that_its_plain_path_does_not() {
             }
         }
     }
-    assert!(refused_spellings.iter().all(|count| *count > 1_000), "{refused_spellings:?}");
+    assert!(refused_spellings.iter().all(|count| *count > 250), "{refused_spellings:?}");
 }
 
 #[test]

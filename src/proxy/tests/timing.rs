@@ -162,6 +162,7 @@ fn the_time_a_client_takes_to_send_is_not_the_targets_latency() {
     }
     let origin = Origin::start(whole);
     let bed = Bed::start(forward(&[origin.address]));
+    let begun = std::time::Instant::now();
     let mut client = bed.client();
     let head = "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ntransfer-encoding: chunked\r\n";
     client.write_all(format!("{head}\r\n4\r\nslow\r\n").as_bytes()).unwrap();
@@ -172,7 +173,9 @@ fn the_time_a_client_takes_to_send_is_not_the_targets_latency() {
     assert_eq!(status(&read_all(&mut client)), 200);
     let rows = bed.state.latency_rows(bed.clock.now());
     assert_eq!(rows.len(), 1);
-    assert!(rows[0].latency_ms < 300.0, "from the last byte: {} ms", rows[0].latency_ms);
+    // However slow the machine is, at least half of the pause is missing from the latency.
+    let whole_ms = begun.elapsed().as_secs_f64() * 1e3;
+    assert!(rows[0].latency_ms < whole_ms - 300.0, "from the last byte: {} ms", rows[0].latency_ms);
 }
 
 #[test]
@@ -255,9 +258,11 @@ fn distance_is_added_to_every_exchange_with_a_target_and_seen_as_its_network() {
     let begun = std::time::Instant::now();
     assert_eq!(status(&bed.get()), 200);
     assert!(begun.elapsed() >= far * 4, "a connection and an exchange: {:?}", begun.elapsed());
+    let first = begun;
     let begun = std::time::Instant::now();
     assert_eq!(status(&bed.get()), 200);
     assert!(begun.elapsed() >= far * 2, "an exchange: {:?}", begun.elapsed());
     let rows = bed.state.latency_rows(bed.clock.now());
-    assert!((80.0..300.0).contains(&rows[0].net_ms), "{} ms", rows[0].net_ms);
+    let without_exchanges_ms = (first.elapsed() - far * 4).as_secs_f64() * 1e3;
+    assert!((80.0..without_exchanges_ms).contains(&rows[0].net_ms), "{} ms", rows[0].net_ms);
 }

@@ -1,4 +1,4 @@
-//! The settings of the filter `cache`. `filters/kinds/cache.rs` reads them from rules.
+//! The settings of the filter `cache`. `rules/filters/kinds/cache.rs` reads them from rules.
 
 use std::borrow::Cow;
 use std::sync::Arc;

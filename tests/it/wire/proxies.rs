@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::case::Case;
 use super::http3::{SERVER_NAME, Translator};
 use super::run::Entrance;
+use crate::harness::DEADLINE;
 use crate::harness::{Process, RulesNode, eventually, free_ports, http};
 
 /// A running proxy.
@@ -95,7 +96,7 @@ pub fn nginx(path: &PathBuf, cases: &[Case], listeners: &[TcpListener]) -> Proxy
     let mut command = Command::new(path);
     command.args(["-p", &at, "-e", &format!("{at}/error.log"), "-c"]).arg(&file);
     let process = Process::of(command);
-    eventually(Duration::from_secs(20), "nginx answers", || http(ports[0], "GET", "/", None));
+    eventually(DEADLINE, "nginx answers", || http(ports[0], "GET", "/", None));
     let entrance = Entrance { http1: ports[0], http2: ports[1], patience: BRIEF };
     Proxy { entrance, _running: Box::new((process, directory)) }
 }

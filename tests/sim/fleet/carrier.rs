@@ -116,7 +116,9 @@ impl World {
             None => {
                 // Most stores survive a crash that comes right after; some do not.
                 if self.rng.random_bool(0.8) {
-                    self.nodes[index].disk = keep;
+                    self.nodes[index].write_disk(keep);
+                } else {
+                    self.nodes[index].unsynced = Some((self.now + MS * 500, keep));
                 }
             }
             Some(ticket) => {

@@ -90,6 +90,8 @@ fn after_a_lost_key_the_old_rules_serve_until_the_new_ones_arrive() {
         world.put("a", &edit.to_string());
     }
     assert!(world.run_until(SECOND * 5, |world| all_serve(world, "a", "5")).is_some());
+    // Until the disks have the last edit.
+    world.run(SECOND);
     world.set_authority(false);
     world.authority = Authority::new(2);
     world.authority.up = false;

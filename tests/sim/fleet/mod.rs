@@ -1,7 +1,7 @@
 //! A fleet of real engines of nodes under one virtual clock.
 //!
 //! `world` moves messages, `authority` plays the orchestrator, `checks` watches every step, the
-//! rest are scenarios. A failing run prints its seed; `TRADEWIND_SEED=n cargo test --test sim
+//! rest are scenarios. A failing run prints its seed; `TEST_SEED=n cargo test --test sim
 //! NAME` replays it.
 
 mod authority;
@@ -21,10 +21,4 @@ mod protection;
 mod purges;
 mod scripted;
 
-/// The seed of a run: the test's own, or the one asked for.
-fn seed(usual: u64) -> u64 {
-    let asked = std::env::var("TRADEWIND_SEED").ok().and_then(|text| text.parse().ok());
-    let seed = asked.unwrap_or(usual);
-    println!("seed {seed}: replay with TRADEWIND_SEED={seed}");
-    seed
-}
+use tradewind_test_support::seed_or as seed;

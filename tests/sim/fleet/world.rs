@@ -46,6 +46,8 @@ pub struct World {
 pub struct Node {
     pub engine: Option<Engine>,
     pub disk: StoredState,
+    /// A newer state, which a crash before this moment loses.
+    pub unsynced: Option<(Moment, StoredState)>,
     pub config: EngineConfig,
     pub city: usize,
     pub life: u32,
@@ -54,6 +56,13 @@ pub struct Node {
     pub active: Option<(Position, Moment)>,
     pub(super) tick_at: Option<Moment>,
     stream_free_at: Moment,
+}
+
+impl Node {
+    pub fn write_disk(&mut self, state: StoredState) {
+        self.disk = state;
+        self.unsynced = None;
+    }
 }
 
 #[derive(Clone)]
@@ -186,6 +195,7 @@ impl World {
         Node {
             engine: None,
             disk: StoredState::default(),
+            unsynced: None,
             config,
             city,
             life: 0,
@@ -223,6 +233,11 @@ impl World {
         // The disk may be a moment behind: what was not stored yet does not bind the next life.
         self.checks.wiped(index);
         let node = &mut self.nodes[index];
+        if let Some((synced_at, state)) = node.unsynced.take()
+            && synced_at <= self.now
+        {
+            node.disk = state;
+        }
         node.engine = None;
         node.life += 1;
         node.active = None;
@@ -230,7 +245,7 @@ impl World {
     }
 
     pub fn wipe(&mut self, index: usize) {
-        self.nodes[index].disk = StoredState::default();
+        self.nodes[index].write_disk(StoredState::default());
         self.checks.wiped(index);
     }
 
@@ -396,7 +411,7 @@ impl World {
             Happening::Offered { node, life, ledger } => self.offered(node, life, *ledger),
             Happening::Stored { node, life, ticket, keep } => {
                 if self.nodes[node].life == life {
-                    self.nodes[node].disk = *keep;
+                    self.nodes[node].write_disk(*keep);
                     self.give(node, Input::Stored { ticket, done: true });
                 }
             }

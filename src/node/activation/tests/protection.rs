@@ -9,6 +9,7 @@ use tradewind_model::lock::Locked;
 use tradewind_proxy::phases::explain::explain;
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_rules::wire::document::{rule_data_from_json, rule_data_to_json};
+use tradewind_test_support::seeds;
 
 use super::*;
 
@@ -274,7 +275,7 @@ fn random_version(rng: &mut ChaCha8Rng) -> (Bytes, Bytes) {
 fn no_rejection_lets_a_request_through_that_the_complete_configuration_refuses() {
     let (mut complete, mut node) = (TestNode::start(), TestNode::start());
     let (mut closed, mut served) = (0, 0);
-    for seed in 0..200 {
+    for seed in seeds(50, 400) {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         for one in [&mut complete, &mut node] {
             one.set = RuleSet::default();
@@ -317,5 +318,5 @@ fn no_rejection_lets_a_request_through_that_the_complete_configuration_refuses()
             }
         }
     }
-    assert!(closed > 500 && served > 500, "{closed} closed, {served} served");
+    assert!(closed > 125 && served > 125, "{closed} closed, {served} served");
 }

@@ -3,8 +3,8 @@
 use std::io::Write;
 use std::net::TcpStream;
 
+use rand::SeedableRng;
 use rand::seq::SliceRandom;
-use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use crate::tests::auth_bed::{ANNA, AuthBed, basic_auth, forward_auth};
@@ -34,8 +34,7 @@ fn personal(head: &str, stream: &mut TcpStream) -> bool {
 
 /// Sends the requests of these users from several threads. A user without headers is anonymous.
 fn assert_users_stay_apart(auth: Option<Value>, users: &[&str]) {
-    let seed: u64 = rand::rng().random();
-    println!("seed {seed}");
+    let seed = tradewind_test_support::seed_or(1);
     let filters: Vec<Value> =
         auth.into_iter().chain([json!({ "cache": { "ttl": "1m" } })]).collect();
     let bed = AuthBed::with_target(&filters, Origin::start(personal));

@@ -246,8 +246,7 @@ mod tests {
     fn chunks_are_decoded_however_they_are_split() {
         let whole = b"5;a=\"b\"\r\nhello\r\n1 \r\n \r\n00a\r\nhow do\r\nyo\r\n0\r\n\
                       x-sum: 7\r\nx-too: 8\r\n\r\nHTTP/1.1";
-        let seed = rand::random::<u64>();
-        println!("seed {seed}");
+        let seed = tradewind_test_support::seed_or(1);
         let mut rng = SmallRng::seed_from_u64(seed);
         for most in (1..=whole.len()).chain(std::iter::repeat_n(7, 200)) {
             let piece = || rng.random_range(1..=most);
