@@ -42,7 +42,7 @@ RUN set -eu; \
     else \
         triple=$(rustc -vV | sed -n 's/^host: //p'); \
         RUSTFLAGS='-C target-feature=+crt-static' \
-            cargo build --locked --profile "$PROFILE" --target "$triple" --bin tradewind; \
+            cargo build --locked --profile "$PROFILE" --target "$triple" --package tradewind; \
         binary=target/$triple/$PROFILE/tradewind; \
     fi; \
     mkdir -p /image/root /image/user/data /image/user/run/tradewind; \

@@ -19,7 +19,7 @@ lint:
     cargo clippy --all-targets --all-features -- -D warnings
     .ci/lint
 
-# Unit tests, integration tests and simulations; `just test --test it tidy` checks the layers
+# Unit tests, integration tests and simulations; `just test -p tradewind-proxy` tests one crate
 [group('checks')]
 test *arguments:
     cargo test "$@"
@@ -46,7 +46,7 @@ nightly *steps:
 
 # The tour in docs/start/demo.md
 [group('system tests')]
-tour: release
+tour:
     tests/readme.sh tour
 
 # curl, h2load, wrk, grpcio, Chromium and more (the script says how to install them)
@@ -147,7 +147,7 @@ containers:
 # The Debian package and the cloud-init example under systemd
 [group('system tests with a Docker daemon')]
 deb:
-    cargo rustc --locked --release --bin tradewind -- -C target-feature=+crt-static
+    cargo rustc --locked -p tradewind --release --bin tradewind -- -C target-feature=+crt-static
     tests/docker/deb.sh {{ binary }}
 
 # `sync docker` with a Compose project (needs busybox-static)
@@ -168,7 +168,7 @@ bench-script name *arguments: dist
 # HTTP/3 beside HTTP/2 (needs h2load)
 [group('benchmarks')]
 bench-http3:
-    cargo build --locked --release --bin tradewind --example http3_load
+    cargo build --locked -p tradewind --release --bin tradewind --example http3_load
     benches/http3.py {{ binary }}
 
 # The static binary for releases, with profile-guided optimisation (needs llvm-tools)
@@ -178,8 +178,8 @@ pgo *steps:
 
 [private]
 release:
-    cargo build --locked --release
+    cargo build --locked -p tradewind --release
 
 [private]
 dist:
-    cargo build --locked --profile dist
+    cargo build --locked -p tradewind --profile dist

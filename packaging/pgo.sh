@@ -58,7 +58,7 @@ use_flags() {
 build() {
     env -u CARGO_ENCODED_RUSTFLAGS CARGO_INCREMENTAL=0 \
         RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static @$out/flags" \
-        cargo rustc --locked --profile dist --features pgo-training --target "$host" \
+        cargo rustc --locked --package tradewind --profile dist --features pgo-training --target "$host" \
         --target-dir "$out/build" --bin "$1" -- "${@:3}"
     install -m 755 "$out/build/$host/dist/$1" "$out/$2"
 }

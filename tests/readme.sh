@@ -2,7 +2,7 @@
 # Runs what the README, docs/start/install.md and docs/start/demo.md tell people to run.
 #
 #   tests/readme.sh show NAME     prints the blocks marked NAME; of another page with FILE after it
-#   tests/readme.sh test          runs the blocks marked `test`
+#   tests/readme.sh test [FLAG…]  runs the block marked `test`, with these flags
 #   tests/readme.sh install       lets cargo do all of the blocks marked `install` but compile
 #   tests/readme.sh tour          starts the block marked `start`, runs the blocks marked `tour`
 #                                 against it in order, stops it, and wants it to end well
@@ -61,11 +61,11 @@ tour() {
     log=$(mktemp)
     if [ -n "$1" ]; then
         start="env --chdir=/ $(printf %q "$(realpath -e "$1")") ${start##* -- }"
-        steps=${steps/'$PWD/target/release'/"$(dirname "$(realpath -e "$1")")"}
+        steps=${steps/'$PWD/target/debug'/"$(dirname "$(realpath -e "$1")")"}
         mkdir -p target
     else
         # A build is no part of the start, and its time is none of the demo's.
-        cargo build --release
+        cargo build --bin tradewind
     fi
     echo "readme: $ $start"
     setsid bash -euo pipefail -c "exec $start" >"$log" 2>&1 </dev/null &
@@ -101,7 +101,7 @@ tour() {
 
 case "${1:-}" in
     show) show "${2:?which block}" "${3:-}" ;;
-    test) bash -euxo pipefail -c "$(show test)" </dev/null ;;
+    test) bash -euxo pipefail -c "$(show test) ${*:2}" </dev/null ;;
     install) install ;;
     tour) tour "${2:-}" ;;
     *)

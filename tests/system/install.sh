@@ -21,13 +21,23 @@ install() {
     "$scratch/$1/bin/tradewind" --version | grep -F "tradewind $version"
 }
 
-(cd "$scratch/clone" && cargo package --locked --no-verify --target-dir "$scratch/packaged")
-tar -C "$scratch" -xf "$scratch/packaged/package/tradewind-$version.crate"
-rm -r "$scratch/tradewind-$version/.cargo"
-install package --path "tradewind-$version" "$@"
+(cd "$scratch/clone" && cargo package --locked --workspace --no-verify --target-dir "$scratch/packaged")
+# The unpacked crates take the place of a registry. The workspace's lock file names them by path, too.
+mkdir "$scratch/crates"
+patches=()
+for archive in "$scratch"/packaged/package/*.crate; do
+    name=$(basename "$archive" "-$version.crate")
+    case $name in tradewind-sim | tradewind-test-support) continue ;; esac
+    tar -C "$scratch/crates" -xf "$archive"
+    [ "$name" = tradewind ] ||
+        patches+=(--config "patch.crates-io.$name.path='$scratch/crates/$name-$version'")
+done
+cp "$scratch/clone/Cargo.lock" "$scratch/crates/tradewind-$version"
+rm -r "$scratch/crates/tradewind-$version/.cargo"
+install package --path "crates/tradewind-$version" "${patches[@]}" "$@"
 install git --git "file://$scratch/clone" tradewind "$@"
 
 # The binaries must need neither their sources nor their build directory.
-rm -rf "$scratch/tradewind-$version" "$scratch/clone" "$scratch/build"
+rm -rf "$scratch/crates" "$scratch/clone" "$scratch/build"
 tests/readme.sh tour "$scratch/package/bin/tradewind"
 tests/readme.sh tour "$scratch/git/bin/tradewind"
