@@ -23,3 +23,6 @@ jobs:
       - uses: ./.github/actions/tools
       # As root, the script installs its tools and runs the tests in network namespaces.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
+      # The cache is pruned and saved as the runner's user.
+      - run: sudo chown -R "$USER" . "$HOME/.cargo"
+        if: always()

@@ -23,6 +23,11 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/tools
+        with:
+          cache: ${{ matrix.group }}
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/nightly "$GROUP"
         env:
           GROUP: ${{ matrix.group }}
+      # The cache is pruned and saved as the runner's user.
+      - run: sudo chown -R "$USER" . "$HOME/.cargo"
+        if: always()
