@@ -1,6 +1,6 @@
 //! What peers send: digests, heads, lists, deltas.
 //!
-//! The claims stand in `src/wire/fuzzing.rs`, where the ordinary tests run them over the seeds.
+//! The claims stand in `src/control/wire/fuzzing.rs`, where the ordinary tests run them over the seeds.
 
 #![no_main]
 

@@ -1,6 +1,6 @@
 //! Rules in every form: text, bytes of the ledger, messages.
 //!
-//! The claims stand in `src/wire/fuzzing.rs`, where the ordinary tests run them over the seeds.
+//! The claims stand in `src/control/wire/fuzzing.rs`, where the ordinary tests run them over the seeds.
 
 #![no_main]
 
