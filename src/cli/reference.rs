@@ -13,8 +13,7 @@ use super::help;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/cli.md");
 
-const MARKER: &str =
-    "<!-- The rest is generated: UPDATE_EXPECT=1 cargo test --lib cli::reference -->\n";
+const MARKER: &str = "<!-- The rest is generated: UPDATE_EXPECT=1 cargo test -p tradewind --lib cli::reference -->\n";
 
 /// An option that this many commands have is described once, under "Shared options".
 const SHARED_COMMANDS_MIN: usize = 5;

@@ -10,7 +10,7 @@ pub mod port;
 pub mod times;
 
 mod node;
-pub use crate::node::Engine;
+pub use node::Engine;
 
 pub mod commits;
 pub mod fleet;

@@ -39,16 +39,17 @@ mod tests;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use disk::Disk;
-pub use error::NodeError;
-pub use ledger_explanation::explain_ledger;
-use message::Message;
-pub use options::{NodeOptions, PeerAuth};
-use peer_server::PeerState;
 use tokio::sync::{mpsc, watch};
 use tradewind_proxy::listener::threads::ProxyHandle;
-pub use traffic::limits::NodeLimits;
-pub use traffic::options::{HttpsRedirect, TrafficOptions};
+
+use self::disk::Disk;
+pub use self::error::NodeError;
+pub use self::ledger_explanation::explain_ledger;
+use self::message::Message;
+pub use self::options::{NodeOptions, PeerAuth};
+use self::peer_server::PeerState;
+pub use self::traffic::limits::NodeLimits;
+pub use self::traffic::options::{HttpsRedirect, TrafficOptions};
 
 /// A running node.
 pub struct Node {

@@ -17,10 +17,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use error::StoreError;
-use history::{HISTORY, read_filed};
-use key_file::{ClusterKeys, KeyFile};
-use node_table::{NodeChange, StoredNodes, read_nodes, write_nodes};
 use redb::{
     Database, Durability, ReadTransaction, ReadableDatabase, ReadableTable, ReadableTableMetadata,
     TableDefinition, WriteTransaction,
@@ -44,6 +40,10 @@ use tradewind_platform::storage::creation::open_or_create;
 use tradewind_platform::storage::format::{FORMAT_NAME, META, NewerFormat};
 use tradewind_platform::storage::{format, private_file};
 
+use self::error::StoreError;
+use self::history::{HISTORY, read_filed};
+use self::key_file::{ClusterKeys, KeyFile};
+use self::node_table::{NodeChange, StoredNodes, read_nodes, write_nodes};
 use super::etcd::log::Place;
 
 /// An open store; one per directory.

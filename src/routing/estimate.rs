@@ -29,8 +29,8 @@ pub(super) mod shared;
 mod snapshot;
 mod speed;
 
-pub(super) use cost::Estimate;
-pub use snapshot::{Cost, Snapshot, Typical};
+pub(super) use self::cost::Estimate;
+pub use self::snapshot::{Cost, Snapshot, Typical};
 
 /// A target without a sample, and without a peer's report, for this long is unknown again.
 pub const TTL: Duration = Duration::from_secs(600);

@@ -15,16 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-pub(crate) use certificates::{CertificateList, CertificateRow, UploadRow};
-pub(crate) use control::{RecoverRequest, Recovery};
-#[cfg(test)]
-pub(crate) use fleet::Unreachable;
-pub(crate) use fleet::{Fleet, NodeRow, Problem, Propagation, Rejection};
-pub(crate) use groups::{ForgottenGroup, GroupRow, GroupTokenRequest, RevokedGroup};
-pub(crate) use heartbeats::{Acknowledgement, HeartbeatClient};
-pub(crate) use identity::TokenRequest;
-pub(crate) use rollouts::{Comparison, Figures, Staging, Started};
-pub(crate) use rules::{Applied, Changed, Earlier, RuleChange, Stored, Write};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic_health::pb::HealthCheckRequest;
@@ -38,6 +28,16 @@ use tradewind_platform::http_client::client::root_cause;
 use tradewind_platform::identity::stream::OTHER_CLUSTER;
 use tradewind_proto::v1 as proto;
 
+pub(crate) use self::certificates::{CertificateList, CertificateRow, UploadRow};
+pub(crate) use self::control::{RecoverRequest, Recovery};
+#[cfg(test)]
+pub(crate) use self::fleet::Unreachable;
+pub(crate) use self::fleet::{Fleet, NodeRow, Problem, Propagation, Rejection};
+pub(crate) use self::groups::{ForgottenGroup, GroupRow, GroupTokenRequest, RevokedGroup};
+pub(crate) use self::heartbeats::{Acknowledgement, HeartbeatClient};
+pub(crate) use self::identity::TokenRequest;
+pub(crate) use self::rollouts::{Comparison, Figures, Staging, Started};
+pub(crate) use self::rules::{Applied, Changed, Earlier, RuleChange, Stored, Write};
 use crate::console::credential::{after_refusal, connector};
 use crate::console::failure::Failure;
 use crate::console::http::{check_url, without_scheme_of_tls};

@@ -23,14 +23,8 @@ mod waiting_overrides;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use feed::Feed;
-use neighbourhood::Neighbourhood;
-use override_writes::{Batch, OverrideWrites};
-use peers::Peers;
-use purges::Purges;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use replica::Replica;
 use tradewind_model::follow::{FeedState, Path, RejectedRule, Report};
 use tradewind_model::head::{Beacon, Position};
 use tradewind_model::ids::{PeerAddr, RuleId};
@@ -38,6 +32,12 @@ use tradewind_model::moment::Moment;
 use tradewind_model::peer::{Neighbour, PeerCard};
 use tradewind_model::rule_set::RuleSet;
 
+use self::feed::Feed;
+use self::neighbourhood::Neighbourhood;
+use self::override_writes::{Batch, OverrideWrites};
+use self::peers::Peers;
+use self::purges::Purges;
+use self::replica::Replica;
 use super::config::{EngineConfig, Status, StoredState, Topology};
 use super::port::{Changed, Effect, Event, Input, Ticket, WriteRefused};
 use super::times::TIMES;

@@ -26,14 +26,13 @@ mod selectors;
 mod served;
 mod traefik_objects;
 
-pub use backends::refresh_pools;
-pub use gateways::{Gateways, is_named};
-pub use listeners::{Condition, Parent};
-pub use objects::{Cluster, Key, Object, list};
-pub use routes::RouteState;
-pub use served::{SecretName, Served, TlsReference};
-pub(crate) use traefik_objects::add_traefik_objects;
-
+pub use self::backends::refresh_pools;
+pub use self::gateways::{Gateways, is_named};
+pub use self::listeners::{Condition, Parent};
+pub use self::objects::{Cluster, Key, Object, list};
+pub use self::routes::RouteState;
+pub use self::served::{SecretName, Served, TlsReference};
+pub(crate) use self::traefik_objects::add_traefik_objects;
 use super::translation::Translation;
 
 /// Adds the rules of all routes and ingresses.

@@ -17,7 +17,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 
 use bytes::Bytes;
-pub(crate) use staged::Staged;
 use tokio::sync::watch;
 use tradewind_engine::port::{Changed, Input};
 use tradewind_model::head::Position;
@@ -27,9 +26,10 @@ use tradewind_model::rule_set::RuleSet;
 use tradewind_platform::telemetry::histogram::{FROM_50_MICROSECONDS, Histogram};
 use tradewind_proxy::routes::table::RoutesState;
 use tradewind_rules::wire::document::has_expressions;
-pub(crate) use worker::{Activated, LocalNode};
-use worker::{RuleStates, Worker};
 
+pub(crate) use self::staged::Staged;
+pub(crate) use self::worker::{Activated, LocalNode};
+use self::worker::{RuleStates, Worker};
 use super::disk::Disk;
 
 /// Activates rules, on the caller's thread or on its own. Only the driver submits changes; any task

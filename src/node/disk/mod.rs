@@ -20,8 +20,6 @@ use std::sync::{Arc, Mutex, mpsc};
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use file::{Files, Loaded, OpenError};
-use place::Place;
 use tokio::sync::oneshot;
 use tradewind_engine::config::StoredState;
 use tradewind_engine::port::Ticket;
@@ -31,7 +29,10 @@ use tradewind_model::lock::Locked;
 use tradewind_model::overrides::Override;
 use tradewind_platform::storage::format::NewerFormat;
 use tradewind_platform::storage::private_file;
-use writer::Writer;
+
+use self::file::{Files, Loaded, OpenError};
+use self::place::Place;
+use self::writer::Writer;
 
 /// The loaded state, and the handle of the thread that stores it.
 pub(crate) struct Opened {

@@ -30,9 +30,6 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, HeaderValue};
 use http::{Method, StatusCode, Uri};
-pub(crate) use look::{event_json, not_ready_cause};
-pub(crate) use state::{Bodies, PeerState};
-use state::{CONFIGURATION_BYTES, DIGEST_BYTES};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tradewind_control::port::access::{Access, head_of, refused};
@@ -43,6 +40,9 @@ use tradewind_control::port::signature::ContentDigest;
 use tradewind_control::port::{connections, page, problem};
 use tradewind_control::wire::problem_document::ProblemDocument;
 
+pub(crate) use self::look::{event_json, not_ready_cause};
+pub(crate) use self::state::{Bodies, PeerState};
+use self::state::{CONFIGURATION_BYTES, DIGEST_BYTES};
 use super::peers::bytes::Direction;
 use super::peers::client::{NODE_HEADER, REGION_HEADER};
 

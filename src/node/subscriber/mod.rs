@@ -13,8 +13,6 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use failure::FollowFailure;
-use membership::{OrchestratorUrl, Progress};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
@@ -28,6 +26,8 @@ use tradewind_model::exchange::{FromNode, FromOrchestrator};
 use tradewind_proto::v1::follow_service_client::FollowServiceClient;
 use tradewind_proto::v1::{FollowRequest, FollowResponse};
 
+use self::failure::FollowFailure;
+use self::membership::{OrchestratorUrl, Progress};
 use super::net::address_policy::PeerPolicy;
 use super::net::announced_address::AnnouncedAddress;
 use super::net::connect::Connector;

@@ -26,31 +26,31 @@ mod auth;
 pub mod kinds;
 mod template;
 
-pub use active::{ActiveFilters, Answer, AnswerRequest, EditHead, Stage};
-pub use active_limit::{ActiveLimit, ClientBuckets, LimitClient};
-pub use auth::{AuthMethod, BasicAuth, ForwardAuth, RememberBy, TokenAuth, TokenSource};
-pub use coding::{AcceptEncoding, Coding, CompressResponse};
-pub use error_response::ErrorResponse;
-pub use filter_input::FilterInput;
-use kind::Kind;
-pub(crate) use kind::{Reading, RuleMatch};
-pub use kinds::access::reason as access_reason;
-pub(crate) use kinds::header_edits::fixed_headers;
-pub(crate) use kinds::redirect::read_redirect;
-use kinds::{
-    access, basic_auth, cache, compression, cors, errors, forward_auth, jwt, rate_limit, redirect,
-    request_headers, response_headers, rewrite,
-};
-pub(crate) use origin::is_app_origin;
-pub use received_request::{ReceivedRequest, TemplateHeaders, cookie, cookie_pairs, cookies};
-pub use source::{FilterSource, SourcedStep};
-pub(crate) use template::has_named_value;
-pub use template::show as shown;
 use tradewind_model::ids::RuleId;
 use tradewind_model::limits::ALTERNATIVES_PER_RULE;
 use tradewind_model::rule::{ConditionalFilter, Filter};
-pub use vary::{vary_by, vary_by_templates};
 
+pub use self::active::{ActiveFilters, Answer, AnswerRequest, EditHead, Stage};
+pub use self::active_limit::{ActiveLimit, ClientBuckets, LimitClient};
+pub use self::auth::{AuthMethod, BasicAuth, ForwardAuth, RememberBy, TokenAuth, TokenSource};
+pub use self::coding::{AcceptEncoding, Coding, CompressResponse};
+pub use self::error_response::ErrorResponse;
+pub use self::filter_input::FilterInput;
+use self::kind::Kind;
+pub(crate) use self::kind::{Reading, RuleMatch};
+pub use self::kinds::access::reason as access_reason;
+pub(crate) use self::kinds::header_edits::fixed_headers;
+pub(crate) use self::kinds::redirect::read_redirect;
+use self::kinds::{
+    access, basic_auth, cache, compression, cors, errors, forward_auth, jwt, rate_limit, redirect,
+    request_headers, response_headers, rewrite,
+};
+pub(crate) use self::origin::is_app_origin;
+pub use self::received_request::{ReceivedRequest, TemplateHeaders, cookie, cookie_pairs, cookies};
+pub use self::source::{FilterSource, SourcedStep};
+pub(crate) use self::template::has_named_value;
+pub use self::template::show as shown;
+pub use self::vary::{vary_by, vary_by_templates};
 use crate::schema::conditions;
 use crate::schema::problems::{Findings, Flaw, ProblemCode};
 use crate::schema::section::Section;

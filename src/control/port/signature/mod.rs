@@ -17,10 +17,11 @@ use std::str::FromStr;
 use aws_lc_rs::{digest, hmac};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-pub use signer::{Credentials, Signer};
 use tradewind_model::words;
-pub use verifier::ContentDigest;
-pub(crate) use verifier::{Verifier, names_own};
+
+pub use self::signer::{Credentials, Signer};
+pub use self::verifier::ContentDigest;
+pub(crate) use self::verifier::{Verifier, names_own};
 
 words! {
     /// How nodes prove to each other that they have the cluster's token.

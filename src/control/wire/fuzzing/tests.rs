@@ -1,6 +1,6 @@
 //! Runs the fuzz targets of this layer over their seeds, so that both keep working.
 //!
-//! Seeds that no text says are written by `UPDATE_EXPECT=1 cargo test --lib wire::fuzzing`.
+//! Seeds that no text says are written by `UPDATE_EXPECT=1 cargo test -p tradewind-control wire::fuzzing`.
 
 use std::path::PathBuf;
 

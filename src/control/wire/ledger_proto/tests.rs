@@ -30,7 +30,7 @@ fn every_message_survives_its_bytes() {
     assert_eq!(decode_certificate(&encode_certificate(&certificate)), Ok(certificate));
 }
 
-/// `UPDATE_EXPECT=1 cargo test --lib ledger_proto` rewrites the file.
+/// `UPDATE_EXPECT=1 cargo test -p tradewind-control ledger_proto` rewrites the file.
 #[test]
 fn bytes_and_signatures_are_those_of_the_golden_file() {
     let live = samples::record("shop-api", 48_000, Some(b"body".to_vec()));

@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use tradewind_model::lock::Locked;
-use verdict::Sample;
 
+use self::verdict::Sample;
 use super::certificate::{Identity, NAME};
 use super::machine::load as machine_load;
 use super::origin;

@@ -7,11 +7,11 @@ mod challenges;
 use std::path::Path;
 use std::time::Duration;
 
-use authority::Authority;
 use serde_json::json;
 use tradewind_model::certificate::{CertificateRecord, FleetCertificate, ManagedName, NameOrigin};
 use tradewind_model::moment::WallTime;
 
+use self::authority::Authority;
 use super::names::{add, forget, renew};
 use super::replacement::replace_all;
 use super::writing::{put, write};

@@ -13,9 +13,8 @@ mod location;
 mod values;
 mod vocabulary;
 
-use edit::Edit;
-use location::Location;
-
+use self::edit::Edit;
+use self::location::Location;
 use crate::schema::comments;
 use crate::schema::descriptor::MessageType;
 use crate::schema::problems::{Problem, ProblemCode, Problems};

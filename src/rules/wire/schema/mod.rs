@@ -14,14 +14,14 @@ mod policies;
 mod pools;
 mod readiness;
 
-pub(super) use action::ACTIONS;
-pub(super) use balance::Policy;
-pub(super) use policies::RETRY_WORDS;
-pub(super) use readiness::check_drain_id;
 use tradewind_model::given::Given;
 use tradewind_model::pool::UsedPools;
 use tradewind_model::rule::{Action, Health, Probe, Rule, Scheme, Target};
 
+pub(super) use self::action::ACTIONS;
+pub(super) use self::balance::Policy;
+pub(super) use self::policies::RETRY_WORDS;
+pub(super) use self::readiness::check_drain_id;
 use crate::filters::{self, Reading};
 use crate::schema::descriptor::rule_data;
 use crate::schema::problems::{Findings, Flaw, ProblemCode};

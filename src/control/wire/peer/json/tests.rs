@@ -1,6 +1,6 @@
 //! Claims about the JSON of the peer port, with golden files under `tests/data/peer/`.
 //!
-//! `UPDATE_EXPECT=1 cargo test --lib peer_json` rewrites the golden files.
+//! `UPDATE_EXPECT=1 cargo test -p tradewind-control peer::json` rewrites the golden files.
 
 use std::collections::BTreeMap;
 
