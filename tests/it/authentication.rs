@@ -4,8 +4,7 @@
 
 mod sources;
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -18,6 +17,7 @@ use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
 
 use crate::harness::{Answer, Process, eventually, free_ports, http, http_with, with_rules};
+use crate::target::{response, serve};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// The hash of the password `secret`.
@@ -347,17 +347,8 @@ fn header_values<'h>(head: &'h str, name: &str) -> Vec<&'h str> {
 
 /// Starts an HTTP server; `respond` turns a request head into a status and a body.
 fn start_server(respond: impl Fn(&str) -> (u16, String) + Send + 'static) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().flatten() {
-            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
-            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-            let (status, body) = respond(&head.join("\n"));
-            let fields = format!("connection: close\r\ncontent-length: {}", body.len());
-            // The node may have closed the connection.
-            let _ = write!(stream, "HTTP/1.1 {status} Status\r\n{fields}\r\n\r\n{body}");
-        }
-    });
-    address
+    serve(move |head| {
+        let (status, body) = respond(head);
+        response(status, &[], &body)
+    })
 }

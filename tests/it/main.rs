@@ -60,6 +60,7 @@ mod specification;
 mod starting;
 mod steering;
 mod sync_prefix;
+mod target;
 mod tidy;
 mod uploads;
 mod wire;

@@ -1,13 +1,14 @@
 //! Parents of the cache in a real fleet: one request at the target, and parents that fail or are revoked.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::io::Write;
+use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
 use crate::harness::{Answer, Process, eventually, free_ports, http_with, read_answer};
 use crate::identity::Cluster;
+use crate::target::{response, serve};
 
 const TIMEOUT: Duration = Duration::from_secs(45);
 
@@ -30,28 +31,17 @@ struct Node {
 
 impl Target {
     fn start() -> Target {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap();
-        let target = Target { address, paths: Arc::default(), gate: Arc::default() };
-        let (paths, gate) = (target.paths.clone(), target.gate.clone());
-        std::thread::spawn(move || {
-            for mut stream in listener.incoming().flatten() {
-                let lines = BufReader::new(&stream).lines().map_while(Result::ok);
-                let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-                let Some(path) = head.first().and_then(|line| line.split(' ').nth(1)) else {
-                    continue;
-                };
-                paths.lock().unwrap().push(path.to_owned());
-                let count = paths.lock().unwrap().iter().filter(|it| *it == path).count();
-                drop(gate.read());
-                let _ = write!(
-                    stream,
-                    "HTTP/1.1 200 OK\r\nconnection: close\r\ncache-control: max-age=600\r\n\
-                     cache-tag: all\r\ncontent-length: 1\r\n\r\n{count}"
-                );
-            }
+        let paths = Arc::<Mutex<Vec<String>>>::default();
+        let gate = Arc::<RwLock<()>>::default();
+        let (noted, passage) = (paths.clone(), gate.clone());
+        let address = serve(move |head| {
+            let path = head.split(' ').nth(1).unwrap();
+            noted.lock().unwrap().push(path.to_owned());
+            let count = noted.lock().unwrap().iter().filter(|it| *it == path).count();
+            drop(passage.read());
+            response(200, &["cache-control: max-age=600", "cache-tag: all"], &count.to_string())
         });
-        target
+        Target { address, paths, gate }
     }
 
     fn requests(&self, path: &str) -> usize {

@@ -1,28 +1,16 @@
 //! What a node knows of targets before it has sent anything there: what its peer has measured.
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
 use crate::harness::DEADLINE;
 use crate::harness::{Process, eventually, free_ports, http, with_rules};
+use crate::target::{response, serve};
 
 /// A target that answers everything.
 fn target() -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().flatten() {
-            let mut head = [0u8; 2048];
-            if stream.read(&mut head).is_ok_and(|read| read > 0) {
-                let answer = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
-                // Whoever asked may have left.
-                let _ = stream.write_all(answer.as_bytes());
-            }
-        }
-    });
-    address
+    serve(|_| response(200, &[], ""))
 }
 
 fn node(id: &str, directory: &Path, ports: &[SocketAddr], seed: Option<SocketAddr>) -> Process {

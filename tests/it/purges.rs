@@ -1,8 +1,7 @@
 //! `tradewind purge` and `POST /v1/purge` with real processes: what is purged, who may, and what happens
 //! without an orchestrator.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
@@ -11,6 +10,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Fleet, Process, RulesNode, eventually, free_ports, http, http_with, ok, run};
 use crate::identity::Cluster;
+use crate::target::{response, serve};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const SHOP: &str = "shop.example";
@@ -23,26 +23,14 @@ struct Origin {
 
 impl Origin {
     fn start() -> Origin {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let origin = Origin { address: listener.local_addr().unwrap(), version: Arc::default() };
-        let version = origin.version.clone();
-        std::thread::spawn(move || {
-            for mut client in listener.incoming().flatten() {
-                let lines = BufReader::new(&client).lines().map_while(Result::ok);
-                let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-                let is_product = head.first().is_some_and(|line| line.contains("/product"));
-                let tag = if is_product { "product-7" } else { "other" };
-                let body = version.load(SeqCst).to_string();
-                // A health check may have closed its connection already.
-                let _ = write!(
-                    client,
-                    "HTTP/1.1 200 OK\r\ncache-control: max-age=3600\r\ncache-tag: {tag}\r\n\
-                     connection: close\r\ncontent-length: {}\r\n\r\n{body}",
-                    body.len()
-                );
-            }
+        let version = Arc::<AtomicU64>::default();
+        let current = version.clone();
+        let address = serve(move |head| {
+            let is_product = head.lines().next().is_some_and(|line| line.contains("/product"));
+            let tag = if is_product { "cache-tag: product-7" } else { "cache-tag: other" };
+            response(200, &["cache-control: max-age=3600", tag], &current.load(SeqCst).to_string())
         });
-        origin
+        Origin { address, version }
     }
 
     fn rule(&self, id: &str, host: &str) -> String {

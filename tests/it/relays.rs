@@ -1,36 +1,23 @@
 //! A target that only its region reaches: an orchestrator, a node of that region, and one of another.
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use crate::harness::{Process, eventually, free_ports, http_with};
 use crate::identity::Cluster;
+use crate::target::{response, serve};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A target that answers each connection once, and counts them.
 pub fn target() -> (SocketAddr, Arc<AtomicUsize>) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (address, served) = (listener.local_addr().unwrap(), Arc::<AtomicUsize>::default());
+    let served = Arc::<AtomicUsize>::default();
     let count = served.clone();
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().flatten() {
-            let mut head = Vec::new();
-            let mut bytes = [0; 1024];
-            while !head.ends_with(b"\r\n\r\n") {
-                let Ok(read @ 1..) = stream.read(&mut bytes) else { break };
-                head.extend_from_slice(&bytes[..read]);
-            }
-            if head.ends_with(b"\r\n\r\n") {
-                count.fetch_add(1, Relaxed);
-                let answer =
-                    "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 4\r\n\r\nhere";
-                let _ = stream.write_all(answer.as_bytes());
-            }
-        }
+    let address = serve(move |_| {
+        count.fetch_add(1, Relaxed);
+        response(200, &[], "here")
     });
     (address, served)
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 use crate::harness::DEADLINE;
 use crate::harness::isolated;
 use crate::harness::{self, Process, RulesNode, eventually, free_ports, http, with_rules};
+use crate::target::{response, serve};
 
 fn start(name: &str, directory: &Path, ports: (SocketAddr, SocketAddr), more: &[&str]) -> Process {
     let rules = directory.join("rules.yaml");
@@ -139,16 +140,7 @@ fn connections_to_targets_that_wait_make_room_for_others() {
 
 /// Answers each connection once.
 fn brief_origin() -> SocketAddr {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().flatten() {
-            let _ = stream.read(&mut [0; 4096]);
-            let _ = stream
-                .write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 2\r\n\r\nok");
-        }
-    });
-    address
+    serve(|_| response(200, &[], "ok"))
 }
 
 #[test]
