@@ -118,7 +118,7 @@ impl Engine {
 
     pub(super) fn receive_beacon(&mut self, beacon: Option<&Beacon>, from: PeerAddr, now: Moment) {
         let Some(beacon) = beacon else { return };
-        match self.replica.offer_beacon(beacon, now) {
+        match self.offer_beacon(beacon, now) {
             Ok(true) => self.replica.note_beacon_head(beacon, now),
             Ok(false) => {}
             // A new node that trusts no key yet cannot verify it. That is no fault of the peer.

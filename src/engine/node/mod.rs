@@ -64,7 +64,7 @@ pub struct Engine {
     compare_at: Moment,
     lazy_at: Option<Moment>,
     lazy_ids: BTreeSet<RuleId>,
-    /// When the neighbours are to be stored, because some came or went.
+    /// When the state is to be stored, because of new neighbours or a much newer beacon.
     remember_at: Option<Moment>,
     report_at: Moment,
     report_due: bool,
@@ -340,6 +340,20 @@ impl Engine {
         }
         self.neighbourhood.resolved(seeds, fixed, now, &mut self.rng);
         self.turn_over(now);
+    }
+
+    /// Offers a beacon to the replica, and returns whether it is new.
+    ///
+    /// The first beacon of each hour is stored, also in a fleet in which nothing changes. After a
+    /// restart, the stored tick decides which expired certificates could have been renewed.
+    fn offer_beacon(&mut self, beacon: &Beacon, now: Moment) -> Result<bool, ()> {
+        const TICKS_PER_HOUR: u64 = 3_600_000;
+        let held_hour = self.replica.beacon().map(|held| held.tick / TICKS_PER_HOUR);
+        let is_new = self.replica.offer_beacon(beacon, now)?;
+        if is_new && held_hour != Some(beacon.tick / TICKS_PER_HOUR) {
+            self.remember_at.get_or_insert(now + TIMES.remember_neighbours);
+        }
+        Ok(is_new)
     }
 
     fn turn_over(&mut self, now: Moment) {

@@ -164,7 +164,7 @@ impl Engine {
 
     fn stream_beacon(&mut self, beacon: &Beacon, now: Moment) {
         let rises = self.last_streamed.is_none_or(|last| beacon.is_newer_than(&last));
-        match self.replica.offer_beacon(beacon, now) {
+        match self.offer_beacon(beacon, now) {
             Err(()) => self.refused("bad_beacon", None),
             Ok(fresh) => {
                 // A peer may have passed it on before, or a later one of another orchestrator.

@@ -168,3 +168,22 @@ fn only_a_configured_orchestrator_can_be_the_first_to_be_trusted() {
     engine.handle(at(10), Input::StreamOpened { ticket, welcome: welcome(&key(9), &[]) });
     assert_eq!(engine.status(at(10)).trust, TrustSource::Nobody);
 }
+
+#[test]
+fn the_first_beacon_of_each_hour_is_stored_and_no_other() {
+    let (mut engine, ticket) = following(&[]);
+    let mut stored_hours = Vec::new();
+    // The orchestrator's clock runs fast here: each second brings a beacon of the next minute.
+    for second in 1..180 {
+        let now = at(second * 1_000);
+        streams(&mut engine, ticket, beacon(&key(9), second * 60_000), now);
+        engine.handle(now, Input::Tick);
+        while let Some(effect) = engine.poll() {
+            // The first second also stores what the welcome has brought.
+            if second > 1 && matches!(effect, Effect::Store { .. }) {
+                stored_hours.push(engine.stored_state().beacon.unwrap().tick / 3_600_000);
+            }
+        }
+    }
+    assert_eq!(stored_hours, [0, 1, 2]);
+}
