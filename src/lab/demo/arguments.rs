@@ -19,9 +19,10 @@ pub(crate) struct DemoArguments {
     /// Take free ports, so that several demos can run; `demo status -o json` lists them
     #[arg(long)]
     pub(crate) free_ports: bool,
-    /// Requests per second through each node, as far as the machine can take them
-    #[arg(long, default_value_t = 100)]
-    pub(crate) rate: u32,
+    /// Requests per second through each node, as far as the machine can take them [default: 100, or
+    /// 10 in an unoptimised build]
+    #[arg(long)]
+    pub(crate) rate: Option<u32>,
     /// The demo's control port, for its subcommands
     #[arg(long, global = true, default_value = DEFAULT_CONTROL)]
     pub(crate) control: SocketAddr,

@@ -17,6 +17,7 @@ use crate::console::http::Http;
 use crate::console::output::{self, say};
 use crate::console::propagation::propagation_text;
 use crate::console::runtime::{Signals, control_runtime, wait_for};
+use crate::program::unoptimised_warning;
 
 /// `tradewind demo …`.
 pub(crate) fn run(arguments: DemoArguments) -> Result<(), Failure> {
@@ -63,6 +64,8 @@ fn stage(arguments: &DemoArguments) -> Result<(), Failure> {
 
 async fn play(directory: &Path, arguments: &DemoArguments) -> Result<(), Failure> {
     let &DemoArguments { check, free_ports, rate, control, .. } = arguments;
+    // Either rate takes about 40 % of one core in its build.
+    let rate = rate.unwrap_or(if unoptimised_warning().is_some() { 10 } else { 100 });
     let begun = Instant::now();
     let places = if check || free_ports { Places::anywhere()? } else { Places::usual() };
     let fleet = Fleet::start(directory, places, rate).await?;
