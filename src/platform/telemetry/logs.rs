@@ -19,7 +19,11 @@ pub fn begin(default_level: &str) {
 }
 
 /// The log targets of version 0.2.0 without `tradewind::`, and today's.
-const FORMER_TARGETS: [(&str, &str); 8] = [
+const FORMER_TARGETS: [(&str, &str); 12] = [
+    ("cli::serve", "tradewind::cli::servers::serve"),
+    ("cli::node", "tradewind::cli::servers::node"),
+    ("cli::joining", "tradewind::cli::servers::joining"),
+    ("cli::sync", "tradewind::cli::sources::sync"),
     ("proxy", "tradewind_proxy"),
     ("node", "tradewind_node"),
     ("orchestrator", "tradewind_orchestrator"),
@@ -33,9 +37,15 @@ const FORMER_TARGETS: [(&str, &str); 8] = [
 /// Translates the directives of `RUST_LOG` that name a former target. A plain `tradewind` needs no
 /// translation, because targets match by prefix.
 fn with_current_targets(directives: &str) -> String {
-    FORMER_TARGETS.iter().fold(directives.to_owned(), |text, (former, current)| {
-        text.replace(&format!("tradewind::{former}"), current)
-    })
+    let translate = |directive: &str| {
+        let translated = FORMER_TARGETS.iter().find_map(|(former, current)| {
+            let rest = directive.trim().strip_prefix("tradewind::")?.strip_prefix(former)?;
+            // `cli::servers` is not `cli::serve`.
+            (!rest.starts_with(char::is_alphabetic)).then(|| format!("{current}{rest}"))
+        });
+        translated.unwrap_or_else(|| directive.to_owned())
+    };
+    directives.split(',').map(translate).collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]
@@ -48,7 +58,9 @@ mod tests {
             with_current_targets("warn,tradewind::node::peers=debug,tradewind::tls=off"),
             "warn,tradewind_node::peers=debug,tradewind_platform::tls=off"
         );
-        let current = "h2=off,tradewind=info,tradewind::sync=debug,tradewind_proxy::cache=trace";
+        assert_eq!(with_current_targets("tradewind::cli::node"), "tradewind::cli::servers::node");
+        let current =
+            "h2=off,tradewind=info,tradewind::cli::servers=debug,tradewind_proxy::cache=trace";
         assert_eq!(with_current_targets(current), current);
     }
 }
