@@ -62,7 +62,7 @@ fn an_embedded_orchestrator_takes_rules_and_explains_them() {
         runtime.block_on(Orchestrator::start(OrchestratorOptions::local(data.path()))).unwrap();
     let target = proto::Target { url: "http://127.0.0.1:9".into(), ..Default::default() };
     let body = proto::RuleData { targets: vec![target], ..Default::default() };
-    let rule = Some(proto::Rule { id: "shop".into(), data: Some(body), ..Default::default() });
+    let rule = Some(proto::Rule { id: "shop".into(), data: Some(body) });
     runtime.block_on(async {
         let url = format!("http://{}", orchestrator.grpc_addr());
         let mut rules = RuleServiceClient::connect(url).await.unwrap();

@@ -15,6 +15,7 @@ pub struct Clock {
 
 impl Clock {
     /// A clock that starts now, a second after `Moment::START`: zero can mean "never".
+    #[expect(clippy::new_without_default, reason = "moments of two clocks are not comparable")]
     pub fn new() -> Clock {
         Clock { start: Instant::now() }
     }

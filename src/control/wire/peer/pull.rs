@@ -78,6 +78,7 @@ impl PullDecoder {
     }
 
     /// The next whole frame; `None` when more bytes are needed.
+    #[expect(clippy::should_implement_trait, reason = "`None` means that more bytes are needed")]
     pub fn next(&mut self) -> Result<Option<PullFrame>, WireError> {
         if let Some(error) = self.failed {
             return Err(error);
