@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::harness::DEADLINE;
 use crate::harness::{
-    Fleet, NodeProcess, Process, RulesNode, eventually, http, http_with, respond_rule, run,
+    DEADLINE, Fleet, NodeProcess, Process, RulesNode, eventually, http, http_with, respond_rule,
+    run,
 };
 
 #[test]

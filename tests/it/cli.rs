@@ -5,9 +5,8 @@ use std::process::Stdio;
 
 use serde_json::Value;
 
-use crate::harness::DEADLINE;
 use crate::harness::{
-    Fleet, RulesNode, binary, eventually, http, http_with, ok, respond_rule, run,
+    DEADLINE, Fleet, RulesNode, binary, eventually, http, http_with, ok, respond_rule, run,
 };
 
 fn json(text: &str) -> Value {

@@ -7,8 +7,9 @@ use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 
-use crate::harness::DEADLINE;
-use crate::harness::{Fleet, Process, RulesNode, binary, eventually, http, http_with, ok, run};
+use crate::harness::{
+    DEADLINE, Fleet, Process, RulesNode, binary, eventually, http, http_with, ok, run,
+};
 use crate::identity::{Cluster, rule};
 
 /// A person with a home of their own.

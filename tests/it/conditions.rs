@@ -1,7 +1,6 @@
 //! Conditions and Idempotency-Keys of writes at a node hold, or the write is refused.
 
-use crate::harness::DEADLINE;
-use crate::harness::{Answer, RulesNode, http_with, respond_rule};
+use crate::harness::{Answer, DEADLINE, RulesNode, http_with, respond_rule};
 
 const RULES: &str = "id: file\ndata: { respond: {} }\n";
 

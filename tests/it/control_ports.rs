@@ -3,8 +3,7 @@
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 
-use crate::harness::DEADLINE;
-use crate::harness::{Fleet, eventually, http, read_answer};
+use crate::harness::{DEADLINE, Fleet, eventually, http, read_answer};
 
 fn status(at: SocketAddr, line: &str) -> u16 {
     let mut stream = TcpStream::connect(at).unwrap();

@@ -3,10 +3,10 @@
 use std::io::Read;
 use std::net::TcpListener;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
 
-use crate::harness::DEADLINE;
-use crate::harness::{RulesNode, eventually, http};
+use crate::harness::{DEADLINE, RulesNode, eventually, http};
 
 #[test]
 fn a_name_that_leads_to_the_orchestrator_is_no_target() {

@@ -1,8 +1,7 @@
 //! The largest documents within the limits are processed within a stated amount of memory, and what
 //! is beyond a limit is refused before it takes any.
 
-use crate::harness::DEADLINE;
-use crate::harness::{RulesNode, http, http_with};
+use crate::harness::{DEADLINE, RulesNode, http, http_with};
 
 /// The limit for the node's peak resident memory.
 const MEMORY_KIB: u64 = 384 << 10;

@@ -3,11 +3,13 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Instant;
 
-use crate::harness::DEADLINE;
-use crate::harness::{Fleet, RulesNode, eventually, free_ports, http, ok, respond_rule, run};
+use crate::harness::{
+    DEADLINE, Fleet, RulesNode, eventually, free_ports, http, ok, respond_rule, run,
+};
 
 #[test]
 fn a_rule_reaches_every_node_whichever_way_it_is_written() {

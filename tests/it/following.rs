@@ -4,9 +4,7 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
-use crate::harness::DEADLINE;
-use crate::harness::isolated;
-use crate::harness::{Process, binary, eventually, free_ports, http, run};
+use crate::harness::{DEADLINE, Process, binary, eventually, free_ports, http, isolated, run};
 
 /// A process whose log is in a file.
 struct Logged {

@@ -6,7 +6,8 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -238,7 +239,7 @@ pub fn http_with(
     }
     request.push_str("\r\n");
     let mut stream = TcpStream::connect_timeout(&at, Duration::from_secs(5)).ok()?;
-    stream.set_read_timeout(Some(Duration::from_secs(20))).ok()?;
+    stream.set_read_timeout(Some(DEADLINE)).ok()?;
     stream.write_all(request.as_bytes()).ok()?;
     // A server may answer, and close, before it has read all of a large body.
     let _ = stream.write_all(body.unwrap_or_default().as_bytes());

@@ -4,9 +4,8 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use crate::harness::DEADLINE;
 use crate::harness::{
-    Process, Running, binary, eventually, free_ports, http, http_with, respond_rule,
+    DEADLINE, Process, Running, binary, eventually, free_ports, http, http_with, respond_rule,
 };
 
 /// An orchestrator with `--advertise`, and its command line.

@@ -5,13 +5,13 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
-use crate::harness::DEADLINE;
-use crate::harness::isolated;
 use crate::harness::{
-    Process, binary, eventually, free_ports, http, respond_rule, run, with_rules,
+    DEADLINE, Process, binary, eventually, free_ports, http, isolated, respond_rule, run,
+    with_rules,
 };
 
 /// A node with a rules file that answers `/` by itself.

@@ -3,8 +3,7 @@
 
 use serde_json::json;
 
-use crate::harness::DEADLINE;
-use crate::harness::{eventually, free_ports, http_with};
+use crate::harness::{DEADLINE, eventually, free_ports, http_with};
 use crate::identity::Cluster;
 
 /// A token, and the cluster that it is for.

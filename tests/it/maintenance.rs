@@ -2,8 +2,7 @@
 
 use serde_json::Value;
 
-use crate::harness::DEADLINE;
-use crate::harness::{Answer, Fleet, eventually, http_with, ok, run};
+use crate::harness::{Answer, DEADLINE, Fleet, eventually, http_with, ok, run};
 
 const RULES: &str = "id: api
 data:

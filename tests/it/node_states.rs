@@ -2,8 +2,7 @@
 
 use serde_json::Value;
 
-use crate::harness::DEADLINE;
-use crate::harness::{Fleet, eventually, http, ok, run};
+use crate::harness::{DEADLINE, Fleet, eventually, http, ok, run};
 
 fn row(fleet: &Fleet, node: usize) -> Value {
     let text = ok(&["status", "-o", "json", "--orchestrator", &fleet.url()]);

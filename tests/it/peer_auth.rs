@@ -4,8 +4,9 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex};
 
-use crate::harness::DEADLINE;
-use crate::harness::{Process, eventually, free_ports, http_with, respond_rule, with_rules};
+use crate::harness::{
+    DEADLINE, Process, eventually, free_ports, http_with, respond_rule, with_rules,
+};
 
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 

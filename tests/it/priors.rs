@@ -4,8 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::harness::DEADLINE;
-use crate::harness::{Process, eventually, free_ports, http, with_rules};
+use crate::harness::{DEADLINE, Process, eventually, free_ports, http, with_rules};
 use crate::target::{response, serve};
 
 /// A target that answers everything.

@@ -5,8 +5,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use crate::harness::DEADLINE;
-use crate::harness::{Process, RulesNode, eventually, free_ports, http, with_rules};
+use crate::harness::{DEADLINE, Process, RulesNode, eventually, free_ports, http, with_rules};
 
 /// What an origin shall do with the next requests.
 type Answering = fn(&str, &mut TcpStream) -> bool;

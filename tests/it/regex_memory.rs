@@ -3,8 +3,7 @@
 
 use std::fmt::Write;
 
-use crate::harness::DEADLINE;
-use crate::harness::{Process, eventually, free_ports, http, with_rules};
+use crate::harness::{DEADLINE, Process, eventually, free_ports, http, with_rules};
 
 /// How much the node's peak memory may grow. The rule takes about 22 MiB, and more than 500 MiB if
 /// its expressions are compiled for Unicode.

@@ -2,8 +2,7 @@
 
 use std::process::Stdio;
 
-use crate::harness::isolated;
-use crate::harness::{Fleet, binary};
+use crate::harness::{Fleet, binary, isolated};
 
 #[test]
 fn a_script_of_the_first_release_runs_unchanged() {

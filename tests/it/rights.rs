@@ -18,8 +18,7 @@ use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
-use crate::harness::DEADLINE;
-use crate::harness::eventually;
+use crate::harness::{DEADLINE, eventually};
 use crate::identity::Cluster;
 
 /// The table: each request, and for whom it is, in the order of `COLUMNS`.

@@ -4,15 +4,15 @@
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::harness::DEADLINE;
-use crate::harness::{Fleet, binary, eventually, http, ok, run};
+use crate::harness::{DEADLINE, Fleet, binary, eventually, http, ok, run};
 
 /// A target that notes through which node each request came.
 struct Target {

@@ -2,8 +2,7 @@
 
 use serde_json::Value;
 
-use crate::harness::DEADLINE;
-use crate::harness::{Fleet, binary, eventually, http_with, ok, respond_rule, run};
+use crate::harness::{DEADLINE, Fleet, binary, eventually, http_with, ok, respond_rule, run};
 
 /// Commands against the orchestrator of a fleet.
 struct Commands(String);

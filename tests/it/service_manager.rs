@@ -7,9 +7,7 @@ use std::os::unix::net::UnixDatagram;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::harness::DEADLINE;
-use crate::harness::isolated;
-use crate::harness::{Running, binary, eventually, free_ports, http, ok};
+use crate::harness::{DEADLINE, Running, binary, eventually, free_ports, http, isolated, ok};
 
 #[test]
 fn an_orchestrator_takes_the_sockets_of_a_service_manager_and_notifies_it() {

@@ -4,10 +4,10 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
 
-use crate::harness::DEADLINE;
-use crate::harness::{Process, eventually, free_ports, ok, run};
+use crate::harness::{DEADLINE, Process, eventually, free_ports, ok, run};
 
 fn orchestrator(directory: &Path, ports: &[SocketAddr]) -> (Process, String) {
     let data = directory.join("orchestrator").display().to_string();

@@ -3,8 +3,7 @@
 
 use std::net::TcpListener;
 
-use crate::harness::DEADLINE;
-use crate::harness::{RulesNode, eventually, free_ports, http, ok};
+use crate::harness::{DEADLINE, RulesNode, eventually, free_ports, http, ok};
 
 #[test]
 fn explain_shows_shares_and_the_set_that_has_no_target_available() {

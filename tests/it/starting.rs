@@ -4,9 +4,9 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 
-use crate::harness::DEADLINE;
-use crate::harness::isolated;
-use crate::harness::{self, Process, RulesNode, eventually, free_ports, http, with_rules};
+use crate::harness::{
+    self, DEADLINE, Process, RulesNode, eventually, free_ports, http, isolated, with_rules,
+};
 use crate::target::{response, serve};
 
 fn start(name: &str, directory: &Path, ports: (SocketAddr, SocketAddr), more: &[&str]) -> Process {

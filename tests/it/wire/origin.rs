@@ -16,10 +16,9 @@ use base64::engine::general_purpose::STANDARD;
 use rustix::net::sockopt;
 
 use super::case::{Case, Play};
-use super::frames;
-use super::message;
 use super::run::Entrance;
 use super::seen::{End, Side};
+use super::{frames, message};
 
 /// A running origin.
 pub struct Origin {

@@ -10,8 +10,7 @@ use std::time::Duration;
 use super::case::Case;
 use super::http3::{SERVER_NAME, Translator};
 use super::run::Entrance;
-use crate::harness::DEADLINE;
-use crate::harness::{Process, RulesNode, eventually, free_ports, http};
+use crate::harness::{DEADLINE, Process, RulesNode, eventually, free_ports, http};
 
 /// A running proxy.
 pub struct Proxy {

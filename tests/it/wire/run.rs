@@ -7,10 +7,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use super::case::{Case, Step, Verdict};
-use super::frames;
-use super::message;
 use super::origin::{Origin, SHORT, Stage};
 use super::seen::{End, Seen, Side};
+use super::{frames, message};
 
 /// The listening addresses of a proxy.
 #[derive(Clone, Copy, Debug)]

@@ -1,8 +1,7 @@
 //! The framing of request bodies: Content-Length, Transfer-Encoding, and contradictions between
 //! them.
 
-use crate::wire::case::Verdict;
-use crate::wire::case::{Case, Step, must, should};
+use crate::wire::case::{Case, Step, Verdict, must, should};
 use crate::wire::message::{Framing, Message};
 use crate::wire::seen::{Seen, demand, passed, refused, refused_or, same};
 

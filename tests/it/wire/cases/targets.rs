@@ -1,7 +1,6 @@
 //! Host and the request target: one authority and one path, for matching and for forwarding.
 
-use crate::wire::case::Verdict;
-use crate::wire::case::{Case, must, should};
+use crate::wire::case::{Case, Verdict, must, should};
 use crate::wire::message::Message;
 use crate::wire::seen::{Seen, demand, passed, refused, refused_or, same, turned_away, untouched};
 
