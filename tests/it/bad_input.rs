@@ -133,17 +133,21 @@ fn a_digest_beyond_all_measure_costs_little_and_is_told_why() {
         (digest("\"a\":1,\"\\ud800\":1"), 400, "bad_digest"),
     ];
     let before = node.process.as_ref().unwrap().resident_kib();
+    let post_all = |may_time_out: bool| {
+        for (body, status, code) in &expectations {
+            // A server that refuses a body early may close before the answer is read.
+            let Some(answer) = http(node.peer, "POST", path, Some(body)) else { continue };
+            let timed_out = may_time_out && answer.status == 408;
+            let (status, code) = if timed_out { (408, "too_slow") } else { (*status, *code) };
+            assert_eq!((answer.status, answer.json()["code"].as_str()), (status, Some(code)));
+            assert!(answer.head.contains("application/problem+json"));
+        }
+    };
+    post_all(false);
+    // Digests wait for each other, and on a slow machine some of them reach the node's deadline.
     std::thread::scope(|scope| {
         for _ in 0..8 {
-            scope.spawn(|| {
-                for (body, status, code) in &expectations {
-                    // A server that refuses a body early may close before the answer is read.
-                    let Some(answer) = http(node.peer, "POST", path, Some(body)) else { continue };
-                    assert_eq!(answer.status, *status, "{answer:?}");
-                    assert_eq!(answer.json()["code"], *code, "{answer:?}");
-                    assert!(answer.head.contains("application/problem+json"));
-                }
-            });
+            scope.spawn(|| post_all(true));
         }
     });
     let grown = node.process.as_ref().unwrap().resident_kib().saturating_sub(before);

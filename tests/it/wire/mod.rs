@@ -1,10 +1,10 @@
 //! Conformance of the proxy on the wire: raw sockets on both sides, one case for each requirement.
 //!
 //! `cases` holds what is sent, answered and required, each with the section of the RFC. Every case
-//! runs against this proxy, which has to pass it unless it is a known departure, those that HTTP/3 has an
-//! equivalent for also over that version, and against nginx
-//! where that is installed, as a check of the cases: `tests/data/wire/nginx.txt` lists those that
-//! nginx does not pass, and is rewritten with `UPDATE_EXPECT=1`.
+//! runs against this proxy, which has to pass it unless it is a known departure. Those that HTTP/3 has
+//! an equivalent for also run over that version. With `--ignored` they run against nginx, as a check of
+//! the cases: `tests/data/wire/nginx.txt` lists those that nginx does not pass, and is rewritten with
+//! `UPDATE_EXPECT=1`.
 
 mod case;
 mod cases;
@@ -57,6 +57,7 @@ fn judge(cases: &[Case], start: fn(&[Case], &[TcpListener]) -> Proxy) {
 }
 
 #[test]
+#[ignore = "checks the cases and not the product; nginx fails some only by a time limit"]
 fn nginx_passes_most_cases() {
     let Some(path) = proxies::nginx_path() else {
         crate::harness::skip_without("nginx", "nginx-light");

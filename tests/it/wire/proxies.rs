@@ -34,16 +34,17 @@ pub fn tradewind_over_http3(cases: &[Case], listeners: &[TcpListener]) -> Proxy 
     std::fs::write(&file, made.cert.pem() + &made.signing_key.serialize_pem()).unwrap();
     let (address, file) = (free_ports(1)[0], file.display().to_string());
     let more = ["--listen-tls", &address.to_string(), "--certificate", &file, "--http3"];
-    let node = RulesNode::serving_with("edge", &rules(cases, listeners), &more, LONG);
+    let node = RulesNode::serving_with("edge", &rules(cases, listeners), &more, DEADLINE);
     let translator = Translator::start(address, made.cert.der().clone());
-    let entrance = Entrance { http1: translator.http1, http2: translator.http2, patience: LONG };
+    let entrance =
+        Entrance { http1: translator.http1, http2: translator.http2, patience: DEADLINE };
     Proxy { entrance, _running: Box::new((translator, node, directory)) }
 }
 
 /// This proxy with its defaults and a rules file.
 pub fn tradewind(cases: &[Case], listeners: &[TcpListener]) -> Proxy {
-    let node = RulesNode::serving("edge", &rules(cases, listeners), LONG);
-    let entrance = Entrance { http1: node.traffic, http2: node.traffic, patience: LONG };
+    let node = RulesNode::serving("edge", &rules(cases, listeners), DEADLINE);
+    let entrance = Entrance { http1: node.traffic, http2: node.traffic, patience: DEADLINE };
     Proxy { entrance, _running: Box::new(node) }
 }
 
@@ -153,7 +154,5 @@ http {{
     )
 }
 
-/// Long enough for a loaded machine; no passing case waits for it.
-const LONG: Duration = Duration::from_secs(20);
 /// nginx does not pass all cases; those that fail wait no longer than this.
 const BRIEF: Duration = Duration::from_secs(5);
