@@ -44,6 +44,13 @@ impl Process {
         std::fs::read_to_string(format!("/proc/self/fd/{}", self.log.as_raw_fd())).expect("its log")
     }
 
+    /// Waits for this text in the log, which may be written after its event has had an effect.
+    pub fn logs(&self, text: &str) {
+        eventually(DEADLINE, &format!("the log has {text:?}"), || {
+            self.log().contains(text).then_some(())
+        });
+    }
+
     /// Its process id.
     pub fn id(&self) -> u32 {
         self.child.id()

@@ -160,7 +160,7 @@ fn requests_survive_a_frozen_parent_and_dead_ones_without_an_orchestrator() {
 
     fra1.process.signal("STOP");
     assert_eq!(caches(&fra3.get(&path)), ["fra2", "fra3"]);
-    assert!(fra3.process.log().contains("a parent of the cache is unreachable"));
+    fra3.process.logs("a parent of the cache is unreachable");
     fra1.process.signal("CONT");
     fra3.path_over("fra1", "/thawed");
 

@@ -170,7 +170,7 @@ fn a_node_that_reaches_no_relay_of_its_only_target_is_not_ready() {
         &cluster,
         "region fra: rule ready answers 503 at fra1: rule shop has no usable target",
     );
-    assert!(fra.process.as_ref().unwrap().log().contains("the ready rule answers 503"));
+    fra.process.as_ref().unwrap().logs("the ready rule answers 503");
     sin.process = Some(Process::start(&sin.arguments));
     fra.wait_for("ready");
 }

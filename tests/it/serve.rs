@@ -242,7 +242,7 @@ fn no_restart_lets_a_request_past_a_site_that_refuses_it() {
         let process = machine.serve(flags);
         assert_eq!(machine.status("/"), 403);
         assert_eq!(http(machine.http, "POST", "/", None).unwrap().status, 200);
-        assert!(process.log().contains("stays in force"));
+        process.logs("stays in force");
         assert_eq!(process.terminate(), Some(0));
     }
 
