@@ -42,6 +42,7 @@ pub mod follow;
 pub mod group;
 pub mod latencies;
 pub mod latency;
+pub mod outcome;
 pub mod peer;
 pub mod purge;
 pub mod purge_batch;

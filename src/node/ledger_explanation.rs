@@ -14,6 +14,7 @@ use tradewind_proxy::phases::explain;
 use tradewind_proxy::phases::explain::described_request::described_request;
 use tradewind_proxy::phases::explain::json::explanation_json;
 use tradewind_proxy::phases::explain::request::host_of;
+use tradewind_proxy::routes::active::RouteTargets;
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_proxy::routes::table::{RouteChange, RoutesState};
 use tradewind_routing::pools::Pools;
@@ -29,7 +30,8 @@ pub fn explain_ledger(query: &str, ledger: &Ledger, pools: &Pools) -> Result<Exp
     let found = explain::explain(&routes, &request, None);
     let involved: BTreeSet<RuleId> =
         found.rule.iter().chain(&found.sites).chain(&found.protecting).cloned().collect();
-    let active = routes.routes().map(|route| (route.id.clone(), route.rule.clone())).collect();
+    let active =
+        routes.routes().map(|route| (route.id.clone(), route.rule_with_targets())).collect();
     let json = explanation_json(&found, |id| Level::of(id, ledger.record(id)?.body.data()?));
     Ok(Explained { json, rule: found.rule, involved, active })
 }

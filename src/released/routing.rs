@@ -62,7 +62,8 @@ pub mod captures {
 }
 
 pub mod cell {
-    pub use tradewind_routing::cell::{Attempt, Standing, TTL, TargetCell, Witness};
+    pub use tradewind_routing::attempt::Attempt;
+    pub use tradewind_routing::cell::{Standing, TTL, TargetCell, Witness};
 }
 
 pub mod condition {

@@ -1,4 +1,4 @@
-//! How many repeats a rule may still make: a share of its recent requests, and a few always.
+//! How many repeats a rule may still make: a share of its recent successes, and a minimum.
 //!
 //! A sliding window in ten slots, shared by the traffic threads without a lock. Two threads that
 //! meet at the turn of a slot may lose a count or two; the bound on repeats holds within as many.
@@ -17,24 +17,26 @@ use tradewind_model::rule::RetryBudget;
 #[repr(C)]
 pub struct Budget {
     /// Which tenth of a window since the start it is; 0 was never. Twice that number, and one more
-    /// while there may be repeats in the window.
+    /// while there may be repeats or timeouts in the window.
     number: AtomicU64,
     /// Of the last ten tenths, each in the place of its number.
-    requests: [AtomicU32; SLOTS],
+    successes: [AtomicU32; SLOTS],
     repeats: [AtomicU32; SLOTS],
+    /// Requests that ended in a timeout although they asked for a repeat.
+    timeouts: [AtomicU32; SLOTS],
 }
 
 impl Budget {
-    /// A request has come: it earns its share.
+    /// A request has succeeded: it earns its share.
     pub fn earn(&self, terms: &RetryBudget, now: Moment) {
-        self.requests[self.place(terms, now)].fetch_add(1, Relaxed);
+        self.successes[self.place(terms, now)].fetch_add(1, Relaxed);
     }
 
     /// Whether one more repeat may be made; it is counted when it may.
     pub fn spend(&self, terms: &RetryBudget, now: Moment) -> bool {
         let place = self.place(terms, now);
-        let (requests, repeats) = self.sums();
-        let allowed = f64::from(repeats) + 1.0 <= allowance(terms, requests);
+        let (successes, repeats) = self.sums();
+        let allowed = f64::from(repeats) + 1.0 <= allowance(terms, successes);
         if allowed {
             self.repeats[place].fetch_add(1, Relaxed);
             // Last: a thread that advances the slot in between does not see the repeat yet.
@@ -43,14 +45,36 @@ impl Budget {
         allowed
     }
 
+    /// A request has ended in a timeout after a repeat, or for lack of one.
+    #[doc(hidden)]
+    pub fn timed_out(&self, terms: &RetryBudget, now: Moment) {
+        self.timeouts[self.place(terms, now)].fetch_add(1, Relaxed);
+        self.number.fetch_or(REPEATED, Relaxed);
+    }
+
+    /// Whether there is a repeat left for a timeout. The minimum does not cover those while most attempts
+    /// fail: the targets still work on the first attempt, so repeats would keep an overload alive.
+    #[doc(hidden)]
+    pub fn allows_timeout(&self, terms: &RetryBudget, now: Moment) -> bool {
+        if self.number.load(Relaxed) & REPEATED == 0 {
+            return true;
+        }
+        self.place(terms, now);
+        let ((successes, repeats), timeouts) = (self.sums(), sum(&self.timeouts));
+        let is_overloaded =
+            timeouts >= MIN_TIMEOUTS && timeouts.saturating_add(repeats) > successes;
+        let min_per_second = if is_overloaded { 0 } else { terms.min_per_second };
+        f64::from(repeats) + 1.0 <= allowance(&RetryBudget { min_per_second, ..*terms }, successes)
+    }
+
     /// How much of the allowance is left, 0.0 to 1.0; none where nothing was spent lately.
     pub fn remaining(&self, terms: &RetryBudget, now: Moment) -> Option<f64> {
         if self.number.load(Relaxed) & REPEATED == 0 {
             return None;
         }
         self.place(terms, now);
-        let (requests, repeats) = self.sums();
-        let allowance = allowance(terms, requests);
+        let (successes, repeats) = self.sums();
+        let allowance = allowance(terms, successes);
         (repeats > 0).then(|| (1.0 - f64::from(repeats) / allowance).max(0.0))
     }
 
@@ -66,10 +90,11 @@ impl Budget {
             let next = number << 1 | kept;
             if self.number.compare_exchange(found, next, Relaxed, Relaxed).is_ok() {
                 for left in (number + 1 - gone..=number).map(slot) {
-                    self.requests[left].store(0, Relaxed);
+                    self.successes[left].store(0, Relaxed);
                     // Mostly there were none, and with very many rules no cache holds them.
                     if repeated != 0 {
                         self.repeats[left].store(0, Relaxed);
+                        self.timeouts[left].store(0, Relaxed);
                     }
                 }
             }
@@ -77,22 +102,24 @@ impl Budget {
         slot(number)
     }
 
-    /// Requests and repeats in the window.
+    /// Successes and repeats in the window.
     fn sums(&self) -> (u32, u32) {
-        let sum = |slots: &[AtomicU32; SLOTS]| {
-            slots.iter().fold(0u32, |sum, slot| sum.saturating_add(slot.load(Relaxed)))
-        };
-        (sum(&self.requests), sum(&self.repeats))
+        (sum(&self.successes), sum(&self.repeats))
     }
+}
+
+fn sum(slots: &[AtomicU32; SLOTS]) -> u32 {
+    slots.iter().fold(0, |sum, slot| sum.saturating_add(slot.load(Relaxed)))
 }
 
 fn slot(number: u64) -> usize {
     (number % SLOTS as u64) as usize
 }
 
-/// Repeats that the window may hold after so many requests.
-fn allowance(terms: &RetryBudget, requests: u32) -> f64 {
-    f64::from(requests) * terms.ratio + f64::from(terms.min_per_second) * terms.window.as_secs_f64()
+/// Repeats that the window may hold after so many successes.
+fn allowance(terms: &RetryBudget, successes: u32) -> f64 {
+    f64::from(successes) * terms.ratio
+        + f64::from(terms.min_per_second) * terms.window.as_secs_f64()
 }
 
 fn number(terms: &RetryBudget, now: Moment) -> u64 {
@@ -102,7 +129,9 @@ fn number(terms: &RetryBudget, now: Moment) -> u64 {
 
 /// Parts of a window: what leaves it leaves in tenths.
 const SLOTS: usize = 10;
-/// In a budget's number: there may be repeats in the window.
+/// Fewer timeouts in a window are no overload, however few requests a rule has.
+const MIN_TIMEOUTS: u32 = 3;
+/// In a budget's number: there may be repeats or timeouts in the window.
 const REPEATED: u64 = 1;
 
 #[cfg(test)]
@@ -169,6 +198,22 @@ mod tests {
         assert_eq!(budget.sums().0, 1);
         budget.earn(&longer, at(600_001));
         assert_eq!(budget.sums().0, 1, "of another window nothing is kept");
+    }
+
+    #[test]
+    fn the_minimum_covers_timeouts_only_while_repeats_help() {
+        let budget = Budget::default();
+        for _ in 0..5 {
+            assert!(budget.allows_timeout(&TERMS, at(0)) && budget.spend(&TERMS, at(0)));
+        }
+        (0..3).for_each(|_| budget.timed_out(&TERMS, at(1_000)));
+        assert!(!budget.allows_timeout(&TERMS, at(1_000)), "the repeats have timed out too");
+        assert!(budget.spend(&TERMS, at(1_000)), "other failures keep the minimum");
+        (0..9).for_each(|_| budget.earn(&TERMS, at(2_000)));
+        assert!(budget.allows_timeout(&TERMS, at(2_000)), "half of the attempts succeed");
+        (0..50).for_each(|_| budget.timed_out(&TERMS, at(3_000)));
+        assert!(!budget.allows_timeout(&TERMS, at(12_000)));
+        assert!(budget.allows_timeout(&TERMS, at(13_000)), "the window has passed");
     }
 
     #[test]

@@ -1,231 +1,210 @@
-//! The latency policy: the cheapest targets share the requests, and a few explore the others.
+//! The latency policy: the cheapest places share the requests, and a few requests explore the others.
 //!
-//! Costs are `estimate`'s. No lock, and no allocation below 33 targets.
+//! `places` has the costs, and `by_load` chooses the target. No lock, and no allocation below 33 targets.
 
-use std::sync::Arc;
+use rand::Rng;
 
-use rand::{Rng, RngExt};
-
-use super::cell::Standing;
-use super::draw::{better_of_two, draw};
+use super::draw::draw;
 use super::eligible::Eligible;
-use super::estimate::durations::Profile;
-use super::selector::{Selector, ShortList};
+use super::estimate::Estimate;
+use super::estimate::distance::is_nearby;
+use super::estimate::shared::ms_between;
+use super::places::{Availability, Member, Offer, Places};
+use super::selector::Selector;
 
-/// The cost and the round trip of the cheapest of some targets.
+/// What a place has to match to get ordinary requests.
 #[derive(Clone, Copy)]
 pub(super) struct Cheapest {
-    total: f64,
+    cost: f64,
     net: f64,
-}
-
-/// How one target stands in one choice.
-#[derive(Clone, Copy, Default)]
-struct Score {
-    index: usize,
-    total: f64,
-    net: f64,
-    /// Its cost if it has recovered, and the least that is plausible.
-    hoped: f64,
-    least: f64,
-    q: f64,
-    half_open: bool,
-    full: bool,
-    is_new: bool,
-    is_stalled: bool,
+    /// The worst availability that gets requests, apart from hanging places.
+    availability: Availability,
+    /// Targets that are notably farther than this get no requests at all.
+    reach: f64,
 }
 
 impl Cheapest {
-    /// Of targets with these costs and round trips.
-    pub(super) fn of(costs: impl Iterator<Item = (f64, f64)>) -> Cheapest {
-        let cheapest = costs.min_by(|a, b| a.0.total_cmp(&b.0));
-        let (total, net) = cheapest.unwrap_or((f64::INFINITY, f64::INFINITY));
-        Cheapest { total, net }
+    pub(super) fn of(places: &Places<'_>) -> Cheapest {
+        let offers = places.offers.iter().filter(|it| it.availability < Availability::HalfOpen);
+        let by_cost = |a: &&Offer, b: &&Offer| a.cost.total_cmp(&b.cost);
+        // Only a first request finds out an unknown distance.
+        let placed =
+            offers.clone().filter(|it| places.eligible.stays_near && it.estimate.net > 0.0);
+        let reach = placed.min_by(by_cost).map_or(f64::INFINITY, |offer| offer.estimate.net);
+        let offers = offers.filter(|offer| is_nearby(offer.estimate.net, reach));
+        // If every target is at its cap, caps are ignored: only limits may refuse.
+        let availability = offers.clone().map(|offer| offer.availability).min();
+        let availability = availability.unwrap_or(Availability::Open);
+        let none = Cheapest { cost: f64::INFINITY, net: f64::INFINITY, availability, reach };
+        let cheapest = offers.filter(|offer| none.admits(offer)).min_by(by_cost);
+        cheapest.map_or(none, |it| Cheapest { cost: it.cost, net: it.estimate.net, ..none })
     }
 
-    /// Whether a target with this cost and round trip is as good. Service times are estimates, so a
-    /// part of them is tolerated. Distances are exact: long requests do not make a far target equal.
-    pub(super) fn equals(&self, (total, net): (f64, f64)) -> bool {
-        total <= self.total * (1.0 + TOLERANCE) + TOLERANCE_MS && is_nearby(net, self.net)
+    /// Whether a place gets ordinary requests.
+    pub(super) fn includes(&self, offer: &Offer) -> bool {
+        self.admits(offer) && self.equals(offer.cost, offer.estimate.net)
     }
-}
 
-/// Whether a round trip is not notably longer than another one.
-pub(super) fn is_nearby(net: f64, other: f64) -> bool {
-    net <= other * (1.0 + TOLERANCE) + NEARBY_MS
+    /// A hang is part of the cost, so a hanging place need not be ruled out.
+    fn admits(&self, offer: &Offer) -> bool {
+        self.reaches(offer.estimate.net)
+            && [self.availability, Availability::Hanging].contains(&offer.availability)
+    }
+
+    fn reaches(&self, net: f64) -> bool {
+        is_nearby(net, self.reach)
+    }
+
+    /// Whether this cost and round trip are as good. Service times are estimates, so a part of them is
+    /// tolerated. Distances are exact: long requests do not make a far place equal.
+    fn equals(&self, cost: f64, net: f64) -> bool {
+        cost <= self.cost * (1.0 + TOLERANCE) + TOLERANCE_MS && is_nearby(net, self.net)
+    }
+
+    /// Whether a target would get requests if it has recovered.
+    fn is_threatened_by(&self, estimate: &Estimate) -> bool {
+        let hoped = estimate.hoped_cost();
+        self.reaches(estimate.net) && (hoped < self.cost || self.equals(hoped, estimate.net))
+    }
 }
 
 impl Eligible<'_> {
     pub(super) fn by_latency(&self, selector: &Selector, rng: &mut impl Rng) -> Option<usize> {
         selector.earn(self.now);
-        let profile = selector.profile();
-        let count = self.count();
-        if count <= SCANNED {
-            let mut scores = [Score::default(); SCANNED];
-            let mut count = 0;
-            for index in self.usable() {
-                scores[count] = self.score(index, &profile);
-                count += 1;
-            }
-            return self.choose(&mut scores[..count], selector, rng);
+        let mut places = Places::new(self, selector);
+        let usual = places.usual;
+        places.survey(self.usable(), selector, |targets| self.by_load(targets, &usual, rng));
+        let cheapest = Cheapest::of(&places);
+        if let Some(first) = places.first_request_or_trial(&cheapest, rng) {
+            return Some(first);
         }
-        let list = selector.short_list(self.set, count, self.now);
-        let list = list.unwrap_or_else(|| self.shorten(selector, rng));
-        let listed = list.indexes.iter().filter(|index| self.allows(**index));
-        let mut scores: Vec<Score> = listed.map(|index| self.score(*index, &profile)).collect();
-        if scores.is_empty() {
-            scores.extend(self.usable().map(|index| self.score(index, &profile)));
+        if self.tried.is_empty()
+            && selector.has_token()
+            && let Some(explored) = places.explore(&cheapest, selector, rng)
+        {
+            return Some(explored);
         }
-        self.choose(&mut scores, selector, rng)
+        let mut in_use = places.offers.iter().filter(|offer| cheapest.includes(offer));
+        for offer in in_use.clone().filter(|offer| offer.estimate.is_stalled()) {
+            places.tolerate(offer, selector);
+        }
+        let first = in_use.next()?;
+        selector.chose(first.estimate.cost().q);
+        if in_use.next().is_none() {
+            return Some(first.target);
+        }
+        self.by_load(&places.best_targets(|at| cheapest.includes(&places.offers[at])), &usual, rng)
+    }
+}
+
+impl Places<'_> {
+    /// A stalled place is still the best. If another one has just become about as slow, the cause is
+    /// common to them, such as a database, and the rule learns anew what is usual.
+    fn tolerate(&self, best: &Offer, selector: &Selector) {
+        let now = self.eligible.now;
+        best.place.tolerated.store(now);
+        let stall = |offer: &Offer| offer.place.recent.slowdown(offer.estimate.net, now);
+        let most = SIMILAR_STALL * stall(best);
+        let similar = self.offers.iter().filter(|offer| stall(offer) > 1.0 && stall(offer) <= most);
+        // A cheaper place may only be in its slow start.
+        let is_best = self.offers.iter().all(|offer| offer.cost >= best.cost);
+        if is_best && similar.clone().count() > 1 && best.place.recent.has_response() {
+            similar.for_each(|offer| offer.place.forget_times(now));
+            selector.forget_times();
+        }
     }
 
-    fn score(&self, index: usize, profile: &Profile) -> Score {
-        let cell = self.candidates[index].cell;
-        cell.evidence();
-        let estimate = cell.estimate(profile, self.now);
-        let cost = estimate.cost();
-        let standing = self.candidates[index].standing(self.now);
-        let is_unknown = standing == Standing::Unknown;
-        let full = if is_unknown { !cell.is_free() } else { cell.is_full() };
-        let is_placed = self.stays_near && estimate.net > 0.0;
-        Score {
-            index,
-            total: cost.total,
-            net: estimate.net,
-            hoped: estimate.hoped_cost(),
-            least: estimate.least_cost(),
-            q: cost.q,
-            half_open: standing == Standing::HalfOpen && !self.ignores_ejection(),
-            full,
-            is_stalled: estimate.is_stalled(),
-            is_new: is_unknown && !full && !estimate.is_stalled() && !is_placed,
-        }
+    /// An unknown target, or one whose trial after an ejection would matter.
+    fn first_request_or_trial(&self, cheapest: &Cheapest, rng: &mut impl Rng) -> Option<usize> {
+        let net = |member: &Member| self.eligible.candidates[member.index].cell.net_ms();
+        let is_due = |it: &&Member| it.is_new && !(self.eligible.stays_near && net(it) > 0.0);
+        let new = self.members.iter().filter(is_due).map(|member| member.index);
+        let matters = |member: &&Member| {
+            member.availability == Availability::HalfOpen
+                && cheapest.reaches(net(member))
+                && (net(member) + self.usual.whole <= 2.0 * cheapest.cost
+                    || is_nearby(net(member), cheapest.net))
+        };
+        draw(new, |_| 1.0, rng).or_else(|| Some(self.members.iter().find(matters)?.index))
     }
 
-    fn choose(
-        &self,
-        scores: &mut [Score],
-        selector: &Selector,
-        rng: &mut impl Rng,
-    ) -> Option<usize> {
-        let scores = if self.stays_near { near(scores) } else { &*scores };
-        // Unknown targets are tried first, one request each.
-        let new = scores.iter().filter(|score| score.is_new).map(|score| score.index);
-        if let Some(new) = draw(new, |_| 1.0, rng) {
-            return Some(new);
-        }
-        // If every one is at its cap, caps are ignored: only limits may refuse.
-        let capped = scores.iter().all(|score| score.full || score.half_open);
-        let is_open = |score: &Score| (capped || !score.full) && !score.half_open;
-        let open = scores.iter().filter(|score| is_open(score));
-        let cheapest = Cheapest::of(open.map(|score| (score.total, score.net)));
-        // A trial after an ejection is made only where it would matter.
-        let matters = |score: &Score| score.hoped <= 2.0 * cheapest.total;
-        if let Some(trial) = scores.iter().find(|score| score.half_open && matters(score)) {
-            return Some(trial.index);
-        }
-        let fits = |score: &Score| is_open(score) && cheapest.equals((score.total, score.net));
-        if self.tried.is_empty() && selector.has_token() {
-            let unused = scores.iter().filter(|score| !fits(score)).copied();
-            if let Some(explored) = self.explore(unused, cheapest, selector, rng) {
-                return Some(explored);
-            }
-        }
-        let weight = |at: usize| self.weight(scores[at].index);
-        let among = (0..scores.len()).filter(|at| fits(&scores[*at]));
-        let chosen = better_of_two(among, weight, |at| scores[at].q / weight(at), rng)?;
-        let Score { index, q, is_stalled, .. } = scores[chosen];
-        selector.chose(q);
-        if is_stalled {
-            self.candidates[index].cell.evidence().tolerate(self.now);
-        }
-        Some(index)
-    }
-
-    /// One of the unused targets that may be better than its estimate, if the rule can pay for it.
+    /// An unused target that may be better than its estimate, if the rule can pay for the request.
     fn explore(
         &self,
-        unused: impl Iterator<Item = Score> + Clone,
-        cheapest: Cheapest,
+        cheapest: &Cheapest,
         selector: &Selector,
         rng: &mut impl Rng,
     ) -> Option<usize> {
-        let profile = selector.profile();
-        let is_due =
-            |index: &usize| self.candidates[*index].cell.is_worth_exploring(selector, self.now);
-        let promising = unused.clone().filter(|score| {
-            cheapest.equals((score.hoped, score.net)) || score.hoped < cheapest.total
+        let Eligible { candidates, now, .. } = *self.eligible;
+        let is_due = |last_request_ms: f64, last_quick, longest_ms| {
+            // Short at first, as most stalls are.
+            let interval = (ms_between(last_quick, now) / 4.0).clamp(MIN_INTERVAL_MS, longest_ms);
+            let interval = interval.max(self.usual.head / 4.0);
+            last_request_ms >= interval.max(selector.exploration_pause_ms())
+        };
+        let unused = (0..self.offers.len()).filter(|at| {
+            let offer @ Offer { place, .. } = &self.offers[*at];
+            !cheapest.includes(offer)
+                && is_due(place.measured.age_ms(now), place.recent.last_quick(), MAX_INTERVAL_MS)
         });
-        // A trial that takes long is replaced by another one.
-        let on_trial = (0..self.candidates.len()).filter(|index| {
-            let cell = self.candidates[*index].cell;
-            !self.stays_near
-                && !cell.is_free()
-                && self.is_tried_out(*index)
-                && cell.estimate(&profile, self.now).hoped_cost() <= cheapest.total
+        let stuck = self.stuck(cheapest).filter(|index| {
+            let cell = candidates[*index].cell;
+            let is_missed = !is_nearby(cheapest.net, cell.net_ms());
+            let longest_ms = if is_missed { MAX_INTERVAL_MS } else { MAX_SPARE_INTERVAL_MS };
+            is_due(cell.health().asked.age_ms(now), cell.health().quick.load(), longest_ms)
         });
-        let promising = promising.map(|score| score.index).chain(on_trial).filter(is_due);
+        let promising = unused.clone().map(|at| &self.offers[at]);
+        let promising = promising.filter(|offer| cheapest.is_threatened_by(&offer.estimate));
+        let promising = promising.map(|offer| offer.target).chain(stuck);
         let index = if let Some(index) = draw(promising, |_| 1.0, rng) {
             selector.spend().then_some(index)?
         } else {
-            // Only requests show whether a farther target is faster by more than its distance.
-            let possible = unused.filter(|score| score.least < cheapest.total);
-            let index = draw(possible.map(|score| score.index).filter(is_due), |_| 1.0, rng)?;
-            selector.spend_spare().then_some(index)?
+            // Only requests show whether a farther place is faster by more than its distance.
+            let possible = unused.filter(|at| {
+                let Offer { place, estimate, .. } = &self.offers[*at];
+                estimate.least_cost() < cheapest.cost
+                    && cheapest.reaches(estimate.net)
+                    && !place.is_backing_off(now)
+            });
+            let offer = &self.offers[draw(possible, |_| 1.0, rng)?];
+            selector.spend_spare().then(|| offer.place.back_off(cheapest.cost))?;
+            offer.target
         };
-        let cell = self.candidates[index].cell;
-        cell.explore(&cell.estimate(&profile, self.now), self.now);
+        let offer = self.offers.iter().find(|offer| offer.target == index);
+        let cell = candidates[index].cell;
+        cell.explore(&cell.estimate(offer.map(|offer| &*offer.place), &self.usual, now), now);
         Some(index)
     }
 
-    /// The best of a long list and two others, for the next moments. Unknown targets are the best.
-    fn shorten(&self, selector: &Selector, rng: &mut impl Rng) -> Arc<ShortList> {
-        let profile = selector.profile();
-        let ranked = |index: usize| {
-            let score = self.score(index, &profile);
-            // Without the random part, the same few of many equal targets would get all requests.
-            let tolerated = (score.total * TOLERANCE + TOLERANCE_MS).min(NEARBY_MS);
-            let rank = score.total + rng.random_range(0.0..tolerated);
-            (!score.is_new, score.full, rank, index)
-        };
-        let mut all: Vec<(bool, bool, f64, usize)> = self.usable().map(ranked).collect();
-        all.sort_by(|a, b| (a.0, a.1).cmp(&(b.0, b.1)).then(a.2.total_cmp(&b.2)));
-        let mut indexes: Vec<usize> = all.iter().take(SHORT).map(|one| one.3).collect();
-        for _ in 0..OTHERS {
-            if all.len() > SHORT {
-                indexes.push(all[rng.random_range(SHORT..all.len())].3);
-            }
-        }
-        indexes.dedup();
-        let (made, set, of) = (self.now, self.set, self.count());
-        selector.set_short_list(ShortList { made, set, of, indexes })
+    /// The targets that would be in use but for requests that they do not answer: those that hang beside
+    /// working siblings, and those whose trial is under way.
+    fn stuck(&self, cheapest: &Cheapest) -> impl Iterator<Item = usize> {
+        let Eligible { candidates, stays_near, .. } = *self.eligible;
+        let hanging = self.members.iter().filter(|member| {
+            member.availability == Availability::Hanging
+                && self.offers[member.offer].availability < Availability::Hanging
+        });
+        let has_unusable = self.members.len() < candidates.len() && !stays_near;
+        let on_trial = (0..candidates.len()).take_while(move |_| has_unusable);
+        let on_trial = on_trial.filter(move |index| {
+            !candidates[*index].cell.is_free() && self.eligible.is_tried_out(*index)
+        });
+        hanging.map(|member| member.index).chain(on_trial).filter(move |index| {
+            let net = candidates[*index].cell.net_ms();
+            cheapest.is_threatened_by(&Estimate { net, usual: self.usual, ..Estimate::USUAL })
+                || is_nearby(net, cheapest.net)
+        })
     }
 }
 
-/// Moves the targets that are about as near as the cheapest one to the front, and returns them.
-/// Those of unknown distance are among them, as only a first request finds that out.
-fn near(scores: &mut [Score]) -> &[Score] {
-    let is_placed = |score: &&Score| !score.half_open && score.net > 0.0;
-    let placed = scores.iter().filter(is_placed);
-    let cheapest = Cheapest::of(placed.map(|score| (score.total, score.net)));
-    let mut count = 0;
-    for at in 0..scores.len() {
-        if is_nearby(scores[at].net, cheapest.net) {
-            scores.swap(count, at);
-            count += 1;
-        }
-    }
-    &scores[..count]
-}
-
-/// Targets that cost at most this share more than the cheapest, plus `TOLERANCE_MS`, are as good.
+/// The least time between the last request and an exploration.
+const MIN_INTERVAL_MS: f64 = 100.0;
+/// What that grows to, unless the rule's requests take much longer.
+const MAX_INTERVAL_MS: f64 = 2_000.0;
+/// The same for a target whose requests others serve from as near.
+const MAX_SPARE_INTERVAL_MS: f64 = 15_000.0;
+/// Stalls that differ by at most this factor may have the same cause.
+const SIMILAR_STALL: f64 = 2.5;
+/// Places that cost at most this share more than the cheapest, plus `TOLERANCE_MS`, are as good.
 const TOLERANCE: f64 = 0.15;
 const TOLERANCE_MS: f64 = 0.5;
-/// A target may be this much farther than the cheapest: another zone of the same region is.
-const NEARBY_MS: f64 = 10.0;
-/// With more targets than this a short list is scanned.
-const SCANNED: usize = 32;
-/// How many of the best are in it.
-const SHORT: usize = 16;
-/// And how many random others.
-const OTHERS: usize = 2;

@@ -13,6 +13,7 @@
 //! request at a time; an aborted one decides nothing. Errors of the application count once more than
 //! one client or path has met them, or the path works elsewhere: a single visitor with a broken page
 //! must not move all others. If such errors go on without any success, the path is tried elsewhere.
+//! Sticky visitors stay at an ejected target until its failures are known to concern everybody.
 //! Knows no latencies. Traffic threads share this without a lock: the state is one atomic word.
 
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,18 +21,19 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
+use tradewind_model::outcome::Fault;
 use tradewind_model::rule::Outlier;
 
-/// Whether a target is in service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Whether a target is in service, the best first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum State {
     InService,
-    /// It gets no requests for a pause, and then one on trial.
-    Ejected,
-    /// A request that was under way has succeeded since: it returns without a trial.
-    Cleared,
     /// The pause has ended: the next result decides.
     HalfOpen,
+    /// A request has succeeded during the pause: it returns without a trial.
+    Cleared,
+    /// It gets no requests for a pause, and then one on trial.
+    Ejected,
 }
 
 /// The state of one target.
@@ -48,15 +50,19 @@ pub(super) struct Ejection {
     pub(super) sending: AtomicU32,
     /// Those of them that are older than the ejection.
     sending_before: AtomicU32,
-    /// Errors of the application since the last success that do not count yet, and their witness:
-    /// `NOBODY`, one, or `SEVERAL`.
+    /// Errors since the last success that only one client has met at one path.
     doubted: AtomicU32,
+    /// Those of them that do not count as failures yet.
+    withheld: AtomicU32,
     /// How many of them there were when the path was last tried at another target.
     compared: AtomicU32,
+    /// Who has met the errors since the last success: `NOBODY`, one witness, or `SEVERAL`.
     witness: AtomicU64,
+    /// A bit for each of these witnesses, chosen by its hash; `EVERYBODY` once there is no doubt.
+    affected: AtomicU64,
 }
 
-/// Who met an error of the application: hashes of client and path.
+/// Who met an error that the target answered with: hashes of client and path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Witness(u64);
 
@@ -66,15 +72,25 @@ impl Witness {
         // Neither `NOBODY` nor `SEVERAL`.
         Witness((client << 32 | u64::from(path)).clamp(NOBODY + 1, SEVERAL - 1))
     }
+
+    /// The hash of the path.
+    #[doc(hidden)]
+    pub fn path(self) -> u32 {
+        self.0 as u32
+    }
+
+    fn bit(self) -> u64 {
+        1 << (self.0 % WITNESS_BITS)
+    }
 }
 
 /// A failed request.
 pub(super) struct Failure<'a> {
-    pub(super) retry_after: Option<Duration>,
+    pub(super) fault: Fault,
     pub(super) outlier: &'a Outlier,
     /// Uniform in [0, 1): pauses of several nodes end at different times.
     pub(super) unit: f64,
-    /// Who met it, if the application itself answered with an error.
+    /// Who met it, if the target answered with an error.
     pub(super) witness: Option<Witness>,
     /// Whether the target stays in service: another of its addresses serves requests.
     pub(super) spared: bool,
@@ -96,7 +112,9 @@ impl Ejection {
     /// A request succeeded. Returns whether that decided a trial, or made it needless.
     pub(super) fn succeeded(&self, now: Moment) -> bool {
         self.failures_in_a_row.store(0, Relaxed);
-        if self.witness.load(Relaxed) != NOBODY {
+        if self.has_failures() {
+            self.affected.store(0, Relaxed);
+            self.withheld.store(0, Relaxed);
             self.witness.store(NOBODY, Relaxed);
             self.doubted.store(0, Relaxed);
             self.compared.store(0, Relaxed);
@@ -119,9 +137,30 @@ impl Ejection {
         }
     }
 
+    /// Ends an ejection and its pause at once.
+    pub(super) fn end(&self, now: Moment) {
+        self.succeeded(now);
+        self.phase.fetch_min(now.as_nanos() << 1, Relaxed);
+    }
+
+    pub(super) fn is_half_open(&self, now: Moment) -> bool {
+        self.state(now) == State::HalfOpen
+    }
+
+    /// Whether a request has failed since the last success, even if that does not count yet.
+    pub(super) fn has_failures(&self) -> bool {
+        self.affected.load(Relaxed) != 0
+    }
+
+    /// Whether it is ejected for more than the errors of one visitor or one page.
+    pub(super) fn concerns_everybody(&self, now: Moment) -> bool {
+        let witnesses = self.affected.load(Relaxed).count_ones();
+        self.state(now) == State::Ejected && witnesses >= MANY_WITNESSES
+    }
+
     /// A request failed.
     pub(super) fn failed(&self, failure: &Failure<'_>, now: Moment) {
-        let counted = failure.witness.map_or(1, |witness| self.weigh(witness));
+        let counted = self.weigh(failure, now);
         if counted == 0 {
             return;
         }
@@ -129,7 +168,11 @@ impl Ejection {
         if failure.spared {
             return;
         }
-        let pause = match (self.state(now), failure.retry_after) {
+        let retry_after = match failure.fault {
+            Fault::Unavailable { retry_after } => retry_after,
+            _ => None,
+        };
+        let pause = match (self.state(now), retry_after) {
             (State::InService | State::Cleared, _) if in_a_row < failure.outlier.consecutive => {
                 return;
             }
@@ -147,21 +190,27 @@ impl Ejection {
         self.failures_in_a_row.store(0, Relaxed);
     }
 
-    /// How many failures this error of the application adds: none while one client has met them all,
-    /// at one path; those before it with the first by another client or at another path.
-    fn weigh(&self, witness: Witness) -> u32 {
-        match self.witness.load(Relaxed) {
-            SEVERAL => 1,
-            before if before == NOBODY || before == witness.0 => {
-                self.witness.store(witness.0, Relaxed);
-                self.doubted.fetch_add(1, Relaxed);
-                0
-            }
-            _ => {
-                self.witness.store(SEVERAL, Relaxed);
-                self.doubted.swap(0, Relaxed) + 1
-            }
+    /// How many failures this one adds. Errors of the application add none while one client has met them
+    /// all at one path, and all of them with the first by another client or at another path.
+    fn weigh(&self, failure: &Failure<'_>, now: Moment) -> u32 {
+        let Some(witness) = failure.witness else {
+            self.affected.store(EVERYBODY, Relaxed);
+            return 1;
+        };
+        self.affected.fetch_or(witness.bit(), Relaxed);
+        if [NOBODY, witness.0].contains(&self.witness.load(Relaxed)) {
+            self.witness.store(witness.0, Relaxed);
+            self.doubted.fetch_add(1, Relaxed);
+            let is_withheld = failure.fault == Fault::Application;
+            self.withheld.fetch_add(is_withheld.into(), Relaxed);
+            return (!is_withheld).into();
         }
+        self.witness.store(SEVERAL, Relaxed);
+        if self.is_half_open(now) {
+            // Nobody has had a success during a whole pause.
+            self.affected.store(EVERYBODY, Relaxed);
+        }
+        self.withheld.swap(0, Relaxed) + 1
     }
 
     /// The path of errors that do not count yet.
@@ -185,7 +234,8 @@ impl Ejection {
     /// Errors that were in doubt count, as do those that follow.
     pub(super) fn confirm(&self) {
         self.witness.store(SEVERAL, Relaxed);
-        self.failures_in_a_row.fetch_add(self.doubted.swap(0, Relaxed), Relaxed);
+        self.affected.store(EVERYBODY, Relaxed);
+        self.failures_in_a_row.fetch_add(self.withheld.swap(0, Relaxed), Relaxed);
     }
 
     fn next_pause(&self, unit: f64, paid: bool) -> Duration {
@@ -233,6 +283,10 @@ impl Ejection {
     pub(super) fn limit(&self) -> Option<u32> {
         let more = self.more_at_once.load(Relaxed);
         (more < SLOW_START_END).then_some(more + 1)
+    }
+
+    pub(super) fn end_slow_start(&self) {
+        self.more_at_once.store(SLOW_START_END, Relaxed);
     }
 
     /// Begins a slow start with at most so many requests at once.
@@ -313,10 +367,16 @@ pub(super) fn is_panic(share: f64, outlier: &Outlier) -> bool {
     share > outlier.max_ejected.max(0.5)
 }
 
-/// In `witness`: no error of the application since the last success.
+/// In `witness`: no answered error since the last success.
 const NOBODY: u64 = 0;
 /// In `witness`: several clients or paths have met errors, or the path works elsewhere.
 const SEVERAL: u64 = u64::MAX;
+/// In `affected`: the target does not answer at all, or there is other proof of its fault.
+const EVERYBODY: u64 = u64::MAX;
+/// The bits of `affected` that witnesses have. A prime number lets both client and path decide.
+const WITNESS_BITS: u64 = 61;
+/// Errors of so many different clients or paths, without any success, concern everybody.
+const MANY_WITNESSES: u32 = 4;
 /// In a phase: a request has to succeed before the target is in service.
 const NEEDS_SUCCESS: u64 = 1;
 /// What an ejection counts: the pause doubles with each, or with as many that were paid for.

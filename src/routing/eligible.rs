@@ -62,7 +62,7 @@ impl<'a> Eligible<'a> {
         let kept_out = if ejected > 0 && of_use() {
             let counted = candidates.iter().enumerate();
             let pauses = counted.filter(|(_, one)| one.counts_in(set) && !one.down);
-            let pauses = pauses.map(|(index, one)| (one.cell.ejection.pause(now), index));
+            let pauses = pauses.map(|(index, one)| (one.cell.pause(now), index));
             KeptOut::of(outlier, all, ejected, down, pauses)
         } else {
             KeptOut::All
@@ -76,14 +76,6 @@ impl<'a> Eligible<'a> {
         Ok(Eligible { candidates, tried, now, set, kept_out, again, stays_near: false })
     }
 
-    /// How many there are to look at.
-    pub(super) fn count(&self) -> usize {
-        match self.set {
-            None => self.candidates.len(),
-            set => self.candidates.iter().filter(|one| one.counts_in(set)).count(),
-        }
-    }
-
     pub(super) fn weight(&self, index: usize) -> f64 {
         f64::from(self.candidates[index].weight)
     }
@@ -95,7 +87,7 @@ impl<'a> Eligible<'a> {
         }
         match candidate.standing(self.now) {
             Standing::Down => false,
-            Standing::Ejected => !self.kept_out.has(index, candidate.cell.ejection.pause(self.now)),
+            Standing::Ejected => !self.kept_out.has(index, candidate.cell.pause(self.now)),
             Standing::HalfOpen => self.ignores_ejection() || candidate.cell.is_free(),
             Standing::Ready | Standing::Unknown => true,
         }

@@ -1,28 +1,27 @@
-//! What a request is expected to take at a target: the parts of the estimate, and how they add up.
+//! What a request is expected to take at a place: the parts of the estimate, and how they add up.
 //!
 //! A request takes the round trip, which connections measure (`distance`), and a service time. That
-//! is taken to be the same at all targets, the median of the rule (`durations`), unless there is
+//! is taken to be the same at all places, the median of the rule (`durations`), unless there is
 //! evidence against it. So how long single requests take does not decide where others go.
 //!
 //! ```text
-//! cost = round trip + median * max(price, stall) * queue + 500 ms * errors
+//! cost = round trip + median * max(price, stall) * queue + (1 s + 4 * median) * errors
 //!
-//! price   the target has been slower or faster than the rule's others for a while (`speed`)
+//! price   the place has been slower or faster than the rule's others for a while (`speed`)
 //! stall   its last requests are overdue together (`recent`)
-//! queue   its latency was seen to grow with the requests in progress (`queueing`)
-//! errors  the share of its requests that failed lately (`errors`)
+//! queue   its latency was seen to grow with the requests in progress at a target (`queueing`)
+//! errors  the share of its requests that went wrong lately, beyond that of other places (`errors`)
 //! ```
 //!
 //! Times are in milliseconds. Reasons: docs/internals/decisions/0004-target-selection.md.
 
 use std::time::Duration;
 
-pub(super) mod by_rule;
 mod cost;
 pub(super) mod distance;
 pub(super) mod durations;
 pub(super) mod errors;
-pub(super) mod evidence;
+pub(super) mod place;
 mod queueing;
 pub(super) mod recent;
 pub(super) mod shared;

@@ -13,6 +13,7 @@ use super::estimate::Cost;
 use super::level_choice::LevelChoice;
 use super::levels::Levels;
 use super::pick::{Candidate, Criteria};
+use super::places::Places;
 use super::selector::Selector;
 use super::sets::Sets;
 
@@ -50,19 +51,18 @@ pub fn explain_levels(
     selector: &Selector,
     now: Moment,
 ) -> Vec<Explained> {
-    let profile = selector.profile();
     let compares_costs = matches!(criteria.balance, Balance::Latency) && candidates.len() > 1;
     let explained = |candidate: &Candidate<'_>| {
-        let estimate = candidate.cell.estimate(&profile, now);
-        // Other rules collect no evidence, so the mean says more about their targets.
-        let mean_cost = || candidate.cell.snapshot(now).cost(&selector.typical());
-        Explained {
-            standing: candidate.standing(now),
-            share: 0.0,
-            cost: if compares_costs { estimate.cost() } else { mean_cost() },
-            net_ms: estimate.net,
-            in_flight: candidate.cell.in_flight(),
-        }
+        let cell = candidate.cell;
+        let cost = if compares_costs {
+            let place = selector.place(&cell.location(candidate.set.map(|set| set.0)));
+            cell.estimate(place.as_deref(), &selector.usual(), now).cost()
+        } else {
+            // Other rules collect no evidence, so the mean says more about their targets.
+            cell.snapshot(now).cost(&selector.typical())
+        };
+        let (standing, net_ms) = (candidate.standing(now), cell.net_ms());
+        Explained { standing, share: 0.0, cost, net_ms, in_flight: cell.in_flight() }
     };
     let mut all: Vec<Explained> = candidates.iter().map(explained).collect();
     let sets = Sets { criteria, candidates, now, tried: &[], turn: None };
@@ -80,32 +80,49 @@ pub fn explain_levels(
         whole.into_iter().map(|eligible| (eligible, 1.0)).collect()
     };
     for (eligible, share) in sets {
-        let preferred = preferred(criteria.balance, &eligible, &all);
-        let weight = |index: &usize| f64::from(candidates[*index].weight);
-        let total: f64 = preferred.iter().map(weight).sum();
-        preferred.iter().for_each(|index| all[*index].share = share * weight(index) / total);
+        let chances = if compares_costs {
+            by_latency(&eligible, selector, &mut all)
+        } else {
+            let count = if *criteria.balance == Balance::First { 1 } else { usize::MAX };
+            let preferred = proven(eligible.usable().take(count), &[Standing::HalfOpen], &all);
+            preferred.into_iter().map(|index| (index, eligible.weight(index))).collect()
+        };
+        let total: f64 = chances.iter().map(|(_, chance)| chance).sum();
+        chances.into_iter().for_each(|(index, chance)| all[index].share = share * chance / total);
     }
     all
 }
 
-/// Whom the policy sends to as a rule, in proportion to their weights.
-fn preferred(balance: &Balance, eligible: &Eligible<'_>, all: &[Explained]) -> Vec<usize> {
-    let usable: Vec<usize> = eligible.usable().collect();
-    if matches!(balance, Balance::First) {
-        return usable.into_iter().take(1).collect();
-    }
-    let by_latency = matches!(balance, Balance::Latency);
-    let gets_one = |index: &usize| match all[*index].standing {
-        Standing::HalfOpen => true,
-        Standing::Unknown => by_latency,
-        _ => false,
+/// The targets of the cheapest places with their chances. Adds the cost of errors to `all`.
+fn by_latency(
+    eligible: &Eligible<'_>,
+    selector: &Selector,
+    all: &mut [Explained],
+) -> Vec<(usize, f64)> {
+    let proven = proven(eligible.usable(), &[Standing::HalfOpen, Standing::Unknown], all);
+    let mut places = Places::new(eligible, selector);
+    let errors_and_load = |index: &usize| {
+        let cell = eligible.candidates[*index].cell;
+        (cell.errors(eligible.now).certain > 0.0, cell.open())
     };
-    let known: Vec<usize> = usable.iter().copied().filter(|index| !gets_one(index)).collect();
-    let mut preferred = if known.is_empty() { usable } else { known };
-    if by_latency {
-        let cost = |index: &usize| (all[*index].cost.total, all[*index].net_ms);
-        let cheapest = Cheapest::of(preferred.iter().map(cost));
-        preferred.retain(|index| cheapest.equals(cost(index)));
+    let idlest = |targets: &[usize]| targets.iter().copied().min_by_key(errors_and_load);
+    places.survey(proven.iter().copied(), selector, idlest);
+    for member in &places.members {
+        all[member.index].cost = places.estimate(member.index, member.offer).cost();
     }
-    preferred
+    let cheapest = Cheapest::of(&places);
+    let in_use = places.best_targets(|at| cheapest.includes(&places.offers[at]));
+    let in_use = if in_use.is_empty() { &proven[..] } else { &in_use[..] };
+    in_use.iter().copied().zip(eligible.chances(in_use)).collect()
+}
+
+/// The targets without those that get only one request for now, unless there are no others.
+fn proven(
+    usable: impl Iterator<Item = usize>,
+    unproven: &[Standing],
+    all: &[Explained],
+) -> Vec<usize> {
+    let (others, proven): (Vec<_>, Vec<_>) =
+        usable.partition(|index| unproven.contains(&all[*index].standing));
+    if proven.is_empty() { others } else { proven }
 }

@@ -6,9 +6,9 @@ use std::fmt;
 
 use tradewind_model::moment::Moment;
 
-use super::by_latency::is_nearby;
 use super::cell::{Standing, TargetCell};
 use super::estimate::Cost;
+use super::estimate::distance::is_nearby;
 use super::explain::Explained;
 
 /// The main reason against a target.
@@ -36,7 +36,7 @@ pub enum Handicap {
 impl Handicap {
     /// Of a target as all its rules see it; none if it is as good as its distance.
     pub fn of_target(cell: &TargetCell, now: Moment) -> Option<Handicap> {
-        let estimate = cell.estimate(&cell.last_profile(), now);
+        let estimate = cell.general_estimate(now);
         Handicap::of(cell.standing(now), &estimate.cost())
     }
 

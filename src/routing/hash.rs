@@ -16,6 +16,15 @@ pub fn identity(bytes: &[u8]) -> u64 {
     u64::from_le_bytes(first)
 }
 
+/// A hash that is cheap enough for every request. Anybody can find collisions.
+pub fn quick(bytes: &[u8]) -> u32 {
+    let mix =
+        |hash: u64, word: u64| (hash.rotate_left(29) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let (words, rest) = bytes.as_chunks::<8>();
+    let last = rest.iter().fold(1, |word, byte| word << 8 | u64::from(*byte));
+    (mix(words.iter().copied().map(u64::from_le_bytes).fold(0, mix), last) >> 32) as u32
+}
+
 /// Which of these has a request with this key; none where there is none.
 pub(super) fn choose(
     candidates: &[Candidate<'_>],

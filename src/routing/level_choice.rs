@@ -224,7 +224,8 @@ fn fitness(levels: &Levels, whole: &Sets<'_>, index: usize) -> Fitness {
         Standing::HalfOpen if tried.is_empty() && cell.is_free() => Fitness::Free,
         Standing::HalfOpen => Fitness::OnTrial,
         Standing::Ready | Standing::Unknown => {
-            let is_returning = cell.ejection.has_ended_within(SLOW_START_OVERFLOW, now);
+            let is_returning =
+                cell.healths().any(|it| it.ejection.has_ended_within(SLOW_START_OVERFLOW, now));
             // A client that has a target of its own goes there in any case.
             let is_full = is_returning && cell.is_full() && !has_key(criteria);
             if is_full { Fitness::Full } else { Fitness::Free }

@@ -181,6 +181,7 @@ pub fn keeps_client<'c>(
     let has_alternative = || (0..count).any(|other| is_available(&candidate(other), outlier, now));
     let is_in_service = match own.standing(now) {
         Standing::Down => false,
+        Standing::Ejected if !own.cell.fails_for_everybody(now) => true,
         // Moving from one ejected target to another would only lose the session.
         Standing::Ejected => outlier.max_ejected <= 0.0 || !has_alternative(),
         Standing::Ready | Standing::Unknown | Standing::HalfOpen => true,

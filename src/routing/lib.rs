@@ -13,8 +13,10 @@ pub mod table;
 
 pub mod cache;
 
+pub mod attempt;
 pub mod budget;
 mod by_latency;
+mod by_load;
 mod candidate;
 pub mod cell;
 pub mod distance_hints;
@@ -31,6 +33,7 @@ pub mod outcome;
 pub mod parents;
 pub mod path_prefix;
 pub mod pick;
+mod places;
 pub mod pools;
 pub mod prior;
 pub mod rate_limit;
@@ -38,6 +41,7 @@ pub mod readiness;
 pub mod readings;
 pub mod regex_sizes;
 pub mod rejected;
+pub mod rule_cells;
 pub mod selector;
 pub mod sets;
 pub mod shadowing;

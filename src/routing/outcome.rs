@@ -1,7 +1,9 @@
-//! How an attempt at a target ended, as far as the next choice goes by it. What the client gets
-//! and what is counted is `proxy`'s.
+//! How an attempt ended at its response head, for programs that use this crate. Nodes use
+//! `RequestOutcome`, which also covers refusals and the response body.
 
 use std::time::Duration;
+
+use tradewind_model::outcome::{Fault, RequestOutcome};
 
 /// How an attempt ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,4 +22,19 @@ pub enum Outcome {
     /// No response head in the time that the client, or the rest of the exchange, had: less than
     /// the rule gives a target. A failure only where it usually answers long before that.
     CutShort,
+}
+
+impl Outcome {
+    /// Only errors of the application are witnessed.
+    pub(super) fn convert(self, is_witnessed: bool) -> RequestOutcome {
+        RequestOutcome::Failed(match self {
+            Outcome::Success => return RequestOutcome::Good,
+            Outcome::Aborted => return RequestOutcome::Abandoned,
+            Outcome::ServerFailure { .. } if is_witnessed => Fault::Application,
+            Outcome::ServerFailure { retry_after: None } => Fault::NoResponse,
+            Outcome::ServerFailure { retry_after } => Fault::Unavailable { retry_after },
+            Outcome::TimedOut => Fault::TimedOut,
+            Outcome::CutShort => Fault::CutShort,
+        })
+    }
 }

@@ -199,7 +199,7 @@ fn due_for_measurement(
         // The first request to a target opens a connection itself, and an unknown target gets one.
         let is_first = *index == chosen && !cell.is_sampled(now);
         let is_ready = standings.contains(&candidates[*index].standing(now));
-        weight > 0 && is_ready && !is_first && cell.distance.claim_measurement(now)
+        weight > 0 && is_ready && !is_first && cell.address.distance.claim_measurement(now)
     };
     (0..candidates.len()).filter(is_due).take(MAX_MEASURED).collect()
 }

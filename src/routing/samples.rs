@@ -19,7 +19,7 @@ pub fn ms(milliseconds: f64) -> Duration {
 
 /// One request that takes this long.
 pub fn exchange(cell: &TargetCell, selector: &Selector, now: &mut Moment, took: f64, out: Outcome) {
-    let attempt = cell.begin(*now);
+    let attempt = cell.begin_for(selector, *now);
     *now = *now + ms(took);
     cell.finish(attempt, *now, out, selector, &Outlier::default(), 0.5);
 }

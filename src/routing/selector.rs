@@ -4,17 +4,19 @@
 //! them by less than one sample does. Per-target state is `cell`'s.
 
 use std::num::NonZeroU16;
-use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32};
 use std::sync::{Arc, OnceLock};
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, Guard};
 use tradewind_model::moment::Moment;
 
-use super::estimate::Typical;
-use super::estimate::by_rule::RuleKey;
-use super::estimate::durations::{Durations, Moments, Profile, SharedProfile};
+use super::cell::TargetCell;
+use super::estimate::durations::{Durations, Moments, Profile, SharedProfile, Usual};
+use super::estimate::place::{Location, Place};
 use super::estimate::shared::{Float, SharedMoment};
+use super::estimate::{TTL, Typical};
+use super::rule_cells::{RuleCells, SharedRuleCells};
 
 /// What one rule has learnt about its traffic as a whole. What every request reads is first.
 #[derive(Debug)]
@@ -24,7 +26,10 @@ pub struct Selector {
     /// When the last request began that is measured.
     pub(super) measured: SharedMoment,
     /// Exploration tokens in thousandths.
-    tokens: AtomicU32,
+    tokens: AtomicU16,
+    /// Whether the history has had cells or places. Most requests then need not read it.
+    has_cells: AtomicBool,
+    has_places: AtomicBool,
     turn: AtomicU32,
     /// Allocated with the first request: most of very many rules have none.
     history: OnceLock<Box<History>>,
@@ -40,17 +45,19 @@ struct History {
     request_interval: Float,
     /// When the distances of the targets were checked last.
     surveyed: SharedMoment,
-    /// One for each set that has a long list.
-    short_lists: ArcSwapOption<Vec<Arc<ShortList>>>,
+    cells: SharedRuleCells,
+    /// Allocated with the first choice by latency.
+    by_latency: OnceLock<Box<ByLatency>>,
 }
 
-/// The targets worth looking at in a long list, for a short while.
-#[derive(Debug)]
-pub(super) struct ShortList {
-    pub(super) made: Moment,
-    pub(super) set: Option<SetNumber>,
-    pub(super) of: usize,
-    pub(super) indexes: Vec<usize>,
+/// What only the latency policy needs.
+#[derive(Debug, Default)]
+struct ByLatency {
+    /// The nearest first.
+    places: ArcSwap<Vec<Arc<Place>>>,
+    /// The service times to the end of the response.
+    durations: Durations,
+    profile: SharedProfile,
 }
 
 /// The number of a set of targets within its rule.
@@ -62,7 +69,9 @@ impl Default for Selector {
         Selector {
             profile: SharedProfile::default(),
             measured: SharedMoment::default(),
-            tokens: AtomicU32::new(TOKEN + TRIAL_RESERVE),
+            tokens: AtomicU16::new(TOKEN + TRIAL_RESERVE),
+            has_cells: AtomicBool::new(false),
+            has_places: AtomicBool::new(false),
             turn: AtomicU32::default(),
             history: OnceLock::new(),
         }
@@ -82,12 +91,22 @@ impl Selector {
 
     /// What its requests usually take.
     pub(super) fn profile(&self) -> Profile {
-        // A selector stays where it is while its rule has requests.
-        self.profile.load(RuleKey(std::ptr::from_ref(self).addr()))
+        self.profile.load()
     }
 
+    /// What they usually take to the end of the response.
+    pub(super) fn whole_profile(&self) -> Profile {
+        self.by_latency().profile.load()
+    }
+
+    pub(super) fn usual(&self) -> Usual {
+        let head = self.profile().median();
+        Usual { head, whole: self.whole_profile().median().max(head) }
+    }
+
+    /// Of the service times to the end of the response.
     pub(super) fn moments(&self) -> Moments {
-        self.history().durations.moments()
+        self.by_latency().durations.moments()
     }
 
     /// A target was chosen with this queue.
@@ -104,8 +123,17 @@ impl Selector {
             request_interval.blend(interval.min(TOKEN_INTERVAL_MS), 0.25);
         }
         let by_time = interval / TOKEN_INTERVAL_MS * f64::from(TOKEN);
+        self.give((by_time as u16).clamp(MIN_EARNED, MAX_EARNED));
+    }
+
+    /// Returns the token of an exploration that has cost its client nothing.
+    pub(super) fn refund(&self) {
+        self.give(TOKEN);
+    }
+
+    fn give(&self, amount: u16) {
         if self.tokens.load(Relaxed) < MAX_TOKENS {
-            self.tokens.fetch_add((by_time as u32).clamp(MIN_EARNED, MAX_EARNED), Relaxed);
+            self.tokens.fetch_add(amount, Relaxed);
         }
     }
 
@@ -113,6 +141,11 @@ impl Selector {
     /// not let a target have more than the largest share of explorations.
     pub(super) fn exploration_pause_ms(&self) -> f64 {
         self.history().request_interval.load() * f64::from(TOKEN / MAX_EARNED)
+    }
+
+    /// Whether one request a second is no more than the smallest share of explorations.
+    pub(super) fn is_busy(&self) -> bool {
+        self.history().request_interval.load() * f64::from(TOKEN / MIN_EARNED) <= 1_000.0
     }
 
     pub(super) fn has_token(&self) -> bool {
@@ -135,8 +168,8 @@ impl Selector {
         self.take(2 * TOKEN, TOKEN + TRIAL_RESERVE)
     }
 
-    fn take(&self, amount: u32, reserve: u32) -> bool {
-        let left = |held: u32| held.checked_sub(amount).filter(|left| *left >= reserve);
+    fn take(&self, amount: u16, reserve: u16) -> bool {
+        let left = |held: u16| held.checked_sub(amount).filter(|left| *left >= reserve);
         self.tokens.fetch_update(Relaxed, Relaxed, left).is_ok()
     }
 
@@ -169,6 +202,20 @@ impl Selector {
         }
     }
 
+    /// The same to the end of the response.
+    pub(super) fn sample_whole(&self, service_ms: f64, now: Moment) {
+        let ByLatency { durations, profile, .. } = self.by_latency();
+        if let Some(new) = durations.add(service_ms, now) {
+            profile.store(new);
+        }
+    }
+
+    /// The next responses say what is usual. Until then the profiles stay.
+    pub(super) fn forget_times(&self) {
+        self.history().durations.forget();
+        self.by_latency().durations.forget();
+    }
+
     /// Begins with what peers found typical, in ms: the mean over the rule's targets.
     pub fn import(&self, svc: f64) {
         if !self.profile().is_known() {
@@ -180,47 +227,83 @@ impl Selector {
         self.history.get_or_init(Box::default)
     }
 
-    pub(super) fn short_list(
-        &self,
-        set: Option<SetNumber>,
-        of: usize,
-        now: Moment,
-    ) -> Option<Arc<ShortList>> {
-        let lists = self.history().short_lists.load();
-        let list = lists.as_ref()?.iter().find(|list| list.set == set)?;
-        (list.of == of && list.is_fresh(now)).then(|| list.clone())
+    fn by_latency(&self) -> &ByLatency {
+        self.history().by_latency.get_or_init(Box::default)
     }
 
-    pub(super) fn set_short_list(&self, list: ShortList) -> Arc<ShortList> {
-        let list = Arc::new(list);
-        let held = self.history().short_lists.load();
-        let is_other = |other: &&Arc<ShortList>| other.set != list.set && other.is_fresh(list.made);
-        let others = held.iter().flat_map(|lists| lists.iter()).filter(is_other);
-        let lists = others.chain([&list]).cloned().collect();
-        self.history().short_lists.store(Some(Arc::new(lists)));
-        list
+    /// The targets as this rule sees them.
+    #[doc(hidden)]
+    #[inline]
+    pub fn cells(&self) -> RuleCells {
+        if self.has_cells.load(Relaxed) {
+            self.history().cells.load()
+        } else {
+            RuleCells::default()
+        }
     }
-}
 
-impl ShortList {
-    fn is_fresh(&self, now: Moment) -> bool {
-        now.since(self.made) < SHORT_LIST_AGE
+    /// The same after this target has got a health for the rule.
+    pub(super) fn cells_with(&self, cell: &TargetCell, now: Moment) -> RuleCells {
+        if self.cells().own(cell).is_none() {
+            self.history().cells.insert(cell, now);
+            self.has_cells.store(true, Relaxed);
+        }
+        self.cells()
+    }
+
+    pub(super) fn prune_cells(&self, now: Moment) {
+        self.history().cells.prune(now);
+    }
+
+    /// The places that the rule has had targets at lately, the nearest first.
+    pub(super) fn places(&self) -> Guard<Arc<Vec<Arc<Place>>>> {
+        self.by_latency().places.load()
+    }
+
+    /// The place of a target, if the rule chooses by latency.
+    #[inline]
+    pub(super) fn place(&self, target: &Location) -> Option<Arc<Place>> {
+        if !self.has_places.load(Relaxed) {
+            return None;
+        }
+        self.places().iter().find(|place| place.location.includes(target)).cloned()
+    }
+
+    /// The place with exactly this location.
+    #[inline]
+    pub(super) fn place_at(&self, location: Option<Location>) -> Option<Arc<Place>> {
+        let location = location?;
+        self.places().iter().find(|place| place.location == location).cloned()
+    }
+
+    /// Starts a place for a target that has none, and forgets those without targets.
+    pub(super) fn add_place(&self, location: Location, now: Moment) -> Arc<Place> {
+        let new = Arc::new(Place::new(location, now));
+        self.by_latency().places.rcu(|places| {
+            let is_in_use = |place: &&Arc<Place>| now < place.seen.load() + TTL;
+            let mut places: Vec<_> = places.iter().filter(is_in_use).cloned().collect();
+            if !places.iter().any(|place| place.location.includes(&location)) {
+                let at = places.partition_point(|place| place.location.net <= location.net);
+                places.insert(at, new.clone());
+            }
+            places
+        });
+        self.has_places.store(true, Relaxed);
+        new
     }
 }
 
 /// What one exploration costs.
-const TOKEN: u32 = 1_000;
+const TOKEN: u16 = 1_000;
 /// What can be saved up.
-const MAX_TOKENS: u32 = 4 * TOKEN;
+const MAX_TOKENS: u16 = 4 * TOKEN;
 /// What only trials may spend.
-const TRIAL_RESERVE: u32 = TOKEN;
+const TRIAL_RESERVE: u16 = TOKEN;
 /// A rule earns a token in this time, so that a target that has recovered is found soon.
 const TOKEN_INTERVAL_MS: f64 = 2_500.0;
 /// What a request earns at least: with much traffic, exploration takes 0.5 %.
-const MIN_EARNED: u32 = 5;
+const MIN_EARNED: u16 = 5;
 /// What a request earns at most: with little traffic, exploration takes 4 %.
-const MAX_EARNED: u32 = 40;
+const MAX_EARNED: u16 = 40;
 /// Time between two looks at the distances of a rule's targets.
 const SURVEY_INTERVAL_MS: f64 = 1_000.0;
-/// How long a short list is good for.
-const SHORT_LIST_AGE: std::time::Duration = std::time::Duration::from_millis(50);

@@ -218,7 +218,7 @@ impl<'a> Sets<'a> {
                 fallback >= Fallback::Busy
                     || self.key().is_some()
                     || !candidate.cell.is_full()
-                    || !candidate.cell.ejection.is_recent(self.now)
+                    || !candidate.cell.healths().any(|health| health.ejection.is_recent(self.now))
             }
         }
     }

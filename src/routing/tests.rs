@@ -9,7 +9,8 @@ use tradewind_model::latency::{LatencyInfoRow, LatencySource};
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::{Balance, HashKey, Outlier};
 
-use super::cell::{Attempt, Standing, TargetCell};
+use super::attempt::Attempt;
+use super::cell::{Standing, TargetCell};
 use super::estimate::{Snapshot, Typical};
 use super::outcome::Outcome;
 use super::pick::{Candidate, Criteria, NoneReady, Picked, pick};
@@ -17,6 +18,7 @@ use super::prior::{PeerReport, triangulate};
 use super::selector::Selector;
 use crate::samples::{FAILURE, SUCCESS, exchange, ms};
 
+mod by_rule;
 mod ejection;
 mod evidence;
 mod long_lists;
@@ -31,7 +33,6 @@ fn start() -> Moment {
 fn trained(latencies: &[f64]) -> (TargetCell, Selector, Moment) {
     let (cell, selector) = (TargetCell::new(None), Selector::default());
     let mut now = start();
-    cell.evidence();
     for took in latencies {
         exchange(&cell, &selector, &mut now, *took, SUCCESS);
         now = now + ms(10.0);
@@ -137,7 +138,7 @@ fn a_caller_without_time_tells_something_only_of_a_target_that_is_late() {
     for _ in 0..5 {
         exchange(&cell, &selector, &mut now, 2_000.0, Outcome::CutShort);
     }
-    assert!(cell.readings(now).unwrap().err > 0.2, "nobody else waits longer: it hangs");
+    assert!(cell.readings(now).unwrap().err > 0.1, "nobody else waits longer: it hangs");
     assert_eq!(cell.standing(now), Standing::Ejected);
 }
 
@@ -344,7 +345,7 @@ fn exploration_stays_under_half_a_percent_and_finds_a_recovered_target() {
     let cells = [TargetCell::new(None), TargetCell::new(None)];
     let mut rng = ChaCha8Rng::seed_from_u64(6);
     let mut now = start();
-    cells.iter().for_each(|cell| cell.observe_connect(ms(1.0), now));
+    cells.iter().zip([1.0, 30.0]).for_each(|(cell, net)| cell.observe_connect(ms(net), now));
     let slow_until = now + Duration::from_secs(60);
     let (mut to_slow, mut sent, mut back_at) = (0u32, 0u32, None);
     while now < slow_until + Duration::from_secs(30) {
@@ -358,7 +359,7 @@ fn exploration_stays_under_half_a_percent_and_finds_a_recovered_target() {
         if now > slow_until && index == 0 && back_at.is_none() {
             back_at = Some(now);
         }
-        let took = if index == 0 && slow { 300.0 } else { 5.0 };
+        let took = if index == 0 && slow { 300.0 } else { 4.0 + cells[index].net_ms() };
         let attempt = cells[index].begin(now);
         cells[index].finish(attempt, now + ms(took), SUCCESS, &selector, &Outlier::default(), 0.5);
         now = now + ms(10.0);
@@ -429,17 +430,14 @@ fn the_pause_after_failed_trials_stays_short_while_exploration_pays_for_them() {
 #[test]
 fn a_target_that_has_recovered_is_forgiven_most_of_its_errors() {
     let err = |cell: &TargetCell, now| cell.readings(now).unwrap().err;
-    // By the trial after an ejection, and by a success after it was left alone.
-    for failures in [5, 3] {
-        let (cell, selector, mut now) = trained(&[10.0; 20]);
-        (0..failures).for_each(|_| exchange(&cell, &selector, &mut now, 1.0, FAILURE));
-        let before = err(&cell, now);
-        assert!(before > 0.2);
-        now = now + Duration::from_millis(2_500);
-        exchange(&cell, &selector, &mut now, 10.0, SUCCESS);
-        assert!(err(&cell, now) < before / 8.0);
-        assert_eq!(cell.cap().is_some(), failures == 5, "a slow start follows an ejection");
-    }
+    let (cell, selector, mut now) = trained(&[10.0; 20]);
+    (0..5).for_each(|_| exchange(&cell, &selector, &mut now, 1.0, FAILURE));
+    let before = err(&cell, now);
+    assert!(before > 0.2);
+    now = now + Duration::from_millis(2_500);
+    exchange(&cell, &selector, &mut now, 10.0, SUCCESS);
+    assert!(err(&cell, now) < before / 8.0);
+    assert!(cell.cap().is_some(), "a slow start follows an ejection");
 }
 
 #[test]

@@ -36,6 +36,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::rule::RULE_FORMAT;
 use tradewind_model::traffic::TrafficSummary;
 use tradewind_platform::telemetry::clock::Clock;
+use tradewind_proxy::routes::active::RouteTargets;
 use tradewind_proxy::routes::sites::Routes;
 
 use crate::options::NodeOptions;
@@ -171,7 +172,7 @@ impl FleetPage {
         let busy = state.traffic.rules(now);
         let busy = busy.into_iter().filter_map(|id| routes.route(id));
         let listed = busy.chain(routes.routes().take(RULES)).filter_map(|route| {
-            Some((route.id.clone(), (route.payload.version?, route.rule.clone())))
+            Some((route.id.clone(), (route.payload.version?, route.rule_with_targets())))
         });
         let rules: Rules = listed.collect();
         let overview = Overview::new(&state.traffic, &rules, now);

@@ -20,7 +20,7 @@ use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_proxy::cache::store::CacheStore;
 use tradewind_proxy::phases::rate_limit::limiter::RateLimiter;
-use tradewind_proxy::routes::active::{ActiveRoute, ActiveRule, RouteTraffic};
+use tradewind_proxy::routes::active::{ActiveRoute, ActiveRule, RouteTargets, RouteTraffic};
 use tradewind_proxy::routes::auth_sources::AuthSources;
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_routing::cell::Standing;
@@ -258,12 +258,13 @@ fn readings(route: &ActiveRoute, relays: &RelayProblems) -> Vec<Reading> {
     let mut indexes: Vec<usize> = (0..upstreams.len()).collect();
     if indexes.len() > TARGETS && route.rule.pools.is_some() {
         // The targets of the node's own region have no hint of distance, and get most requests.
-        indexes.sort_by_key(|index| route.rule.targets()[*index].latency_hint);
+        indexes.sort_by_key(|index| route.joined().targets()[*index].latency_hint);
     }
     let read = |index: usize| {
         let upstream = &upstreams[index];
-        let (attempts, latencies) = stats.counters.readings(&upstream.counted_at);
         let target = upstream.known.endpoint.address.clone();
+        let counted = stats.counters.find(&target).map(|at| stats.counters.readings(&at));
+        let (attempts, latencies) = counted.unwrap_or_default();
         Reading { index, target, attempts, latencies, is_hidden: relays.hides(&upstream.known) }
     };
     indexes.into_iter().take(TARGETS).map(read).collect()
@@ -277,6 +278,7 @@ fn targets(
     now: Moment,
 ) -> Vec<TargetTraffic> {
     let mut found: Vec<TargetTraffic> = Vec::new();
+    let cells = route.payload.cells();
     for reading in readings {
         let upstream = &route.payload.upstreams[reading.index];
         let same = earlier.iter().find(|earlier| earlier.target == reading.target);
@@ -290,15 +292,16 @@ fn targets(
             attempts.unconnected = 0;
             attempts.timed_out = 0;
         }
-        let state = match upstream.known.cell.standing(now) {
+        let cell = cells.of(&upstream.known.cell);
+        let state = match cell.standing(now) {
             _ if is_hidden => TargetCondition::Used,
             _ if upstream.is_down() => TargetCondition::Down,
             Standing::Ejected | Standing::HalfOpen => TargetCondition::Ejected,
-            _ if upstream.known.cell.is_failing() => TargetCondition::Failing,
+            _ if cell.is_failing() => TargetCondition::Failing,
             _ => TargetCondition::Used,
         };
         if attempts.total() > 0 || state != TargetCondition::Used {
-            let place = route.rule.place_of(reading.index);
+            let place = route.joined().place_of(reading.index);
             found.push(TargetTraffic { place, attempts, latencies, state });
         }
     }

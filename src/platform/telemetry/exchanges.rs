@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tradewind_model::latencies::{BUCKETS, Latencies};
 use tradewind_model::responses::{PLACES, Responses};
+use tradewind_model::traffic::Figures;
 
 /// What a target of a rule responded.
 #[derive(Debug)]
@@ -33,6 +34,12 @@ impl Default for Exchanges {
 }
 
 impl Exchanges {
+    /// Adds its latencies and its responses.
+    pub fn add_to(&self, figures: &mut Figures) {
+        figures.latencies += &self.latencies();
+        figures.responses += &self.responses();
+    }
+
     /// The target responded this long after the head of the request.
     pub fn responded(&self, latency: Duration) {
         self.latencies[Latencies::bucket(latency)].fetch_add(1, Relaxed);

@@ -14,9 +14,8 @@ use tradewind_model::clients::ClientSample;
 use tradewind_model::latencies::Latencies;
 use tradewind_model::lock::Locked;
 use tradewind_model::refusal::SiteRequests;
-use tradewind_model::responses::Responses;
 use tradewind_model::rule::TargetAddress;
-use tradewind_model::traffic::{Attempts, Requests};
+use tradewind_model::traffic::{Attempts, Figures, Requests};
 
 use crate::telemetry::cache_counters::CacheCounters;
 use crate::telemetry::exchanges::Exchanges;
@@ -53,6 +52,8 @@ struct Others {
     http3: OnceLock<Box<[Classes; METHODS.len()]>>,
     /// Attempts at former targets of the rule.
     attempts: [AtomicU64; OUTCOMES.len()],
+    /// Of the targets without their own histogram.
+    exchanges: OnceLock<Arc<Exchanges>>,
     site: SiteCounters,
     limited: OnceLock<Box<LimitedClients>>,
     cache: OnceLock<Box<CacheCounters>>,
@@ -61,10 +62,12 @@ struct Others {
 /// Requests by the first digit of their status, from 1 on.
 type Classes = [AtomicU64; CLASSES];
 
-/// The targets of a rule, in the order of their addresses.
+/// The targets of a rule that have counters, in the order of their addresses.
 #[derive(Debug, Default)]
 struct Targets {
-    list: Box<[(Arc<TargetAddress>, CountedAt)]>,
+    list: Vec<(Arc<TargetAddress>, CountedAt)>,
+    /// Whether the rule has more than `SHOWN_TARGETS`.
+    are_many: bool,
     /// Whether the counters beside those of the rule are taken. They belong to its first target and
     /// to no later one: an attempt at the first may still be running when it is removed.
     first_taken: bool,
@@ -160,13 +163,8 @@ impl RuleCounters {
         let target = self.at(at);
         let [failed, unconnected, timed_out, _, succeeded] = target.counts();
         let attempts = Attempts { succeeded, failed, unconnected, timed_out };
-        let latencies = target.exchanges.get().map(|held| held.latencies());
+        let latencies = self.own_exchanges(at).map(|held| held.latencies());
         (attempts, latencies.unwrap_or_default())
-    }
-
-    /// How the responses of a target ended.
-    pub fn responses(&self, at: &CountedAt) -> Responses {
-        self.at(at).exchanges.get().map(|held| held.responses()).unwrap_or_default()
     }
 
     /// All requests so far, and those answered with a status from 500 on.
@@ -241,27 +239,65 @@ impl RuleCounters {
         rest.map(|count| count.load(Relaxed)).sum()
     }
 
-    /// Sets the targets of the rule; returns where each is counted.
-    pub fn targets(&self, now: Vec<Arc<TargetAddress>>) -> Vec<CountedAt> {
+    /// Says how many targets the rule has now, and which ones. Counts of others stay in its sums.
+    pub fn set_targets(&self, count: usize, includes: impl Fn(&TargetAddress) -> bool) {
         let mut targets = self.targets.locked();
-        let Targets { list, first_taken } = &mut *targets;
-        let counters = |address: &Arc<TargetAddress>| match list
-            .binary_search_by(|held| held.0.cmp(address))
-        {
-            Ok(at) => list[at].1.clone(),
-            Err(_) if !std::mem::replace(first_taken, true) => CountedAt::Rule,
-            Err(_) => CountedAt::Own(Arc::default()),
-        };
-        let found: Vec<CountedAt> = now.iter().map(counters).collect();
-        let mut held: Vec<_> = now.into_iter().zip(found.iter().cloned()).collect();
-        held.sort_by(|one, other| one.0.cmp(&other.0));
-        for (address, at) in std::mem::replace(list, held.into()) {
-            if list.binary_search_by(|held| held.0.cmp(&address)).is_err() {
-                let counts = self.counts(&at).into_iter().zip(&self.others().attempts);
-                counts.for_each(|(count, sum)| _ = sum.fetch_add(count, Relaxed));
-            }
+        targets.are_many = count > SHOWN_TARGETS;
+        for (_, at) in targets.list.extract_if(.., |(address, _)| !includes(address)) {
+            let counts = self.counts(&at).into_iter().zip(&self.others().attempts);
+            counts.for_each(|(count, sum)| _ = sum.fetch_add(count, Relaxed));
         }
-        found
+    }
+
+    /// Where a target is counted from now on. Of many targets, so many get a histogram of their own,
+    /// and the others share one.
+    pub fn target(&self, address: &Arc<TargetAddress>, histograms: usize) -> CountedAt {
+        let mut targets = self.targets.locked();
+        let position = match targets.position(address) {
+            Ok(position) => return targets.list[position].1.clone(),
+            Err(position) => position,
+        };
+        let at = if std::mem::replace(&mut targets.first_taken, true) {
+            let mut counters = TargetCounters::default();
+            let taken = || targets.list.iter().filter(|(_, at)| !self.shares_exchanges(at)).count();
+            if targets.are_many && taken() >= histograms {
+                let shared = self.others().exchanges.get_or_init(Arc::default);
+                counters.exchanges = shared.clone().into();
+            }
+            CountedAt::Own(Arc::new(counters))
+        } else {
+            CountedAt::Rule
+        };
+        targets.list.reserve_exact(1);
+        targets.list.insert(position, (address.clone(), at.clone()));
+        at
+    }
+
+    /// Where a target is counted, if it has counters.
+    pub fn find(&self, address: &TargetAddress) -> Option<CountedAt> {
+        let targets = self.targets.locked();
+        Some(targets.list[targets.position(address).ok()?].1.clone())
+    }
+
+    /// Adds the latencies and the responses of the `wanted` targets that have their own histogram.
+    pub fn add_figures(&self, figures: &mut Figures, wanted: impl Fn(&TargetAddress) -> bool) {
+        let targets = self.targets.locked();
+        let wanted = targets.list.iter().filter(|(address, _)| wanted(address));
+        wanted.filter_map(|(_, at)| self.own_exchanges(at)).for_each(|own| own.add_to(figures));
+    }
+
+    /// The latencies and the traffic of the targets without their own histogram.
+    pub fn shared_exchanges(&self) -> Option<&Arc<Exchanges>> {
+        self.others.get()?.exchanges.get()
+    }
+
+    fn shares_exchanges(&self, at: &CountedAt) -> bool {
+        let both = self.at(at).exchanges.get().zip(self.shared_exchanges());
+        both.is_some_and(|(held, shared)| Arc::ptr_eq(held, shared))
+    }
+
+    fn own_exchanges<'a>(&'a self, at: &'a CountedAt) -> Option<&'a Arc<Exchanges>> {
+        self.at(at).exchanges.get().filter(|_| !self.shares_exchanges(at))
     }
 
     fn counts(&self, at: &CountedAt) -> [u64; OUTCOMES.len()] {
@@ -279,13 +315,14 @@ impl RuleCounters {
     pub(super) fn exchanges_by_target(&self) -> Vec<(String, Arc<Exchanges>)> {
         let targets = self.targets.locked();
         let held = targets.list.iter().filter_map(|(address, at)| {
-            Some((address.to_string(), self.at(at).exchanges.get()?.clone()))
+            Some((address.to_string(), self.own_exchanges(at)?.clone()))
         });
-        if targets.list.len() <= SHOWN_TARGETS {
+        if !targets.are_many && self.shared_exchanges().is_none() {
             return held.collect();
         }
         let all = Exchanges::default();
         held.for_each(|(_, exchanges)| all.take_in(&exchanges));
+        self.shared_exchanges().into_iter().for_each(|shared| all.take_in(shared));
         vec![("_all".to_string(), Arc::new(all))]
     }
 
@@ -311,6 +348,12 @@ impl RuleCounters {
             sums.attempts.iter_mut().zip(self.counts(at)).for_each(|(sum, count)| *sum += count);
         }
         sums
+    }
+}
+
+impl Targets {
+    fn position(&self, address: &TargetAddress) -> Result<usize, usize> {
+        self.list.binary_search_by(|(held, _)| (**held).cmp(address))
     }
 }
 
@@ -369,12 +412,35 @@ mod tests {
 
     use super::*;
 
+    impl RuleCounters {
+        /// Sets the targets, and returns where each is counted.
+        pub(crate) fn targets(&self, all: Vec<Arc<TargetAddress>>) -> Vec<CountedAt> {
+            self.set_targets(all.len(), |address| all.iter().any(|one| **one == *address));
+            all.iter().map(|address| self.target(address, 3)).collect()
+        }
+    }
+
+    fn target(port: u16) -> Arc<TargetAddress> {
+        Arc::new(TargetAddress { scheme: Scheme::Http, host: "a".into(), port, via: None })
+    }
+
+    #[test]
+    fn targets_that_share_a_histogram_keep_their_attempts_and_are_counted_once() {
+        let rule = RuleCounters::default();
+        let all = rule.targets((0..20).map(target).collect());
+        for at in &all {
+            rule.attempt(at, AttemptEnd::Success);
+            rule.exchanges(at).responded(std::time::Duration::from_millis(5));
+        }
+        let count = |latencies: Latencies| latencies.0.iter().sum::<u64>();
+        assert!(all.iter().all(|at| rule.readings(at).0.succeeded == 1));
+        assert_eq!(all.iter().map(|at| count(rule.readings(at).1)).sum::<u64>(), 3);
+        assert_eq!(count(rule.exchanges_by_target()[0].1.latencies()), 20);
+    }
+
     #[test]
     fn a_target_never_gets_what_was_on_its_way_to_another() {
         let rule = RuleCounters::default();
-        let target = |port| {
-            Arc::new(TargetAddress { scheme: Scheme::Http, host: "a".into(), port, via: None })
-        };
         let first = rule.targets(vec![target(1)]).remove(0);
         let both = rule.targets(vec![target(2), target(1)]);
         rule.attempt(&first, AttemptEnd::Success);

@@ -14,7 +14,7 @@ use tradewind_routing::sets::SetNumber;
 use super::store::CacheKey;
 use crate::exchange::Exchange;
 use crate::forward::{outgoing_head, selection};
-use crate::routes::active::{ActiveRoute, Upstream};
+use crate::routes::active::{ActiveRoute, RouteTargets, Upstream};
 
 /// What the cache needs to know of a request besides its `Exchange`.
 #[derive(Clone)]
@@ -48,7 +48,7 @@ impl CacheRequest {
         let Some(named) = self.named_target else {
             return member_in_use(route, self.set, target, now).is_some();
         };
-        let priority = |index: usize| route.rule.targets().get(index).map(|it| it.priority);
+        let priority = |index: usize| route.joined().targets().get(index).map(|it| it.priority);
         member(route, self.set, target).is_some_and(|index| priority(index) <= priority(named))
     }
 }

@@ -96,7 +96,7 @@ fn parent_request(
 
 /// Sends the fetch for another node to the target that the request names. A parent asks no parent.
 async fn send_as_parent(fetch: &Exchange) -> Result<Fetched, Failure> {
-    let route = fetch.route.as_deref().ok_or(Failure::Internal)?;
+    let route = fetch.route.as_ref().ok_or(Failure::Internal)?;
     let target = for_node::named_target(fetch, route).ok_or(Failure::Internal)?;
     match for_node::send(fetch, route, target, ClientBody::Empty).await {
         Ok((response, _)) => Ok(Fetched { response, target, parent: None }),

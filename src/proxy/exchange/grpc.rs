@@ -40,19 +40,6 @@ pub(crate) fn is_call(parts: &request::Parts) -> bool {
         })
 }
 
-/// Whether the head of a response says that the call failed at the target. Errors that the caller
-/// may have caused do not count: its own deadline, an unknown method.
-pub(crate) fn is_failure(headers: &HeaderMap) -> bool {
-    headers
-        .get(GRPC_STATUS)
-        .is_some_and(|status| matches!(status.as_bytes(), b"2" | b"13" | b"14" | b"15"))
-}
-
-/// Whether the code is UNAVAILABLE: the server is to blame, not the application.
-pub(crate) fn is_unavailable(headers: &HeaderMap) -> bool {
-    headers.get(GRPC_STATUS).is_some_and(|status| status == "14")
-}
-
 /// The value of `grpc-timeout`: at most eight digits and a unit.
 fn timeout(headers: &HeaderMap) -> Option<Duration> {
     let (unit, digits) = headers.get(GRPC_TIMEOUT)?.as_bytes().split_last()?;

@@ -6,6 +6,8 @@ pub(super) mod client;
 pub(super) mod error_page;
 pub(super) mod forwarded;
 pub(super) mod grpc;
+pub(crate) mod observation;
+pub(crate) mod outcome;
 pub(super) mod parent;
 pub(super) mod recorder;
 pub(super) mod reply;

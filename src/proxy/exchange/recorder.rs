@@ -266,7 +266,7 @@ impl RequestRecorder {
     /// Where the traffic with the target of the last attempt is counted.
     fn counted(&self) -> Option<(&RuleCounters, &CountedAt)> {
         let rule = &self.route.get()?.payload;
-        Some((&rule.stats.counters, &rule.upstreams.get(self.target.get())?.counted_at))
+        Some((&rule.stats.counters, rule.counted_at(self.target.get())?))
     }
 
     /// The head of the response is known. Counts the request here and not at its end, so that a

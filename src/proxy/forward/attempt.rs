@@ -1,24 +1,26 @@
 //! One attempt at one target, as its counters and its latency see it. `send` makes it.
 //!
-//! Every attempt ends exactly once, in the counters of the rule and as an outcome of the target. An
-//! attempt that is dropped was cancelled by the client.
+//! Every attempt is counted once at its response head, and has one outcome, which the body may
+//! decide. An attempt that is dropped was cancelled by the client.
 
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Context;
 use std::time::Duration;
 
-use rand::RngExt;
+use http::Response;
 use tradewind_model::moment::Moment;
+use tradewind_model::outcome::{Fault, RequestOutcome};
 use tradewind_model::rule::Scheme;
 use tradewind_platform::telemetry::request_metrics::AttemptEnd;
-use tradewind_routing::cell::{Attempt, Witness};
-use tradewind_routing::outcome::Outcome;
 
-use crate::exchange::Exchange;
+use crate::exchange::body::open::{OpenBody, Undecided};
+use crate::exchange::observation::Observation;
 use crate::exchange::worker::Worker;
+use crate::exchange::{Exchange, grpc, outcome};
 use crate::forward::way::Way;
-use crate::routes::active::{ActiveRoute, RuleStats, TargetState, Upstream};
+use crate::forward::witness;
+use crate::routes::active::{ActiveRoute, TargetState, Upstream};
 use crate::transport::body::{Progress, RequestBody};
 use crate::transport::failure::Failure;
 use crate::transport::header_presence::HeaderPresence;
@@ -29,13 +31,13 @@ use crate::upstream::pool::Lease;
 /// An attempt at a target; it counts as cancelled unless it is finished.
 pub(crate) struct TargetAttempt<'r> {
     pub(crate) worker: &'r Worker,
-    pub(crate) route: &'r ActiveRoute,
+    pub(crate) route: &'r Arc<ActiveRoute>,
     /// The place of the target among those of the rule.
     pub(crate) index: usize,
-    /// None once it is finished.
-    measured: Option<Attempt>,
-    /// The same for the address that the request went to, where the target has several.
-    address: Option<(Arc<KnownAddress>, Attempt)>,
+    /// None once the outcome is known, or the response body is to decide it.
+    observation: Option<Observation>,
+    /// Whether the rule's counters have it.
+    is_counted: bool,
     /// How much of the request body was sent.
     pub(crate) progress: &'r Rc<Progress>,
     /// The most time to connect, and to respond, whatever the rule allows.
@@ -56,7 +58,7 @@ pub(crate) struct TargetAttempt<'r> {
 
 /// The head of a response, and the connection that its body comes over.
 pub(crate) struct TargetResponse {
-    pub(crate) head: http::Response<HeaderPresence>,
+    pub(crate) head: Response<HeaderPresence>,
     pub(crate) lease: Lease,
     /// When the head was complete.
     pub(crate) at: Moment,
@@ -74,26 +76,22 @@ pub(crate) struct FailedAttempt {
 impl<'r> TargetAttempt<'r> {
     pub(crate) fn begin(
         worker: &'r Worker,
-        route: &'r ActiveRoute,
+        route: &'r Arc<ActiveRoute>,
         index: usize,
         progress: &'r Rc<Progress>,
         now: Moment,
     ) -> TargetAttempt<'r> {
-        let cell = &route.payload.upstreams[index].known.cell;
-        let measured = Some(cell.begin_for(&route.payload.stats.selector, now));
-        let (longest, cut_short) = (Duration::MAX, false);
-        let (address, way, spares_target) = (None, Way::Direct, false);
         TargetAttempt {
             worker,
             route,
             index,
-            measured,
-            address,
+            observation: Some(Observation::begin(&route.payload, index, now)),
+            is_counted: false,
             progress,
-            longest,
-            cut_short,
-            way,
-            spares_target,
+            longest: Duration::MAX,
+            cut_short: false,
+            way: Way::Direct,
+            spares_target: false,
             is_repeatable: false,
             has_asked_parents: false,
             parent_result: None,
@@ -102,87 +100,56 @@ impl<'r> TargetAttempt<'r> {
 
     /// Gives a target on trial less time: the request can be sent to another one after it.
     pub(crate) fn limit_trial(&mut self, now: Moment) {
-        let trial = self.target().cell.trial(&self.route.payload.stats.selector, now);
+        let rule = &self.route.payload;
+        let trial = rule.cells().of(&self.target().cell).trial(&rule.stats.selector, now);
         self.longest = trial.unwrap_or(Duration::MAX);
     }
 
     /// Counts this attempt as over and begins another one at the same target. That a target closes
     /// a connection which it was not using is no failure of its own.
     pub(crate) fn begin_again(&mut self, now: Moment) {
-        self.end(AttemptEnd::Failure, Outcome::Aborted, now);
-        self.measured = Some(self.target().cell.begin_for(&self.route.payload.stats.selector, now));
+        self.end(AttemptEnd::Failure, RequestOutcome::Abandoned, now);
+        self.observation = Some(Observation::begin(&self.route.payload, self.index, now));
+        self.is_counted = false;
     }
 
-    /// The request goes to this address now.
-    pub(crate) fn reach(&mut self, address: Option<&Arc<KnownAddress>>, now: Moment) {
-        if self.target().endpoint.learned.addresses.are_several() {
-            self.leave_address(None, Outcome::Aborted, now);
-            self.address = address.map(|known| (known.clone(), known.cell.begin(now)));
+    /// The request is sent to this address; its latency counts from here.
+    pub(crate) fn sent(&mut self, address: Option<&Arc<KnownAddress>>, at: Moment) {
+        let has_several = self.target().endpoint.learned.addresses.are_several();
+        let Some(observation) = &mut self.observation else { return };
+        if has_several {
+            observation.reach(&self.route.payload, address, at);
         }
-    }
-
-    /// Whether the request went to this address.
-    pub(crate) fn uses(&self, address: &Arc<KnownAddress>) -> bool {
-        self.address.as_ref().is_some_and(|(known, _)| Arc::ptr_eq(known, address))
-    }
-
-    /// The application answered with an error, which this client met.
-    pub(crate) fn witnessed(&mut self, witness: Witness) {
-        let of_address = self.address.as_mut().map(|(_, measured)| measured);
-        self.measured.iter_mut().chain(of_address).for_each(|it| it.witnessed(witness));
-    }
-
-    /// The request was sent; its latency counts from here.
-    pub(crate) fn sent(&mut self, at: Moment) {
-        if let Some(measured) = &mut self.measured {
-            measured.sent(at);
-        }
+        observation.attempt.sent(at);
     }
 
     /// There is no response yet. The target is expected to respond once it has the whole request
     /// body, or has stopped reading it. `elsewhere`: another task sends the body, and has to wake
     /// this one when the body is complete.
     pub(crate) fn expect_response(&mut self, elsewhere: bool, cx: &Context<'_>) {
-        let Some(measured) = &mut self.measured else { return };
+        let Some(observation) = &mut self.observation else { return };
         let progress = self.progress;
         if elsewhere && !progress.is_complete() {
             progress.wake_on_change(cx);
         }
         let due = progress.is_complete() || !progress.waits_for_client();
-        if due != measured.is_due() {
-            let cell = &self.route.payload.upstreams[self.index].known.cell;
-            if due {
-                cell.expect(measured, self.worker.clock.at(progress.moved().into_std()));
-            } else {
-                cell.postpone(measured);
-            }
+        if due != observation.attempt.is_due() {
+            let since = due.then(|| self.worker.clock.at(progress.moved().into_std()));
+            observation.set_due(&self.route.payload, since);
         }
     }
 
     /// The attempt ended without a response.
     pub(crate) fn fail(&mut self, failure: Failure) {
-        let failed = Outcome::ServerFailure { retry_after: None };
+        let outcome = outcome::of_failure(failure, self.cut_short);
         let (end, outcome) = match failure {
-            _ if self.spares_target => (AttemptEnd::ConnectError, Outcome::Aborted),
-            // The health check keeps requests away. An ejection would outlast the recovery.
-            _ if self.is_reported_down(failure) => (AttemptEnd::Aborted, Outcome::Aborted),
-            Failure::ResponseTimeout | Failure::ConnectTimeout if self.cut_short => {
-                (AttemptEnd::Timeout, Outcome::CutShort)
+            _ if self.spares_target => (AttemptEnd::ConnectError, RequestOutcome::Abandoned),
+            // The health check keeps requests away.
+            _ if self.is_reported_down(failure) => (AttemptEnd::Aborted, RequestOutcome::Abandoned),
+            Failure::Overloaded | Failure::NoUpgrade | Failure::NoRelay | Failure::NoTarget => {
+                (AttemptEnd::ConnectError, outcome)
             }
-            Failure::ResponseTimeout => (AttemptEnd::Timeout, Outcome::TimedOut),
-            Failure::BadRequest(_)
-            | Failure::SlowRequest
-            | Failure::TooLarge
-            | Failure::Refused => (AttemptEnd::Aborted, Outcome::Aborted),
-            Failure::ConnectionEnded | Failure::BadResponse | Failure::HeadTooLarge => {
-                (AttemptEnd::Failure, failed)
-            }
-            // This node lacks something, or the client asked for an upgrade that the target need
-            // not support (RFC 9110, section 7.8).
-            Failure::Overloaded | Failure::NoUpgrade => {
-                (AttemptEnd::ConnectError, Outcome::Aborted)
-            }
-            _ => (AttemptEnd::ConnectError, failed),
+            _ => (label(outcome), outcome),
         };
         self.end(end, outcome, self.worker.clock.now());
     }
@@ -193,32 +160,58 @@ impl<'r> TargetAttempt<'r> {
         failure == Failure::NoTarget && self.upstream().check.is_some()
     }
 
-    /// The attempt ended with a response, whose head was complete at this moment.
-    pub(crate) fn finish(&mut self, outcome: Outcome, at: Moment) {
-        let end = match outcome {
-            Outcome::Success => AttemptEnd::Success,
-            Outcome::ServerFailure { .. } => AttemptEnd::Failure,
-            Outcome::TimedOut | Outcome::CutShort => AttemptEnd::Timeout,
-            Outcome::Aborted => AttemptEnd::Aborted,
+    /// This head was complete at this moment. Unless it shows an error, the body decides the outcome.
+    pub(crate) fn respond(
+        &mut self,
+        exchange: &Exchange,
+        head: &Response<HeaderPresence>,
+        at: Moment,
+    ) {
+        let Some(observation) = self.observation.as_mut().filter(|_| !self.is_counted) else {
+            return;
         };
-        self.end(end, outcome, at);
+        observation.witnessed(witness::of(exchange), head.status().is_success());
+        match outcome::of_head(head.status(), head.headers(), grpc::is_call(&exchange.parts)) {
+            RequestOutcome::Good => self.accept_head(at),
+            error => self.finish(error, at),
+        }
+    }
+
+    fn accept_head(&mut self, at: Moment) {
+        self.count(AttemptEnd::Success, at);
+        let rule = &self.route.payload;
+        if rule.policy.retry.attempts > 1 {
+            rule.stats.budget.earn(&rule.policy.retry.budget, at);
+        }
+        if let Some(observation) = &mut self.observation {
+            observation.respond(rule, at);
+        }
+    }
+
+    /// The outcome is known with a response head that was complete at this moment.
+    pub(crate) fn finish(&mut self, outcome: RequestOutcome, at: Moment) {
+        if outcome == RequestOutcome::Good {
+            self.accept_head(at);
+        }
+        self.end(label(outcome), outcome, at);
+    }
+
+    /// Hands the attempt over to the body or the tunnel that follows its response head.
+    pub(crate) fn open_body(&mut self, exchange: &Exchange) -> OpenBody {
+        let undecided = self.observation.take().map(|observation| {
+            let (worker, upload) = (exchange.worker.clone(), self.progress.clone());
+            Box::new(Undecided { observation, worker, upload, waiting_since: None })
+        });
+        OpenBody::begin(self.route.clone(), self.index, undecided)
     }
 
     /// A parent has answered from its cache. That says nothing about the health or the latency of the
     /// target, and is no attempt in its counters.
     pub(crate) fn withdraw(&mut self, now: Moment) {
-        let Some(mut measured) = self.measured.take() else { return };
-        self.leave_address(None, Outcome::Aborted, now);
-        let (cell, rule) = (&self.target().cell, &self.route.payload);
-        cell.postpone(&mut measured);
-        cell.finish(
-            measured,
-            now,
-            Outcome::Aborted,
-            &rule.stats.selector,
-            &rule.policy.outlier,
-            0.0,
-        );
+        if let Some(mut observation) = self.observation.take() {
+            observation.set_due(&self.route.payload, None);
+            observation.end(&self.route.payload, self.worker, RequestOutcome::Abandoned, now);
+        }
     }
 
     /// Whether the response comes from the cache of a parent, and not from the target.
@@ -226,50 +219,41 @@ impl<'r> TargetAttempt<'r> {
         matches!(self.parent_result, Some(ParentResult::Hit | ParentResult::Stale))
     }
 
-    fn end(&mut self, end: AttemptEnd, outcome: Outcome, now: Moment) {
-        let Some(measured) = self.measured.take() else { return };
-        let mut measured = self.since_last_byte(measured, now);
-        if self.address.is_some() && self.leave_address(Some(measured.last_sent()), outcome, now) {
-            measured.spare_target();
+    fn end(&mut self, end: AttemptEnd, outcome: RequestOutcome, now: Moment) {
+        self.count(end, now);
+        if let Some(mut observation) = self.observation.take() {
+            observation.end(&self.route.payload, self.worker, outcome, now);
         }
-        let upstream = self.upstream();
-        let unit = self.worker.rng.borrow_mut().random_range(0.0..1.0);
-        let outlier = &self.route.payload.policy.outlier;
-        let RuleStats { counters, selector, .. } = &*self.route.payload.stats;
-        if !matches!(self.way, Way::Relayed) {
-            counters.attempt(&upstream.counted_at, end);
-        }
-        upstream.known.cell.finish(measured, now, outcome, selector, outlier, unit);
     }
 
-    /// Ends the attempt at the address, whose latency counts from `sent`. Returns whether other
-    /// addresses serve the target.
-    fn leave_address(&mut self, sent: Option<Moment>, outcome: Outcome, now: Moment) -> bool {
-        let Some((address, mut measured)) = self.address.take() else { return false };
-        if let Some(sent) = sent {
-            measured.sent(sent);
+    /// The wait for the response head is over.
+    fn count(&mut self, end: AttemptEnd, now: Moment) {
+        if self.observation.is_none() || std::mem::replace(&mut self.is_counted, true) {
+            return;
         }
-        let addresses = &self.target().endpoint.learned.addresses;
-        let outlier = &self.route.payload.policy.outlier;
-        let unit = self.worker.rng.borrow_mut().random_range(0.0..1.0);
-        address.cell.finish(measured, now, outcome, &addresses.selector, outlier, unit);
-        outcome != Outcome::Success && addresses.spare_target(outlier.consecutive, now)
+        self.measure_from_last_byte(now);
+        let rule = &self.route.payload;
+        if !matches!(self.way, Way::Relayed)
+            && let Some(counted_at) = rule.counted_at(self.index)
+        {
+            rule.stats.counters.attempt(counted_at, end);
+        }
     }
 
     /// Counts the latency from the last byte of the request body that was sent, where there is a
     /// body. A response that is faster than the network did not wait for that byte: it counts as
     /// having taken the time of the network.
-    fn since_last_byte(&self, mut measured: Attempt, now: Moment) -> Attempt {
+    fn measure_from_last_byte(&mut self, now: Moment) {
+        let Some(Observation { attempt, .. }) = &mut self.observation else { return };
         let last = if self.progress.is_complete() {
             self.progress.ended()
         } else {
             Some(self.worker.clock.at(self.progress.moved().into_std()))
         };
-        if let Some(last) = last.filter(|last| *last > measured.last_sent()) {
-            let net = self.target().cell.net_ms().clamp(0.0, 6e4);
-            measured.sent(now - now.since(last).max(Duration::from_secs_f64(net / 1e3)));
+        if let Some(last) = last.filter(|last| *last > attempt.last_sent()) {
+            let net = self.route.payload.upstreams[self.index].known.cell.net_ms().clamp(0.0, 6e4);
+            attempt.sent(now - now.since(last).max(Duration::from_secs_f64(net / 1e3)));
         }
-        measured
     }
 
     /// Whether the connection to the target shall become a tunnel: HTTP/2 has no Upgrade.
@@ -288,9 +272,20 @@ impl<'r> TargetAttempt<'r> {
 
 impl Drop for TargetAttempt<'_> {
     fn drop(&mut self) {
-        if self.measured.is_some() {
+        if self.observation.is_some() {
             let now = self.worker.clock.now();
-            self.end(AttemptEnd::Aborted, Outcome::Aborted, now);
+            self.end(AttemptEnd::Aborted, RequestOutcome::Abandoned, now);
         }
+    }
+}
+
+/// The label in the metric of attempts.
+fn label(outcome: RequestOutcome) -> AttemptEnd {
+    match outcome {
+        RequestOutcome::Good | RequestOutcome::Refused => AttemptEnd::Success,
+        RequestOutcome::Abandoned => AttemptEnd::Aborted,
+        RequestOutcome::Failed(Fault::Unreachable) => AttemptEnd::ConnectError,
+        RequestOutcome::Failed(Fault::TimedOut | Fault::CutShort) => AttemptEnd::Timeout,
+        RequestOutcome::Failed(_) => AttemptEnd::Failure,
     }
 }

@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use http::{Response, Version};
+use http::{Response, StatusCode, Version};
 use http_body::Body;
 use tokio::time::Instant;
 
@@ -26,7 +26,7 @@ use crate::transport::{headers, unused_body};
 pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBody>, Failure> {
     let body = exchange.body.take().unwrap_or(ClientBody::Empty);
     let Exchange { worker, recorder, .. } = &*exchange;
-    let route = exchange.route.as_deref().ok_or(Failure::NoRoute)?;
+    let route = exchange.route.as_ref().ok_or(Failure::NoRoute)?;
     let bodiless = body.is_end_stream();
     let progress = Progress::new(worker.clock, exchange.begun());
     let mut body = request_body(route, exchange, body, &progress)?;
@@ -39,7 +39,7 @@ pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBod
     if let Err(full) = recorder.enter_limit() {
         return Err(read_unsent_body(body, exchange, full).await);
     }
-    let mut retries = Retries::begin(route, &exchange.parts.method, &body, now);
+    let mut retries = Retries::begin(route, &exchange.parts.method, &body);
     let Some(mut target) = first_target(route, exchange, now) else {
         return Err(read_unsent_body(body, exchange, no_target(route)).await);
     };
@@ -57,9 +57,11 @@ pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBod
                 let mut next = None;
                 if retries.allows_status(status) || attempt.may_improve_on_stale(&retries) {
                     attempt.respond(exchange, &response.head, worker.clock.now());
-                    next = next_target(exchange, &mut retries, target, &mut waited).await;
+                    let last = LastAttempt { target, status, may_return: true };
+                    next = next_target(exchange, &mut retries, last, &mut waited).await;
                 }
                 let Some(next) = next else {
+                    retries.end(status, response.at);
                     refused.replace(None);
                     attempt.record_response(exchange, response.at, waited);
                     return response::for_client(attempt, response, exchange);
@@ -73,10 +75,8 @@ pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBod
                 let failure = failed.failure;
                 recorder.attempt_ended(Err(failure));
                 attempt.fail(failure);
-                let mut next = replace_down_target(&attempt, &failed, exchange, &mut retries);
-                if next.is_none() && retries.allows(&failed) {
-                    next = next_target(exchange, &mut retries, target, &mut waited).await;
-                }
+                let next =
+                    after_failure(&attempt, &failed, exchange, &mut retries, &mut waited).await;
                 if next.is_none()
                     && let Some((attempt, response, waited)) = refused.0.take().map(|last| *last)
                 {
@@ -125,6 +125,29 @@ pub(crate) fn request_body(
     )
 }
 
+/// The target for another attempt after one without a response, if there is to be one.
+async fn after_failure(
+    attempt: &TargetAttempt<'_>,
+    failed: &FailedAttempt,
+    exchange: &Exchange,
+    retries: &mut Retries<'_>,
+    waited: &mut Duration,
+) -> Option<usize> {
+    let mut next = replace_down_target(attempt, failed, exchange, retries);
+    let is_named = retries.allows(failed);
+    // A connection that is not accepted adds no load, so it is no timeout for the budget.
+    let status =
+        if failed.body.is_some() { StatusCode::BAD_GATEWAY } else { failed.failure.status() };
+    if next.is_none() && (is_named || retries.repeats_by_default(failed.failure)) {
+        let last = LastAttempt { target: attempt.index, status, may_return: is_named };
+        next = next_target(exchange, retries, last, waited).await;
+    }
+    if next.is_none() {
+        retries.end(status, exchange.worker.clock.now());
+    }
+    next
+}
+
 /// The target in place of one that its relays have just reported as down. This uses no retry.
 fn replace_down_target(
     attempt: &TargetAttempt<'_>,
@@ -144,17 +167,21 @@ fn replace_down_target(
 async fn next_target(
     exchange: &Exchange,
     retries: &mut Retries<'_>,
-    failed: usize,
+    last: LastAttempt,
     waited: &mut Duration,
 ) -> Option<usize> {
-    retries.failed_at(failed);
+    retries.failed_at(last.target);
     let target =
         pick_target(retries.route, exchange, retries.tried(), exchange.worker.clock.now())?;
+    if !last.may_return && retries.tried().contains(&target) {
+        return None;
+    }
     let pause = retries.backoff(target, &mut *exchange.worker.rng.borrow_mut());
     // Without time left, the next target would be blamed for the slowness of the last one.
     let latest = exchange.begun() + exchange.head_timeout;
     let latest = exchange.deadline.map_or(latest, |until| until.min(latest));
-    if Instant::now() + pause >= latest || !retries.spend(exchange.worker.clock.now()) {
+    if Instant::now() + pause >= latest || !retries.spend(last.status, exchange.worker.clock.now())
+    {
         return None;
     }
     if !pause.is_zero() {
@@ -162,6 +189,14 @@ async fn next_target(
         *waited += pause;
     }
     Some(target)
+}
+
+/// The attempt before a retry.
+struct LastAttempt {
+    target: usize,
+    status: StatusCode,
+    /// Whether the retry may go to a target that has had the request, if there is no other.
+    may_return: bool,
 }
 
 /// A response that the rule does not accept as the last one, while another target is tried.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tradewind_model::moment::Moment;
-use tradewind_routing::outcome::Outcome;
+use tradewind_model::outcome::{Fault, RequestOutcome};
 
 use crate::exchange::Exchange;
 use crate::exchange::parent::{ParentAnswer, ParentRequest};
@@ -160,7 +160,7 @@ impl TargetAttempt<'_> {
                     ParentResult::Miss => {}
                     ParentResult::Hit => self.withdraw(response.at),
                     ParentResult::Stale => {
-                        self.finish(Outcome::ServerFailure { retry_after: None }, response.at);
+                        self.finish(RequestOutcome::Failed(Fault::NoResponse), response.at);
                     }
                 }
                 self.parent_result = Some(result);

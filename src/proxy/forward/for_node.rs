@@ -43,7 +43,7 @@ pub(crate) fn named_target(exchange: &Exchange, route: &ActiveRoute) -> Option<u
 /// Returns the response, and how long the target was waited for.
 pub(crate) async fn send(
     exchange: &Exchange,
-    route: &ActiveRoute,
+    route: &Arc<ActiveRoute>,
     target: usize,
     body: ClientBody,
 ) -> Result<(Response<ProxyBody>, Duration), RelayFailure> {
@@ -56,7 +56,7 @@ pub(crate) async fn send(
     let body = attempts::request_body(route, exchange, body, &progress).map_err(own)?;
     let now = recorder.begun_at();
     let mut retries = if text(exchange, &relay_headers::REPEATABLE) == Some("1") {
-        Retries::begin(route, &exchange.parts.method, &body, now)
+        Retries::begin(route, &exchange.parts.method, &body)
     } else {
         Retries::none(route)
     };

@@ -7,7 +7,7 @@ use tradewind_routing::cache::settings::ParentChoice;
 use tradewind_routing::hash;
 use tradewind_routing::parents::{NoParent, Placement, RegionChoice};
 
-use crate::routes::active::ActiveRoute;
+use crate::routes::active::{ActiveRoute, RouteTargets};
 use crate::upstream::parents::{Parent, Parents};
 
 /// The parents that may serve one target of a rule.
@@ -79,5 +79,5 @@ pub(super) fn subject(route: &ActiveRoute, index: usize) -> u64 {
 }
 
 fn target_region(route: &ActiveRoute, index: usize) -> &str {
-    route.rule.targets().get(index).map_or("", |target| &target.region)
+    route.joined().targets().get(index).map_or("", |target| &target.region)
 }

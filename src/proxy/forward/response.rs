@@ -4,14 +4,14 @@
 use http::header::{CONTENT_LOCATION, HeaderName, LOCATION, SEC_WEBSOCKET_ACCEPT, SET_COOKIE};
 use http::{Response, StatusCode, Version, response};
 use tradewind_model::moment::Moment;
+use tradewind_model::outcome::RequestOutcome;
 use tradewind_model::rule::TargetAddress;
 use tradewind_platform::telemetry::request_record;
-use tradewind_routing::outcome::Outcome;
 
-use crate::exchange::body::response::{Ahead, OpenBody, ProxyBody, ResponseBody};
+use crate::exchange::body::response::{Ahead, ProxyBody, ResponseBody};
 use crate::exchange::body::tunnel::Tunnel;
 use crate::exchange::upgrade::UpgradeRequest;
-use crate::exchange::{Exchange, error_page, grpc};
+use crate::exchange::{Exchange, error_page};
 use crate::forward::attempt::{TargetAttempt, TargetResponse};
 use crate::forward::way::Way;
 use crate::forward::{retry, returned_urls};
@@ -49,7 +49,7 @@ pub(crate) fn for_client(
     headers::for_client(&mut parts.headers, presence, &named, framing);
     if let Way::Relayed = attempt.way {
         // The other node knows what its client has asked for, and what the rule changes.
-        let body = streamed(&attempt, named, lease, None, exchange);
+        let body = streamed(&mut attempt, named, lease, None, exchange);
         return Ok(Response::from_parts(parts, body));
     }
     // The cache stores what the target has sent, and calls `adapt` for each client.
@@ -70,7 +70,7 @@ pub(crate) fn for_client(
         let buffers = attempt.worker.shedding.buffers.clone();
         Ahead { bytes, buffers }
     });
-    let body = streamed(&attempt, named, lease, ahead, exchange);
+    let body = streamed(&mut attempt, named, lease, ahead, exchange);
     Ok(Response::from_parts(parts, body))
 }
 
@@ -97,28 +97,17 @@ pub(crate) fn adapt(
 
 /// The body of a response as the target sends it, and how much of it is read ahead.
 fn streamed(
-    attempt: &TargetAttempt<'_>,
+    attempt: &mut TargetAttempt<'_>,
     named: Vec<HeaderName>,
     lease: Lease,
     ahead: Option<Ahead>,
     exchange: &Exchange,
 ) -> ProxyBody {
-    let open = OpenBody::begin(attempt.target());
+    let open = attempt.open_body(exchange);
     let (timeouts, progress) = (timeouts(attempt, exchange), attempt.progress.clone());
     let recorder = exchange.recorder.clone();
     let body = ResponseBody::new(timeouts, named, lease, open, recorder, progress, ahead);
     ProxyBody::Streamed(Box::new(body))
-}
-
-/// How a response counts for the target that it came from.
-pub(crate) fn outcome(exchange: &Exchange, head: &Response<HeaderPresence>) -> Outcome {
-    let (status, headers) = (head.status(), head.headers());
-    let call_failed = || grpc::is_call(&exchange.parts) && grpc::is_failure(headers);
-    if status.is_server_error() || call_failed() {
-        Outcome::ServerFailure { retry_after: headers::retry_after(status, headers) }
-    } else {
-        Outcome::Success
-    }
 }
 
 fn timeouts(attempt: &TargetAttempt<'_>, exchange: &Exchange) -> BodyTimeouts {
@@ -143,10 +132,11 @@ fn switch_protocols(
         attempt.fail(Failure::BadResponse);
         return Err(Failure::BadResponse);
     };
-    attempt.finish(Outcome::Success, at);
+    // How a tunnel ends says nothing about its target.
+    attempt.finish(RequestOutcome::Good, at);
     let named = headers::named_by_connection(&parts.headers, presence);
     headers::for_client(&mut parts.headers, presence, &named, Framing::NONE);
-    let open = OpenBody::begin(attempt.target());
+    let open = attempt.open_body(exchange);
     let tunnel = Tunnel::new(target, timeouts(&attempt, exchange), open, exchange.recorder.clone());
     if exchange.upgrade.is_stream() {
         parts.status = StatusCode::OK;

@@ -34,6 +34,8 @@ pub(crate) struct Retries<'r> {
     body: Option<Option<Box<Replay>>>,
     /// Sending the request twice has the effect of sending it once.
     idempotent: bool,
+    /// It is a GET, HEAD or OPTIONS without a body.
+    is_read: bool,
     /// Targets that were replaced because relays reported them as down.
     replaced: u16,
 }
@@ -44,13 +46,10 @@ impl<'r> Retries<'r> {
         route: &'r ActiveRoute,
         method: &Method,
         body: &RequestBody,
-        now: Moment,
     ) -> Retries<'r> {
-        let ActiveRule { policy, stats, .. } = &route.payload;
-        let left = policy.retry.attempts.saturating_sub(1);
-        if left > 0 {
-            stats.budget.earn(&policy.retry.budget, now);
-        }
+        let left = route.payload.policy.retry.attempts.saturating_sub(1);
+        let is_read =
+            body.is_end_stream() && matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS);
         let idempotent = is_idempotent(method);
         let body = if body.is_end_stream() {
             Some(None)
@@ -59,12 +58,20 @@ impl<'r> Retries<'r> {
         } else {
             None
         };
-        Retries { route, left, tried: Vec::new(), body, idempotent, replaced: 0 }
+        Retries { route, left, tried: Vec::new(), body, idempotent, is_read, replaced: 0 }
     }
 
     /// No retries: another node decides on them.
     pub(crate) fn none(route: &'r ActiveRoute) -> Retries<'r> {
-        Retries { route, left: 0, tried: Vec::new(), body: None, idempotent: false, replaced: 0 }
+        Retries {
+            route,
+            left: 0,
+            tried: Vec::new(),
+            body: None,
+            idempotent: false,
+            is_read: false,
+            replaced: 0,
+        }
     }
 
     /// Whether a response with this status is discarded for another attempt.
@@ -75,7 +82,7 @@ impl<'r> Retries<'r> {
     /// Whether another target would be tried if the next one did not respond in time.
     pub(crate) fn allows_timeout(&self, now: Moment) -> bool {
         let ActiveRule { policy, stats, upstreams, .. } = &self.route.payload;
-        let left = || stats.budget.remaining(&policy.retry.budget, now) != Some(0.0);
+        let left = || stats.budget.allows_timeout(&policy.retry.budget, now);
         let has_other = || upstreams.iter().filter(|it| it.weight > 0).nth(1).is_some();
         self.allows_status(Failure::ResponseTimeout.status()) && has_other() && left()
     }
@@ -89,6 +96,14 @@ impl<'r> Retries<'r> {
             || failed.refused && on.contains(&RetryOn::RefusedStream);
         let again = self.may_repeat() && status.is_server_error();
         self.left > 0 && failed.body.is_some() && named || again && self.names(status)
+    }
+
+    /// Whether a rule without `retry.on` sends the request again after this failure, as nginx does.
+    pub(crate) fn repeats_by_default(&self, failure: Failure) -> bool {
+        failure == Failure::ConnectionEnded
+            && self.is_read
+            && self.left > 0
+            && self.route.payload.policy.has_default_retry_on
     }
 
     /// The body to send again after a kept connection broke. The target may have closed the
@@ -110,12 +125,25 @@ impl<'r> Retries<'r> {
         })
     }
 
-    /// Takes one retry, if the budget that the requests of a rule share has any left.
-    pub(crate) fn spend(&mut self, now: Moment) -> bool {
-        let policy = &self.route.payload.policy.retry.budget;
-        let granted = self.left > 0 && self.route.payload.stats.budget.spend(policy, now);
+    /// Takes one retry after this status, if the budget that the requests of a rule share has any left.
+    pub(crate) fn spend(&mut self, status: StatusCode, now: Moment) -> bool {
+        let (budget, terms) =
+            (&self.route.payload.stats.budget, &self.route.payload.policy.retry.budget);
+        let granted = self.left > 0
+            && (status != StatusCode::GATEWAY_TIMEOUT || budget.allows_timeout(terms, now))
+            && budget.spend(terms, now);
         self.left = if granted { self.left - 1 } else { 0 };
         granted
+    }
+
+    /// The last attempt of the request has ended with this status.
+    #[inline]
+    pub(crate) fn end(&self, status: StatusCode, now: Moment) {
+        // A request that had no retry to ask for says nothing about the use of retries.
+        if status == StatusCode::GATEWAY_TIMEOUT && !self.tried.is_empty() {
+            let ActiveRule { policy, stats, .. } = &self.route.payload;
+            stats.budget.timed_out(&policy.retry.budget, now);
+        }
     }
 
     /// Whether another target may replace one that is down: as often as the rule has targets.

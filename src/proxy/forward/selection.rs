@@ -13,7 +13,7 @@ use tradewind_routing::sets::SetNumber;
 use crate::exchange::Exchange;
 use crate::forward::distances::measure_distance;
 use crate::forward::witness;
-use crate::routes::active::{ActiveRoute, ActiveRule, Upstream};
+use crate::routes::active::{ActiveRoute, ActiveRule};
 use crate::routes::steering::RuleSteering;
 use crate::transport::failure::Failure;
 
@@ -33,7 +33,7 @@ pub(crate) fn choose_set(exchange: &mut Exchange) -> Option<SetNumber> {
         return upstreams[named].set;
     }
     let levels = upstreams.steering().and_then(|steering| steering.levels.as_ref());
-    let chosen = with_candidates(upstreams, |candidates| {
+    let chosen = with_candidates(rule, |candidates| {
         let rng = &mut *exchange.worker.rng.borrow_mut();
         let criteria = criteria(rule, exchange);
         pick::choose_set(criteria, levels, candidates, &rule.stats.selector, now, rng)
@@ -70,8 +70,8 @@ pub(super) fn pick_target(
     let rng = &mut *exchange.worker.rng.borrow_mut();
     let picked = match &upstreams[..] {
         [] => return None,
-        [only] => pick::pick(criteria, &[only.candidate()], selector, now, rng, tried),
-        several => with_candidates(several, |candidates| {
+        [only] => pick::pick(criteria, &[only.candidate(&rule.cells())], selector, now, rng, tried),
+        several => with_candidates(rule, |candidates| {
             let of_rule = upstreams.steering();
             let picked = if of_rule.is_none() && exchange.chosen_set.is_none() {
                 pick::pick(criteria, candidates, selector, now, rng, tried)
@@ -108,7 +108,7 @@ pub(crate) fn is_idle_standby(rule: &ActiveRule, index: usize, now: Moment) -> b
     let Some(levels) = levels.filter(|levels| levels.is_standby(index)) else { return false };
     let policy = &rule.policy;
     let criteria = Criteria { balance: &policy.balance, outlier: &policy.outlier, key: None };
-    with_candidates(&rule.upstreams, |candidates| {
+    with_candidates(rule, |candidates| {
         pick::stops_before_priority(criteria, levels, candidates, index, now)
     })
 }
@@ -128,14 +128,15 @@ fn criteria<'r>(rule: &'r ActiveRule, exchange: &Exchange) -> Criteria<'r> {
 }
 
 #[inline]
-fn with_candidates<T>(upstreams: &[Upstream], choose: impl FnOnce(&[Candidate<'_>]) -> T) -> T {
-    let (few, many): ([Candidate<'_>; ON_STACK], Vec<Candidate<'_>>);
+fn with_candidates<T>(rule: &ActiveRule, choose: impl FnOnce(&[Candidate<'_>]) -> T) -> T {
+    let (upstreams, cells) = (&rule.upstreams[..], rule.cells());
+    let (mut few, many): ([Candidate<'_>; ON_STACK], Vec<Candidate<'_>>);
     let candidates = if (1..=ON_STACK).contains(&upstreams.len()) {
-        let last = upstreams.len() - 1;
-        few = std::array::from_fn(|at| upstreams[at.min(last)].candidate());
-        &few[..=last]
+        few = [upstreams[0].candidate(&cells); ON_STACK];
+        few.iter_mut().zip(upstreams).for_each(|(slot, it)| *slot = it.candidate(&cells));
+        &few[..upstreams.len()]
     } else {
-        many = upstreams.iter().map(Upstream::candidate).collect();
+        many = upstreams.iter().map(|upstream| upstream.candidate(&cells)).collect();
         &many[..]
     };
     choose(candidates)

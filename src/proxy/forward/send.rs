@@ -36,6 +36,8 @@ struct Resent {
     fresh: bool,
     /// The target may have processed it: the next time is another attempt of the rule.
     counts: bool,
+    /// The visitor has a session at this target, which gets a second chance before any other one.
+    is_sticky: bool,
     /// How often the target refused it.
     refusals: u32,
 }
@@ -55,7 +57,8 @@ impl TargetAttempt<'_> {
         let (connect, per_try) = (connect.min(self.longest), per_try.min(self.longest));
         // The first attempt has all the time that there is.
         let since = if waited.is_zero() { exchange.begun() } else { Instant::now() };
-        let mut resent = Resent::default();
+        let is_sticky = exchange.sticky.target == Some(self.index);
+        let mut resent = Resent { is_sticky, ..Resent::default() };
         loop {
             let (mut lease, mut begun) =
                 match self.connect(exchange, resent.fresh, retries.may_repeat(), waited).await {
@@ -85,8 +88,7 @@ impl TargetAttempt<'_> {
                 begun = Instant::now();
             }
             let sent = self.worker.clock.at(begun.into_std());
-            self.reach(lease.address(), sent);
-            self.sent(sent);
+            self.sent(lease.address(), sent);
             let deadlines = Deadlines { per_try, idle, exchange, begun, progress };
             let result = {
                 let response = poll_fn(|cx| self.poll_head(&mut lease, exchange, cx));
@@ -136,7 +138,7 @@ impl TargetAttempt<'_> {
             return true;
         }
         let now = self.worker.clock.now();
-        let granted = retries.spend(now);
+        let granted = retries.spend(StatusCode::BAD_GATEWAY, now);
         if granted {
             self.begin_again(now);
             exchange.recorder.attempt(self.index);
@@ -284,8 +286,11 @@ impl Resent {
         }
         // Neither a response nor the reset of one stream means that the connection was stale.
         let stale = lease.reused && (body.is_some() || broken.ends_connection());
-        if stale && !self.fresh {
-            lease.closed_while_idle();
+        let keeps_session = self.is_sticky && retries.repeats_by_default(failure);
+        if (stale || keeps_session) && !self.fresh {
+            if stale {
+                lease.closed_while_idle();
+            }
             self.fresh = true;
             if let Some(unsent) = body {
                 return Ok(unsent);

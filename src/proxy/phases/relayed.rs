@@ -138,7 +138,7 @@ fn prepare(exchange: &mut Exchange, route: &Arc<ActiveRoute>) {
 /// Sends a request to its target without the cache.
 async fn pass_on(
     exchange: &mut Exchange,
-    route: &ActiveRoute,
+    route: &Arc<ActiveRoute>,
     target: usize,
 ) -> Result<Response<ProxyBody>, RelayFailure> {
     let body = exchange.body.take().unwrap_or(ClientBody::Empty);

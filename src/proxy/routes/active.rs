@@ -7,12 +7,13 @@
 
 use std::mem::offset_of;
 use std::ops::Deref;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::{Arc, OnceLock};
 
 use http::HeaderMap;
 use tradewind_model::ids::Version;
 use tradewind_model::moment::Moment;
+use tradewind_model::rule::{Rule, TargetAddress};
 use tradewind_model::traffic::Figures;
 use tradewind_platform::telemetry::prefetch::prefetch;
 use tradewind_platform::telemetry::request_metrics::{Counted, CountedAt, RuleCounters};
@@ -20,6 +21,7 @@ use tradewind_routing::budget::Budget;
 use tradewind_routing::cell::TargetCell;
 use tradewind_routing::levels::keeps_client;
 use tradewind_routing::pick::Candidate;
+use tradewind_routing::rule_cells::RuleCells;
 use tradewind_routing::selector::Selector;
 use tradewind_routing::sets::SetNumber;
 use tradewind_routing::sticky::Visit;
@@ -49,16 +51,32 @@ pub struct ActiveRule {
 #[derive(Clone)]
 pub enum Upstreams {
     /// By far the most frequent case.
-    One(Upstream),
-    /// Any number of targets, with the levels and the sticky cookie if the rule has such.
-    Many(Box<[Upstream]>, Option<Arc<RuleSteering>>),
+    One(Upstream, CountedAt),
+    /// Any number of targets, which rules with the same pools share, and where this rule counts each.
+    Many(Arc<TargetList>, Arc<Counters>),
+    /// The rule responds by itself.
+    None,
 }
 
-/// One target of one rule.
+/// Where a rule counts each of its targets. They are looked up at their first request, so that many
+/// rules on a large pool need no memory per rule and target until then.
+type Counters = OnceLock<Box<[OnceLock<CountedAt>]>>;
+
+/// Targets as a node uses them.
+pub struct TargetList {
+    pub(super) upstreams: Box<[Upstream]>,
+    /// The levels and the sticky cookie, if there are such.
+    pub(super) steering: Option<Box<RuleSteering>>,
+    /// One of the rules that use the list, joined with its pools.
+    pub(super) joined: Option<Box<Rule>>,
+    /// In their own order.
+    pub(super) addresses: Box<[Arc<TargetAddress>]>,
+}
+
+/// One target of a list.
 #[derive(Clone)]
 pub struct Upstream {
     pub known: Arc<TargetState>,
-    pub counted_at: CountedAt,
     /// The active health check, if the rule has one.
     pub(crate) check: Option<Arc<Check>>,
     /// 0 also for a target that `balance.regions` leaves out at this node.
@@ -102,29 +120,45 @@ impl Deref for Upstreams {
 
     fn deref(&self) -> &[Upstream] {
         match self {
-            Upstreams::One(upstream) => std::slice::from_ref(upstream),
-            Upstreams::Many(upstreams, _) => upstreams,
+            Upstreams::One(upstream, _) => std::slice::from_ref(upstream),
+            Upstreams::Many(list, _) => &list.upstreams,
+            Upstreams::None => &[],
         }
     }
 }
 
+impl TargetList {
+    pub(super) fn includes(&self, address: &TargetAddress) -> bool {
+        self.addresses.binary_search_by(|held| (**held).cmp(address)).is_ok()
+    }
+}
+
 impl Upstreams {
-    pub(crate) fn new(upstreams: Vec<Upstream>, steering: Option<RuleSteering>) -> Upstreams {
-        if steering.is_some() {
-            return Upstreams::Many(upstreams.into(), steering.map(Arc::new));
+    /// Makes these the targets of the rule with these counters.
+    pub(super) fn new(list: Arc<TargetList>, stats: &RuleStats) -> Upstreams {
+        stats.counters.set_targets(list.upstreams.len(), |address| list.includes(address));
+        if list.upstreams.first().is_some_and(|upstream| upstream.set.is_some()) {
+            stats.selector.start_at(rand::random());
         }
-        match <[Upstream; 1]>::try_from(upstreams) {
-            Ok([only]) => Upstreams::One(only),
-            Err(upstreams) => Upstreams::Many(upstreams.into(), None),
+        match (&*list.upstreams, &list.steering, &list.joined) {
+            ([], None, None) => Upstreams::None,
+            ([only], None, None) => {
+                Upstreams::One(only.clone(), stats.counters.target(&only.known.endpoint.address, 1))
+            }
+            _ => Upstreams::Many(list, Arc::default()),
+        }
+    }
+
+    fn list(&self) -> Option<&TargetList> {
+        match self {
+            Upstreams::Many(list, _) => Some(list),
+            Upstreams::One(..) | Upstreams::None => None,
         }
     }
 
     /// None for a rule without levels, left-out targets and sticky cookie.
     pub(crate) fn steering(&self) -> Option<&RuleSteering> {
-        match self {
-            Upstreams::One(_) => None,
-            Upstreams::Many(_, steering) => steering.as_deref(),
-        }
+        self.list()?.steering.as_deref()
     }
 
     /// The rule's sticky cookie.
@@ -141,8 +175,31 @@ pub trait RouteTraffic {
     /// What its requests were like so far. Targets that an edit of the rule has removed are left out.
     fn figures(&self) -> Figures;
 
-    /// The latencies and responses of the `wanted` targets, and of those that have left its pools.
-    fn figures_of_targets(&self, wanted: impl Fn(&Upstream) -> bool) -> Figures;
+    /// The latencies and responses of the targets that have left its pools.
+    fn departed_figures(&self) -> Figures;
+}
+
+/// The targets of an [`ActiveRoute`]. Its `rule` lacks those of pools, because rules share them.
+pub trait RouteTargets {
+    /// A rule that has all of its targets and their origins. The other settings may be another rule's.
+    fn joined(&self) -> &Rule;
+
+    /// Its own rule with all targets, which is a copy if it uses pools.
+    fn rule_with_targets(&self) -> Arc<Rule>;
+}
+
+impl RouteTargets for ActiveRoute {
+    fn joined(&self) -> &Rule {
+        self.payload.upstreams.list().and_then(|list| list.joined.as_deref()).unwrap_or(&self.rule)
+    }
+
+    fn rule_with_targets(&self) -> Arc<Rule> {
+        if self.rule.pools.is_none() {
+            return self.rule.clone();
+        }
+        let Rule { action, pools, .. } = self.joined();
+        Arc::new(Rule { action: action.clone(), pools: pools.clone(), ..Rule::clone(&self.rule) })
+    }
 }
 
 impl RouteTraffic for ActiveRoute {
@@ -152,8 +209,11 @@ impl RouteTraffic for ActiveRoute {
 
     fn figures(&self) -> Figures {
         let counters = &self.payload.stats.counters;
-        let mut figures =
-            Figures { requests: counters.answered(), ..self.figures_of_targets(|_| true) };
+        let mut figures = Figures { requests: counters.answered(), ..self.departed_figures() };
+        counters.add_figures(&mut figures, |_| true);
+        if let Some(shared) = counters.shared_exchanges() {
+            shared.add_to(&mut figures);
+        }
         if !self.forwards() {
             // The rule itself responds so.
             figures.requests.failed = 0;
@@ -164,24 +224,43 @@ impl RouteTraffic for ActiveRoute {
         figures
     }
 
-    fn figures_of_targets(&self, wanted: impl Fn(&Upstream) -> bool) -> Figures {
-        let counters = &self.payload.stats.counters;
+    fn departed_figures(&self) -> Figures {
         let departed = self.rule.pools.as_ref().and_then(|pools| pools.departed.as_deref());
-        let mut figures = departed.copied().unwrap_or_default();
-        for upstream in self.payload.upstreams.iter().filter(|upstream| wanted(upstream)) {
-            figures.latencies += &counters.readings(&upstream.counted_at).1;
-            figures.responses += &counters.responses(&upstream.counted_at);
-        }
-        figures
+        departed.copied().unwrap_or_default()
     }
 }
 
 impl ActiveRule {
+    /// Where the requests to a target are counted.
+    #[inline]
+    pub fn counted_at(&self, index: usize) -> Option<&CountedAt> {
+        match &self.upstreams {
+            Upstreams::One(_, counted_at) => Some(counted_at),
+            Upstreams::Many(list, counters) => {
+                let all =
+                    counters.get_or_init(|| vec![OnceLock::new(); list.upstreams.len()].into());
+                Some(all.get(index)?.get_or_init(|| {
+                    let histograms = MIN_HISTOGRAMS.max(HISTOGRAMS / Arc::strong_count(list));
+                    self.stats
+                        .counters
+                        .target(&list.upstreams[index].known.endpoint.address, histograms)
+                }))
+            }
+            Upstreams::None => None,
+        }
+    }
+
+    /// Its targets as this rule sees them, which differs from other rules after errors.
+    pub fn cells(&self) -> RuleCells {
+        self.stats.selector.cells()
+    }
+
     /// Whether a client that a cookie or a connection binds to this target stays there.
     pub(crate) fn keeps_client(&self, index: usize, now: Moment) -> bool {
         let upstreams = &self.upstreams;
         let levels = upstreams.steering().and_then(|steering| steering.levels.as_ref());
-        let candidate = |index: usize| upstreams[index].candidate();
+        let cells = self.cells();
+        let candidate = |index: usize| upstreams[index].candidate(&cells);
         keeps_client(levels, index, upstreams.len(), candidate, &self.policy.outlier, now)
     }
 
@@ -210,10 +289,10 @@ impl ActiveRule {
 
 impl Upstream {
     /// The target as a candidate for load balancing.
-    pub(crate) fn candidate(&self) -> Candidate<'_> {
+    pub(crate) fn candidate<'a>(&'a self, cells: &'a RuleCells) -> Candidate<'a> {
         let TargetState { cell, identity, .. } = &*self.known;
         let Upstream { weight, set, .. } = *self;
-        Candidate { cell, weight, set, identity: *identity, down: self.is_down() }
+        Candidate { cell: cells.of(cell), weight, set, identity: *identity, down: self.is_down() }
     }
 
     /// Whether its health check fails.
@@ -228,6 +307,10 @@ impl std::fmt::Debug for ActiveRule {
     }
 }
 
+/// The latency histograms of single targets that the rules of one list have together, at 450 bytes each.
+const HISTOGRAMS: usize = 20_000;
+/// Those that each of the rules has in any case.
+const MIN_HISTOGRAMS: usize = 8;
 const ARC_COUNTS: usize = 2 * size_of::<usize>();
 const CACHE_LINE: usize = 64;
 

@@ -20,6 +20,7 @@ use super::service_watch::ServiceWatch;
 use super::sites::Routes;
 use super::source::{Fault, Publisher, Source};
 use crate::jwt::key_set::KeySet;
+use crate::routes::active::ActiveRule;
 
 /// The sources of all rules of a node.
 #[derive(Debug, Default)]
@@ -252,8 +253,7 @@ impl Dependency {
                     None => "no such rule is active",
                     Some(route) if route.payload.upstreams.is_empty() => "that rule has no targets",
                     Some(route) => {
-                        return outage(&route.payload.upstreams, now)
-                            .or_else(|| freeze(watch, now));
+                        return outage(&route.payload, now).or_else(|| freeze(watch, now));
                     }
                 };
                 Some((AuthFault::NoService, cause.to_owned()))
@@ -262,10 +262,11 @@ impl Dependency {
     }
 }
 
-/// The fault of an auth service with these targets, if all of them fail.
-fn outage(targets: &[Upstream], now: Moment) -> Option<Fault> {
+/// The fault of an auth service with this rule, if all of its targets fail.
+fn outage(rule: &ActiveRule, now: Moment) -> Option<Fault> {
+    let (targets, cells) = (&rule.upstreams, rule.cells());
     let fails = |target: &Upstream| {
-        let cell = &target.known.cell;
+        let cell = cells.of(&target.known.cell);
         target.is_down()
             || matches!(cell.standing(now), Standing::Ejected | Standing::HalfOpen)
             || cell.failures_in_a_row() >= OUTAGE_FAILURES

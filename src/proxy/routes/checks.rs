@@ -14,12 +14,14 @@ use std::sync::atomic::{AtomicBool, AtomicI32};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
+use arc_swap::ArcSwapOption;
 use tokio::sync::Notify;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::{Moment, millis};
 use tradewind_model::rule::{
     ActiveHealth, Filter, HostPattern, Probe, Rule, Scheme, Target, TargetAddress,
 };
+use tradewind_routing::cell::TargetCell;
 use tradewind_routing::hash;
 use tradewind_routing::readiness::Usability;
 
@@ -34,6 +36,8 @@ pub(crate) struct Check {
     pub(crate) id: u64,
     pub(crate) endpoint: Endpoint,
     pub(crate) health: ActiveHealth,
+    /// The target, whose ejection ends when the check recovers.
+    cell: ArcSwapOption<TargetCell>,
     results: Results,
     /// The addresses of the target, where it has several.
     addresses: Mutex<Vec<CheckedAddress>>,
@@ -108,6 +112,13 @@ impl Check {
         changed
     }
 
+    /// Tells target selection that the check passes, and whether it had failed until now.
+    pub(crate) fn passed(&self, had_failed: bool, now: Moment) {
+        if let Some(cell) = &*self.cell.load() {
+            cell.passed_check(had_failed, now);
+        }
+    }
+
     /// Records what the probes of the target's addresses have found, if there are several; returns
     /// the addresses whose state changed, with the new one.
     pub(crate) fn record_addresses(&self, found: &[(IpAddr, bool)]) -> Vec<(IpAddr, bool)> {
@@ -149,6 +160,7 @@ impl Check {
         if changed && down {
             tracing::warn!(%target, %check, "the target fails its health check at its relays");
         } else if changed {
+            self.passed(true, now);
             tracing::info!(%target, %check, "relays no longer report that the target is down");
         }
     }
@@ -190,14 +202,13 @@ impl Checks {
         rule: &Rule,
         target: &Target,
         endpoint: &Endpoint,
+        cell: &TargetCell,
     ) -> Option<Arc<Check>> {
-        let health = rule.health.active.as_ref()?;
-        let host = match &health.probe {
-            Probe::Tcp => None,
-            _ => health.host.clone().or_else(|| request_host(rule, target)),
-        };
-        let host = host.map(|host| without_default_port(host, target.address.scheme));
-        Some(self.find_or_start(endpoint, &ActiveHealth { host, ..health.clone() }))
+        let mut health = settings(rule, target.server_name.as_deref())?;
+        health.host = health.host.map(|host| without_default_port(host, target.address.scheme));
+        let check = self.find_or_start(endpoint, &health);
+        check.cell.store(Some(Arc::new(cell.share())));
+        Some(check)
     }
 
     /// Returns the existing check with these settings, or a new one.
@@ -212,6 +223,7 @@ impl Checks {
             id: check_id(&key),
             endpoint: endpoint.clone(),
             health: health.clone(),
+            cell: ArcSwapOption::empty(),
             results: Results { down: AtomicBool::new(down), streak: AtomicI32::new(streak) },
             addresses: Mutex::default(),
             relay_verdicts: Mutex::default(),
@@ -325,8 +337,18 @@ fn check_id((address, health, server_name, http1_only): &Key) -> u64 {
     hash::identity(parts.join("\n").as_bytes())
 }
 
-/// The Host of the rule's requests to this target, if the rule determines it.
-fn request_host(rule: &Rule, target: &Target) -> Option<String> {
+/// How a rule checks a target with this TLS server name.
+pub(super) fn settings(rule: &Rule, server_name: Option<&str>) -> Option<ActiveHealth> {
+    let health = rule.health.active.as_ref()?;
+    let host = match &health.probe {
+        Probe::Tcp => None,
+        _ => health.host.clone().or_else(|| request_host(rule, server_name)),
+    };
+    Some(ActiveHealth { host, ..health.clone() })
+}
+
+/// The Host of the rule's requests to such a target, if the rule determines it.
+fn request_host(rule: &Rule, server_name: Option<&str>) -> Option<String> {
     // One for some requests only says nothing about the others.
     let rewritten = rule.filters.iter().find_map(|filter| match filter {
         Filter::Rewrite(rewrite) => rewrite.host.clone(),
@@ -338,7 +360,7 @@ fn request_host(rule: &Rule, target: &Target) -> Option<String> {
             HostPattern::Suffix(_) => None,
         })
     };
-    rewritten.or_else(|| target.server_name.as_deref().map(str::to_owned)).or_else(exact)
+    rewritten.or_else(|| server_name.map(str::to_owned)).or_else(exact)
 }
 
 /// Removes a default port, as clients do: some servers compare the text with their virtual hosts.
@@ -437,7 +459,8 @@ mod tests {
             let rule = &rules[0].rule;
             let target = &rule.targets()[0];
             let endpoint = Endpoint::new(Arc::new(target.address.clone()), None, false);
-            let check = Checks::default().of_rule(rule, target, &endpoint).unwrap();
+            let check =
+                Checks::default().of_rule(rule, target, &endpoint, &TargetCell::new(None)).unwrap();
             check.health.host.clone()
         };
         let active = "health: { active: { path: / } }";

@@ -22,6 +22,8 @@ pub struct RulePolicy {
     pub(crate) balance: Balance,
     pub(crate) timeouts: Timeouts,
     pub(crate) retry: Retry,
+    /// Whether neither the rule nor one of its sites has `retry.on`.
+    pub(crate) has_default_retry_on: bool,
     pub(crate) outlier: Outlier,
     pub(crate) limits: Limits,
     pub(crate) buffering: Buffering,
@@ -68,6 +70,7 @@ impl RulePolicy {
             balance: rule.balance.clone(),
             timeouts: rule.timeouts.clone(),
             retry: rule.retry.clone(),
+            has_default_retry_on: rule.given.as_ref().is_none_or(|given| given.retry.on.is_empty()),
             outlier: rule.health.outlier.clone(),
             limits: rule.limits.clone(),
             buffering: rule.buffering.clone(),
@@ -134,6 +137,7 @@ impl RulePolicy {
             balance: first.balance.clone(),
             timeouts: given.timeouts.complete(),
             retry: given.retry.complete(),
+            has_default_retry_on: given.retry.on.is_empty(),
             outlier: first.outlier.clone(),
             limits: Limits {
                 max_in_flight: own.and_then(|own| own.limits.max_in_flight),

@@ -158,6 +158,9 @@ async fn run_check(
         let probed = probe(&held, &pool, clock).await;
         // A probe that this node could not send is no result.
         let changed = probed.filter(|healthy| held.record(*healthy));
+        if probed == Some(true) {
+            held.passed(changed.is_some(), clock.now());
+        }
         if let Some(healthy) = changed {
             report(&held);
             let (target, check) = (&held.endpoint.address, &held.health.probe);

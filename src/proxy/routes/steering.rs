@@ -11,7 +11,7 @@ use tradewind_routing::sticky::{CookieKey, CookieValues};
 
 /// The levels and the sticky cookie of a rule.
 #[derive(Debug)]
-pub struct RuleSteering {
+pub(crate) struct RuleSteering {
     /// The level of each target, or why it is left out.
     pub(crate) placed: Box<[Result<Level, LeftOut>]>,
     /// None where all targets in use have the same level.

@@ -7,7 +7,7 @@
 
 mod pools;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
@@ -20,7 +20,7 @@ use tradewind_model::latency::{AddressLatency, LatencyInfoRow};
 use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::rule::{Alternative, Rule, Target, TargetAddress};
 use tradewind_model::traffic::Figures;
-use tradewind_platform::telemetry::request_metrics::{CountedAt, RequestMetrics};
+use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_routing::cell::{Standing, TargetCell};
 use tradewind_routing::expression::RegexRefused;
 use tradewind_routing::handicap::Handicap;
@@ -31,7 +31,8 @@ use tradewind_routing::{hash, levels, sets};
 
 use self::pools::PoolState;
 use crate::routes::active::{
-    ActiveRoute, ActiveRule, RouteTraffic, RuleStats, TargetState, Upstream, Upstreams,
+    ActiveRoute, ActiveRule, RouteTargets, RouteTraffic, RuleStats, TargetList, TargetState,
+    Upstream, Upstreams,
 };
 use crate::routes::auth_sources::AuthSources;
 use crate::routes::checks::{Check, Checks, Pending};
@@ -127,7 +128,7 @@ impl RoutesState {
         self.cookie_key = CookieKey::of(cluster);
         for route in self.table.routes() {
             if let Some(sticky) = route.payload.upstreams.sticky() {
-                sticky.set_key(&route.rule, &self.cookie_key);
+                sticky.set_key(route.joined(), &self.cookie_key);
             }
         }
     }
@@ -206,7 +207,7 @@ impl RoutesState {
             let alternatives = vec![Alternative::default()];
             let bare = Arc::new(Rule { alternatives, filters: Vec::new(), ..rule.clone() });
             let stats: Arc<RuleStats> = Arc::default();
-            let upstreams = self.upstreams(id, rule, &stats);
+            let upstreams = Upstreams::new(self.target_list(id, rule), &stats);
             let policy = self.policies.of(id, &bare, &self.auth_sources);
             let payload = ActiveRule { upstreams, stats, policy, version };
             Route::compile(id.clone(), bare, WallTime(0), |_| payload).ok().map(Arc::new)
@@ -254,7 +255,7 @@ impl RoutesState {
         written: Arc<Rule>,
         created: WallTime,
     ) -> Result<(), RegexRefused> {
-        let rule = self.pools.localized(&written, &self.region);
+        let rule = pools::localized(&written, &self.region);
         let activate = |rule: &Rule| self.activate(id, version, rule);
         let route = Arc::new(Route::compile(id.clone(), rule, created, activate)?);
         let replaced = self.table.route(id).cloned();
@@ -262,7 +263,7 @@ impl RoutesState {
         if let Some(replaced) = replaced {
             self.former.replaced(&replaced, has_requests(&replaced), Some(&route.rule));
         }
-        self.pools.set_active(id, written);
+        self.pools.set_active(id, &written);
         self.announce(&route);
         Ok(())
     }
@@ -282,7 +283,7 @@ impl RoutesState {
             self.metrics.count(id.clone(), stats.clone());
             stats
         });
-        let upstreams = self.upstreams(id, rule, &stats);
+        let upstreams = Upstreams::new(self.target_list(id, rule), &stats);
         let policy = self.policies.of(id, rule, &self.auth_sources);
         if let Some(replaced) = self.table.route(id) {
             policy.filters.limits.succeed(&replaced.payload.policy.filters.limits);
@@ -290,16 +291,14 @@ impl RoutesState {
         ActiveRule { upstreams, stats, policy, version }
     }
 
-    fn upstreams(&mut self, id: &RuleId, rule: &Rule, stats: &RuleStats) -> Upstreams {
+    /// The list of a rule that has all of its targets.
+    fn compile_targets(&mut self, id: &RuleId, rule: &Rule) -> TargetList {
         let steering = RuleSteering::of(rule, &self.region, &self.cookie_key);
         let weights = steering.as_ref().map(|it| levels::weights(rule, &it.placed));
         // A relay also checks the targets that only other nodes use, and reports the results.
         let serves_others = self.relay_routes.is_some()
             && is_used_from_elsewhere(rule.region_preferences(), &self.region);
         let sets = sets::number(rule.targets());
-        if sets.iter().any(Option::is_some) {
-            stats.selector.start_at(rand::random());
-        }
         let rule_hash = hash::identity(id.as_str().as_bytes());
         let mut upstreams = Vec::with_capacity(sets.len());
         for (index, (target, set)) in rule.targets().iter().zip(sets).enumerate() {
@@ -307,21 +306,28 @@ impl RoutesState {
             let is_relayed = serves_others && target.address.via.as_ref() == Some(&self.region);
             let (known, check) = if is_used || is_relayed {
                 let known = self.known(target);
+                if !target.region.is_empty() {
+                    known.cell.set_region(hash::quick(target.region.to_lowercase().as_bytes()));
+                }
                 known.endpoint.learned.rule.store(rule_hash, Relaxed);
-                let check = self.checks.of_rule(rule, target, &known.endpoint);
+                let check = self.checks.of_rule(rule, target, &known.endpoint, &known.cell);
                 (known, check)
             } else {
                 // It is not among `targets`, so that nothing probes it or asks peers about it.
                 (new_state(target, Arc::new(target.address.clone())), None)
             };
             let weight = weights.as_ref().map_or(target.weight, |weights| weights[index]);
-            upstreams.push(Upstream { known, counted_at: CountedAt::Rule, check, weight, set });
+            upstreams.push(Upstream { known, check, weight, set });
         }
-        let addresses = upstreams.iter().map(|it| it.known.endpoint.address.clone()).collect();
-        for (upstream, counted_at) in upstreams.iter_mut().zip(stats.counters.targets(addresses)) {
-            upstream.counted_at = counted_at;
+        let mut addresses: Box<[_]> =
+            upstreams.iter().map(|it| it.known.endpoint.address.clone()).collect();
+        addresses.sort();
+        TargetList {
+            upstreams: upstreams.into(),
+            steering: steering.map(Box::new),
+            joined: None,
+            addresses,
         }
-        Upstreams::new(upstreams, steering)
     }
 
     fn known(&mut self, target: &Target) -> Arc<TargetState> {
@@ -370,26 +376,42 @@ impl RoutesState {
 
     /// What speaks against targets, in plain words, by the target.
     pub fn handicaps(&self, now: Moment) -> BTreeMap<String, String> {
-        let described = |known: Arc<TargetState>| {
-            let handicap = Handicap::of_target(&known.cell, now)?;
-            Some((known.endpoint.address.to_string(), handicap.to_string()))
-        };
-        self.targets.values().filter_map(Weak::upgrade).filter_map(described).collect()
+        let mut handicaps = BTreeMap::new();
+        self.for_each_cell(|address, cell| {
+            if let Some(handicap) = Handicap::of_target(cell, now) {
+                handicaps.insert(address.to_string(), handicap.to_string());
+            }
+        });
+        handicaps
     }
 
-    /// The targets that are ejected or on trial after that; in order, once per address.
+    /// The targets that are ejected for any rule, or on trial after that; in order, once per address.
     pub fn ejected(&self, now: Moment) -> Vec<Arc<TargetAddress>> {
-        let is_ejected = |known: Arc<TargetState>| {
-            matches!(known.cell.standing(now), Standing::Ejected | Standing::HalfOpen)
-        };
-        let mut ejected: Vec<Arc<TargetAddress>> = self
-            .targets
-            .iter()
-            .filter(|(_, known)| known.upgrade().is_some_and(is_ejected))
-            .map(|((address, ..), _)| address.clone())
-            .collect();
-        ejected.dedup();
-        ejected
+        let mut ejected = BTreeSet::new();
+        self.for_each_cell(|address, cell| {
+            if matches!(cell.standing(now), Standing::Ejected | Standing::HalfOpen) {
+                ejected.insert(address.clone());
+            }
+        });
+        ejected.into_iter().collect()
+    }
+
+    /// Visits each target as all rules see it, and then as those see it that have ejected it.
+    fn for_each_cell(&self, mut visit: impl FnMut(&Arc<TargetAddress>, &TargetCell)) {
+        for known in self.targets.values().filter_map(Weak::upgrade) {
+            visit(&known.endpoint.address, &known.cell);
+        }
+        for route in self.table.routes() {
+            let cells = route.payload.cells();
+            if !cells.has_ejected() {
+                continue;
+            }
+            for Upstream { known, .. } in route.payload.upstreams.iter() {
+                if let Some(own) = cells.own(&known.cell) {
+                    visit(&known.endpoint.address, own);
+                }
+            }
+        }
     }
 
     /// Notified of each new health check.

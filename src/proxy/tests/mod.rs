@@ -21,6 +21,7 @@ mod dialling;
 mod draining;
 mod early_hints;
 mod explanations;
+mod faults;
 mod filters;
 mod forwarding;
 mod framing;

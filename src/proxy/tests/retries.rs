@@ -165,7 +165,10 @@ fn all_attempts_together_have_the_time_of_one_request() {
 
 #[test]
 fn repeats_are_bounded_by_the_budget() {
-    let origin = Origin::start(busy);
+    fn busy_at_root(head: &str, stream: &mut TcpStream) -> bool {
+        if head.contains("/well") { ok(head, stream) } else { busy(head, stream) }
+    }
+    let origin = Origin::start(busy_at_root);
     let mut rule = retried(&[origin.address], 2, &[RetryOn::Status(503)]);
     rule.retry.budget.ratio = 0.2;
     rule.retry.budget.min_per_second = 0;
@@ -174,7 +177,12 @@ fn repeats_are_bounded_by_the_budget() {
     for _ in 0..50 {
         assert_eq!(status(&bed.get()), 503);
     }
-    assert_eq!(heads(&origin), 60, "a fifth of fifty");
+    assert_eq!(heads(&origin), 50, "failures earn nothing");
+    for _ in 0..50 {
+        let well = bed.raw("GET /well HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+        assert_eq!((status(&well), status(&bed.get())), (200, 503));
+    }
+    assert_eq!(heads(&origin), 110, "a fifth of fifty successes");
     let left = bed.state.retry_budgets(100, bed.clock.now());
     assert_eq!(left.len(), 1);
     assert!((0.0..0.01).contains(&left[0].1), "nothing left: {}", left[0].1);

@@ -49,6 +49,12 @@ impl ExchangeError {
         }
     }
 
+    /// Whether the stream was reset with CANCEL, as gRPC servers do at the deadline of the caller.
+    pub(crate) fn is_cancellation(&self) -> bool {
+        let ExchangeError::Hyper(error) = self else { return false };
+        cause(error).is_some_and(|error| error.reason() == Some(Reason::CANCEL))
+    }
+
     /// Whether the target reported that it has not processed the request.
     pub(crate) fn is_refusal(&self) -> bool {
         matches!(self, ExchangeError::Hyper(error) if is_refusal(error))

@@ -1,13 +1,13 @@
 //! The cost of a target, from plain numbers: the same numbers give the same cost.
 
-use super::snapshot::{Cost, ERROR_MS};
+use super::durations::Usual;
+use super::snapshot::Cost;
 
 /// The estimate of one target for one rule at one moment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Estimate {
     pub(crate) net: f64,
-    /// The rule's median service time.
-    pub(crate) usual: f64,
+    pub(crate) usual: Usual,
     pub(crate) price: f64,
     /// The price by weaker evidence, and at most 1.
     pub(crate) hoped_price: f64,
@@ -16,7 +16,7 @@ pub(crate) struct Estimate {
     pub(crate) load: f64,
     /// None where requests were not seen to queue.
     pub(crate) queue: Option<Queue>,
-    /// The share of failures that still counts.
+    /// The share of errors that counts against it.
     pub(crate) errors: f64,
     /// Requests in progress, without those that the target seems to have lost.
     pub(crate) in_flight: u32,
@@ -37,7 +37,7 @@ impl Estimate {
     /// A target without evidence for or against it.
     pub(crate) const USUAL: Estimate = Estimate {
         net: 0.0,
-        usual: 0.0,
+        usual: Usual { head: 0.0, whole: 0.0 },
         price: 1.0,
         hoped_price: 1.0,
         stall: 1.0,
@@ -49,23 +49,28 @@ impl Estimate {
 
     /// What it costs to send one more request there.
     pub(crate) fn cost(&self) -> Cost {
-        let slowdown = if self.is_stalled() { self.price.max(self.stall) } else { self.price };
-        let svc = self.usual * slowdown * self.load;
+        let Usual { head, whole } = self.usual;
+        let svc = (head * self.slowdown() + (whole - head) * self.price) * self.load;
         let q = f64::from(self.in_flight) * svc / (svc + self.net).max(f64::MIN_POSITIVE);
         let delay_of_others = self.queue.map_or(0.0, |queue| svc * queue.surcharge(q));
-        let err = ERROR_MS * self.errors;
+        let err = (ERROR_MS + ERROR_MEDIANS * whole) * self.errors;
         let total = self.net + svc + delay_of_others + err;
         Cost { total, est: self.net + svc, svc, price: self.price, stall: self.stall, q, err }
     }
 
     /// The cost if the target has recovered, or is as fast as its few samples suggest.
     pub(crate) fn hoped_cost(&self) -> f64 {
-        self.net + self.usual * self.hoped_price * self.load.max(1.0)
+        self.net + self.usual.whole * self.hoped_price * self.load.max(1.0)
     }
 
     /// The cost if the target is much faster than the rule's others, which nothing suggests.
     pub(crate) fn least_cost(&self) -> f64 {
-        self.net + self.usual * LEAST_PRICE
+        self.net + self.usual.whole * LEAST_PRICE
+    }
+
+    /// How many times as long as usual the response head takes.
+    pub(crate) fn slowdown(&self) -> f64 {
+        if self.is_stalled() { self.price.max(self.stall) } else { self.price }
     }
 
     pub(crate) fn is_stalled(&self) -> bool {
@@ -84,6 +89,9 @@ impl Queue {
     }
 }
 
+/// What an error share of 1 costs: this time, and so many of the rule's median service times.
+const ERROR_MS: f64 = 1_000.0;
+const ERROR_MEDIANS: f64 = 4.0;
 /// The surcharge of an endless queue.
 const MAX_SURCHARGE: f64 = 12.0;
 /// A queue is half full at this share of the usual concurrency, or at `MIN_HALF_FULL` requests.

@@ -21,23 +21,28 @@ pub(crate) struct Distance {
     /// When a connection was opened last, or one was requested only to measure it.
     checked: SharedMoment,
     is_from_connection: AtomicBool,
+    /// Whether only one connection has measured it, and may have been delayed by chance.
+    is_unconfirmed: AtomicBool,
     is_from_peer: AtomicBool,
     /// Not a number while there is none.
     hint: Float,
 }
 
-impl Distance {
-    pub(crate) fn new(hint: Option<Duration>) -> Distance {
+impl Default for Distance {
+    fn default() -> Distance {
         Distance {
             minima: [Float::new(f64::INFINITY), Float::new(f64::INFINITY)],
             window_begun: SharedMoment::default(),
             checked: SharedMoment::default(),
             is_from_connection: AtomicBool::new(false),
+            is_unconfirmed: AtomicBool::new(false),
             is_from_peer: AtomicBool::new(false),
-            hint: Float::new(hint.map_or(f64::NAN, millis)),
+            hint: Float::new(f64::NAN),
         }
     }
+}
 
+impl Distance {
     /// The measured or reported round trip, else the hint, else 0.
     pub(crate) fn ms(&self) -> f64 {
         self.measured().or_else(|| self.hinted()).unwrap_or(0.0)
@@ -58,7 +63,8 @@ impl Distance {
 
     /// A connection took this long to open.
     pub(crate) fn connected(&self, ms: f64, now: Moment) {
-        self.is_from_connection.store(true, Relaxed);
+        let is_first = !self.is_from_connection.swap(true, Relaxed);
+        self.is_unconfirmed.store(is_first && !is_nearby(ms, 0.0), Relaxed);
         self.checked.store(now);
         self.rotate(now);
         self.lower(ms);
@@ -92,7 +98,8 @@ impl Distance {
     pub(crate) fn claim_measurement(&self, now: Moment) -> bool {
         let has_succeeded = self.is_from_connection.load(Relaxed);
         let interval = if has_succeeded { MAX_AGE_MS } else { RETRY_INTERVAL_MS };
-        let is_due = self.checked.age_ms(now) >= interval;
+        let is_due =
+            self.is_unconfirmed.swap(false, Relaxed) || self.checked.age_ms(now) >= interval;
         if is_due {
             self.checked.store(now);
         }
@@ -121,6 +128,14 @@ impl Distance {
     }
 }
 
+/// Whether a round trip is not notably longer than another one.
+pub(crate) fn is_nearby(net: f64, other: f64) -> bool {
+    net <= other * NEARBY_FACTOR + NEARBY_MS
+}
+
+/// Another zone of the same region is this much farther.
+const NEARBY_MS: f64 = 10.0;
+const NEARBY_FACTOR: f64 = 1.15;
 /// The distance is the minimum of the last one to two windows with a measurement.
 const WINDOW_MS: f64 = 60_000.0;
 /// A distance is measured again after this time.

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicU16, AtomicU32, AtomicU64};
 
 use tradewind_model::moment::Moment;
 
-use super::by_rule::RuleKey;
 use super::shared::{Float, SharedMoment};
 
 /// The shares of a rule's requests that take longer than each limit of its [`Profile`], at most.
@@ -22,8 +21,13 @@ pub(crate) struct Profile {
     /// A response within this time shows that its target works well.
     quick: f32,
     limits: Limits,
-    /// The rule, where that is known.
-    pub(crate) rule: RuleKey,
+}
+
+/// The median service times of a rule in ms: to the response head, and to the end of the body.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Usual {
+    pub(crate) head: f64,
+    pub(crate) whole: f64,
 }
 
 /// A time for each of `TAILS`, as the upper halves of four `f32`.
@@ -75,7 +79,6 @@ impl Profile {
             median: median as f32,
             quick: quick as f32,
             limits: Limits::new(TAILS.map(limit)),
-            rule: RuleKey::default(),
         }
     }
 
@@ -96,9 +99,21 @@ impl Profile {
         self.limits.get()[TAILS.len() - 1]
     }
 
+    /// A request without a response after this time may be lost.
+    pub(crate) fn overdue_after(&self) -> f64 {
+        MIN_OVERDUE_MS.max(OVERDUE * self.longest_usual())
+    }
+
     /// The limits for a request that is expected to take `factor` times as long as usual.
     pub(super) fn limits(&self, factor: f64) -> Limits {
         Limits::new(self.limits.get().map(|limit| limit * factor))
+    }
+}
+
+impl Usual {
+    /// Whether the targets do most of their work after the response head.
+    pub(crate) fn streams(&self) -> bool {
+        self.whole > 2.0 * self.head + JITTER_MS
     }
 }
 
@@ -114,9 +129,9 @@ impl Limits {
 }
 
 impl SharedProfile {
-    pub(crate) fn load(&self, rule: RuleKey) -> Profile {
+    pub(crate) fn load(&self) -> Profile {
         let (median, quick) = (self.median.load() as f32, self.quick.load() as f32);
-        Profile { median, quick, limits: Limits(self.limits.load(Relaxed)), rule }
+        Profile { median, quick, limits: Limits(self.limits.load(Relaxed)) }
     }
 
     pub(crate) fn store(&self, profile: Profile) {
@@ -163,6 +178,14 @@ impl Durations {
     /// The mean is not a number until the samples include the rule's long requests.
     pub(crate) fn moments(&self) -> Moments {
         Moments { mean: self.mean.load(), variance: self.variance.load() }
+    }
+
+    /// Starts again without samples.
+    pub(crate) fn forget(&self) {
+        self.counts.iter().for_each(|count| count.store(0, Relaxed));
+        self.total.store(0, Relaxed);
+        self.begun.store(Moment::START);
+        self.mean.store(f64::NAN);
     }
 
     /// Odd counts are rounded up and down in turn, so that a thin tail keeps its share.
@@ -236,6 +259,10 @@ const QUICK_SHARE: f64 = 0.125;
 /// A time exceeds a quantile only by this factor, and by `JITTER_MS` besides.
 const TOLERANCE: f64 = 1.25;
 const JITTER_MS: f64 = 1.0;
+/// A request is overdue after so many times the longest usual time. A shorter delay than the minimum
+/// may be a pause of the machine.
+const OVERDUE: f64 = 1.5;
+const MIN_OVERDUE_MS: f64 = 100.0;
 /// The variance that is assumed before there are samples: times differ by a factor of e.
 const PRIOR_VARIANCE: f64 = 1.0;
 /// The variance within a bucket, and a little more.

@@ -1,54 +1,70 @@
-//! The share of a target's requests that fail, which fades while the target gets no requests.
+//! The share of recent requests that ended in an error. It fades while there are no requests.
 
 use tradewind_model::moment::Moment;
 
 use super::shared::{Float, SharedMoment};
 
-/// The errors of one target.
+/// The errors among the last few dozen requests.
 #[derive(Debug, Default)]
 pub(crate) struct Errors {
-    share: Float,
+    errors: Float,
+    requests: Float,
     updated: SharedMoment,
 }
 
+/// A share of errors, from 0 to 1.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ErrorShare {
+    pub(crate) likely: f64,
+    /// The part that chance does not explain. It is 0 for one or two errors.
+    pub(crate) certain: f64,
+}
+
 impl Errors {
-    /// The share as it was last written.
-    pub(crate) fn share(&self) -> f64 {
-        self.share.load()
+    pub(crate) fn share(&self, now: Moment) -> ErrorShare {
+        if self.errors.load() == 0.0 {
+            return ErrorShare::default();
+        }
+        let (errors, requests) = self.counts(now);
+        let certain = (errors - STANDARD_ERRORS * errors.sqrt()).max(0.0);
+        ErrorShare { likely: errors / (requests + 1.0), certain: certain / (requests + 1.0) }
     }
 
-    /// The part of the share that still counts.
-    pub(crate) fn decay(&self, now: Moment) -> f64 {
-        if self.share() == 0.0 { 1.0 } else { (-self.updated.age_ms(now) / HALF_LIFE_MS).exp2() }
-    }
-
+    /// Starts with a share that a peer has reported. It weighs as much as one request.
     pub(crate) fn set(&self, share: f64, at: Moment) {
-        self.share.store(if share < NEGLIGIBLE { 0.0 } else { share });
+        self.errors.store(2.0 * share);
+        self.requests.store(1.0);
         self.updated.store(at);
     }
 
-    /// A request has failed or succeeded. The longer ago the last one was, the more it weighs.
-    pub(crate) fn add(&self, failed: bool, now: Moment) {
-        if !failed && self.share() == 0.0 {
-            return self.updated.store(now);
-        }
-        let old = self.share() * self.decay(now);
-        let weight = 1.0 - (-(self.updated.age_ms(now) / WEIGHT_MS + 1.0 / SAMPLES)).exp2();
-        self.set(old + weight * (f64::from(failed) - old), now);
+    pub(crate) fn add(&self, is_error: bool, now: Moment) {
+        let (errors, requests) = if is_error || self.errors.load() > 0.0 {
+            self.counts(now)
+        } else {
+            (0.0, self.requests.load())
+        };
+        let errors = errors * KEPT + f64::from(is_error);
+        self.errors.store(if errors < NEGLIGIBLE { 0.0 } else { errors });
+        self.requests.store(requests * KEPT + 1.0);
+        self.updated.store(now);
     }
 
-    /// The target has recovered.
-    pub(crate) fn forgive(&self) {
-        self.share.store(self.share() / FORGIVEN);
+    /// Forgets this part of the errors, after a sign of recovery.
+    pub(crate) fn forgive(&self, part: f64) {
+        self.errors.blend(0.0, part);
+    }
+
+    fn counts(&self, now: Moment) -> (f64, f64) {
+        let left = (-self.updated.age_ms(now) / HALF_LIFE_MS).exp2();
+        (self.errors.load() * left, self.requests.load() * left)
     }
 }
 
-/// Without requests the share is halved in this time.
-const HALF_LIFE_MS: f64 = 4_000.0;
-/// Older results lose half of their weight with so many new ones, or in `WEIGHT_MS`.
-const SAMPLES: f64 = 8.0;
-const WEIGHT_MS: f64 = 5_000.0;
-/// What the errors of a target that has recovered are divided by.
-const FORGIVEN: f64 = 64.0;
-/// A smaller share counts as none.
-const NEGLIGIBLE: f64 = 1e-5;
+/// The counts are halved in this time.
+const HALF_LIFE_MS: f64 = 30_000.0;
+/// What each request leaves of the counts.
+const KEPT: f64 = 1.0 - 1.0 / 32.0;
+/// By so many standard errors a count may be too high by chance.
+const STANDARD_ERRORS: f64 = 1.5;
+/// A smaller count is none.
+const NEGLIGIBLE: f64 = 0.05;

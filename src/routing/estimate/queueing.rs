@@ -1,4 +1,4 @@
-//! Whether requests queue at a target: its latency was seen to grow with concurrency.
+//! Whether requests queue at the targets of a place: their latency was seen to grow with concurrency.
 //!
 //! Two hundred requests in progress are nothing to one target, and three are a queue at another.
 //! Each sample compares the logarithms of service time and concurrency with their recent means. A
@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 
 use super::shared::Float;
 
-/// The test for one target. `x` is the logarithm of the concurrency, `y` that of the time.
+/// The test for one place. `x` is the logarithm of the concurrency, `y` that of the time.
 #[derive(Debug, Default)]
-pub(super) struct Queueing {
+pub(crate) struct Queueing {
     samples: AtomicU32,
     x: Float,
     y: Float,
@@ -54,9 +54,21 @@ impl Queueing {
         }
     }
 
+    /// Takes away this part of the largest evidence.
+    pub(super) fn fade(&self, part: f64) {
+        self.evidence.store(self.evidence.load() - part.min(1.0) * MAX_EVIDENCE);
+    }
+
+    /// Time and concurrency have risen together for another reason than a queue.
+    pub(super) fn forget(&self) {
+        self.samples.store(0, Relaxed);
+        self.evidence.store(0.0);
+        self.queues.store(false, Relaxed);
+    }
+
     /// A response came while so many requests that had begun earlier were still in progress. A target
     /// that takes requests in their order has more workers than that.
-    pub(super) fn overtook(&self, earlier: f64) {
+    pub(crate) fn overtook(&self, earlier: f64) {
         self.workers.store((self.workers.load() * WORKERS_DECAY).max(earlier + 1.0));
     }
 

@@ -1,13 +1,13 @@
-//! Notices that a target has become slow or hangs: its last requests are overdue together.
+//! Notices that a place has become slow or hangs: its last requests are overdue together.
 //!
-//! Holds sixteen requests in the order in which they began, each with the limits of its own rule. A
+//! Holds sixteen requests in the order in which they began, each with the limits that held then. A
 //! request in progress, or one that was given up, counts with the time that it has taken so far.
 //! Only requests that began after the last quickly answered one count: an old request among answered
 //! ones says nothing.
 //!
 //! The test is Page's CUSUM, for each limit by itself. It takes three requests in a row that are
 //! slower than 95 % of their rule's, five that are slower than 85 %, eight slower than 70 %, or
-//! fifteen slower than the median. Each has a chance of about 1 in 10,000 at a healthy target,
+//! fifteen slower than the median. Each has a chance of about 1 in 10,000 at a healthy place,
 //! whatever the distribution of the rule's service times is.
 
 use std::sync::atomic::Ordering::Relaxed;
@@ -18,7 +18,7 @@ use tradewind_model::moment::Moment;
 use super::durations::{Limits, Profile, TAILS};
 use super::shared::{Float, SharedMoment, ms_between};
 
-/// The last requests of one target.
+/// The last requests of one place.
 #[derive(Debug, Default)]
 pub(crate) struct Recent {
     slots: [Slot; SLOTS],
@@ -47,7 +47,7 @@ struct Slot {
 pub(crate) enum End {
     Answered(f64),
     GivenUp(f64),
-    /// It says nothing about the target's speed.
+    /// It says nothing about the place's speed.
     Withdrawn,
 }
 
@@ -60,6 +60,13 @@ struct Seen {
     is_answered: bool,
     limits: [f64; 4],
     slowdown: f64,
+}
+
+impl End {
+    /// Whether the request was given up after a time that few requests take.
+    pub(crate) fn is_unusually_late(self, profile: &Profile) -> bool {
+        matches!(self, End::GivenUp(ms) if ms > profile.longest_usual())
+    }
 }
 
 impl Recent {
@@ -115,21 +122,20 @@ impl Recent {
         self.quick.load()
     }
 
-    /// How many times as long as usual the target takes; 1 without evidence that it is slower.
+    /// Whether one of the requests that count was answered, so that their slowdown is no mere minimum.
+    pub(crate) fn has_response(&self) -> bool {
+        self.slots
+            .iter()
+            .any(|slot| slot.took.load() > 0.0 && slot.begun.load() > self.quick.load())
+    }
+
+    /// How many times as long as usual the place takes; 1 without evidence that it is slower.
     pub(crate) fn slowdown(&self, net_ms: f64, now: Moment) -> f64 {
         if self.cached_at.age_ms(now) > CACHE_MS {
             self.cached.store(self.test(net_ms, now));
             self.cached_at.store(now);
         }
         self.cached.load()
-    }
-
-    /// The mean age of those in progress, in ms.
-    pub(crate) fn waiting_ms(&self, now: Moment) -> f64 {
-        let waiting = self.slots.iter().filter(|slot| slot.took.load() == 0.0);
-        let ages = waiting.map(|slot| slot.begun.age_ms(now)).filter(|age| age.is_finite());
-        let (count, sum) = ages.fold((0.0, 0.0), |(count, sum), age| (count + 1.0, sum + age));
-        sum / f64::max(count, 1.0)
     }
 
     fn test(&self, net_ms: f64, now: Moment) -> f64 {
@@ -208,15 +214,15 @@ fn overdue(newest_first: &[Seen], level: usize, needed: f64) -> Option<usize> {
 
 const SLOTS: usize = 16;
 /// What a request over and under each limit adds to the evidence. These are log-likelihood ratios,
-/// if nine of ten requests of a slow target exceed it: ln(0.9 / tail) and ln(0.1 / (1 - tail)).
+/// if nine of ten requests of a slow place exceed it: ln(0.9 / tail) and ln(0.1 / (1 - tail)).
 const EVIDENCE: [(f64, f64); TAILS.len()] =
     [(0.59, -1.61), (1.10, -1.95), (1.79, -2.14), (2.89, -2.25)];
-/// The evidence that is needed to call a target slow. Half of it keeps that verdict.
+/// The evidence that is needed to call a place slow. Half of it keeps that verdict.
 const THRESHOLD: f64 = 8.5;
-/// A slow target is taken for at most this much slower than its last response.
+/// A slow place is taken for at most this much slower than its last response.
 const CAUTION: f64 = 1.5;
 /// A request in progress may have needed a connection: TCP, TLS 1.2, and then the request itself.
-pub(super) const ROUND_TRIPS: f64 = 4.0;
+pub(crate) const ROUND_TRIPS: f64 = 4.0;
 /// The least time between new requests that replace those in progress.
 const MIN_PAUSE_MS: f64 = 200.0;
 /// How long a result is used while no request ends.

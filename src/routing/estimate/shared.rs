@@ -43,6 +43,12 @@ impl SharedMoment {
         self.0.store(at.as_nanos(), Relaxed);
     }
 
+    /// Stores a moment if `old` is stored, and returns whether it was.
+    pub(crate) fn replace(&self, old: Moment, new: Moment) -> bool {
+        self.load() == old
+            && self.0.compare_exchange(old.as_nanos(), new.as_nanos(), Relaxed, Relaxed).is_ok()
+    }
+
     /// Stores a moment unless a later one is stored.
     pub(crate) fn advance(&self, at: Moment) {
         if at > self.load() {

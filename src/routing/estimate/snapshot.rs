@@ -130,7 +130,7 @@ impl Snapshot {
 }
 
 /// What an error share of 1 costs, in milliseconds.
-pub(super) const ERROR_MS: f64 = 500.0;
+const ERROR_MS: f64 = 500.0;
 /// The long-term mean is of about so many samples, or so many seconds.
 const MEAN_SAMPLES: f64 = 92.0;
 const MEAN_SECONDS: f64 = 14.0;

@@ -1,15 +1,15 @@
-//! Lasting differences between targets: one is slower or faster than the others of its rules.
+//! Lasting differences between places: one is slower or faster than the others of its rule.
 //!
-//! The mean over a target's last few hundred samples of the logarithm of the service time, less the
+//! The mean over a place's last few hundred samples of the logarithm of the service time, less the
 //! mean of the request's rule. It counts only as far as it exceeds the noise of the rule's own
-//! distribution. Old samples fade, so a target that gets no requests is taken for usual again.
+//! distribution. Old samples fade, so a place that gets no requests is taken for usual again.
 
 use tradewind_model::moment::Moment;
 
 use super::durations::Moments;
 use super::shared::{Float, SharedMoment};
 
-/// The speed of one target.
+/// The speed of one place.
 #[derive(Debug, Default)]
 pub(super) struct Speed {
     /// How many samples the means stand for.
@@ -17,7 +17,7 @@ pub(super) struct Speed {
     deviation: Float,
     /// The mean logarithm of the concurrency at which the samples were taken.
     concurrency: Float,
-    /// The variance of the samples' rules.
+    /// The variance of the rule's samples.
     noise: Float,
     /// After this time the weight is halved.
     half_life_ms: Float,
@@ -42,7 +42,7 @@ impl Speed {
         self.priced.store(Moment::START);
     }
 
-    /// How many times as long as usual for its rules the target takes, beyond doubt; and the same by
+    /// How many times as long as usual for its rule the place takes, beyond doubt; and the same by
     /// weaker evidence if that is below 1, which is a reason to collect more.
     pub(super) fn prices(&self, now: Moment) -> (f64, f64) {
         if self.priced.age_ms(now) > CACHE_MS {
@@ -58,6 +58,11 @@ impl Speed {
             self.priced.store(now);
         }
         (self.price.load(), self.hoped_price.load())
+    }
+
+    pub(super) fn forget(&self) {
+        self.weight.store(0.0);
+        self.priced.store(Moment::START);
     }
 
     /// The mean logarithm of the concurrency at which the price holds.
@@ -83,7 +88,7 @@ const MIN_DEVIATION: f64 = 0.15;
 /// Samples lose half of their weight in this time, plus so many of the rule's usual service times.
 const HALF_LIFE_MS: f64 = 30_000.0;
 const HALF_LIFE_REQUESTS: f64 = 20.0;
-/// Standard errors by which a target has to differ from its rule's mean.
+/// Standard errors by which a place has to differ from its rule's mean.
 const CERTAIN_ERRORS: f64 = 3.5;
 /// Standard errors from which a difference is worth more explorations.
 const HOPED_ERRORS: f64 = 1.5;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use rand::RngExt;
+use tradewind_model::outcome::Fault;
 
 use super::*;
 use crate::ejection::{Ejection, Failure, State, Witness};
@@ -55,7 +56,14 @@ impl Target {
         let outlier = &Outlier::default();
         let fail = |count, retry_after| {
             let (witness, spared, pay) = (None, false, &|| false);
-            let failure = Failure { retry_after, outlier, unit: 0.5, witness, spared, pay };
+            let failure = Failure {
+                fault: Fault::Unavailable { retry_after },
+                outlier,
+                unit: 0.5,
+                witness,
+                spared,
+                pay,
+            };
             (0..count).for_each(|_| self.ejection.failed(&failure, self.now));
         };
         match event {
@@ -111,7 +119,7 @@ fn errors_of_an_application_count_once_more_than_one_client_or_path_has_met_them
     let meets = |ejection: &Ejection, client, path| {
         let witness = Some(Witness::new(client, path));
         let failure = Failure {
-            retry_after: None,
+            fault: Fault::Application,
             outlier: &outlier,
             unit: 0.5,
             witness,

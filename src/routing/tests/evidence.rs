@@ -121,7 +121,7 @@ fn timeouts_of_a_hang_that_is_over_do_not_count() {
 }
 
 #[test]
-fn timeouts_of_a_hang_that_goes_on_eject_the_target_for_all_rules() {
+fn timeouts_of_a_hang_that_goes_on_eject_the_target() {
     let mut regions = Regions::new();
     let lost: Vec<Attempt> = (0..8).map(|_| regions.begin(50.0)).collect();
     regions.now = regions.now + Duration::from_secs(30);
@@ -134,10 +134,13 @@ fn timeouts_of_a_hang_that_goes_on_eject_the_target_for_all_rules() {
 #[test]
 fn failures_are_named_as_the_reason() {
     let mut regions = Regions::new();
-    for expected in [Handicap::Failing, Handicap::Ejected] {
-        for _ in 0..3 {
+    for (expected, successes) in [(Handicap::Failing, true), (Handicap::Ejected, false)] {
+        for _ in 0..15 {
             let attempt = regions.begin(1.0);
             regions.finish(attempt, FAILURE);
+            if successes {
+                regions.answer(21.0);
+            }
         }
         assert_eq!(regions.handicap(), Some(expected));
     }
@@ -151,11 +154,11 @@ fn long_requests_over_kept_connections_do_not_make_a_target_far() {
 }
 
 #[test]
-fn distances_are_measured_once_in_five_minutes() {
+fn a_long_distance_is_confirmed_and_all_are_measured_once_in_five_minutes() {
     let regions = Regions::new();
     let due = |seconds| {
         let now = regions.now + Duration::from_secs(seconds);
         unmeasured(&regions.candidates(), 0, &regions.selector, now)
     };
-    assert_eq!([due(0), due(300), due(302)], [vec![], vec![0, 1], vec![]]);
+    assert_eq!([due(0), due(2), due(300), due(302)], [vec![1], vec![], vec![0, 1], vec![]]);
 }

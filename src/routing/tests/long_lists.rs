@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_long_list_is_cut_to_the_best_and_still_finds_them() {
+fn the_few_near_targets_of_a_long_list_are_found() {
     let selector = Selector::default();
     let cells: Vec<TargetCell> = (0..100).map(|_| TargetCell::new(None)).collect();
     let mut now = start();
@@ -16,7 +16,7 @@ fn a_long_list_is_cut_to_the_best_and_still_finds_them() {
     let weights = vec![1; cells.len()];
     for seed in 0..100 {
         let picked = choose(&cells, &weights, &selector, now, seed);
-        assert!(matches!(picked, Picked::Target(index) if index < 100), "{picked:?}");
+        assert!(matches!(picked, Picked::Target(index) if index < 5), "{picked:?}");
     }
 }
 

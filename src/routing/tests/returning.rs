@@ -43,7 +43,8 @@ fn clients_that_sent_before_an_ejection_and_still_do_are_no_reason_to_put_off_a_
 #[test]
 fn who_has_to_show_that_it_is_well_gets_the_time_of_a_late_answer() {
     let (cell, selector, mut now) = trained(&[20.0; 40]);
-    let explore = |now| cell.explore(&cell.estimate(&selector.profile(), now), now);
+    cell.address.seen_at(&selector.add_place(cell.location(None), now), now);
+    let explore = |now| cell.explore(&cell.general_estimate(now), now);
     explore(now);
     assert_eq!(cell.trial(&selector, now), None, "nothing speaks against it");
     for _ in 0..4 {
@@ -60,7 +61,7 @@ fn who_has_to_show_that_it_is_well_gets_the_time_of_a_late_answer() {
     assert!(cell.trial(&selector, now).is_some(), "after an ejection");
 
     exchange(&cell, &selector, &mut now, 20.0, SUCCESS);
-    let est = cell.estimate(&selector.profile(), now).cost().est;
+    let est = cell.general_estimate(now).cost().est;
     assert!(est < 40.0, "what it took while it hung is forgotten: {est}");
     assert_eq!(cell.cap(), Some(2), "and it has to prove that");
 }

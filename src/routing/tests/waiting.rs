@@ -6,10 +6,11 @@ use super::*;
 fn a_request_that_is_still_sent_says_nothing_of_its_target() {
     let (cell, selector, begun) = trained(&[7.0; 40]);
     let outlier = Outlier::default();
-    let cost = |now| cell.estimate(&selector.profile(), now).cost().total;
+    let place = selector.add_place(cell.location(None), begun);
+    let cost = |now| cell.estimate(Some(&place), &selector.usual(), now).cost().total;
     let later = begun + Duration::from_secs(60);
     let before = cost(begun);
-    let mut upload = cell.begin(begun);
+    let mut upload = cell.begin_for(&selector, begun);
     cell.postpone(&mut upload);
     assert_eq!((cell.in_flight(), cell.open()), (0, 1));
     assert!(cost(later) <= before, "{} after {before}", cost(later));

@@ -2,11 +2,16 @@
 //!
 //! `world` has regions and targets with queues, `node` chooses between them, and `traffic` describes
 //! the requests. The other files hold what is promised of the latency policy: `steering` with
-//! requests of one kind, `beside` in comparison with other proxies, `mixed` with real traffic.
+//! requests of one kind, `beside` in comparison with other proxies, `mixed` with real traffic,
+//! `pods` within one region, and `places` between regions of several pods.
 
 mod beside;
+mod findings;
 mod mixed;
 mod node;
+mod places;
+mod pods;
 mod steering;
+mod target;
 mod traffic;
 mod world;

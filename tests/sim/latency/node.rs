@@ -8,13 +8,18 @@ use tradewind_model::moment::Moment;
 use tradewind_model::rule::{Balance, Outlier};
 use tradewind_routing::cell::TargetCell;
 use tradewind_routing::pick::{Candidate, Criteria, Picked, pick};
+use tradewind_routing::rule_cells::RuleCells;
 use tradewind_routing::selector::Selector;
+
+use super::target::Target;
 
 /// How a node chooses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Policy {
     /// The real thing.
     Latency,
+    /// The policy `least_requests`.
+    LeastRequests,
     /// Peak-EWMA of the latency times the queue, the better of two drawn from all.
     PeakEwma,
     /// The least estimate of all, by exponentially weighted mean and queue.
@@ -56,6 +61,7 @@ impl Node {
     /// Guesses distances as a node does where the rule names the regions of its targets.
     pub fn guess_distances(&self, regions: impl Iterator<Item = usize>) {
         for (cell, region) in self.cells.iter().zip(regions) {
+            cell.set_region(region as u32);
             if region != self.region {
                 cell.hint(Duration::from_millis(250));
             }
@@ -65,6 +71,7 @@ impl Node {
     pub fn choose(
         &mut self,
         policy: Policy,
+        targets: &[Target],
         rule: usize,
         tried: &[usize],
         now: Moment,
@@ -72,10 +79,22 @@ impl Node {
     ) -> Option<usize> {
         let count = self.cells.len();
         match policy {
-            Policy::Latency => {
-                let (balance, outlier) = (&Balance::Latency, &Outlier::default());
+            Policy::Latency | Policy::LeastRequests => {
+                let balance = if policy == Policy::Latency {
+                    &Balance::Latency
+                } else {
+                    &Balance::LeastRequests
+                };
+                let (outlier, cells) = (&Outlier::default(), self.selectors[rule].cells());
                 let criteria = Criteria { balance, outlier, key: None };
-                match pick(criteria, &self.candidates(), &self.selectors[rule], now, rng, tried) {
+                match pick(
+                    criteria,
+                    &self.candidates(&cells, targets),
+                    &self.selectors[rule],
+                    now,
+                    rng,
+                    tried,
+                ) {
                     Picked::Target(index) => Some(index),
                     Picked::NoneReady(_) => None,
                 }
@@ -106,8 +125,11 @@ impl Node {
         }
     }
 
-    pub fn candidates(&self) -> Vec<Candidate<'_>> {
-        let candidate = |cell| Candidate { cell, weight: 1, set: None, identity: 0, down: false };
-        self.cells.iter().map(candidate).collect()
+    pub fn candidates<'a>(&'a self, rule: &'a RuleCells, targets: &[Target]) -> Vec<Candidate<'a>> {
+        let candidate = |(cell, target): (_, &Target)| {
+            let weight = u32::from(!target.absent);
+            Candidate { cell: rule.of(cell), weight, set: None, identity: 0, down: false }
+        };
+        self.cells.iter().zip(targets).map(candidate).collect()
     }
 }

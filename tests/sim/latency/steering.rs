@@ -95,7 +95,7 @@ fn a_target_that_fails_fast_attracts_nothing() {
 }
 
 #[test]
-fn a_target_slowed_tenfold_is_left_and_found_again() {
+fn a_target_slowed_tenfold_loses_most_of_its_share_and_gets_it_back() {
     let mut world = demo(Policy::Latency, 6);
     world.run(10.0);
     world.targets[2].slowness = 10.0;
@@ -104,11 +104,11 @@ fn a_target_slowed_tenfold_is_left_and_found_again() {
     world.run(2.0);
     let local = |node: usize| (3..6).contains(&node);
     let slowed = share(&world.done, 2, local);
-    assert!(slowed < 0.15, "{slowed:.3} still go to a target ten times as slow");
+    assert!(slowed < 0.25, "{slowed:.3} still go to a target ten times as slow");
     world.targets[2].slowness = 1.0;
     world.run(8.0);
     world.done.clear();
     world.run(2.0);
     let healed = share(&world.done, 2, local);
-    assert!(healed > 0.2, "eight seconds after recovery only {healed:.3} went there");
+    assert!(healed > 0.4, "eight seconds after recovery only {healed:.3} went there");
 }

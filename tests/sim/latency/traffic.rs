@@ -17,6 +17,8 @@ pub struct Traffic {
     pub own_rule: bool,
     /// The share of requests whose clients send a body, and how long that takes.
     pub uploads: Option<(f64, Duration)>,
+    /// Whether targets send the response head at once, and the body after their work.
+    pub streams: bool,
     /// Whether requests come at equal intervals, and not from independent clients.
     pub regular: bool,
     /// How long the rule waits for a response.
@@ -51,6 +53,7 @@ impl Traffic {
             others: None,
             own_rule: false,
             uploads: None,
+            streams: false,
             regular: false,
             timeout: Duration::from_secs(60),
             retries: false,

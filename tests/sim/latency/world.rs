@@ -9,33 +9,16 @@ use std::time::Duration;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tradewind_model::moment::Moment;
+use tradewind_model::outcome::{Fault, RequestOutcome};
 use tradewind_model::rule::Outlier;
-use tradewind_routing::cell::Attempt;
-use tradewind_routing::outcome::Outcome;
+use tradewind_routing::attempt::Attempt;
+use tradewind_routing::cell::{TargetCell, Witness};
 use tradewind_routing::pick::unmeasured;
 use tradewind_routing::prior::{PeerReport, triangulate};
 
 use super::node::{Node, Policy};
+use super::target::Target;
 use super::traffic::{Request, Traffic};
-
-pub struct Target {
-    pub region: usize,
-    pub servers: usize,
-    /// Times the service takes.
-    pub slowness: f64,
-    /// The share of the requests that `slowness` applies to.
-    pub slow_share: f64,
-    /// The only rule that `slowness` and `hanging` apply to; none for all.
-    pub faulty_rule: Option<usize>,
-    /// Milliseconds added to every service.
-    pub added_ms: f64,
-    /// Answers 500 after a tenth of a millisecond.
-    pub failing: bool,
-    /// Takes requests and never answers them.
-    pub hanging: bool,
-    busy: usize,
-    waiting: VecDeque<Job>,
-}
 
 #[derive(Clone, Copy)]
 struct Job {
@@ -45,6 +28,13 @@ struct Job {
     request: Request,
     /// When the request came, be it sent for the first time or again.
     sent: Moment,
+}
+
+/// An attempt, the cell at which it began, and when the head of its streamed response came.
+struct Running {
+    attempt: Attempt,
+    cell: TargetCell,
+    head: Option<Moment>,
 }
 
 pub struct Done {
@@ -58,11 +48,16 @@ pub struct Done {
 
 enum Happening {
     Send(usize),
-    Connected { node: usize, target: usize },
+    Connected {
+        node: usize,
+        target: usize,
+    },
     Uploaded(Job),
     Arrive(Job),
+    /// The head of a streamed response reaches the node.
+    Head(Job),
     Served(Job),
-    Ended(Job, Outcome),
+    Ended(Job, RequestOutcome),
 }
 
 pub struct World {
@@ -78,20 +73,18 @@ pub struct World {
     rtt_ms: Vec<Vec<f64>>,
     nodes: Vec<Node>,
     policy: Policy,
-    attempts: BTreeMap<u64, Attempt>,
+    attempts: BTreeMap<u64, Running>,
+    /// The requests that wait for a worker, by target.
+    waiting: Vec<VecDeque<Job>>,
     queue: BTreeMap<(Moment, u64), Happening>,
     sequence: u64,
     rng: ChaCha8Rng,
+    /// Only for the requests, so that all policies get the same ones.
+    clients: ChaCha8Rng,
 }
 
 fn ms(milliseconds: f64) -> Duration {
     Duration::from_secs_f64(milliseconds.max(0.0) / 1e3)
-}
-
-impl Target {
-    fn is_faulty_for(&self, job: &Job) -> bool {
-        self.faulty_rule.is_none_or(|rule| rule == job.request.rule)
-    }
 }
 
 impl World {
@@ -123,8 +116,21 @@ impl World {
     /// One node, and a target with 200 servers in each of three regions: its own, and those at 90
     /// and 170 ms. The rule names the regions.
     pub fn three_regions(policy: Policy, traffic: Traffic, per_second: f64, seed: u64) -> World {
-        let rtt_ms = vec![vec![0.5, 90.0, 170.0]; 3];
-        let world = World::with_nodes(policy, rtt_ms, (vec![0], 1), per_second, (0.0, 200), seed);
+        World::regions(policy, &[0.5, 90.0, 170.0], 1, traffic, per_second, seed)
+    }
+
+    /// The same with so many targets at each of these distances.
+    pub fn regions(
+        policy: Policy,
+        distances_ms: &[f64],
+        pods: usize,
+        traffic: Traffic,
+        per_second: f64,
+        seed: u64,
+    ) -> World {
+        let rtt_ms = vec![distances_ms.to_vec(); distances_ms.len()];
+        let world =
+            World::with_nodes(policy, rtt_ms, (vec![0], pods), per_second, (0.0, 200), seed);
         world.nodes[0].guess_distances(world.targets.iter().map(|target| target.region));
         World { traffic, ..world }
     }
@@ -139,20 +145,8 @@ impl World {
     ) -> World {
         let regions = rtt_ms.len();
         let count = regions * targets_per_region;
-        let targets = (0..count)
-            .map(|index| Target {
-                region: index / targets_per_region,
-                servers: service.1,
-                slowness: 1.0,
-                slow_share: 1.0,
-                faulty_rule: None,
-                added_ms: 0.0,
-                failing: false,
-                hanging: false,
-                busy: 0,
-                waiting: VecDeque::new(),
-            })
-            .collect();
+        let targets =
+            (0..count).map(|index| Target::new(index / targets_per_region, service.1)).collect();
         let nodes = nodes
             .into_iter()
             .enumerate()
@@ -173,6 +167,8 @@ impl World {
             queue: BTreeMap::new(),
             sequence: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
+            clients: ChaCha8Rng::seed_from_u64(!seed),
+            waiting: vec![VecDeque::new(); count],
         };
         for node in 0..world.nodes.len() {
             let first = world.pause();
@@ -223,9 +219,24 @@ impl World {
         hits as f64 / self.chosen.len().max(1) as f64
     }
 
+    /// The same for all targets of a region.
+    pub fn region_share(&mut self, region: usize, seconds: f64) -> f64 {
+        self.chosen.clear();
+        self.run(seconds);
+        let hits = self.chosen.iter().filter(|chosen| self.targets[**chosen].region == region);
+        hits.count() as f64 / self.chosen.len().max(1) as f64
+    }
+
+    /// Opens so many tunnels from each node to a target, which then stay idle.
+    pub fn open_tunnels(&self, target: usize, count: u32) {
+        for node in &self.nodes {
+            (0..count).for_each(|_| node.cells[target].body_begin());
+        }
+    }
+
     /// The time until a node's next request.
     fn pause(&mut self) -> Duration {
-        let unit: f64 = self.rng.random_range(1e-9..1.0);
+        let unit: f64 = self.clients.random_range(1e-9..1.0);
         let intervals = if self.traffic.regular { 1.0 } else { -unit.ln() };
         Duration::from_secs_f64(intervals / self.per_second)
     }
@@ -235,7 +246,7 @@ impl World {
             Happening::Send(node) => {
                 let next = self.pause();
                 self.at(next, Happening::Send(node));
-                let request = self.traffic.draw(&mut self.rng);
+                let request = self.traffic.draw(&mut self.clients);
                 self.send(node, request, self.now, &[]);
             }
             Happening::Connected { node, target } => {
@@ -243,20 +254,36 @@ impl World {
                 self.nodes[node].cells[target].observe_connect(rtt, self.now);
             }
             Happening::Uploaded(job) => {
-                let attempt = self.attempts.get_mut(&job.id).expect("uploads have no timeout");
-                self.nodes[job.node].cells[job.target].expect(attempt, self.now);
+                let Running { attempt, cell, .. } =
+                    self.attempts.get_mut(&job.id).expect("uploads have no timeout");
+                cell.expect_for(
+                    attempt,
+                    &self.nodes[job.node].selectors[job.request.rule],
+                    self.now,
+                );
                 attempt.sent(self.now);
                 self.wait(job, Duration::ZERO, self.traffic.timeout);
             }
             Happening::Arrive(job) => self.arrive(job),
+            Happening::Head(job) => {
+                if let Some(Running { attempt, cell, head }) = self.attempts.get_mut(&job.id) {
+                    cell.respond(
+                        attempt,
+                        self.now,
+                        &self.nodes[job.node].selectors[job.request.rule],
+                    );
+                    cell.body_begin();
+                    *head = Some(self.now);
+                }
+            }
             Happening::Served(job) => {
                 self.targets[job.target].busy -= 1;
-                if let Some(next) = self.targets[job.target].waiting.pop_front() {
+                if let Some(next) = self.waiting[job.target].pop_front() {
                     self.serve(next);
                 }
                 self.at(
                     self.one_way(job.node, job.target),
-                    Happening::Ended(job, Outcome::Success),
+                    Happening::Ended(job, RequestOutcome::Good),
                 );
             }
             Happening::Ended(job, outcome) => self.end(job, outcome),
@@ -266,15 +293,17 @@ impl World {
     /// Sends a request that came at `sent`, and not to those that have had it.
     fn send(&mut self, node: usize, request: Request, sent: Moment, tried: &[usize]) {
         let (now, rng) = (self.now, &mut self.rng);
-        let Some(target) = self.nodes[node].choose(self.policy, request.rule, tried, now, rng)
+        let Some(target) =
+            self.nodes[node].choose(self.policy, &self.targets, request.rule, tried, now, rng)
         else {
             return;
         };
         self.chosen.push(target);
         let connecting = self.connect(node, request.rule, target);
         let Node { cells, selectors, ewma, .. } = &mut self.nodes[node];
-        let (cell, selector) = (&cells[target], &selectors[request.rule]);
-        let mut attempt = cell.begin_for(selector, now);
+        let selector = &selectors[request.rule];
+        let cell = selector.cells().of(&cells[target]).share();
+        let mut attempt = cell.begin_in(selector, None, now);
         attempt.sent(now + connecting);
         let may_retry = self.traffic.retries && tried.is_empty();
         let trial = may_retry.then(|| cell.trial(selector, now)).flatten();
@@ -282,19 +311,25 @@ impl World {
         self.sequence += 1;
         let job = Job { id: self.sequence, node, target, request, sent };
         if let Some(upload) = request.upload {
-            cell.postpone(&mut attempt);
+            cell.postpone_for(&mut attempt, selector);
             self.at(upload, Happening::Uploaded(job));
         } else {
             self.wait(job, connecting, trial.unwrap_or(Duration::MAX).min(self.traffic.timeout));
         }
-        self.attempts.insert(job.id, attempt);
+        self.attempts.insert(job.id, Running { attempt, cell, head: None });
     }
 
     /// Takes or opens a connection to the chosen target, and returns how long that takes. Also opens
     /// those that only measure a distance.
     fn connect(&mut self, node: usize, rule: usize, chosen: usize) -> Duration {
         let own = &mut self.nodes[node];
-        let mut targets = unmeasured(&own.candidates(), chosen, &own.selectors[rule], self.now);
+        let cells = own.selectors[rule].cells();
+        let mut targets = unmeasured(
+            &own.candidates(&cells, &self.targets),
+            chosen,
+            &own.selectors[rule],
+            self.now,
+        );
         let is_new = own.idle[chosen] == 0;
         own.idle[chosen] = own.idle[chosen].saturating_sub(1);
         if is_new {
@@ -310,47 +345,66 @@ impl World {
     fn wait(&mut self, job: Job, connecting: Duration, timeout: Duration) {
         self.at(connecting + self.one_way(job.node, job.target), Happening::Arrive(job));
         match self.traffic.client_timeout.filter(|client| *client < timeout) {
-            Some(client) => self.at(client, Happening::Ended(job, Outcome::Aborted)),
-            None => self.at(timeout, Happening::Ended(job, Outcome::TimedOut)),
+            Some(client) => self.at(client, Happening::Ended(job, RequestOutcome::Abandoned)),
+            None => self.at(timeout, Happening::Ended(job, TIMED_OUT)),
         }
     }
 
     fn arrive(&mut self, job: Job) {
-        let target = &mut self.targets[job.target];
-        if target.failing {
-            let failure = Outcome::ServerFailure { retry_after: None };
-            self.at(ms(0.1) + self.one_way(job.node, job.target), Happening::Ended(job, failure));
-        } else if target.hanging && target.is_faulty_for(&job) {
-            // The request is lost.
-        } else if target.busy < target.servers {
+        let (target, back) = (&self.targets[job.target], self.one_way(job.node, job.target));
+        if let Some(error) = target.quick_error(&job.request, &mut self.rng) {
+            return self.at(ms(0.1) + back, Happening::Ended(job, error));
+        }
+        if target.hanging && target.is_faulty_for(&job.request) {
+            return;
+        }
+        if target.busy < target.servers {
             self.serve(job);
         } else {
-            target.waiting.push_back(job);
+            self.waiting[job.target].push_back(job);
+        }
+        if self.traffic.streams {
+            self.at(back, Happening::Head(job));
         }
     }
 
     fn serve(&mut self, job: Job) {
-        let target = &mut self.targets[job.target];
-        target.busy += 1;
-        let is_slow = self.rng.random_bool(target.slow_share) && target.is_faulty_for(&job);
-        let slowness = if is_slow { target.slowness } else { 1.0 };
-        let took = job.request.service_ms * slowness + target.added_ms;
+        let took = self.targets[job.target].serve(&job.request, self.now, &mut self.rng);
         self.at(ms(took), Happening::Served(job));
     }
 
-    /// Ends an attempt, unless it has ended before.
-    fn end(&mut self, job: Job, outcome: Outcome) {
-        let Some(attempt) = self.attempts.remove(&job.id) else { return };
+    /// Ends an attempt, unless it has ended before. `outcome` is that for the client.
+    fn end(&mut self, job: Job, outcome: RequestOutcome) {
+        let Some(Running { mut attempt, cell, head }) = self.attempts.remove(&job.id) else {
+            return;
+        };
         let Job { node, target, request, sent, .. } = job;
         let unit = self.rng.random_range(0.0..1.0);
-        let Node { cells, selectors, ewma, idle, .. } = &mut self.nodes[node];
-        idle[target] +=
-            u32::from(matches!(outcome, Outcome::Success | Outcome::ServerFailure { .. }));
-        let (selector, outlier) = (&selectors[request.rule], &Outlier::default());
-        cells[target].finish(attempt, self.now, outcome, selector, outlier, unit);
+        let Node { selectors, ewma, idle, .. } = &mut self.nodes[node];
+        let is_answered = ![TIMED_OUT, RequestOutcome::Abandoned].contains(&outcome);
+        idle[target] += u32::from(is_answered);
+        if is_answered {
+            attempt.witnessed(Witness::new(job.id, 0));
+        }
+        if let Some(head) = head {
+            cell.body_done();
+            attempt.waited_for_body(self.now.since(head));
+            if !is_answered {
+                attempt.leave_body();
+            }
+        }
+        let for_target = if head.is_some() { RequestOutcome::Good } else { outcome };
+        cell.end(
+            attempt,
+            self.now,
+            for_target,
+            &selectors[request.rule],
+            &Outlier::default(),
+            unit,
+        );
         let (mean, outstanding) = &mut ewma[target];
         *outstanding -= 1;
-        if outcome == Outcome::TimedOut && self.traffic.retries {
+        if outcome == TIMED_OUT && self.traffic.retries {
             return self.send(node, request, sent, &[target]);
         }
         let took_ms = self.now.since(sent).as_secs_f64() * 1e3;
@@ -362,7 +416,7 @@ impl World {
             rule: request.rule,
             sent,
             took_ms,
-            failed: outcome != Outcome::Success,
+            failed: outcome != RequestOutcome::Good,
         });
     }
 
@@ -393,5 +447,6 @@ pub fn percentile(done: &[Done], percent: usize) -> f64 {
     times[times.len() * percent / 100]
 }
 
+const TIMED_OUT: RequestOutcome = RequestOutcome::Failed(Fault::TimedOut);
 /// Between two nodes in the same house.
 const NEXT_DOOR_MS: f64 = 0.5;

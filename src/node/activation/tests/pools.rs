@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use tradewind_model::limits::TARGETS_PER_RULE;
 use tradewind_model::lock::Locked;
-use tradewind_proxy::routes::active::{ActiveRoute, RouteTraffic};
+use tradewind_proxy::routes::active::{ActiveRoute, RouteTargets, RouteTraffic};
 use tradewind_proxy::routes::relay_routes::GRACE_PERIOD;
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_routing::matcher::MatchInput;
@@ -56,7 +56,7 @@ impl Node {
     fn targets(&self, name: &str) -> Vec<(u32, u32)> {
         let number = |host: &str| host.rsplit('.').next().unwrap().parse().unwrap();
         let route = self.route(name);
-        route.rule.targets().iter().map(|it| (number(&it.address.host), it.weight)).collect()
+        route.joined().targets().iter().map(|it| (number(&it.address.host), it.weight)).collect()
     }
 
     fn rule_for(&self, host: &str) -> String {
@@ -101,7 +101,7 @@ fn a_change_of_a_pool_compiles_only_the_rules_that_use_it_and_keeps_their_state(
     assert_eq!(before.version, after.version);
     assert!(Arc::ptr_eq(&before.stats, &after.stats) && Arc::ptr_eq(&before.policy, &after.policy));
     assert!(Arc::ptr_eq(&before.upstreams[1].known, &after.upstreams[0].known));
-    assert_eq!(shop.rule.place_of(1), node.route("shop").rule.place_of(0));
+    assert_eq!(shop.joined().place_of(1), node.route("shop").joined().place_of(0));
     assert_eq!(node.routes().len(), 3, "pools are no routes");
 
     node.write("shop", "respond: {}");
@@ -111,13 +111,42 @@ fn a_change_of_a_pool_compiles_only_the_rules_that_use_it_and_keeps_their_state(
 }
 
 #[test]
+fn rules_share_their_targets_if_they_use_their_pools_alike() {
+    let mut node = Node::new("fra");
+    node.write("fra", &pool("shop", &[1, 2]));
+    let check = "health: { active: { path: / } }";
+    let fixed_check = "health: { active: { path: /, host: shop.test } }";
+    for (one, other, is_shared) in [
+        ("", "timeouts: { request: 1s }", true),
+        ("", "balance: { policy: round_robin }", true),
+        (fixed_check, fixed_check, true),
+        (check, check, false),
+        ("", "balance: { sticky: { cookie: at } }", false),
+    ] {
+        for (name, more) in [("a", one), ("b", other)] {
+            node.write(
+                name,
+                &format!("match: {{ hosts: [{name}.test] }}, targets: [{{ pool: shop }}], {more}"),
+            );
+        }
+        for members in [[3, 4], [1, 2]] {
+            let [a, b] = ["a", "b"].map(|name| node.route(name).payload.upstreams.as_ptr());
+            assert_eq!(a == b, is_shared, "{one} and {other}");
+            node.write("fra", &pool("shop", &members));
+            assert_eq!(node.targets("b"), members.map(|number| (number, 1)));
+        }
+        assert_eq!(node.route("b").rule_with_targets().hosts[0].text(), "b.test");
+    }
+}
+
+#[test]
 fn targets_leave_a_pool_with_the_rule_that_added_them() {
     let mut node = Node::new("fra");
     node.write("iad", &pool("shop", &[2, 3]));
     node.write("shop", "targets: [{ pool: shop }]");
     node.write("fra", &pool("shop", &[1, 2]));
     assert_eq!(node.targets("shop"), [(1, 1), (2, 1), (3, 1)], "an address counts once");
-    assert_eq!(node.route("shop").rule.added_by(2).unwrap().1, id("iad"));
+    assert_eq!(node.route("shop").joined().added_by(2).unwrap().1, id("iad"));
     for replacement in ["", "respond: {}", &pool("other", &[1, 2])] {
         node.write("fra", replacement);
         assert_eq!(node.targets("shop"), [(2, 1), (3, 1)], "{replacement}");
@@ -136,8 +165,9 @@ fn the_figures_that_a_rollout_reads_keep_the_responses_of_departed_targets() {
     for number in 1..=3 {
         node.write("fra", &pool("shop", &[number, number + 1]));
         let route = node.route("shop");
-        for upstream in route.payload.upstreams.iter() {
-            let exchanges = route.payload.stats.counters.exchanges(&upstream.counted_at);
+        for index in 0..2 {
+            let exchanges =
+                route.payload.stats.counters.exchanges(route.payload.counted_at(index).unwrap());
             exchanges.responded(Duration::from_millis(5));
         }
     }
@@ -174,7 +204,7 @@ fn an_address_in_two_pools_belongs_to_the_one_that_gets_requests() {
     assert_eq!(node.targets("shop"), [(1, 0), (2, 1)]);
     node.write("shop", "targets: [{ pool: a, priority: 1 }, { pool: b }]");
     let route = node.route("shop");
-    assert_eq!(route.rule.targets().iter().map(|it| it.priority).collect::<Vec<_>>(), [1, 0]);
+    assert_eq!(route.joined().targets().iter().map(|it| it.priority).collect::<Vec<_>>(), [1, 0]);
 }
 
 #[test]
@@ -190,7 +220,7 @@ fn an_address_in_several_pools_has_its_part_of_each() {
 
     node.write("a", &pool("a", &[2, 4]));
     assert_eq!(node.targets("shop"), [(4, 1), (1, 89), (2, 90), (3, 20)]);
-    assert_eq!(node.route("shop").rule.added_by(2).unwrap().1, id("b"), "the larger share");
+    assert_eq!(node.route("shop").joined().added_by(2).unwrap().1, id("b"), "the larger share");
 
     node.write("shop", &format!("targets: [{entries}, {{ url: 'http://10.0.0.3', weight: 5 }}]"));
     assert_eq!(node.targets("shop"), [(4, 1), (1, 89), (2, 90), (3, 30)]);
@@ -209,7 +239,7 @@ fn of_an_address_that_several_regions_add_a_node_takes_its_own_copy() {
         node.write("iad", &pool_with("shop", &[1], "region: iad"));
         node.write("shop", "targets: [{ pool: shop }]");
         assert_eq!(node.targets("shop"), [(1, 1)]);
-        assert_eq!(node.route("shop").rule.targets()[0].region, expected);
+        assert_eq!(node.route("shop").joined().targets()[0].region, expected);
     }
 }
 
@@ -227,7 +257,7 @@ fn beyond_the_limit_a_node_keeps_the_targets_of_its_region_and_some_of_every_oth
     node.write("sin", &large("sin", 3, TARGETS_PER_RULE - 2_000));
     node.write("shop", "targets: [{ pool: shop }]");
     let counts = |node: &Node| {
-        let rule = node.route("shop").rule.clone();
+        let rule = node.route("shop").rule_with_targets();
         let count = |region| rule.targets().iter().filter(|it| it.region == region).count();
         (["fra", "iad", "sin"].map(count), rule.pools.as_ref().unwrap().omitted)
     };

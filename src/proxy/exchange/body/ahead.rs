@@ -11,7 +11,7 @@ use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use tokio::task::AbortHandle;
 
-use crate::exchange::body::response::OpenBody;
+use crate::exchange::body::open::OpenBody;
 use crate::transport::body::BodyTimeouts;
 use crate::transport::buffers::{Buffers, Held};
 use crate::transport::exchange_error::ExchangeError;
@@ -132,12 +132,17 @@ async fn receive(
     most: usize,
     buffers: Arc<Buffers>,
     timeouts: BodyTimeouts,
-    open: OpenBody,
+    mut open: OpenBody,
 ) {
     let mut is_short = false;
     loop {
         queue.has_room(most, is_short).await;
-        let frame = match poll_fn(|cx| lease.poll_frame(cx)).await {
+        let next = poll_fn(|cx| {
+            let polled = lease.poll_frame(cx);
+            open.watch(&polled);
+            polled
+        });
+        let frame = match next.await {
             Some(Ok(frame)) => frame,
             Some(Err(error)) => {
                 queue.put((Err(error), 0, None));
@@ -158,6 +163,7 @@ async fn receive(
             break;
         }
     }
+    open.complete();
     queue.end();
     if let Some(rest) = lease.give_back() {
         rest.finish_in_background(timeouts, open);

@@ -3,6 +3,7 @@
 mod ahead;
 pub(crate) mod compressed;
 pub(crate) mod encoder;
+pub(crate) mod open;
 pub(crate) mod response;
 mod spare_tables;
 pub(crate) mod tunnel;

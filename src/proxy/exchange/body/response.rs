@@ -13,9 +13,9 @@ use tradewind_platform::telemetry::request_record::Outcome;
 
 use crate::exchange::body::ahead::ResponseAhead;
 use crate::exchange::body::compressed::CompressedBody;
+use crate::exchange::body::open::OpenBody;
 use crate::exchange::body::tunnel::Tunnel;
 use crate::exchange::recorder::RequestRecorder;
-use crate::routes::active::TargetState;
 use crate::transport::body::{BodyError, BodyTimeouts, Progress, Watch, ends};
 use crate::transport::buffers::Buffers;
 use crate::transport::exchange_error::ExchangeError;
@@ -71,9 +71,6 @@ pub(crate) struct Ahead {
     pub(crate) bytes: u64,
     pub(crate) buffers: Arc<Buffers>,
 }
-
-/// Counts a body or a tunnel at its target until it is dropped.
-pub(crate) struct OpenBody(Arc<TargetState>);
 
 impl ProxyBody {
     /// No body.
@@ -178,6 +175,9 @@ impl ResponseBody {
         } else {
             self.source.poll_frame(cx)
         };
+        if let Some((Some(open), _)) = &mut self.counted {
+            open.watch(&polled);
+        }
         if polled.is_ready() && !self.progress.is_complete() {
             self.progress.answered.set(Instant::now());
         }
@@ -210,6 +210,9 @@ impl ResponseBody {
     /// The response is complete. The request runs on until the rest of its body is sent.
     fn ended(&mut self) {
         self.record(|recorder| recorder.ends(Outcome::Forwarded));
+        if let Some((Some(open), _)) = &mut self.counted {
+            open.complete();
+        }
         if let Source::Target(lease) = &mut self.source
             && let Some(rest) = lease.give_back()
         {
@@ -244,20 +247,6 @@ impl Source {
             Source::Ahead(ahead) => ahead.size_hint(),
             Source::Cache(source) => source.size_hint(),
         }
-    }
-}
-
-impl OpenBody {
-    /// One more body at this target.
-    pub(crate) fn begin(target: &Arc<TargetState>) -> OpenBody {
-        target.cell.body_begin();
-        OpenBody(target.clone())
-    }
-}
-
-impl Drop for OpenBody {
-    fn drop(&mut self) {
-        self.0.cell.body_done();
     }
 }
 

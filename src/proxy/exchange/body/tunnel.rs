@@ -15,7 +15,7 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 use tradewind_platform::telemetry::request_record::Outcome;
 
-use crate::exchange::body::response::OpenBody;
+use crate::exchange::body::open::OpenBody;
 use crate::exchange::recorder::RequestRecorder;
 use crate::transport::body::BodyTimeouts;
 use crate::transport::reused_timer::Timer;

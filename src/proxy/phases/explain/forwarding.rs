@@ -17,7 +17,7 @@ use super::targets::{self, ExplainedTarget};
 use crate::exchange::OutgoingUrl;
 use crate::phases::rewrite::{Rewriting, rewritten_within_protection};
 use crate::phases::{redirect, rewrite_protection};
-use crate::routes::active::RouteTraffic;
+use crate::routes::active::{RouteTargets, RouteTraffic};
 use crate::transport::failure::Failure;
 use crate::transport::headers;
 
@@ -134,7 +134,7 @@ pub(super) fn prepare_attempts(request: &Routed<'_>, trace: &mut Trace) -> Flow 
 /// The verdict for a request that has passed all phases. Only a node has `known` targets.
 pub(super) fn choose_target(request: &Routed<'_>, known: &[ExplainedTarget]) -> Box<Verdict> {
     let step = |text: String| Step::new(TARGETS, Some(request.route), text);
-    let rule = &request.route.rule;
+    let rule = request.route.rule_with_targets();
     if rule.targets().is_empty() {
         let pools: Vec<&str> = rule.pool_names().map(PoolName::as_str).collect();
         let pools = pools.join(" or ");

@@ -14,7 +14,7 @@ use tradewind_routing::levels::{LeftOut, Level};
 use tradewind_routing::pick::{Candidate, Criteria};
 use tradewind_routing::sets::SetName;
 
-use crate::routes::active::{ActiveRoute, Upstream};
+use crate::routes::active::{ActiveRoute, RouteTargets, Upstream};
 
 /// One target in an explanation.
 pub struct ExplainedTarget {
@@ -43,8 +43,9 @@ pub struct ExplainedTarget {
 /// The targets of a rule, in the rule's order.
 pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> {
     let running = &route.payload;
+    let cells = running.cells();
     let candidates: Vec<Candidate<'_>> =
-        running.upstreams.iter().map(Upstream::candidate).collect();
+        running.upstreams.iter().map(|upstream| upstream.candidate(&cells)).collect();
     let policy = &running.policy;
     let how = Criteria { balance: &policy.balance, outlier: &policy.outlier, key: None };
     let steering =
@@ -67,7 +68,7 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
     running
         .upstreams
         .iter()
-        .zip(route.rule.targets())
+        .zip(route.joined().targets())
         .zip(explained.into_iter().zip(handicaps))
         .enumerate()
         .map(|(index, ((upstream, target), (explained, handicap)))| ExplainedTarget {
@@ -75,7 +76,7 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
             weight: upstream.weight,
             set: has_sets(upstream).then(|| SetName::of(target).to_string()),
             region: target.region.clone(),
-            added_by: route.rule.added_by(index).cloned(),
+            added_by: route.joined().added_by(index).cloned(),
             level: level(index),
             now: explained,
             handicap,

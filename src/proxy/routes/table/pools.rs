@@ -1,33 +1,45 @@
 //! Keeps the routes of rules that use pools up to date with those pools.
 //!
 //! Pool rules are not in the routing table. When a pool changes, only the routes that use it get new
-//! targets. They keep their version, compiled expressions, filters and counters, and the state of each
-//! target stays with its address.
+//! targets, which they share. They keep their version, compiled expressions, filters and counters, and
+//! the state of each target stays with its address.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, Weak};
 
+use tradewind_model::balance::BalanceOptions;
 use tradewind_model::ids::{RuleId, Version};
-use tradewind_model::pool::Pool;
-use tradewind_model::rule::{Action, Rule};
-use tradewind_model::traffic::Figures;
+use tradewind_model::pool::{Pool, PoolEntry, PoolName};
+use tradewind_model::rule::{Action, ActiveHealth, Rule, Target};
 use tradewind_routing::distance_hints::expect_distances;
 use tradewind_routing::pools::{PoolUsers, Pools};
 
 use super::{RouteChange, RoutesState};
-use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic};
+use crate::routes::active::{ActiveRule, RouteTraffic, TargetList, Upstreams};
+use crate::routes::checks;
 
-/// The pools of a node, and the rules that use them as they were written.
+/// The pools of a node, and the rules that use them.
 #[derive(Default)]
 pub(super) struct PoolState {
     pools: Pools,
-    active: PoolUsers<Arc<Rule>>,
+    active: PoolUsers<()>,
+    /// The latest target lists, by the first pool of their rules.
+    lists: BTreeMap<PoolName, VecDeque<(ListKey, Weak<TargetList>)>>,
     /// The versions that a relay serves only to other nodes.
     relayed: PoolUsers<(Option<Version>, Vec<Rule>)>,
     /// The rules of `active` whose pools have changed since they were joined.
     outdated_active: BTreeSet<RuleId>,
     /// The same for `relayed`.
     outdated_relayed: BTreeSet<RuleId>,
+}
+
+/// The settings of a rule that its target list depends on.
+#[derive(PartialEq)]
+struct ListKey {
+    own: Vec<Target>,
+    entries: Vec<PoolEntry>,
+    balance: Option<Box<BalanceOptions>>,
+    checks: [Option<ActiveHealth>; 2],
 }
 
 impl PoolState {
@@ -45,25 +57,10 @@ impl PoolState {
         }
     }
 
-    /// The rule as a node in `region` uses it: with the targets of its pools, and knowing whether it
-    /// is at home.
-    pub(super) fn localized(&self, written: &Arc<Rule>, region: &str) -> Arc<Rule> {
-        let mut rule = match self.pools.join(written, region) {
-            Some(joined) => joined,
-            None if written.home.is_some() => Rule::clone(written),
-            None => return written.clone(),
-        };
-        rule.locate_home(region);
-        if let Action::Forward(targets) = &mut rule.action {
-            expect_distances(targets, region);
-        }
-        Arc::new(rule)
-    }
-
     /// Records that a rule has become active.
-    pub(super) fn set_active(&mut self, id: &RuleId, written: Arc<Rule>) {
+    pub(super) fn set_active(&mut self, id: &RuleId, rule: &Rule) {
         self.outdated_active.remove(id);
-        self.active.set(id, written.pool_names().cloned().collect(), || written);
+        self.active.set(id, rule.pool_names().cloned().collect(), || ());
         // An earlier version may have been a pool.
         self.set_pool(id, None);
     }
@@ -91,6 +88,11 @@ impl PoolState {
 
     fn set_pool(&mut self, id: &RuleId, pool: Option<&Pool>) {
         for name in self.pools.set(id, pool) {
+            let uses_it = |key: &ListKey| key.entries.iter().any(|entry| entry.name == name);
+            self.lists.retain(|_, lists| {
+                lists.retain(|(key, list)| !uses_it(key) && list.strong_count() > 0);
+                !lists.is_empty()
+            });
             self.outdated_active.extend(self.active.of(&name).cloned());
             self.outdated_relayed.extend(self.relayed.of(&name).cloned());
         }
@@ -103,21 +105,47 @@ impl RoutesState {
         !self.pools.active.is_empty() || !self.pools.relayed.is_empty()
     }
 
+    /// The targets of a rule with those of its pools. Rules that use pools alike get the same list.
+    pub(super) fn target_list(&mut self, id: &RuleId, rule: &Rule) -> Arc<TargetList> {
+        let Some(used) = &rule.pools else { return Arc::new(self.compile_targets(id, rule)) };
+        let (name, key) = (&used.entries[0].name, ListKey::of(rule, &used.entries));
+        let mut known = self.pools.lists.get(name).into_iter().flatten();
+        if let Some(list) = known.find(|(of, _)| *of == key).and_then(|(_, list)| list.upgrade()) {
+            return list;
+        }
+        let mut joined = self.pools.pools.join(rule, &self.region).unwrap_or_else(|| rule.clone());
+        if let Action::Forward(targets) = &mut joined.action {
+            expect_distances(targets, &self.region);
+        }
+        let list = self.compile_targets(id, &joined);
+        let list = Arc::new(TargetList { joined: Some(Box::new(joined)), ..list });
+        let known = self.pools.lists.entry(name.clone()).or_default();
+        known.truncate(SHARED_LISTS - 1);
+        known.push_front((key, Arc::downgrade(&list)));
+        list
+    }
+
     /// Gives the rules whose pools have changed their new targets.
     pub(super) fn join_changed_pools(&mut self) {
         for id in std::mem::take(&mut self.pools.outdated_active) {
-            let written = self.pools.active.source(&id);
-            let (Some(written), Some(held)) = (written, self.table.route(&id).cloned()) else {
+            let Some(held) = self.table.route(&id).filter(|it| it.rule.pools.is_some()).cloned()
+            else {
                 continue;
             };
-            let mut rule = self.pools.localized(written, &self.region);
-            let departed = departed_figures(&held, &rule);
-            if let Some(pools) = &mut Arc::make_mut(&mut rule).pools {
-                pools.departed = (departed != Figures::default()).then(|| Box::new(departed));
+            let list = self.target_list(&id, &held.rule);
+            let (mut rule, mut departed) = (held.rule.clone(), held.departed_figures());
+            held.payload
+                .stats
+                .counters
+                .add_figures(&mut departed, |address| !list.includes(address));
+            if departed != held.departed_figures()
+                && let Some(pools) = &mut Arc::make_mut(&mut rule).pools
+            {
+                pools.departed = Some(Box::new(departed));
             }
             let ActiveRule { stats, policy, version, .. } = &held.payload;
             let payload = ActiveRule {
-                upstreams: self.upstreams(&id, &rule, stats),
+                upstreams: Upstreams::new(list, stats),
                 stats: stats.clone(),
                 policy: policy.clone(),
                 version: *version,
@@ -134,8 +162,30 @@ impl RoutesState {
     }
 }
 
-/// The figures of the targets that a route has had, and that `next` no longer has.
-fn departed_figures(route: &ActiveRoute, next: &Rule) -> Figures {
-    let staying: BTreeSet<_> = next.targets().iter().map(|target| &target.address).collect();
-    route.figures_of_targets(|upstream| !staying.contains(&*upstream.known.endpoint.address))
+/// The rule as a node in `region` uses it, knowing whether it is at home.
+pub(super) fn localized(written: &Arc<Rule>, region: &str) -> Arc<Rule> {
+    if written.home.is_none() {
+        return written.clone();
+    }
+    let mut rule = Rule::clone(written);
+    rule.locate_home(region);
+    if let Action::Forward(targets) = &mut rule.action {
+        expect_distances(targets, region);
+    }
+    Arc::new(rule)
 }
+
+impl ListKey {
+    fn of(rule: &Rule, entries: &[PoolEntry]) -> ListKey {
+        ListKey {
+            own: rule.targets().to_vec(),
+            entries: entries.to_vec(),
+            balance: rule.balance_options.clone(),
+            // The Host of a probe may depend on the rule's hosts, and on the target's server name.
+            checks: [None, Some("")].map(|server_name| checks::settings(rule, server_name)),
+        }
+    }
+}
+
+/// The lists of one pool that further rules can share. Rules of one operator follow few patterns.
+const SHARED_LISTS: usize = 32;

@@ -1,0 +1,36 @@
+//! How an attempt at a target has ended. A request ends as its last attempt does.
+
+use std::time::Duration;
+
+/// The outcome of an attempt, which is known once its response has ended or has shown an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestOutcome {
+    /// The response had no error, as far as the client has read it.
+    Good,
+    /// A status 4xx, or a gRPC status that the caller may have caused.
+    Refused,
+    /// The target has failed.
+    Failed(Fault),
+    /// The client left before the response head, or the attempt ended for a reason of this node.
+    Abandoned,
+}
+
+/// How a target has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// There was no connection. This is the only fault that concerns all rules of the target.
+    Unreachable,
+    /// The connection ended without a valid response head.
+    NoResponse,
+    /// There was no response head in the time that the rule allows.
+    TimedOut,
+    /// There was no response head in the shorter time that the client or the request had left.
+    CutShort,
+    /// A status 502, 503 or 504, or gRPC's UNAVAILABLE.
+    Unavailable {
+        /// The pause that the target has asked for.
+        retry_after: Option<Duration>,
+    },
+    /// Any other server error, or a body that broke off. Only this one page may be broken.
+    Application,
+}

@@ -1,0 +1,104 @@
+//! A response body or a tunnel that is open at its target. It counts as load, and the end of a body
+//! decides the outcome of its attempt.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+
+use bytes::Bytes;
+use http_body::Frame;
+use tradewind_model::moment::Moment;
+use tradewind_model::outcome::RequestOutcome;
+
+use crate::exchange::observation::Observation;
+use crate::exchange::outcome;
+use crate::exchange::worker::Worker;
+use crate::routes::active::ActiveRoute;
+use crate::transport::body::Progress;
+use crate::transport::exchange_error::ExchangeError;
+
+/// Counts at its target until it is dropped.
+pub(crate) struct OpenBody {
+    route: Arc<ActiveRoute>,
+    index: usize,
+    /// None once the outcome is known.
+    undecided: Option<Box<Undecided>>,
+}
+
+/// An attempt that has had a good response head.
+pub(crate) struct Undecided {
+    pub(crate) observation: Observation,
+    pub(crate) worker: Rc<Worker>,
+    pub(crate) upload: Rc<Progress>,
+    /// Since when the next part of the body is waited for. Only that time is the target's: a slow
+    /// client must not make it look slow.
+    pub(crate) waiting_since: Option<Moment>,
+}
+
+impl OpenBody {
+    /// One more body at the target with this index.
+    pub(crate) fn begin(
+        route: Arc<ActiveRoute>,
+        index: usize,
+        undecided: Option<Box<Undecided>>,
+    ) -> OpenBody {
+        route.payload.upstreams[index].known.cell.body_begin();
+        OpenBody { route, index, undecided }
+    }
+
+    /// Looks at the result of polling the target's body.
+    #[inline]
+    pub(crate) fn watch(&mut self, polled: &Poll<Option<Result<Frame<Bytes>, ExchangeError>>>) {
+        let Some(undecided) = &mut self.undecided else { return };
+        if undecided.observation.attempt.times_body() {
+            undecided.time(polled.is_pending());
+        }
+        match polled {
+            Poll::Ready(Some(Err(error))) => {
+                undecided.observation.attempt.leave_body();
+                let has_upload_failed = undecided.upload.failure().is_some();
+                self.decide(outcome::of_broken_body(error, has_upload_failed));
+            }
+            Poll::Ready(Some(Ok(frame))) => {
+                if let Some(trailers) = frame.trailers_ref() {
+                    self.decide(outcome::of_grpc_status(trailers));
+                }
+            }
+            Poll::Ready(None) | Poll::Pending => {}
+        }
+    }
+
+    /// The body has been received to its end.
+    pub(crate) fn complete(&mut self) {
+        self.decide(RequestOutcome::Good);
+    }
+
+    fn decide(&mut self, outcome: RequestOutcome) {
+        if let Some(mut undecided) = self.undecided.take() {
+            let Undecided { observation, worker, .. } = &mut *undecided;
+            observation.end(&self.route.payload, worker, outcome, worker.clock.now());
+        }
+    }
+}
+
+impl Undecided {
+    fn time(&mut self, is_waiting: bool) {
+        let clock = self.worker.clock;
+        if is_waiting {
+            self.waiting_since.get_or_insert_with(|| clock.now());
+        } else if let Some(since) = self.waiting_since.take() {
+            self.observation.attempt.waited_for_body(clock.now().since(since));
+        }
+    }
+}
+
+impl Drop for OpenBody {
+    fn drop(&mut self) {
+        if let Some(undecided) = &mut self.undecided {
+            // Clients and timeouts end event streams and downloads as a matter of course.
+            undecided.observation.attempt.leave_body();
+            self.decide(RequestOutcome::Good);
+        }
+        self.route.payload.upstreams[self.index].known.cell.body_done();
+    }
+}

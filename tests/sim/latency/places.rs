@@ -1,0 +1,181 @@
+//! When traffic leaves a region of several pods, and when it stays. Region 0 is that of the node.
+
+use std::time::Duration;
+
+use tradewind_model::outcome::RequestOutcome;
+
+use super::findings::{Findings, SEEDS};
+use super::node::Policy;
+use super::target::{SERVER_ERROR, Target};
+use super::traffic::{Service, Traffic};
+use super::world::{World, percentile};
+
+const PAGES: Service = Service::LogNormal { mean: 150.0, sigma: 0.3 };
+const DISTANCES: [f64; 3] = [0.5, 25.0, 90.0];
+
+fn world(pods: usize, traffic: Traffic, per_second: f64, seed: u64) -> World {
+    World::regions(Policy::Latency, &DISTANCES, pods, traffic, per_second, seed)
+}
+
+/// Four pods in each region, after a minute with 20 pages a second.
+fn settled(seed: u64) -> World {
+    let mut world = world(4, Traffic::of(PAGES), 20.0, seed);
+    world.run(60.0);
+    world
+}
+
+type Change = fn(&mut Target);
+
+#[test]
+fn a_rolling_deployment_stays_in_the_region_and_warms_up_its_pods() {
+    let mut findings = Findings::default();
+    for (per_second, workers, step) in [(10.0, 200, 10.0), (35.0, 200, 2.0), (80.0, 16, 10.0)] {
+        let run = |seed| {
+            let mut world = world(8, Traffic::of(PAGES), per_second, seed);
+            world.targets.iter_mut().for_each(|pod| pod.servers = workers);
+            world.targets[4..8].iter_mut().for_each(|pod| (pod.absent, pod.warm_up) = (true, 60));
+            world.run(60.0);
+            world.chosen.clear();
+            for old in 0..4 {
+                (world.targets[old].absent, world.targets[old + 4].absent) = (true, false);
+                world.run(step);
+            }
+            world.run(15.0);
+            let near = world.chosen.iter().filter(|pod| **pod < 8).count();
+            let near = near as f64 / world.chosen.len() as f64;
+            let later = world.region_share(0, 45.0);
+            (near.min(later), (4..8).map(|pod| world.share(pod, 10.0)).fold(1.0, f64::min))
+        };
+        let all: Vec<_> = SEEDS.map(run).collect();
+        findings.require(&format!("{per_second}/s, region"), all.iter().map(|it| it.0), 0.9..1.01);
+        findings.require(&format!("{per_second}/s, pod"), all.iter().map(|it| it.1), 0.125..0.3);
+    }
+    findings.assert_none();
+}
+
+#[test]
+fn traffic_stays_if_other_regions_are_no_better() {
+    let mut findings = Findings::default();
+    let cases: [(&str, _, Change); 10] = [
+        ("all twice as slow", 0..12, |pod| pod.slowness = 2.0),
+        ("all five times as slow", 0..12, |pod| pod.slowness = 5.0),
+        ("5 % fail everywhere", 0..12, |pod| pod.quick_errors = Some((0.05, SERVER_ERROR))),
+        ("25 % fail everywhere", 0..12, |pod| pod.quick_errors = Some((0.25, SERVER_ERROR))),
+        ("a scanner", 0..12, |pod| pod.quick_errors = Some((0.7, RequestOutcome::Refused))),
+        ("others refuse", 4..12, |pod| pod.quick_errors = Some((1.0, RequestOutcome::Refused))),
+        ("one pod is slow", 0..1, |pod| pod.slowness = 10.0),
+        ("one pod hangs", 0..1, |pod| pod.hanging = true),
+        ("one pod fails", 0..1, |pod| pod.failing = true),
+        ("one pod fails often", 0..1, |pod| pod.quick_errors = Some((0.4, SERVER_ERROR))),
+    ];
+    for (name, pods, change) in cases {
+        let run = |seed| {
+            let mut world = settled(seed);
+            world.targets[pods.clone()].iter_mut().for_each(change);
+            world.region_share(0, 90.0)
+        };
+        findings.require(name, SEEDS.map(run), 0.9..1.01);
+    }
+    findings.assert_none();
+}
+
+#[test]
+fn traffic_leaves_faulty_regions_and_returns_to_all_pods() {
+    let mut findings = Findings::default();
+    let cases: [(&str, Change); 4] = [
+        ("slow", |pod| pod.slowness = 5.0),
+        ("hanging", |pod| pod.hanging = true),
+        ("failing", |pod| pod.failing = true),
+        ("failing often", |pod| pod.quick_errors = Some((0.4, SERVER_ERROR))),
+    ];
+    for ((name, change), regions) in cases.iter().flat_map(|case| [(case, 1), (case, 2)]) {
+        let run = |seed| {
+            let mut world = settled(seed);
+            world.targets[..4 * regions].iter_mut().for_each(change);
+            world.run(10.0);
+            let healthy = world.region_share(regions, 30.0);
+            for pod in &mut world.targets {
+                (pod.slowness, pod.hanging, pod.failing, pod.quick_errors) =
+                    (1.0, false, false, None);
+            }
+            world.run(20.0);
+            (healthy, (0..4).map(|pod| world.share(pod, 5.0)).fold(1.0, f64::min))
+        };
+        let (all, what): (Vec<_>, _) = (SEEDS.map(run).collect(), format!("{regions} {name}"));
+        findings.require(&format!("{what}, next region"), all.iter().map(|it| it.0), 0.75..1.01);
+        findings.require(&format!("{what}, pod afterwards"), all.iter().map(|it| it.1), 0.1..0.3);
+    }
+    findings.assert_none();
+}
+
+#[test]
+fn an_overloaded_region_spills_over_but_not_into_one_that_refuses() {
+    let mut findings = Findings::default();
+    for streams in [false, true] {
+        let run = |seed| {
+            let calls = Service::LogNormal { mean: 500.0, sigma: 0.3 };
+            let client_timeout = Some(Duration::from_secs(8));
+            let mut world =
+                world(4, Traffic { streams, client_timeout, ..Traffic::of(calls) }, 10.0, seed);
+            world.targets[..4].iter_mut().for_each(|pod| pod.servers = 4);
+            let refusals = Some((1.0, RequestOutcome::Refused));
+            world.targets[4..8].iter_mut().for_each(|pod| pod.quick_errors = refusals);
+            let before = world.region_share(0, 60.0);
+            // One and a half times the capacity of the region.
+            world.per_second = 48.0;
+            world.run(15.0);
+            world.done.clear();
+            let during = world.region_share(0, 60.0);
+            let failed = world.done.iter().filter(|one| one.failed).count();
+            let failed = failed as f64 / world.done.len() as f64;
+            let p99 = percentile(&world.done, 99);
+            world.per_second = 10.0;
+            world.run(30.0);
+            [before, during, failed, p99, world.region_share(0, 60.0)]
+        };
+        let all: Vec<_> = SEEDS.map(run).collect();
+        let ranges = [0.95..1.01, 0.2..0.7, 0.0..0.02, 0.0..2_000.0, 0.9..1.01];
+        let figures = ["before", "during", "failed", "p99", "after"].iter().zip(ranges);
+        for (at, (figure, range)) in figures.enumerate() {
+            findings.require(
+                &format!("streams {streams}, {figure}"),
+                all.iter().map(|it| it[at]),
+                range,
+            );
+        }
+    }
+    findings.assert_none();
+}
+
+#[test]
+fn exploration_backs_off_and_still_finds_a_region_that_has_become_the_fastest() {
+    let mut findings = Findings::default();
+    let run = |seed| {
+        let traffic = Traffic::of(Service::LogNormal { mean: 400.0, sigma: 0.3 });
+        let mut world = World::regions(Policy::Latency, &[0.5, 90.0], 2, traffic, 4.0, seed);
+        world.targets[2..].iter_mut().for_each(|pod| pod.added_ms = 2_000.0);
+        world.run(600.0);
+        let requests = world.region_share(1, 1_800.0) * world.chosen.len() as f64;
+        world.targets[2..].iter_mut().for_each(|pod| (pod.added_ms, pod.slowness) = (0.0, 0.2));
+        world.run(720.0);
+        (requests, world.region_share(1, 120.0))
+    };
+    let all: Vec<_> = SEEDS.map(run).collect();
+    findings.require("requests in half an hour", all.iter().map(|it| it.0), 1.5..5.5);
+    findings.require("share as the fastest", all.iter().map(|it| it.1), 0.8..1.01);
+    findings.assert_none();
+}
+
+#[test]
+fn named_regions_differ_by_their_responses_where_connections_show_no_distance() {
+    let mut findings = Findings::default();
+    let run = |seed| {
+        let traffic = Traffic::of(Service::LogNormal { mean: 20.0, sigma: 0.3 });
+        let mut world = World::regions(Policy::Latency, &[0.5, 90.0], 2, traffic, 50.0, seed);
+        world.hides_distance = true;
+        world.run(20.0);
+        world.region_share(0, 60.0)
+    };
+    findings.require("share", SEEDS.map(run), 0.95..1.01);
+    findings.assert_none();
+}

@@ -1,0 +1,236 @@
+//! The default policy among the pods of one region, compared with `least_requests`.
+
+use std::time::Duration;
+
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use tradewind_model::outcome::RequestOutcome;
+use tradewind_test_support::seeds;
+
+use super::findings::{Findings, SEEDS};
+use super::node::Policy;
+use super::target::{Pauses, SERVER_ERROR, Target};
+use super::traffic::{Service, Traffic};
+use super::world::{World, percentile};
+
+/// A random service in one region.
+#[derive(Debug)]
+struct Workload {
+    pods: usize,
+    workers: usize,
+    nodes: usize,
+    /// The part of the capacity of the pods that work at their usual speed.
+    load: f64,
+    mean_ms: f64,
+    sigma: f64,
+    streams: bool,
+    /// Whether 3 % of the requests take twenty times as long.
+    reports: bool,
+    trouble: Trouble,
+}
+
+/// What happens when the measurement begins.
+#[derive(Clone, Copy, Debug)]
+enum Trouble {
+    None,
+    SlowPod,
+    HangingPod,
+    /// Half of the pods start cold.
+    WarmUp,
+    Pauses,
+    /// All pods become four times as slow, which brings the load to its value.
+    SlowDatabase,
+    /// One pod ends this share of its requests at once.
+    QuickErrors(f64, RequestOutcome),
+    /// All pods do so with a tenth.
+    BrokenPage(RequestOutcome),
+}
+
+impl Workload {
+    fn draw(seed: u64) -> Workload {
+        let rng = &mut ChaCha8Rng::seed_from_u64(seed);
+        let mut spread = |least: f64, most: f64| rng.random_range(least.ln()..most.ln()).exp();
+        let (pods, workers, mean_ms) = (spread(2.0, 61.0), spread(1.0, 201.0), spread(20.0, 1e3));
+        let error = *[RequestOutcome::Refused, SERVER_ERROR].choose(rng).unwrap();
+        let troubles = [
+            Trouble::None,
+            Trouble::SlowPod,
+            Trouble::HangingPod,
+            Trouble::WarmUp,
+            Trouble::Pauses,
+            Trouble::SlowDatabase,
+            Trouble::QuickErrors(1.0, error),
+            Trouble::QuickErrors(rng.random_range(0.1..0.9), error),
+            Trouble::BrokenPage(error),
+        ];
+        Workload {
+            pods: pods as usize,
+            workers: workers as usize,
+            nodes: rng.random_range(1..=4),
+            load: rng.random_range(0.2..0.95),
+            mean_ms,
+            sigma: rng.random_range(0.1..1.0),
+            streams: rng.random_bool(0.3),
+            reports: rng.random_bool(0.25),
+            trouble: *troubles.choose(rng).unwrap(),
+        }
+    }
+
+    fn per_second(&self) -> f64 {
+        let lost = matches!(
+            self.trouble,
+            Trouble::SlowPod | Trouble::HangingPod | Trouble::QuickErrors(..)
+        );
+        let workers = (self.pods - usize::from(lost)) * self.workers;
+        let mean_ms = self.mean_ms * if self.reports { 0.97 + 0.03 * 20.0 } else { 1.0 };
+        self.load * workers as f64 / mean_ms * 1e3
+    }
+
+    fn traffic(&self) -> Traffic {
+        let about = |mean| Service::LogNormal { mean, sigma: self.sigma };
+        Traffic {
+            others: self.reports.then(|| (0.03, about(20.0 * self.mean_ms))),
+            streams: self.streams,
+            client_timeout: Some(Duration::from_secs_f64(self.mean_ms * 100.0 / 1e3)),
+            ..Traffic::of(about(self.mean_ms))
+        }
+    }
+
+    fn begin_trouble(&self, at: usize, pod: &mut Target) {
+        match self.trouble {
+            Trouble::SlowPod if at == 0 => pod.slowness = 5.0,
+            Trouble::HangingPod if at == 0 => pod.hanging = true,
+            Trouble::WarmUp if at % 2 == 1 => (pod.served, pod.warm_up) = (0, 60),
+            Trouble::Pauses => {
+                let (every_ms, lasting_ms) = (200.0 * self.mean_ms, 8.0 * self.mean_ms);
+                let offset_ms = every_ms * at as f64 / self.pods as f64;
+                pod.pauses = Some(Pauses { every_ms, lasting_ms, offset_ms });
+            }
+            Trouble::SlowDatabase => pod.slowness = 1.0,
+            Trouble::QuickErrors(share, error) if at == 0 => {
+                pod.quick_errors = Some((share, error))
+            }
+            Trouble::BrokenPage(error) => pod.quick_errors = Some((0.1, error)),
+            _ => {}
+        }
+    }
+
+    /// The share of the requests that fail, and p99 of the others.
+    fn run(&self, policy: Policy, seed: u64) -> (f64, f64) {
+        let (per_node, sizes) = (self.per_second() / self.nodes as f64, (self.nodes, self.pods));
+        let mut world =
+            World::new(policy, vec![vec![0.5]], sizes, per_node, (0.0, self.workers), seed);
+        world.traffic = self.traffic();
+        if matches!(self.trouble, Trouble::SlowDatabase) {
+            world.targets.iter_mut().for_each(|pod| pod.slowness = 0.25);
+        }
+        let seconds = (2_000.0 / self.per_second()).max(6.0 * self.mean_ms / 1e3);
+        world.run(seconds / 3.0);
+        let begun = world.now;
+        world.targets.iter_mut().enumerate().for_each(|(at, pod)| self.begin_trouble(at, pod));
+        world.run(seconds);
+        // The requests in progress count too.
+        world.per_second = 1e-6;
+        world.run(200.0);
+        world.done.retain(|one| one.sent >= begun);
+        let all = world.done.len() as f64;
+        world.done.retain(|one| !one.failed);
+        (1.0 - world.done.len() as f64 / all, percentile(&world.done, 99))
+    }
+}
+
+#[test]
+fn in_95_percent_of_random_workloads_the_default_is_as_good_as_least_requests() {
+    let (mut worse, mut ratios) = (Vec::new(), Vec::new());
+    for seed in seeds(200, 2_000) {
+        let workload = Workload::draw(seed);
+        let [ours, least] =
+            [Policy::Latency, Policy::LeastRequests].map(|it| workload.run(it, seed));
+        ratios.push(ours.1 / least.1);
+        if ours.0 > least.0 + 0.01 || ours.1 > 1.3 * least.1 {
+            worse.push(format!("seed {seed}: {ours:.3?} beside {least:.3?}, {workload:.2?}"));
+        }
+    }
+    ratios.sort_by(f64::total_cmp);
+    let quantiles = [5, 50, 95].map(|percent| ratios[ratios.len() * percent / 100]);
+    println!("{}\nratios of p99 at 5, 50 and 95 %: {quantiles:.2?}", worse.join("\n"));
+    assert!(worse.len() * 20 <= ratios.len(), "worse in {} of {}", worse.len(), ratios.len());
+}
+
+const PAGES: Service = Service::LogNormal { mean: 100.0, sigma: 0.3 };
+
+/// Eight pods that have had requests for a minute.
+fn eight(traffic: &Traffic, per_second: f64, seed: u64) -> World {
+    let mut world = World::regions(Policy::Latency, &[0.5], 8, traffic.clone(), per_second, seed);
+    world.run(60.0);
+    world
+}
+
+#[test]
+fn a_pod_that_refuses_at_once_gets_less_than_half_of_its_share_until_it_has_recovered() {
+    let mut findings = Findings::default();
+    let reports = Some((0.1, Service::Uniform(2_000.0, 6_000.0)));
+    for (name, traffic, tunnels) in [
+        ("pages", Traffic::of(PAGES), 0),
+        ("reports", Traffic { others: reports, ..Traffic::of(PAGES) }, 0),
+        ("streams", Traffic { streams: true, ..Traffic::of(PAGES) }, 0),
+        ("tunnels at the others", Traffic::of(PAGES), 500),
+    ] {
+        let run = |seed| {
+            let mut world = eight(&traffic, 40.0, seed);
+            (1..8).for_each(|pod| world.open_tunnels(pod, tunnels));
+            world.targets[0].quick_errors = Some((1.0, RequestOutcome::Refused));
+            let during = world.share(0, 60.0);
+            world.targets[0].quick_errors = None;
+            world.run(40.0);
+            (during, world.share(0, 30.0))
+        };
+        let all: Vec<_> = SEEDS.map(run).collect();
+        findings.require(&format!("{name}, during"), all.iter().map(|it| it.0), 0.005..0.0625);
+        findings.require(&format!("{name}, after"), all.iter().map(|it| it.1), 0.0625..0.4);
+    }
+    findings.assert_none();
+}
+
+#[test]
+fn a_pod_that_hangs_is_left_even_if_its_clients_give_up_or_it_serves_another_rule() {
+    let mut findings = Findings::default();
+    let impatient = Traffic { client_timeout: Some(Duration::from_secs(1)), ..Traffic::of(PAGES) };
+    let two_rules = Traffic { others: Some((0.5, PAGES)), own_rule: true, ..impatient.clone() };
+    for (traffic, faulty_rule) in [(impatient, None), (two_rules, Some(1))] {
+        let run = |seed| {
+            let mut world = eight(&traffic, 4.0, seed);
+            (world.targets[0].hanging, world.targets[0].faulty_rule) = (true, faulty_rule);
+            world.done.clear();
+            world.run(600.0);
+            world.done.retain(|one| one.rule == faulty_rule.unwrap_or(0));
+            let failed = world.done.iter().filter(|one| one.failed).count();
+            let failed = failed as f64 / world.done.len() as f64;
+            world.targets[0].hanging = false;
+            world.run(30.0);
+            (failed, world.share(0, 200.0))
+        };
+        let all: Vec<_> = SEEDS.map(run).collect();
+        findings.require(
+            &format!("{faulty_rule:?}, failed"),
+            all.iter().map(|it| it.0),
+            0.0..0.045,
+        );
+        findings.require(&format!("{faulty_rule:?}, after"), all.iter().map(|it| it.1), 0.08..0.2);
+    }
+    findings.assert_none();
+}
+
+#[test]
+fn a_slow_pod_keeps_a_fifth_of_its_chance() {
+    let mut findings = Findings::default();
+    let run = |seed| {
+        let mut world = eight(&Traffic::of(PAGES), 2.0, seed);
+        world.targets[0].slowness = 5.0;
+        world.run(100.0);
+        world.share(0, 1_500.0)
+    };
+    findings.require("share", SEEDS.map(run), 0.018..0.04);
+    findings.assert_none();
+}
