@@ -18,7 +18,7 @@ pub enum RequestOutcome {
 /// How a target has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// There was no connection. This is the only fault that concerns all rules of the target.
+    /// There was no connection. This concerns all rules of the target at once.
     Unreachable,
     /// The connection ended without a valid response head.
     NoResponse,

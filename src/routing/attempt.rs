@@ -329,6 +329,9 @@ impl TargetCell {
             {
                 RequestOutcome::Abandoned
             }
+            RequestOutcome::Abandoned if self.confirms_hang(&attempt, selector, now) => {
+                RequestOutcome::Failed(Fault::CutShort)
+            }
             outcome => outcome,
         };
         match (attempt.stage, outcome) {
@@ -343,6 +346,18 @@ impl TargetCell {
             }
         }
         self.judge(&attempt, outcome, &ending);
+    }
+
+    /// Whether a client has given up on a target that was already known to hang. Sticky visitors would
+    /// otherwise stay there for as long as they are less patient than the rule.
+    fn confirms_hang(&self, attempt: &Attempt, selector: &Selector, now: Moment) -> bool {
+        let is_late = |late: f64| (late..LONG_POLL_MS).contains(&attempt.took_ms(now));
+        attempt.is_due()
+            && self
+                .hangs_since(now)
+                .is_some_and(|since| since < attempt.begun && now.since(since) >= LASTING_HANG)
+            && !self.address.is_exploration(attempt.begun)
+            && self.late_ms(selector).is_some_and(is_late)
     }
 
     fn end_without_good_head(&self, attempt: &Attempt, outcome: RequestOutcome, at: &Ending<'_>) {
@@ -400,6 +415,10 @@ fn is_sample_due(last: &SharedMoment, profile: &Profile, now: Moment) -> bool {
     is_due
 }
 
+/// A hang of this duration is more than a pause of the garbage collector.
+const LASTING_HANG: Duration = Duration::from_secs(5);
+/// A client that waits this long may not have expected a response.
+const LONG_POLL_MS: f64 = 20_000.0;
 /// So many requests are measured at the most during a rule's median service time.
 const SAMPLES_PER_REQUEST: f64 = 16.0;
 const MIN_SAMPLE_INTERVAL_MS: f64 = 2.0;

@@ -108,7 +108,12 @@ impl Places<'_> {
         let similar = self.offers.iter().filter(|offer| stall(offer) > 1.0 && stall(offer) <= most);
         // A cheaper place may only be in its slow start.
         let is_best = self.offers.iter().all(|offer| offer.cost >= best.cost);
-        if is_best && similar.clone().count() > 1 && best.place.recent.has_response() {
+        // A place that was well while another one already stalled has a cause of its own.
+        let onset = similar.clone().map(|it| it.place.recent.stalled_since()).min().unwrap_or(now);
+        let is_common = similar
+            .clone()
+            .all(|it| ms_between(onset, it.place.recent.last_quick()) <= SAME_ONSET_MS);
+        if is_best && is_common && similar.clone().count() > 1 && best.place.recent.has_response() {
             similar.for_each(|offer| offer.place.forget_times(now));
             selector.forget_times();
         }
@@ -164,7 +169,7 @@ impl Places<'_> {
                 let Offer { place, estimate, .. } = &self.offers[*at];
                 estimate.least_cost() < cheapest.cost
                     && cheapest.reaches(estimate.net)
-                    && !place.is_backing_off(now)
+                    && (!place.is_backing_off(now) || place.has_slower_rival(cheapest.cost))
             });
             let offer = &self.offers[draw(possible, |_| 1.0, rng)?];
             selector.spend_spare().then(|| offer.place.back_off(cheapest.cost))?;
@@ -205,6 +210,8 @@ const MAX_INTERVAL_MS: f64 = 2_000.0;
 const MAX_SPARE_INTERVAL_MS: f64 = 15_000.0;
 /// Stalls that differ by at most this factor may have the same cause.
 const SIMILAR_STALL: f64 = 2.5;
+/// They must also have begun within this time.
+const SAME_ONSET_MS: f64 = 3_000.0;
 /// Places that cost at most this share more than the cheapest, plus `TOLERANCE_MS`, are as good.
 const TOLERANCE: f64 = 0.15;
 const TOLERANCE_MS: f64 = 0.5;

@@ -18,7 +18,7 @@ use tradewind_model::rule::Outlier;
 use tradewind_model::words;
 
 use self::address::Address;
-use self::health::Health;
+pub(crate) use self::health::Health;
 use super::ejection::State;
 pub use super::ejection::Witness;
 pub use super::estimate::TTL;
@@ -122,6 +122,7 @@ impl TargetCell {
         let health = &self.address.health;
         if had_failed {
             self.address.recovered.store(now);
+            self.address.failing_rules.store(0, Relaxed);
             health.answer(now);
         }
         if had_failed || health.ejection.is_half_open(now) {
@@ -140,7 +141,7 @@ impl TargetCell {
     pub(super) fn estimate(&self, place: Option<&Place>, usual: &Usual, now: Moment) -> Estimate {
         let (net, in_flight) = (self.net_ms(), self.concurrency(usual));
         let mut estimate = Estimate { net, usual: *usual, in_flight, ..Estimate::USUAL };
-        if let Some(since) = self.healths().filter_map(|health| health.hangs_since(now)).min() {
+        if let Some(since) = self.hangs_since(now) {
             estimate.stall = MIN_HANG + ms_between(since, now) / usual.head.max(MIN_MS);
         }
         if let Some(place) = place {
@@ -175,6 +176,10 @@ impl TargetCell {
     pub(super) fn errors(&self, now: Moment) -> ErrorShare {
         let shares = self.healths().map(|health| health.errors.share(now));
         shares.max_by(|a, b| a.likely.total_cmp(&b.likely)).unwrap_or_default()
+    }
+
+    pub(super) fn hangs_since(&self, now: Moment) -> Option<Moment> {
+        self.healths().filter_map(|health| health.hangs_since(now)).min()
     }
 
     pub(super) fn hangs(&self, now: Moment) -> bool {

@@ -6,6 +6,7 @@ use std::fmt;
 
 use tradewind_model::moment::Moment;
 
+use super::candidate::Candidate;
 use super::cell::{Standing, TargetCell};
 use super::estimate::Cost;
 use super::estimate::distance::is_nearby;
@@ -23,6 +24,8 @@ pub enum Handicap {
     Unknown,
     /// Some of its requests fail.
     Failing,
+    /// It answers many requests with a status 4xx.
+    Refusing,
     /// Its last requests took at least so many times as long as usual, or still do.
     Stalled(f64),
     /// It has taken so many times as long as the other targets for a while.
@@ -63,6 +66,40 @@ impl Handicap {
         all.iter().enumerate().map(handicap).collect()
     }
 
+    /// Of each target of a rule that chooses by latency: why it gets clearly fewer requests for its weight
+    /// than another one that is as near.
+    #[doc(hidden)]
+    pub fn beside_siblings(
+        all: &[Explained],
+        candidates: &[Candidate<'_>],
+        is_rival: impl Fn(usize, usize) -> bool,
+        now: Moment,
+    ) -> Vec<Option<Handicap>> {
+        let share = |at: usize| all[at].share / f64::from(candidates[at].weight.max(1));
+        let handicap = |(index, own): (usize, &Explained)| {
+            let is_preferred = |at: usize| {
+                let net_ms = all[at].net_ms;
+                share(index) < REDUCED_SHARE * share(at)
+                    && is_nearby(own.net_ms, net_ms)
+                    && is_nearby(net_ms, own.net_ms)
+                    && is_rival(index, at)
+            };
+            let cell = candidates[index].cell;
+            if own.standing != Standing::Ready || !(0..all.len()).any(is_preferred) {
+                None
+            } else if cell.hangs(now) {
+                Some(Handicap::Stalled(own.cost.stall))
+            } else if cell.errors(now).certain > 0.0 {
+                let fails = cell.address.failures.share(now).certain > 0.0;
+                Some(if fails { Handicap::Failing } else { Handicap::Refusing })
+            } else {
+                let factor = cell.address.slowness.load().exp();
+                (factor * REDUCED_SHARE > 1.0).then_some(Handicap::Slower(factor))
+            }
+        };
+        all.iter().enumerate().map(handicap).collect()
+    }
+
     /// The part of the cost that adds most to it.
     fn of(standing: Standing, cost: &Cost) -> Option<Handicap> {
         match standing {
@@ -89,6 +126,7 @@ impl fmt::Display for Handicap {
             Handicap::Ejected => f.write_str("it is ejected after several failures in a row"),
             Handicap::Unknown => f.write_str("it has not answered a request yet"),
             Handicap::Failing => f.write_str("some of its recent requests failed"),
+            Handicap::Refusing => f.write_str("it answered many recent requests with a status 4xx"),
             Handicap::Stalled(factor) => write!(
                 f,
                 "it hangs or has become slow: its last requests took at least {factor:.1} times as \
@@ -107,5 +145,7 @@ impl fmt::Display for Handicap {
     }
 }
 
+/// Less than this part of a sibling's share needs an explanation.
+const REDUCED_SHARE: f64 = 0.7;
 /// A smaller part of a cost is not worth a word.
 const MIN_ADDED_MS: f64 = 5.0;

@@ -174,6 +174,10 @@ fn targets_text(value: &Value) -> String {
             let (url, why) = (word(target, "url"), one_line(why));
             text.push_str(&format!("\nrequests go farther than {}: {why}", one_line(&url)));
         }
+        if let Some(why) = target["reducedBy"].as_str() {
+            let (url, why) = (word(target, "url"), one_line(why));
+            text.push_str(&format!("\n{} gets fewer requests: {why}", one_line(&url)));
+        }
         if let Some(how) = target["relaysDisagree"].as_str() {
             let (url, how) = (word(target, "url"), one_line(how));
             text.push_str(&format!("\nthe relays disagree about {}: {how}", one_line(&url)));

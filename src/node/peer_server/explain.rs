@@ -193,6 +193,9 @@ fn target_json(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> V
     if let Some(handicap) = target.handicap {
         json["handicap"] = json!(handicap.to_string());
     }
+    if let Some(handicap) = target.reduced_by {
+        json["reducedBy"] = json!(handicap.to_string());
+    }
     if !target.addresses.is_empty() {
         json["addresses"] = target.addresses.iter().map(address).collect();
     }

@@ -1,12 +1,15 @@
 //! Counts the outcome of an attempt for those that it concerns: a failure to connect for all rules of the
-//! target, and any other error for its own rule.
+//! target, and any other error for its own rule. The first errors of each rule also count for the address,
+//! so that many quiet rules need not each find the same fault.
 
 use std::sync::atomic::Ordering::Relaxed;
 
 use tradewind_model::moment::Moment;
 use tradewind_model::outcome::{Fault, RequestOutcome};
+use tradewind_model::rule::Outlier;
 
 use super::{Attempt, Ending, Stage};
+use crate::cell::Health;
 use crate::cell::TargetCell;
 use crate::ejection::Failure;
 
@@ -24,6 +27,9 @@ impl TargetCell {
             return;
         }
         let has_failed = matches!(outcome, RequestOutcome::Failed(_));
+        if !has_failed {
+            self.address.failing_rules.store(0, Relaxed);
+        }
         self.address.failures.add(has_failed, now);
         if let Some(place) = at.place {
             place.failures.add(has_failed, now);
@@ -62,17 +68,29 @@ impl TargetCell {
             health.answer(now);
             health.ejection.succeeded(now);
         }
-        self.health().errors.add(true, now);
-        self.health().troubled.store(now);
+        self.count_error(self.health(), now);
+    }
+
+    fn count_error(&self, health: &Health, now: Moment) {
+        let shared = &self.address.health;
+        health.errors.add(true, now);
+        health.troubled.store(now);
+        if !std::ptr::eq(health, shared) && health.errors.share(now).certain == 0.0 {
+            shared.errors.add(true, now);
+        }
     }
 
     fn failed(&self, attempt: &Attempt, fault: Fault, at: &Ending<'_>) {
         let Ending { selector, outlier, unit, now, .. } = *at;
         let (address, is_late) = (&self.address, attempt.stage == Stage::Responding);
+        let is_of_rule = self.has_own_health() && fault != Fault::Unreachable;
+        let is_first = is_of_rule && !attempt.spared && !self.health().ejection.has_failures();
+        address.failing_rules.fetch_add(is_first.into(), Relaxed);
+        let is_common = is_of_rule && address.failing_rules.load(Relaxed) >= MANY_RULES;
         match fault {
             Fault::Unavailable { .. } | Fault::Application if !is_late => {
                 self.healths().for_each(|health| health.answer(now));
-                if self.has_own_health() {
+                if is_of_rule && !is_common {
                     address.health.ejection.succeeded(now);
                 }
             }
@@ -88,8 +106,7 @@ impl TargetCell {
         let has_sibling =
             at.place.is_some_and(|it| it.recent.last_quick() > health.troubled.load());
         let is_urgent = !has_sibling || selector.is_busy();
-        health.errors.add(true, now);
-        health.troubled.store(now);
+        self.count_error(health, now);
         health.fails_late.store(is_late, Relaxed);
         if health.is_lost(attempt.begun) && health.ejection.is_half_open(now) {
             // A later request decides the trial.
@@ -98,9 +115,17 @@ impl TargetCell {
         let pay =
             || address.is_exploration(attempt.begun) || is_urgent && selector.spend_on_trial();
         let Attempt { witness, spared, .. } = *attempt;
-        health.ejection.failed(&Failure { fault, outlier, unit, witness, spared, pay: &pay }, now);
+        let outlier = if is_common { &Outlier { consecutive: 1, ..*outlier } } else { outlier };
+        let failure = Failure { fault, outlier, unit, witness, spared, pay: &pay };
+        health.ejection.failed(&failure, now);
+        // Each rule counts once, so those that keep failing leave the trial to one that may work.
+        if is_common && is_first {
+            address.health.ejection.failed(&failure, now);
+        }
     }
 }
 
+/// A target that fails for so many rules, without a success in between, is ejected for all.
+const MANY_RULES: u32 = 5;
 /// The part of a place's errors that a successful exploration makes up for.
 const FORGIVEN_BY_EXPLORATION: f64 = 0.5;

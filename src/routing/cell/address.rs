@@ -30,6 +30,8 @@ pub(crate) struct Address {
     /// A hash of the name of its region; 0 without one.
     pub(crate) region: AtomicU32,
     pub(crate) health: Health,
+    /// How many rules have begun to fail since the last response that was no failure.
+    pub(crate) failing_rules: AtomicU32,
     /// When a health check that had failed passed again.
     pub(crate) recovered: SharedMoment,
     /// Response bodies and tunnels that are open.

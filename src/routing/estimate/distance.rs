@@ -21,8 +21,9 @@ pub(crate) struct Distance {
     /// When a connection was opened last, or one was requested only to measure it.
     checked: SharedMoment,
     is_from_connection: AtomicBool,
-    /// Whether only one connection has measured it, and may have been delayed by chance.
-    is_unconfirmed: AtomicBool,
+    /// The growing pause before a long distance is measured again. The first connections may have been
+    /// delayed by a busy start of the node or the target.
+    confirm_after_ms: Float,
     is_from_peer: AtomicBool,
     /// Not a number while there is none.
     hint: Float,
@@ -35,7 +36,7 @@ impl Default for Distance {
             window_begun: SharedMoment::default(),
             checked: SharedMoment::default(),
             is_from_connection: AtomicBool::new(false),
-            is_unconfirmed: AtomicBool::new(false),
+            confirm_after_ms: Float::new(0.0),
             is_from_peer: AtomicBool::new(false),
             hint: Float::new(f64::NAN),
         }
@@ -63,8 +64,7 @@ impl Distance {
 
     /// A connection took this long to open.
     pub(crate) fn connected(&self, ms: f64, now: Moment) {
-        let is_first = !self.is_from_connection.swap(true, Relaxed);
-        self.is_unconfirmed.store(is_first && !is_nearby(ms, 0.0), Relaxed);
+        self.is_from_connection.store(true, Relaxed);
         self.checked.store(now);
         self.rotate(now);
         self.lower(ms);
@@ -96,11 +96,15 @@ impl Distance {
     /// Whether the caller shall open a connection to measure the distance. After `true` the answer
     /// is `false` for a while, whether or not the connection succeeds.
     pub(crate) fn claim_measurement(&self, now: Moment) -> bool {
-        let has_succeeded = self.is_from_connection.load(Relaxed);
-        let interval = if has_succeeded { MAX_AGE_MS } else { RETRY_INTERVAL_MS };
-        let is_due =
-            self.is_unconfirmed.swap(false, Relaxed) || self.checked.age_ms(now) >= interval;
+        let interval = match self.is_from_connection.load(Relaxed) {
+            false => RETRY_INTERVAL_MS,
+            true if is_nearby(self.ms(), 0.0) => MAX_AGE_MS,
+            true => self.confirm_after_ms.load(),
+        };
+        let is_due = self.checked.age_ms(now) >= interval;
         if is_due {
+            let longer = self.confirm_after_ms.load() * CONFIRMATION_GROWTH;
+            self.confirm_after_ms.store(longer.clamp(MIN_CONFIRMATION_MS, MAX_AGE_MS));
             self.checked.store(now);
         }
         is_due
@@ -140,5 +144,8 @@ const NEARBY_FACTOR: f64 = 1.15;
 const WINDOW_MS: f64 = 60_000.0;
 /// A distance is measured again after this time.
 const MAX_AGE_MS: f64 = 300_000.0;
+/// The pauses between the confirmations of a long distance, after the first one.
+const MIN_CONFIRMATION_MS: f64 = 5_000.0;
+const CONFIRMATION_GROWTH: f64 = 4.0;
 /// Time between attempts to measure a target that has never accepted a connection.
 const RETRY_INTERVAL_MS: f64 = 30_000.0;

@@ -115,6 +115,7 @@ impl Place {
         self.recent.answered_quickly(now);
         self.speed.forget();
         self.queueing.forget();
+        self.backoff_ms.store(0.0);
     }
 
     /// Fills in the factors of an estimate.
@@ -147,6 +148,11 @@ impl Place {
     /// Whether it is too early for another exploration that nothing speaks for.
     pub(crate) fn is_backing_off(&self, now: Moment) -> bool {
         self.measured.age_ms(now) < self.backoff_ms.load()
+    }
+
+    /// Whether the cost of the place in use has doubled since the last such exploration.
+    pub(crate) fn has_slower_rival(&self, rival_ms: f64) -> bool {
+        rival_ms > 2.0 * self.rival_ms.load()
     }
 
     /// Such an exploration begins. The pause grows unless it clearly beats this cost.

@@ -26,6 +26,8 @@ pub(crate) struct Recent {
     added: AtomicU32,
     /// When the last request began that was answered quickly.
     quick: SharedMoment,
+    /// When the place was first found slow after a quick response.
+    stalled: SharedMoment,
     /// The last result of `slowdown`, and when it was computed.
     cached: Float,
     cached_at: SharedMoment,
@@ -122,6 +124,11 @@ impl Recent {
         self.quick.load()
     }
 
+    /// When its current or last stall was noticed.
+    pub(crate) fn stalled_since(&self) -> Moment {
+        self.stalled.load()
+    }
+
     /// Whether one of the requests that count was answered, so that their slowdown is no mere minimum.
     pub(crate) fn has_response(&self) -> bool {
         self.slots
@@ -134,6 +141,9 @@ impl Recent {
         if self.cached_at.age_ms(now) > CACHE_MS {
             self.cached.store(self.test(net_ms, now));
             self.cached_at.store(now);
+            if self.cached.load() > 1.0 && self.stalled.load() <= self.quick.load() {
+                self.stalled.store(now);
+            }
         }
         self.cached.load()
     }

@@ -4,6 +4,8 @@ use tradewind_model::outcome::{Fault, RequestOutcome};
 
 use super::*;
 use crate::cell::Witness;
+use crate::explain::explain;
+use crate::handicap::Handicap;
 use crate::levels::keeps_client;
 
 const UNAVAILABLE: Fault = Fault::Unavailable { retry_after: None };
@@ -141,5 +143,108 @@ fn a_check_that_recovers_ends_an_ejection_and_one_that_never_failed_only_proves_
         target.now = target.now + Duration::from_secs(5);
         target.cell.passed_check(false, target.now);
         assert_eq!(target.standings()[0] == Standing::Ready, fault == Fault::Unreachable);
+    }
+}
+
+#[test]
+fn errors_of_many_quiet_rules_count_for_all_unless_another_rule_succeeds_between_them() {
+    for (succeeds_too, expected) in [(false, Standing::Ejected), (true, Standing::Ready)] {
+        let mut target = Shared::new();
+        for _ in 0..5 {
+            assert_eq!(target.standings()[1], Standing::Ready);
+            target.request(None, false, RequestOutcome::Failed(UNAVAILABLE));
+            target.rules[0] = Selector::default();
+            if succeeds_too {
+                target.request(None, true, RequestOutcome::Good);
+            }
+        }
+        assert_eq!(target.standings()[1], expected);
+    }
+}
+
+#[test]
+fn a_rule_that_keeps_failing_leaves_the_trial_of_the_address_to_the_others() {
+    let mut target = Shared::new();
+    for _ in 0..5 {
+        target.rules[0] = Selector::default();
+        target.request(None, false, RequestOutcome::Failed(UNAVAILABLE));
+    }
+    target.now = target.now + Duration::from_secs(2);
+    target.request(None, false, RequestOutcome::Failed(UNAVAILABLE));
+    assert_eq!(target.standings(), [Standing::Ejected, Standing::HalfOpen]);
+    target.rules.swap(0, 1);
+    target.request(None, true, RequestOutcome::Good);
+    assert_eq!(target.standings(), [Standing::Ready, Standing::Ejected]);
+}
+
+#[test]
+fn refusals_make_a_target_suspect_for_a_new_rule_only_if_several_rules_have_met_them() {
+    for are_several in [false, true] {
+        let mut target = Shared::new();
+        for client in 0..10 {
+            target.request(Some(client), false, RequestOutcome::Refused);
+            if are_several {
+                target.rules[0] = Selector::default();
+            }
+        }
+        assert_eq!(target.cell(1).errors(target.now).certain > 0.0, are_several);
+    }
+}
+
+/// Two targets of a rule that chooses by latency, after 200 requests of 10 ms each.
+fn siblings(first_outcome: RequestOutcome) -> ([TargetCell; 2], Selector, Moment) {
+    let (cells, rule, mut now) = ([None; 2].map(TargetCell::new), Selector::default(), start());
+    for (at, outcome) in [(0, first_outcome), (1, RequestOutcome::Good)].repeat(200) {
+        cells[at].observe_connect(ms(1.0), now);
+        choose(&cells, &[1, 1], &rule, now, 1).unwrap();
+        let cell = rule.cells().of(&cells[at]).share();
+        let attempt = cell.begin_in(&rule, None, now);
+        now = now + ms(10.0);
+        cell.end(attempt, now, outcome, &rule, &Outlier::default(), 0.5);
+    }
+    (cells, rule, now)
+}
+
+#[test]
+fn visitors_who_give_up_leave_a_hanging_target_but_cancellations_and_long_polls_move_nobody() {
+    for (patience_ms, stay) in [(3_000.0, false), (5.0, true), (30_000.0, true)] {
+        let ([cell, _], rule, now) = siblings(RequestOutcome::Good);
+        let mut target = Shared { cell, rules: [rule, Selector::default()], now };
+        let has_stayed = (0..15).all(|_| {
+            let (cell, rule) = (target.cell(0), &target.rules[0]);
+            let attempt = cell.begin_in(rule, None, target.now);
+            target.now = target.now + ms(patience_ms);
+            cell.end(
+                attempt,
+                target.now,
+                RequestOutcome::Abandoned,
+                rule,
+                &Outlier::default(),
+                0.5,
+            );
+            target.keeps_visitors()
+        });
+        assert_eq!(has_stayed, stay, "{patience_ms} ms");
+    }
+}
+
+#[test]
+fn a_reduced_share_has_a_reason() {
+    for (outcome, reason) in
+        [(RequestOutcome::Good, None), (RequestOutcome::Refused, Some(Handicap::Refusing))]
+    {
+        let (cells, rule, now) = siblings(outcome);
+        let own = rule.cells();
+        let candidates = cells.each_ref().map(|cell| Candidate {
+            cell: own.of(cell),
+            weight: 1,
+            set: None,
+            identity: 0,
+            down: false,
+        });
+        let criteria =
+            Criteria { balance: &Balance::Latency, outlier: &Outlier::default(), key: None };
+        let all = explain(criteria, &candidates, &rule, now);
+        assert_eq!(Handicap::beside_siblings(&all, &candidates, |_, _| true, now), [reason, None]);
     }
 }

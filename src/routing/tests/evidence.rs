@@ -160,5 +160,7 @@ fn a_long_distance_is_confirmed_and_all_are_measured_once_in_five_minutes() {
         let now = regions.now + Duration::from_secs(seconds);
         unmeasured(&regions.candidates(), 0, &regions.selector, now)
     };
-    assert_eq!([due(0), due(2), due(300), due(302)], [vec![1], vec![], vec![0, 1], vec![]]);
+    let confirmations: Vec<_> = (0..250).filter(|second| due(*second) == [1]).collect();
+    assert_eq!(confirmations, [0, 5, 25, 105]);
+    assert_eq!([due(405), due(407), due(705)], [vec![0, 1], vec![], vec![0, 1]]);
 }

@@ -109,6 +109,23 @@ fn traffic_leaves_faulty_regions_and_returns_to_all_pods() {
 }
 
 #[test]
+fn a_hiccup_of_the_next_region_does_not_make_a_slow_region_the_norm() {
+    let mut findings = Findings::default();
+    let run = |seed| {
+        let mut world =
+            World::regions(Policy::Latency, &DISTANCES[..2], 4, Traffic::of(PAGES), 20.0, seed);
+        world.run(60.0);
+        for (pods, slowness, seconds) in [(0..4, 5.0, 30.0), (4..8, 6.0, 3.0), (4..8, 1.0, 10.0)] {
+            world.targets[pods].iter_mut().for_each(|pod| pod.slowness = slowness);
+            world.run(seconds);
+        }
+        world.region_share(1, 60.0)
+    };
+    findings.require("share", SEEDS.map(run), 0.85..1.01);
+    findings.assert_none();
+}
+
+#[test]
 fn an_overloaded_region_spills_over_but_not_into_one_that_refuses() {
     let mut findings = Findings::default();
     for streams in [false, true] {

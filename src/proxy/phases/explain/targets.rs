@@ -30,6 +30,8 @@ pub struct ExplainedTarget {
     pub now: Explained,
     /// Why its traffic goes to a farther target.
     pub handicap: Option<Handicap>,
+    /// Why it gets fewer requests than others that are as near.
+    pub reduced_by: Option<Handicap>,
     /// For how long relays waited for it lately, in milliseconds; none where it is reached directly.
     pub behind_relay_ms: Option<f64>,
     /// Whether reachable relays did not forward a recent request for it.
@@ -62,6 +64,7 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
             && own.set == other.set
     };
     let handicaps = Handicap::of_rule(&explained, is_rival);
+    let reductions = Handicap::beside_siblings(&explained, &candidates, is_rival, now);
     let has_sets = |upstream: &Upstream| {
         upstream.set.is_some() && upstream.weight > 0 && policy.balance != Balance::First
     };
@@ -80,6 +83,7 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
             level: level(index),
             now: explained,
             handicap,
+            reduced_by: reductions[index],
             behind_relay_ms: upstream.known.endpoint.learned.behind_relay.milliseconds(),
             is_refused_by_relays: upstream.known.endpoint.learned.relay_outcome.is_refused(now),
             failing_at_relays: failing_at_relays(upstream, now),
