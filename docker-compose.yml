@@ -83,6 +83,15 @@ services:
       - orchestrator:/data
       - token:/run/tradewind:ro
 
+  # The connection of sin2 to the orchestrator. `docker-compose pause link` stalls its stream.
+  link:
+    <<: *tradewind
+    restart: unless-stopped
+    command: ["demo", "link", "--listen=0.0.0.0:7400", "--to=orchestrator:7400"]
+    healthcheck: { disable: true }
+    depends_on:
+      token: { condition: service_completed_successfully }
+
   fra1:
     <<: *node
     networks: { fleet: { ipv4_address: 172.30.1.11 } }
@@ -165,6 +174,7 @@ services:
       - node
       - --id=sin2
       - --region=sin
+      - --orchestrator=http://link:7400
       - --seed=http://fra1:7500
       - --seed=http://iad1:7500
     ports: ["127.0.0.1:8086:8080", "127.0.0.1:7506:7500"]

@@ -54,7 +54,7 @@ listens() { (exec 3<>"/dev/tcp/127.0.0.1/$1") 2>/dev/null; }
 tour() {
     local start steps log from pid code
     start=$(show start)
-    steps=$(show tour docs/start/demo.md)
+    steps=$(show tour && show tour docs/start/demo.md)
     for port in 7400 7401 7499 7501 8081 9001; do
         ! listens "$port" || { echo "readme: port $port is taken" >&2; exit 1; }
     done

@@ -24,6 +24,12 @@ pub(crate) fn propagation_text(state: &Propagation) -> String {
     for Rejection { node, rule, why } in &state.rejections {
         text.push(format!("rejected   {rule} at {node}: {why}"));
     }
+    if !state.unconfirmed.is_empty() {
+        let nodes = state.unconfirmed.join(", ");
+        text.push(format!(
+            "unconfirmed at {nodes}: delivered by a neighbour, but not known to be in force"
+        ));
+    }
     if !state.unreachable.is_empty() {
         let nodes: Vec<String> = state
             .unreachable
@@ -72,6 +78,7 @@ mod tests {
     #[test]
     fn what_wait_prints_is_the_wording_of_the_specification() {
         let state = Propagation {
+            unconfirmed: Vec::new(),
             epoch: 1,
             revision: 48211,
             connected: 1000,

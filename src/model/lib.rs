@@ -60,6 +60,7 @@ pub mod writer;
 pub mod acme;
 pub mod outline;
 pub mod relay;
+pub mod report_details;
 pub mod required_purges;
 
 pub mod file_text;

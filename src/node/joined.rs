@@ -19,7 +19,7 @@ use tradewind_model::marks::retirement_of_key;
 use tradewind_model::trust::keys_since;
 use tradewind_platform::identity::name::Identity;
 use tradewind_platform::identity::tls::{ControlTls, Credentials};
-use tradewind_platform::storage::private_file;
+use tradewind_platform::storage::deferred;
 
 use super::disk::MEMBERSHIP;
 use super::join_token::{SignedToken, TokenSource};
@@ -241,9 +241,7 @@ impl Joined {
 
     /// Ends a provisional membership for this reason, so that a restart does not serve with it.
     pub(crate) fn refuse(&self, why: String) {
-        if let Err(error) = std::fs::remove_file(&self.path) {
-            tracing::warn!(path = %self.path.display(), %error, "cannot delete the membership");
-        }
+        deferred::remove(&self.path);
         self.refusal.send_replace(Some(why));
     }
 
@@ -280,7 +278,7 @@ impl Joined {
         keys
     }
 
-    /// Writes a changed file. The change takes effect only if that succeeds.
+    /// Writes a changed file. Only the first membership has to be stored before it takes effect.
     fn update(&self, change: impl FnOnce(&mut Stored)) -> Result<(), String> {
         let mut current = self.current();
         let mut stored = current.stored.clone();
@@ -292,7 +290,7 @@ impl Joined {
             std::fs::create_dir_all(directory).map_err(fail)?;
         }
         let text = serde_json::to_vec(&stored).map_err(|error| error.to_string())?;
-        private_file::replace(path, &text).map_err(fail)?;
+        deferred::create_or_write(path, &text).map_err(fail)?;
         current.stored = stored;
         Ok(())
     }

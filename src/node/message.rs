@@ -9,10 +9,12 @@ use tradewind_engine::port::{Input, OverrideWrite, StreamMessage, Ticket, WriteR
 use tradewind_engine::purges::issuer::Receipt;
 use tradewind_engine::purges::port::PurgeRefused;
 use tradewind_model::digest::{Digest, DigestReply};
+use tradewind_model::ids::PeerAddr;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::purge::Purge;
 use tradewind_model::rate_limit::UsageReport;
+use tradewind_model::report_details::Sighting;
 use tradewind_model::traffic::TrafficSummary;
 use tradewind_model::writer::WriterKey;
 
@@ -36,7 +38,16 @@ pub(crate) enum Message {
     /// The time to connect to an orchestrator, or why that failed.
     Measured { url: Arc<str>, outcome: Result<Duration, FollowFailure> },
     /// A digest from a peer, which waits for the reply.
-    Digest { digest: Box<Digest>, reply: oneshot::Sender<DigestReply> },
+    Digest { digest: Box<Digest>, sightings: Option<Vec<Sighting>>, reply: DigestReplySender },
+    /// The reply of a peer to a digest.
+    DigestAnswered {
+        to: PeerAddr,
+        reply: Box<DigestReply>,
+        sightings: Option<Vec<Sighting>>,
+        rtt: Duration,
+    },
+    /// If the node is drained, it stays so after a restart.
+    KeepDrain,
     /// Rules written at the peer port while no orchestrator is reachable.
     Write {
         writes: Vec<OverrideWrite>,
@@ -62,6 +73,9 @@ pub(crate) enum Message {
     /// Ends the driver; answered when the state is stored.
     End(End, oneshot::Sender<()>),
 }
+
+/// Answers a `Message::Digest`.
+pub(crate) type DigestReplySender = oneshot::Sender<(DigestReply, Vec<Sighting>)>;
 
 /// Answers a `Message::Purge`.
 pub(crate) type PurgeReply = oneshot::Sender<Result<Receipt, PurgeRefused>>;

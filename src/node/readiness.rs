@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tradewind_control::port::background;
+use tradewind_model::readiness::NotReadyCause;
 use tradewind_proxy::routes::readiness::ReadinessWatch;
 
 use super::peer_server::{PeerState, not_ready_cause};
@@ -21,9 +22,9 @@ pub(super) fn start(server: &Arc<PeerState>, ended: &watch::Receiver<bool>, is_h
     }
     routes.load().readiness.set_node_check(move || {
         // After a hand-over this process drains, but another one serves the same ports. A checker
-        // that still reaches this one must not take the node out of DNS.
+        // that still reaches this one must not take the node out of DNS, unless the drain is kept.
         if *replaced.borrow() {
-            return None;
+            return server.upgrade()?.view.load().keeps_drain.then_some(NotReadyCause::Draining);
         }
         not_ready_cause(&*server.upgrade()?)
     });

@@ -27,6 +27,8 @@ pub(crate) struct View {
     pub(crate) is_provisional: bool,
     /// Whether an orchestrator has refused the certificate as revoked, and none has accepted it since.
     pub(crate) is_revoked: bool,
+    /// Whether the node stays drained after a restart.
+    pub(crate) keeps_drain: bool,
     /// Why the rules of the rules file are missing; none once they were loaded, or without a file.
     pub(crate) rules_missing: Option<Arc<str>>,
     /// From one traffic summary to the next, as the orchestrator wants them.
@@ -48,6 +50,7 @@ impl View {
             not_following: None,
             is_provisional: engine.is_provisional(),
             is_revoked: false,
+            keeps_drain: false,
             rules_missing: None,
             summary_interval: Duration::ZERO,
         }
@@ -58,11 +61,18 @@ impl View {
     /// A beacon from the disk or from a peer may be days older than its arrival. Its tick is the
     /// signed wall time of its orchestrator, and the arrival limits the error of that clock.
     pub(crate) fn orchestrator_last_alive(&self, now: Moment, wall: WallTime) -> WallTime {
-        let (Some(beacon), Some(staleness)) = (self.beacon, self.status.staleness) else {
-            return WallTime(0);
-        };
-        let arrival = wall.0.saturating_sub(millis(staleness + now.since(self.at)));
-        WallTime(beacon.tick.min(arrival))
+        WallTime(self.beacon_times(now, wall).map_or(0, |(tick, arrival)| tick.min(arrival)))
+    }
+
+    /// How far the clock was ahead of the newest beacon when that arrived.
+    pub(crate) fn ahead_of_beacon_ms(&self, now: Moment, wall: WallTime) -> Option<i64> {
+        self.beacon_times(now, wall).map(|(tick, arrival)| arrival.wrapping_sub(tick).cast_signed())
+    }
+
+    /// The tick of the newest beacon, and the wall time of its arrival.
+    fn beacon_times(&self, now: Moment, wall: WallTime) -> Option<(u64, u64)> {
+        let age = self.status.staleness? + now.since(self.at);
+        Some((self.beacon?.tick, wall.0.saturating_sub(millis(age))))
     }
 }
 

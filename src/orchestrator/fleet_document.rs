@@ -8,7 +8,7 @@ use tradewind_control::wire::groups_proto::{group_json, group_rows};
 use tradewind_control::wire::purges::response::{DASHBOARD_PURGES, list_json};
 use tradewind_control::wire::readiness_document::add_readiness;
 use tradewind_engine::fleet::followers::{Follower, Followers};
-use tradewind_engine::fleet::node_state::{Observation, is_lost, node_state};
+use tradewind_engine::fleet::node_state::{Observation, node_state};
 use tradewind_engine::problems::groups::groups;
 use tradewind_engine::problems::relay_regions::relay_address;
 use tradewind_model::ids::NodeId;
@@ -35,8 +35,11 @@ fn make(shared: &Shared, now: Moment) -> Value {
         let position = view.ledger.position();
         let seen = shared.fleet.observe(&followers, position);
         let recent = shared.records.recent_changes();
-        let changes =
-            recent.iter().take(CHANGES).map(|one| change(one, &followers, &view.ledger)).collect();
+        let changes = recent
+            .iter()
+            .take(CHANGES)
+            .map(|one| change(one, &followers, &view.ledger, now))
+            .collect();
         (node_rows(&followers, &seen), changes)
     };
     let sites = shared.records.sites.of(&view.ledger);
@@ -92,17 +95,18 @@ fn add_groups(document: &mut Value, shared: &Shared) {
 fn node_rows(followers: &Followers, seen: &Observation) -> Vec<NodeRow> {
     let rows = followers.iter().map(|follower| {
         let condition = node_state(follower, seen);
-        let active = follower.report.as_ref().and_then(|report| report.active);
+        let fed = seen.fed(follower, condition.state);
         NodeRow {
             name: follower.hello.node.clone(),
             region: follower.hello.region.clone(),
             state: condition.state.as_str(),
             draining: follower.report.as_ref().is_some_and(|report| report.draining),
             needs_attention: condition.state.severity().is_some()
-                && !is_lost(follower, condition.state),
+                && !seen.has_lost(follower, condition.state),
             detail: condition.detail,
             next: condition.next,
-            revision: active.map(|active| active.revision.0),
+            fed_by: fed.map(|fed| (fed.by.clone(), fed.is_confirmed())),
+            revision: follower.position().map(|active| active.revision.0),
             program_version: follower.hello.program_version.clone(),
             last_message: follower.last_seen,
             relay_address: relay_address(follower),
@@ -112,8 +116,8 @@ fn node_rows(followers: &Followers, seen: &Observation) -> Vec<NodeRow> {
 }
 
 /// A commit, and how far it has come among the connected nodes.
-fn change(change: &RecentChange, followers: &Followers, ledger: &Ledger) -> Value {
-    let connected = followers.iter().filter(|follower| follower.stream.is_some());
+fn change(change: &RecentChange, followers: &Followers, ledger: &Ledger, now: Moment) -> Value {
+    let connected = followers.iter().filter(|follower| follower.confirms_commits(now));
     let revision = change.position.revision;
     let (rejecting, willing): (Vec<&Follower>, Vec<&Follower>) =
         connected.partition(|follower| follower.rejects(ledger, revision).next().is_some());

@@ -22,7 +22,7 @@ use tradewind_platform::identity::authority::{Authority, SKEW, Voucher};
 use tradewind_platform::identity::grant::Grant;
 use tradewind_platform::identity::name::{Identity, Role, revocation};
 use tradewind_platform::identity::tls::ControlTls;
-use tradewind_platform::storage::private_file;
+use tradewind_platform::storage::deferred;
 use tradewind_platform::telemetry::clock::Clock;
 
 use super::store::key_file::ClusterKeys;
@@ -76,7 +76,7 @@ fn write_local_token(
         signing,
     };
     let token = grant.with_signing_key(rand::random(), key).sign(key);
-    private_file::replace(&data.join(LOCAL_TOKEN_FILE), token.as_bytes())
+    deferred::create_or_write(&data.join(LOCAL_TOKEN_FILE), token.as_bytes())
 }
 
 /// Where programs on this machine reach a port.

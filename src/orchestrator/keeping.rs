@@ -1,10 +1,9 @@
-//! What an operator does to the data directory of a stopped orchestrator: look at its key, copy
+//! What an operator does to the data directory of an orchestrator: look at its key, copy
 //! its store, have it recover.
 //!
 //! Decides nothing about history: `recover` runs the orchestrator on ports of its own and asks it
 //! to mend itself. Invariant: nothing that is there already is ever overwritten.
 
-use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
@@ -15,15 +14,14 @@ use tradewind_model::key::{KeyLink, PublicKey};
 use tradewind_model::limits;
 use tradewind_platform::identity::authority::{Voucher, begin_renewal, finish_renewal};
 use tradewind_platform::identity::sealing::SealingKey;
-use tradewind_platform::storage::private_file;
 
 use super::command::Request;
 pub use super::opening::{move_from_etcd, move_to_etcd};
 use super::recover::{self, Failure};
 use super::server::{Orchestrator, OrchestratorError, OrchestratorOptions};
+use super::store::backup;
 use super::store::error::StoreError;
 use super::store::key_file::{ClusterKeys, KeyFile, new_key};
-use super::store::{STORE, Store};
 
 /// How to recover a stopped orchestrator.
 #[derive(Clone)]
@@ -154,35 +152,15 @@ pub fn show_key(data: &Path) -> Result<PublicKey, StoreError> {
     Ok(key_file.settled()?.ok_or_else(missing)?.key.public())
 }
 
-/// Copies the store of a stopped orchestrator into a new file, checked before and afterwards.
+/// Copies the store into a new file, and checks the copy; works beside a running orchestrator.
 /// The cluster key is not in it.
 ///
 /// # Errors
-/// An orchestrator runs there, something is at `to` already, or the store is damaged.
+/// Something is at `to` already, or the store is damaged.
 pub fn back_up(data: &Path, to: &Path) -> Result<(), StoreError> {
-    show_key(data)?;
-    let from = data.join(STORE);
-    // Opening would make a store where there is none.
-    File::open(&from).map_err(StoreError::io("open", &from))?;
-    let opened = Store::open(data, data)?;
-    let copied = copy_new(&from, to);
-    opened.store.close();
-    copied?;
-    let copy = redb::Database::builder().set_check_integrity_on_open(true).open(to);
-    copy.map(drop).map_err(|error| StoreError::Damaged(format!("the copy: {error}")))
-}
-
-/// Held open and without a transaction, the file on disk is a whole database.
-fn copy_new(from: &Path, to: &Path) -> Result<(), StoreError> {
-    let mut copy = private_file::create_new(to).map_err(StoreError::io("create", to))?;
-    let copied = File::open(from)
-        .and_then(|mut source| io::copy(&mut source, &mut copy))
-        .and_then(|_| copy.sync_all());
-    copied.map_err(|error| {
-        // Half a backup is worse than none; it is ours, so that it may go.
-        drop(fs::remove_file(to));
-        StoreError::io("write", to)(error)
-    })
+    let key_file = KeyFile::within(data);
+    let missing = || StoreError::KeyLost(key_file.path().to_owned());
+    backup::write(data, &key_file.settled()?.ok_or_else(missing)?, to)
 }
 
 impl fmt::Debug for RecoverOptions {

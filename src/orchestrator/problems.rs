@@ -37,6 +37,7 @@ use super::indexes::certificate_records::HeldCertificates;
 use super::records::Records;
 use super::refusal_problems;
 use super::shared::Shared;
+use crate::store::conflicts::Conflict;
 
 /// Everything that needs attention now, the worst first; at most `PROBLEMS`.
 pub(crate) fn problems(shared: &Shared) -> Vec<Problem> {
@@ -111,6 +112,9 @@ pub(crate) fn problems_with(
     problems.extend(
         shared.cluster.token.refused_lately().map(|from| without_token(from, has_authority)),
     );
+    // A store that fails says so elsewhere.
+    problems
+        .extend(shared.records.store.conflicts(PROBLEMS).iter().flatten().map(Conflict::problem));
     problems.extend(archived(&shared.records));
     worst_first(problems)
 }

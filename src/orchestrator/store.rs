@@ -5,8 +5,11 @@
 //! Invariant: what is read back is what its signed head says, or it is refused loudly.
 
 pub(super) mod archive;
+pub(super) mod backup;
+pub(super) mod conflicts;
 mod entries;
 pub mod error;
+mod file;
 pub(super) mod history;
 pub(super) mod key_file;
 pub(super) mod node_table;
@@ -36,11 +39,11 @@ use tradewind_model::limits;
 use tradewind_model::lock::Locked;
 use tradewind_model::record::Record;
 use tradewind_model::trust::Trust;
-use tradewind_platform::storage::creation::open_or_create;
 use tradewind_platform::storage::format::{FORMAT_NAME, META, NewerFormat};
 use tradewind_platform::storage::{format, private_file};
 
 use self::error::StoreError;
+use self::file::StoreFile;
 use self::history::{HISTORY, read_filed};
 use self::key_file::{ClusterKeys, KeyFile};
 use self::node_table::{NodeChange, StoredNodes, read_nodes, write_nodes};
@@ -50,7 +53,7 @@ use super::etcd::log::Place;
 pub(crate) struct Store {
     // None once it is closed: streams may outlive their orchestrator by a moment, its lock on the
     // directory must not.
-    database: Mutex<Option<Arc<Database>>>,
+    database: Mutex<Option<StoreFile>>,
     path: PathBuf,
     /// Where the cluster key is.
     directory_of_keys: PathBuf,
@@ -166,11 +169,11 @@ impl Store {
         let path = directory.join(STORE);
         let newer = |format: NewerFormat| StoreError::Newer(path.clone(), format.to_string());
         format::check_file(&path, FORMAT).map_err(newer)?;
-        let database = open_database(&path)?;
-        let read = database.begin_read()?;
+        let file = StoreFile::open(&path)?;
+        let read = file.database.begin_read()?;
         format::check(&read, FORMAT).map_err(newer)?;
         drop(read);
-        let (database, opened) = (Mutex::new(Some(Arc::new(database))), identity(&path));
+        let (database, opened) = (Mutex::new(Some(file)), identity(&path));
         let (directory_of_keys, keys) = (keys.to_owned(), OnceLock::new());
         Ok(Store { database, path, directory_of_keys, keys, opened })
     }
@@ -181,7 +184,7 @@ impl Store {
         let mut database = self.database.locked();
         // Two at once cannot be open.
         drop(database.take());
-        *database = Some(Arc::new(open_database(&self.path)?));
+        database.insert(StoreFile::open(&self.path)?).writable(&self.path)?;
         drop(database);
         let head = self.head()?.ok_or_else(|| StoreError::Damaged("the head".to_owned()))?;
         self.load(keys, &head)
@@ -217,7 +220,8 @@ impl Store {
         &self,
         groups: impl IntoIterator<Item = &'a Group<'g>>,
     ) -> Result<(), StoreError> {
-        let mut transaction = self.database()?.begin_write()?;
+        let _no_backup = backup::exclude(self.directory());
+        let mut transaction = self.begin_write()?;
         transaction.set_durability(Durability::Immediate)?;
         groups.into_iter().try_for_each(|group| write_group(&transaction, group))?;
         Ok(transaction.commit()?)
@@ -230,7 +234,7 @@ impl Store {
         place: Option<Place>,
     ) -> Result<(), StoreError> {
         if place.is_none() {
-            let transaction = self.database()?.begin_write()?;
+            let transaction = self.begin_write()?;
             transaction.open_table(META)?.remove(PLACE)?;
             transaction.commit()?;
         }
@@ -244,7 +248,18 @@ impl Store {
 
     pub(crate) fn database(&self) -> Result<Arc<Database>, StoreError> {
         let database = self.database.locked();
-        database.clone().ok_or(StoreError::Closed)
+        database.as_ref().map(|file| file.database.clone()).ok_or(StoreError::Closed)
+    }
+
+    fn begin_write(&self) -> Result<WriteTransaction, StoreError> {
+        let database =
+            self.database.locked().as_ref().ok_or(StoreError::Closed)?.writable(&self.path)?;
+        Ok(database.begin_write()?)
+    }
+
+    /// The data directory.
+    pub(crate) fn directory(&self) -> &Path {
+        self.path.parent().expect("the path was joined from the directory")
     }
 
     fn head(&self) -> Result<Option<SignedHead>, StoreError> {
@@ -380,23 +395,6 @@ fn identity(path: &Path) -> Option<(u64, u64)> {
     fs::metadata(path).ok().map(|found| (found.dev(), found.ino()))
 }
 
-fn open_database(path: &Path) -> Result<Database, StoreError> {
-    let mut builder = Database::builder();
-    builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
-    open_or_create(&builder, path).map_err(|error| match error {
-        redb::DatabaseError::DatabaseAlreadyOpen => StoreError::Locked(path.to_owned()),
-        redb::DatabaseError::Storage(redb::StorageError::Corrupted(what)) => {
-            StoreError::Damaged(what)
-        }
-        redb::DatabaseError::Storage(redb::StorageError::Io(source))
-            if source.kind() != std::io::ErrorKind::InvalidData =>
-        {
-            StoreError::io("open", path)(source)
-        }
-        other => StoreError::Damaged(other.to_string()),
-    })
-}
-
 fn read_ledger(
     transaction: &ReadTransaction,
     head: &SignedHead,
@@ -435,6 +433,7 @@ fn write_group(transaction: &WriteTransaction, group: &Group<'_>) -> Result<(), 
     let changed = write_ledger(transaction, group)?;
     let replaced = (!group.is_base).then_some((group.before, &changed[..]));
     history::write(transaction, replaced, group.filed)?;
+    conflicts::write(transaction, group)?;
     archive::write_archived(transaction, group.filed)?;
     archive::discard(transaction, group.discarded)?;
     let moved = group.before.head().epoch != group.commits.ledger().head().epoch;
@@ -534,8 +533,6 @@ pub(crate) const STORE: &str = "store.redb";
 const FORMAT: u8 = 2;
 /// The version of a store that is no copy of a shared log: earlier releases open it, too.
 const SINGLE: u8 = 1;
-/// Reads come from memory; the cache only helps commits.
-const CACHE_BYTES: usize = 32 << 20;
 
 #[cfg(test)]
 #[path = "tests/store.rs"]

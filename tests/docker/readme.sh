@@ -46,12 +46,14 @@ blocks containers docs/start/demo.md
 printed '"outcome": "written"'
 printed '^\{"greeting":.*"origin":"ledger"' 6
 printed '^pushed over gRPC$'
+printed '^delivered by a neighbour$'
+printed ' sin2 +sin +fed by '
 for region in fra iad sin; do printed "\"target\":\"target-$region-[12]\",\"via\":\"1.1 tradewind-${region}1\""; done
 printed 'target-sin-2:9000":\{"latencyMs"'
 printed '"node":"fra2".*"rttMs"'
 printed '^written at one node$'
 printed '^id: by-hand'
-printed ' (fra|iad|sin)[12] +(fra|iad|sin) +live ' 6
+printed ' (fra|iad|sin)[12] +(fra|iad|sin) +live ' 11
 
 # The dashboard, as a browser logs in.
 curl -sf -c "$scratch/cookies" -d "token=${TOKEN:?}" http://127.0.0.1:7401/login >/dev/null

@@ -280,15 +280,15 @@ impl Load {
 }
 
 /// Passes bytes on until it is told to swallow them.
-struct Relay {
-    address: SocketAddr,
+pub struct Relay {
+    pub address: SocketAddr,
     silent: Arc<AtomicBool>,
     swallowed: Arc<AtomicU64>,
     target: Arc<std::sync::Mutex<Option<SocketAddr>>>,
 }
 
 impl Relay {
-    fn start() -> Relay {
+    pub fn start() -> Relay {
         let address = free_ports(1)[0];
         let listener = TcpListener::bind(address).unwrap();
         let relay = Relay {
@@ -313,12 +313,16 @@ impl Relay {
         relay
     }
 
-    fn to(&self, address: SocketAddr) {
+    pub fn to(&self, address: SocketAddr) {
         *self.target.lock().unwrap() = Some(address);
     }
 
-    fn silence(&self) {
+    pub fn silence(&self) {
         self.silent.store(true, Relaxed);
+    }
+
+    pub fn resume(&self) {
+        self.silent.store(false, Relaxed);
     }
 
     fn swallowed(&self) -> u64 {

@@ -32,6 +32,7 @@ mod maintenance;
 mod manual;
 mod node_states;
 mod observability;
+mod outages;
 mod parents;
 mod peer_auth;
 mod pools;

@@ -38,8 +38,8 @@ enum Destination {
 
 /// `tradewind drain`.
 pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
-    let DrainArguments { subject, force } = arguments;
-    let Some(region) = &subject.region else { return subject.set_node_draining(true).await };
+    let DrainArguments { subject, force, keep } = arguments;
+    let Some(region) = &subject.region else { return subject.set_node_draining(true, *keep).await };
     let destination = Destination::connect(subject).await?;
     let held = destination.rules().await?;
     let regions = Regions::new(&destination.fleet_document().await?, &drained(&held));
@@ -86,7 +86,9 @@ pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
 
 /// `tradewind undrain`.
 pub(crate) async fn undrain(subject: &SubjectArguments) -> Result<(), Failure> {
-    let Some(region) = &subject.region else { return subject.set_node_draining(false).await };
+    let Some(region) = &subject.region else {
+        return subject.set_node_draining(false, false).await;
+    };
     let destination = Destination::connect(subject).await?;
     let drained = drained(&destination.rules().await?);
     if !drained.iter().any(|name| name.eq_ignore_ascii_case(region)) {
@@ -118,13 +120,13 @@ pub(super) async fn status(client: &Client, fleet: &Fleet) -> Result<Vec<Value>,
 }
 
 impl SubjectArguments {
-    async fn set_node_draining(&self, draining: bool) -> Result<(), Failure> {
+    async fn set_node_draining(&self, draining: bool, keep: bool) -> Result<(), Failure> {
         let name = self.name.as_deref().unwrap_or_default();
         if self.client.has_node_flag() {
             let cause = "--node goes with --region: an orchestrator drains a single node";
             return Err(Failure::usage(cause).next("leave out --node"));
         }
-        nodes::drain(name, &self.client.fleet, draining).await
+        nodes::drain(name, &self.client.fleet, draining, keep).await
     }
 }
 

@@ -13,6 +13,9 @@ pub(crate) struct DrainArguments {
     /// With --region: drain it even if no other region is in service
     #[arg(long, conflicts_with = "name")]
     pub(super) force: bool,
+    /// Keep the node drained over restarts and hand-overs, until `undrain`. A region always stays drained
+    #[arg(long)]
+    pub(super) keep: bool,
 }
 
 /// The node or the region that is drained or put back in service.

@@ -26,13 +26,21 @@ pub(crate) async fn drain(
     name: &str,
     client: &FleetArguments,
     draining: bool,
+    keep: bool,
 ) -> Result<(), Failure> {
-    client.connect_to_write().await?.set_draining(name, draining).await?;
-    let value = json!({ "node": name, "draining": draining });
+    let kept = client.connect_to_write().await?.set_draining(name, draining, keep).await?;
+    if keep && !kept {
+        let cause = format!("{name} is out of service, but only until it restarts");
+        return Err(
+            Failure::failed(cause).next("upgrade the node and the orchestrators for --keep")
+        );
+    }
+    let lasting = if kept { ", also after a restart" } else { "" };
+    let value = json!({ "node": name, "draining": draining, "kept": kept });
     output::print(client.output, &value, || match draining {
         true => format!(
-            "{name} is out of service: its readiness probe fails, and it serves on; to put it back: \
-             tradewind undrain {name}"
+            "{name} is out of service{lasting}: its readiness probe fails, and it serves on; to put \
+             it back: tradewind undrain {name}"
         ),
         false => format!("{name} is in service"),
     })

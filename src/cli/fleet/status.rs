@@ -66,7 +66,7 @@ fn fleet_text(fleet: &Fleet, all: bool) -> String {
         vec![
             node.node.clone(),
             node.region.clone(),
-            node.state.clone(),
+            node.shown_state(),
             node.active_revision.map_or("-".to_string(), |at| at.to_string()),
             unless_none(node.behind_ms, " ms"),
             unless_none(node.rejected.len() as u64, ""),

@@ -108,6 +108,9 @@ pub(crate) enum RuleCommand {
         /// The version to write again [default: the newest one with other contents]
         #[arg(long, value_name = "VERSION")]
         to: Option<u64>,
+        /// Write the edit again that has lost in a conflict after a partition
+        #[arg(long, conflicts_with = "to")]
+        conflict: bool,
         #[command(flatten)]
         note: WriteArguments,
         #[command(flatten)]
@@ -134,7 +137,7 @@ pub(crate) enum RuleCommand {
         #[command(flatten)]
         client: FleetArguments,
     },
-    /// Delete archived versions of a rule
+    /// Delete archived versions of a rule, and accept the result of its conflict
     Discard {
         /// The rule
         #[arg(add = completion::rules())]

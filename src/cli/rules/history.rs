@@ -93,6 +93,7 @@ pub(super) async fn version(client: &Client, id: &str, version: u64) -> Result<S
 pub(super) async fn roll_back(
     id: &str,
     to: Option<u64>,
+    to_conflict: bool,
     note: &WriteArguments,
     arguments: &FleetArguments,
 ) -> Result<(), Failure> {
@@ -103,6 +104,7 @@ pub(super) async fn roll_back(
     let current = versions.iter().find(|one| was_in_force(one));
     let is_staged = current.is_some_and(|one| one.rollout.is_some());
     let write = match version_of_new_rule(&versions).filter(|_| to.is_none()) {
+        _ if to_conflict => restore_conflict(rule, &versions)?,
         Some(version) => {
             offer_deletion(id, version, arguments)?;
             Write { expected: Some(version), ..Write::new(rule, None) }
@@ -148,9 +150,7 @@ fn offer_deletion(id: &str, version: u64, arguments: &FleetArguments) -> Result<
 
 /// The write that brings an earlier version back. `versions` are the newest first.
 fn rollback(id: RuleId, versions: Vec<Stored>, to: Option<u64>) -> Result<Write, Failure> {
-    let current = versions.iter().find(|one| was_in_force(one));
-    // A precondition of 0 means that there is no such rule: a retired one.
-    let expected = current.filter(|one| !one.retired).map_or(0, |one| one.version);
+    let expected = expected_version(&versions);
     let data = match to {
         Some(version) => {
             let is_wanted = |one: &Stored| one.version == version && one.data.is_some();
@@ -159,6 +159,27 @@ fn rollback(id: RuleId, versions: Vec<Stored>, to: Option<u64>) -> Result<Write,
         None => before_current(versions, id.as_str())?,
     };
     Ok(Write { expected: Some(expected), ..Write::new(id, data) })
+}
+
+/// The write that brings back the newest edit that has lost in a conflict. Its number alone does not
+/// name it, because both sides of a partition count on from the same version.
+fn restore_conflict(id: RuleId, versions: &[Stored]) -> Result<Write, Failure> {
+    let current = versions.iter().find(|one| was_in_force(one)).map(|one| &one.data);
+    let since_last_write =
+        versions.iter().take_while(|one| !matches!(&*one.kind, "written" | "retired"));
+    let mut lost =
+        since_last_write.filter(|one| one.kind == "conflict" && Some(&one.data) != current);
+    let Some(lost) = lost.find(|one| one.data.is_some() || one.retired) else {
+        let cause = format!("rule {id} has had no conflict since it was last written");
+        return Err(Failure::failed(cause).next(format!("tradewind rule history {id}")));
+    };
+    Ok(Write { expected: Some(expected_version(versions)), ..Write::new(id, lost.data.clone()) })
+}
+
+/// The precondition that the rule is still as it is now; 0 for a deleted one.
+fn expected_version(versions: &[Stored]) -> u64 {
+    let current = versions.iter().find(|one| was_in_force(one));
+    current.filter(|one| !one.retired).map_or(0, |one| one.version)
 }
 
 /// What was in force before the present version; `None` where there was no rule. A version in a

@@ -208,7 +208,7 @@ pub(super) async fn restore(
 pub(super) async fn discard(id: &str, number: u64, client: &FleetArguments) -> Result<(), Failure> {
     let discarded = client.connect_to_write().await?.discard(id, number).await?;
     output::print(client.output, &json!({ "discarded": discarded }), || {
-        format!("deleted {discarded} archived versions")
+        format!("discarded {}", plural(discarded, "version"))
     })
 }
 

@@ -69,8 +69,8 @@ pub(crate) async fn run(command: &RuleCommand) -> Result<(), Failure> {
             recovery::restore(id, *number, note, client).await
         }
         RuleCommand::Discard { id, number, client } => recovery::discard(id, *number, client).await,
-        RuleCommand::Rollback { id, to, note, client } => {
-            history::roll_back(id, *to, note, client).await
+        RuleCommand::Rollback { id, to, conflict, note, client } => {
+            history::roll_back(id, *to, *conflict, note, client).await
         }
     }
 }

@@ -85,7 +85,7 @@ pub(crate) enum OrchestratorCommand {
     /// Without --data, a running orchestrator asks the nodes that follow it. With --data, this
     /// command restores the directory of a stopped orchestrator from the nodes given by --from.
     Recover(RecoverArguments),
-    /// Check and copy the store of a stopped orchestrator, without the cluster key
+    /// Copy and check the store, without the cluster key; the orchestrator may be running
     Backup {
         /// The file to create
         to: PathBuf,

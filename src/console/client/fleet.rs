@@ -41,12 +41,29 @@ pub(crate) struct NodeRow {
     /// The group that it joined, if any.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) group: String,
+    /// The neighbour that reports for it while its own stream fails or lags.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) fed_by: String,
+    /// With `fed_by`: whether its revision is known to be in force.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) confirmed: Option<bool>,
 }
 
 impl NodeRow {
+    /// Its state for people.
+    pub(crate) fn shown_state(&self) -> String {
+        match self.confirmed {
+            None => self.state.clone(),
+            Some(true) => format!("fed by {}", self.fed_by),
+            Some(false) => format!("fed by {}, unconfirmed", self.fed_by),
+        }
+    }
+
     /// Whether it is a node of a group that is silent or gone, which is no problem by itself.
     pub(crate) fn is_lost(&self) -> bool {
-        !self.group.is_empty() && matches!(self.state.as_str(), "gone" | "silent")
+        !self.group.is_empty()
+            && self.fed_by.is_empty()
+            && matches!(self.state.as_str(), "gone" | "silent")
     }
 
     /// Whether the line of its group says enough about it.
@@ -124,6 +141,8 @@ pub(crate) struct Propagation {
     pub(crate) by_stream: u32,
     pub(crate) by_peer: u32,
     pub(crate) waiting: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unconfirmed: Vec<String>,
     pub(crate) unreachable: Vec<Unreachable>,
     pub(crate) rejections: Vec<Rejection>,
     #[serde(skip)]
@@ -209,13 +228,18 @@ impl Client {
         self.ask(&format!("{node} cannot be forgotten"), answer).await.map(|_| ())
     }
 
-    /// Takes a node out of service or back in.
-    pub(crate) async fn set_draining(&self, node: &str, draining: bool) -> Result<(), Failure> {
-        let request = proto::SetDrainingRequest { node: node.to_string(), draining };
+    /// Takes a node out of service or back in. Returns whether it stays drained after a restart.
+    pub(crate) async fn set_draining(
+        &self,
+        node: &str,
+        draining: bool,
+        keep: bool,
+    ) -> Result<bool, Failure> {
+        let request = proto::SetDrainingRequest { node: node.to_string(), draining, keep };
         let (mut client, request) = (self.fleet(), self.request(request));
         let verb = if draining { "drained" } else { "put back in service" };
         let answer = client.set_draining(request);
-        self.ask(&format!("{node} cannot be {verb}"), answer).await.map(|_| ())
+        self.ask(&format!("{node} cannot be {verb}"), answer).await.map(|response| response.kept)
     }
 
     /// How far a revision (0: the newest), or a rule's newest version, has come.
@@ -241,6 +265,7 @@ impl Client {
             by_stream: answer.by_stream,
             by_peer: answer.by_peer,
             waiting: answer.waiting,
+            unconfirmed: answer.unconfirmed,
             unreachable: answer.unreachable.into_iter().map(unreachable).collect(),
             rejections: answer.rejections.into_iter().map(rejection).collect(),
             timed: answer.timed,
@@ -357,8 +382,14 @@ fn rejection(one: proto::NodeRejection) -> Rejection {
 }
 
 fn row(status: proto::NodeStatus) -> NodeRow {
-    let report = status.report.unwrap_or_default();
+    let mut report = status.report.unwrap_or_default();
+    let confirmed = status.sighting.as_ref().map(|sighting| sighting.confirmed);
+    if let Some(sighting) = status.sighting {
+        (report.active, report.rejected) = (sighting.position, sighting.rejected);
+    }
     NodeRow {
+        fed_by: status.fed_by,
+        confirmed,
         node: status.node,
         region: status.region,
         peer_address: status.peer_address,

@@ -63,6 +63,8 @@ pub struct NodeRow {
     pub draining: bool,
     pub detail: String,
     pub next: String,
+    /// The neighbour that reports for it, and whether `revision` is confirmed to be in force.
+    pub fed_by: Option<(NodeId, bool)>,
     pub revision: Option<u64>,
     pub program_version: String,
     pub last_message: Option<Moment>,
@@ -298,6 +300,10 @@ fn nodes(facts: FleetFacts<'_>) -> Vec<Value> {
             "programVersion": row.program_version,
             "lastMessageAt": row.last_message.map(wall_at),
         });
+        if let Some((neighbour, is_confirmed)) = &row.fed_by {
+            node["fedBy"] = neighbour.as_str().into();
+            node["confirmed"] = (*is_confirmed).into();
+        }
         if let Some(address) = row.relay_address {
             node["relayAddress"] = address.to_string().into();
         }

@@ -2,7 +2,7 @@
 
 use prost::Message;
 use tradewind_engine::fleet::followers::{Follower, Followers};
-use tradewind_engine::fleet::node_state::{Observation, SAME_NAME, is_lost, node_state};
+use tradewind_engine::fleet::node_state::{Observation, SAME_NAME, node_state};
 use tradewind_engine::fleet::problem::Problem;
 use tradewind_engine::fleet::propagation::Spread;
 use tradewind_engine::problems::relay_regions::relay_address;
@@ -10,9 +10,11 @@ use tradewind_model::head::Position;
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::moment::{WallTime, millis};
+use tradewind_model::report_details::Sighting;
 use tradewind_proto::v1 as proto;
 
 use super::stream::follow_words;
+use super::stream::report_details::sighting_message;
 
 /// Which rows of the fleet table are asked for.
 pub struct NodePage {
@@ -48,7 +50,12 @@ fn node_status(follower: &Follower, seen: &Observation) -> proto::NodeStatus {
     let hello = proto::Hello::from(&follower.hello);
     let now = seen.now;
     let condition = node_state(follower, seen);
+    let fed = seen.fed(follower, condition.state);
     proto::NodeStatus {
+        fed_by: fed.map(|fed| fed.by.to_string()).unwrap_or_default(),
+        sighting: fed.map(|fed| {
+            sighting_message(&Sighting { age: now.since(fed.at), ..fed.sighting.clone() })
+        }),
         node: hello.node,
         region: hello.region,
         labels: hello.labels,
@@ -59,6 +66,7 @@ fn node_status(follower: &Follower, seen: &Observation) -> proto::NodeStatus {
         last_seen_ms_ago: millis(now.since(follower.last_seen.unwrap_or_default())),
         report: follower.report.as_ref().map(|report| {
             let mut message = follow_words::report_message(report);
+            message.keeps_drain = follower.keeps_drain();
             if follower.is_contested(now) {
                 let own = std::mem::take(&mut message.alarm);
                 let between = if own.is_empty() { "" } else { "; " };
@@ -66,7 +74,10 @@ fn node_status(follower: &Follower, seen: &Observation) -> proto::NodeStatus {
             }
             message
         }),
-        behind_ms: millis(follower.behind(seen.head, now)),
+        behind_ms: match fed {
+            Some(fed) if fed.sighting.position >= seen.head => 0,
+            _ => millis(follower.behind(seen.head, now)),
+        },
         state: condition.state.as_str().to_owned(),
         detail: condition.detail,
         next: condition.next,
@@ -142,10 +153,15 @@ pub fn propagation_response(
 ) -> proto::GetPropagationResponse {
     // Nothing waits for a node that its group has lost.
     let is_expected = |node: &&Follower| {
-        node.hello.group().is_none() || !is_lost(node, node_state(node, seen).state)
+        node.hello.group().is_none() || !seen.has_lost(node, node_state(node, seen).state)
     };
     let (connected, gone): (Vec<&Follower>, Vec<&Follower>) =
-        followers.iter().filter(is_expected).partition(|follower| follower.stream.is_some());
+        followers.iter().filter(is_expected).partition(|node| node.confirms_commits(seen.now));
+    let unconfirmed = followers.iter().filter_map(|node| node.fed(seen.now));
+    let unconfirmed = unconfirmed.filter(|fed| {
+        let reported = followers.propagation.active(&fed.sighting.node);
+        fed.sighting.position >= position && reported < Some(position)
+    });
     let mut rejections = Vec::new();
     let mut willing = Vec::with_capacity(connected.len());
     for follower in &connected {
@@ -174,6 +190,7 @@ pub fn propagation_response(
         by_stream,
         by_peer,
         rejected: count(connected.len() - willing.len()),
+        unconfirmed: unconfirmed.map(|fed| fed.sighting.node.to_string()).collect(),
         unreached: count(waiting.len()),
         waiting,
         unreachable: shortened(

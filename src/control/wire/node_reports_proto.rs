@@ -9,12 +9,14 @@ use tradewind_model::exchange::FromNode;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::purge_batch::PurgeUpdate;
+use tradewind_model::report_details::ReportDetails;
 use tradewind_model::sync_source::Heartbeat;
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 
 use super::purges::batch_proto::update_message;
 use super::stream::follow_proto::{NodeReader, follow_requests};
+use super::stream::report_details::{add_details, read_details};
 use super::sync_source::heartbeat_message;
 
 /// A message that a node sent to its orchestrator, which passes it on to the others.
@@ -26,13 +28,17 @@ pub struct NodeReport {
     /// The time since the stream was opened.
     pub age: Duration,
     /// None where the stream has ended. Never a ledger or overrides.
-    pub said: Option<FromNode>,
+    pub said: Option<(FromNode, ReportDetails)>,
     /// The tick of the sender's last beacon.
     pub tick: u64,
 }
 
 pub fn node_report_message(report: &NodeReport) -> proto::RelayResponse {
-    let said = report.said.as_ref().map(|said| follow_requests(said).swap_remove(0));
+    let said = report.said.as_ref().map(|(said, details)| {
+        let mut message = follow_requests(said).swap_remove(0);
+        add_details(&mut message, details);
+        message
+    });
     proto::RelayResponse {
         node: report.node.as_str().to_owned(),
         stream: report.stream,
@@ -68,7 +74,7 @@ pub fn read_node_report(message: &proto::RelayResponse) -> Result<Option<NodeRep
         None => None,
         Some(said) => match NodeReader::default().push(said)? {
             Some(FromNode::Ledger(_) | FromNode::HandIn(_)) | None => return Ok(None),
-            said => said,
+            Some(read) => Some((read, read_details(said)?)),
         },
     };
     Ok(Some(NodeReport {

@@ -117,7 +117,13 @@ impl Commits {
             return answer(SettledOutcome::Adopted, "");
         }
         // It is in force at the nodes whatever is said here, so that it has to be adopted; the
-        // version it displaced stands in the history beside it.
+        // version it displaced is filed again as the one that lost.
+        if let Some(displaced) = held.filter(|held| held.body != offered.body) {
+            let why =
+                format!("replaced by {version}, which {} wrote without knowing it", offered.node);
+            let (record, note) = ((*displaced).clone(), CommitNote::new("", &why));
+            adoption.filed.push(Filed { record, kind: FiledKind::Conflict, node: None, note });
+        }
         adoption.conflicts.push(offered.id.clone());
         answer(SettledOutcome::Adopted, "the ledger had moved on from its base: see its history")
     }

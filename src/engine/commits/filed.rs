@@ -27,7 +27,7 @@ words! {
         Retired = "retired",
         /// An override that a node wrote.
         Adopted = "adopted",
-        /// From a node, but the ledger had moved on: not in force.
+        /// It lost against an edit on the other side of a partition: not in force.
         Conflict = "conflict",
         /// It lay beyond the point that a recovery went on from.
         Orphaned = "orphaned",

@@ -3,6 +3,8 @@
 //! Not their streams and not the ledger. Invariants: at most `limits::FOLLOWERS` are remembered,
 //! those gone longest forgotten first; a stream that was replaced cannot speak for its node.
 
+mod fed;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Bound;
@@ -18,6 +20,8 @@ use tradewind_model::moment::Moment;
 
 use super::propagation::Propagation;
 use crate::times::TIMES;
+
+pub use fed::Fed;
 
 /// All nodes that ever said hello and were not forgotten.
 #[derive(Clone, Debug, Default)]
@@ -59,6 +63,8 @@ pub struct Follower {
     replaced: Option<Addresses>,
     /// How many open streams replaced each other, each a short time after the one before.
     takeovers: u32,
+    sighted: Option<Fed>,
+    keeps_drain: Option<bool>,
 }
 
 /// Since when the reports of a node say something without a break; none where the last one does not.
@@ -374,6 +380,8 @@ impl Follower {
             opened: None,
             replaced: None,
             takeovers: 0,
+            sighted: None,
+            keeps_drain: None,
         }
     }
 
@@ -413,8 +421,7 @@ impl Follower {
         ledger: &'a Ledger,
         revision: Revision,
     ) -> impl Iterator<Item = &'a RejectedRule> {
-        let rejected = self.report.iter().flat_map(|report| &report.rejected);
-        rejected.filter(move |rejected| {
+        self.rejected().iter().filter(move |rejected| {
             ledger.record(&rejected.id).is_some_and(|record| {
                 record.revision == revision && record.version == rejected.version
             })

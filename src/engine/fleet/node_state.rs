@@ -12,7 +12,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::rule::RULE_FORMAT;
 use tradewind_model::words;
 
-use super::followers::{Follower, Followers};
+use super::followers::{Fed, Follower, Followers};
 use crate::times::TIMES;
 
 /// What a node is judged against.
@@ -101,6 +101,19 @@ impl Observation {
         Observation { head, beacon_interval, connected: followers.connected(), now }
     }
 
+    /// Whether a node in this state belongs to a group, and not even its neighbours hear of it.
+    #[doc(hidden)]
+    pub fn has_lost(&self, node: &Follower, state: NodeState) -> bool {
+        is_lost(node, state) && node.fed(self.now).is_none()
+    }
+
+    /// What neighbours know of a node whose own stream shows it as gone, silent or behind.
+    #[doc(hidden)]
+    pub fn fed<'a>(&self, node: &'a Follower, state: NodeState) -> Option<&'a Fed> {
+        node.fed(self.now)
+            .filter(|_| matches!(state, NodeState::Gone | NodeState::Silent | NodeState::Behind))
+    }
+
     /// For how long a connected node may say nothing.
     fn longest_silence(&self) -> Duration {
         longest_silence(self.beacon_interval)
@@ -125,6 +138,20 @@ pub fn node_state(follower: &Follower, seen: &Observation) -> Condition {
 
 /// Everything that holds for a node, the worst first; never empty.
 pub fn conditions(follower: &Follower, seen: &Observation) -> Vec<Condition> {
+    let mut found = by_own_stream(follower, seen);
+    for condition in &mut found {
+        if let Some(fed) = seen.fed(follower, condition.state) {
+            condition.explain_feeding(fed, seen);
+        }
+    }
+    let is_absent = matches!(found[0].state, NodeState::Gone | NodeState::Silent);
+    if is_absent && follower.fed(seen.now).is_some_and(Fed::is_confirmed) {
+        found.extend(rejecting(follower));
+    }
+    found
+}
+
+fn by_own_stream(follower: &Follower, seen: &Observation) -> Vec<Condition> {
     if follower.stream.is_none() {
         return vec![disconnected(follower, seen.now)];
     }
@@ -149,7 +176,10 @@ pub fn conditions(follower: &Follower, seen: &Observation) -> Vec<Condition> {
         let node = &follower.hello.node;
         found.push(Condition {
             state: NodeState::Draining,
-            detail: "it is taken out of service".to_owned(),
+            detail: match follower.keeps_drain() {
+                Some(true) => "it is taken out of service, also after a restart".to_owned(),
+                _ => "it is taken out of service".to_owned(),
+            },
             next: format!("tradewind undrain {node}"),
             since: follower.since.draining,
         });
@@ -161,6 +191,19 @@ pub fn conditions(follower: &Follower, seen: &Observation) -> Vec<Condition> {
 }
 
 impl Condition {
+    fn explain_feeding(&mut self, fed: &Fed, seen: &Observation) {
+        let (by, revision) = (&fed.by, fed.sighting.position.revision);
+        let doubt = match (fed.is_stuck(), fed.is_confirmed()) {
+            (true, _) => format!(", but it does not get revision {}", seen.head.revision),
+            (false, false) => " (unconfirmed: it does not say which rules it rejects)".to_owned(),
+            (false, true) => String::new(),
+        };
+        let stream = if self.state == NodeState::Behind { "its stream lags" } else { &self.detail };
+        self.detail =
+            format!("fed by a neighbour: {by} sees it at revision {revision}{doubt}; {stream}");
+        self.next = "check its log, and its network to the orchestrator".to_owned();
+    }
+
     fn live() -> Condition {
         let (detail, next) = (String::new(), String::new());
         Condition { state: NodeState::Live, detail, next, since: None }
@@ -170,7 +213,7 @@ impl Condition {
 fn disconnected(follower: &Follower, now: Moment) -> Condition {
     let node = &follower.hello.node;
     let ago = follower.lost.map(|at| format!("{} ago", span(now.since(at))));
-    if follower.shut_down {
+    if follower.shut_down && follower.fed(now).is_none() {
         let when = ago.unwrap_or_else(|| "before this orchestrator started".to_owned());
         return Condition {
             state: NodeState::ShutDown,
@@ -232,7 +275,7 @@ pub fn correct(rejected: &RejectedRule, format: u32) -> String {
 }
 
 fn rejecting(follower: &Follower) -> Option<Condition> {
-    let rejected = &follower.report.as_ref()?.rejected;
+    let rejected = follower.rejected();
     let first = rejected.first()?;
     let more = match rejected.len() {
         1 => String::new(),

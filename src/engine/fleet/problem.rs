@@ -10,9 +10,7 @@ use tradewind_model::moment::Moment;
 
 use super::followers::{Follower, Followers};
 use super::next_command::next_command;
-use super::node_state::{
-    Condition, NodeState, Observation, Severity, conditions, correct, is_lost, reason,
-};
+use super::node_state::{Condition, NodeState, Observation, Severity, conditions, correct, reason};
 
 /// Something that needs attention.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,9 +75,14 @@ pub fn node_problems(followers: &Followers, seen: &Observation) -> Vec<Problem> 
     for follower in followers.iter() {
         for condition in conditions(follower, seen) {
             let Some(severity) = condition.state.severity() else { continue };
+            if seen.fed(follower, condition.state).is_some_and(|fed| !fed.is_stuck()) {
+                let problem = of_one(follower, Severity::Warning, condition);
+                problems.push(Problem { kind: "node_fed_by_neighbour", ..problem });
+                continue;
+            }
             match condition.state {
                 // The problems of its group include it.
-                state if is_lost(follower, state) => {}
+                state if seen.has_lost(follower, state) => {}
                 NodeState::Rejecting => note_rejected(&mut rejected, follower, severity),
                 NodeState::Alarm | NodeState::NoNeighbours => {
                     let key = (condition.state, condition.detail.clone());
@@ -111,7 +114,7 @@ fn note_rejected<'a>(
     severity: Severity,
 ) {
     let (since, format) = (follower.since.rejecting, follower.hello.rule_format);
-    for one in follower.report.iter().flat_map(|report| &report.rejected).take(REJECTED) {
+    for one in follower.rejected().iter().take(REJECTED) {
         let shared = rejected.entry((&one.id, one.version)).or_insert_with(|| Shared {
             nodes: Vec::new(),
             severity,

@@ -9,6 +9,7 @@ mod gossip;
 mod provisional;
 mod purges;
 mod rules;
+mod sightings;
 mod stream;
 
 mod feed;
@@ -59,6 +60,9 @@ pub struct Engine {
     neighbourhood: Neighbourhood,
     override_writes: OverrideWrites,
     purges: Purges,
+    sightings: sightings::Sightings,
+    /// The neighbour that has delivered the newest revision, until that is in force.
+    delivered_by: Option<PeerAddr>,
     effects: VecDeque<Effect>,
     tickets: u64,
     compare_at: Moment,
@@ -109,6 +113,8 @@ impl Engine {
             neighbourhood,
             override_writes: OverrideWrites::default(),
             purges: Purges::new(seed, now),
+            sightings: sightings::Sightings::new(),
+            delivered_by: None,
             effects: VecDeque::new(),
             tickets: 0,
             compare_at: now,
@@ -273,6 +279,7 @@ impl Engine {
         }
         self.turn_over(now);
         self.pull_if_behind(now);
+        self.confirm_delivery(now);
         self.settle_purges(now);
         if now >= self.compare_at {
             self.compare(now);

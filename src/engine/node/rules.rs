@@ -59,6 +59,7 @@ impl Engine {
         self.effects.push_back(Effect::Activate { changed: applied.changed });
         self.store();
         self.spread(&ids, path, from, now);
+        self.delivered_by = from;
         let released = self.release_overrides();
         self.overrides_won(released, None, now);
     }

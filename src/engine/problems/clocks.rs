@@ -1,7 +1,8 @@
 //! Clocks that differ: what nodes and other orchestrators say the time is, against the own clock.
 //!
 //! A message takes a while, so a difference looks larger by that for who is behind, never smaller for
-//! who is ahead: of the last readings the one counts that has travelled least.
+//! who is ahead: of the last readings the one counts that has travelled least. Beacons travel the
+//! other way, so a node is behind only as far as they show it too.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,6 +23,8 @@ pub struct Clocks {
 struct Reading {
     /// By how many milliseconds that clock is ahead.
     ahead: i64,
+    /// By how many it is ahead at most.
+    ahead_of_beacon: Option<i64>,
     at: Moment,
 }
 
@@ -35,7 +38,16 @@ impl Clocks {
             return;
         }
         if self.read.len() < limits::FOLLOWERS || self.read.contains_key(who) {
-            self.read.insert(who.to_owned(), Reading { ahead, at: now });
+            let ahead_of_beacon = self.read.get(who).and_then(|held| held.ahead_of_beacon);
+            self.read.insert(who.to_owned(), Reading { ahead, ahead_of_beacon, at: now });
+        }
+    }
+
+    /// A node's clock was so many milliseconds ahead of a beacon when that arrived.
+    #[doc(hidden)]
+    pub fn heard_of_beacon(&mut self, who: &str, ahead: Option<i64>) {
+        if let Some(held) = self.read.get_mut(who) {
+            held.ahead_of_beacon = ahead;
         }
     }
 
@@ -76,7 +88,11 @@ impl Clocks {
 
     fn current(&self, now: Moment) -> impl Iterator<Item = (&str, i64)> {
         let fresh = self.read.iter().filter(move |(_, held)| now.since(held.at) < KEPT);
-        fresh.map(|(who, held)| (who.as_str(), held.ahead))
+        fresh.map(|(who, held)| {
+            let certain =
+                held.ahead_of_beacon.map_or(held.ahead, |most| held.ahead.max(most.min(0)));
+            (who.as_str(), certain)
+        })
     }
 }
 
@@ -131,6 +147,18 @@ mod tests {
         assert!(
             text(&[("a", 9_000), ("b", -8_000), ("c", 0)]).unwrap().contains("differ by up to")
         );
+    }
+
+    #[test]
+    fn a_delayed_stream_is_no_wrong_clock_and_hides_none() {
+        for (by_report, by_beacon, seconds) in
+            [(-8_000, 8_000, 0), (-8_000, 30, 0), (-68_000, -60_000, 60), (52_000, 68_000, 52)]
+        {
+            let (mut clocks, now) = clocks(&[("a", by_report)]);
+            clocks.heard_of_beacon("a", Some(by_beacon));
+            assert_eq!(clocks.largest(now), Duration::from_secs(seconds));
+            assert_eq!(clocks.problem(now).is_some(), seconds > 0);
+        }
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub struct Group<'a> {
     pub name: GroupName,
     /// The region of its nodes; that of a running one, where tokens differ in it.
     pub region: &'a str,
-    /// The nodes that are connected and report, each with the token of its certificate.
+    /// The nodes that report, also through neighbours, each with the token of its certificate.
     pub running: Vec<(&'a Follower, GroupMembership)>,
     /// The nodes that are silent or gone without a goodbye.
     pub lost: Vec<&'a Follower>,
@@ -54,7 +54,7 @@ pub fn groups<'a>(followers: &'a Followers, seen: &Observation) -> Vec<Group<'a>
         };
         for (node, membership) in members {
             match node_state(node, seen).state {
-                NodeState::Gone | NodeState::Silent => group.lost.push(node),
+                state if seen.has_lost(node, state) => group.lost.push(node),
                 NodeState::ShutDown => group.is_leaving = true,
                 state => {
                     group.attention += usize::from(state.severity().is_some());
@@ -79,9 +79,10 @@ pub fn departed(
         return departed;
     }
     for members in by_group(followers).into_values() {
-        let has_stream = members.iter().any(|(node, _)| node.stream.is_some());
+        let is_there = |node: &Follower| node.stream.is_some() || node.fed(now).is_some();
+        let has_stream = members.iter().any(|(node, _)| is_there(node));
         let (mut left, mut lost) = (Vec::new(), Vec::new());
-        for (node, membership) in members.into_iter().filter(|(node, _)| node.stream.is_none()) {
+        for (node, membership) in members.into_iter().filter(|(node, _)| !is_there(node)) {
             if node.shut_down || membership.is_revoked(&written) {
                 left.push(node);
             } else {
@@ -164,16 +165,18 @@ impl Group<'_> {
         let is_empty = self.running.is_empty() && !self.is_leaving;
         let problem = if is_empty && now.since(since) >= RECONNECT_GRACE {
             let mut text = format!("group {name} has lost all its nodes without a goodbye");
+            let mut next = "check its autoscaler, its machines and their network".to_owned();
             let tokens = self.lost.iter().filter_map(|node| node.hello.group());
             if let Some(at) = tokens.map(|token| token.token_expires).max()
                 && at <= wall
             {
                 text.push_str(&format!("; their token {}", expires(at, wall)));
+                next = format!(
+                    "they may still serve, and reconnect without a restart if you {}",
+                    self.replace_token()
+                );
             }
-            let next = format!(
-                "check its autoscaler, its machines and their network; if it was removed: tradewind \
-                 forget --group {name}"
-            );
+            next.push_str(&format!("; if it was removed: tradewind forget --group {name}"));
             Problem::new(Severity::Error, "group_lost", text, next)
         } else {
             let text = format!(
@@ -190,13 +193,16 @@ impl Group<'_> {
         let ending = self.running.iter().filter(|(_, token)| token.is_token_ending(now));
         let at = ending.clone().map(|(_, token)| token.token_expires).min()?;
         let nodes: Vec<&Follower> = ending.map(|(node, _)| *node).collect();
-        let text = format!(
+        let mut text = format!(
             "the token of group {} {} at {}: without a valid one, no node joins or renews its \
              certificate",
             self.name,
             expires(at, now),
             names(&nodes)
         );
+        if nodes.iter().any(|node| node.stream.is_none()) {
+            text.push_str("; they still serve, and reconnect without a restart once they have one");
+        }
         Some(expiry_problem("token_expires", text, self.replace_token(), at <= now))
     }
 

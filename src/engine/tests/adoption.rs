@@ -84,6 +84,8 @@ fn an_override_in_force_is_adopted_even_where_the_base_moved_on() {
     let adoption = commits.adopt(&[offered("a", 7, 1, "by hand")], NOW);
     assert_eq!(outcomes(&adoption), [SettledOutcome::Adopted]);
     assert_eq!(adoption.conflicts, [id("a")]);
+    let filed: Vec<_> = adoption.filed.into_iter().map(|it| (it.kind, it.record.body)).collect();
+    assert_eq!(filed, [(FiledKind::Adopted, live("by hand")), (FiledKind::Conflict, live("2"))]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Claims about nodes of groups that come and go.
 
 use tradewind_model::follow::Hello;
+use tradewind_model::report_details::{ReportDetails, Sighting};
 use tradewind_model::samples::{at, hello, report, s};
 
 use super::*;
@@ -239,4 +240,26 @@ fn a_group_depends_on_a_key_until_its_running_nodes_have_a_token_of_another_one(
     fleet.kill("a", 1);
     assert!(!depends(&fleet));
     assert_eq!(after_retirement(&fleet), None);
+}
+
+#[test]
+fn nodes_that_neighbours_feed_are_not_lost_and_their_expired_token_is_named() {
+    let (mut fleet, later) = (Fleet::of(&["a"]).restarted(), 2 * RETENTION);
+    fleet.connect("b", member("b", 400), later);
+    let sighting = Sighting {
+        node: id("a"),
+        age: Duration::ZERO,
+        position: at(1),
+        rejected: Some(Vec::new()),
+    };
+    let details = ReportDetails { sightings: vec![sighting], ..ReportDetails::default() };
+    fleet.followers.report_details(&id("b"), fleet.streams["b"], details, at(1), s(later));
+    assert_eq!(fleet.sweep(later), ["a", "b"]);
+    let seen = Observation::of(&fleet.followers, at(1), Duration::from_secs(1), s(later));
+    let problems =
+        group_problems(&groups(&fleet.followers, &seen), |_| None, seen.now, WallTime(100 * DAY));
+    let [problem] = &problems[..] else { panic!("{problems:?}") };
+    assert_eq!((problem.kind, problem.severity), ("token_expires", Severity::Error));
+    assert!(problem.text.contains("they still serve"), "{problem:?}");
+    assert_eq!(fleet.sweep(later + 10), ["b"]);
 }

@@ -2,10 +2,12 @@
 
 use tradewind_model::follow::{RejectedRule, Report};
 use tradewind_model::ids::{NodeId, RuleId, Version};
+use tradewind_model::report_details::{ReportDetails, Sighting};
 use tradewind_model::samples::{at, hello, report, s};
 
 use super::*;
 use crate::fleet::followers::StreamId;
+use crate::fleet::problem::node_problems;
 
 /// A fleet of two nodes, of which `a` reported revision 1 at second 10.
 struct Bed {
@@ -132,4 +134,71 @@ fn a_node_alone_in_its_fleet_needs_no_neighbours() {
     let (stream, _) = bed.followers.hello(hello("b"), s(60)).unwrap();
     bed.followers.gone(&b, stream, s(60));
     assert_eq!(bed.all(1, 60), [NodeState::Live]);
+}
+
+impl Bed {
+    /// `b` reports that `a` has just said that it is at this revision.
+    fn sight(
+        &mut self,
+        revision: u64,
+        rejected: Option<Vec<RejectedRule>>,
+        head: u64,
+        second: u64,
+    ) {
+        let b = NodeId::parse("b").unwrap();
+        let stream = self.followers.get(&b).unwrap().stream.unwrap();
+        let sighting = Sighting {
+            node: self.a.clone(),
+            age: Duration::ZERO,
+            position: at(revision),
+            rejected,
+        };
+        let details = ReportDetails { sightings: vec![sighting], ..ReportDetails::default() };
+        self.followers.report_details(&b, stream, details, at(head), s(second));
+    }
+
+    /// The kinds of the problems of `a`.
+    fn problems(&self, head: u64, second: u64) -> Vec<&'static str> {
+        let all = node_problems(&self.followers, &self.seen(head, second));
+        all.iter().filter(|it| it.node.as_ref() == Some(&self.a)).map(|it| it.kind).collect()
+    }
+}
+
+const FED: &str = "node_fed_by_neighbour";
+
+#[test]
+fn a_node_without_a_stream_is_fed_while_neighbours_see_it_keep_up() {
+    let mut bed = Bed::new();
+    bed.sight(1, Some(Vec::new()), 1, 11);
+    bed.followers.gone(&bed.a, bed.stream, s(11));
+    assert_eq!(bed.problems(1, 12), ["node_gone"], "it may have crashed right after that digest");
+    bed.sight(2, Some(Vec::new()), 2, 20);
+    assert_eq!(bed.problems(2, 29), [FED]);
+    assert!(bed.now(2, 29).detail.starts_with("fed by a neighbour: b sees it at revision 2;"));
+    assert!(!bed.now(2, 29).next.contains("forget"));
+    assert_eq!(bed.followers.propagation.spread(at(2), [&bed.a].into_iter()).by_peer, 1);
+    assert_eq!(bed.problems(2, 30), ["node_gone"]);
+    for second in 31..50 {
+        bed.sight(2, Some(Vec::new()), 3, second);
+        assert_eq!(bed.problems(3, second), [if second <= 41 { FED } else { "node_gone" }]);
+    }
+}
+
+#[test]
+fn a_sighting_counts_as_in_force_only_with_its_rejections_and_up_to_the_head() {
+    let mut bed = Bed::new();
+    bed.sight(9, Some(Vec::new()), 2, 19);
+    assert_eq!(bed.problems(2, 19), ["node_silent"]);
+    bed.sight(2, None, 2, 20);
+    assert!(bed.now(2, 20).detail.contains("unconfirmed"));
+    assert_eq!(bed.followers.propagation.active(&bed.a), Some(at(1)));
+    let rule = RejectedRule {
+        id: RuleId::parse("shop").unwrap(),
+        version: Version::FIRST,
+        why: "no".into(),
+    };
+    bed.sight(2, Some(vec![rule]), 2, 21);
+    assert_eq!(bed.problems(2, 21), [FED, "rule_rejected"]);
+    bed.report(report(3), 3, 22);
+    assert!(bed.problems(3, 22).is_empty(), "its own report is newer");
 }

@@ -44,10 +44,9 @@ pub(crate) enum DemoCommand {
         /// What to cut
         what: String,
     },
-    /// Keep streams open but send nothing: `demo silence orchestrator`
+    /// Keep streams open but send nothing: `demo silence orchestrator`, `demo silence sin3`
     Silence {
-        /// What to silence
-        #[arg(value_parser = ["orchestrator"])]
+        /// `orchestrator` for all streams, or a node for its own
         what: String,
     },
     /// Stop a node like a crash: `demo kill fra2`
@@ -83,6 +82,16 @@ pub(crate) enum DemoCommand {
         /// The name in its responses [default: its address]
         #[arg(long)]
         name: Option<String>,
+    },
+    #[serde(skip)]
+    /// Forward connections, for a container that can be paused
+    #[command(hide = true)]
+    Link {
+        #[arg(long)]
+        listen: SocketAddr,
+        /// HOST:PORT
+        #[arg(long)]
+        to: String,
     },
     #[serde(skip)]
     /// Send the demo's requests, for containers

@@ -10,7 +10,7 @@ use tradewind_platform::telemetry::logs;
 
 use super::arguments::{DEFAULT_CONTROL, DemoArguments, DemoCommand};
 use super::fleet::{Fleet, Places};
-use super::{control, load, target};
+use super::{control, gate, load, target};
 use crate::console::client::{Client, Write};
 use crate::console::failure::Failure;
 use crate::console::http::Http;
@@ -26,6 +26,7 @@ pub(crate) fn run(arguments: DemoArguments) -> Result<(), Failure> {
     let no_demo = |it: Failure| it.next("is a demo running? start one with `tradewind demo`");
     match command {
         DemoCommand::Target { listen, region, name } => target::alone(listen, &region, name),
+        DemoCommand::Link { listen, to } => gate::alone(listen, to),
         DemoCommand::Load { nodes, host, rate } => load::alone(&nodes, &host, rate),
         DemoCommand::Status { output } => wait_for(async move {
             let status = control.get("/status").await.map_err(no_demo)?;

@@ -31,7 +31,8 @@ use crate::program::{RELEASE, local_orchestrator};
 pub(super) struct Places {
     grpc: SocketAddr,
     http: SocketAddr,
-    gate: SocketAddr,
+    /// Where each node reaches the orchestrator.
+    gates: Vec<SocketAddr>,
     traffic: Vec<SocketAddr>,
     peers: Vec<SocketAddr>,
     targets: Vec<SocketAddr>,
@@ -45,7 +46,6 @@ struct Inner {
     places: Places,
     directory: PathBuf,
     orchestrator: Mutex<Option<Orchestrator>>,
-    gate: Gate,
     nodes: Vec<Member>,
     targets: Vec<Target>,
     rate: u32,
@@ -55,6 +55,7 @@ struct Inner {
 struct Member {
     options: NodeOptions,
     running: Mutex<Option<Node>>,
+    gate: Gate,
     tally: Arc<Tally>,
 }
 
@@ -80,7 +81,8 @@ const TARGETS: usize = REGIONS.len() * TARGETS_PER_REGION;
 impl Places {
     /// The ports that the documentation names.
     pub(super) fn usual() -> Places {
-        let ports = (7400..7403).chain((8081..).take(NODES)).chain((7501..).take(NODES));
+        let ports =
+            (7400..).take(2 + NODES).chain((8081..).take(NODES)).chain((7501..).take(NODES));
         let all: Vec<SocketAddr> = ports
             .chain((9001..).take(TARGETS))
             .map(|port| SocketAddr::from(([127, 0, 0, 1], port)))
@@ -90,16 +92,17 @@ impl Places {
 
     /// Free ports, so that a check does not collide with a running demo.
     pub(super) fn anywhere() -> Result<Places, Failure> {
-        Ok(Places::at(&free_ports::<{ 3 + 2 * NODES + TARGETS }>()?))
+        Ok(Places::at(&free_ports::<{ 2 + 3 * NODES + TARGETS }>()?))
     }
 
     fn at(all: &[SocketAddr]) -> Places {
-        let (nodes, targets) = all[3..].split_at(2 * NODES);
+        let (gates, others) = all[2..].split_at(NODES);
+        let (nodes, targets) = others.split_at(2 * NODES);
         let (traffic, peers) = nodes.split_at(NODES);
         Places {
             grpc: all[0],
             http: all[1],
-            gate: all[2],
+            gates: gates.to_vec(),
             traffic: traffic.to_vec(),
             peers: peers.to_vec(),
             targets: targets.to_vec(),
@@ -116,7 +119,7 @@ impl Places {
                 distances.place(&at.to_string(), REGIONS[index / each]);
             }
         }
-        for at in [self.gate, self.grpc] {
+        for at in self.gates.iter().chain([&self.grpc]) {
             distances.place(&at.to_string(), REGIONS[0]);
         }
         distances
@@ -153,21 +156,20 @@ impl Fleet {
         let orchestrator = start_orchestrator(directory, &places).await?;
         let client = Client::connect(&format!("http://{}", places.grpc), None).await?;
         client.apply(&Write::all_of(&places.rules())?, false).await?;
-        let gate = Gate::start(places.gate, places.grpc).await?;
         let distances = Arc::new(places.distances());
         let mut nodes = Vec::new();
         for index in 0..places.peers.len() {
+            let gate = Gate::start(places.gates[index], places.grpc.to_string()).await?;
             let options = node_options(directory, &places, index, distances.clone());
             let started = Node::start(options.clone()).await;
             let fail = |error| Failure::failed(format!("a node cannot start: {error}"));
             let running = Mutex::new(Some(started.map_err(fail)?));
-            nodes.push(Member { options, running, tally: Arc::default() });
+            nodes.push(Member { options, running, gate, tally: Arc::default() });
         }
         Ok(Fleet(Arc::new(Inner {
             places,
             directory: directory.to_path_buf(),
             orchestrator: Mutex::new(Some(orchestrator)),
-            gate,
             nodes,
             targets,
             rate,
@@ -278,8 +280,12 @@ impl Fleet {
                 }
                 format!("stopped: {what}")
             }
+            DemoCommand::Silence { what } if what != "orchestrator" => {
+                self.member(&what)?.gate.silence(true);
+                format!("the stream of {what} stays open and carries no data")
+            }
             DemoCommand::Silence { .. } => {
-                self.0.gate.silence(true);
+                self.0.nodes.iter().for_each(|node| node.gate.silence(true));
                 "streams from the orchestrator stay open and carry no data".to_string()
             }
             DemoCommand::Kill { node } => {
@@ -295,7 +301,10 @@ impl Fleet {
                 self.heal().await?;
                 "all faults are removed".to_string()
             }
-            DemoCommand::Status { .. } | DemoCommand::Target { .. } | DemoCommand::Load { .. } => {
+            DemoCommand::Status { .. }
+            | DemoCommand::Target { .. }
+            | DemoCommand::Link { .. }
+            | DemoCommand::Load { .. } => {
                 return Err("this changes nothing".to_string());
             }
         })
@@ -333,7 +342,7 @@ impl Fleet {
             target.slow(0);
             target.cut(false);
         }
-        self.0.gate.silence(false);
+        self.0.nodes.iter().for_each(|node| node.gate.silence(false));
         let mut orchestrator = self.0.orchestrator.lock().await;
         if orchestrator.is_none() {
             let started = start_orchestrator(&self.0.directory, &self.0.places).await;
@@ -367,12 +376,12 @@ impl Fleet {
                 "targets": targets,
             }));
         }
-        let orchestrator =
-            match (self.0.orchestrator.lock().await.is_some(), self.0.gate.is_silent()) {
-                (false, _) => "cut",
-                (true, true) => "silent",
-                (true, false) => "up",
-            };
+        let is_silent = self.0.nodes.iter().all(|node| node.gate.is_silent());
+        let orchestrator = match (self.0.orchestrator.lock().await.is_some(), is_silent) {
+            (false, _) => "cut",
+            (true, true) => "silent",
+            (true, false) => "up",
+        };
         let slowed = self.0.targets.iter().filter(|target| target.slowness() > 0);
         let places = &self.0.places;
         let texts =
@@ -456,7 +465,7 @@ fn node_options(
         traffic_threads: 1,
         peer_listen: places.peers[index],
         peer_advertise: None,
-        orchestrators: vec![format!("http://{}", places.gate)],
+        orchestrators: vec![format!("http://{}", places.gates[index])],
         seeds: seeds.iter().map(|seed| format!("http://{seed}")).collect(),
         neighbours: Vec::new(),
         near: 3,

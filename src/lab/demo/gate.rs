@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tradewind_control::port::background;
 
 use crate::console::failure::Failure;
+use crate::console::runtime::{Signals, run_control};
 use crate::lab::ports::accept;
 
 /// A relay that can stop forwarding.
@@ -18,7 +19,7 @@ pub(super) struct Gate {
 
 impl Gate {
     /// Relays connections at `listen` to `to`.
-    pub(super) async fn start(listen: SocketAddr, to: SocketAddr) -> Result<Gate, Failure> {
+    pub(super) async fn start(listen: SocketAddr, to: String) -> Result<Gate, Failure> {
         let fail = |error: std::io::Error| {
             Failure::failed(format!("the demo cannot listen on {listen}: {error}"))
         };
@@ -27,7 +28,7 @@ impl Gate {
         background::spawn(async move {
             loop {
                 let near = accept(&listener).await;
-                background::spawn(relay(near, to, watched.clone()));
+                background::spawn(relay(near, to.clone(), watched.clone()));
             }
         });
         Ok(Gate { silent })
@@ -43,7 +44,17 @@ impl Gate {
     }
 }
 
-async fn relay(near: TcpStream, to: SocketAddr, silent: watch::Receiver<bool>) {
+/// Runs one gate until a signal arrives.
+pub(super) fn alone(listen: SocketAddr, to: String) -> Result<(), Failure> {
+    run_control(async move {
+        let mut signals = Signals::new()?;
+        let _gate = Gate::start(listen, to).await?;
+        signals.ended().await;
+        Ok(())
+    })
+}
+
+async fn relay(near: TcpStream, to: String, silent: watch::Receiver<bool>) {
     let Ok(far) = TcpStream::connect(to).await else { return };
     // A lost option costs latency, not correctness.
     let _ = far.set_nodelay(true);

@@ -32,7 +32,7 @@ const MAX_RETRY_WITH_KEYS: Duration = Duration::from_secs(60);
 pub(super) async fn follow<F: Future<Output = Result<Fetched, FetchError>>>(
     url: String,
     fetch: impl Fn() -> F,
-    mut stored: StoredCopy,
+    stored: StoredCopy,
     mut publisher: Publisher<KeySet>,
 ) {
     let mut keys = stored.read().await.and_then(|body| KeySet::read(&body).ok()).map(Arc::new);

@@ -6,13 +6,12 @@
 use std::collections::HashSet;
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder};
-use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use tokio::task::spawn_blocking;
-use tradewind_platform::storage::private_file;
+use tradewind_platform::storage::deferred;
 
 /// The directory of all copies.
 #[derive(Clone)]
@@ -21,8 +20,6 @@ pub(super) struct StoredKeys(PathBuf);
 /// The copy of one URL.
 pub(super) struct StoredCopy {
     path: PathBuf,
-    /// Whether the last write failed. A failure is logged once.
-    is_failing: bool,
 }
 
 impl StoredKeys {
@@ -31,7 +28,7 @@ impl StoredKeys {
     }
 
     pub(super) fn of_url(&self, url: &str) -> StoredCopy {
-        StoredCopy { path: self.0.join(file_name(url)), is_failing: false }
+        StoredCopy { path: self.0.join(file_name(url)) }
     }
 
     /// Deletes the copies of all other URLs.
@@ -53,31 +50,23 @@ impl StoredCopy {
     }
 
     /// Stores the body, unless the file has it already.
-    pub(super) async fn write(&mut self, body: Bytes) {
+    pub(super) async fn write(&self, body: Bytes) {
         let path = self.path.clone();
-        let Ok(written) = spawn_blocking(move || replace(&path, &body)).await else { return };
-        if let Err(why) = &written
-            && !self.is_failing
-        {
-            tracing::warn!(
-                path = %self.path.display(), %why,
-                "cannot store the keys of an issuer; the next start needs the issuer"
-            );
-        }
-        self.is_failing = written.is_err();
+        // Fails only while the runtime ends.
+        let _ = spawn_blocking(move || replace(&path, &body)).await;
     }
 }
 
-fn replace(path: &Path, body: &[u8]) -> io::Result<()> {
-    if fs::read(path).is_ok_and(|stored| stored == body) {
-        return Ok(());
-    }
+fn replace(path: &Path, body: &[u8]) {
     if let Some(directory) = path.parent() {
         // If the directory is missing after this, the write says so.
         let _ = DirBuilder::new().mode(0o700).create(directory);
     }
-    // On a full disk, the former copy would bring withdrawn keys back.
-    private_file::replace(path, body).inspect_err(|_| _ = fs::remove_file(path))
+    deferred::write(path, body);
+    if deferred::is_waiting(path) {
+        // On a full disk, the former copy would bring withdrawn keys back.
+        let _ = fs::remove_file(path);
+    }
 }
 
 fn file_name(url: &str) -> String {

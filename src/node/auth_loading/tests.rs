@@ -146,7 +146,7 @@ async fn an_issuer_that_was_down_at_the_start_is_asked_until_it_responds() {
 async fn only_the_copies_of_unused_urls_are_deleted() {
     let directory = tempfile::tempdir().unwrap();
     let stored = StoredKeys::in_directory(directory.path().join("keys"));
-    let [mut used, mut unused] = [URL, "https://old.example/keys"].map(|url| stored.of_url(url));
+    let [used, unused] = [URL, "https://old.example/keys"].map(|url| stored.of_url(url));
     used.write("used".into()).await;
     unused.write("unused".into()).await;
     stored.keep_only(&[URL.to_owned()]);

@@ -80,9 +80,7 @@ impl SealingKeys {
 
     /// Adds keys, and forgets all that are not `needed`.
     fn update(&self, found: Vec<SealingKey>, needed: &BTreeSet<SealingKeyId>) {
-        if let Err(error) = self.lock().update(found, |id| needed.contains(&id)) {
-            tracing::warn!(%error, "the keys of the fleet's certificates cannot be stored");
-        }
+        self.lock().update(found, |id| needed.contains(&id));
     }
 
     fn lock(&self) -> MutexGuard<'_, KeyRing> {

@@ -7,6 +7,7 @@
 
 mod encoding;
 mod file;
+pub(crate) mod kept_drain;
 mod node_key;
 mod place;
 #[cfg(test)]
@@ -28,7 +29,7 @@ use tradewind_model::key::PrivateKey;
 use tradewind_model::lock::Locked;
 use tradewind_model::overrides::Override;
 use tradewind_platform::storage::format::NewerFormat;
-use tradewind_platform::storage::private_file;
+use tradewind_platform::storage::{deferred, private_file};
 
 use self::file::{Files, Loaded, OpenError};
 use self::place::Place;
@@ -52,6 +53,7 @@ pub(crate) struct Disk {
     /// Capacity one: a second wake-up adds nothing.
     wake: mpsc::SyncSender<()>,
     trouble: Trouble,
+    directory: Arc<Path>,
 }
 
 /// Why the last write failed; none after a successful one.
@@ -141,7 +143,7 @@ impl Disk {
 
     /// Why the last write failed; none after a successful one.
     pub(crate) fn trouble(&self) -> Option<Arc<String>> {
-        self.trouble.load_full()
+        self.trouble.load_full().or_else(|| deferred::failure(&self.directory).map(Arc::new))
     }
 
     fn add(&self, request: impl FnOnce(&mut Pending)) {
@@ -212,7 +214,7 @@ fn open_with(
         .name("disk".to_string())
         .spawn(move || writer.run(&requests, &wakes, &stored))
         .map_err(unusable("start a thread for"))?;
-    let disk = Disk { pending, wake, trouble };
+    let disk = Disk { pending, wake, trouble, directory: directory.into() };
     Ok(Opened { state: loaded.state, key, fallback: loaded.fallback, disk })
 }
 

@@ -14,7 +14,7 @@ use super::{file, node_key};
 
 /// Where the state is stored.
 pub(super) struct Place {
-    directory: PathBuf,
+    pub(super) directory: PathBuf,
     /// The file system that the directory was on at the start.
     device: u64,
     /// The device and inode of the open database file.

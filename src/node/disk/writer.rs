@@ -19,6 +19,7 @@ use tradewind_model::delta::Changes;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::lock::Locked;
 use tradewind_model::overrides::{Override, OverrideSet};
+use tradewind_platform::storage::deferred;
 use tradewind_platform::storage::format::{FORMAT_NAME, META};
 
 use super::file::{
@@ -78,11 +79,7 @@ impl Writer {
         stored: &impl Fn(Ticket, bool),
     ) {
         loop {
-            let abandoned = match self.pause() {
-                None => wakes.recv().is_err(),
-                Some(pause) => wakes.recv_timeout(pause) == Err(RecvTimeoutError::Disconnected),
-            };
-            if abandoned {
+            if wakes.recv_timeout(self.pause()) == Err(RecvTimeoutError::Disconnected) {
                 return;
             }
             let mut pending = std::mem::take(&mut *requests.locked());
@@ -92,6 +89,9 @@ impl Writer {
             let done = self.attempt(&pending.extra, ending);
             for ticket in pending.tickets {
                 stored(ticket, done);
+            }
+            if self.store.is_some() {
+                deferred::retry(&self.place.directory);
             }
             match pending.lending {
                 Some(Lending::Lend(done)) => {
@@ -131,10 +131,10 @@ impl Writer {
         self.retry_wait = (self.retry_wait * 2).min(LONGEST_RETRY);
     }
 
-    /// How long to wait for a request before the next attempt; none waits without a limit.
-    fn pause(&self) -> Option<Duration> {
+    /// How long to wait for a request before the next attempt.
+    fn pause(&self) -> Duration {
         let retries = self.store.is_none() && !self.lent;
-        retries.then(|| self.retry_at.saturating_duration_since(Instant::now()))
+        if retries { self.retry_at.saturating_duration_since(Instant::now()) } else { FILE_RETRY }
     }
 
     /// Stores everything that is pending; returns whether it is on the disk.
@@ -375,5 +375,7 @@ fn authored_name(id: &RuleId, version: Version) -> String {
 /// Wait after the first failure. It doubles with each one, because every attempt reads the whole
 /// file.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
+/// How often an idle writer looks for small files that are not stored yet.
+const FILE_RETRY: Duration = Duration::from_secs(2);
 /// The longest wait, so that the node recovers soon after the disk does.
 const LONGEST_RETRY: Duration = Duration::from_secs(8);

@@ -12,9 +12,11 @@ use arc_swap::ArcSwap;
 use tokio::sync::{broadcast, mpsc, oneshot};
 use tradewind_engine::Engine;
 use tradewind_engine::port::{Effect, Event, Input, Ticket, WriteRefused, Written};
-use tradewind_model::digest::{Digest, DigestReply};
+use tradewind_model::digest::Digest;
 use tradewind_model::exchange::FromNode;
+use tradewind_model::follow::Report;
 use tradewind_model::ids::PeerAddr;
+use tradewind_model::report_details::ReportDetails;
 use tradewind_platform::telemetry::clock::Clock;
 
 use super::control_clients::ControlClients;
@@ -23,7 +25,8 @@ use super::purges::PurgeEffects;
 use crate::activation::Activator;
 use crate::blocking::run_blocking;
 use crate::disk::Disk;
-use crate::message::{End, Message};
+use crate::disk::kept_drain::KeptDrain;
+use crate::message::{DigestReplySender, End, Message};
 use crate::net::address_policy::PeerPolicy;
 use crate::reports::metrics::NodeMetrics;
 use crate::reports::problems::Problems;
@@ -38,6 +41,7 @@ pub(crate) struct Driver {
     pub(crate) view: Arc<ArcSwap<View>>,
     pub(crate) activator: Activator,
     pub(crate) disk: Disk,
+    pub(crate) kept_drain: KeptDrain,
     pub(crate) policy: Arc<PeerPolicy>,
     pub(crate) clients: ControlClients,
     pub(crate) metrics: Arc<NodeMetrics>,
@@ -56,7 +60,7 @@ pub(crate) struct Driver {
 #[derive(Default)]
 pub(crate) struct Waiting {
     tickets: u64,
-    digests: BTreeMap<Ticket, oneshot::Sender<DigestReply>>,
+    digests: BTreeMap<Ticket, DigestReplySender>,
     writes: BTreeMap<Ticket, oneshot::Sender<Result<Vec<Written>, WriteRefused>>>,
 }
 
@@ -129,7 +133,18 @@ impl Driver {
                 let time = outcome.map_err(note).ok();
                 Input::OrchestratorMeasured { url, time }
             }
-            Message::Digest { digest, reply } => {
+            Message::KeepDrain if self.view.load().status.draining => {
+                self.kept_drain.set(true);
+                // This makes the engine report it.
+                Input::Drain(true)
+            }
+            Message::DigestAnswered { to, reply, sightings, rtt } => {
+                self.engine.hear_sightings(to, reply.head.as_ref(), sightings, self.clock.now());
+                Input::DigestAnswered { to, reply: *reply, rtt }
+            }
+            Message::Digest { digest, sightings, reply } => {
+                let (from, now) = (digest.from.address, self.clock.now());
+                self.engine.hear_sightings(from, digest.head.as_ref(), sightings, now);
                 let ticket = self.waiting.ticket();
                 self.waiting.digests.insert(ticket, reply);
                 Input::DigestReceived { ticket, digest: *digest }
@@ -156,7 +171,7 @@ impl Driver {
             }
             Message::Usage(reports) => return self.follow.send(FromNode::Usage(reports)),
             Message::Settled(done) => return self.activator.notify_settled(done),
-            Message::End(..) => return,
+            Message::KeepDrain | Message::End(..) => return,
         };
         self.process_input(input);
     }
@@ -184,6 +199,9 @@ impl Driver {
         let now = self.clock.now();
         let before = self.view.load().status.active;
         self.engine.handle(now, input);
+        if self.kept_drain.is_set() && !self.engine.status(now).draining {
+            self.kept_drain.set(false);
+        }
         // Publish before effects run: a reader notified by one must see the new state.
         self.publish();
         self.metrics.observe_propagation(before, &self.view.load().status, self.clock.wall());
@@ -204,6 +222,7 @@ impl Driver {
         } else {
             self.follow.failure()
         };
+        view.keeps_drain = self.kept_drain.is_set();
         view.is_revoked = self.follow.is_revoked;
         view.orchestrator = self.follow.followed();
         let known = view.status.orchestrators.iter().map(|(url, _)| url);
@@ -230,12 +249,7 @@ impl Driver {
                     let alarm = self.view.load().status.alarm.clone();
                     self.follow.close(ticket, &alarm, self.clock.now());
                 }
-                Effect::SendReport(mut report) => {
-                    if report.alarm.is_empty() {
-                        report.alarm = self.local_alarm().unwrap_or_default();
-                    }
-                    self.follow.send(FromNode::Report(Box::new(report)));
-                }
+                Effect::SendReport(report) => self.send_report(report),
                 Effect::HandIn(overrides) => self.follow.send(FromNode::HandIn(overrides)),
                 Effect::SendLedger(ledger) => {
                     self.follow.send(FromNode::Ledger(ledger.replacement()))
@@ -244,7 +258,8 @@ impl Driver {
                 Effect::ReplyDigest { ticket, reply } => {
                     if let Some(waiting) = self.waiting.digests.remove(&ticket) {
                         // The peer may have closed the connection.
-                        let _ = waiting.send(reply);
+                        let _ = waiting
+                            .send((reply, self.engine.sightings_for_peers(self.clock.now())));
                     }
                 }
                 Effect::Pull { ticket, from, what } => self.pull(ticket, from, what),
@@ -272,6 +287,19 @@ impl Driver {
         }
     }
 
+    fn send_report(&mut self, mut report: Report) {
+        if report.alarm.is_empty() {
+            report.alarm = self.local_alarm().unwrap_or_default();
+        }
+        let now = self.clock.now();
+        let details = ReportDetails {
+            sightings: self.engine.sightings(now),
+            keeps_drain: Some(self.kept_drain.is_set()),
+            ahead_of_beacon_ms: self.view.load().ahead_of_beacon_ms(now, self.clock.wall()),
+        };
+        self.follow.send_with(FromNode::Report(Box::new(report)), details);
+    }
+
     fn measure(&self, urls: Vec<Arc<str>>) {
         for url in urls {
             let (messages, clients) = (self.messages.clone(), self.clients.orchestrators.clone());
@@ -285,12 +313,15 @@ impl Driver {
 
     fn send_digest(&self, to: PeerAddr, digest: Digest) {
         let (peers, messages) = (self.clients.peers.clone(), self.messages.clone());
+        let sightings = self.engine.sightings_for_peers(self.clock.now());
         tokio::spawn(async move {
-            let input = match peers.digest(to, digest).await {
-                Ok((reply, rtt)) => Input::DigestAnswered { to, reply, rtt },
-                Err(_) => Input::DigestFailed { to },
+            let message = match peers.digest(to, digest, &sightings).await {
+                Ok((reply, sightings, rtt)) => {
+                    Message::DigestAnswered { to, reply: Box::new(reply), sightings, rtt }
+                }
+                Err(_) => Message::input(Input::DigestFailed { to }),
             };
-            let _ = messages.send(Message::input(input)).await;
+            let _ = messages.send(message).await;
         });
     }
 

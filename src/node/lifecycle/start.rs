@@ -30,6 +30,7 @@ use super::serving::Serving;
 use super::tasks::{read_for_traffic, start_tasks};
 use crate::blocking::run_blocking;
 use crate::certificates::fleet::SealingKeys;
+use crate::disk::kept_drain::KeptDrain;
 use crate::driver::control_clients::ControlClients;
 use crate::driver::follow::Follow;
 use crate::driver::purges::PurgeEffects;
@@ -142,11 +143,18 @@ impl Node {
 fn new_driver(
     options: &NodeOptions,
     server: &peer_server::PeerState,
-    engine: Engine,
+    mut engine: Engine,
     mailbox: mpsc::Receiver<Message>,
     clients: ControlClients,
 ) -> Driver {
+    let kept_drain = KeptDrain::read(&options.data);
+    if kept_drain.is_set() {
+        engine.handle(server.clock.now(), Input::Drain(true));
+        // The peer port may answer a probe before the driver runs.
+        server.view.store(Arc::new(View::of(&engine, server.clock.now())));
+    }
     Driver {
+        kept_drain,
         engine,
         clock: server.clock,
         mailbox,

@@ -21,8 +21,10 @@ use crate::peers::client::PROTOBUF;
 
 /// POST configuration-update: a digest; the response says what each side lacks.
 pub(super) async fn update(State(server): State<Arc<PeerState>>, body: Bytes) -> Response {
-    let digest = match json::digest_from_json(&body) {
-        Ok(digest) => digest,
+    let read = json::digest_from_json(&body)
+        .and_then(|digest| Ok((digest, json::sightings_from_json(&body)?)));
+    let (digest, sightings) = match read {
+        Ok(read) => read,
         Err(error) => {
             let field = Some(error.field()).filter(|field| *field != "digest");
             let pointer = field.map_or_else(String::new, |field| format!("/{field}"));
@@ -36,14 +38,16 @@ pub(super) async fn update(State(server): State<Arc<PeerState>>, body: Bytes) ->
         return problem::response(StatusCode::BAD_REQUEST, "bad_digest", detail);
     }
     let (reply, waiting) = oneshot::channel();
-    let message = Message::Digest { digest: Box::new(digest), reply };
+    let message = Message::Digest { digest: Box::new(digest), sightings, reply };
     let sent = tokio::time::timeout(TIMES.answer_digest, server.notes.send(message)).await;
     let answered = match sent {
         Ok(Ok(())) => tokio::time::timeout(TIMES.answer_digest, waiting).await,
         _ => return busy(),
     };
     match answered {
-        Ok(Ok(reply)) => json_bytes(json::reply_to_json(&reply)),
+        Ok(Ok((reply, sightings))) => {
+            json_bytes(json::with_sightings(json::reply_to_json(&reply), &sightings))
+        }
         _ => busy(),
     }
 }

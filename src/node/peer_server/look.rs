@@ -54,6 +54,7 @@ pub(super) async fn status(State(server): State<Arc<PeerState>>) -> Response {
         "behindMs": behind,
         "stalenessMs": status.staleness.map(|staleness| millis(staleness + since)),
         "feed": status.feed.as_str(),
+        "path": status.path.as_str(),
         "orchestrator": view.orchestrator.as_deref(),
         "orchestrators": status.orchestrators.iter().map(|(url, time)| json!({
             "url": &**url, "connectMs": time.map(|time| time.as_secs_f64() * 1e3),
@@ -74,6 +75,7 @@ pub(super) async fn status(State(server): State<Arc<PeerState>>) -> Response {
         "neighbours": view.neighbours.len(),
         "unresolved": *server.unresolved.load_full(),
         "draining": status.draining,
+        "drainKept": view.keeps_drain,
         "diskFailing": disk.is_some(),
         "diskTrouble": disk.as_deref(),
         "requests": server.requests.answered(),
@@ -136,10 +138,26 @@ pub(super) async fn events(State(server): State<Arc<PeerState>>) -> Response {
 }
 
 /// POST /v1/drain, /v1/undrain.
-pub(super) async fn set_draining(State(server): State<Arc<PeerState>>, draining: bool) -> Response {
+pub(super) async fn set_draining(
+    State(server): State<Arc<PeerState>>,
+    RawQuery(query): RawQuery,
+    draining: bool,
+) -> Response {
+    let keep = query
+        .unwrap_or_default()
+        .split('&')
+        .any(|pair| matches!(pair, "keep" | "keep=true" | "keep=1"));
     // It fails only while the node is ending.
     let _ = server.notes.send(Message::input(Input::Drain(draining))).await;
-    problem::json(StatusCode::OK, &json!({ "draining": draining }))
+    let mut body = json!({ "draining": draining });
+    if draining && keep {
+        let (done, settled) = tokio::sync::oneshot::channel();
+        let _ = server.notes.send(Message::KeepDrain).await;
+        // The caller may restart the node as soon as it has the response.
+        let _ = server.notes.send(Message::Settled(done)).await;
+        body["kept"] = settled.await.is_ok().into();
+    }
+    problem::json(StatusCode::OK, &body)
 }
 
 /// GET /livez: the process answers.

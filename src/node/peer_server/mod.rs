@@ -73,8 +73,8 @@ fn router(server: Arc<PeerState>) -> Router {
         .route("/v1/seed/ledger", get(seed::ledger))
         .route("/v1/seed/overrides", get(seed::overrides))
         .route("/v1/seed/sealing-keys", get(seed::sealing_keys))
-        .route("/v1/drain", post(|server| look::set_draining(server, true)))
-        .route("/v1/undrain", post(|server| look::set_draining(server, false)))
+        .route("/v1/drain", post(|server, query| look::set_draining(server, query, true)))
+        .route("/v1/undrain", post(|server, query| look::set_draining(server, query, false)))
         // HAProxy checks with OPTIONS unless its configuration names a method.
         .route("/livez", get(look::livez).options(look::livez))
         .route("/readyz", get(look::readyz).options(look::readyz))

@@ -31,6 +31,7 @@ use tradewind_model::purge::PurgePositions;
 use tradewind_model::purge_batch::PurgeUpdate;
 use tradewind_model::rate_limit::{BucketLevel, UsageReport};
 use tradewind_model::record;
+use tradewind_model::report_details::Sighting;
 use tradewind_model::traffic::TrafficSummary;
 use tradewind_platform::http_client::client::{HttpClient, HttpError, Options};
 use tradewind_platform::identity::sealing::SealingKey;
@@ -97,15 +98,16 @@ impl PeerClient {
         &self,
         to: PeerAddr,
         mut digest: Digest,
-    ) -> Result<(DigestReply, Duration), PeerError> {
+        sightings: &[Sighting],
+    ) -> Result<(DigestReply, Option<Vec<Sighting>>, Duration), PeerError> {
         digest.from.address = self.own.towards(to.0).map_or(digest.from.address, PeerAddr);
-        let body = Bytes::from(json::digest_to_json(&digest));
+        let body = Bytes::from(json::with_sightings(json::digest_to_json(&digest), sightings));
         let call = async {
             let response =
                 self.call(Method::POST, to, "/v1/configuration-update", JSON, body).await?;
             let sent = sent_at(&response);
             let bytes = gather(response, REPLY_BYTES).await?;
-            Ok((json::reply_from_json(&bytes)?, sent.elapsed()))
+            Ok((json::reply_from_json(&bytes)?, json::sightings_from_json(&bytes)?, sent.elapsed()))
         };
         within(TIMES.peer_request, call).await
     }

@@ -216,6 +216,7 @@ impl FleetPage {
         let heard: BTreeMap<&NodeId, Moment> =
             state.traffic.nodes(now).map(|(node, traffic)| (node, traffic.heard)).collect();
         let row = |name: &NodeId, region: &str, detail: &str| NodeRow {
+            fed_by: None,
             name: name.clone(),
             region: region.to_owned(),
             state: "live",

@@ -20,11 +20,13 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Endpoint;
 use tonic::{Code, Status, Streaming};
 use tradewind_control::wire::stream::follow_proto::{OrchestratorReader, follow_requests};
+use tradewind_control::wire::stream::report_details::add_details;
 use tradewind_engine::port::{Input, StreamMessage, Ticket};
 use tradewind_engine::times::TIMES;
 use tradewind_model::exchange::{FromNode, FromOrchestrator};
+use tradewind_model::report_details::ReportDetails;
 use tradewind_proto::v1::follow_service_client::FollowServiceClient;
-use tradewind_proto::v1::{FollowRequest, FollowResponse};
+use tradewind_proto::v1::{FollowRequest, FollowResponse, follow_response};
 
 use self::failure::FollowFailure;
 use self::membership::{OrchestratorUrl, Progress};
@@ -34,6 +36,7 @@ use super::net::connect::Connector;
 use super::net::observed::Seen;
 use super::traffic::relays::FleetRelays;
 use super::traffic::shared_limits::{SharedLimits, StreamLimits};
+use crate::message::Message;
 
 /// Runs one stream until it ends; returns why. Sends what the orchestrator says to `inputs`.
 pub(crate) async fn run(
@@ -42,8 +45,8 @@ pub(crate) async fn run(
     token: Option<MetadataValue<Ascii>>,
     connector: Connector,
     (announced, limits, relays): (AnnouncedAddress, SharedLimits, FleetRelays),
-    mut messages: mpsc::Receiver<FromNode>,
-    inputs: mpsc::Sender<Input>,
+    mut messages: mpsc::Receiver<(FromNode, ReportDetails)>,
+    inputs: mpsc::Sender<Message>,
 ) -> FollowFailure {
     let ended = || FollowFailure::transient("the stream ended");
     let Some(mut hello) = messages.recv().await else { return ended() };
@@ -63,12 +66,13 @@ pub(crate) async fn run(
         if is_connected.await.is_err() {
             return std::future::pending().await;
         }
-        if let FromNode::Hello(hello) = &mut hello {
+        if let FromNode::Hello(hello) = &mut hello.0 {
             announced.complete(hello, seen.local.get().copied());
         }
         let mut next = Some(hello);
-        while let Some(message) = next {
-            for request in follow_requests(&message) {
+        while let Some((message, details)) = next {
+            for mut request in follow_requests(&message) {
+                add_details(&mut request, &details);
                 if requests.send(request).await.is_err() {
                     return;
                 }
@@ -93,7 +97,7 @@ pub(crate) async fn run(
 /// Turns the messages of an orchestrator into inputs.
 struct Receiver<'a> {
     ticket: Ticket,
-    inputs: mpsc::Sender<Input>,
+    inputs: mpsc::Sender<Message>,
     progress: &'a Progress,
     policy: PeerPolicy,
     limits: StreamLimits,
@@ -151,10 +155,13 @@ impl Receiver<'_> {
         let part = || Input::Stream { ticket: self.ticket, message: StreamMessage::Part };
         let mut received = 0;
         loop {
+            let mut keeps_drain = false;
             let input = match tokio::time::timeout(TIMES.partial_message, messages.next()).await {
                 Ok(None) => return Ok(()),
                 Ok(Some(message)) => {
-                    let read = reader.push(&message?);
+                    let message = message?;
+                    keeps_drain = matches!(message.kind, Some(follow_response::Kind::DrainOrder(order)) if order.keep);
+                    let read = reader.push(&message);
                     let read = read
                         .map_err(|error| Status::data_loss(format!("invalid message: {error}")))?;
                     read.map_or_else(part, |message| self.input(message))
@@ -164,7 +171,9 @@ impl Receiver<'_> {
                 Err(_) => continue,
             };
             received = self.received.load(Relaxed);
-            if self.inputs.send(input).await.is_err() {
+            if self.inputs.send(Message::input(input)).await.is_err()
+                || keeps_drain && self.inputs.send(Message::KeepDrain).await.is_err()
+            {
                 return Ok(());
             }
         }

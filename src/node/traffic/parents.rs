@@ -10,7 +10,7 @@ use arc_swap::ArcSwap;
 use tokio::sync::watch;
 use tradewind_control::wire::peer::json;
 use tradewind_model::follow::RelayNode;
-use tradewind_platform::storage::private_file;
+use tradewind_platform::storage::deferred;
 use tradewind_proxy::upstream::parents::Parents;
 
 /// The parents that this node knows.
@@ -73,11 +73,7 @@ impl FleetParents {
             };
             let (path, text) = (self.path.clone(), json::relay_list_to_json(&list));
             written = Some(list);
-            let write = move || {
-                if let Err(why) = private_file::replace(&path, &text) {
-                    tracing::warn!(path = %path.display(), %why, "cannot store the cache's parents");
-                }
-            };
+            let write = move || deferred::write(&path, &text);
             // Fails only while the runtime ends.
             let _ = tokio::task::spawn_blocking(write).await;
         }

@@ -20,7 +20,7 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::relay::RelayState;
 use tradewind_platform::identity::tls::ControlTls;
-use tradewind_platform::storage::private_file;
+use tradewind_platform::storage::deferred;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::transport::node_identity::{NodeIdentity, NodePeer};
 use tradewind_proxy::upstream::relays::{Relaying, Relays};
@@ -237,9 +237,7 @@ fn write_file(path: &Path, relays: Vec<RelayNode>) {
     let stored = |relay: RelayNode| (relay.region, relay.node.as_str().to_owned(), relay.address);
     let stored: Vec<StoredRelay> = relays.into_iter().map(stored).collect();
     let text = serde_json::to_vec(&stored).unwrap_or_default();
-    if let Err(why) = private_file::replace(path, &text) {
-        tracing::warn!(path = %path.display(), %why, "cannot store the relays");
-    }
+    deferred::write(path, &text);
 }
 
 /// In the data directory.

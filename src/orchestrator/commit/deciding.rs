@@ -387,12 +387,10 @@ fn discard(
     records: &Records,
     turn: &mut Turn,
 ) -> Result<u64, DriverError> {
-    let archived = records.store.archived_of(rule);
-    let archived = archived.map_err(|error| DriverError::Unavailable(error.to_string()))?;
-    let named = archived.into_iter().filter(|one| number.is_none_or(|number| one.number == number));
-    let before = turn.discarded.len();
-    turn.discarded.extend(named.map(|one| one.filed));
-    let discarded = turn.discarded.len() - before;
+    let named = records.store.discardable(rule, number);
+    let named = named.map_err(|error| DriverError::Unavailable(error.to_string()))?;
+    let discarded = named.len();
+    turn.discarded.extend(named);
     turn.is_dirty |= discarded > 0;
     Ok(discarded as u64)
 }

@@ -17,6 +17,7 @@ use tradewind_engine::fleet::followers::{Forgetting, Gate};
 use tradewind_engine::times::TIMES;
 use tradewind_model::head::Beacon;
 use tradewind_model::moment::Moment;
+use tradewind_platform::storage::deferred;
 
 use super::deciding::{Newest, State, Turn};
 use super::log_writer::{Decided, Sharing};
@@ -388,6 +389,7 @@ impl Loop {
     /// The next tick; a rise above what is reserved goes to disk first.
     fn beat(&mut self) {
         self.mend();
+        deferred::retry(self.store.directory());
         if self.state.commits.fence().is_some() {
             return;
         }

@@ -113,7 +113,7 @@ async fn set_draining(
         let detail = format!("{node:?} is not the name of a node");
         return problem::response(StatusCode::BAD_REQUEST, "bad_node", &detail);
     };
-    match fleet::drain(&shared, &node, draining).await {
+    match fleet::drain(&shared, &node, draining, false).await {
         Ok(()) => problem::json(
             StatusCode::OK,
             &json!({ "node": node.to_string(), "draining": draining }),

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use tradewind_engine::commits::fence::Fence;
-use tradewind_engine::fleet::node_state::{NodeState, is_lost, node_state};
+use tradewind_engine::fleet::node_state::{NodeState, node_state};
 use tradewind_engine::problems::groups::groups;
 use tradewind_model::expiry::Expiry;
 use tradewind_model::lock::Locked;
@@ -23,7 +23,7 @@ pub(super) fn text(shared: &Shared) -> String {
         let seen = shared.fleet.observe(&followers, head);
         let states = followers.iter().filter_map(|node| {
             let state = node_state(node, &seen).state;
-            (!is_lost(node, state)).then_some(state)
+            (!seen.has_lost(node, state)).then_some(state)
         });
         let states: Vec<NodeState> = states.collect();
         (states, followers.connected_here())

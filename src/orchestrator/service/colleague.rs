@@ -28,7 +28,7 @@ use tradewind_proto::field;
 use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
 use tradewind_proto::v1::relay_service_client::RelayServiceClient;
 use tradewind_proto::v1::{
-    OrchestratorState, RelayRequest, SendHeartbeatRequest, SetDrainingRequest,
+    DrainOrder, OrchestratorState, RelayRequest, SendHeartbeatRequest, SetDrainingRequest,
 };
 
 use super::session::receiving::take_report;
@@ -158,6 +158,7 @@ impl RemoteNodes {
 
     async fn take(&mut self, report: NodeReport) {
         let NodeReport { node, stream, age, said, tick } = report;
+        let (said, details) = said.unzip();
         self.shared.others.heard_tick(tick, self.shared.clock.wall());
         let now = self.shared.clock.now();
         if let Some(FromNode::Hello(hello)) = said {
@@ -182,7 +183,7 @@ impl RemoteNodes {
                 if let Some(active) = report.active {
                     self.wait_for(active).await;
                 }
-                take_report(&self.shared, &node, own, *report);
+                take_report(&self.shared, &node, own, *report, details.unwrap_or_default());
             }
             Some(FromNode::Traffic(summary)) => {
                 let region = {
@@ -238,10 +239,10 @@ pub(super) async fn order(
     others: &Others,
     url: &str,
     node: &NodeId,
-    draining: bool,
+    DrainOrder { draining, keep }: DrainOrder,
 ) -> Result<(), Status> {
     let channel = channel(cluster, url).ok_or_else(|| Status::internal("a malformed URL"))?;
-    let request = SetDrainingRequest { node: node.as_str().to_owned(), draining };
+    let request = SetDrainingRequest { node: node.as_str().to_owned(), draining, keep };
     let request = with_credentials(cluster, others, request);
     FleetServiceClient::new(channel).set_draining(request).await.map(drop)
 }

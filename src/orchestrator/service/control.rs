@@ -130,9 +130,8 @@ impl ControlService for Control {
         let number = (number > 0).then_some(number);
         // A caller may discard the versions that it may restore.
         let wanted = id.clone();
-        let archived = self.store(move |store| store.archived_of(&wanted)).await?;
-        let named = archived.iter().filter(|one| number.is_none_or(|number| one.number == number));
-        let changes = named.map(|one| (id.clone(), one.filed.record.body.data().cloned()));
+        let named = self.store(move |store| store.discardable(&wanted, number)).await?;
+        let changes = named.iter().map(|one| (id.clone(), one.record.body.data().cloned()));
         rights.check_changes(&self.shared.records, changes.collect()).await?;
         let discarded = self.discard(id, number).await?;
         Ok(Response::new(DiscardArchivedResponse { discarded }))

@@ -9,18 +9,17 @@ use tonic::{Request, Response, Status};
 use tradewind_control::wire::fleet_proto as words;
 use tradewind_control::wire::fleet_proto::NodePage;
 use tradewind_control::wire::groups_proto::group_rows;
-use tradewind_control::wire::stream::follow_proto::follow_frames;
+use tradewind_control::wire::stream::follow_proto::drain_frame;
 use tradewind_engine::fleet::followers::{Forgetting, StreamId};
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::Problem;
 use tradewind_engine::problems::groups::groups;
 use tradewind_engine::times::TIMES;
-use tradewind_model::exchange::FromOrchestrator;
 use tradewind_model::head::Position;
 use tradewind_model::ids::{NodeId, Revision};
 use tradewind_proto::v1::fleet_service_server::FleetService;
 use tradewind_proto::v1::{
-    ForgetGroupRequest, ForgetGroupResponse, ForgetNodeRequest, ForgetNodeResponse,
+    DrainOrder, ForgetGroupRequest, ForgetGroupResponse, ForgetNodeRequest, ForgetNodeResponse,
     GetFleetRequest, GetFleetResponse, GetPropagationRequest, GetPropagationResponse,
     ListNodesRequest, ListNodesResponse, SetDrainingRequest, SetDrainingResponse,
 };
@@ -108,28 +107,42 @@ impl FleetService for Fleet {
         &self,
         request: Request<SetDrainingRequest>,
     ) -> Reply<SetDrainingResponse> {
-        let SetDrainingRequest { node, draining } = request.into_inner();
-        drain(&self.shared, &read_node(&node)?, draining).await?;
-        Ok(Response::new(SetDrainingResponse {}))
+        let SetDrainingRequest { node, draining, keep } = request.into_inner();
+        let node = read_node(&node)?;
+        drain(&self.shared, &node, draining, draining && keep).await?;
+        let kept = self
+            .shared
+            .fleet
+            .followers()
+            .get(&node)
+            .is_some_and(|it| it.keeps_drain() == Some(true));
+        Ok(Response::new(SetDrainingResponse { kept }))
     }
 }
 
 /// Takes a node out of service or back in, and waits until it reports that.
-pub(crate) async fn drain(shared: &Shared, node: &NodeId, draining: bool) -> Result<(), Status> {
-    let stream = stream_for_orders(&shared.fleet, node, draining)?;
-    let order = follow_frames(&FromOrchestrator::Drain(draining));
+pub(crate) async fn drain(
+    shared: &Shared,
+    node: &NodeId,
+    draining: bool,
+    keep: bool,
+) -> Result<(), Status> {
+    let order = DrainOrder { draining, keep };
+    let stream = stream_for_orders(&shared.fleet, node, order)?;
     let reported = || {
         let followers = shared.fleet.followers();
         let report = followers.get(node).and_then(|follower| follower.report.as_ref());
-        report.is_some_and(|report| report.draining == draining)
+        let has_yet_to_keep =
+            keep && followers.get(node).is_some_and(|it| it.keeps_drain() == Some(false));
+        report.is_some_and(|report| report.draining == draining) && !has_yet_to_keep
     };
     let via = shared.fleet.followers().get(node).and_then(|follower| follower.via.clone());
     let done = async {
         let sent = match via {
-            Some(url) => colleague::order(&shared.cluster, &shared.others, &url, node, draining)
-                .await
-                .is_ok(),
-            None => shared.fleet.orders.send(stream, order).await,
+            Some(url) => {
+                colleague::order(&shared.cluster, &shared.others, &url, node, order).await.is_ok()
+            }
+            None => shared.fleet.orders.send(stream, vec![drain_frame(order)]).await,
         };
         while sent && !reported() {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -150,16 +163,17 @@ pub(crate) async fn drain(shared: &Shared, node: &NodeId, draining: bool) -> Res
 fn stream_for_orders(
     fleet: &FleetState,
     node: &NodeId,
-    draining: bool,
+    DrainOrder { draining, keep }: DrainOrder,
 ) -> Result<StreamId, Status> {
     let followers = fleet.followers();
     let follower = followers.get(node).ok_or_else(|| status::no_node(node))?;
     let at_node = || {
         let at =
             follower.hello.peer_address.map_or("http://…:7500".to_owned(), |at| at.to_string());
+        let query = if keep { "?keep=true" } else { "" };
         let path = if draining { "drain" } else { "undrain" };
         format!(
-            "at its peer port, with the cluster token if there is one: curl -X POST {at}/v1/{path}"
+            "at its peer port, with the cluster token if there is one: curl -X POST {at}/v1/{path}{query}"
         )
     };
     match follower.stream {

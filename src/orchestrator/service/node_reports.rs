@@ -22,6 +22,7 @@ use tradewind_model::exchange::FromNode;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
 use tradewind_model::purge_batch::PurgeUpdate;
+use tradewind_model::report_details::ReportDetails;
 use tradewind_proto::v1::relay_service_server::RelayService;
 use tradewind_proto::v1::{RelayRequest, RelayResponse};
 
@@ -156,6 +157,7 @@ fn latest_reports(fleet: &FleetState, others: &Others) -> Vec<NodeReport> {
         let hello = FromNode::Hello(Box::new(follower.hello.clone()));
         for said in [Some(hello), report].into_iter().flatten() {
             let node = &follower.hello.node;
+            let said = (said, ReportDetails::default());
             reports.push(node_report(fleet, others, node, stream, follower.opened(), Some(said)));
         }
     }
@@ -168,7 +170,7 @@ fn node_report(
     node: &NodeId,
     stream: StreamId,
     opened: Option<Moment>,
-    said: Option<FromNode>,
+    said: Option<(FromNode, ReportDetails)>,
 ) -> NodeReport {
     let age = opened.map(|opened| fleet.clock.now().since(opened)).unwrap_or_default();
     let tick = others.tick.load(Relaxed);

@@ -27,6 +27,7 @@ use tradewind_model::limits;
 use tradewind_model::lock::Locked;
 use tradewind_model::overrides::AuthorCertificate;
 use tradewind_model::purge::PurgePositions;
+use tradewind_model::report_details::ReportDetails;
 use tradewind_model::trust::Trust;
 use tradewind_platform::identity::grant::REVOKED_CERTIFICATE;
 use tradewind_platform::identity::name::Identity;
@@ -208,10 +209,9 @@ impl Following {
             tracing::warn!(%node, "two nodes go by this name: give one of them another --id");
         }
         shared.fleet.refusals.forget(&node);
-        shared
-            .others
-            .node_reports
-            .send(&node, stream, || Some(FromNode::Hello(Box::new(hello.clone()))));
+        shared.others.node_reports.send(&node, stream, || {
+            Some((FromNode::Hello(Box::new(hello.clone())), ReportDetails::default()))
+        });
         let following = Following {
             shared: shared.clone(),
             node,

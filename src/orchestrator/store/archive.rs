@@ -38,6 +38,20 @@ impl Store {
         Ok((lines.map(read_line).collect::<Result<_, _>>()?, table.len()?))
     }
 
+    /// What `rule discard` takes: one archived version, or all of them and the loser of an open conflict.
+    pub(crate) fn discardable(
+        &self,
+        rule: &RuleId,
+        number: Option<u64>,
+    ) -> Result<Vec<Filed>, StoreError> {
+        let named = self
+            .archived_of(rule)?
+            .into_iter()
+            .filter(|it| number.is_none_or(|number| it.number == number));
+        let conflict = self.conflict_of(rule)?.filter(|_| number.is_none());
+        Ok(named.map(|it| it.filed).chain(conflict.map(|it| it.lost)).collect())
+    }
+
     /// The archived versions of one rule, oldest first.
     pub(crate) fn archived_of(&self, rule: &RuleId) -> Result<Vec<Archived>, StoreError> {
         let read = self.database()?.begin_read()?;

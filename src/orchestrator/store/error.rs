@@ -25,7 +25,7 @@ pub enum StoreError {
     /// What is stored does not add up. Nothing was changed.
     #[error(
         "the store is damaged: {0}; move store.redb away, keep cluster.key, start again and run \
-         `tradewind orchestrator recover`"
+         `tradewind orchestrator recover`, or replace store.redb with a backup"
     )]
     Damaged(String),
     /// There is a store but not the key that signs for it.
@@ -77,7 +77,10 @@ macro_rules! from_database {
     ($($error:ident),*) => {$(
         impl From<redb::$error> for StoreError {
             fn from(error: redb::$error) -> StoreError {
-                StoreError::Database(Box::new(error.into()))
+                match error.into() {
+                    redb::Error::Corrupted(what) => StoreError::Damaged(what),
+                    other => StoreError::Database(Box::new(other)),
+                }
             }
         }
     )*};

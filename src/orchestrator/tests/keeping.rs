@@ -11,6 +11,7 @@ use tradewind_model::ledger::Ledger;
 
 use super::bed::{Node, put, rules, start};
 use crate::keeping::{RecoverFailure, RecoverOptions, back_up, recover, rotate_keys, show_key};
+use crate::store::Store;
 use crate::store::error::StoreError;
 
 /// A stopped orchestrator with two rules; gives its ledger.
@@ -129,9 +130,28 @@ async fn a_backup_is_the_store_and_overwrites_nothing() {
     let mut node = Node::join(&orchestrator, "n2", None).await;
     node.reach(2).await;
     assert_eq!(node.ledger.unwrap().head(), ledger.head());
-    let busy = back_up(restored.path(), &restored.path().join("copy")).unwrap_err();
-    assert!(matches!(busy, StoreError::Locked(_)), "{busy}");
-    assert!(!restored.path().join("copy").exists());
+    orchestrator.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_backup_during_writes_has_one_revision_with_all_that_was_acknowledged_before() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let (mut client, mut written) = (rules(&orchestrator).await, 0);
+    for _ in 0..10 {
+        let (restored, before) = (tempfile::tempdir().unwrap(), written);
+        let (data, copy) = (home.path().to_owned(), restored.path().join("store.redb"));
+        let backup = std::thread::spawn(move || back_up(&data, &copy));
+        while written == before || !backup.is_finished() {
+            client.put_rule(put(&format!("rule-{written}"), 9001)).await.unwrap();
+            written += 1;
+        }
+        backup.join().unwrap().unwrap();
+        let opened = Store::open(restored.path(), home.path()).unwrap();
+        let ledger = opened.held.commits.ledger();
+        assert!((before..=written).contains(&ledger.head().revision.0));
+        assert_eq!(ledger.live_count() as u64, ledger.head().revision.0);
+    }
     orchestrator.shutdown().await;
 }
 

@@ -13,7 +13,7 @@ use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use tradewind_model::certificate::{Sealed, SealingKeyId};
 use tradewind_model::key::PrivateKey;
 
-use crate::storage::private_file;
+use crate::storage::deferred;
 
 /// A key that encrypts secrets.
 #[derive(Clone, PartialEq, Eq)]
@@ -140,22 +140,20 @@ impl KeyRing {
     }
 
     /// Adds keys, and forgets those that nothing is sealed with any more; whether that changed anything.
-    ///
-    /// # Errors
-    /// The file could not be written. The keys count all the same until the process ends.
     pub fn update(
         &mut self,
         new: impl IntoIterator<Item = SealingKey>,
         is_used: impl Fn(SealingKeyId) -> bool,
-    ) -> io::Result<bool> {
+    ) -> bool {
         let before: Vec<SealingKeyId> = self.keys.keys().copied().collect();
         self.keys.extend(new.into_iter().map(|key| (key.id(), key)));
         self.keys.retain(|id, _| is_used(*id));
         if self.keys.keys().eq(&before) {
-            return Ok(false);
+            return false;
         }
         let lines: Vec<String> = self.keys.values().map(SealingKey::to_hex).collect();
-        private_file::replace(&self.path, (lines.join("\n") + "\n").as_bytes()).map(|()| true)
+        deferred::write(&self.path, (lines.join("\n") + "\n").as_bytes());
+        true
     }
 }
 
@@ -187,11 +185,11 @@ mod tests {
         let cluster = PrivateKey::from_seed([7; 32]);
         let keys = [0, 1].map(|generation| SealingKey::for_certificates(&cluster, generation));
         let mut ring = KeyRing::open(home.path()).unwrap();
-        assert!(ring.update(keys.clone(), |_| true).unwrap());
-        assert!(!ring.update(keys.clone(), |_| true).unwrap(), "nothing is new");
+        assert!(ring.update(keys.clone(), |_| true));
+        assert!(!ring.update(keys.clone(), |_| true), "nothing is new");
         let mut ring = KeyRing::open(home.path()).unwrap();
         assert_eq!(ring.key(keys[1].id()), Some(&keys[1]));
-        ring.update([], |id| id == keys[0].id()).unwrap();
+        ring.update([], |id| id == keys[0].id());
         let ring = KeyRing::open(home.path()).unwrap();
         assert_eq!(ring.keys().collect::<Vec<_>>(), [&keys[0]]);
     }

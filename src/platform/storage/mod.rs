@@ -3,6 +3,7 @@
 //! `orchestrator/store.rs`.
 
 pub mod creation;
+pub mod deferred;
 pub mod format;
 pub mod journal;
 pub mod private_file;

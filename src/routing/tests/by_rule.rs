@@ -196,7 +196,7 @@ fn siblings(first_outcome: RequestOutcome) -> ([TargetCell; 2], Selector, Moment
     let (cells, rule, mut now) = ([None; 2].map(TargetCell::new), Selector::default(), start());
     for (at, outcome) in [(0, first_outcome), (1, RequestOutcome::Good)].repeat(200) {
         cells[at].observe_connect(ms(1.0), now);
-        choose(&cells, &[1, 1], &rule, now, 1).unwrap();
+        choose(&cells, &[1, 1], &rule, now, 1);
         let cell = rule.cells().of(&cells[at]).share();
         let attempt = cell.begin_in(&rule, None, now);
         now = now + ms(10.0);

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use tradewind_model::commit_note::CommitNote;
 use tradewind_model::ids::RuleId;
 use tradewind_platform::identity::grant::Grant;
-use tradewind_platform::storage::private_file;
+use tradewind_platform::storage::deferred;
 use tradewind_proxy::upstream::resolve::LocalTargets;
 use tradewind_rules::wire::document::{ParsedRule, decode_rule_data};
 
@@ -21,7 +21,6 @@ use super::source::loopback_targets;
 use crate::console::client::{Client, Write};
 use crate::console::credential::OPERATOR_TOKEN;
 use crate::console::failure::Failure;
-use crate::console::token;
 
 pub(super) struct RuleWriter {
     /// The orchestrator's directory.
@@ -71,10 +70,8 @@ impl RuleWriter {
             tracing::info!(rules = writes.len(), "wrote the rules of the command line");
         }
         let lines = hashes.iter().map(|(id, hash)| format!("{id} {hash}\n"));
-        let path = self.data.join(WRITTEN);
-        private_file::replace(&path, lines.collect::<String>().as_bytes()).map_err(|error| {
-            Failure::failed(format!("{} cannot be written: {error}", path.display()))
-        })
+        deferred::write(&self.data.join(WRITTEN), lines.collect::<String>().as_bytes());
+        Ok(())
     }
 
     /// Allows the targets of these rules, and those of earlier command lines that the orchestrator still
@@ -99,7 +96,8 @@ impl RuleWriter {
 
     /// Without the file, every rule is written and none is deleted.
     fn written(&self) -> Written {
-        let text = std::fs::read_to_string(self.data.join(WRITTEN)).unwrap_or_default();
+        let text = deferred::read(&self.data.join(WRITTEN)).unwrap_or_default();
+        let text = String::from_utf8_lossy(&text);
         let entries = text.lines().filter_map(|line| {
             let (id, hash) = line.split_once(' ')?;
             Some((RuleId::parse(id)?, hash.parse().ok()?))
@@ -111,7 +109,9 @@ impl RuleWriter {
 /// Connects to the orchestrator of a data directory as its operator. The orchestrator replaces the
 /// token each day, so it is read each time.
 pub(super) async fn connect(data: &Path) -> Result<Client, Failure> {
-    let token = token::read(Some(&data.join(OPERATOR_TOKEN)))?;
+    let token = deferred::read(&data.join(OPERATOR_TOKEN))
+        .map_err(|error| Failure::failed(format!("{OPERATOR_TOKEN} cannot be read: {error}")))?;
+    let token = String::from_utf8(token).ok();
     let grant = token.as_deref().and_then(Grant::parse);
     let grant = grant.ok_or_else(|| Failure::failed(format!("{OPERATOR_TOKEN} is damaged")))?;
     Client::connect(&format!("http://{}", grant.address), token.as_deref()).await

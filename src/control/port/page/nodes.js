@@ -26,7 +26,7 @@ const GROUP_ROWS = 10;
 const TOKEN_WARNING = 14 * 86_400_000;
 
 /** A node of a group comes and goes: one that is lost needs nobody. */
-const isLost = (node) => Boolean(node.group) && (node.state === "gone" || node.state === "silent");
+const isLost = (node) => Boolean(node.group) && !node.fedBy && ["gone", "silent"].includes(node.state);
 
 const needsAttention = (node) => !QUIET.has(node.state ?? "live") && !isLost(node);
 
@@ -145,7 +145,7 @@ function unlisted(number) {
 }
 
 function item(node, fleet) {
-  const state = isLost(node) ? "lost" : node.state ?? "live";
+  const state = (node.fedBy && "fed") || (isLost(node) && "lost") || (node.state ?? "live");
   const isDrained = node.draining ?? false;
   const about = [
     visible(node.detail),

@@ -9,11 +9,13 @@ mod latency_info;
 mod neighbour_list;
 mod parts;
 mod relay_list;
+mod sightings;
 
 pub use digest::{digest_from_json, digest_to_json, reply_from_json, reply_to_json};
 pub use latency_info::{latency_info_from_json, latency_info_to_json};
 pub use neighbour_list::{ListedNeighbour, neighbour_list_from_json, neighbour_list_to_json};
 pub use relay_list::{parent_list_from_json, relay_list_from_json, relay_list_to_json};
+pub use sightings::{sightings_from_json, with_sightings};
 
 #[cfg(test)]
 mod tests;

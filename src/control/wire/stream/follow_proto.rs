@@ -59,7 +59,7 @@ pub fn follow_responses(said: &FromOrchestrator) -> Vec<proto::FollowResponse> {
             .collect(),
         FromOrchestrator::LedgerRequest => vec![Kind::LedgerRequest(proto::LedgerRequest {})],
         FromOrchestrator::Drain(draining) => {
-            vec![Kind::DrainOrder(proto::DrainOrder { draining: *draining })]
+            vec![Kind::DrainOrder(proto::DrainOrder { draining: *draining, keep: false })]
         }
         FromOrchestrator::Orchestrators(urls) => {
             vec![Kind::Orchestrators(proto::Orchestrators { urls: urls.clone() })]
@@ -91,6 +91,11 @@ pub fn decode_hello(bytes: &[u8]) -> Result<Hello, WireError> {
 pub fn follow_frames(said: &FromOrchestrator) -> Vec<Bytes> {
     let messages = follow_responses(said);
     messages.iter().map(grpc_frame).collect()
+}
+
+/// An order to leave service or to return, as bytes of the stream.
+pub fn drain_frame(order: proto::DrainOrder) -> Bytes {
+    grpc_frame(&proto::FollowResponse { kind: Some(follow_response::Kind::DrainOrder(order)) })
 }
 
 /// A message as gRPC sends it: not compressed, with its length in front. One encoding serves all

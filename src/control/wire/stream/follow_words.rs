@@ -25,6 +25,7 @@ pub(crate) fn report_message(report: &Report) -> proto::Report {
         alarm: field::reason(report.alarm.clone()),
         neighbours: report.neighbours,
         purges: report.purges.as_ref().map(positions_message),
+        ..proto::Report::default()
     }
 }
 
@@ -56,7 +57,7 @@ pub(crate) fn rejected_message(rejected: &RejectedRule) -> proto::RejectedRule {
     }
 }
 
-fn read_rejected(message: &proto::RejectedRule) -> Result<RejectedRule, WireError> {
+pub(super) fn read_rejected(message: &proto::RejectedRule) -> Result<RejectedRule, WireError> {
     Ok(RejectedRule {
         id: field::rule_id(&message.id)?,
         version: field::version(message.version)?,

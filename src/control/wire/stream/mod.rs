@@ -7,6 +7,7 @@ pub(crate) mod follow_words;
 pub mod orchestrator_url;
 mod refusal_proto;
 pub(crate) mod relay_nodes;
+pub mod report_details;
 pub mod traffic_proto;
 pub mod usage_proto;
 

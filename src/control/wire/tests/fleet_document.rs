@@ -68,6 +68,7 @@ fn document_of(rules: &Rules, traffic: &FleetTraffic, nodes: usize, now: Moment)
     let overview = Overview::new(traffic, rules, now);
     let problems = traffic_problems(&overview, traffic, rules, now);
     let node = |number: usize| NodeRow {
+        fed_by: None,
         draining: false,
         name: NodeId::parse(&format!("fra{number}")).unwrap(),
         region: "fra".to_owned(),

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 use tonic::{Status, Streaming};
 use tradewind_control::wire::stream::follow_proto::{NodeReader, follow_frames};
+use tradewind_control::wire::stream::report_details::read_details;
 use tradewind_engine::commits::recovery::{Offer, offered_ledger};
 use tradewind_engine::fleet::followers::StreamId;
 use tradewind_engine::fleet::node_state::longest_silence;
@@ -13,6 +14,7 @@ use tradewind_model::follow::{Report, Settled, SettledOutcome};
 use tradewind_model::ids::NodeId;
 use tradewind_model::limits;
 use tradewind_model::overrides::Override;
+use tradewind_model::report_details::ReportDetails;
 use tradewind_proto::v1::FollowRequest;
 use tradewind_proto::v1::follow_request::Kind;
 
@@ -52,7 +54,8 @@ impl Following {
                         }
                         waiting.extend(overrides);
                     } else {
-                        self.heard(said).await?;
+                        let details = read_details(&message).map_err(status::malformed)?;
+                        self.heard(said, details).await?;
                     }
                 }
                 _ = self.fence_moves(&mut changed), if !waiting.is_empty() => {}
@@ -83,20 +86,23 @@ impl Following {
         }
     }
 
-    async fn heard(&self, said: FromNode) -> Result<(), Status> {
+    async fn heard(&self, said: FromNode, details: ReportDetails) -> Result<(), Status> {
         let is_for_others = matches!(
             said,
             FromNode::Report(_) | FromNode::Goodbye | FromNode::Traffic(_) | FromNode::Usage(_)
         );
         if is_for_others {
-            self.shared.others.node_reports.send(&self.node, self.stream, || Some(said.clone()));
+            self.shared
+                .others
+                .node_reports
+                .send(&self.node, self.stream, || Some((said.clone(), details.clone())));
         }
         match said {
             FromNode::Hello(_) => Err(Status::invalid_argument("hello comes once")),
             FromNode::HandIn(_) => Ok(()),
             FromNode::Report(report) => {
                 self.purge_positions.send_replace(report.purges.clone());
-                take_report(&self.shared, &self.node, self.stream, *report);
+                take_report(&self.shared, &self.node, self.stream, *report, details);
                 Ok(())
             }
             FromNode::Purges(update) => {
@@ -188,10 +194,14 @@ pub(in crate::service) fn take_report(
     node: &NodeId,
     stream: StreamId,
     mut report: Report,
+    details: ReportDetails,
 ) {
     shared.fleet.older_nodes.hear(node, &mut report);
     let (head, now) = (shared.records.view().ledger.position(), shared.clock.now());
-    if let Some(took) = shared.fleet.followers().report(node, stream, report, head, now) {
+    shared.fleet.clocks().heard_of_beacon(node.as_str(), details.ahead_of_beacon_ms);
+    let mut followers = shared.fleet.followers();
+    followers.report_details(node, stream, details, head, now);
+    if let Some(took) = followers.report(node, stream, report, head, now) {
         shared.metrics.observe_propagation(took);
     }
 }

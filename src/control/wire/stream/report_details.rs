@@ -1,0 +1,55 @@
+//! The fields of a report that `ReportDetails` holds, as protobuf.
+
+use std::time::Duration;
+
+use tradewind_model::head::Position;
+use tradewind_model::report_details::{
+    MAX_SIGHTED_REJECTIONS, MAX_SIGHTINGS, ReportDetails, Sighting,
+};
+use tradewind_proto::error::WireError;
+use tradewind_proto::{field, v1 as proto};
+
+use super::follow_words::{read_rejected, rejected_message};
+
+/// Adds the details to a message, if that is a report.
+pub fn add_details(message: &mut proto::FollowRequest, details: &ReportDetails) {
+    if let Some(proto::follow_request::Kind::Report(report)) = &mut message.kind {
+        report.sightings = details.sightings.iter().map(sighting_message).collect();
+        report.keeps_drain = details.keeps_drain;
+        report.ahead_of_beacon_ms = details.ahead_of_beacon_ms;
+    }
+}
+
+/// The details of a message; empty unless it is a report.
+pub fn read_details(message: &proto::FollowRequest) -> Result<ReportDetails, WireError> {
+    let Some(proto::follow_request::Kind::Report(report)) = &message.kind else {
+        return Ok(ReportDetails::default());
+    };
+    field::at_most(report.sightings.len(), MAX_SIGHTINGS, "sightings")?;
+    Ok(ReportDetails {
+        sightings: report.sightings.iter().map(read_sighting).collect::<Result<_, _>>()?,
+        keeps_drain: report.keeps_drain,
+        ahead_of_beacon_ms: report.ahead_of_beacon_ms,
+    })
+}
+
+pub(crate) fn sighting_message(sighting: &Sighting) -> proto::Sighting {
+    proto::Sighting {
+        node: sighting.node.to_string(),
+        age_ms: u32::try_from(sighting.age.as_millis()).unwrap_or(u32::MAX),
+        position: Some((&sighting.position).into()),
+        confirmed: sighting.rejected.is_some(),
+        rejected: sighting.rejected.iter().flatten().map(rejected_message).collect(),
+    }
+}
+
+pub(crate) fn read_sighting(message: &proto::Sighting) -> Result<Sighting, WireError> {
+    field::at_most(message.rejected.len(), MAX_SIGHTED_REJECTIONS, "rejected")?;
+    let rejected = message.rejected.iter().map(read_rejected).collect::<Result<_, _>>()?;
+    Ok(Sighting {
+        node: field::node_id(&message.node)?,
+        age: Duration::from_millis(message.age_ms.into()),
+        position: Position::try_from(field::required(message.position.as_ref(), "position")?)?,
+        rejected: message.confirmed.then_some(rejected),
+    })
+}

@@ -1,0 +1,121 @@
+//! Nodes that get their rules from neighbours, as those report them.
+//!
+//! A sighting counts only while it is fresh, and newer than what the node has reported itself.
+
+use std::time::Duration;
+
+use tradewind_model::follow::{Path, RejectedRule};
+use tradewind_model::head::Position;
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::Moment;
+use tradewind_model::report_details::{ReportDetails, SIGHTING_TTL, Sighting};
+
+use super::{Follower, Followers, StreamId};
+use crate::times::TIMES;
+
+/// The newest sighting of a node.
+#[derive(Clone, Debug)]
+pub struct Fed {
+    /// The node that has reported it.
+    pub by: NodeId,
+    /// As it was reported.
+    pub sighting: Sighting,
+    /// When the sighted node said it.
+    pub at: Moment,
+    /// When it was first sighted at this position although there was a newer one.
+    behind_since: Option<Moment>,
+}
+
+impl Fed {
+    /// Whether the node has said which rules it rejects.
+    pub fn is_confirmed(&self) -> bool {
+        self.sighting.rejected.is_some()
+    }
+
+    /// Whether it talks to its neighbours, and yet does not get the newer rules.
+    pub fn is_stuck(&self) -> bool {
+        self.behind_since.is_some_and(|since| self.at.since(since) > MAX_DELIVERY_TIME)
+    }
+}
+
+impl Followers {
+    /// Takes the details of a node's report.
+    #[doc(hidden)]
+    pub fn report_details(
+        &mut self,
+        node: &NodeId,
+        stream: StreamId,
+        details: ReportDetails,
+        head: Position,
+        now: Moment,
+    ) {
+        let Some(reporter) = self.on_stream(node, stream) else { return };
+        reporter.keeps_drain = details.keeps_drain;
+        for sighting in details.sightings.into_iter().filter(|it| it.position <= head) {
+            let Some(follower) = self.known.get_mut(&sighting.node) else { continue };
+            let (at, position) = (now - sighting.age, sighting.position);
+            // The reports of a neighbour may be delayed too, so an earlier position is no news.
+            let held = follower.sighted.as_ref().filter(|held| now.since(held.at) < SIGHTING_TTL);
+            if held.is_some_and(|held| (held.sighting.position, held.at) > (position, at)) {
+                continue;
+            }
+            let since = held
+                .filter(|held| held.sighting.position == position)
+                .and_then(|held| held.behind_since);
+            let behind_since = (position < head).then(|| since.unwrap_or(now));
+            if sighting.rejected.is_some() {
+                self.propagation.reported(&sighting.node, position, Path::Peer, now);
+            }
+            follower.sighted = Some(Fed { by: node.clone(), sighting, at, behind_since });
+        }
+    }
+}
+
+impl Follower {
+    /// What neighbours know of it, if that is more than its own stream has brought.
+    #[doc(hidden)]
+    pub fn fed(&self, now: Moment) -> Option<&Fed> {
+        self.newer_sighting().filter(|fed| now.since(fed.at) < SIGHTING_TTL)
+    }
+
+    /// Whether it can be expected to say that a commit is in force, by itself or through neighbours.
+    #[doc(hidden)]
+    pub fn confirms_commits(&self, now: Moment) -> bool {
+        self.stream.is_some() || self.fed(now).is_some_and(Fed::is_confirmed)
+    }
+
+    /// Its last known revision.
+    #[doc(hidden)]
+    pub fn position(&self) -> Option<Position> {
+        self.newer_sighting().map(|fed| fed.sighting.position).or(self.reported_position())
+    }
+
+    /// The rules that it is last known to reject.
+    #[doc(hidden)]
+    pub fn rejected(&self) -> &[RejectedRule] {
+        let sighted = self.newer_sighting().and_then(|fed| fed.sighting.rejected.as_deref());
+        sighted.or(self.report.as_ref().map(|report| &report.rejected[..])).unwrap_or_default()
+    }
+
+    /// Whether it stays drained after a restart; none if its release cannot.
+    #[doc(hidden)]
+    pub fn keeps_drain(&self) -> Option<bool> {
+        self.keeps_drain
+    }
+
+    fn reported_position(&self) -> Option<Position> {
+        self.report.as_ref()?.active
+    }
+
+    fn newer_sighting(&self) -> Option<&Fed> {
+        self.sighted.as_ref().filter(|fed| {
+            let has_missed_report =
+                self.last_seen.is_none_or(|seen| fed.at.since(seen) > 2 * TIMES.pace.report);
+            let is_ahead = Some(fed.sighting.position) > self.reported_position();
+            has_missed_report || is_ahead && fed.is_confirmed() && !self.shut_down
+        })
+    }
+}
+
+/// Neighbours deliver a revision within this time, also over several hops.
+const MAX_DELIVERY_TIME: Duration = Duration::from_secs(10);

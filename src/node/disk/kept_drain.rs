@@ -1,0 +1,37 @@
+//! The mark of `drain --keep`: while this empty file exists, the node starts drained.
+
+use std::path::{Path, PathBuf};
+
+use tradewind_platform::storage::deferred;
+
+use crate::blocking::run_blocking;
+
+/// The file, and whether it shall exist.
+pub(crate) struct KeptDrain {
+    path: PathBuf,
+    is_set: bool,
+}
+
+impl KeptDrain {
+    pub(crate) fn read(data: &Path) -> KeptDrain {
+        let path = data.join("drained");
+        let is_set = path.exists();
+        if is_set {
+            tracing::warn!(
+                "this node is still drained; `tradewind undrain` puts it back in service"
+            );
+        }
+        KeptDrain { path, is_set }
+    }
+
+    pub(crate) fn is_set(&self) -> bool {
+        self.is_set
+    }
+
+    pub(crate) fn set(&mut self, is_set: bool) {
+        self.is_set = is_set;
+        run_blocking(|| {
+            if is_set { deferred::write(&self.path, &[]) } else { deferred::remove(&self.path) }
+        });
+    }
+}

@@ -1,0 +1,84 @@
+//! Copies the store, also while another process writes to it.
+//!
+//! Between two commits the file is a whole database, as after a crash. A lock on the data directory
+//! holds commits back during the copy. Earlier releases and some file systems do not take part in it,
+//! so a copy counts only if the header of the file, which every commit changes, has stayed the same.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{self, Read, Seek};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use redb::ReadableDatabase;
+use tradewind_platform::storage::format::{self, NewerFormat};
+use tradewind_platform::storage::private_file;
+
+use super::error::StoreError;
+use super::file::open_database;
+use super::key_file::ClusterKeys;
+use super::{FORMAT, Reader, STORE};
+
+/// Keeps backups from beginning until the result is dropped, and waits a while for one that runs.
+pub(super) fn exclude(directory: &Path) -> Option<File> {
+    let (lock, begun) = (File::open(directory).ok()?, Instant::now());
+    while matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock))
+        && begun.elapsed() < MAX_COMMIT_DELAY
+    {
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Some(lock)
+}
+
+/// Writes a verified copy to a new file.
+pub(crate) fn write(directory: &Path, keys: &ClusterKeys, to: &Path) -> Result<(), StoreError> {
+    let from = directory.join(STORE);
+    let source = File::open(&from).map_err(StoreError::io("open", &from))?;
+    let target = private_file::create_new(to).map_err(StoreError::io("create", to))?;
+    let copied = copy(directory, source, target).map_err(StoreError::io("write", to));
+    // Half a backup is worse than none.
+    copied.and_then(|()| verify(to, keys, &from)).inspect_err(|_| drop(fs::remove_file(to)))
+}
+
+fn copy(directory: &Path, mut source: File, mut target: File) -> io::Result<()> {
+    for _ in 0..ATTEMPTS {
+        target.set_len(0)?;
+        target.rewind()?;
+        let lock = File::open(directory).and_then(|lock| lock.lock().map(|()| lock));
+        let before = header(&mut source)?;
+        io::copy(&mut source, &mut target)?;
+        let is_whole = header(&mut source)? == before;
+        drop(lock);
+        if is_whole {
+            return target.sync_all();
+        }
+    }
+    Err(io::Error::other(
+        "the store changed during every copy; name a faster disk, or stop the orchestrator first",
+    ))
+}
+
+/// Leaves the file at its beginning.
+fn header(file: &mut File) -> io::Result<Vec<u8>> {
+    let mut header = Vec::new();
+    file.rewind()?;
+    file.take(HEADER_BYTES).read_to_end(&mut header)?;
+    file.rewind()?;
+    Ok(header)
+}
+
+/// Checks the pages of the copy, and its rules against their signature.
+fn verify(copy: &Path, keys: &ClusterKeys, original: &Path) -> Result<(), StoreError> {
+    let newer = |format: NewerFormat| StoreError::Newer(original.to_owned(), format.to_string());
+    format::check_file(copy, FORMAT).map_err(newer)?;
+    let database = open_database(copy)?;
+    let transaction = database.begin_read()?;
+    format::check(&transaction, FORMAT).map_err(newer)?;
+    Reader { transaction, keys: Some((keys.key.public(), keys.trust())) }.held().map(drop)
+}
+
+/// The first page of the file names its last two commits.
+const HEADER_BYTES: u64 = 4_096;
+const ATTEMPTS: usize = 5;
+/// A backup that hangs delays each commit by this time.
+const MAX_COMMIT_DELAY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);

@@ -1,0 +1,97 @@
+//! The rules that were edited on both sides of a partition, until somebody writes them again.
+//!
+//! The table only names them: the version that lost is in the history. Earlier releases do not update
+//! the table, so each entry is checked against the history when it is read.
+
+use redb::{ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
+use tradewind_engine::commits::filed::{Filed, FiledKind};
+use tradewind_engine::fleet::node_state::Severity;
+use tradewind_engine::fleet::problem::Problem;
+use tradewind_model::ids::RuleId;
+use tradewind_platform::storage::format::open_table;
+use tradewind_rules::wire::pools::is_pool;
+
+use super::error::StoreError;
+use super::{Group, Store};
+
+/// Two edits of one rule.
+pub(crate) struct Conflict {
+    in_force: Filed,
+    pub(crate) lost: Filed,
+}
+
+impl Store {
+    /// The first open conflicts, by rule.
+    pub(crate) fn conflicts(&self, most: usize) -> Result<Vec<Conflict>, StoreError> {
+        let read = self.database()?.begin_read()?;
+        let Some(table) = open_table(&read, CONFLICTS)? else { return Ok(Vec::new()) };
+        let ids = table.iter()?.filter_map(|line| RuleId::parse(line.ok()?.0.value()));
+        ids.filter_map(|id| self.conflict_of(&id).transpose()).take(most).collect()
+    }
+
+    /// The open conflict of a rule.
+    pub(crate) fn conflict_of(&self, id: &RuleId) -> Result<Option<Conflict>, StoreError> {
+        let read = self.database()?.begin_read()?;
+        let Some(table) = open_table(&read, CONFLICTS)? else { return Ok(None) };
+        if table.get(id.as_str())?.is_none() {
+            return Ok(None);
+        }
+        let history = self.history(id)?;
+        let versions = history.iter().map(|entry| &entry.filed);
+        let Some(in_force) = versions.clone().find(|it| it.was_in_force()) else { return Ok(None) };
+        let has_lost =
+            |it: &&Filed| it.kind == FiledKind::Conflict && it.record.body != in_force.record.body;
+        let lost = versions.take_while(|it| !ends_conflict(it)).find(has_lost);
+        Ok(lost.map(|lost| Conflict { in_force: in_force.clone(), lost: lost.clone() }))
+    }
+}
+
+impl Conflict {
+    /// Names both versions, and the commands that choose one.
+    pub(crate) fn problem(&self) -> Problem {
+        let (id, in_force, lost) = (&self.lost.record.id, name(&self.in_force), name(&self.lost));
+        let text = format!(
+            "rule {id} was edited on both sides of a partition: {in_force} is in force, and {lost} \
+             is not; `tradewind rule discard {id}` accepts that"
+        );
+        let next = format!("to restore the other edit: tradewind rule rollback {id} --conflict");
+        Problem {
+            rule: Some(id.clone()),
+            ..Problem::new(Severity::Warning, "rule_conflict", text, next)
+        }
+    }
+}
+
+/// Such as `v3 from node sin1`.
+fn name(Filed { record, node, .. }: &Filed) -> String {
+    let place = node.as_ref().map_or("the orchestrator".to_owned(), |node| format!("node {node}"));
+    let kind = if record.body.is_retired() { "the deletion " } else { "" };
+    format!("{kind}v{} from {place}", record.version.get())
+}
+
+/// A further edit at a node does not: its author may still be cut off.
+fn ends_conflict(filed: &Filed) -> bool {
+    matches!(filed.kind, FiledKind::Written | FiledKind::Retired)
+}
+
+/// Notes the conflicts that a group begins and ends.
+pub(super) fn write(transaction: &WriteTransaction, group: &Group<'_>) -> Result<(), redb::Error> {
+    let mut table = transaction.open_table(CONFLICTS)?;
+    for filed in group.filed {
+        let id = filed.record.id.as_str();
+        // The source of a pool writes its current targets again by itself.
+        if filed.kind == FiledKind::Conflict
+            && !filed.record.body.data().is_some_and(|it| is_pool(it))
+        {
+            table.insert(id, ())?;
+        } else if ends_conflict(filed) {
+            table.remove(id)?;
+        }
+    }
+    for accepted in group.discarded.iter().filter(|it| it.kind == FiledKind::Conflict) {
+        table.remove(accepted.record.id.as_str())?;
+    }
+    Ok(())
+}
+
+const CONFLICTS: TableDefinition<'_, &str, ()> = TableDefinition::new("conflicts");

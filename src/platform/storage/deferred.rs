@@ -1,0 +1,125 @@
+//! Small private files whose content is used from memory, and stored as soon as the disk allows it.
+//!
+//! The thread that writes the store of a data directory calls `retry`. Only the newest content of a
+//! file waits. Whatever must be on the disk before it is acknowledged does not belong here.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::{fs, io};
+
+use tradewind_model::lock::Locked;
+
+use super::private_file;
+
+/// A change that the disk has refused.
+struct Waiting {
+    /// None for a deletion.
+    content: Option<Vec<u8>>,
+    why: String,
+}
+
+/// Never held during I/O, so that a hanging disk does not stop its readers.
+static WAITING: Mutex<BTreeMap<PathBuf, Waiting>> = Mutex::new(BTreeMap::new());
+/// Held during I/O, so that a retry cannot overwrite a newer content.
+static WRITING: Mutex<()> = Mutex::new(());
+
+/// Replaces a file, now or later.
+pub fn write(path: &Path, content: &[u8]) {
+    let _writing = WRITING.locked();
+    attempt(path, Some(content));
+}
+
+/// The same for a file that exists. Its first version has to be stored at once.
+pub fn create_or_write(path: &Path, content: &[u8]) -> io::Result<()> {
+    if !path.exists() && !is_waiting(path) {
+        return private_file::replace(path, content);
+    }
+    write(path, content);
+    Ok(())
+}
+
+/// Deletes a file, now or later.
+pub fn remove(path: &Path) {
+    let _writing = WRITING.locked();
+    attempt(path, None);
+}
+
+/// The newest content of a file, whether or not it is stored.
+pub fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let waiting = WAITING.locked().get(path).map(|it| it.content.clone());
+    waiting.map_or_else(
+        || fs::read(path),
+        |content| content.ok_or_else(|| io::ErrorKind::NotFound.into()),
+    )
+}
+
+/// Whether the disk lacks the last change of this file.
+pub fn is_waiting(path: &Path) -> bool {
+    WAITING.locked().contains_key(path)
+}
+
+/// Why a file below this directory is not stored, if there is one.
+pub fn failure(directory: &Path) -> Option<String> {
+    let waiting = WAITING.locked();
+    let (path, first) = waiting.iter().find(|(path, _)| path.starts_with(directory))?;
+    Some(format!("{}: {}", path.display(), first.why))
+}
+
+/// Tries again to store what waits below this directory.
+pub fn retry(directory: &Path) {
+    let paths: Vec<_> =
+        WAITING.locked().keys().filter(|it| it.starts_with(directory)).cloned().collect();
+    for path in paths {
+        let _writing = WRITING.locked();
+        let content = WAITING.locked().get(&path).map(|it| it.content.clone());
+        if let Some(content) = content {
+            attempt(&path, content.as_deref());
+        }
+    }
+}
+
+fn attempt(path: &Path, content: Option<&[u8]>) {
+    let result = match content {
+        Some(content) if fs::read(path).is_ok_and(|stored| stored == content) => Ok(()),
+        Some(content) => private_file::replace(path, content),
+        None if path.exists() => fs::remove_file(path),
+        None => Ok(()),
+    };
+    let file = path.display();
+    if let Err(error) = result {
+        let waiting = Waiting { content: content.map(<[u8]>::to_vec), why: error.to_string() };
+        if WAITING.locked().insert(path.to_owned(), waiting).is_none() {
+            tracing::warn!(%file, %error, "cannot store a file: using it from memory, and retrying");
+        }
+    } else if WAITING.locked().remove(path).is_some() {
+        tracing::info!(%file, "the file is stored again");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_last_change_of_a_file_is_stored_once_the_disk_works() {
+        let home = tempfile::tempdir().unwrap();
+        let data = home.path().join("unmounted");
+        let [kept, removed, first] = ["kept", "removed", "first"].map(|name| data.join(name));
+        for content in [b"old", b"new"] {
+            write(&kept, content);
+            write(&removed, content);
+        }
+        remove(&removed);
+        assert!(create_or_write(&first, b"new").is_err());
+        retry(&data);
+        assert_eq!(read(&kept).unwrap(), b"new");
+        assert!(failure(&data).unwrap().contains("kept"));
+        assert_eq!(failure(&home.path().join("other")), None);
+
+        fs::create_dir(&data).unwrap();
+        retry(&data);
+        assert_eq!(fs::read(&kept).unwrap(), b"new");
+        assert_eq!((removed.exists(), first.exists(), failure(&data)), (false, false, None));
+    }
+}
