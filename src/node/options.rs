@@ -199,6 +199,8 @@ impl ClusterState for State {
     }
 
     fn heard(&self) -> WallTime {
-        self.view.load().orchestrator_last_alive(self.clock.now(), self.clock.wall())
+        let view = self.view.load();
+        view.outage_began
+            .unwrap_or_else(|| view.orchestrator_last_alive(self.clock.now(), self.clock.wall()))
     }
 }

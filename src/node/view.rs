@@ -27,6 +27,8 @@ pub(crate) struct View {
     pub(crate) is_provisional: bool,
     /// Whether an orchestrator has refused the certificate as revoked, and none has accepted it since.
     pub(crate) is_revoked: bool,
+    /// The beginning of an outage of the orchestrators that has ended lately.
+    pub(crate) outage_began: Option<WallTime>,
     /// Whether the node stays drained after a restart.
     pub(crate) keeps_drain: bool,
     /// Why the rules of the rules file are missing; none once they were loaded, or without a file.
@@ -50,6 +52,7 @@ impl View {
             not_following: None,
             is_provisional: engine.is_provisional(),
             is_revoked: false,
+            outage_began: None,
             keeps_drain: false,
             rules_missing: None,
             summary_interval: Duration::ZERO,

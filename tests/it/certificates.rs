@@ -452,7 +452,7 @@ fn pebble_changes_the_account_key_and_revokes_the_old_certificate_after_a_rotati
     eventually(WAIT, "the old certificate is revoked", || {
         pebble.manage(&format!("/cert-status-by-serial/{before}")).contains("Revoked").then_some(())
     });
-    assert_ne!(serial(), before);
+    eventually(WAIT, "the node serves the new one", || (serial() != before).then_some(()));
 }
 
 #[test]

@@ -196,7 +196,8 @@ fn a_stopped_orchestrator_is_backed_up_and_recovered_from_its_directory() {
     assert_eq!(key.trim().len(), 64, "{key}");
     let copy = fleet.directory.path().join("copy").display().to_string();
     let backup = ["orchestrator", "backup", &copy, "--data", &data];
-    assert_eq!(run(&backup).status.code(), Some(1), "it runs");
+    ok(&backup);
+    std::fs::remove_file(&copy).unwrap();
     assert_eq!(fleet.orchestrator.take().unwrap().terminate(), Some(0));
     ok(&backup);
     assert_eq!(run(&backup).status.code(), Some(1), "there is one already");

@@ -16,7 +16,7 @@ fn chain(count: usize, direct: usize) -> (Fleet, Relay) {
             node.arguments.drain(at..at + 2);
         }
         for other in (0..count).filter(|other| other.abs_diff(index) == 1) {
-            node.arguments.extend(["--neighbour".to_owned(), peers[other].clone()]);
+            node.arguments.extend(["--neighbours".to_owned(), peers[other].clone()]);
         }
         if index >= direct {
             let at = node.arguments.iter().position(|word| word == "--orchestrator").unwrap();

@@ -75,6 +75,7 @@ impl Engine {
         if self.active == self.replica.position()
             && let Some(peer) = self.delivered_by.take()
             && self.needs_witness(now)
+            && !self.is_provisional()
         {
             self.announce_to(peer, &[], now);
         }

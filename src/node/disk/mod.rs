@@ -8,6 +8,7 @@
 mod encoding;
 mod file;
 pub(crate) mod kept_drain;
+pub(crate) mod last_outage;
 mod node_key;
 mod place;
 #[cfg(test)]

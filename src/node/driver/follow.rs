@@ -74,8 +74,10 @@ impl Follow {
         let stream = subscriber::run(ticket, url, token, connector, own, to_send, received);
         let task = background::spawn(async move {
             let forward = async {
-                while let Some(input) = inputs.recv().await {
-                    if messages.send(input).await.is_err() {
+                while let Some(subscriber::Received { input, keeps_drain }) = inputs.recv().await {
+                    if messages.send(Message::input(input)).await.is_err()
+                        || keeps_drain && messages.send(Message::KeepDrain).await.is_err()
+                    {
                         return;
                     }
                 }

@@ -26,6 +26,7 @@ use crate::activation::Activator;
 use crate::blocking::run_blocking;
 use crate::disk::Disk;
 use crate::disk::kept_drain::KeptDrain;
+use crate::disk::last_outage::LastOutage;
 use crate::message::{DigestReplySender, End, Message};
 use crate::net::address_policy::PeerPolicy;
 use crate::reports::metrics::NodeMetrics;
@@ -41,6 +42,7 @@ pub(crate) struct Driver {
     pub(crate) view: Arc<ArcSwap<View>>,
     pub(crate) activator: Activator,
     pub(crate) disk: Disk,
+    pub(crate) last_outage: LastOutage,
     pub(crate) kept_drain: KeptDrain,
     pub(crate) policy: Arc<PeerPolicy>,
     pub(crate) clients: ControlClients,
@@ -215,7 +217,7 @@ impl Driver {
         }
     }
 
-    fn publish(&self) {
+    fn publish(&mut self) {
         let mut view = View::of(&self.engine, self.clock.now());
         view.not_following = if view.is_provisional {
             self.problems.provisional.clone()
@@ -223,6 +225,7 @@ impl Driver {
             self.follow.failure()
         };
         view.keeps_drain = self.kept_drain.is_set();
+        view.outage_began = view.beacon.and_then(|beacon| self.last_outage.observe(beacon.tick));
         view.is_revoked = self.follow.is_revoked;
         view.orchestrator = self.follow.followed();
         let known = view.status.orchestrators.iter().map(|(url, _)| url);

@@ -31,6 +31,7 @@ use super::tasks::{read_for_traffic, start_tasks};
 use crate::blocking::run_blocking;
 use crate::certificates::fleet::SealingKeys;
 use crate::disk::kept_drain::KeptDrain;
+use crate::disk::last_outage::LastOutage;
 use crate::driver::control_clients::ControlClients;
 use crate::driver::follow::Follow;
 use crate::driver::purges::PurgeEffects;
@@ -155,6 +156,7 @@ fn new_driver(
     }
     Driver {
         kept_drain,
+        last_outage: LastOutage::read(&options.data),
         engine,
         clock: server.clock,
         mailbox,

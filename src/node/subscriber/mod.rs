@@ -36,7 +36,13 @@ use super::net::connect::Connector;
 use super::net::observed::Seen;
 use super::traffic::relays::FleetRelays;
 use super::traffic::shared_limits::{SharedLimits, StreamLimits};
-use crate::message::Message;
+
+/// What a message of the orchestrator means for the node.
+pub(crate) struct Received {
+    pub(crate) input: Input,
+    /// Whether it orders a drain that survives restarts.
+    pub(crate) keeps_drain: bool,
+}
 
 /// Runs one stream until it ends; returns why. Sends what the orchestrator says to `inputs`.
 pub(crate) async fn run(
@@ -46,7 +52,7 @@ pub(crate) async fn run(
     connector: Connector,
     (announced, limits, relays): (AnnouncedAddress, SharedLimits, FleetRelays),
     mut messages: mpsc::Receiver<(FromNode, ReportDetails)>,
-    inputs: mpsc::Sender<Message>,
+    inputs: mpsc::Sender<Received>,
 ) -> FollowFailure {
     let ended = || FollowFailure::transient("the stream ended");
     let Some(mut hello) = messages.recv().await else { return ended() };
@@ -97,7 +103,7 @@ pub(crate) async fn run(
 /// Turns the messages of an orchestrator into inputs.
 struct Receiver<'a> {
     ticket: Ticket,
-    inputs: mpsc::Sender<Message>,
+    inputs: mpsc::Sender<Received>,
     progress: &'a Progress,
     policy: PeerPolicy,
     limits: StreamLimits,
@@ -171,9 +177,7 @@ impl Receiver<'_> {
                 Err(_) => continue,
             };
             received = self.received.load(Relaxed);
-            if self.inputs.send(Message::input(input)).await.is_err()
-                || keeps_drain && self.inputs.send(Message::KeepDrain).await.is_err()
-            {
+            if self.inputs.send(Received { input, keeps_drain }).await.is_err() {
                 return Ok(());
             }
         }

@@ -1,0 +1,67 @@
+//! The last long gap between beacons, in which nodes could not renew their certificates.
+//!
+//! Certificates that expired in it count for another day. The first beacon would otherwise cut off every
+//! peer that has yet to renew, and a group whose token has expired needs an operator for that.
+
+use std::path::{Path, PathBuf};
+
+use tradewind_model::moment::WallTime;
+use tradewind_platform::storage::deferred;
+
+use crate::blocking::run_blocking;
+
+/// Watches the ticks of beacons, which are wall times in milliseconds.
+pub(crate) struct LastOutage {
+    path: PathBuf,
+    tick: Option<u64>,
+    /// The ticks before and after the gap.
+    gap: Option<(u64, u64)>,
+}
+
+impl LastOutage {
+    /// A missing or damaged file grants no grace period.
+    pub(crate) fn read(data: &Path) -> LastOutage {
+        let path = data.join("outage.json");
+        let gap = std::fs::read(&path).ok().and_then(|text| serde_json::from_slice(&text).ok());
+        LastOutage { path, tick: None, gap }
+    }
+
+    /// Takes the newest tick. During a grace period, returns when the outage began.
+    pub(crate) fn observe(&mut self, tick: u64) -> Option<WallTime> {
+        if let Some(last) =
+            self.tick.replace(tick).filter(|last| tick.saturating_sub(*last) > MIN_GAP_MS)
+        {
+            let began = self.began(last).unwrap_or(last);
+            self.gap = Some((began, tick));
+            run_blocking(|| deferred::write(&self.path, format!("[{began},{tick}]").as_bytes()));
+        }
+        self.began(tick).map(WallTime)
+    }
+
+    fn began(&self, tick: u64) -> Option<u64> {
+        self.gap.filter(|(_, ended)| tick.saturating_sub(*ended) < GRACE_MS).map(|(began, _)| began)
+    }
+}
+
+const DAY_MS: u64 = 86_400_000;
+/// Nodes renew more than two days before the expiry, so a shorter outage is harmless.
+const MIN_GAP_MS: u64 = 2 * DAY_MS;
+const GRACE_MS: u64 = DAY_MS;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_grace_period_follows_only_a_long_gap_and_survives_a_restart_and_a_relapse() {
+        let data = tempfile::tempdir().unwrap();
+        let run = |days: &[u64]| {
+            let mut outage = LastOutage::read(data.path());
+            days.iter()
+                .map(|day| Some(outage.observe(day * DAY_MS)?.0 / DAY_MS))
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(run(&[5, 7, 100]), [None, None, Some(7)]);
+        assert_eq!(run(&[100, 110, 111, 120]), [Some(7), Some(7), None, Some(111)]);
+    }
+}
