@@ -162,5 +162,5 @@ fn a_long_distance_is_confirmed_and_all_are_measured_once_in_five_minutes() {
     };
     let confirmations: Vec<_> = (0..250).filter(|second| due(*second) == [1]).collect();
     assert_eq!(confirmations, [0, 5, 25, 105]);
-    assert_eq!([due(405), due(407), due(706)], [vec![0, 1], vec![], vec![0, 1]]);
+    assert_eq!([due(301), due(303), due(406)], [vec![0], vec![], vec![1]]);
 }
