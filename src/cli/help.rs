@@ -71,7 +71,7 @@ const FLAGS: [(&str, &str); 12] = [
          acme-account acme-account-key-file acme-ca acme-unchecked",
     ),
     ("Load balancers in front", "proxy-protocol trusted-proxies"),
-    ("Targets", "allow-target target-ca target-certificate"),
+    ("Targets", "allow-target target-ca target-certificate target-key-exchange"),
     (
         "Fleet and control ports",
         "join advertise orchestrator grpc-listen http-listen peer-listen peer-advertise token-file \

@@ -20,6 +20,7 @@ use tradewind_node::joining::error::JoinError;
 use tradewind_node::joining::waiting;
 use tradewind_node::lifecycle::hand_over;
 use tradewind_node::lifecycle::hand_over::{HandoverSocket, OldProcess, TakeError};
+use tradewind_node::lifecycle::shutdown::DrainPace;
 use tradewind_node::{Node, NodeError, NodeOptions, machine, rules_file};
 use tradewind_platform::identity::name::Identity;
 use tradewind_platform::net::sockets::{Inherited, all_interfaces};
@@ -65,7 +66,7 @@ pub(crate) fn run(arguments: NodeArguments) -> Result<(), Failure> {
         if let Some(before) = before
             && let Err(error) = before.replaced()
         {
-            running.shutdown(Duration::ZERO, pace.1, CancellationToken::new()).await;
+            running.shutdown(Duration::ZERO, pace.shutdown, CancellationToken::new()).await;
             return Err(hand_over_failure("the replaced process did not end", &error));
         }
         let handover = handover.and_then(HandoverSocket::open);
@@ -151,7 +152,7 @@ pub(super) async fn serve(
     running: Node,
     handover: Option<UnixListener>,
     mut signals: Signals,
-    pace: (Duration, Duration),
+    pace: DrainPace,
     stop: impl Future<Output = ()>,
 ) {
     let (leaving, hurry) = (CancellationToken::new(), CancellationToken::new());
@@ -159,7 +160,11 @@ pub(super) async fn serve(
         tokio::select! {
             () = signals.ended() => service::notify("STOPPING=1"),
             () = stop => service::notify("STOPPING=1"),
-            () = leaving.cancelled() => {}
+            () = leaving.cancelled() => {
+                // The reload of an earlier release's unit waits until this process has ended.
+                let time = pace.hand_over.saturating_mul(2);
+                service::notify(&format!("EXTEND_TIMEOUT_USEC={}", time.as_micros()));
+            }
         }
         leaving.cancel();
         signals.ended().await;
@@ -215,16 +220,20 @@ async fn reread_on_hangup(log: Option<Arc<AccessLog>>, certificates: Option<Arc<
 
 /// How long the node is unready before it refuses connections, and how long requests and
 /// connections may then take to finish.
-pub(super) fn drain_pace(arguments: &NodeArguments) -> Result<(Duration, Duration), Failure> {
+pub(super) fn drain_pace(arguments: &NodeArguments) -> Result<DrainPace, Failure> {
     let parse = |flag: &str, text: &str| {
         parse_duration(text).map_err(|_| {
             Failure::configuration(format!("{flag} {text:?} is not a duration such as 500ms"))
         })
     };
-    Ok((
-        parse("--drain-delay", &arguments.common.drain_delay)?,
-        parse("--drain-timeout", &arguments.common.drain_timeout)?,
-    ))
+    let timeout = |default| {
+        parse("--drain-timeout", arguments.common.drain_timeout.as_deref().unwrap_or(default))
+    };
+    Ok(DrainPace {
+        delay: parse("--drain-delay", &arguments.common.drain_delay)?,
+        shutdown: timeout("15s")?,
+        hand_over: timeout("5m")?,
+    })
 }
 
 fn read_label(text: &str) -> Option<(String, String)> {

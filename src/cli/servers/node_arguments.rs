@@ -137,9 +137,9 @@ pub(crate) struct CommonArguments {
     /// On shutdown, how long the node reports that it is not ready before it refuses connections
     #[arg(long, env = "TRADEWIND_DRAIN_DELAY", default_value = "500ms")]
     pub(crate) drain_delay: String,
-    /// On shutdown, how long running requests may take to finish
-    #[arg(long, env = "TRADEWIND_DRAIN_TIMEOUT", default_value = "15s")]
-    pub(crate) drain_timeout: String,
+    /// How long running requests may take to finish [default: 15s on shutdown, 5m after a hand-over]
+    #[arg(long, env = "TRADEWIND_DRAIN_TIMEOUT")]
+    pub(crate) drain_timeout: Option<String>,
     /// The number of threads that serve clients; 0 means one for each core
     #[arg(long, env = "TRADEWIND_TRAFFIC_THREADS", default_value_t = 0)]
     pub(crate) traffic_threads: usize,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use clap::Args;
 use tradewind_model::network::Network;
 use tradewind_node::{HttpsRedirect, NodeLimits, TrafficOptions};
+use tradewind_platform::tls::client::KeyExchange;
 use tradewind_platform::tls::store::Certificates;
 use tradewind_proxy::exchange::shedding;
 use tradewind_rules::schema::quantity::{parse_duration, parse_size};
@@ -100,6 +101,11 @@ pub(crate) struct TrafficArguments {
     /// --certificate
     #[arg(long = "target-certificate", env = "TRADEWIND_TARGET_CERTIFICATE", value_name = "PATH")]
     target_certificate: Option<PathBuf>,
+    /// The TLS key exchange that is offered to https targets; `classic` is for middleboxes that drop the
+    /// larger post-quantum ClientHello
+    #[arg(long, env = "TRADEWIND_TARGET_KEY_EXCHANGE", value_name = "KIND")]
+    #[arg(value_parser = ["post-quantum", "classic"], default_value = "post-quantum")]
+    target_key_exchange: String,
     /// How long a client connection may be idle or take to send a request head; set it longer than
     /// the idle timeout of a load balancer in front of this node
     #[arg(long, env = "TRADEWIND_KEEP_ALIVE", value_name = "DURATION", default_value = "75s")]
@@ -222,6 +228,10 @@ impl TrafficArguments {
             relay_advertise: self.relay_advertise,
             certificates,
             target_authorities: paths(&self.target_ca),
+            target_key_exchange: match &*self.target_key_exchange {
+                "classic" => KeyExchange::Classic,
+                _ => KeyExchange::PostQuantum,
+            },
             target_identity: self.target_certificate.clone(),
             traces: self.traces.options(note),
         }

@@ -3,6 +3,6 @@
 pub mod hand_over;
 mod ports;
 mod serving;
-mod shutdown;
+pub mod shutdown;
 mod start;
 mod tasks;

@@ -23,15 +23,26 @@ use crate::disk::Disk;
 use crate::message::{End, Message};
 use crate::traffic::levels_file::LevelsFile;
 
+/// The times of a graceful end.
+#[derive(Clone, Copy, Debug)]
+pub struct DrainPace {
+    /// How long the node reports itself as not ready before it refuses connections.
+    pub delay: Duration,
+    /// How long requests in progress may then take.
+    pub shutdown: Duration,
+    /// The same after a hand-over, when nobody waits for this process.
+    pub hand_over: Duration,
+}
+
 impl Node {
-    /// Serves until `stopping`, then shuts down gracefully: reports itself as not ready for
-    /// `delay`, accepts no more connections, and gives requests in progress `patience` to end.
+    /// Serves until `stopping`, then shuts down gracefully: reports itself as not ready,
+    /// accepts no more connections, and gives requests in progress time to end.
     /// `hurry` cuts both waits short. A process that connects to `handover`, before or during the
     /// shutdown, takes over from this node, which triggers `stopping` too.
     pub async fn serve(
         self,
         handover: Option<&UnixListener>,
-        (delay, patience): (Duration, Duration),
+        pace: DrainPace,
         stopping: &CancellationToken,
         hurry: &CancellationToken,
     ) {
@@ -60,15 +71,18 @@ impl Node {
             let _ = messages.send(Message::input(Input::Drain(true))).await;
             let mut over = ended.subscribe();
             tokio::select! {
-                () = tokio::time::sleep(delay) => {}
+                () = tokio::time::sleep(pace.delay) => {}
                 () = hurry.cancelled() => {}
                 // After a hand-over, the other process answers the readiness probes.
                 _ = over.wait_for(|over| *over) => {}
             }
             let proxy = proxy.locked().take();
             if let Some(proxy) = proxy {
-                let cause =
-                    if *over.borrow() { DrainCause::HandOver } else { DrainCause::Shutdown };
+                let (cause, patience) = if *over.borrow() {
+                    (DrainCause::HandOver, pace.hand_over)
+                } else {
+                    (DrainCause::Shutdown, pace.shutdown)
+                };
                 proxy.drain(cause, patience, hurry.clone()).await;
             }
         };
@@ -89,7 +103,8 @@ impl Node {
     pub async fn shutdown(self, delay: Duration, patience: Duration, hurry: CancellationToken) {
         let stopping = CancellationToken::new();
         stopping.cancel();
-        self.serve(None, (delay, patience), &stopping, &hurry).await;
+        let pace = DrainPace { delay, shutdown: patience, hand_over: patience };
+        self.serve(None, pace, &stopping, &hurry).await;
     }
 
     /// Ends at once, like a crash: sends and stores nothing more.

@@ -21,6 +21,7 @@ use tradewind_proxy::transport::buffers::Buffers;
 use tradewind_proxy::upstream::idle_budget::MaxIdle;
 
 use super::memory_pressure::MemoryPressure;
+use super::stall_pressure::StallPressure;
 
 /// NodeLimits set by the operator; `None` derives the limit from the machine.
 #[derive(Clone, Copy, Debug, Default)]
@@ -125,11 +126,14 @@ async fn watch(
     clock: Clock,
     mut last_served: watch::Receiver<()>,
 ) {
-    let mut pressure = MemoryPressure::default();
+    let (mut pressure, mut stalls) = (MemoryPressure::default(), StallPressure::default());
     loop {
         let used = read();
         // Reading fails when descriptors have run out, which says nothing about memory.
-        let refuse = used.is_some_and(|used| pressure.update(used, limit, clock.now()));
+        let refuse = used.is_some_and(|used| {
+            let end = |count, stalled| shedding.stalls.end_longest(count, stalled);
+            pressure.update(stalls.update(used, limit, clock.now(), end), limit, clock.now())
+        });
         if shedding.memory_is_short(refuse) {
             if refuse {
                 tracing::warn!(used, limit, "memory is short: refusing new requests");

@@ -13,6 +13,8 @@ use tradewind_control::port::background;
 use tradewind_model::network::Network;
 use tradewind_platform::net::sockets::Inherited;
 use tradewind_platform::telemetry::tracer::TraceOptions;
+use tradewind_platform::tls::client::KeyExchange;
+use tradewind_platform::tls::client_files::ClientFiles;
 use tradewind_platform::tls::store::Certificates;
 use tradewind_proxy::listener::quic::sockets::Http3Sockets;
 use tradewind_proxy::listener::threads::{ListenError, Tls};
@@ -46,6 +48,8 @@ pub struct TrafficOptions {
     pub target_authorities: Vec<PathBuf>,
     /// The client certificate for targets that require one, as a PEM file.
     pub target_identity: Option<PathBuf>,
+    /// What the node offers to https targets.
+    pub target_key_exchange: KeyExchange,
     pub ceilings: NodeLimits,
     /// None exports no traces.
     pub traces: Option<TraceOptions>,
@@ -91,9 +95,14 @@ impl TrafficOptions {
 
     /// The TLS settings for connections to targets.
     pub(crate) fn target_tls(&self) -> Result<Arc<TargetTls>, NodeError> {
-        TargetTls::new(&self.target_authorities, self.target_identity.as_deref())
-            .map(Arc::new)
-            .map_err(|why| NodeError::Settings(vec![format!("TLS with targets: {why}")]))
+        ClientFiles::offering(
+            self.target_key_exchange,
+            &self.target_authorities,
+            self.target_identity.as_deref(),
+        )
+        .map(TargetTls::of)
+        .map(Arc::new)
+        .map_err(|why| NodeError::Settings(vec![format!("TLS with targets: {why}")]))
     }
 
     /// The sockets of HTTP/3 where it is served; `addresses` as for `tls`.

@@ -4,3 +4,4 @@ mod delegate;
 pub mod sockets;
 pub mod stall;
 pub mod tcp;
+mod zero_window;

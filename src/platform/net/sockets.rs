@@ -11,7 +11,7 @@ use std::os::fd::OwnedFd;
 
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
-use crate::net::tcp::{enable_keep_alive, limit_unacknowledged};
+use crate::net::tcp::{enable_keep_alive, limit_unacknowledged, limit_unsent};
 
 /// Listening sockets of another process; those that are not taken are closed when this is dropped.
 #[derive(Debug, Default)]
@@ -125,6 +125,7 @@ impl Sockets {
             let _ = SockRef::from(socket).set_tcp_nodelay(true);
             enable_keep_alive(socket);
             limit_unacknowledged(socket);
+            limit_unsent(socket);
         }
         Ok(Sockets { addresses, rows })
     }

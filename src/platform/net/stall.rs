@@ -1,4 +1,4 @@
-//! A write timeout for clients' connections.
+//! A write timeout for the connections of control ports.
 //!
 //! Only writes have it: hyper and the bodies have the deadlines for reading. The timer exists only
 //! while a write is pending, so that an idle connection needs one pointer.
@@ -23,11 +23,6 @@ impl<T> WriteTimeout<T> {
     /// Writes fail once the client has read nothing for `timeout`.
     pub fn new(inner: T, timeout: Duration) -> WriteTimeout<T> {
         WriteTimeout { inner, timeout, timer: None }
-    }
-
-    /// The connection.
-    pub fn inner(&self) -> &T {
-        &self.inner
     }
 
     fn check<R>(

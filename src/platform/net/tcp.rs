@@ -4,6 +4,10 @@ use std::os::fd::AsFd;
 use std::time::Duration;
 
 use rustix::net::sockopt;
+use socket2::SockRef;
+use tokio::net::TcpStream;
+
+use super::zero_window::unanswered_probes;
 
 /// Enables TCP keep-alive probes (RFC 9293, section 3.8.4): the kernel ends a connection whose peer
 /// does not respond. Without them a tunnel to a machine that is gone would stay open for ever. The
@@ -21,11 +25,35 @@ pub fn enable_keep_alive(socket: impl AsFd) {
 /// probes are only sent while there are none, and the kernel repeats these for a quarter of an hour.
 /// For clients only: it also ends a connection whose peer reads nothing, which a target may do for
 /// longer.
-pub(crate) fn limit_unacknowledged(socket: impl AsFd) {
-    let timeout = (PROBE_AFTER + PROBE_EACH * PROBES).as_millis() as u32;
-    let _ = sockopt::set_tcp_user_timeout(&socket, timeout);
+pub fn limit_unacknowledged(socket: impl AsFd) {
+    set_user_timeout(socket, UNACKNOWLEDGED);
 }
 
+/// Lets a client that has read nothing for so long pause a little longer, if its machine still answers.
+/// Call it every few seconds, and `limit_unacknowledged` after the pause.
+///
+/// The kernel probes at the latest when the timeout that it knew would have ended. A client that
+/// disappears is therefore dropped within three leases, although one probe may get lost.
+pub fn extend_pause(socket: &TcpStream, paused: Duration) {
+    let probes = || unanswered_probes(socket.local_addr()?, socket.peer_addr()?);
+    let lease =
+        if matches!(probes(), Ok(Some(0 | 1))) { paused + PAUSE_LEASE } else { Duration::ZERO };
+    set_user_timeout(socket, lease.max(UNACKNOWLEDGED));
+}
+
+fn set_user_timeout(socket: impl AsFd, timeout: Duration) {
+    let _ = sockopt::set_tcp_user_timeout(socket, timeout.as_millis().min(i32::MAX as u128) as u32);
+}
+
+/// Keeps the unsent part of the send buffer small. The node then notices that a slow client reads, and
+/// other HTTP/2 frames do not wait behind megabytes of a download. Bytes in flight are not limited.
+pub(crate) fn limit_unsent(socket: impl AsFd) {
+    let _ = SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES);
+}
+
+const UNSENT_BYTES: u32 = 128 << 10;
+const UNACKNOWLEDGED: Duration = PROBE_AFTER.saturating_add(PROBE_EACH.saturating_mul(PROBES));
+const PAUSE_LEASE: Duration = Duration::from_secs(50);
 /// Silence before the first probe: less than the minutes after which firewalls and load balancers
 /// forget a connection.
 const PROBE_AFTER: Duration = Duration::from_secs(60);

@@ -14,6 +14,7 @@ use tradewind_model::lock::Locked;
 use tradewind_model::refusal::{Refusals, StatusClasses};
 
 use crate::telemetry::cache_counters::{self, ReasonCounts};
+use crate::telemetry::cuts::Cuts;
 use crate::telemetry::exchanges::Exchanges;
 use crate::telemetry::histogram::{self, Count, FROM_50_MICROSECONDS, Histogram};
 use crate::telemetry::metric_text::{self, declare};
@@ -48,6 +49,7 @@ pub struct RequestMetrics {
     pub compression_shortages: AtomicU64,
     /// Responses that the cache did not store.
     pub unstored: ReasonCounts,
+    pub cuts: Cuts,
     tallies: Mutex<Vec<Arc<Tally>>>,
     /// Requests that no rule matched, and those refused before routing.
     pub unrouted: RuleCounters,
@@ -239,6 +241,7 @@ impl RequestMetrics {
         }
         cache_counters::write_results(name, "_other", &other.cache, out);
         self.unstored.write(out);
+        self.cuts.write(out);
         self.collected_refusals().write(out);
         let together = self.together();
         write_target_connections(&together, out);

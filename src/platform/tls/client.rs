@@ -75,7 +75,31 @@ impl Trust {
 
 /// A configuration without ALPN that presents `identity` to servers that request a certificate.
 pub fn config(trust: Trust, identity: Option<CertifiedKey>) -> Result<ClientConfig, rustls::Error> {
-    let provider = Arc::new(aws_lc_rs::default_provider());
+    config_with(trust, identity, KeyExchange::PostQuantum)
+}
+
+/// The groups that a client offers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum KeyExchange {
+    /// X25519MLKEM768 beside the classic ones.
+    #[default]
+    PostQuantum,
+    /// Only those with which the ClientHello fits into one packet.
+    Classic,
+}
+
+/// The same as `config`, with these groups.
+pub(crate) fn config_with(
+    trust: Trust,
+    identity: Option<CertifiedKey>,
+    key_exchange: KeyExchange,
+) -> Result<ClientConfig, rustls::Error> {
+    let mut provider = aws_lc_rs::default_provider();
+    if key_exchange == KeyExchange::Classic {
+        use aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519};
+        provider.kx_groups = vec![X25519, SECP256R1, SECP384R1];
+    }
+    let provider = Arc::new(provider);
     let builder = ClientConfig::builder_with_provider(provider.clone());
     let public_roots = || RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
     let builder = match trust {

@@ -9,7 +9,7 @@ use rustls::ClientConfig;
 use tradewind_model::lock::Locked;
 
 use super::certified_key::{CertificateError, CertificateFiles, UnusableFile, digest};
-use super::client::{self, Trust};
+use super::client::{self, KeyExchange, Trust};
 use super::file_watch::FileWatch;
 use super::files::{authority_files, certificate_files, certificate_inputs};
 
@@ -17,6 +17,7 @@ use super::files::{authority_files, certificate_files, certificate_inputs};
 pub struct ClientFiles {
     authorities: Vec<PathBuf>,
     identity: Option<PathBuf>,
+    key_exchange: KeyExchange,
     current: ArcSwap<Configs>,
     /// The files as they were before the last successful reload.
     watch: Mutex<Option<FileWatch>>,
@@ -48,11 +49,21 @@ impl ClientFiles {
         authorities: &[PathBuf],
         identity: Option<&Path>,
     ) -> Result<ClientFiles, UnusableFile> {
-        let configs = Configs::new(&Contents::read(authorities, identity)?)?;
+        ClientFiles::offering(KeyExchange::default(), authorities, identity)
+    }
+
+    /// The same with this key exchange.
+    pub fn offering(
+        key_exchange: KeyExchange,
+        authorities: &[PathBuf],
+        identity: Option<&Path>,
+    ) -> Result<ClientFiles, UnusableFile> {
+        let configs = Configs::new(&Contents::read(authorities, identity)?, key_exchange)?;
         let (authorities, identity) = (authorities.to_vec(), identity.map(Path::to_path_buf));
         Ok(ClientFiles {
             authorities,
             identity,
+            key_exchange,
             current: ArcSwap::from_pointee(configs),
             watch: Mutex::default(),
         })
@@ -70,7 +81,7 @@ impl ClientFiles {
         let contents = Contents::read(&self.authorities, self.identity.as_deref())?;
         let has_changed = contents.digest() != self.current.load().content;
         if has_changed {
-            self.current.store(Arc::new(Configs::new(&contents)?));
+            self.current.store(Arc::new(Configs::new(&contents, self.key_exchange)?));
         }
         *watch = Some(next_watch);
         Ok(has_changed)
@@ -91,7 +102,7 @@ impl ClientFiles {
 }
 
 impl Configs {
-    fn new(contents: &Contents) -> Result<Configs, UnusableFile> {
+    fn new(contents: &Contents, key_exchange: KeyExchange) -> Result<Configs, UnusableFile> {
         let trust = if contents.authorities.is_empty() {
             Trust::Public
         } else {
@@ -103,9 +114,11 @@ impl Configs {
         };
         let source = contents.authorities.first().map_or(Path::new("TLS"), |(path, _)| path);
         let unusable = |why| CertificateError::Tls(why).at(source);
-        let issuers =
-            Arc::new(client::config(trust.clone().with_public(), None).map_err(unusable)?);
-        let mut any = client::config(trust, identity).map_err(unusable)?;
+        let issuers = Arc::new(
+            client::config_with(trust.clone().with_public(), None, key_exchange)
+                .map_err(unusable)?,
+        );
+        let mut any = client::config_with(trust, identity, key_exchange).map_err(unusable)?;
         any.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let mut http1 = any.clone();
         http1.alpn_protocols = vec![b"http/1.1".to_vec()];

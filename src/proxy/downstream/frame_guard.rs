@@ -14,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 use tradewind_platform::delegate_writes;
 
+use crate::transport::cuts::{self, Cut};
 use crate::transport::http2_frames::{CONTINUATION, END_HEADERS, FrameScanner, HEADERS};
 
 /// A client's connection; reading fails once a field block takes too long.
@@ -77,7 +78,10 @@ impl<T: AsyncRead + Unpin> AsyncRead for FrameGuard<T> {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         if Pin::new(&mut self.inner).poll_read(cx, buffer)?.is_pending() {
-            return self.poll_timeout(cx).map(|()| Err(ErrorKind::TimedOut.into()));
+            return self.poll_timeout(cx).map(|()| {
+                cuts::note(Cut::HeadTimeout);
+                Err(ErrorKind::TimedOut.into())
+            });
         }
         Poll::Ready(self.scan(&buffer.filled()[before..]))
     }

@@ -14,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Instant, timeout_at};
 
 use crate::downstream::client_stream::ClientStream;
+use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::Failure;
 use crate::transport::headers::REQUEST_HEAD_BYTES;
 
@@ -54,7 +55,10 @@ where
         match timeout_at(until, stream.read_buf(&mut head.bytes)).await {
             Ok(Ok(1..)) => head.scan(),
             Ok(_) => return Err(ReadError::Closed),
-            Err(_) => return Err(ReadError::Refused(Failure::SlowRequest)),
+            Err(_) => {
+                cuts::note(Cut::HeadTimeout);
+                return Err(ReadError::Refused(Failure::SlowRequest));
+            }
         }
     }
     let Some(request_line) = head.request_line else {

@@ -31,6 +31,7 @@ use crate::downstream::service::{ConnectionService, Liveness};
 use crate::downstream::{head_buffer, head_inspector, http2};
 use crate::transport::activity::Activity;
 use crate::transport::client_body::ClientBody;
+use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::Failure;
 use crate::transport::headers::{MOST_FIELDS, REQUEST_HEAD_BYTES};
 use crate::transport::reused_timer::Timer;
@@ -230,6 +231,7 @@ fn next_after_error<T>(
     if !error.is_parse() {
         return Next::Close;
     }
+    cuts::note_client(Cut::ProtocolError, service.client.address(), error);
     // hyper has written the response.
     service.record_unreadable(if error.is_parse_too_large() { 431 } else { 400 });
     Next::Linger(stream)

@@ -13,5 +13,6 @@ pub(super) mod http3;
 pub(super) mod lingering;
 pub(super) mod service;
 pub(super) mod splicing_stream;
+pub(crate) mod stall_guard;
 mod streams;
 mod unread_upload;

@@ -17,6 +17,7 @@ use crate::exchange::client::Client;
 use crate::exchange::{recorder, reply};
 use crate::pipeline::Pipeline;
 use crate::transport::client_body::ClientBody;
+use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::Failure;
 
 /// The client of a connection, and the traffic thread that serves it.
@@ -53,12 +54,16 @@ impl ConnectionService {
     pub(crate) fn liveness(&self) -> Liveness {
         let (bounds, now) = (self.pipeline.worker.bounds, Instant::now());
         if self.client.activity.is_late(now) {
+            cuts::note(Cut::TotalTimeout);
             return Liveness::Late;
         }
         let Some(since) = self.client.activity.idle_since() else {
             return Liveness::Active { check_at: now + bounds.rest.min(bounds.head) };
         };
         let (parks_at, close_at) = (since + bounds.rest, since + bounds.head);
+        if close_at <= now {
+            cuts::note(Cut::KeepAlive);
+        }
         let check_at = parks_at.min(close_at);
         if check_at > now { Liveness::Active { check_at } } else { Liveness::Idle { close_at } }
     }

@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
+use crate::downstream::stall_guard::ClientIo;
 use crate::exchange::client::Client;
 use crate::transport::splice::download::Downloads;
 
@@ -30,6 +31,12 @@ impl SplicingStream {
 fn waiting(client: &Client) -> Option<&Downloads> {
     let downloads = &client.splicing.get()?.downloads;
     downloads.has_data().then_some(downloads)
+}
+
+impl ClientIo for SplicingStream {
+    fn socket(&self) -> Option<&TcpStream> {
+        Some(&self.socket)
+    }
 }
 
 impl AsyncRead for SplicingStream {

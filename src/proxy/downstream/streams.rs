@@ -1,14 +1,17 @@
 //! The streams of one connection that carries many requests at once, in HTTP/2 or HTTP/3: how many are
-//! open, since when there is none, and whether the client mostly resets them (CVE-2023-44487).
+//! open, since when there is none, and whether the client resets them too quickly (CVE-2023-44487).
 
 use std::cell::Cell;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::exchange::client::Client;
 use crate::transport::activity::Activity;
+use crate::transport::cuts::{self, Cut};
 
 /// The streams of one connection.
 pub(crate) struct Streams {
@@ -17,9 +20,12 @@ pub(crate) struct Streams {
     active: Cell<usize>,
     /// When the last stream ended.
     idle_since: Cell<Instant>,
-    answered: Cell<u32>,
-    /// Streams that the client reset soon and before there was a response.
-    cancelled: Cell<u32>,
+    /// The client, unless it is a node or a trusted proxy, which cancels for many others.
+    guarded: Option<IpAddr>,
+    /// A leaky bucket of the streams that the client has reset soon and before there was a response: when
+    /// it will be empty. Each answered stream takes one out.
+    forgiven_at: Cell<Instant>,
+    is_warned: Cell<bool>,
     /// Notified once the client resets too many streams.
     pub(crate) reset_flood: Notify,
     /// Notified when the connection is to be closed after its streams.
@@ -34,13 +40,14 @@ pub(crate) struct OpenStream {
 }
 
 impl Streams {
-    pub(crate) fn new(activity: Rc<Activity>) -> Streams {
+    pub(crate) fn new(client: &Client) -> Streams {
         Streams {
-            activity,
+            activity: client.activity.clone(),
             active: Cell::new(0),
             idle_since: Cell::new(Instant::now()),
-            answered: Cell::new(0),
-            cancelled: Cell::new(0),
+            guarded: (!client.is_shared()).then(|| client.address()),
+            forgiven_at: Cell::new(Instant::now()),
+            is_warned: Cell::new(false),
             reset_flood: Notify::new(),
             shutdown: Notify::new(),
         }
@@ -63,9 +70,18 @@ impl Streams {
         }
     }
 
-    fn is_flooded(&self) -> bool {
-        let cancelled = self.cancelled.get();
-        cancelled > CANCELLED_MAX && cancelled > self.answered.get()
+    /// A client that cancels too quickly is asked to use a new connection, which costs it no stream.
+    /// Only one that goes on regardless loses this one.
+    fn cancelled(&self, now: Instant) {
+        let Some(client) = self.guarded else { return };
+        self.forgiven_at.set(self.forgiven_at.get().max(now) + CANCEL_INTERVAL);
+        let level = self.forgiven_at.get() - now;
+        if level > CANCEL_INTERVAL * CANCEL_FLOOD {
+            self.reset_flood.notify_one();
+        } else if level > CANCEL_INTERVAL * CANCEL_BURST && !self.is_warned.replace(true) {
+            cuts::note_client(Cut::ResetFlood, client, "sent GOAWAY");
+            self.shutdown.notify_one();
+        }
     }
 }
 
@@ -90,19 +106,49 @@ impl Drop for OpenStream {
     fn drop(&mut self) {
         let streams = &self.streams;
         streams.active.set(streams.active.get() - 1);
-        streams.idle_since.set(Instant::now());
-        let counter = if self.answered { &streams.answered } else { &streams.cancelled };
-        // Streams that were open for longer are no flood: there are never many of them at once.
-        if self.answered || self.opened.elapsed() < CANCELLED_SOON {
-            counter.set(counter.get().saturating_add(1));
-        }
-        if streams.is_flooded() {
-            streams.reset_flood.notify_one();
+        let now = Instant::now();
+        streams.idle_since.set(now);
+        if self.answered && streams.forgiven_at.get() > now {
+            streams.forgiven_at.set(streams.forgiven_at.get() - CANCEL_INTERVAL);
+        } else if !self.answered && now - self.opened < CANCELLED_SOON {
+            streams.cancelled(now);
         }
     }
 }
 
-/// Cancelled streams that are tolerated even if they are more than the answered ones.
-const CANCELLED_MAX: u32 = 200;
+/// A client may cancel one stream in this time for ever: 100 a second.
+const CANCEL_INTERVAL: Duration = Duration::from_millis(10);
+/// The streams beyond that rate at which it gets a GOAWAY, and at which it is disconnected.
+const CANCEL_BURST: u32 = 256;
+pub(crate) const CANCEL_FLOOD: u32 = 768;
 /// A client that resets a stream later than this has waited for the response.
 const CANCELLED_SOON: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::exchange::client::Gateway;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_rate_of_an_untrusted_clients_cancellations_ends_its_connection() {
+        // Streams a second that are cancelled and answered; then GOAWAY and disconnection.
+        for (is_trusted, cancelled, answered, seconds, expected) in [
+            (false, 100, 0, 600, [false, false]),
+            (false, 250, 150, 60, [false, false]),
+            (false, 300, 0, 1, [true, false]),
+            (false, 300, 0, 5, [true, true]),
+            (true, 5_000, 0, 5, [false, false]),
+        ] {
+            let gateway = Gateway { is_trusted, ..Gateway::default() };
+            let streams = Rc::new(Streams::new(&Client::new([127, 0, 0, 1].into(), None, gateway)));
+            for _ in 0..seconds {
+                (0..cancelled).for_each(|_| drop(OpenStream::new(&streams)));
+                (0..answered).for_each(|_| OpenStream::new(&streams).answered());
+                tokio::time::advance(Duration::from_secs(1)).await;
+            }
+            let notified = [&streams.shutdown, &streams.reset_flood]
+                .map(|it| std::pin::pin!(it.notified()).enable());
+            assert_eq!(notified, expected, "{cancelled} a second for {seconds} s");
+        }
+    }
+}

@@ -27,7 +27,7 @@ pub struct Bounds {
     pub head_transfer: Duration,
     /// How long a connection is idle before its buffers are freed.
     pub rest: Duration,
-    /// How long a client may read nothing of what is sent to it.
+    /// How long a client may read nothing of what is sent to it, unless its rule allows more.
     pub stalled: Duration,
     /// From the first moment of a connection to the end of its TLS handshake.
     pub handshake: Duration,

@@ -91,6 +91,12 @@ impl Client {
         self.node.as_deref()
     }
 
+    /// Whether the connection carries the requests of many clients: it is a node's or a trusted proxy's.
+    /// A load balancer with the PROXY protocol passes on the connection of a single one.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.gateway.is_trusted && !self.gateway.announces
+    }
+
     /// The load balancer or proxy in front of this node.
     pub(crate) fn gateway(&self) -> Gateway {
         self.gateway

@@ -9,6 +9,7 @@ use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderVa
 use http::{Response, StatusCode, Version, request};
 
 use crate::exchange::body::response::ProxyBody;
+use crate::transport::body::BodyError;
 use crate::transport::failure::Failure;
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
@@ -72,6 +73,26 @@ pub(crate) fn convert_error(response: &mut Response<ProxyBody>, failure: Failure
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     headers.insert(GRPC_STATUS, HeaderValue::from(status(failure, overdue)));
     headers.insert(GRPC_MESSAGE, HeaderValue::from_static(failure.detail()));
+}
+
+/// Ends a call whose response has broken off. Callers would take a reset for INTERNAL, which they do not
+/// retry.
+pub(crate) fn trailers_of(error: &BodyError) -> HeaderMap {
+    let (status, message) = match error {
+        BodyError::Late => (DEADLINE_EXCEEDED, "the call took longer than the proxy allows"),
+        BodyError::Idle => (UNAVAILABLE, "the target was silent for longer than the proxy allows"),
+        BodyError::Exchange(error) if error.is_cancellation() => {
+            (CANCELLED, "the target cancelled the call")
+        }
+        BodyError::Exchange(error) if error.is_malformed() => {
+            (INTERNAL, Failure::BadResponse.detail())
+        }
+        _ => (UNAVAILABLE, "the target's response broke off"),
+    };
+    HeaderMap::from_iter([
+        (GRPC_STATUS, status.into()),
+        (GRPC_MESSAGE, HeaderValue::from_static(message)),
+    ])
 }
 
 /// The gRPC status for a failure.

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64};
 use tokio::sync::Notify;
 
 use crate::transport::buffers::Buffers;
+use crate::transport::stall::Stalls;
 
 /// Why a node refuses requests, and what its traffic threads share besides.
 #[derive(Debug)]
@@ -20,6 +21,8 @@ pub struct Shedding {
     pub(crate) room: Arc<Notify>,
     /// The memory for bodies that are received ahead.
     pub(crate) buffers: Arc<Buffers>,
+    /// What ends first when memory is short.
+    pub stalls: Arc<Stalls>,
 }
 
 impl Shedding {
@@ -29,6 +32,7 @@ impl Shedding {
             most_requests: i64::from(requests),
             memory_is_short: AtomicBool::new(false),
             room: Arc::default(),
+            stalls: Arc::default(),
             buffers: Arc::new(buffers),
         }
     }

@@ -13,6 +13,8 @@ use tokio::time::timeout;
 
 use crate::exchange::{Exchange, grpc};
 use crate::transport::body::{BodyError, RequestBody};
+use crate::transport::buffers::Held;
+use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::Failure;
 use crate::transport::replay::Replay;
 
@@ -40,18 +42,18 @@ pub(crate) async fn take_in(
     let is_stream = grpc::is_call(&exchange.parts);
     // Such a client sends its body once a target wants it.
     let waits = asked.is_none() && exchange.parts.headers.contains_key(EXPECT);
-    let Some(held) =
-        exchange.worker.shedding.buffers.hold(limit as usize).filter(|_| !is_stream && !waits)
+    let Some(held) = exchange.worker.shedding.buffers.hold(0).filter(|_| !is_stream && !waits)
     else {
         return Ok(body);
     };
-    let received = Replay::holding(&body, held, limit as usize);
-    receive(body, received, wait_for).await
+    let received = Replay::up_to(&body, limit as usize);
+    receive(body, received, held, wait_for).await
 }
 
 async fn receive(
     mut body: RequestBody,
     mut received: Replay,
+    mut held: Held,
     wait_for: WaitFor,
 ) -> Result<RequestBody, Failure> {
     loop {
@@ -71,13 +73,22 @@ async fn receive(
         if body.is_end_stream() {
             received.keep::<BodyError>(&None);
         }
+        let data = frame.and_then(|frame| frame.ok()?.into_data().ok());
+        if data.is_some_and(|data| !held.grow(data.len() + PIECE_OVERHEAD))
+            && !received.is_complete()
+        {
+            cuts::note(Cut::Buffering);
+            break;
+        }
         if !has_room || received.is_complete() {
             break;
         }
     }
-    Ok(body.repeated(received))
+    Ok(body.repeated(received.holding(held)))
 }
 
+/// What each piece of a body takes besides its bytes.
+const PIECE_OVERHEAD: usize = 128;
 /// Bodies up to this size are received before a target is chosen.
 const SHORT: u64 = 64 << 10;
 /// After which a body of unknown length does not count as short.

@@ -13,7 +13,6 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
-use tradewind_platform::net::stall::WriteTimeout;
 use tradewind_platform::tls::store::{Certificates, Identity, refusal};
 
 use crate::downstream::client_stream::ClientStream;
@@ -22,10 +21,12 @@ use crate::downstream::gauge::GaugeGuard;
 use crate::downstream::lingering::linger;
 use crate::downstream::service::ConnectionService;
 use crate::downstream::splicing_stream::SplicingStream;
+use crate::downstream::stall_guard::StallGuard;
 use crate::downstream::{http1, http2};
 use crate::exchange::client::{Client, Gateway};
 use crate::listener::{proxy_protocol, relay_probes};
 use crate::pipeline::Pipeline;
+use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::Failure;
 use crate::transport::node_identity::{
     NodeIdentity, NodePeer, OwnCertificate, RELAY_ALPN, RELAY_PROBE_ALPN, RELAY_PROTOCOLS,
@@ -75,59 +76,78 @@ pub(crate) async fn serve(
             }
             _ => {
                 pipeline.worker.metrics.unannounced.fetch_add(1, Relaxed);
+                cuts::note_client(Cut::Handshake, address, "no PROXY header");
                 return;
             }
         }
     }
-    let stalled = pipeline.worker.bounds.stalled;
-    let client = |identity| Rc::new(Client::new(address, identity, gateway));
+    let client = Rc::new(Client::new(address, None, gateway));
     if port.certificates.is_none() && !port.serves_nodes {
-        let client = client(None);
-        let stream = WriteTimeout::new(SplicingStream::new(stream, client.clone()), stalled);
+        let stream =
+            StallGuard::new(SplicingStream::new(stream, client.clone()), client.activity.clone());
         http1::serve(stream, ConnectionService { pipeline, client }, phase).await;
     } else {
-        let stream = WriteTimeout::new(stream, stalled);
+        let stream = StallGuard::new(stream, client.activity.clone());
         Box::pin(serve_tls(stream, client, &port, pipeline, phase)).await;
     }
 }
 
 /// Serves a connection over TLS; closes it where the handshake fails or takes too long.
 async fn serve_tls(
-    stream: WriteTimeout<TcpStream>,
-    client: impl FnOnce(Option<Identity>) -> Rc<Client>,
+    stream: StallGuard<TcpStream>,
+    plain: Rc<Client>,
     port: &Port,
     pipeline: Rc<Pipeline>,
     phase: watch::Receiver<Phase>,
 ) {
+    let (address, gateway) = (plain.address(), plain.gateway());
+    // The guard of the socket knows the activity already.
+    let secured = |plain: Rc<Client>, mut client: Client| {
+        client.activity = plain.activity.clone();
+        Rc::new(client)
+    };
     let nodes = pipeline.worker.relaying.identity.clone().filter(|_| port.serves_nodes);
     let handshake = handshake(stream, port.certificates.as_deref(), nodes.as_ref());
-    let (stream, identity) = match timeout(pipeline.worker.bounds.handshake, handshake).await {
-        Ok(Ok(Handshake::Secured(stream, identity))) => (stream, identity),
-        Ok(Ok(Handshake::Node(stream, node, own))) => {
-            let address = client(None).address();
-            let client = Rc::new(Client::of_node(address, node));
+    let (stream, identity) = match timeout(pipeline.worker.bounds.handshake, handshake)
+        .await
+        .unwrap_or_else(|late| Err(late.into()))
+    {
+        Ok(Handshake::Secured(stream, identity)) => (stream, identity),
+        Ok(Handshake::Node(mut stream, node, own)) => {
+            stream.get_mut().0.is_shared = true;
+            let client = secured(plain, Client::of_node(address, node));
             let service = ConnectionService { pipeline, client };
             return Box::pin(serve_node(stream, service, own, phase)).await;
         }
-        Ok(Ok(Handshake::PlainHttp(mut stream))) => {
+        Ok(Handshake::PlainHttp(mut stream)) => {
             pipeline.worker.metrics.unsecured.fetch_add(1, Relaxed);
             let lingering = pipeline.worker.bounds.lingering;
-            let service = ConnectionService { pipeline, client: client(None) };
+            let service = ConnectionService { pipeline, client: plain };
             service.refuse(&mut stream, PLAIN_HTTP).await;
             return linger(stream, lingering).await;
         }
-        _ => {
+        Err(error) => {
             pipeline.worker.metrics.unsecured.fetch_add(1, Relaxed);
+            // Health checks and scanners close the connection themselves.
+            if !matches!(
+                error.kind(),
+                io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset
+            ) {
+                cuts::note_client(Cut::Handshake, address, error);
+            }
             return;
         }
     };
-    let service = ConnectionService { pipeline, client: client(Some(identity)) };
+    let service = ConnectionService {
+        pipeline,
+        client: secured(plain, Client::new(address, Some(identity), gateway)),
+    };
     serve_http(stream, service, phase).await;
 }
 
 /// Serves the requests that another node relays, until its certificate is revoked.
 async fn serve_node(
-    stream: Box<TlsStream<WriteTimeout<TcpStream>>>,
+    stream: Box<TlsStream<StallGuard<TcpStream>>>,
     service: ConnectionService,
     own: OwnCertificate,
     phase: watch::Receiver<Phase>,
@@ -153,13 +173,16 @@ async fn serve_node(
     tokio::select! {
         () = serving => {}
         // A tunnel that has not begun yet would keep `client` alive.
-        () = node.revoked() => drop(client.take_tunnel()),
+        () = node.revoked() => {
+            drop(client.take_tunnel());
+            cuts::note_client(Cut::Revoked, client.address(), &node.name);
+        }
     }
 }
 
 /// Serves a client's requests in the protocol that was agreed on.
 async fn serve_http(
-    stream: Box<TlsStream<WriteTimeout<TcpStream>>>,
+    stream: Box<TlsStream<StallGuard<TcpStream>>>,
     service: ConnectionService,
     phase: watch::Receiver<Phase>,
 ) {
@@ -175,21 +198,21 @@ async fn serve_http(
 /// How a connection to a port for HTTPS has begun.
 enum Handshake {
     /// The stream is boxed: it has a kilobyte, and the callers move it more than once.
-    Secured(Box<TlsStream<WriteTimeout<TcpStream>>>, Identity),
+    Secured(Box<TlsStream<StallGuard<TcpStream>>>, Identity),
     /// By another node.
-    Node(Box<TlsStream<WriteTimeout<TcpStream>>>, NodePeer, OwnCertificate),
+    Node(Box<TlsStream<StallGuard<TcpStream>>>, NodePeer, OwnCertificate),
     /// With a request instead of a handshake.
-    PlainHttp(WriteTimeout<TcpStream>),
+    PlainHttp(StallGuard<TcpStream>),
 }
 
 async fn handshake(
-    stream: WriteTimeout<TcpStream>,
+    stream: StallGuard<TcpStream>,
     certificates: Option<&Certificates>,
     nodes: Option<&Arc<dyn NodeIdentity>>,
 ) -> io::Result<Handshake> {
     let mut first = [0];
     // A method begins with a letter, a handshake with the byte 22 (RFC 8446, section 5.1).
-    if stream.inner().peek(&mut first).await? == 1 && first[0].is_ascii_uppercase() {
+    if stream.inner.peek(&mut first).await? == 1 && first[0].is_ascii_uppercase() {
         return Ok(Handshake::PlainHttp(stream));
     }
     let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;

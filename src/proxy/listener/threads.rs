@@ -50,8 +50,10 @@ use crate::phases::auth::state::AuthState;
 use crate::phases::rate_limit::limiter::RateLimiter;
 use crate::pipeline::Pipeline;
 use crate::routes::sites::Routes;
+use crate::transport::cuts::{self, Cut};
 use crate::transport::flow_control::window;
 use crate::transport::splice::pipe::Pipes;
+use crate::transport::stall;
 use crate::transport::write_batch::WriteBatch;
 use crate::upstream::dial::{Dialer, Distance};
 use crate::upstream::idle_budget::IdleBudget;
@@ -131,6 +133,7 @@ pub struct ProxyHandle {
     http3: Option<RunningSockets>,
     phase: watch::Sender<Phase>,
     threads: Vec<JoinHandle<()>>,
+    metrics: Arc<RequestMetrics>,
     tracer: Option<Arc<Tracer>>,
 }
 
@@ -161,7 +164,15 @@ impl ProxyHandle {
         // No thread serves before all can: a socket from which no thread accepts would still get its
         // share of the connections.
         let threads = prepared.into_iter().map(PreparedThread::start).collect();
-        Ok(ProxyHandle { addresses, sockets, http3, phase, threads, tracer })
+        Ok(ProxyHandle {
+            addresses,
+            sockets,
+            http3,
+            phase,
+            threads,
+            metrics: config.metrics.clone(),
+            tracer,
+        })
     }
 
     /// The listening addresses.
@@ -196,6 +207,8 @@ impl ProxyHandle {
         });
         let waiting = tokio::time::timeout(patience, &mut joined);
         if !matches!(hurry.run_until_cancelled(waiting).await, Some(Ok(_))) {
+            let open = self.metrics.connections.load(Relaxed).unsigned_abs();
+            self.metrics.cuts.add(Cut::DrainTimeout, open, None);
             self.phase.send_replace(Phase::Ended);
             // Requests that were cut off are in the access log before the caller continues.
             let _ = tokio::time::timeout(END_TIMEOUT, joined).await;
@@ -222,6 +235,8 @@ fn run(
 ) {
     let bounds = config.bounds;
     window::limit_budget(bounds.windows);
+    cuts::count_in(config.metrics.clone());
+    stall::configure(config.shedding.stalls.clone(), bounds.stalled);
     let connections = Arc::new(Semaphore::new(bounds.connections));
     let pipeline = pipeline(config, cache, connections.clone());
     runtime.block_on(async {
@@ -353,12 +368,14 @@ async fn accept(
                 let scarce = stream.as_raw_fd() >= pipeline.worker.bounds.descriptors;
                 if scarce && !pipeline.worker.pool.close_idle() {
                     pipeline.worker.metrics.turned_away.fetch_add(1, Relaxed);
+                    cuts::note(Cut::MaxConnections);
                     continue;
                 }
                 // Beyond the limit a connection is closed at once, so that its client does not
                 // hang.
                 let Ok(permit) = connections.clone().try_acquire_owned() else {
                     pipeline.worker.metrics.turned_away.fetch_add(1, Relaxed);
+                    cuts::note(Cut::MaxConnections);
                     continue;
                 };
                 let (port, pipeline) = (acceptor.port.clone(), pipeline.clone());

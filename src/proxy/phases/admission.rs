@@ -7,6 +7,7 @@ use http::{Method, Version};
 use crate::exchange::url::{BadRequest, StoredUrl};
 use crate::exchange::{Exchange, url};
 use crate::phases::ready;
+use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::Failure;
 use crate::transport::{headers, loops};
 
@@ -17,6 +18,7 @@ pub(crate) fn admit(exchange: &mut Exchange) -> Result<(), Failure> {
     // An overloaded node stays ready: otherwise its load would overload the next region.
     if worker.shedding.refuses(&worker.metrics.in_flight) && !ready::is_check(exchange) {
         worker.metrics.shed.fetch_add(1, Relaxed);
+        cuts::note(Cut::Overloaded);
         return Err(Failure::Overloaded);
     }
     if is_refused_method(&parts.method) {

@@ -26,6 +26,7 @@ use crate::forward::{for_node, parent_distances};
 use crate::phases::{keep_alive, observe};
 use crate::routes::active::ActiveRoute;
 use crate::transport::client_body::ClientBody;
+use crate::transport::cuts::{self, Cut};
 use crate::transport::relay_headers::RelayFailure;
 use crate::transport::{parent_headers, relay_headers};
 
@@ -84,6 +85,7 @@ fn is_admitted(exchange: &Exchange) -> bool {
     }
     if worker.shedding.refuses(&worker.metrics.in_flight) {
         worker.metrics.shed.fetch_add(1, Relaxed);
+        cuts::note(Cut::Overloaded);
         return false;
     }
     true

@@ -169,7 +169,7 @@ fn a_request_that_cannot_be_read_leaves_a_line() {
 }
 
 #[test]
-fn an_answer_whose_trailers_are_malformed_is_not_complete() {
+fn an_answer_with_a_blank_before_the_value_of_a_trailer_is_complete() {
     async fn blank(_: usize, _: Request<RecvStream>, mut respond: SendResponse<Bytes>) {
         let mut body = respond.send_response(Response::new(()), false).unwrap();
         body.send_data(Bytes::from_static(b"all of it"), false).unwrap();
@@ -183,14 +183,14 @@ fn an_answer_whose_trailers_are_malformed_is_not_complete() {
         assert_eq!(origin.next().0, 0, "other streams have done nothing wrong");
     }
     for line in logged.lines(3) {
-        assert_eq!((&line["status"], &line["complete"]), (&200.into(), &false.into()), "{line}");
+        assert_eq!((&line["status"], &line["complete"]), (&200.into(), &true.into()), "{line}");
     }
 }
 
 #[test]
 fn an_answer_whose_head_is_malformed_is_its_streams_own() {
     async fn blank(_: usize, _: Request<RecvStream>, mut respond: SendResponse<Bytes>) {
-        let response = Response::builder().header("x", "1 ").body(()).unwrap();
+        let response = Response::builder().header("te", "trailers").body(()).unwrap();
         let _ = respond.send_response(response, true);
     }
     let origin = Origin2::start(blank);

@@ -104,6 +104,12 @@ impl Bed {
         Bed::set_up(rule, Setup::default())
     }
 
+    /// With a rule that allows only short pauses.
+    pub(super) fn impatient(mut rule: Rule, bounds: Bounds) -> Bed {
+        rule.timeouts.idle = Duration::from_secs(2);
+        Bed::within(rule, bounds)
+    }
+
     pub(super) fn within(rule: Rule, bounds: Bounds) -> Bed {
         Bed::set_up(rule, Setup { bounds, ..Setup::default() })
     }

@@ -33,7 +33,7 @@ fn a_silent_socket_and_a_head_that_never_ends_are_closed() {
 fn a_reader_that_stops_reading_is_let_go() {
     let origin = Origin::start(vast);
     let bounds = Bounds { stalled: SHORT, ..Bounds::default() };
-    let bed = Bed::within(forward(&[origin.address]), bounds);
+    let bed = Bed::impatient(forward(&[origin.address]), bounds);
     let mut client = bed.client();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     assert!(client.read(&mut [0u8; 16]).unwrap() > 0);

@@ -3,7 +3,10 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use super::bed::{Bed, Origin, eventually, field, forward, ok, read_until, status};
+use super::bed::{Bed, Origin, Setup, eventually, field, forward, ok, read_until, status};
+use crate::exchange::shedding::Shedding;
+use crate::transport::buffers::Buffers;
+use crate::transport::cuts::Cut;
 
 #[test]
 fn a_client_that_sends_slowly_occupies_no_target() {
@@ -30,7 +33,8 @@ fn a_body_of_unknown_length_gets_one_where_the_rule_buffers() {
     }
     let origin = Origin::start(measured);
     let mut rule = forward(&[origin.address]);
-    rule.buffering.request = Some(1 << 20);
+    // More than the memory for all buffers.
+    rule.buffering.request = Some(1 << 30);
     let bed = Bed::start(rule);
     let chunked =
         "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ntransfer-encoding: chunked\r\n";
@@ -58,4 +62,21 @@ fn a_target_is_free_while_its_client_still_reads() {
     let mut body = vec![0; LENGTH];
     slow.read_exact(&mut body).unwrap();
     assert!(body.iter().all(|byte| *byte == b'x'));
+}
+
+#[test]
+fn a_body_for_which_there_is_no_memory_is_streamed_and_counted() {
+    let origin = Origin::start(ok);
+    let mut rule = forward(&[origin.address]);
+    rule.buffering.request = Some(1 << 20);
+    let shedding = Shedding::beyond(10, Buffers::of(1_000)).into();
+    let bed = Bed::set_up(rule, Setup { shedding, ..Setup::default() });
+    let (mut client, chunk) = (bed.client(), "x".repeat(0x800));
+    write!(
+        client,
+        "POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n800\r\n{chunk}"
+    )
+    .unwrap();
+    assert_eq!(field(&origin.next().1, "transfer-encoding"), Some("chunked"));
+    assert_eq!(bed.metrics.cuts.count(Cut::Buffering), 1);
 }

@@ -17,6 +17,7 @@ use super::bed::{
     Bed, Origin, PATIENCE, Setup, eventually, forward, ok, read_until, silent, with_runtime as run,
 };
 use super::http2::{ask, connect, get, whole};
+use super::impatient_clients as raw;
 use crate::exchange::bounds::Bounds;
 use crate::upstream::dial::Distance;
 
@@ -33,28 +34,12 @@ async fn watched(bed: &Bed) -> (SendRequest<Bytes>, JoinHandle<Result<(), h2::Er
 fn a_client_that_mostly_gives_up_is_shown_the_door() {
     let origin = Origin::start(silent);
     let bed = Bed::start(forward(&[origin.address]));
-    let sent: u32 = run(async {
-        let sender = connect(&bed, &Builder::new()).await;
-        let gone = || bed.metrics.connections.load(Relaxed) == 0;
-        eventually("it is let in", || !gone());
-        for sent in 0..1_000 {
-            let Ok(mut ready) = sender.clone().ready().await else { return sent };
-            let Ok((answer, mut body)) = ready.send_request(get("http://a/"), true) else {
-                return sent;
-            };
-            let in_flight = || bed.metrics.in_flight.load(Relaxed);
-            eventually("it is under way", || in_flight() == 1 || gone());
-            // The proxy may have hung up before the client has seen it.
-            if gone() {
-                return sent;
-            }
-            body.send_reset(Reason::CANCEL);
-            assert!(answer.await.is_err());
-            eventually("it is given up", || in_flight() == 0);
-        }
-        panic!("CVE-2023-44487: nobody minds")
-    });
-    assert!(sent > 100, "giving up now and then is nobody's fault: {sent}");
+    let mut client = raw::connect(&bed);
+    // It ignores the GOAWAY, and writes until the connection is closed.
+    let is_closed = (1..2_000_000)
+        .step_by(2)
+        .any(|stream| client.write_all(&raw::cancelled_request(stream)).is_err());
+    assert!(is_closed, "CVE-2023-44487: nobody minds");
     eventually("nothing is left of them", || {
         bed.metrics.in_flight.load(Relaxed) == 0 && bed.metrics.connections.load(Relaxed) == 0
     });
@@ -94,7 +79,7 @@ fn a_stream_that_takes_nothing_in_is_reset_and_its_neighbours_are_not() {
     }
     let origin = Origin::start(large);
     let bounds = Bounds { stalled: SHORT, ..Bounds::default() };
-    let bed = Bed::within(forward(&[origin.address]), bounds);
+    let bed = Bed::impatient(forward(&[origin.address]), bounds);
     run(async {
         let sender = connect(&bed, Builder::new().initial_window_size(1_000)).await;
         let answer = ask(&sender, get("http://a/large")).await.unwrap();

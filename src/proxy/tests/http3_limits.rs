@@ -72,24 +72,16 @@ fn a_client_that_gives_up_ends_its_request() {
     let in_flight = || bed.metrics.in_flight.load(Relaxed);
     run(async {
         let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
-        let sent = async {
-            for sent in 0..1_000 {
-                let mut sender = client.sender.clone();
-                let request = sender.send_request(get("https://shop.example/"));
-                let Ok(mut stream) = request.await else { return sent };
-                if stream.finish().await.is_err() {
-                    return sent;
-                }
-                let is_closed = || client.connection.close_reason().is_some();
-                eventually("it is under way", || in_flight() == 1 || is_closed());
-                stream.stop_sending(h3::error::Code::H3_REQUEST_CANCELLED);
-                drop(stream);
-                eventually("it is given up", || in_flight() == 0);
-            }
-            panic!("nobody minds")
-        };
-        assert!(sent.await > 100, "giving up now and then is no flood");
-        assert_eq!(code(&client).await, codes::EXCESSIVE_LOAD);
+        for _ in 0..250 {
+            let mut sender = client.sender.clone();
+            let mut stream = sender.send_request(get("https://shop.example/")).await.unwrap();
+            stream.finish().await.unwrap();
+            eventually("it is under way", || in_flight() == 1);
+            stream.stop_sending(h3::error::Code::H3_REQUEST_CANCELLED);
+            drop(stream);
+            eventually("it is given up", || in_flight() == 0);
+        }
+        assert_eq!(client.connection.close_reason(), None);
     });
 }
 
@@ -131,7 +123,10 @@ fn a_response_that_breaks_off_is_no_complete_one() {
 fn who_reads_nothing_takes_little_memory_and_is_given_up() {
     let (origin, wardrobe) = (Origin::start(vast), Wardrobe::new());
     let bounds = Bounds { stalled: Duration::from_millis(300), ..Bounds::default() };
-    let bed = bed_within(&origin, &wardrobe, 1, bounds);
+    let mut bed = bed_within(&origin, &wardrobe, 1, bounds);
+    let mut rule = super::bed::forward(&[origin.address]);
+    rule.timeouts.idle = Duration::from_secs(2);
+    bed.put("one", rule);
     run(async {
         let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
         let mut stream =

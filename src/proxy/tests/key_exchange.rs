@@ -20,6 +20,7 @@ use rustls::{
 use tempfile::TempDir;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
+use tradewind_platform::tls::client::KeyExchange;
 use tradewind_platform::tls::client_files::ClientFiles;
 use tradewind_platform::tls::store::Certificates;
 
@@ -137,6 +138,18 @@ fn targets_of_one_name_each_get_their_best_key_exchange_without_a_further_round_
         let outcome = handshake(tls.current().any.clone(), server(&file, version, groups));
         assert_eq!(outcome, (expected, Full), "{version:?} with {groups:?}");
     }
+}
+
+#[test]
+fn the_classic_key_exchange_has_a_hello_of_one_packet() {
+    let (_directory, file) = certificate();
+    let tls =
+        ClientFiles::offering(KeyExchange::Classic, std::slice::from_ref(&file), None).unwrap();
+    let config = tls.current().any.clone();
+    let mut client =
+        rustls::ClientConnection::new(config.clone(), "shop.example".try_into().unwrap()).unwrap();
+    assert!(client.write_tls(&mut Vec::new()).unwrap() < 1_200);
+    assert_eq!(handshake(config, server(&file, &TLS13, CURRENT)), (X25519, Full));
 }
 
 #[test]

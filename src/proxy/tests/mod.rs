@@ -37,6 +37,7 @@ mod http3_moves;
 mod identity_headers;
 mod idle_budget;
 mod idle_connections;
+mod impatient_clients;
 mod kept_connections;
 mod key_exchange;
 mod limits;

@@ -164,7 +164,8 @@ fn post(bed: &Bed, body: &str) -> String {
 /// Nothing that happened is held against a target.
 fn assert_blameless(bed: &Bed) {
     let shown = bed.shown();
-    assert!(!shown.contains("outcome=\"failure\"") && !shown.contains("_error\""), "{shown}");
+    let blames = |line: &str| line.contains("outcome=\"failure\"") || line.contains("_error\"");
+    assert!(shown.lines().all(|line| !blames(line) || line.ends_with(" 0")), "{shown}");
     let rows = bed.state.latency_rows(bed.clock.now());
     assert!(rows.iter().all(|row| row.err == 0.0), "{rows:?}");
 }

@@ -280,7 +280,7 @@ fn a_client_that_stops_reading_is_disconnected_and_its_bytes_reach_nobody_else()
     }
     let bounds = Bounds { pipes: 1, stalled: Duration::from_secs(2), ..Bounds::default() };
     let (first, second) = (Origin::start(endless), Origin::start(large));
-    let mut bed = Bed::within(forward(&[first.address]), bounds);
+    let mut bed = Bed::impatient(forward(&[first.address]), bounds);
     let mut stalled = bed.client();
     stalled.write_all(NEXT).unwrap();
     expect_splicing(&bed);

@@ -386,7 +386,7 @@ fn a_websocket_may_come_over_one_stream_of_http2() {
 fn a_tunnel_over_a_stream_ends_where_its_client_takes_nothing_in() {
     let origin = Origin::start(echoing);
     let bounds = Bounds { stalled: Duration::from_millis(200), ..Bounds::default() };
-    let bed = Bed::within(forward(&[origin.address]), bounds);
+    let bed = Bed::impatient(forward(&[origin.address]), bounds);
     with_runtime(async {
         let sender = connect(&bed, &h2::client::Builder::new()).await;
         assert_eq!(ask(&sender, get("http://a/ignores")).await.unwrap().status(), 200);

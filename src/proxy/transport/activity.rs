@@ -25,6 +25,8 @@ pub(crate) struct Activity {
     idle_since: Cell<Instant>,
     /// When the response in progress has to be complete, in HTTP/1.1.
     until: Cell<Option<Instant>>,
+    /// The longest pause that a response has allowed since the connection was last idle.
+    allowed_pause: Cell<Duration>,
     /// Whether a response said that the connection closes, without the client's request for it.
     closing: Cell<bool>,
     /// When the connection was accepted.
@@ -50,6 +52,7 @@ impl Activity {
             has_head: Cell::new(false),
             idle_since: Cell::new(now),
             until: Cell::new(None),
+            allowed_pause: Cell::default(),
             closing: Cell::new(false),
             opened: now,
             drain_share: Cell::new(None),
@@ -66,6 +69,9 @@ impl Activity {
 
     /// Records the beginning of a request.
     pub(crate) fn begins(&self, bodiless: bool) {
+        if self.idle_since().is_some() {
+            self.allowed_pause.take();
+        }
         self.requests.set(self.requests.get() + 1);
         self.in_progress.set(self.in_progress.get() + 1);
         self.bodiless.set(bodiless);
@@ -88,6 +94,21 @@ impl Activity {
     /// Sets when the response in progress has to be complete.
     pub(crate) fn ends_by(&self, until: Option<Instant>) {
         self.until.set(until);
+    }
+
+    /// A response or a tunnel begins whose client may read nothing for this time.
+    pub(crate) fn allow_pause(&self, pause: Duration) {
+        self.allowed_pause.set(self.allowed_pause.get().max(pause));
+    }
+
+    /// How long the client may read nothing. The end of the last response may still be in buffers.
+    pub(crate) fn allowed_pause(&self) -> Duration {
+        self.allowed_pause.get()
+    }
+
+    /// Whether the client may still be reading what was written before `sent`.
+    pub(crate) fn may_lag_behind(&self, sent: Instant) -> bool {
+        self.write_blocked.get() || self.idle_since.get().max(sent).elapsed() < self.allowed_pause()
     }
 
     /// Whether the response in progress has passed its deadline. Its body fails then, too, but is

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;
 
+use super::cuts::{self, Cut};
 use crate::transport::client_body::ClientBody;
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::failure::Failure;
@@ -69,7 +70,7 @@ pub(crate) struct Progress {
 }
 
 /// The deadlines of a body or a tunnel.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct BodyTimeouts {
     /// The longest time without a byte.
     pub(crate) idle: Duration,
@@ -109,7 +110,18 @@ impl BodyTimeouts {
         self.until.map_or(idle, |until| until.min(idle))
     }
 
-    fn is_over(&self) -> bool {
+    /// Counts a transfer that ends at its deadline, and returns which one that was.
+    pub(crate) fn expire(&self) -> BodyError {
+        let (cut, error) = if self.is_over() {
+            (Cut::TotalTimeout, BodyError::Late)
+        } else {
+            (Cut::IdleTimeout, BodyError::Idle)
+        };
+        cuts::note(cut);
+        error
+    }
+
+    pub(crate) fn is_over(&self) -> bool {
         self.until.is_some_and(|until| until <= Instant::now())
     }
 }
@@ -264,7 +276,7 @@ impl Watch {
         match polled {
             Poll::Ready(frame) => {
                 if self.timeouts.is_over() && !matches!(frame, None | Some(Err(_))) {
-                    return Poll::Ready(Some(Err(BodyError::Late)));
+                    return Poll::Ready(Some(Err(self.timeouts.expire())));
                 }
                 self.since = None;
                 let passable = |frame| passable(frame, &self.named);
@@ -276,8 +288,8 @@ impl Watch {
                 let deadline = || timeouts.deadline(since.max(elsewhere.get()));
                 let timer = self.timer.get_or_insert_with(|| Timer::new(deadline()));
                 ready!(timer.poll_passed(deadline, cx));
-                let is_over = timeouts.is_over();
-                Poll::Ready(Some(Err(if is_over { BodyError::Late } else { BodyError::Idle })))
+
+                Poll::Ready(Some(Err(timeouts.expire())))
             }
         }
     }

@@ -49,6 +49,14 @@ impl Default for Buffers {
     }
 }
 
+impl Held {
+    /// Takes so many bytes more; false if they are not left.
+    pub(crate) fn grow(&mut self, bytes: usize) -> bool {
+        let more = self.buffers.hold(bytes);
+        more.map(|mut more| self.bytes += std::mem::take(&mut more.bytes)).is_some()
+    }
+}
+
 impl Drop for Held {
     fn drop(&mut self) {
         self.buffers.left.fetch_add(self.bytes, Relaxed);

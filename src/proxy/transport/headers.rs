@@ -268,6 +268,18 @@ pub(crate) fn have_surrounding_whitespace(fields: &HeaderMap) -> bool {
     values.any(|value| is_blank(value.first()) || is_blank(value.last()))
 }
 
+/// Removes such whitespace, as a parser of HTTP/1.1 does. gRPC servers leave it in their error messages.
+pub(crate) fn trim_values(fields: &mut HeaderMap) {
+    for value in fields.values_mut() {
+        let trimmed = value.as_bytes().trim_ascii();
+        if trimmed.len() < value.len()
+            && let Ok(trimmed) = HeaderValue::from_bytes(trimmed)
+        {
+            *value = trimmed;
+        }
+    }
+}
+
 /// Removes from trailers the fields that are allowed only in a head (RFC 9110, section 6.5.1), and
 /// those in `named`, in any spelling.
 pub(crate) fn for_trailers(trailers: &mut HeaderMap, named: &[HeaderName]) {

@@ -42,9 +42,14 @@ impl Replay {
         }
     }
 
-    /// Keeps up to `most` bytes of such a body, for which this memory is held.
-    pub(crate) fn holding(body: &impl Body, held: Held, most: usize) -> Replay {
-        Replay { most, _held: Some(Arc::new(held)), ..Replay::of(body) }
+    /// Keeps up to `most` bytes of such a body.
+    pub(crate) fn up_to(body: &impl Body, most: usize) -> Replay {
+        Replay { most, ..Replay::of(body) }
+    }
+
+    /// The same with the memory that is held for it.
+    pub(crate) fn holding(self, held: Held) -> Replay {
+        Replay { _held: Some(Arc::new(held)), ..self }
     }
 
     /// Adds the next frame; false where the size exceeds the limit, or the body failed.

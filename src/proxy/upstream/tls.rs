@@ -38,7 +38,12 @@ impl TargetTls {
         authorities: &[PathBuf],
         identity: Option<&Path>,
     ) -> Result<TargetTls, UnusableFile> {
-        Ok(TargetTls { files: ClientFiles::new(authorities, identity)?, logged: Mutex::default() })
+        ClientFiles::new(authorities, identity).map(TargetTls::of)
+    }
+
+    /// With files that were read already.
+    pub fn of(files: ClientFiles) -> TargetTls {
+        TargetTls { files, logged: Mutex::default() }
     }
 
     /// Reads the files again if they have changed, and returns whether they have.

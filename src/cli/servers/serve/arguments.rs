@@ -2,11 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::Args;
 use tradewind_model::ids::NodeId;
 use tradewind_node::NodeOptions;
+use tradewind_node::lifecycle::shutdown::DrainPace;
 use tradewind_orchestrator::{AcmeSettings, OrchestratorOptions};
 use tradewind_platform::net::sockets::all_interfaces;
 
@@ -86,7 +86,7 @@ pub(super) struct Settings {
     pub(super) is_advertised: bool,
     pub(super) source: RuleSource,
     /// The delay and the timeout of a graceful shutdown.
-    pub(super) drain: (Duration, Duration),
+    pub(super) drain: DrainPace,
 }
 
 impl ServeArguments {

@@ -1,18 +1,21 @@
 //! Pings an HTTP/2 client that has been silent, to find out whether it still answers.
+//!
+//! A ping waits behind the responses that the client has yet to read, so it may take as long as they may.
 
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use crate::transport::activity::Activity;
 use h2::{Ping, PingPong};
 use tokio::time::{Instant, Sleep};
 
 /// The pings of one connection.
 pub(super) struct KeepAlive {
     ping: Option<PingPong>,
-    /// Whether a ping has had no answer yet.
-    is_pinged: bool,
+    /// When the ping was sent that has had no answer yet.
+    pinged: Option<Instant>,
     /// How long the client may be silent before it is pinged.
     interval: Duration,
     /// How long the client may take to answer.
@@ -25,27 +28,32 @@ pub(super) struct KeepAlive {
 impl KeepAlive {
     pub(super) fn new(ping: Option<PingPong>, interval: Duration, timeout: Duration) -> KeepAlive {
         let timer = Box::pin(tokio::time::sleep(interval));
-        KeepAlive { ping, is_pinged: false, interval, timeout, timer, frames: 0 }
+        KeepAlive { ping, pinged: None, interval, timeout, timer, frames: 0 }
     }
 
     /// Ready once the client does not answer any more. `frames` counts the frames of its requests.
-    pub(super) fn poll(&mut self, cx: &mut Context<'_>, frames: u64) -> Poll<()> {
+    pub(super) fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        frames: u64,
+        activity: &Activity,
+    ) -> Poll<()> {
         let Some(ping) = &mut self.ping else { return Poll::Pending };
-        if self.is_pinged && matches!(ping.poll_pong(cx), Poll::Ready(Ok(_))) {
-            self.is_pinged = false;
+        if self.pinged.is_some() && matches!(ping.poll_pong(cx), Poll::Ready(Ok(_))) {
+            self.pinged = None;
             self.timer.as_mut().reset(Instant::now() + self.interval);
         }
         while self.timer.as_mut().poll(cx).is_ready() {
-            if self.is_pinged {
+            if self.pinged.is_some_and(|sent| !activity.may_lag_behind(sent)) {
                 return Poll::Ready(());
             }
             let was_silent = std::mem::replace(&mut self.frames, frames) == frames;
-            if was_silent && ping.send_ping(Ping::opaque()).is_ok() {
-                self.is_pinged = true;
+            if was_silent && self.pinged.is_none() && ping.send_ping(Ping::opaque()).is_ok() {
+                self.pinged = Some(Instant::now());
                 // The connection, polled next, sends it. The answer wakes this task.
                 let _ = ping.poll_pong(cx);
             }
-            let next = if self.is_pinged { self.timeout } else { self.interval };
+            let next = if self.pinged.is_some() { self.timeout } else { self.interval };
             self.timer.as_mut().reset(Instant::now() + next);
         }
         Poll::Pending

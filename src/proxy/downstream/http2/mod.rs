@@ -1,7 +1,7 @@
 //! A client's connection that speaks HTTP/2: many requests at once, one task each.
 //!
 //! h2 handles frames and their limits. This module accepts streams, closes a connection without any,
-//! and closes the connection of a client that mostly resets its streams. `stream` serves one stream,
+//! and closes the connection of a client that resets streams too quickly. `stream` serves one stream,
 //! `keep_alive` pings a silent client, `cork` joins frames into one write, and
 //! `transport::flow_control` decides how much a client may send ahead.
 
@@ -12,27 +12,33 @@ mod tunnel;
 mod upload;
 
 use std::future::{Future, poll_fn};
+use std::io::ErrorKind;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use h2::Reason;
 use h2::server::{Builder, Connection};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
+use super::drain::ACCEPT_GRACE;
 use crate::downstream::client_stream::ClientStream;
 use crate::downstream::frame_guard::FrameGuard;
 use crate::downstream::http2::cork::Corkable;
 use crate::downstream::http2::keep_alive::KeepAlive;
 use crate::downstream::lingering::linger_http2;
 use crate::downstream::service::ConnectionService;
-use crate::downstream::streams::{OpenStream, Streams};
+use crate::downstream::streams::{CANCEL_FLOOD, OpenStream, Streams};
+use crate::exchange::client::Client;
+use crate::transport::cuts::{self, Cut};
 use crate::transport::flow_control::io::FlowControlled;
 use crate::transport::flow_control::streams::{
     CONNECTION_WINDOW, FlowControl, H2_STREAM_WINDOW, MAX_STREAMS,
 };
+use crate::transport::flow_control::wear::REMEMBERED_RESETS;
 use crate::transport::headers::REQUEST_HEAD_BYTES;
 
 /// Serves the streams of a client or another node until it closes the connection, or `drain`
@@ -54,7 +60,7 @@ pub(crate) async fn serve<T>(
     stream.set_shuts_down(true);
     let transport = Corkable::new(FrameGuard::new(stream, bounds.head_transfer));
     let stream = FlowControlled::from_client(transport.clone(), flow_control.clone());
-    let handshake = builder(is_node).handshake(stream);
+    let handshake = builder(&service.client, &flow_control).handshake(stream);
     let mut handshake = pin!(timeout(bounds.head, handshake));
     let connection = loop {
         tokio::select! {
@@ -68,7 +74,7 @@ pub(crate) async fn serve<T>(
         }
     };
     let Ok(Ok(mut connection)) = connection else { return };
-    let streams = Rc::new(Streams::new(service.client.activity.clone()));
+    let streams = Rc::new(Streams::new(&service.client));
     let keep_alive = KeepAlive::new(connection.ping_pong(), bounds.asked.0, bounds.asked.1);
     let mut serving = Serving {
         connection,
@@ -77,9 +83,10 @@ pub(crate) async fn serve<T>(
         streams: streams.clone(),
         flow_control,
         keep_alive,
+        gone_away: None,
     };
     if closing {
-        serving.connection.graceful_shutdown();
+        serving.go_away();
     }
     let mut idle = pin!(streams.idle_for(bounds.head));
     let end = loop {
@@ -91,11 +98,11 @@ pub(crate) async fn serve<T>(
                     return;
                 }
                 closing = true;
-                serving.connection.graceful_shutdown();
+                serving.go_away();
             }
             () = streams.shutdown.notified(), if !closing => {
                 closing = true;
-                serving.connection.graceful_shutdown();
+                serving.go_away();
             }
             () = idle.as_mut() => break serving.close_idle(CLOSE_TIMEOUT.min(bounds.head)).await,
         }
@@ -114,7 +121,7 @@ enum End {
     Abrupt,
 }
 
-fn builder(is_node: bool) -> Builder {
+fn builder(client: &Client, flow_control: &FlowControl) -> Builder {
     let mut builder = Builder::new();
     builder
         .enable_connect_protocol()
@@ -122,8 +129,16 @@ fn builder(is_node: bool) -> Builder {
         .max_header_list_size(REQUEST_HEAD_BYTES)
         .initial_window_size(H2_STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_pending_accept_reset_streams(if client.is_shared() {
+            SHARED_PENDING_RESETS
+        } else {
+            CANCEL_FLOOD as usize
+        })
+        .max_local_error_reset_streams(Some(flow_control.wear.max_errors))
+        .max_concurrent_reset_streams(REMEMBERED_RESETS.0)
+        .reset_stream_duration(REMEMBERED_RESETS.1)
         .max_send_buffer_size(SEND_BUFFER);
-    if !is_node {
+    if client.node().is_none() {
         builder.data_frame_budget(SMALL_FRAMES_BUDGET);
     }
     builder
@@ -140,15 +155,26 @@ struct Serving<T> {
     streams: Rc<Streams>,
     flow_control: Rc<FlowControl>,
     keep_alive: KeepAlive,
+    /// When the client was told to use another connection.
+    gone_away: Option<Instant>,
 }
 
 impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
+    /// Closes the connection after its streams.
+    fn go_away(&mut self) {
+        self.connection.graceful_shutdown();
+        self.gone_away.get_or_insert_with(Instant::now);
+    }
+
     /// Closes an idle connection. Requests that were already on their way are still served.
     async fn close_idle(&mut self, timeout: Duration) -> End {
-        self.connection.graceful_shutdown();
+        cuts::note(Cut::KeepAlive);
+        self.go_away();
+        // A client that has read everything confirms the GOAWAY at once.
+        let to_read = timeout.max(self.service.client.activity.allowed_pause());
         let streams = self.streams.clone();
         let not_closed = async {
-            tokio::time::sleep(timeout).await;
+            tokio::time::sleep(to_read).await;
             streams.idle_for(timeout).await;
         };
         tokio::select! {
@@ -171,21 +197,47 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
 
     fn poll_streams(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         loop {
-            if self.keep_alive.poll(cx, self.flow_control.message_frames()).is_ready() {
+            if self.flow_control.wear.is_worn() {
+                self.go_away();
+            }
+            let ConnectionService { client, pipeline } = &self.service;
+            if self
+                .keep_alive
+                .poll(cx, self.flow_control.message_frames(), &client.activity)
+                .is_ready()
+            {
+                cuts::note_client(Cut::Unresponsive, client.address(), "no answer to a PING");
                 return Poll::Ready(End::Abrupt);
             }
-            let (request, respond) = match ready!(self.connection.poll_accept(cx)) {
+            let (request, mut respond) = match ready!(self.connection.poll_accept(cx)) {
                 Some(Ok(accepted)) => accepted,
-                Some(Err(_)) => return Poll::Ready(End::Abrupt),
+                Some(Err(error)) => {
+                    if error.is_library()
+                        || error.get_io().is_some_and(|it| it.kind() == ErrorKind::InvalidData)
+                    {
+                        cuts::note_client(Cut::ProtocolError, client.address(), error);
+                    }
+                    return Poll::Ready(End::Abrupt);
+                }
                 None => return Poll::Ready(End::Graceful),
             };
             let open = OpenStream::new(&self.streams);
+            // h2 accepts streams until the client confirms the GOAWAY, and these rules may be outdated.
+            let grace = pipeline.worker.bounds.hand_over_grace.saturating_sub(ACCEPT_GRACE);
+            if pipeline.worker.is_handed_over.get()
+                && self.gone_away.is_some_and(|at| at.elapsed() > grace)
+            {
+                respond.send_reset(Reason::REFUSED_STREAM);
+                continue;
+            }
             let serving = stream::serve(&self.service, request, respond, &self.flow_control, open);
             tokio::task::spawn_local(serving);
         }
     }
 }
 
+/// Streams of a shared connection that may arrive together with their resets, as after a lost packet.
+const SHARED_PENDING_RESETS: usize = 65_536;
 /// Bytes of a response that may wait in memory, per stream.
 const SEND_BUFFER: usize = 64 << 10;
 /// Bytes that h2 may spend on the bookkeeping of a client's small DATA frames: half of what the base

@@ -5,30 +5,31 @@ use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::Poll;
-use std::time::Duration;
 
 use bytes::Bytes;
 use h2::server::SendResponse;
 use h2::{Reason, RecvStream, SendStream};
 use http::header::{CONTENT_LENGTH, DATE, HeaderValue};
 use http::{Method, Request, Response};
-use http_body::Body;
-use tokio::time::Instant;
-use tradewind_platform::net::stall::WriteTimeout;
+use http_body::{Body, Frame};
 
 use super::tunnel::StreamIo;
 use super::upload::Upload;
 use crate::downstream::date;
 use crate::downstream::service::ConnectionService;
+use crate::downstream::stall_guard::StallGuard;
 use crate::downstream::streams::OpenStream;
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::body::tunnel::Tunnel;
+use crate::exchange::grpc;
+use crate::transport::body::BodyTimeouts;
 use crate::transport::client_body::ClientBody;
 use crate::transport::flow_control::receiver::StreamReceiver;
 use crate::transport::flow_control::streams::FlowControl;
 use crate::transport::headers;
 use crate::transport::lent::Lent;
 use crate::transport::received_stream::{Interim, ReceivedStream};
+use crate::transport::stall;
 
 /// Serves a stream of the connection with this flow control. Dropping the task resets the stream.
 pub(super) fn serve(
@@ -58,7 +59,8 @@ pub(super) fn serve(
         let body = ReceivedStream::new(stream, &parts.headers, interim.clone());
         (ClientBody::Http2(body), None)
     };
-    let stalled = service.pipeline.worker.bounds.stalled;
+    // Another node has to see that a body broke off.
+    let is_call = grpc::is_call(&parts) && service.client.node().is_none();
     let answer = service.answer(parts, body);
     async move {
         let response = {
@@ -90,12 +92,12 @@ pub(super) fn serve(
             (ProxyBody::Closed, _) => respond.send_reset(Reason::CANCEL),
             (ProxyBody::Tunnel(tunnel), Some(from)) => {
                 if let Some(to) = begin(&mut respond, head, false) {
-                    Box::pin(carry(*tunnel, from, to, stalled)).await;
+                    Box::pin(carry(*tunnel, from, to)).await;
                 }
             }
             (body, _) => {
                 let status = head.status();
-                let sending = pin!(send(&mut respond, head, body, stalled));
+                let sending = pin!(send(&mut respond, head, body, is_call));
                 match upload {
                     None => _ = sending.await,
                     // Boxed, as most requests have no body.
@@ -124,7 +126,7 @@ async fn send(
     respond: &mut SendResponse<Bytes>,
     mut head: Response<()>,
     mut body: ProxyBody,
-    stalled: Duration,
+    is_call: bool,
 ) -> bool {
     let ends = body.is_end_stream();
     if !ends && let Some(length) = body.size_hint().exact() {
@@ -143,6 +145,7 @@ async fn send(
         let Ok(frame) = frame.await else { return false };
         let frame = match frame {
             None => return to.send_data(Bytes::new(), true).is_ok(),
+            Some(Err(error)) if is_call => Frame::trailers(grpc::trailers_of(&error)),
             Some(Err(_)) => {
                 to.send_reset(Reason::INTERNAL_ERROR);
                 return false;
@@ -152,7 +155,10 @@ async fn send(
         match frame.into_data() {
             Ok(data) => {
                 let last = body.is_end_stream();
-                if !data.is_empty() && !has_room(&mut to, stalled, body.until()).await {
+                if data.is_empty() && !last {
+                    continue;
+                }
+                if !data.is_empty() && !has_room(&mut to, body.timeouts()).await {
                     return false;
                 }
                 let is_sent = to.send_data(data, last).is_ok();
@@ -170,20 +176,16 @@ async fn send(
 /// Waits until the client lets more be sent; false once it has read nothing for too long, or the
 /// response is late. Reserves a single byte, so that a stream that waits takes nothing of the window
 /// that it shares with others.
-async fn has_room(to: &mut SendStream<Bytes>, stalled: Duration, until: Option<Instant>) -> bool {
+async fn has_room(to: &mut SendStream<Bytes>, timeouts: BodyTimeouts) -> bool {
     to.reserve_capacity(1);
-    let mut timer = None;
+    let mut stalled = None;
     poll_fn(|cx| {
         while to.capacity() == 0 {
             match to.poll_capacity(cx) {
                 Poll::Ready(Some(Ok(_))) => {}
                 Poll::Ready(_) => return Poll::Ready(false),
                 Poll::Pending => {
-                    let idle = Instant::now() + stalled;
-                    let deadline = until.map_or(idle, |until| until.min(idle));
-                    let timer =
-                        timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(deadline)));
-                    return timer.as_mut().poll(cx).map(|()| false);
+                    return stall::poll_stream(&mut stalled, timeouts, cx).map(|()| false);
                 }
             }
         }
@@ -193,9 +195,10 @@ async fn has_room(to: &mut SendStream<Bytes>, stalled: Duration, until: Option<I
 }
 
 /// Carries the bytes of a tunnel until either side ends it.
-async fn carry(tunnel: Tunnel, from: StreamReceiver, to: SendStream<Bytes>, stalled: Duration) {
+async fn carry(tunnel: Tunnel, from: StreamReceiver, to: SendStream<Bytes>) {
     let to = Rc::new(RefCell::new(to));
     let stream = StreamIo::new(from, to.clone());
     let reset = poll_fn(|cx| to.borrow_mut().poll_reset(cx).map(|_| ()));
-    tunnel.carry_stream(WriteTimeout::new(stream, stalled), reset).await;
+    let stream = StallGuard::new(stream, tunnel.activity());
+    tunnel.carry_stream(stream, reset).await;
 }

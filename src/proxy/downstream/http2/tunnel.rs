@@ -10,6 +10,7 @@ use bytes::{Buf, Bytes};
 use h2::SendStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::downstream::stall_guard::ClientIo;
 use crate::transport::flow_control::receiver::StreamReceiver;
 
 /// Both directions of a stream. Dropping it before `shutdown` resets the stream, after what was
@@ -25,6 +26,8 @@ impl StreamIo {
         StreamIo { from, unread: Bytes::new(), to }
     }
 }
+
+impl ClientIo for StreamIo {}
 
 impl AsyncRead for StreamIo {
     fn poll_read(

@@ -1,5 +1,5 @@
 //! A client's connection that speaks HTTP/3: accepts its streams, closes it once it is idle, and closes that
-//! of a client that mostly resets its streams.
+//! of a client that resets streams too quickly.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quinn::crypto::rustls::HandshakeData;
-use quinn::{Connection, RecvStream, SendStream, VarInt};
+use quinn::{Connection, ConnectionError, RecvStream, SendStream, VarInt};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tradewind_platform::tls::store::Certificates;
@@ -24,6 +24,7 @@ use crate::downstream::service::ConnectionService;
 use crate::downstream::streams::{OpenStream, Streams};
 use crate::exchange::client::{Client, Gateway};
 use crate::pipeline::Pipeline;
+use crate::transport::cuts::{self, Cut};
 use crate::transport::http3::codes;
 use crate::transport::http3::request_stream::RequestStream;
 
@@ -37,7 +38,7 @@ pub(crate) async fn serve(
     let _gauge = GaugeGuard::new(&pipeline.worker.metrics, |metrics| &metrics.connections);
     let Some(client) = client(&connection, &certificates, &pipeline) else { return };
     let Some(control) = Control::open(&connection).await else { return };
-    let streams = Rc::new(Streams::new(client.activity.clone()));
+    let streams = Rc::new(Streams::new(&client));
     let serving = Serving {
         service: RefCell::new(Rc::new(ConnectionService { pipeline, client: Rc::new(client) })),
         window: Rc::new(SendWindow::new(connection.clone())),
@@ -47,8 +48,17 @@ pub(crate) async fn serve(
         streams,
         connection,
     };
-    // Why the connection ended makes no difference.
     let _ = serving.run(control, phase).await;
+    let client = serving.connection.remote_address().ip();
+    match serving.connection.close_reason() {
+        Some(why @ (ConnectionError::LocallyClosed | ConnectionError::TransportError(_))) => {
+            cuts::note_client(Cut::ProtocolError, client, why)
+        }
+        Some(why @ ConnectionError::TimedOut) if serving.streams.active() > 0 => {
+            cuts::note_client(Cut::Unresponsive, client, why)
+        }
+        _ => {}
+    }
     serving.connection.close(codes::NO_ERROR, b"");
 }
 
@@ -93,7 +103,7 @@ impl Serving {
             tokio::select! {
                 drained = drain.as_mut() => graceful = drained,
                 () = self.streams.shutdown.notified() => {}
-                () = self.streams.idle_for(idle) => {}
+                () = self.streams.idle_for(idle) => cuts::note(Cut::KeepAlive),
             }
         };
         self.accept_until(ends, &mut control).await?;

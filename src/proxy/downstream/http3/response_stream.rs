@@ -6,13 +6,13 @@ use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use bytes::Bytes;
 use quinn::{Connection, SendStream, VarInt};
-use tokio::time::Instant;
 
+use crate::transport::body::BodyTimeouts;
 use crate::transport::http3::codes;
+use crate::transport::stall;
 
 /// The sending side of one stream. Dropped before `finish`, it resets the stream: a response without a
 /// length would else look complete.
@@ -44,23 +44,14 @@ impl ResponseStream {
 
     /// Writes all of this; false once the client has read nothing for too long, the response is late, or
     /// the stream has ended.
-    pub(crate) async fn write(
-        &mut self,
-        mut chunks: &mut [Bytes],
-        stalled: Duration,
-        until: Option<Instant>,
-    ) -> bool {
+    pub(crate) async fn write(&mut self, mut chunks: &mut [Bytes], timeouts: BodyTimeouts) -> bool {
         while !chunks.is_empty() {
-            let mut timer = None;
+            let mut stalled = None;
             let written = poll_fn(|cx| {
                 if let Poll::Ready(written) = self.poll_write(cx, chunks) {
                     return Poll::Ready(written);
                 }
-                let idle = Instant::now() + stalled;
-                let deadline = until.map_or(idle, |until| until.min(idle));
-                let timer =
-                    timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(deadline)));
-                timer.as_mut().poll(cx).map(|()| None)
+                stall::poll_stream(&mut stalled, timeouts, cx).map(|()| None)
             });
             let Some(written) = written.await else { return false };
             chunks = &mut chunks[written..];

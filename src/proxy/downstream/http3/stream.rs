@@ -5,24 +5,26 @@ use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use http::header::{CONTENT_LENGTH, DATE, HeaderValue};
 use http::{HeaderMap, Method, Response, StatusCode, request};
 use http_body::Body;
 use tokio::time::timeout;
-use tradewind_platform::net::stall::WriteTimeout;
 
 use super::head;
 use super::response_stream::ResponseStream;
 use super::tunnel::StreamIo;
 use crate::downstream::date;
 use crate::downstream::service::ConnectionService;
+use crate::downstream::stall_guard::StallGuard;
 use crate::downstream::streams::OpenStream;
 use crate::downstream::unread_upload::{discard, discard_while};
 use crate::exchange::body::response::ProxyBody;
+use crate::exchange::grpc;
+use crate::transport::body::BodyTimeouts;
 use crate::transport::client_body::ClientBody;
+use crate::transport::cuts::{self, Cut};
 use crate::transport::headers;
 use crate::transport::http3::field_lines::{SectionError, write_section};
 use crate::transport::http3::frames::{DATA, Frame};
@@ -52,7 +54,11 @@ pub(super) async fn serve(
             return Box::pin(refuse(&service, from, &mut to, &mut open)).await;
         }
         Ok(Err(Unreadable::Malformed)) => return to.reset(codes::MESSAGE_ERROR),
-        Ok(Err(Unreadable::Incomplete)) | Err(_) => return to.reset(codes::REQUEST_INCOMPLETE),
+        Ok(Err(Unreadable::Incomplete)) => return to.reset(codes::REQUEST_INCOMPLETE),
+        Err(_) => {
+            cuts::note(Cut::HeadTimeout);
+            return to.reset(codes::REQUEST_INCOMPLETE);
+        }
     };
     let interim = Rc::<Interim>::default();
     let (body, rest) = match take_body(from, &parts, &interim).await {
@@ -60,9 +66,9 @@ pub(super) async fn serve(
         Err(()) => return to.reset(codes::MESSAGE_ERROR),
     };
     let mut stopped = pin!(to.stopped());
-    let stalled = service.pipeline.worker.bounds.stalled;
+    let is_call = grpc::is_call(&parts);
     let answer = service.answer(parts, body);
-    let response = answered(answer, &interim, &mut to, stopped.as_mut(), stalled).await;
+    let response = answered(answer, &interim, &mut to, stopped.as_mut()).await;
     let Some(response) = response else { return to.reset(codes::REQUEST_CANCELLED) };
     open.answered();
     let (mut head, body) = response.into_parts();
@@ -73,15 +79,15 @@ pub(super) async fn serve(
         (ProxyBody::Tunnel(tunnel), Rest::Tunnel(from)) => {
             let mut written = BytesMut::new();
             write_section(Some(head.status), &head.headers, &mut written);
-            if to.write(&mut [written.freeze()], stalled, None).await {
-                let stream = WriteTimeout::new(StreamIo::new(from, to), stalled);
+            if to.write(&mut [written.freeze()], BodyTimeouts::default()).await {
+                let stream = StallGuard::new(StreamIo::new(from, to), tunnel.activity());
                 Box::pin(tunnel.carry_stream(stream, stopped)).await;
             }
             return;
         }
         (body, rest) => {
             let response = Response::from_parts(head, body);
-            let sending = pin!(send(response, &mut to, stopped.as_mut(), stalled));
+            let sending = pin!(send(response, &mut to, stopped.as_mut(), is_call));
             let is_complete = if let Rest::Upload(upload) = rest {
                 let timeout = service.pipeline.worker.bounds.lingering * LINGERING_FACTOR;
                 // Boxed, as most requests have no body.
@@ -173,7 +179,6 @@ async fn answered(
     interim: &Interim,
     to: &mut ResponseStream,
     mut stopped: Pin<&mut impl Future<Output = ()>>,
-    stalled: Duration,
 ) -> Option<Response<ProxyBody>> {
     let mut answer = pin!(answer);
     let mut response = None;
@@ -194,7 +199,7 @@ async fn answered(
         while let Some(early) = interim.take() {
             let mut written = BytesMut::new();
             write_section(Some(early.status()), early.headers(), &mut written);
-            if !to.write(&mut [written.freeze()], stalled, None).await {
+            if !to.write(&mut [written.freeze()], BodyTimeouts::default()).await {
                 return None;
             }
         }
@@ -207,9 +212,10 @@ async fn send(
     response: Response<ProxyBody>,
     to: &mut ResponseStream,
     mut stopped: Pin<&mut impl Future<Output = ()>>,
-    stalled: Duration,
+    is_call: bool,
 ) -> bool {
     let (mut head, mut body) = response.into_parts();
+    let timeouts = body.timeouts();
     if !body.is_end_stream()
         && let Some(length) = body.size_hint().exact()
     {
@@ -226,8 +232,7 @@ async fn send(
         let frame = match poll_fn(|cx| Poll::Ready(next(cx))).await {
             Poll::Ready(frame) => frame,
             Poll::Pending => {
-                if !written.is_empty()
-                    && !to.write(&mut [written.split().freeze()], stalled, None).await
+                if !written.is_empty() && !to.write(&mut [written.split().freeze()], timeouts).await
                 {
                     return false;
                 }
@@ -237,6 +242,9 @@ async fn send(
         let frame = match frame {
             Ok(Some(Ok(frame))) => frame,
             Ok(None) => break,
+            Ok(Some(Err(error))) if is_call => {
+                hyper::body::Frame::trailers(grpc::trailers_of(&error))
+            }
             // A reset says that the response is not complete. What was sent before may still arrive.
             Ok(Some(Err(_))) | Err(()) => return false,
         };
@@ -246,7 +254,7 @@ async fn send(
                 varint::write(DATA, &mut written);
                 varint::write(data.len() as u64, &mut written);
                 let mut chunks: [Bytes; 2] = [written.split().freeze(), data];
-                if !to.write(&mut chunks, stalled, body.until()).await {
+                if !to.write(&mut chunks, timeouts).await {
                     return false;
                 }
             }
@@ -256,7 +264,7 @@ async fn send(
             }
         }
     }
-    if !written.is_empty() && !to.write(&mut [written.freeze()], stalled, body.until()).await {
+    if !written.is_empty() && !to.write(&mut [written.freeze()], timeouts).await {
         return false;
     }
     to.finish();
@@ -277,7 +285,7 @@ async fn refuse(
     headers.insert(DATE, date::now());
     let mut written = BytesMut::new();
     write_section(Some(status), &headers, &mut written);
-    if to.write(&mut [written.freeze()], service.pipeline.worker.bounds.stalled, None).await {
+    if to.write(&mut [written.freeze()], BodyTimeouts::default()).await {
         to.finish();
         discard(from, service.pipeline.worker.bounds.lingering).await;
     }

@@ -8,6 +8,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::response_stream::ResponseStream;
+use crate::downstream::stall_guard::ClientIo;
 use crate::transport::http3::frames::{DATA, Frame};
 use crate::transport::http3::request_stream::RequestStream;
 use crate::transport::http3::{codes, varint};
@@ -28,6 +29,8 @@ impl StreamIo {
         StreamIo { from, unread: Bytes::new(), to, unwritten: Bytes::new() }
     }
 }
+
+impl ClientIo for StreamIo {}
 
 impl AsyncRead for StreamIo {
     fn poll_read(

@@ -10,12 +10,11 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use http::Response;
 use http_body::{Body, Frame};
-use tokio::time::Instant;
 
 use crate::exchange::body::encoder::Encoder;
 use crate::exchange::body::response::{ProxyBody, ResponseBody};
 use crate::exchange::recorder::RequestRecorder;
-use crate::transport::body::BodyError;
+use crate::transport::body::{BodyError, BodyTimeouts};
 
 /// A response body that is compressed while it is sent.
 pub(crate) struct CompressedBody {
@@ -58,8 +57,8 @@ pub(crate) fn compress(
 }
 
 impl CompressedBody {
-    pub(crate) fn until(&self) -> Option<Instant> {
-        self.body.until()
+    pub(crate) fn timeouts(&self) -> BodyTimeouts {
+        self.body.timeouts()
     }
 
     pub(crate) fn is_end_stream(&self) -> bool {

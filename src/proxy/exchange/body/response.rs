@@ -91,12 +91,12 @@ impl ProxyBody {
         }
     }
 
-    /// By when the body has to be complete.
-    pub(crate) fn until(&self) -> Option<Instant> {
+    /// The deadlines of its rule.
+    pub(crate) fn timeouts(&self) -> BodyTimeouts {
         match self {
-            ProxyBody::Streamed(body) => body.until(),
-            ProxyBody::Compressed(body) => body.until(),
-            _ => None,
+            ProxyBody::Streamed(body) => body.timeouts(),
+            ProxyBody::Compressed(body) => body.timeouts(),
+            _ => BodyTimeouts::default(),
         }
     }
 }
@@ -116,6 +116,7 @@ impl ResponseBody {
         lease.send_in_background();
         let (watch, broken) = (Watch::new(timeouts, named), None);
         recorder.activity.ends_by(watch.timeouts.until);
+        recorder.activity.allow_pause(timeouts.idle);
         let (source, open) = match ahead.filter(|_| !lease.is_end_stream()) {
             None => (Source::Target(lease), Some(open)),
             Some(Ahead { bytes, buffers }) => {
@@ -147,6 +148,7 @@ impl ResponseBody {
         progress: Rc<Progress>,
     ) -> ResponseBody {
         recorder.activity.ends_by(timeouts.until);
+        recorder.activity.allow_pause(timeouts.idle);
         let mut whole = ResponseBody {
             watch: Watch::new(timeouts, Vec::new()),
             broken: None,
@@ -192,8 +194,8 @@ impl ResponseBody {
         }
     }
 
-    pub(crate) fn until(&self) -> Option<Instant> {
-        self.watch.timeouts.until
+    pub(crate) fn timeouts(&self) -> BodyTimeouts {
+        self.watch.timeouts
     }
 
     /// How long it is, if that is known.

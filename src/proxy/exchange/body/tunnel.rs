@@ -17,6 +17,7 @@ use tradewind_platform::telemetry::request_record::Outcome;
 
 use crate::exchange::body::open::OpenBody;
 use crate::exchange::recorder::RequestRecorder;
+use crate::transport::activity::Activity;
 use crate::transport::body::BodyTimeouts;
 use crate::transport::reused_timer::Timer;
 use crate::upstream::http1::connection::Stream;
@@ -38,7 +39,13 @@ impl Tunnel {
         recorder: Rc<RequestRecorder>,
     ) -> Tunnel {
         recorder.ends(Outcome::Tunnelled);
+        recorder.activity.allow_pause(timeouts.idle);
         Tunnel { target, timeouts, _open: open, recorder }
+    }
+
+    /// That of the client's connection.
+    pub(crate) fn activity(&self) -> Rc<Activity> {
+        self.recorder.activity.clone()
     }
 
     /// Carries bytes until the end; `early` was read behind the client's request already.
@@ -177,6 +184,7 @@ async fn silence(moved: &Cell<Instant>, timeouts: &BodyTimeouts) {
     let deadline = || timeouts.deadline(moved.get());
     let mut timer = Timer::new(deadline());
     poll_fn(|cx| timer.poll_passed(deadline, cx)).await;
+    timeouts.expire();
 }
 
 /// Bytes carried in one step.

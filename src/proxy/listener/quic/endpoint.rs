@@ -27,6 +27,7 @@ use crate::downstream::http3::connection;
 use crate::downstream::http3::response_stream::WINDOW;
 use crate::exchange::bounds::Bounds;
 use crate::pipeline::Pipeline;
+use crate::transport::cuts::{self, Cut};
 use crate::transport::http3::codes;
 
 /// What the endpoints of all threads have in common.
@@ -111,6 +112,7 @@ impl EndpointSettings {
             }
             let Ok(permit) = connections.clone().try_acquire_owned() else {
                 pipeline.worker.metrics.turned_away.fetch_add(1, Relaxed);
+                cuts::note(Cut::MaxConnections);
                 incoming.refuse();
                 continue;
             };

@@ -12,8 +12,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::output::Output;
 use super::streams::FlowControl;
-use crate::transport::http2_frames::{FrameScanner, PREFACE};
+use crate::transport::http2_frames::{DATA, FrameScanner, PREFACE};
 
+/// A type of frame that has no meaning, so that h2 skips it (RFC 9113, section 5.5).
+const IGNORED_KIND: u8 = 0xff;
+/// How far before the end of a frame head its type is.
+const KIND_BEFORE_END: usize = 6;
 /// Buffered bytes from which on a write waits for the connection.
 const MAX_BUFFERED: usize = 16 << 10;
 /// Bytes of a payload from which on it is not copied.
@@ -81,11 +85,23 @@ impl<T: AsyncRead + Unpin> AsyncRead for FlowControlled<T> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        this.flow_control.compact();
         let before = buffer.filled().len();
         ready!(Pin::new(&mut this.inner).poll_read(cx, buffer))?;
         let mut at = 0;
         while let Some(frame) = this.received.next_frame(&buffer.filled()[before..], &mut at)? {
-            this.flow_control.received(frame, this.received.payload(), this.received.padding())?;
+            let (payload, padding) = (this.received.payload(), this.received.padding());
+            this.flow_control.received(frame, payload, padding)?;
+            if frame.kind == DATA
+                && payload == padding
+                && this.flow_control.is_receiving(frame.stream)
+            {
+                // A single long stream could otherwise reach h2's limit of empty frames.
+                match at.checked_sub(KIND_BEFORE_END).filter(|_| payload == 0 && frame.flags == 0) {
+                    Some(kind) => buffer.filled_mut()[before + kind] = IGNORED_KIND,
+                    None => this.flow_control.wear.received_empty_frame(),
+                }
+            }
         }
         Poll::Ready(Ok(()))
     }

@@ -9,12 +9,15 @@
 //! `window` sizes the window of one stream within the memory budget of the thread. `streams`
 //! connects the readers of bodies with their connection. `io` wraps the connection below h2, and
 //! `output` replaces the frames with which h2 announces stream windows. `receiver` reads the stream
-//! of a request.
+//! of a request. `backlog` keeps the memory of unread frames near their payload, and `wear` says when a
+//! connection has to be replaced.
 
+pub(crate) mod backlog;
 pub(crate) mod io;
 mod output;
 pub(crate) mod receiver;
 pub(crate) mod streams;
+pub(crate) mod wear;
 pub(crate) mod window;
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use super::streams::FlowControl;
 use super::window::BASE_WINDOW;
 use crate::transport::http2_frames::{
-    CONTINUATION, DATA, END_HEADERS, HEAD, HEADERS, SETTINGS, WINDOW_UPDATE,
+    CONTINUATION, DATA, END_HEADERS, HEAD, HEADERS, RESET, SETTINGS, WINDOW_UPDATE,
 };
 
 /// The identifier of SETTINGS_INITIAL_WINDOW_SIZE, and the bytes of a setting (RFC 9113, section
@@ -49,6 +49,10 @@ impl Output {
             let stream = u32::from_be_bytes(stream);
             if kind == SETTINGS {
                 set_initial_window(payload);
+            } else if kind == RESET
+                && let Some(code) = payload.first_chunk()
+            {
+                flow_control.wear.sent_reset(u32::from_be_bytes(*code).into());
             } else if kind == WINDOW_UPDATE && stream != 0 {
                 rest.copy_within(length.., 0);
                 self.bytes.truncate(self.bytes.len() - length);

@@ -1,5 +1,6 @@
 //! The receiving side of a request's stream, which opens its window as it is read.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
@@ -7,11 +8,12 @@ use bytes::Bytes;
 use h2::RecvStream;
 use http::HeaderMap;
 
+use super::backlog::{Backlog, Source};
 use super::streams::{FlowControl, StreamWindow};
 
 /// What a client or another node sends on one stream after the request head.
 pub(crate) struct StreamReceiver {
-    stream: RecvStream,
+    stream: Rc<RefCell<Backlog<RecvStream>>>,
     /// `None` once all data was read, so that a slow response does not hold a part of the budget.
     window: Option<Box<StreamWindow>>,
 }
@@ -26,6 +28,10 @@ impl StreamReceiver {
         let window = (!stream.is_end_stream()).then(|| {
             Box::new(StreamWindow::of_request(connection, stream.stream_id().as_u32(), length()))
         });
+        let stream = match &window {
+            Some(window) => window.backlog(stream),
+            None => Rc::new(RefCell::new(Backlog::new(stream))),
+        };
         StreamReceiver { stream, window }
     }
 
@@ -34,13 +40,10 @@ impl StreamReceiver {
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, h2::Error>>> {
-        let next = ready!(self.stream.poll_data(cx));
-        if let Some(Ok(data)) = &next {
-            // For the window of the connection. Fails only for more than was received.
-            let _ = self.stream.flow_control().release_capacity(data.len());
-        }
+        let next = ready!(self.stream.borrow_mut().poll_piece(cx));
+        let next = next.map_or_else(|error| error.map(Err), |data| Some(Ok(data)));
         match (&next, &self.window) {
-            (Some(Ok(data)), Some(window)) if !self.stream.is_end_stream() => {
+            (Some(Ok(data)), Some(window)) if !self.is_end_stream() => {
                 window.consumed(data.len());
             }
             _ => self.window = None,
@@ -53,11 +56,26 @@ impl StreamReceiver {
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<HeaderMap>, h2::Error>> {
-        self.stream.poll_trailers(cx)
+        self.stream.borrow_mut().source.poll_trailers(cx)
     }
 
     /// Whether nothing is left to be read.
     pub(crate) fn is_end_stream(&self) -> bool {
-        self.stream.is_end_stream()
+        self.stream.borrow().has_ended()
+    }
+}
+
+impl Source for RecvStream {
+    type End = Option<h2::Error>;
+
+    fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Self::End>> {
+        let data = ready!(self.poll_data(cx)).ok_or(None)?.map_err(Some)?;
+        // For the window of the connection. Fails only for more than was received.
+        let _ = self.flow_control().release_capacity(data.len());
+        Poll::Ready(Ok(data))
+    }
+
+    fn has_ended(&self) -> bool {
+        self.is_end_stream()
     }
 }

@@ -6,12 +6,14 @@
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, ErrorKind};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::task::Waker;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::backlog::{Backlog, Compact, SMALL_FRAME, Source};
+use super::wear::Wear;
 use super::window::{BASE_WINDOW, BUDGET, ClientShare, Window};
 use crate::transport::http2_frames::{ACK, DATA, END_STREAM, Frame, HEADERS, RESET, SETTINGS};
 
@@ -36,6 +38,8 @@ const UPLOAD_ADVANCE: u32 = 4 << 20;
 /// The most streams that a client may have opened and not ended. It is above what one read can
 /// hold, because h2 refuses those beyond `MAX_STREAMS` later. After a GOAWAY it refuses none.
 const MAX_RECEIVING: usize = 4_096;
+/// After so many small frames on a connection, the unread ones are joined.
+const MAX_SMALL_FRAMES: u32 = 128;
 /// Bytes that a reader consumes before its window is looked at; small bodies cost only an addition.
 const STEP: usize = 16 << 10;
 /// A peer with a shorter round trip is near: its streams lose little time while their windows grow.
@@ -46,6 +50,9 @@ const DEFAULT_ROUND_TRIP: Duration = Duration::from_millis(100);
 
 /// The flow control state of one connection.
 pub(crate) struct FlowControl {
+    pub(crate) wear: Wear,
+    /// Small DATA frames since the last compaction.
+    small_frames: Cell<u32>,
     opened: Instant,
     /// The time until the peer has acknowledged the first settings.
     round_trip: Cell<Option<Duration>>,
@@ -70,6 +77,8 @@ struct Receiving {
     stream: u32,
     /// The bytes that the peer was allowed to send and has not sent.
     credit: u32,
+    has_small_frames: bool,
+    backlog: Option<Weak<dyn Compact>>,
 }
 
 /// The receive window of one body. The peer can send more only after the reader reports `consumed`.
@@ -95,6 +104,8 @@ impl FlowControl {
 
     fn with_share(client: Option<Rc<ClientShare>>) -> Rc<FlowControl> {
         Rc::new(FlowControl {
+            wear: Wear::new(client.is_some()),
+            small_frames: Cell::new(0),
             opened: Instant::now(),
             round_trip: Cell::new(None),
             client,
@@ -166,6 +177,25 @@ impl FlowControl {
         });
     }
 
+    /// Whether the peer may send on this stream.
+    pub(super) fn is_receiving(&self, stream: u32) -> bool {
+        self.receiving.borrow().iter().any(|open| open.stream == stream)
+    }
+
+    /// Joins the unread small frames of all streams, if there may be many. h2 must not be writing.
+    pub(super) fn compact(&self) {
+        if self.small_frames.get() < MAX_SMALL_FRAMES {
+            return;
+        }
+        self.small_frames.set(0);
+        for open in self.receiving.borrow_mut().iter_mut().filter(|open| open.has_small_frames) {
+            if let Some(backlog) = open.backlog.as_ref().and_then(Weak::upgrade) {
+                open.has_small_frames = false;
+                backlog.compact();
+            }
+        }
+    }
+
     /// Sets the task that is woken when there is an increment to send.
     pub(super) fn set_writer(&self, writer: &Waker) {
         self.writer.borrow_mut().clone_from(writer);
@@ -178,6 +208,10 @@ impl FlowControl {
         let Some(open) = receiving.iter_mut().find(|open| open.stream == stream) else {
             return true;
         };
+        if (payload.saturating_sub(padding) as usize) < SMALL_FRAME {
+            open.has_small_frames = true;
+            self.small_frames.update(|count| count + 1);
+        }
         let is_enough = payload <= open.credit;
         open.credit = open.credit.saturating_sub(payload);
         // Padding uses up the window, but never reaches the reader (RFC 9113, section 6.1).
@@ -201,7 +235,13 @@ impl FlowControl {
         // A HEADERS frame on an older stream holds a response or trailers.
         if stream > self.newest.get() {
             self.newest.set(stream);
-            self.receiving.borrow_mut().push(Receiving { stream, credit: BASE_WINDOW });
+            self.wear.opened(stream);
+            self.receiving.borrow_mut().push(Receiving {
+                stream,
+                credit: BASE_WINDOW,
+                has_small_frames: false,
+                backlog: None,
+            });
         }
     }
 
@@ -249,6 +289,16 @@ impl StreamWindow {
             self.stream.set(next.replace(next.get().saturating_add(2)));
             self.open_in_advance(u32::MAX);
         }
+    }
+
+    /// The data of this window's stream.
+    pub(crate) fn backlog<S: Source + 'static>(&self, source: S) -> Rc<RefCell<Backlog<S>>> {
+        let backlog = Rc::new(RefCell::new(Backlog::new(source)));
+        let mut receiving = self.connection.receiving.borrow_mut();
+        if let Some(open) = receiving.iter_mut().find(|open| open.stream == self.stream.get()) {
+            open.backlog = Some(Rc::downgrade(&backlog) as Weak<dyn Compact>);
+        }
+        backlog
     }
 
     /// Records that the reader has taken so many bytes of the body.

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http::header::{HeaderMap, TE};
 use http::{Request, Response};
-use http_body::{Body, Frame, SizeHint};
+use http_body::{Frame, SizeHint};
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http2};
 use hyper::rt::{Read, Write};
@@ -22,6 +22,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::task::{AbortHandle, spawn_local};
 
 use super::observed::Observed;
+use super::received::Received;
 use super::settings::PeerSettings;
 use super::streams::Streams;
 use super::upload::{Outgoing, Tasks, Upload};
@@ -32,6 +33,7 @@ use crate::transport::flow_control::io::FlowControlled;
 use crate::transport::flow_control::streams::{
     CONNECTION_WINDOW, FlowControl, H2_STREAM_WINDOW, MAX_STREAMS, StreamWindow,
 };
+use crate::transport::flow_control::wear::REMEMBERED_RESETS;
 use crate::transport::header_presence::HeaderPresence;
 use crate::transport::headers;
 use crate::transport::headers::RESPONSE_HEAD_BYTES;
@@ -67,7 +69,7 @@ pub(crate) struct Exchange {
     head: Option<Response<HeaderPresence>>,
     /// The request's body, if nothing of it was sent.
     unsent: Option<RequestBody>,
-    body: Option<Incoming>,
+    body: Option<Received>,
     window: Rc<StreamWindow>,
     /// The last piece of the response's body, and the trailers behind it, while the end is awaited.
     last: Option<Bytes>,
@@ -101,6 +103,9 @@ impl Multiplexed {
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_header_list_size(RESPONSE_HEAD_BYTES as u32)
             .max_send_buf_size(SEND_BUFFER)
+            .max_local_error_reset_streams(flow_control.wear.max_errors)
+            .max_concurrent_reset_streams(REMEMBERED_RESETS.0)
+            .reset_stream_duration(REMEMBERED_RESETS.1)
             .keep_alive_interval(keep_alive.0)
             .keep_alive_timeout(keep_alive.1)
             .handshake(TokioIo::new(tasks.cork(stream)))
@@ -139,6 +144,7 @@ impl Multiplexed {
         streams.unsent_since().is_none_or(|since| since.elapsed() < UNSENT_MAX)
             && !streams.is_going_away()
             && !self.spoilt.get()
+            && !self.flow_control.wear.is_worn()
             && !self.remote.is_outdated()
             && self.sender.is_ready()
     }
@@ -231,14 +237,13 @@ impl Exchange {
             if let Some(upload) = self.upload.as_ref().filter(|_| !is_failure()) {
                 upload.forget_sent();
             }
-            let (parts, body) = response.into_parts();
+            let (mut parts, body) = response.into_parts();
+            headers::trim_values(&mut parts.headers);
             // TE is only allowed in requests (RFC 9113, section 8.2.2).
-            if headers::have_surrounding_whitespace(&parts.headers)
-                || parts.headers.contains_key(TE)
-            {
+            if parts.headers.contains_key(TE) {
                 return Poll::Ready(Err(ExchangeError::Message));
             }
-            self.body = Some(body);
+            self.body = Some(Received(self.window.backlog(body)));
             let presence = HeaderPresence::of(&parts.headers);
             let head = Response::from_parts(parts, presence);
             if !self.lacks_end() {
@@ -278,7 +283,7 @@ impl Exchange {
                 return Poll::Ready(Some(Ok(Frame::trailers(trailers))));
             }
             let Some(body) = &mut self.body else { return Poll::Ready(None) };
-            let frame = match ready!(poll_stream(body, cx)) {
+            let frame = match ready!(body.poll_frame(cx)) {
                 Some(Ok(frame)) => frame,
                 end => return Poll::Ready(end),
             };
@@ -298,7 +303,7 @@ impl Exchange {
 
     /// Whether all announced bytes of the response were received, but not the end of its stream.
     fn lacks_end(&self) -> bool {
-        let lacks = |body: &Incoming| body.size_hint().exact() == Some(0) && !body.is_end_stream();
+        let lacks = |body: &Received| body.size_hint().exact() == Some(0) && !body.is_end_stream();
         self.body.as_ref().is_some_and(lacks)
     }
 
@@ -308,7 +313,7 @@ impl Exchange {
         while self.lacks_end()
             && let Some(body) = &mut self.body
         {
-            match ready!(poll_stream(body, cx)) {
+            match ready!(body.poll_frame(cx)) {
                 Some(Err(broken)) if broken.is_malformed() || broken.is_reset() => {
                     return Poll::Ready(Err(broken));
                 }
@@ -324,13 +329,13 @@ impl Exchange {
 
     /// The size of the rest of the response's body.
     pub(crate) fn size_hint(&self) -> SizeHint {
-        self.body.as_ref().map_or(SizeHint::default(), Body::size_hint)
+        self.body.as_ref().map_or(SizeHint::default(), Received::size_hint)
     }
 
     /// Whether the response's body is complete.
     pub(crate) fn is_end_stream(&self) -> bool {
         let nothing_kept = self.last.is_none() && self.trailers.is_none();
-        nothing_kept && self.body.as_ref().is_none_or(Body::is_end_stream)
+        nothing_kept && self.body.as_ref().is_none_or(Received::is_end_stream)
     }
 
     /// Whether the whole request was handed to h2.
@@ -376,24 +381,6 @@ impl Drop for Exchange {
         if self.connection.exchanges.get() == 0 {
             self.connection.counted.replace(self.connection.budget.as_ref().map(IdleBudget::guard));
         }
-    }
-}
-
-/// The next frame of a body. hyper reports a stream that was reset without an error as ended, but only
-/// END_STREAM says that the body is complete (RFC 9113, section 8.1). It also accepts whitespace around
-/// the values of trailers.
-fn poll_stream(
-    body: &mut Incoming,
-    cx: &mut Context<'_>,
-) -> Poll<Option<Result<Frame<Bytes>, ExchangeError>>> {
-    match ready!(Pin::new(&mut *body).poll_frame(cx)) {
-        None if !body.is_end_stream() => Poll::Ready(Some(Err(ExchangeError::Reset))),
-        Some(Ok(frame))
-            if frame.trailers_ref().is_some_and(headers::have_surrounding_whitespace) =>
-        {
-            Poll::Ready(Some(Err(ExchangeError::Message)))
-        }
-        frame => Poll::Ready(frame.map(|frame| frame.map_err(ExchangeError::Hyper))),
     }
 }
 

@@ -5,6 +5,7 @@
 
 pub(crate) mod connection;
 mod observed;
+mod received;
 mod settings;
 mod streams;
 mod upload;

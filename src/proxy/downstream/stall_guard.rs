@@ -1,0 +1,133 @@
+//! A client's socket or tunnel whose writes fail once it has stalled for too long.
+
+use std::io::{self, ErrorKind, IoSlice};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tradewind_platform::net::tcp;
+
+use crate::transport::activity::Activity;
+use crate::transport::body::BodyTimeouts;
+use crate::transport::cuts::{self, Cut};
+use crate::transport::stall::Stall;
+
+/// What a client reads from.
+pub(crate) trait ClientIo: AsyncRead + AsyncWrite + Unpin {
+    /// None for a stream within a connection.
+    fn socket(&self) -> Option<&TcpStream> {
+        None
+    }
+}
+
+impl ClientIo for TcpStream {
+    fn socket(&self) -> Option<&TcpStream> {
+        Some(self)
+    }
+}
+
+/// Allows the pause that the responses of a connection allow.
+pub(crate) struct StallGuard<T> {
+    pub(crate) inner: T,
+    /// Whether the client is another node.
+    pub(crate) is_shared: bool,
+    activity: Rc<Activity>,
+    stall: Option<Box<Stall>>,
+    /// Whether the kernel's timeout was extended for this stall.
+    is_extended: bool,
+    has_failed: bool,
+}
+
+impl<T: ClientIo> StallGuard<T> {
+    pub(crate) fn new(inner: T, activity: Rc<Activity>) -> StallGuard<T> {
+        StallGuard {
+            inner,
+            activity,
+            stall: None,
+            is_shared: false,
+            is_extended: false,
+            has_failed: false,
+        }
+    }
+
+    fn check<R>(
+        &mut self,
+        cx: &mut Context<'_>,
+        written: Poll<io::Result<R>>,
+    ) -> Poll<io::Result<R>> {
+        if let Poll::Ready(written) = written {
+            if self.stall.take().is_some()
+                && std::mem::take(&mut self.is_extended)
+                && let Some(socket) = self.inner.socket()
+            {
+                tcp::limit_unacknowledged(socket);
+            }
+            return Poll::Ready(written.inspect_err(note_timeout));
+        }
+        if !self.has_failed {
+            let timeouts = BodyTimeouts { idle: self.activity.allowed_pause(), until: None };
+            let stall = self.stall.get_or_insert_with(|| Stall::new(timeouts, self.is_shared));
+            ready!(stall.poll(cx, timeouts, |paused| {
+                if let Some(socket) = self.inner.socket() {
+                    tcp::extend_pause(socket, paused);
+                    self.is_extended = true;
+                }
+            }));
+            self.has_failed = true;
+        }
+        Poll::Ready(Err(ErrorKind::TimedOut.into()))
+    }
+}
+
+/// The kernel reports once that it has given up on the client.
+fn note_timeout(error: &io::Error) {
+    if matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::HostUnreachable) {
+        cuts::note(Cut::Unresponsive);
+    }
+}
+
+impl<T: ClientIo> AsyncRead for StallGuard<T> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_read(cx, buffer).map(|read| read.inspect_err(note_timeout))
+    }
+}
+
+impl<T: ClientIo> AsyncWrite for StallGuard<T> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.inner).poll_write(cx, bytes);
+        self.check(cx, written)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.inner).poll_write_vectored(cx, slices);
+        self.check(cx, written)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.inner.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let flushed = Pin::new(&mut self.inner).poll_flush(cx);
+        self.check(cx, flushed)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let ended = Pin::new(&mut self.inner).poll_shutdown(cx);
+        self.check(cx, ended)
+    }
+}
