@@ -28,6 +28,8 @@ pub struct Sighting {
     pub position: Position,
     /// The rules that it has rejected. A sighting without this list is unconfirmed.
     pub rejected: Option<Vec<RejectedRule>>,
+    /// Whether it has an alarm.
+    pub has_alarm: bool,
 }
 
 /// The sightings in one message.

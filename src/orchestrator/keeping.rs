@@ -158,9 +158,7 @@ pub fn show_key(data: &Path) -> Result<PublicKey, StoreError> {
 /// # Errors
 /// Something is at `to` already, or the store is damaged.
 pub fn back_up(data: &Path, to: &Path) -> Result<(), StoreError> {
-    let key_file = KeyFile::within(data);
-    let missing = || StoreError::KeyLost(key_file.path().to_owned());
-    backup::write(data, &key_file.settled()?.ok_or_else(missing)?, to)
+    backup::write(data, KeyFile::within(data).settled()?.as_ref(), to)
 }
 
 impl fmt::Debug for RecoverOptions {

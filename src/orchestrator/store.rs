@@ -18,6 +18,7 @@ pub(super) mod recent_changes;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use redb::{
@@ -61,6 +62,7 @@ pub(crate) struct Store {
     keys: OnceLock<(PublicKey, Trust)>,
     /// Device and inode of the open file: it goes on working after it was deleted.
     opened: Option<(u64, u64)>,
+    backup_hangs: AtomicBool,
 }
 
 /// What a store held when it was opened.
@@ -175,7 +177,14 @@ impl Store {
         drop(read);
         let (database, opened) = (Mutex::new(Some(file)), identity(&path));
         let (directory_of_keys, keys) = (keys.to_owned(), OnceLock::new());
-        Ok(Store { database, path, directory_of_keys, keys, opened })
+        Ok(Store {
+            database,
+            path,
+            directory_of_keys,
+            keys,
+            opened,
+            backup_hangs: AtomicBool::new(false),
+        })
     }
 
     /// Opens the file again after it failed, and reads what it holds.
@@ -220,7 +229,7 @@ impl Store {
         &self,
         groups: impl IntoIterator<Item = &'a Group<'g>>,
     ) -> Result<(), StoreError> {
-        let _no_backup = backup::exclude(self.directory());
+        let _no_backup = backup::exclude(self.directory(), &self.backup_hangs);
         let mut transaction = self.begin_write()?;
         transaction.set_durability(Durability::Immediate)?;
         groups.into_iter().try_for_each(|group| write_group(&transaction, group))?;

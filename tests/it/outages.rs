@@ -78,6 +78,10 @@ fn nodes_behind_stalled_streams_confirm_and_reject_rules_through_their_neighbour
         "{output:?}"
     );
 
+    for (order, draining) in [("drain", true), ("undrain", false)] {
+        command(&fleet, &[order, &last.name, "--node", &last.name]);
+        eventually(DEADLINE, order, || (last.status()?["draining"] == draining).then_some(()));
+    }
     relay.resume();
     eventually(DEADLINE, "the streams are back", || {
         problems(&fleet, "node_fed_by_neighbour").is_empty().then_some(())

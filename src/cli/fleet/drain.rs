@@ -122,11 +122,9 @@ pub(super) async fn status(client: &Client, fleet: &Fleet) -> Result<Vec<Value>,
 impl SubjectArguments {
     async fn set_node_draining(&self, draining: bool, keep: bool) -> Result<(), Failure> {
         let name = self.name.as_deref().unwrap_or_default();
-        if self.client.has_node_flag() {
-            let cause = "--node goes with --region: an orchestrator drains a single node";
-            return Err(Failure::usage(cause).next("leave out --node"));
-        }
-        nodes::drain(name, &self.client.fleet, draining, keep).await
+        let node =
+            if self.client.has_node_flag() { self.client.node_to_write().await? } else { None };
+        nodes::drain(name, &self.client.fleet, node, draining, keep).await
     }
 }
 

@@ -1,12 +1,14 @@
 //! `drain`, `undrain` and `forget`: single nodes, through their orchestrator.
 
 use clap::Args;
+use http::Method;
 use serde_json::json;
 
 use crate::cli::access::groups;
 use crate::cli::completion;
 use crate::cli::connection::FleetArguments;
 use crate::console::failure::Failure;
+use crate::console::http::Http;
 use crate::console::output;
 
 #[derive(Debug, Args)]
@@ -25,10 +27,14 @@ pub(crate) struct ForgetArguments {
 pub(crate) async fn drain(
     name: &str,
     client: &FleetArguments,
+    node: Option<Http>,
     draining: bool,
     keep: bool,
 ) -> Result<(), Failure> {
-    let kept = client.connect_to_write().await?.set_draining(name, draining, keep).await?;
+    let kept = match node {
+        Some(node) => drain_at(&node, name, draining, keep).await?,
+        None => client.connect_to_write().await?.set_draining(name, draining, keep).await?,
+    };
     if keep && !kept {
         let cause = format!("{name} is out of service, but only until it restarts");
         return Err(
@@ -44,6 +50,18 @@ pub(crate) async fn drain(
         ),
         false => format!("{name} is in service"),
     })
+}
+
+/// Tells the node itself, and returns whether it keeps the drain.
+async fn drain_at(node: &Http, name: &str, draining: bool, keep: bool) -> Result<bool, Failure> {
+    let status = node.get("/v1/status").await?;
+    if status["node"] != name {
+        let cause = format!("--node leads to {}, and not to {name}", status["node"]);
+        return Err(Failure::usage(cause)
+            .next(format!("name the peer port of {name}, or leave out --node")));
+    }
+    let path = format!("/v1/{}?keep={keep}", if draining { "drain" } else { "undrain" });
+    Ok(node.json(Method::POST, &path, None).await?["kept"] == true)
 }
 
 /// `tradewind forget NODE` and `tradewind forget --group NAME`.

@@ -3,6 +3,7 @@
 use imbl::{OrdMap, OrdSet, Vector};
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::limits;
+use tradewind_model::moment::WallTime;
 use tradewind_model::overrides::Override;
 use tradewind_model::record::Body;
 
@@ -12,8 +13,8 @@ pub(super) struct AdoptedMemory {
     hashes: OrdSet<[u8; 32]>,
     // Invariant: exactly `hashes`, oldest first.
     order: Vector<[u8; 32]>,
-    /// Of each rule adopted lately: at which version, by whom, and what the author stood on.
-    bases: OrdMap<RuleId, (Version, u64, NodeId)>,
+    /// Of each rule adopted lately: at which version, what its author stood on, who that was, and when.
+    bases: OrdMap<RuleId, (Version, u64, NodeId, WallTime)>,
 }
 
 impl AdoptedMemory {
@@ -27,8 +28,20 @@ impl AdoptedMemory {
 
     /// Whether the ledger's version of the rule is the same author's, adopted from the same base.
     pub(super) fn stands_on(&self, offered: &Override, known: u64) -> bool {
-        self.bases.get(&offered.id).is_some_and(|(version, base, node)| {
+        self.bases.get(&offered.id).is_some_and(|(version, base, node, _)| {
             version.get() == known && *base == offered.base && *node == offered.node
+        })
+    }
+
+    /// Whether this and the ledger's version were written at nodes on the same base, and the later one
+    /// has the higher version. The result is then the same as with an orchestrator.
+    pub(super) fn is_in_sequence(&self, offered: &Override, known: u64) -> bool {
+        self.bases.get(&offered.id).is_some_and(|(version, base, _, written)| {
+            let order = offered.version.cmp(version);
+            version.get() == known
+                && *base == offered.base
+                && order.is_ne()
+                && order == offered.written.cmp(written)
         })
     }
 
@@ -36,7 +49,7 @@ impl AdoptedMemory {
         if self.bases.len() >= limits::OVERRIDES {
             self.bases.clear();
         }
-        let adopted = (version, offered.base, offered.node.clone());
+        let adopted = (version, offered.base, offered.node.clone(), offered.written);
         self.bases.insert(offered.id.clone(), adopted);
     }
 

@@ -18,6 +18,7 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::overrides::{AuthorCertificate, Override, Void};
 use tradewind_model::record::Record;
 
+use super::filed::SUPERSEDED;
 use super::sequencer::{Commits, Filed, FiledKind};
 use crate::protection::prerequisites::ready;
 use crate::times::TIMES;
@@ -78,6 +79,7 @@ impl Commits {
         // Two edits of one author in one outage stand on the same base; the later one replaced the
         // earlier by intent. Of two authors nobody knows: both are filed.
         let moved_on = known != offered.base && !self.adopted.stands_on(offered, known);
+        let is_in_sequence = self.adopted.is_in_sequence(offered, known);
         // Versions up to `top` may have been used by rules that are forgotten: a new rule among them
         // goes in above.
         let is_new = held.is_none() && offered.base == 0 && !offered.body.is_retired();
@@ -93,7 +95,11 @@ impl Commits {
                     return answer(SettledOutcome::Void, "");
                 }
                 self.adopted.insert(offered);
-                adoption.filed.push(self.filed(offered, FiledKind::Conflict, now));
+                let mut lost = self.filed(offered, FiledKind::Conflict, now);
+                if is_in_sequence {
+                    lost.note = CommitNote::new(offered.author(), SUPERSEDED);
+                }
+                adoption.filed.push(lost);
                 adoption.conflicts.push(offered.id.clone());
                 return answer(SettledOutcome::Conflict, "the ledger had moved on from its base");
             }
@@ -118,7 +124,7 @@ impl Commits {
         }
         // It is in force at the nodes whatever is said here, so that it has to be adopted; the
         // version it displaced is filed again as the one that lost.
-        if let Some(displaced) = held.filter(|held| held.body != offered.body) {
+        if let Some(displaced) = held.filter(|held| held.body != offered.body && !is_in_sequence) {
             let why =
                 format!("replaced by {version}, which {} wrote without knowing it", offered.node);
             let (record, note) = ((*displaced).clone(), CommitNote::new("", &why));

@@ -44,6 +44,12 @@ impl Filed {
         !matches!(self.kind, FiledKind::Conflict | FiledKind::Orphaned | FiledKind::Archived)
     }
 
+    /// Whether it lost a conflict that a person should look at.
+    #[doc(hidden)]
+    pub fn needs_decision(&self) -> bool {
+        self.kind == FiledKind::Conflict && self.note.message() != SUPERSEDED
+    }
+
     /// A version that a write made.
     pub fn committed(record: Record, note: CommitNote) -> Filed {
         let retired = record.body.is_retired();
@@ -51,3 +57,7 @@ impl Filed {
         Filed { record, kind, node: None, note }
     }
 }
+
+/// The message of an edit that lost against a later one. It is stored, and must not change: earlier
+/// releases could not read a further `FiledKind`.
+pub(super) const SUPERSEDED: &str = "replaced by a later edit at another node";

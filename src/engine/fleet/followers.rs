@@ -11,7 +11,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tradewind_model::follow::{Hello, RejectedRule, Report};
+use tradewind_model::follow::{FeedState, Hello, RejectedRule, Report};
 use tradewind_model::head::Position;
 use tradewind_model::ids::{NodeId, PeerAddr, Revision};
 use tradewind_model::ledger::Ledger;
@@ -65,6 +65,8 @@ pub struct Follower {
     takeovers: u32,
     sighted: Option<Fed>,
     keeps_drain: Option<bool>,
+    /// Since when its reports say that its stream is not live.
+    lags_since: Option<Moment>,
 }
 
 /// Since when the reports of a node say something without a break; none where the last one does not.
@@ -274,6 +276,8 @@ impl Followers {
         follower.behind_since = if current { None } else { follower.behind_since.or(Some(now)) };
         let (active, path) = (report.active, report.path);
         follower.since = follower.since.after(&report, now);
+        follower.lags_since =
+            (report.feed != FeedState::Live).then(|| follower.lags_since.unwrap_or(now));
         follower.report = Some(report);
         // Nothing beyond the head counts without a signature.
         let active = active.filter(|active| *active <= head)?;
@@ -382,6 +386,7 @@ impl Follower {
             takeovers: 0,
             sighted: None,
             keeps_drain: None,
+            lags_since: None,
         }
     }
 

@@ -145,7 +145,13 @@ pub fn conditions(follower: &Follower, seen: &Observation) -> Vec<Condition> {
         }
     }
     let is_absent = matches!(found[0].state, NodeState::Gone | NodeState::Silent);
-    if is_absent && follower.fed(seen.now).is_some_and(Fed::is_confirmed) {
+    if let Some(fed) = follower.fed(seen.now).filter(|fed| is_absent && fed.is_confirmed()) {
+        found.extend(fed.sighting.has_alarm.then(|| Condition {
+            state: NodeState::Alarm,
+            detail: "it tells its neighbours that it has an alarm".to_owned(),
+            next: format!("tradewind status --node {}", follower.hello.node),
+            since: None,
+        }));
         found.extend(rejecting(follower));
     }
     found

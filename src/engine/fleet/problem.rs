@@ -74,6 +74,9 @@ pub fn node_problems(followers: &Followers, seen: &Observation) -> Vec<Problem> 
     let mut rejected: BTreeMap<(&RuleId, Version), Shared<'_>> = BTreeMap::new();
     for follower in followers.iter() {
         for condition in conditions(follower, seen) {
+            if condition.state == NodeState::Live {
+                problems.extend(lagging(follower));
+            }
             let Some(severity) = condition.state.severity() else { continue };
             if seen.fed(follower, condition.state).is_some_and(|fed| !fed.is_stuck()) {
                 let problem = of_one(follower, Severity::Warning, condition);
@@ -106,6 +109,20 @@ pub fn node_problems(followers: &Followers, seen: &Observation) -> Vec<Problem> 
         Problem { rule: Some(id.clone()), ..shared.problem(NodeState::Rejecting, text) }
     }));
     problems
+}
+
+/// A node that is up to date although its stream is slow.
+fn lagging(follower: &Follower) -> Option<Problem> {
+    let condition = Condition {
+        state: NodeState::Live,
+        since: Some(follower.lags_since()?),
+        detail: "its stream lags, so it gets new rules from its neighbours".to_owned(),
+        next: "check its network to the orchestrator".to_owned(),
+    };
+    Some(Problem {
+        kind: "node_fed_by_neighbour",
+        ..of_one(follower, Severity::Warning, condition)
+    })
 }
 
 fn note_rejected<'a>(

@@ -37,7 +37,13 @@ impl Engine {
         let unconfirmed = || {
             let node =
                 self.neighbours().into_iter().find(|it| it.card.address == from)?.card.node?;
-            Some(Sighting { node, age: Duration::ZERO, position: head.position(), rejected: None })
+            Some(Sighting {
+                node,
+                age: Duration::ZERO,
+                position: head.position(),
+                rejected: None,
+                has_alarm: false,
+            })
         };
         let said = said.unwrap_or_else(|| unconfirmed().into_iter().collect());
         self.sightings.retain(|_, held| age(held, now) < SIGHTING_TTL);
@@ -58,14 +64,15 @@ impl Engine {
         limited(self.heard(now))
     }
 
-    /// The sightings for a digest or a reply.
+    /// The sightings for a digest or a reply. `has_alarm` is for what only the caller knows.
     #[doc(hidden)]
-    pub fn sightings_for_peers(&self, now: Moment) -> Vec<Sighting> {
+    pub fn sightings_for_peers(&self, has_alarm: bool, now: Moment) -> Vec<Sighting> {
         let Some(position) = self.active.filter(|_| self.needs_witness(now)) else {
             return Vec::new();
         };
         let (node, rejected) = (self.config.node.clone(), Some(self.rejected.clone()));
-        let own = Sighting { node, age: Duration::ZERO, position, rejected };
+        let has_alarm = has_alarm || !self.replica.alarm.is_empty();
+        let own = Sighting { node, age: Duration::ZERO, position, rejected, has_alarm };
         let others = self.heard(now).filter(|_| self.feed.state != FeedState::Live);
         limited(std::iter::once(own).chain(others))
     }

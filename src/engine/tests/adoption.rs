@@ -113,6 +113,24 @@ fn two_edits_of_one_outage_are_no_conflict_in_either_order() {
 }
 
 #[test]
+fn edits_at_two_nodes_need_a_decision_unless_the_later_one_has_the_higher_version() {
+    let edit = |seed, version, ms| {
+        let (version, written) = (Version::new(version).unwrap(), WallTime(NOW.0 + ms));
+        let body = live(&format!("by {seed}"));
+        Override { version, written, body, ..open_mode("a", seed) }.sign(&author(seed))
+    };
+    for (version, ms, needs_decision) in [(3, 9, false), (3, 1, true), (2, 9, true)] {
+        let edits = [edit(3, 2, 5), edit(4, version, ms)];
+        for order in [[0, 1], [1, 0]] {
+            let mut commits = commits();
+            let filed = order.map(|at| commits.adopt(&edits[at..=at], NOW).filed).concat();
+            assert_eq!(filed.iter().any(Filed::needs_decision), needs_decision, "{filed:?}");
+            assert!(edits.iter().all(|edit| filed.iter().any(|it| it.record.body == edit.body)));
+        }
+    }
+}
+
+#[test]
 fn without_a_certificate_every_author_is_taken_at_its_first_key() {
     let mut commits = commits();
     let adoption = commits.adopt(&[open_mode("a", 3), open_mode("b", 4)], NOW);

@@ -1,6 +1,6 @@
 //! Claims about the states of nodes.
 
-use tradewind_model::follow::{RejectedRule, Report};
+use tradewind_model::follow::{FeedState, RejectedRule, Report};
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::report_details::{ReportDetails, Sighting};
 use tradewind_model::samples::{at, hello, report, s};
@@ -148,6 +148,7 @@ impl Bed {
         let b = NodeId::parse("b").unwrap();
         let stream = self.followers.get(&b).unwrap().stream.unwrap();
         let sighting = Sighting {
+            has_alarm: false,
             node: self.a.clone(),
             age: Duration::ZERO,
             position: at(revision),
@@ -201,4 +202,28 @@ fn a_sighting_counts_as_in_force_only_with_its_rejections_and_up_to_the_head() {
     assert_eq!(bed.problems(2, 21), [FED, "rule_rejected"]);
     bed.report(report(3), 3, 22);
     assert!(bed.problems(3, 22).is_empty(), "its own report is newer");
+}
+
+#[test]
+fn a_stream_that_lags_is_a_warning_also_while_the_node_replaces_it() {
+    let mut bed = Bed::new();
+    for second in 11..30 {
+        bed.report(Report { feed: FeedState::Lagging, ..report(1) }, 1, second);
+        assert_eq!(bed.problems(1, second), Vec::from_iter((second >= 26).then_some(FED)));
+    }
+    bed.sight(1, Some(Vec::new()), 1, 29);
+    bed.followers.gone(&bed.a, bed.stream, s(29));
+    assert_eq!([bed.problems(1, 30), bed.problems(1, 40)], [[FED], ["node_gone"]]);
+}
+
+#[test]
+fn the_alarm_of_a_node_arrives_through_its_neighbours() {
+    let mut bed = Bed::new();
+    bed.sight(1, Some(Vec::new()), 1, 20);
+    let fed = bed.followers.get(&bed.a).unwrap().fed(s(20)).unwrap().clone();
+    let stream = bed.followers.get(&fed.by).unwrap().stream.unwrap();
+    let sightings = vec![Sighting { has_alarm: true, ..fed.sighting }];
+    let details = ReportDetails { sightings, ..ReportDetails::default() };
+    bed.followers.report_details(&fed.by, stream, details, at(1), s(21));
+    assert_eq!(bed.problems(1, 21), [FED, "alarm"]);
 }

@@ -16,7 +16,7 @@ use tradewind_model::digest::Digest;
 use tradewind_model::exchange::FromNode;
 use tradewind_model::follow::Report;
 use tradewind_model::ids::PeerAddr;
-use tradewind_model::report_details::ReportDetails;
+use tradewind_model::report_details::{ReportDetails, Sighting};
 use tradewind_platform::telemetry::clock::Clock;
 
 use super::control_clients::ControlClients;
@@ -261,8 +261,7 @@ impl Driver {
                 Effect::ReplyDigest { ticket, reply } => {
                     if let Some(waiting) = self.waiting.digests.remove(&ticket) {
                         // The peer may have closed the connection.
-                        let _ = waiting
-                            .send((reply, self.engine.sightings_for_peers(self.clock.now())));
+                        let _ = waiting.send((reply, self.sightings_for_peers()));
                     }
                 }
                 Effect::Pull { ticket, from, what } => self.pull(ticket, from, what),
@@ -314,9 +313,13 @@ impl Driver {
         }
     }
 
+    fn sightings_for_peers(&self) -> Vec<Sighting> {
+        self.engine.sightings_for_peers(self.local_alarm().is_some(), self.clock.now())
+    }
+
     fn send_digest(&self, to: PeerAddr, digest: Digest) {
         let (peers, messages) = (self.clients.peers.clone(), self.messages.clone());
-        let sightings = self.engine.sightings_for_peers(self.clock.now());
+        let sightings = self.sightings_for_peers();
         tokio::spawn(async move {
             let message = match peers.digest(to, digest, &sightings).await {
                 Ok((reply, sightings, rtt)) => {

@@ -23,15 +23,17 @@ pub(super) fn text(shared: &Shared) -> String {
         let seen = shared.fleet.observe(&followers, head);
         let states = followers.iter().filter_map(|node| {
             let state = node_state(node, &seen).state;
-            (!seen.has_lost(node, state)).then_some(state)
+            let is_fed = seen.fed(node, state).is_some_and(|fed| !fed.is_stuck());
+            (!seen.has_lost(node, state)).then_some(if is_fed { "fed" } else { state.as_str() })
         });
-        let states: Vec<NodeState> = states.collect();
+        let states: Vec<&str> = states.collect();
         (states, followers.connected_here())
     };
-    let nodes = NodeState::ALL.map(|state| {
-        let count = states.iter().filter(|one| **one == state).count();
-        (format!("state=\"{}\"", state.as_str()), count)
-    });
+    let nodes =
+        NodeState::ALL.map(|state| state.as_str()).into_iter().chain(["fed"]).map(|state| {
+            let count = states.iter().filter(|one| **one == state).count();
+            (format!("state=\"{state}\""), count)
+        });
     samples("tradewind_nodes", "gauge", "Nodes by their state.", nodes, &mut text);
     for (name, help, reading) in [
         ("tradewind_followers", "Nodes with an open stream.", followers as u64),

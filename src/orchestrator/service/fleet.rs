@@ -168,13 +168,9 @@ fn stream_for_orders(
     let followers = fleet.followers();
     let follower = followers.get(node).ok_or_else(|| status::no_node(node))?;
     let at_node = || {
-        let at =
-            follower.hello.peer_address.map_or("http://…:7500".to_owned(), |at| at.to_string());
-        let query = if keep { "?keep=true" } else { "" };
-        let path = if draining { "drain" } else { "undrain" };
-        format!(
-            "at its peer port, with the cluster token if there is one: curl -X POST {at}/v1/{path}{query}"
-        )
+        let command = if draining { "drain" } else { "undrain" };
+        let flag = if keep { " --keep" } else { "" };
+        format!("at its peer port: tradewind {command} {node}{flag} --node {node}")
     };
     match follower.stream {
         None => {

@@ -7,6 +7,8 @@
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Seek};
 use std::path::Path;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use redb::ReadableDatabase;
@@ -19,24 +21,37 @@ use super::key_file::ClusterKeys;
 use super::{FORMAT, Reader, STORE};
 
 /// Keeps backups from beginning until the result is dropped, and waits a while for one that runs.
-pub(super) fn exclude(directory: &Path) -> Option<File> {
+/// One that has been waited for in vain is remembered in `hangs`, and delays no further commit.
+pub(super) fn exclude(directory: &Path, hangs: &AtomicBool) -> Option<File> {
     let (lock, begun) = (File::open(directory).ok()?, Instant::now());
-    while matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock))
-        && begun.elapsed() < MAX_COMMIT_DELAY
-    {
+    while matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)) {
+        if hangs.fetch_or(begun.elapsed() >= MAX_COMMIT_DELAY, Relaxed) {
+            return None;
+        }
         std::thread::sleep(POLL_INTERVAL);
     }
+    hangs.store(false, Relaxed);
     Some(lock)
 }
 
-/// Writes a verified copy to a new file.
-pub(crate) fn write(directory: &Path, keys: &ClusterKeys, to: &Path) -> Result<(), StoreError> {
+/// Writes a verified copy to a new file, which gets its name only when it is complete.
+pub(crate) fn write(
+    directory: &Path,
+    keys: Option<&ClusterKeys>,
+    to: &Path,
+) -> Result<(), StoreError> {
     let from = directory.join(STORE);
     let source = File::open(&from).map_err(StoreError::io("open", &from))?;
-    let target = private_file::create_new(to).map_err(StoreError::io("create", to))?;
-    let copied = copy(directory, source, target).map_err(StoreError::io("write", to));
-    // Half a backup is worse than none.
-    copied.and_then(|()| verify(to, keys, &from)).inspect_err(|_| drop(fs::remove_file(to)))
+    if to.symlink_metadata().is_ok() {
+        return Err(StoreError::io("create", to)(io::ErrorKind::AlreadyExists.into()));
+    }
+    let draft = to.with_extension(format!("{:08x}.partial", rand::random::<u32>()));
+    let target = private_file::create_new(&draft).map_err(StoreError::io("create", to))?;
+    copy(directory, source, target)
+        .map_err(StoreError::io("write", to))
+        .and_then(|()| verify(&draft, keys, &from))
+        .and_then(|()| fs::rename(&draft, to).map_err(StoreError::io("create", to)))
+        .inspect_err(|_| drop(fs::remove_file(&draft)))
 }
 
 fn copy(directory: &Path, mut source: File, mut target: File) -> io::Result<()> {
@@ -66,19 +81,21 @@ fn header(file: &mut File) -> io::Result<Vec<u8>> {
     Ok(header)
 }
 
-/// Checks the pages of the copy, and its rules against their signature.
-fn verify(copy: &Path, keys: &ClusterKeys, original: &Path) -> Result<(), StoreError> {
+/// Checks the pages of the copy, and its rules against their signature if the keys are at hand.
+fn verify(copy: &Path, keys: Option<&ClusterKeys>, original: &Path) -> Result<(), StoreError> {
     let newer = |format: NewerFormat| StoreError::Newer(original.to_owned(), format.to_string());
     format::check_file(copy, FORMAT).map_err(newer)?;
     let database = open_database(copy)?;
     let transaction = database.begin_read()?;
     format::check(&transaction, FORMAT).map_err(newer)?;
-    Reader { transaction, keys: Some((keys.key.public(), keys.trust())) }.held().map(drop)
+    Reader { transaction, keys: keys.map(|keys| (keys.key.public(), keys.trust())) }
+        .held()
+        .map(drop)
 }
 
 /// The first page of the file names its last two commits.
 const HEADER_BYTES: u64 = 4_096;
 const ATTEMPTS: usize = 5;
-/// A backup that hangs delays each commit by this time.
+/// A backup that hangs delays one commit by this time.
 const MAX_COMMIT_DELAY: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);

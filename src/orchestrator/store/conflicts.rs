@@ -39,8 +39,7 @@ impl Store {
         let history = self.history(id)?;
         let versions = history.iter().map(|entry| &entry.filed);
         let Some(in_force) = versions.clone().find(|it| it.was_in_force()) else { return Ok(None) };
-        let has_lost =
-            |it: &&Filed| it.kind == FiledKind::Conflict && it.record.body != in_force.record.body;
+        let has_lost = |it: &&Filed| it.needs_decision() && it.record.body != in_force.record.body;
         let lost = versions.take_while(|it| !ends_conflict(it)).find(has_lost);
         Ok(lost.map(|lost| Conflict { in_force: in_force.clone(), lost: lost.clone() }))
     }
@@ -80,9 +79,7 @@ pub(super) fn write(transaction: &WriteTransaction, group: &Group<'_>) -> Result
     for filed in group.filed {
         let id = filed.record.id.as_str();
         // The source of a pool writes its current targets again by itself.
-        if filed.kind == FiledKind::Conflict
-            && !filed.record.body.data().is_some_and(|it| is_pool(it))
-        {
+        if filed.needs_decision() && !filed.record.body.data().is_some_and(|it| is_pool(it)) {
             table.insert(id, ())?;
         } else if ends_conflict(filed) {
             table.remove(id)?;

@@ -125,7 +125,8 @@ async fn a_backup_is_the_store_and_overwrites_nothing() {
     back_up(home.path(), &copy).unwrap();
     let again = back_up(home.path(), &copy).unwrap_err();
     assert!(matches!(again, StoreError::Io { .. }), "{again}");
-    fs::copy(home.path().join("cluster.key"), restored.path().join("cluster.key")).unwrap();
+    fs::rename(home.path().join("cluster.key"), restored.path().join("cluster.key")).unwrap();
+    back_up(home.path(), &home.path().join("second")).expect("the keys may be kept elsewhere");
     let orchestrator = start(restored.path()).await;
     let mut node = Node::join(&orchestrator, "n2", None).await;
     node.reach(2).await;

@@ -38,6 +38,7 @@ pub(crate) fn sighting_message(sighting: &Sighting) -> proto::Sighting {
         node: sighting.node.to_string(),
         age_ms: u32::try_from(sighting.age.as_millis()).unwrap_or(u32::MAX),
         position: Some((&sighting.position).into()),
+        has_alarm: sighting.has_alarm,
         confirmed: sighting.rejected.is_some(),
         rejected: sighting.rejected.iter().flatten().map(rejected_message).collect(),
     }
@@ -50,6 +51,7 @@ pub(crate) fn read_sighting(message: &proto::Sighting) -> Result<Sighting, WireE
         node: field::node_id(&message.node)?,
         age: Duration::from_millis(message.age_ms.into()),
         position: Position::try_from(field::required(message.position.as_ref(), "position")?)?,
+        has_alarm: message.has_alarm,
         rejected: message.confirmed.then_some(rejected),
     })
 }

@@ -103,6 +103,12 @@ impl Follower {
         self.keeps_drain
     }
 
+    /// Since when it reports that its stream lags, if that has lasted.
+    pub(crate) fn lags_since(&self) -> Option<Moment> {
+        let last_report = self.last_seen?;
+        self.lags_since.filter(|since| last_report.since(*since) >= MIN_REPORTED_LAG)
+    }
+
     fn reported_position(&self) -> Option<Position> {
         self.report.as_ref()?.active
     }
@@ -112,10 +118,14 @@ impl Follower {
             let has_missed_report =
                 self.last_seen.is_none_or(|seen| fed.at.since(seen) > 2 * TIMES.pace.report);
             let is_ahead = Some(fed.sighting.position) > self.reported_position();
-            has_missed_report || is_ahead && fed.is_confirmed() && !self.shut_down
+            // A node replaces a stream that lags, so the end of that stream does not mean a crash.
+            let reconnects = self.stream.is_none() && self.lags_since.is_some();
+            has_missed_report || (is_ahead || reconnects) && fed.is_confirmed() && !self.shut_down
         })
     }
 }
 
 /// Neighbours deliver a revision within this time, also over several hops.
 const MAX_DELIVERY_TIME: Duration = Duration::from_secs(10);
+/// A shorter lag may be that of one large commit.
+const MIN_REPORTED_LAG: Duration = Duration::from_secs(15);

@@ -22,6 +22,8 @@ struct SightingJson {
     revision: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     rejected: Option<Vec<RejectedJson>>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_alarm: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -50,7 +52,7 @@ fn to_json(sighting: &Sighting) -> SightingJson {
     let rule = |proto::RejectedRule { id, version, why }| RejectedJson { id, version, why };
     let rejected = confirmed.then(|| rejected.into_iter().map(rule).collect());
     let (epoch, revision) = (sighting.position.epoch.0, sighting.position.revision.0);
-    SightingJson { node, age_ms, epoch, revision, rejected }
+    SightingJson { node, age_ms, epoch, revision, rejected, has_alarm: sighting.has_alarm }
 }
 
 fn from_json(json: SightingJson) -> Result<Sighting, WireError> {
@@ -58,6 +60,7 @@ fn from_json(json: SightingJson) -> Result<Sighting, WireError> {
     read_sighting(&proto::Sighting {
         node: json.node,
         age_ms: json.age_ms,
+        has_alarm: json.has_alarm,
         position: Some(proto::Position { epoch: json.epoch, revision: json.revision }),
         confirmed: json.rejected.is_some(),
         rejected: json.rejected.into_iter().flatten().map(rule).collect(),
@@ -72,7 +75,7 @@ mod tests {
     fn sightings_keep_whether_they_are_confirmed_and_differ_from_an_absent_field() {
         let list = [
             r#"{"node":"a","ageMs":0,"epoch":1,"revision":7,"rejected":[{"id":"x","version":2,"why":"no"}]}"#,
-            r#"{"node":"b","ageMs":300,"epoch":1,"revision":6,"rejected":[]}"#,
+            r#"{"node":"b","ageMs":300,"epoch":1,"revision":6,"rejected":[],"hasAlarm":true}"#,
             r#"{"node":"c","ageMs":900,"epoch":1,"revision":6}"#,
         ];
         let plain = br#"{"want":[]}"#;
