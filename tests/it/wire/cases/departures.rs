@@ -17,7 +17,7 @@ pub fn mark(case: Case) -> Case {
 const RECORD: &str = "docs/internals/decisions/0007-what-the-parser-decides.md";
 
 /// Names of cases, and what hyper and h2 do.
-pub const KNOWN: [(&str, &str); 22] = [
+pub const KNOWN: [(&str, &str); 28] = [
     ("h2-path-with-fragment", "the URI type drops the fragment"),
     ("h2-scheme-empty", "the proxy does not use the scheme"),
     ("h2-connection-field-in-pieces", "h2 drops the field and accepts the rest of the head"),
@@ -40,4 +40,13 @@ pub const KNOWN: [(&str, &str); 22] = [
     ("h2-origin-malformed-head-on-an-idle-stream", "h2 resets the stream, not the connection"),
     ("h2-origin-settings-that-push", "h2 ignores the setting and refuses promises"),
     ("h2-origin-without-settings", "h2 assumes default settings"),
+    ("h2-origin-value-behind-a-space", TRIMMED),
+    ("h2-origin-value-before-a-tab", TRIMMED),
+    ("h2-origin-value-of-a-space", TRIMMED),
+    ("h2-origin-trailer-behind-a-space", TRIMMED),
+    ("h2-origin-length-then-trailer-behind-a-space", TRIMMED),
+    ("h2-origin-length-then-trailer-behind-a-space-to-http2", TRIMMED),
 ];
+
+/// gRPC servers send error messages that end with a blank.
+const TRIMMED: &str = "the proxy trims white space around the values of a response";

@@ -9,7 +9,10 @@ pub fn cases() -> Vec<Case> {
     let cases = super::all().into_iter().filter(has_equivalent);
     // What the library for HTTP/2 accepts from clients does not matter here, and only HTTP/1.1 clients
     // go without early hints.
-    let applies = |case: &Case| !case.http2 && case.name != "interim-103-is-passed-on";
+    let applies = |case: &Case| {
+        (!case.http2 || case.name.starts_with("h2-origin-") && case.name.contains("-a-space"))
+            && case.name != "interim-103-is-passed-on"
+    };
     let departure = |case: &Case| if applies(case) { case.departure } else { None };
     cases.map(|case| Case { departure: departure(&case), ..case }).collect()
 }
