@@ -9,7 +9,12 @@ pub(super) fn list(value: &Value) -> &[Value] {
 
 /// A text in a JSON object.
 pub(super) fn word(of: &Value, name: &str) -> String {
-    of[name].as_str().filter(|word| !word.is_empty()).unwrap_or("-").to_owned()
+    or_dash(of[name].as_str())
+}
+
+/// A text, or `-` if it is missing or empty.
+pub(super) fn or_dash(text: Option<&str>) -> String {
+    text.filter(|text| !text.is_empty()).unwrap_or("-").to_owned()
 }
 
 /// Percent-encodes a query value.

@@ -1,17 +1,20 @@
 //! An HTTP client for a node's peer port and the demo's control port.
 
+use std::error::Error;
+use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderName, Method, Request, StatusCode};
 use http_body_util::BodyExt;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tradewind_control::wire::problem_document::ProblemDocument;
 use tradewind_node::net::connect::Connector;
 use tradewind_platform::http_client::client::{HttpClient, Options};
 use tradewind_platform::identity::grant::Grant;
-use tradewind_platform::identity::stream::OTHER_CLUSTER;
+use tradewind_platform::identity::stream::is_other_cluster;
 
 use super::credential::{after_refusal, connector};
 use super::failure::Failure;
@@ -61,7 +64,7 @@ impl Http {
     ) -> Result<Answer, Failure> {
         let request = self.request(method, path, body, headers)?;
         let response = self.client.fetch(request, MAX_RESPONSE_BYTES).await;
-        let response = response.map_err(|error| self.unreachable(&error.to_string()))?;
+        let response = response.map_err(|error| self.unreachable(&error))?;
         Ok(Answer { status: response.status(), body: response.into_body() })
     }
 
@@ -73,7 +76,7 @@ impl Http {
     ) -> Result<(), Failure> {
         let request = self.request(Method::GET, path, None, Vec::new())?;
         let response = self.client.send(request).await;
-        let response = response.map_err(|error| self.unreachable(&error.to_string()))?;
+        let response = response.map_err(|error| self.unreachable(&error))?;
         if !response.status().is_success() {
             let (base, status) = (&self.base, response.status());
             let failure = Failure::failed(format!("{base}{path} answered {status}"));
@@ -81,7 +84,7 @@ impl Http {
         }
         let (mut body, mut text) = (response.into_body(), Vec::new());
         while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|error| self.unreachable(&error.to_string()))?;
+            let frame = frame.map_err(|error| self.unreachable(&error))?;
             text.extend_from_slice(frame.data_ref().map_or(&[][..], |data| data));
             while let Some(end) = text.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = text.drain(..=end).collect();
@@ -91,7 +94,7 @@ impl Http {
                 }
             }
             if text.len() > MAX_LINE_BYTES {
-                return Err(self.unreachable("a line is too long"));
+                return Err(self.unreachable(&io::Error::other("a line is too long")));
             }
         }
         Ok(())
@@ -105,9 +108,9 @@ impl Http {
         }
     }
 
-    fn unreachable(&self, why: &str) -> Failure {
+    fn unreachable(&self, error: &(dyn Error + 'static)) -> Failure {
         let cause = format!("no server can be reached at {}", self.base);
-        let next = if why.contains(OTHER_CLUSTER) {
+        let next = if is_other_cluster(error) {
             format!(
                 "check the address and the token; the node may also be provisional, and then has no \
                  certificate of its cluster yet: curl '{}/readyz?verbose'",
@@ -116,7 +119,7 @@ impl Http {
         } else {
             PEER_PORT.to_owned()
         };
-        Failure::failed(cause).evidence(why).next(next)
+        Failure::failed(cause).evidence(error.to_string()).next(next)
     }
 
     fn request(
@@ -202,13 +205,27 @@ impl Http {
         let detail = if said.detail_text().is_empty() { said.title() } else { said.detail_text() };
         let (base, status, code) = (&self.base, answer.status, said.code());
         let failure = Failure::failed(format!("{base}{path} answered {status} {code}: {detail}"));
-        let is_other_port = answer.status == 404 && detail.ends_with("endpoint");
+        let is_other_port = answer.status == 404 && is_from_orchestrator(&said);
         let failure = if is_other_port { failure.next(PEER_PORT) } else { failure };
         // The node's own certificate is the cause, so another token of the caller would not help.
         let is_of_node = code == "node_not_allowed";
         let failure = if is_of_node { failure } else { self.with_next_step(failure, status) };
         Err(if lines.is_empty() { failure } else { failure.evidence(output::lines(lines)) })
     }
+}
+
+/// Whether a 404 is that of an orchestrator for a path that it does not have.
+fn is_from_orchestrator(problem: &ProblemDocument) -> bool {
+    match problem.member("endpoints") {
+        Some(_) => problem.code() == "not_found",
+        None => problem.detail_text() == OLDER_RELEASE_NO_ENDPOINT,
+    }
+}
+
+/// Reads the JSON of a response into the type that its server has written.
+pub(crate) fn read<T: DeserializeOwned>(json: &Value) -> Result<T, Failure> {
+    T::deserialize(json)
+        .map_err(|error| Failure::failed(format!("the answer is malformed: {error}")))
 }
 
 /// A token of one's own is only sent over TLS, whatever the URL says.
@@ -232,6 +249,8 @@ pub(crate) fn check_url(url: &str, example: &str) -> Result<(), Failure> {
     }
 }
 
+/// The only sign of an unknown path from orchestrators that do not list their endpoints.
+const OLDER_RELEASE_NO_ENDPOINT: &str = "there is no such endpoint";
 /// Where another server answers.
 const PEER_PORT: &str = "--node needs the peer port of a node (7500 by default), not another port";
 /// How long an exchange may take.
@@ -243,13 +262,18 @@ const MAX_LINE_BYTES: usize = 1 << 20;
 
 #[cfg(test)]
 mod tests {
+    use tradewind_platform::http_client::client::HttpError;
+    use tradewind_platform::identity::stream::OtherCluster;
+
     use super::*;
 
     #[tokio::test]
     async fn a_node_without_a_certificate_of_the_cluster_may_be_provisional() {
         let http = Http::new("http://127.0.0.1:7500", None);
-        let said = http.unreachable(OTHER_CLUSTER).to_string();
+        let error = HttpError::Failed(io::Error::other(OtherCluster).into());
+        let said = http.unreachable(&error).to_string();
         assert!(said.contains("provisional") && said.contains(":7500/readyz?verbose"), "{said}");
-        assert_eq!(http.unreachable("connection refused").next_step(), Some(PEER_PORT));
+        let refused = io::Error::from(io::ErrorKind::ConnectionRefused);
+        assert_eq!(http.unreachable(&refused).next_step(), Some(PEER_PORT));
     }
 }

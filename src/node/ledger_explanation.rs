@@ -12,7 +12,7 @@ use tradewind_model::outline::OutlineReader;
 use tradewind_model::record::Record;
 use tradewind_proxy::phases::explain;
 use tradewind_proxy::phases::explain::described_request::described_request;
-use tradewind_proxy::phases::explain::json::explanation_json;
+use tradewind_proxy::phases::explain::json::explanation_document;
 use tradewind_proxy::phases::explain::request::host_of;
 use tradewind_proxy::routes::active::RouteTargets;
 use tradewind_proxy::routes::sites::Routes;
@@ -32,8 +32,9 @@ pub fn explain_ledger(query: &str, ledger: &Ledger, pools: &Pools) -> Result<Exp
         found.rule.iter().chain(&found.sites).chain(&found.protecting).cloned().collect();
     let active =
         routes.routes().map(|route| (route.id.clone(), route.rule_with_targets())).collect();
-    let json = explanation_json(&found, |id| Level::of(id, ledger.record(id)?.body.data()?));
-    Ok(Explained { json, rule: found.rule, involved, active })
+    let document =
+        explanation_document(&found, |id| Level::of(id, ledger.record(id)?.body.data()?));
+    Ok(Explained { document, rule: found.rule, involved, active })
 }
 
 /// The rules that may be for a host, those of their auth services and their pools, as a node activates

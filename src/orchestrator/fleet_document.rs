@@ -2,11 +2,14 @@
 //! command, and at most twice a second for all dashboards.
 
 use bytes::Bytes;
-use serde_json::{Value, json};
-use tradewind_control::wire::fleet_document::{FleetFacts, NodeRow, fleet_document};
-use tradewind_control::wire::groups_proto::{group_json, group_rows};
+use serde_json::json;
+use tradewind_control::wire::fleet::document::changes::{Change, VersionChange};
+use tradewind_control::wire::fleet::document::{FleetDocument, Source};
+use tradewind_control::wire::fleet::facts::{FleetFacts, NodeRow};
+use tradewind_control::wire::fleet::readiness::add_readiness;
+use tradewind_control::wire::fleet::writer::fleet_document;
+use tradewind_control::wire::groups_proto::{GroupRow, group_rows};
 use tradewind_control::wire::purges::response::{DASHBOARD_PURGES, list_json};
-use tradewind_control::wire::readiness_document::add_readiness;
 use tradewind_engine::fleet::followers::{Follower, Followers};
 use tradewind_engine::fleet::node_state::{Observation, node_state};
 use tradewind_engine::problems::groups::groups;
@@ -23,10 +26,10 @@ use super::store::recent_changes::RecentChange;
 
 /// The document as JSON text.
 pub(crate) fn text(shared: &Shared, reader: Reader) -> Bytes {
-    shared.fleet.document.text(shared.clock, reader, |now| make(shared, now))
+    shared.fleet.document.text(shared.clock, reader, |now| json!(make(shared, now)))
 }
 
-fn make(shared: &Shared, now: Moment) -> Value {
+fn make(shared: &Shared, now: Moment) -> FleetDocument {
     let view = shared.records.view();
     let (overview, rules) = shared.overview(&view.ledger, now);
     let problems = problems_with(shared, &overview, &rules, now);
@@ -47,8 +50,14 @@ fn make(shared: &Shared, now: Moment) -> Value {
     let drains = shared.records.drained_regions();
     let traffic = shared.fleet.traffic();
     let mut document = fleet_document(FleetFacts {
-        source: ("orchestrator", &shared.cluster.name),
-        release: shared.release,
+        source: Source {
+            kind: "orchestrator".to_owned(),
+            name: shared.cluster.name.clone(),
+            program_version: shared.release.to_owned(),
+            orchestrator: shared.cluster.advertised.as_ref().map(|it| format!("http://{it}")),
+            grpc_port: Some(shared.cluster.grpc_addr.port()),
+            requires: Some(shared.cluster.token.required().to_owned()),
+        },
         cluster: shared.cluster.id.to_string(),
         position: view.ledger.position(),
         now,
@@ -64,14 +73,8 @@ fn make(shared: &Shared, now: Moment) -> Value {
     });
     add_readiness(&mut document, &drains, &traffic, now);
     sites.add_to(&mut document, &rules);
-    // For the commands that the dashboard offers.
-    if let Some(address) = &shared.cluster.advertised {
-        document["source"]["orchestrator"] = format!("http://{address}").into();
-    }
-    document["source"]["grpcPort"] = shared.cluster.grpc_addr.port().into();
-    document["purges"] = list_json(&shared.purges.logs(), DASHBOARD_PURGES);
-    document["rollouts"] = shared.records.rollouts.documents().into();
-    document["source"]["requires"] = shared.cluster.token.required().into();
+    document.purges = list_json(&shared.purges.logs(), DASHBOARD_PURGES);
+    document.rollouts = Some(shared.records.rollouts.documents());
     drop(traffic);
     add_groups(&mut document, shared);
     inventory::add_to_document(shared, &rules, &mut document);
@@ -79,16 +82,14 @@ fn make(shared: &Shared, now: Moment) -> Value {
 }
 
 /// Adds `groups`, and the group of each node that is listed.
-fn add_groups(document: &mut Value, shared: &Shared) {
+fn add_groups(document: &mut FleetDocument, shared: &Shared) {
     let head = shared.records.view().ledger.position();
     let followers = shared.fleet.followers();
     let groups = groups(&followers, &shared.fleet.observe(&followers, head));
-    document["groups"] = group_rows(&groups).iter().map(group_json).collect();
-    for row in document["nodes"].as_array_mut().into_iter().flatten() {
-        let node = row["name"].as_str().and_then(NodeId::parse);
-        if let Some(group) = node.and_then(|node| followers.get(&node)?.hello.group()) {
-            row["group"] = group.name.as_str().into();
-        }
+    document.groups = Some(group_rows(&groups).into_iter().map(GroupRow::from).collect());
+    for row in &mut document.nodes {
+        let group = NodeId::parse(&row.name).and_then(|node| followers.get(&node)?.hello.group());
+        row.group = group.map(|group| group.name.as_str().to_owned());
     }
 }
 
@@ -116,7 +117,7 @@ fn node_rows(followers: &Followers, seen: &Observation) -> Vec<NodeRow> {
 }
 
 /// A commit, and how far it has come among the connected nodes.
-fn change(change: &RecentChange, followers: &Followers, ledger: &Ledger, now: Moment) -> Value {
+fn change(change: &RecentChange, followers: &Followers, ledger: &Ledger, now: Moment) -> Change {
     let connected = followers.iter().filter(|follower| follower.confirms_commits(now));
     let revision = change.position.revision;
     let (rejecting, willing): (Vec<&Follower>, Vec<&Follower>) =
@@ -124,25 +125,24 @@ fn change(change: &RecentChange, followers: &Followers, ledger: &Ledger, now: Mo
     let willing = willing.iter().map(|follower| &follower.hello.node);
     let connected = rejecting.len() + willing.len();
     let spread = followers.propagation.spread(change.position, willing);
-    let rules = change
-        .rules
-        .iter()
-        .map(|rule| json!({ "id": rule.id.to_string(), "from": rule.from, "to": rule.to }));
-    let mut shown = json!({
-        "revision": change.position.revision.0,
-        "at": change.at.0,
-        "author": change.note.author(),
-        "message": change.note.message(),
-        "rules": rules.collect::<Vec<Value>>(),
-        "rulesTotal": change.rules_total,
-        "reached": spread.reached.len(),
-        "nodes": connected,
-        "rejected": rejecting.len(),
+    let rules = change.rules.iter().map(|rule| VersionChange {
+        id: rule.id.to_string(),
+        from: rule.from,
+        to: rule.to,
     });
-    if spread.timed && !spread.reached.is_empty() {
-        shown["afterMs"] = (spread.last.as_secs_f64() * 1e3).round().into();
+    let is_timed = spread.timed && !spread.reached.is_empty();
+    Change {
+        revision: revision.0,
+        at: change.at.0,
+        author: change.note.author().to_owned(),
+        message: change.note.message().to_owned(),
+        rules: rules.collect(),
+        rules_total: change.rules_total,
+        reached: spread.reached.len(),
+        nodes: connected,
+        rejected: rejecting.len(),
+        after_ms: is_timed.then(|| (spread.last.as_secs_f64() * 1e3).round()),
     }
-    shown
 }
 
 /// Changes that are listed.

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
-use tradewind_control::wire::fleet_inventory::Inventory;
+use tradewind_control::wire::fleet::document::FleetDocument;
+use tradewind_control::wire::fleet::inventory::Inventory;
 use tradewind_engine::problems::certificate_states::{
     CertificateState, CertificateStates, CertificateStatus,
 };
@@ -17,7 +17,7 @@ use tradewind_platform::telemetry::metric_text::samples;
 use super::shared::Shared;
 
 /// Adds their keys to a fleet document that lists these `rules`. The caller holds no lock.
-pub(super) fn add_to_document(shared: &Shared, rules: &Rules, document: &mut Value) {
+pub(super) fn add_to_document(shared: &Shared, rules: &Rules, document: &mut FleetDocument) {
     let view = shared.records.view();
     let sources = shared.fleet.heartbeats.statuses(&view.ledger);
     let (now, wall) = (shared.clock.now(), shared.clock.wall());

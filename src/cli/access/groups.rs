@@ -1,11 +1,12 @@
 //! Groups of nodes in the commands: their table in `status`, `forget --group` and `revoke --group`.
 
 use serde_json::json;
+use tradewind_control::wire::groups_proto::GroupRow;
 use tradewind_model::plural::plural;
 
 use super::uploads::exposure_warning;
 use crate::cli::connection::FleetArguments;
-use crate::console::client::{Client, ForgottenGroup, GroupRow, RevokedGroup};
+use crate::console::client::{Client, ForgottenGroup, RevokedGroup};
 use crate::console::failure::Failure;
 use crate::console::output;
 

@@ -8,7 +8,10 @@ mod regions;
 use std::time::Duration;
 
 use http::Method;
+use serde::Serialize;
 use serde_json::{Value, json};
+use tradewind_control::wire::fleet::document::FleetDocument;
+use tradewind_control::wire::fleet::document::nodes::Drained;
 use tradewind_control::wire::rules::readiness;
 use tradewind_model::ids::RuleId;
 use tradewind_model::readiness::{READINESS_FORMAT, drain_rule_id};
@@ -22,18 +25,30 @@ use crate::cli::rules::commit::{Options, Wait, commit};
 use crate::cli::rules::differences::HeldRules;
 use crate::console::client::{Client, Fleet, Write};
 use crate::console::failure::Failure;
-use crate::console::http::Http;
+use crate::console::http::{Http, read};
 use crate::console::output::{Format, say};
 
 /// How long to wait until all nodes have the rule in force.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// A node refreshes its view of the fleet once a second, and only while somebody reads it.
 const NODE_REFRESH_TIME: Duration = Duration::from_millis(1_500);
+/// How an orchestrator without drains refuses their rule. It gives the cause only as text.
+const OLDER_RELEASE_UNKNOWN_FIELD: &str = "there is no field with the number";
 
 /// Where the rule of a drain is written.
 enum Destination {
     Orchestrator(Box<Client>),
     Node(Box<Http>),
+}
+
+/// A drained region in `status -o json`.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct DrainStatus {
+    #[serde(flatten)]
+    drained: Drained,
+    region: String,
+    requests_per_second: Option<f64>,
 }
 
 /// `tradewind drain`.
@@ -42,7 +57,7 @@ pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
     let Some(region) = &subject.region else { return subject.set_node_draining(true, *keep).await };
     let destination = Destination::connect(subject).await?;
     let held = destination.rules().await?;
-    let regions = Regions::new(&destination.fleet_document().await?, &drained(&held));
+    let regions = Regions::new(&read(&destination.fleet_document().await?)?, &drained(&held));
     // Without an orchestrator, a node may know only the regions of its neighbours.
     let is_at_node = matches!(destination, Destination::Node(_));
     let region = match regions.find(region) {
@@ -104,17 +119,14 @@ pub(crate) async fn undrain(subject: &SubjectArguments) -> Result<(), Failure> {
 }
 
 /// The drained regions for `status -o json`, with the requests a second that still arrive in each.
-pub(super) async fn status(client: &Client, fleet: &Fleet) -> Result<Vec<Value>, Failure> {
+pub(super) async fn status(client: &Client, fleet: &Fleet) -> Result<Vec<DrainStatus>, Failure> {
     if !fleet.problems.iter().any(|problem| problem.kind.as_deref() == Some("region_drained")) {
         return Ok(Vec::new());
     }
-    let document = client.fleet_document().await?;
-    let regions = document["regions"].as_array().into_iter().flatten();
-    let rows = regions.filter(|region| region["drained"].is_object()).map(|region| {
-        let mut row = region["drained"].clone();
-        row["region"] = region["name"].clone();
-        row["requestsPerSecond"] = region["requestsPerSecond"].clone();
-        row
+    let document: FleetDocument = read(&client.fleet_document().await?)?;
+    let rows = document.regions.into_iter().filter_map(|region| {
+        let requests_per_second = region.figures.requests_per_second;
+        Some(DrainStatus { drained: region.drained?, region: region.name, requests_per_second })
     });
     Ok(rows.collect())
 }
@@ -210,7 +222,7 @@ impl Destination {
 
 /// The advice for a write that an orchestrator has refused because it does not know the field `drain`.
 fn older_orchestrator(failure: &Failure) -> Option<Failure> {
-    failure.summary().contains("there is no field with the number").then(|| {
+    failure.summary().contains(OLDER_RELEASE_UNKNOWN_FIELD).then(|| {
         Failure::failed("no region was drained: the orchestrator is of a release without drains")
             .next("upgrade all orchestrators first")
     })

@@ -10,6 +10,7 @@ use crate::cli::connection::{ClientArguments, FleetArguments};
 use crate::console::client::{Fleet, NodeRow, Problem};
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
+use crate::console::http::read;
 use crate::console::output::{self, Format, say};
 use crate::console::propagation::{ago, propagation_text};
 
@@ -29,12 +30,12 @@ pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), Failure> {
         let value = node.node_status().await?;
         let known = match value["notFollowing"].is_null() && value["feed"] != "lost" {
             true => None,
-            false => node.get("/v1/fleet").await.ok(),
+            false => node.get("/v1/fleet").await.and_then(|json| read(&json)).ok(),
         };
         return output::print(client.fleet.output, &value, || {
             let text = to_yaml(&value).unwrap_or_else(|_| value.to_string());
             // Nobody else tells of the others.
-            let known = known.map(|known| fleet_text(&Fleet::of_node(&known), *all) + "\n\n");
+            let known = known.map(|known| fleet_text(&Fleet::of_node(known), *all) + "\n\n");
             known.unwrap_or_default() + &text
         });
     }
@@ -135,7 +136,7 @@ pub(crate) async fn propagation(
 /// `tradewind check`.
 pub(crate) async fn check(client: &ClientArguments) -> Result<(), Failure> {
     let fleet = match client.node().await? {
-        Some(node) => Fleet::of_node(&node.get("/v1/fleet").await?),
+        Some(node) => Fleet::of_node(read(&node.get("/v1/fleet").await?)?),
         None => client.connect_or_name_nodes("check").await?.nodes().await?,
     };
     let format = client.fleet.output;

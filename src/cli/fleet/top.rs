@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use serde_json::Value;
+use tradewind_control::wire::fleet::document::FleetDocument;
+use tradewind_control::wire::fleet::document::traffic::{Figures, TargetEntry};
+use tradewind_model::cache_traffic::CacheResult;
 
 use crate::cli::connection::ClientArguments;
-use crate::cli::json::list;
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
+use crate::console::http::read;
 use crate::console::output::{self, Format, say};
 
 /// Shows the traffic until Ctrl-C; once where the output is no terminal.
@@ -18,15 +21,19 @@ pub(crate) async fn run(client: &ClientArguments) -> Result<(), Failure> {
         None => Some(client.connect_or_name_nodes("top").await?),
     };
     let format = client.fleet.output;
-    let screen = output::terminal().filter(|_| format == Format::Table);
+    let screen = output::terminal();
     loop {
-        let document = match (&node, &orchestrator) {
+        let json = match (&node, &orchestrator) {
             (Some(node), _) => node.get("/v1/fleet").await?,
             (None, Some(orchestrator)) => orchestrator.fleet_document().await?,
             (None, None) => Value::Null,
         };
+        if format != Format::Table {
+            return output::print(format, &json, String::new);
+        }
+        let document = read(&json)?;
         let Some(screen) = screen else {
-            return output::print(format, &document, || text(&document));
+            return output::print(format, &json, || text(&document));
         };
         // To the upper left corner, over what is there.
         print!("\x1b[H\x1b[2J");
@@ -42,57 +49,56 @@ fn first_lines(text: &str, (columns, rows): (u16, u16)) -> String {
     lines.map(cut).collect::<Vec<_>>().join("\n")
 }
 
-fn text(document: &Value) -> String {
-    let traffic = &document["traffic"];
-    let mut text = if traffic["requestsPerSecond"].is_number() {
+fn text(document: &FleetDocument) -> String {
+    let traffic = &document.traffic;
+    let mut text = if traffic.requests_per_second.is_some() {
         format!(
             "{} requests/s, {} failed, {} refused, p50 {}, p99 {}",
-            number(&traffic["requestsPerSecond"]),
-            percent(&traffic["failedShare"]),
-            percent(&traffic["refusedShare"]),
-            millis(&traffic["p50Ms"]),
-            millis(&traffic["p99Ms"])
+            number(traffic.requests_per_second),
+            percent(traffic.failed_share),
+            percent(traffic.refused_share),
+            millis(traffic.p50_ms),
+            millis(traffic.p99_ms)
         )
     } else {
         "no traffic figures yet".to_owned()
     };
-    if let Some(why) = document["detached"].as_str() {
+    if let Some(why) = &document.detached {
         text.push_str(&format!("\nthis node and its neighbours only: {}", one_line(why)));
     }
-    for problem in list(&document["problems"]).iter().take(PROBLEMS) {
-        let said = one_line(word(&problem["text"]));
-        text.push_str(&format!("\n{}: {said}", word(&problem["severity"])));
+    for problem in document.problems.iter().take(PROBLEMS) {
+        let said = one_line(&problem.text);
+        text.push_str(&format!("\n{}: {said}", problem.severity));
     }
-    let figures = |of: &Value| {
+    let figures = |of: &Figures| {
         vec![
-            number(&of["requestsPerSecond"]),
-            percent(&of["failedShare"]),
-            percent(&of["refusedShare"]),
-            millis(&of["p50Ms"]),
-            millis(&of["p99Ms"]),
+            number(of.requests_per_second),
+            percent(of.failed_share),
+            percent(of.refused_share),
+            millis(of.p50_ms),
+            millis(of.p99_ms),
         ]
     };
-    let regions = list(&document["regions"]).iter().map(|region| {
-        let nodes = [word(&region["name"]).to_owned(), region["nodes"].to_string()];
-        [nodes.to_vec(), figures(region)].concat()
+    let regions = document.regions.iter().map(|region| {
+        let nodes = [region.name.clone(), region.nodes.to_string()];
+        [nodes.to_vec(), figures(&region.figures)].concat()
     });
     let heading = ["REGION", "NODES", "REQ/S", "FAILED", "REFUSED", "P50", "P99"];
     append(&mut text, &heading, regions.collect());
-    let mut targets: Vec<&Value> = list(&document["targets"]).iter().collect();
-    let rate = |of: &Value| of["requestsPerSecond"].as_f64().unwrap_or_default();
+    let mut targets: Vec<&TargetEntry> = document.targets.iter().collect();
+    let rate = |of: &TargetEntry| of.requests_per_second;
     targets.sort_by(|a, b| {
-        (a["state"] == "ok").cmp(&(b["state"] == "ok")).then(rate(b).total_cmp(&rate(a)))
+        (a.state == "ok").cmp(&(b.state == "ok")).then(rate(b).total_cmp(&rate(a)))
     });
     let rows = targets.into_iter().take(ROWS).map(|target| {
-        let [url, region, state, detail] =
-            ["url", "region", "state", "detail"].map(|key| word(&target[key]).to_owned());
-        vec![url, region, number(&target["requestsPerSecond"]), state, detail]
+        let TargetEntry { url, region, state, detail, .. } = target;
+        vec![url.clone(), region.clone(), number(Some(rate(target))), state.clone(), detail.clone()]
     });
     append(&mut text, &["TARGET", "REGION", "REQ/S", "STATE", ""], rows.collect());
-    let rows = list(&document["rules"]).iter().take(ROWS).map(|rule| {
+    let rows = document.rules.iter().take(ROWS).map(|rule| {
         let [rate, failed, refused, _, p99]: [String; 5] =
-            figures(rule).try_into().unwrap_or_default();
-        vec![format!("{} v{}", word(&rule["id"]), rule["version"]), rate, failed, refused, p99]
+            figures(&rule.figures).try_into().unwrap_or_default();
+        vec![format!("{} v{}", rule.id, rule.version), rate, failed, refused, p99]
     });
     append(&mut text, &["RULE", "REQ/S", "FAILED", "REFUSED", "P99"], rows.collect());
     append(&mut text, &["REFUSED FOR", "BY", "REQ/S"], refusal_rows(document));
@@ -102,26 +108,27 @@ fn text(document: &Value) -> String {
 }
 
 /// The most frequent causes of refusals, each with the rule or site that decided.
-fn refusal_rows(document: &Value) -> Vec<Vec<String>> {
-    let rows = list(&document["refusals"]).iter().take(ROWS).map(|refusal| {
-        let by = refusal["rule"].as_str().unwrap_or("-").to_owned();
-        vec![word(&refusal["cause"]).to_owned(), by, number(&refusal["requestsPerSecond"])]
+fn refusal_rows(document: &FleetDocument) -> Vec<Vec<String>> {
+    let rows = document.refusals.iter().take(ROWS).map(|refusal| {
+        let by = refusal.rule.as_deref().unwrap_or("-").to_owned();
+        vec![refusal.cause.clone(), by, number(Some(refusal.requests_per_second))]
     });
     rows.collect()
 }
 
 /// The rules with a cache, each with the most frequent reason why its responses are not stored.
-fn cache_rows(document: &Value) -> Vec<Vec<String>> {
-    let rows = list(&document["cache"]["rules"]).iter().take(ROWS).map(|rule| {
-        let unstored = match rule["unstored"]["reason"].as_str() {
-            Some(reason) => format!("{} {}", percent(&rule["unstored"]["share"]), one_line(reason)),
+fn cache_rows(document: &FleetDocument) -> Vec<Vec<String>> {
+    let rows = document.cache.iter().flat_map(|cache| &cache.rules).take(ROWS).map(|rule| {
+        let unstored = match &rule.unstored {
+            Some(it) => format!("{} {}", percent(Some(it.share)), one_line(&it.reason)),
             None => "-".to_owned(),
         };
+        let results = rule.figures.results.as_ref();
         vec![
-            word(&rule["id"]).to_owned(),
-            number(&rule["requestsPerSecond"]),
-            percent(&rule["hitShare"]),
-            percent(&rule["results"]["stale"]),
+            rule.id.clone(),
+            number(Some(rule.figures.requests_per_second)),
+            percent(rule.figures.hit_share),
+            percent(results.and_then(|shares| shares.get(CacheResult::Stale.as_str()).copied())),
             unstored,
         ]
     });
@@ -134,21 +141,17 @@ fn append(text: &mut String, heading: &[&str], rows: Vec<Vec<String>>) {
     }
 }
 
-fn word(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-fn number(value: &Value) -> String {
+fn number(value: Option<f64>) -> String {
     let digits = |number: f64| if number < 10.0 { 1 } else { 0 };
-    value.as_f64().map_or("-".to_owned(), |number| format!("{number:.*}", digits(number)))
+    value.map_or("-".to_owned(), |number| format!("{number:.*}", digits(number)))
 }
 
-fn percent(share: &Value) -> String {
-    share.as_f64().map_or("-".to_owned(), |share| format!("{:.2} %", share * 100.0))
+fn percent(share: Option<f64>) -> String {
+    share.map_or("-".to_owned(), |share| format!("{:.2} %", share * 100.0))
 }
 
-fn millis(value: &Value) -> String {
-    value.as_f64().map_or("-".to_owned(), |ms| format!("{ms:.0} ms"))
+fn millis(value: Option<f64>) -> String {
+    value.map_or("-".to_owned(), |ms| format!("{ms:.0} ms"))
 }
 
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -7,16 +7,17 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::pool::{PoolEntry, UsedPools};
 use tradewind_model::rule::{Action, Rule};
 use tradewind_routing::pools::Pools;
-use tradewind_rules::wire::pools::{pool, pool_targets_json};
+use tradewind_rules::wire::explanation::TargetEntry;
+use tradewind_rules::wire::pools::{PoolTarget, pool, pool_targets};
 
-use crate::cli::json::{list, word};
+use crate::cli::json::{or_dash, word};
 use crate::console::client::Stored;
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format};
 
 /// The targets that a rule gets from its pools. For a pool rule they are those of the whole pool.
-pub(super) fn effective_targets(rule: &Rule, all: &[Stored]) -> Vec<Value> {
+pub(super) fn effective_targets(rule: &Rule, all: &[Stored]) -> Vec<PoolTarget> {
     let mut user = rule.clone();
     if let Action::Pool(own) = &rule.action {
         let entry = PoolEntry { name: own.name.clone(), weight: 1, priority: 0, position: 0 };
@@ -31,32 +32,33 @@ pub(super) fn effective_targets(rule: &Rule, all: &[Stored]) -> Vec<Value> {
             pools.set(&id, pool(data).as_ref());
         }
     }
-    let targets = pools.join(&user, "").map(|joined| pool_targets_json(&joined));
-    list(&targets.unwrap_or_default()).to_vec()
+    pools.join(&user, "").map(|joined| pool_targets(&joined)).unwrap_or_default()
 }
 
 /// `tradewind rule get RULE --effective` for a pool rule, to which no site applies.
-pub(super) fn show_pool(targets: &[Value], format: Format) -> Result<(), Failure> {
+pub(super) fn show_pool(targets: &[PoolTarget], format: Format) -> Result<(), Failure> {
     let shown = json!([{ "hosts": [], "settings": [], "poolTargets": targets }]);
     output::print(format, &shown, || targets_table(targets))
 }
 
 /// Targets of pools, one in each row.
-pub(super) fn targets_table(targets: &[Value]) -> String {
+pub(super) fn targets_table(targets: &[PoolTarget]) -> String {
     if targets.is_empty() {
         return "no rule adds a target to the pool".to_owned();
     }
-    let row = |target: &Value| ["url", "region", "pool", "addedBy"].map(|key| word(target, key));
-    let rows = targets.iter().map(|target| row(target).to_vec());
+    let rows = targets.iter().map(|it| {
+        vec![it.url.clone(), or_dash(Some(&it.region)), it.pool.clone(), it.added_by.clone()]
+    });
     output::table(&["TARGET", "REGION", "POOL", "ADDED BY"], rows.collect())
 }
 
 /// A line for each rule that has added some of these targets; each line begins with a line break.
-pub(super) fn origins_text(targets: &[Value]) -> String {
+pub(super) fn origins_text(targets: &[TargetEntry]) -> String {
     let mut urls: BTreeMap<(String, String), Vec<String>> = BTreeMap::new();
-    for target in targets.iter().filter(|target| target["addedBy"].is_string()) {
-        let source = (word(target, "pool"), word(target, "addedBy"));
-        urls.entry(source).or_default().push(word(target, "url"));
+    for target in targets {
+        if let Some(source) = target.pool.clone().zip(target.added_by.clone()) {
+            urls.entry(source).or_default().push(target.url.clone());
+        }
     }
     let line = |((pool, rule), urls): (&(String, String), &Vec<String>)| {
         let text = format!("rule {rule} adds to pool {pool}: {}", urls.join(", "));

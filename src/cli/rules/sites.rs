@@ -8,11 +8,10 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::rule::{Action, HostPattern, Rule};
 use tradewind_platform::identity::hosts::covers;
 use tradewind_routing::table::{Route, Table};
-use tradewind_rules::wire::combined_settings::{Level, combined, settings_json};
+use tradewind_rules::wire::combined_settings::{Level, Setting, combined};
 use tradewind_rules::wire::document::{decode_rule_data, rule_data_to_json};
 
 use super::pools;
-use crate::cli::json::word;
 use crate::console::client::{Client, Stored};
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
@@ -35,10 +34,10 @@ pub(super) async fn show_effective(
     }
     let own = level(&rule).into_iter();
     let own: Vec<Level> = own.filter(|_| decoded.action != Action::Site).collect();
-    let mut groups: Vec<(Vec<String>, Value)> = Vec::new();
+    let mut groups: Vec<(Vec<String>, Vec<Setting>)> = Vec::new();
     for (name, host) in hosts(&decoded) {
         let levels: Vec<Level> = own.iter().cloned().chain(site_levels(&sites, &host)).collect();
-        let settings = settings_json(&combined(&levels));
+        let settings = combined(&levels);
         match groups.iter_mut().find(|(_, known)| *known == settings) {
             Some((names, _)) => names.push(name),
             None => groups.push((vec![name], settings)),
@@ -52,8 +51,7 @@ pub(super) async fn show_effective(
         shown.iter_mut().for_each(|group| group["poolTargets"] = json!(targets));
     }
     output::print(format, &json!(shown), || {
-        let text = |(hosts, settings): &(Vec<String>, Value)| {
-            let settings = settings.as_array().map(Vec::as_slice).unwrap_or_default();
+        let text = |(hosts, settings): &(Vec<String>, Vec<Setting>)| {
             format!("{}\n{}", hosts.join(", "), settings_table(settings))
         };
         let pooled = decoded.pools.is_some().then(|| pools::targets_table(&targets));
@@ -62,10 +60,10 @@ pub(super) async fn show_effective(
 }
 
 /// Settings, each with the rule or the site that says it.
-fn settings_table(settings: &[Value]) -> String {
+fn settings_table(settings: &[Setting]) -> String {
     let rows = settings.iter().map(|one| {
-        let value = one["value"].as_str().map_or_else(|| one["value"].to_string(), str::to_owned);
-        vec![word(one, "setting"), one_line(&value).into_owned(), word(one, "from")]
+        let value = one.value.as_str().map_or_else(|| one.value.to_string(), str::to_owned);
+        vec![one.name.clone(), one_line(&value).into_owned(), one.from.clone()]
     });
     output::table(&["SETTING", "VALUE", "FROM"], rows.collect())
 }

@@ -11,7 +11,8 @@ use super::Client;
 use crate::console::failure::Failure;
 
 /// How an older orchestrator refuses a request whose names are in a list that it does not know.
-const NO_NAMES: &str = "give at least one name";
+/// It sends no details, and the same code as for an invalid name.
+const OLDER_RELEASE_NO_NAMES: &str = "give at least one name";
 
 /// A name that the fleet has certificates for. Times are in milliseconds since 1970; 0 for none.
 #[derive(Clone, Debug)]
@@ -74,7 +75,7 @@ impl Client {
         let added = self.certificate_service().add_certificates(self.request(message)).await;
         match (added, challenge) {
             (Ok(added), _) => Ok(added.into_inner().added),
-            (Err(status), Some(challenge)) if status.message() == NO_NAMES => {
+            (Err(status), Some(challenge)) if status.message() == OLDER_RELEASE_NO_NAMES => {
                 let flag = challenge.as_str();
                 let cause = format!("{what}: this orchestrator is of a release without --{flag}");
                 Err(Failure::failed(cause).next("upgrade all orchestrators"))

@@ -1,13 +1,14 @@
 //! Client of FleetService.
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::Value;
+use tradewind_control::wire::fleet::document::{FleetDocument, ProblemEntry};
+use tradewind_control::wire::groups_proto::GroupRow;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
 
 use super::Client;
-use super::groups::GroupRow;
 use crate::console::failure::Failure;
 
 /// One node of the fleet.
@@ -82,8 +83,7 @@ pub(crate) struct RejectedRule {
 }
 
 /// Something that needs attention.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Default, Serialize)]
 pub(crate) struct Problem {
     /// `error`, `warning` or `notice`.
     pub(crate) severity: String,
@@ -275,28 +275,24 @@ impl Client {
 
 impl Fleet {
     /// What a node knows, from its `GET /v1/fleet`.
-    pub(crate) fn of_node(document: &Value) -> Fleet {
-        let list = |name: &str| document[name].as_array().map_or(&[][..], Vec::as_slice).iter();
-        let word = |of: &Value, name: &str| of[name].as_str().unwrap_or_default().to_owned();
-        let number = |of: &Value, name: &str| of[name].as_u64().unwrap_or_default();
-        let nodes = list("nodes").map(|one| NodeRow {
-            node: word(one, "name"),
-            region: word(one, "region"),
-            state: word(one, "state"),
-            detail: word(one, "detail"),
-            next: word(one, "next"),
-            program_version: word(one, "programVersion"),
-            relay_address: word(one, "relayAddress"),
-            draining: one["draining"] == true,
-            active_revision: one["revision"].as_u64(),
-            last_seen_ms: number(document, "at").saturating_sub(number(one, "lastMessageAt")),
+    pub(crate) fn of_node(document: FleetDocument) -> Fleet {
+        let nodes = document.nodes.into_iter().map(|one| NodeRow {
+            node: one.name,
+            region: one.region,
+            state: one.state,
+            detail: one.detail,
+            next: one.next,
+            program_version: one.program_version,
+            relay_address: one.relay_address.unwrap_or_default(),
+            draining: one.draining,
+            active_revision: one.revision,
+            last_seen_ms: document.at.saturating_sub(one.last_message_at.unwrap_or_default()),
             ..NodeRow::default()
         });
-        let problems: Vec<Problem> =
-            list("problems").filter_map(|one| Problem::deserialize(one).ok()).collect();
+        let problems: Vec<Problem> = document.problems.into_iter().map(Problem::from).collect();
         let notices = problems.iter().filter(|problem| problem.severity == "notice");
         let notices = notices.map(Problem::line).collect();
-        let age_ms = number(document, "ageMs");
+        let age_ms = document.age_ms;
         let outdated = (age_ms > OUTDATED_MS).then(|| Problem {
             severity: "warning".to_owned(),
             kind: Some("outdated_view".to_owned()),
@@ -304,7 +300,7 @@ impl Fleet {
             next: Some("repeat the command, or ask an orchestrator".to_owned()),
             ..Problem::default()
         });
-        let detached = document["detached"].as_str().map(|why| Problem {
+        let detached = document.detached.map(|why| Problem {
             severity: "warning".to_owned(),
             kind: Some("no_orchestrator".to_owned()),
             text: format!("this node and its neighbours only: {why}"),
@@ -313,8 +309,8 @@ impl Fleet {
         Fleet {
             nodes: nodes.collect(),
             groups: Vec::new(),
-            epoch: number(&document["position"], "epoch"),
-            revision: number(&document["position"], "revision"),
+            epoch: document.position.epoch,
+            revision: document.position.revision,
             fenced: String::new(),
             notices,
             problems: detached.into_iter().chain(outdated).chain(problems).collect(),
@@ -347,6 +343,24 @@ impl Fleet {
             }
             row.state = found.first().map_or("live", |(state, _)| state).to_string();
             self.problems.extend(found.into_iter().map(|(_, text)| error(text)));
+        }
+    }
+}
+
+impl From<ProblemEntry> for Problem {
+    fn from(one: ProblemEntry) -> Problem {
+        Problem {
+            severity: one.severity,
+            kind: one.kind,
+            node: one.node,
+            region: one.region,
+            rule: one.rule,
+            target: one.target,
+            since: one.since,
+            text: one.text,
+            next: one.next,
+            command: one.command,
+            revision: one.revision,
         }
     }
 }
@@ -430,6 +444,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::console::http::read;
 
     #[test]
     fn the_notices_in_the_document_of_a_node_are_listed() {
@@ -438,13 +453,14 @@ mod tests {
             { "severity": "notice", "text": "office refuses all", "next": "tradewind tap" },
             { "severity": "notice", "text": "drained", "next": null },
         ]);
-        let fleet = Fleet::of_node(&json!({ "problems": problems }));
+        let fleet = Fleet::of_node(read(&json!({ "problems": problems })).unwrap());
         assert_eq!(fleet.notices, ["office refuses all; next: tradewind tap", "drained"]);
     }
 
     #[test]
     fn an_old_document_of_a_node_gets_a_warning() {
-        let problems = |age_ms: u64| Fleet::of_node(&json!({ "ageMs": age_ms })).problems;
+        let problems =
+            |age_ms: u64| Fleet::of_node(read(&json!({ "ageMs": age_ms })).unwrap()).problems;
         assert!(problems(OUTDATED_MS).is_empty());
         assert_eq!(problems(OUTDATED_MS + 1)[0].text, "this node's view of the fleet is 5 s old");
     }

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use serde::Serialize;
 use tradewind_model::moment::millis;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
@@ -21,19 +20,6 @@ pub(crate) struct GroupTokenRequest {
     pub(crate) valid: Duration,
 }
 
-/// One group of the fleet; `GroupStatus` in `fleet.proto` describes the fields.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct GroupRow {
-    pub(crate) name: String,
-    pub(crate) region: String,
-    pub(crate) nodes: u32,
-    pub(crate) lost: u32,
-    pub(crate) attention: u32,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) token_expires_at: Option<u64>,
-}
-
 /// What the revocation of a group affected.
 pub(crate) struct RevokedGroup {
     /// Its nodes that were connected.
@@ -48,14 +34,6 @@ pub(crate) struct RevokedGroup {
 pub(crate) struct ForgottenGroup {
     pub(crate) forgotten: u32,
     pub(crate) connected: u32,
-}
-
-impl From<proto::GroupStatus> for GroupRow {
-    fn from(status: proto::GroupStatus) -> GroupRow {
-        let proto::GroupStatus { name, region, nodes, lost, attention, token_expires_ms } = status;
-        let token_expires_at = (token_expires_ms > 0).then_some(token_expires_ms);
-        GroupRow { name, region, nodes, lost, attention, token_expires_at }
-    }
 }
 
 impl Client {

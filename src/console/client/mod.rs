@@ -25,7 +25,7 @@ use tradewind_model::commit_note::CommitNote;
 use tradewind_model::head::Position;
 use tradewind_node::subscriber::failure::{NOT_GRPC, is_not_grpc};
 use tradewind_platform::http_client::client::root_cause;
-use tradewind_platform::identity::stream::OTHER_CLUSTER;
+use tradewind_platform::identity::stream::is_other_cluster;
 use tradewind_proto::v1 as proto;
 
 pub(crate) use self::certificates::{CertificateList, CertificateRow, UploadRow};
@@ -33,7 +33,7 @@ pub(crate) use self::control::{RecoverRequest, Recovery};
 #[cfg(test)]
 pub(crate) use self::fleet::Unreachable;
 pub(crate) use self::fleet::{Fleet, NodeRow, Problem, Propagation, Rejection};
-pub(crate) use self::groups::{ForgottenGroup, GroupRow, GroupTokenRequest, RevokedGroup};
+pub(crate) use self::groups::{ForgottenGroup, GroupTokenRequest, RevokedGroup};
 pub(crate) use self::heartbeats::{Acknowledgement, HeartbeatClient};
 pub(crate) use self::identity::TokenRequest;
 pub(crate) use self::rollouts::{Comparison, Figures, Staging, Started};
@@ -66,7 +66,7 @@ impl Client {
         let connecting = endpoint.connect_with_connector(connector(token));
         let channel = connecting.await.map_err(|error| {
             let why = root_cause(&error);
-            let next = if why == OTHER_CLUSTER {
+            let next = if is_other_cluster(&error) {
                 "name the orchestrator of the token's cluster, or another token: --token-file FILE"
             } else {
                 START_ONE

@@ -1,6 +1,6 @@
 //! Client of PurgeService.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use tradewind_control::wire::purges::request::PurgeFields;
 use tradewind_control::wire::purges::response::{Purged, listed_json};
 use tradewind_proto::v1::ListPurgesRequest;
@@ -24,6 +24,6 @@ impl Client {
     pub(crate) async fn purges(&self) -> Result<Value, Failure> {
         let mut service = PurgeServiceClient::new(self.channel());
         let answer = service.list_purges(self.request(ListPurgesRequest {}));
-        Ok(listed_json(&self.ask("the purges cannot be listed", answer).await?))
+        Ok(json!(listed_json(&self.ask("the purges cannot be listed", answer).await?)))
     }
 }

@@ -186,7 +186,7 @@ impl Access {
     fn caller<B>(&self, request: &Request<B>) -> Result<Caller, &'static str> {
         let authorization = request.headers().get(AUTHORIZATION).map(HeaderValue::as_bytes);
         let peer = request.extensions().get::<Peer>();
-        self.token.caller(authorization, peer, is_exposed(request))
+        self.token.caller(authorization, peer, is_exposed(request)).map_err(|why| why.as_str())
     }
 
     /// Where the page is served with TLS, for somebody who asked for it without and would send a

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use serde_json::Value;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::rule::Rule;
 use tradewind_routing::pools::Pools;
+use tradewind_rules::wire::explanation::ExplanationDocument;
 
 /// Explains what a ledger's rules do with the request that a query of `GET /v1/explain` describes.
 /// An error says what is wrong with the query.
@@ -16,7 +16,7 @@ pub type Explain = fn(query: &str, &Ledger, &Pools) -> Result<Explained, String>
 /// An explanation, and the rules behind it.
 pub struct Explained {
     /// The part of the response that nodes and orchestrators have in common.
-    pub json: Value,
+    pub document: ExplanationDocument,
     /// The rule that takes the request.
     pub rule: Option<RuleId>,
     /// That rule, its sites and the rules that protect the request.

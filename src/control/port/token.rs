@@ -61,6 +61,25 @@ struct Refused {
     logged: Option<Instant>,
 }
 
+/// Why the credentials of a request are not valid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BadCredential {
+    Missing,
+    Token(BadToken),
+    RevokedCertificate,
+}
+
+impl BadCredential {
+    /// The sentence for the caller.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            BadCredential::Missing => REQUIRED,
+            BadCredential::Token(why) => why.as_str(),
+            BadCredential::RevokedCertificate => REVOKED_CERTIFICATE,
+        }
+    }
+}
+
 impl Token {
     pub fn new(token: Option<&str>) -> Token {
         let secret = token.map(|token| Secret {
@@ -101,18 +120,20 @@ impl Token {
         authorization: Option<&[u8]>,
         peer: Option<&Peer>,
         is_exposed: bool,
-    ) -> Result<Caller, &'static str> {
+    ) -> Result<Caller, BadCredential> {
         if self.admits(authorization) {
             return Ok(Caller::Trusted);
         }
-        let Some(state) = &self.cluster else { return Err(REQUIRED) };
+        let Some(state) = &self.cluster else { return Err(BadCredential::Missing) };
         if let Some(token) = bearer(authorization) {
-            let grant = self.grant(token, is_exposed).map_err(BadToken::as_str)?;
+            let grant = self.grant(token, is_exposed).map_err(BadCredential::Token)?;
             return Ok(Caller::Known(grant.identity));
         }
-        let Some(Peer { identity, expired, key, .. }) = peer else { return Err(REQUIRED) };
+        let Some(Peer { identity, expired, key, .. }) = peer else {
+            return Err(BadCredential::Missing);
+        };
         if self.is_certificate_revoked(identity, key) {
-            return Err(REVOKED_CERTIFICATE);
+            return Err(BadCredential::RevokedCertificate);
         }
         let identity = identity.clone();
         let counts = expired.is_none_or(|expired| state.heard() < expired);

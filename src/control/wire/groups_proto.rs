@@ -1,11 +1,32 @@
 //! Groups of nodes in the fleet service and in the fleet document.
 
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 use tradewind_engine::problems::groups::Group;
 use tradewind_proto::v1 as proto;
 
 /// Groups that a message or a document lists.
 const MAX_GROUPS: usize = 1_000;
+
+/// One group of the fleet; `GroupStatus` in `fleet.proto` describes the fields.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct GroupRow {
+    pub name: String,
+    pub region: String,
+    pub nodes: u32,
+    pub lost: u32,
+    pub attention: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub token_expires_at: Option<u64>,
+}
+
+impl From<proto::GroupStatus> for GroupRow {
+    fn from(status: proto::GroupStatus) -> GroupRow {
+        let proto::GroupStatus { name, region, nodes, lost, attention, token_expires_ms } = status;
+        let token_expires_at = (token_expires_ms > 0).then_some(token_expires_ms);
+        GroupRow { name, region, nodes, lost, attention, token_expires_at }
+    }
+}
 
 /// The rows of the table of groups.
 pub fn group_rows(groups: &[Group<'_>]) -> Vec<proto::GroupStatus> {
@@ -19,19 +40,4 @@ pub fn group_rows(groups: &[Group<'_>]) -> Vec<proto::GroupStatus> {
         token_expires_ms: group.first_expiring_token().map_or(0, |token| token.token_expires.0),
     };
     groups.iter().take(MAX_GROUPS).map(row).collect()
-}
-
-/// A row as the fleet document has it.
-pub fn group_json(row: &proto::GroupStatus) -> Value {
-    let mut group = json!({
-        "name": row.name,
-        "region": row.region,
-        "nodes": row.nodes,
-        "lost": row.lost,
-        "attention": row.attention,
-    });
-    if row.token_expires_ms > 0 {
-        group["tokenExpiresAt"] = row.token_expires_ms.into();
-    }
-    group
 }

@@ -4,6 +4,9 @@ use std::error::Error;
 
 use tonic::{ConnectError, Status};
 
+/// The reason in the `ErrorInfo` of a status that refuses a revoked certificate.
+pub const REASON_REVOKED: &str = "CERTIFICATE_REVOKED";
+
 /// Whether the request was not sent, because there was no connection.
 pub fn was_not_sent(status: &Status) -> bool {
     let mut source = status.source();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::extract::{RawQuery, State};
 use axum::response::Response;
 use http::{Request, StatusCode};
-use serde_json::{Value, json};
+use serde_json::json;
 use tradewind_control::port::problem;
 use tradewind_model::ids::RuleId;
 use tradewind_model::latency::AddressLatency;
@@ -14,10 +14,13 @@ use tradewind_model::relay_problem::{RelayProblem, RelayStatus};
 use tradewind_proxy::phases::explain;
 use tradewind_proxy::phases::explain::NodeState;
 use tradewind_proxy::phases::explain::described_request::described_request;
-use tradewind_proxy::phases::explain::json::explanation_json;
+use tradewind_proxy::phases::explain::json::explanation_document;
 use tradewind_proxy::phases::explain::targets::ExplainedTarget;
 use tradewind_routing::explain::Explained;
 use tradewind_rules::wire::combined_settings::Level;
+use tradewind_rules::wire::explanation::{
+    AddressEntry, ExplanationDocument, RelayEntry, RelayProblemEntry, TargetEntry,
+};
 
 use super::state::PeerState;
 
@@ -28,13 +31,13 @@ pub(super) async fn explain(
 ) -> Response {
     match described_request(query.as_deref().unwrap_or_default()) {
         Ok(request) => {
-            problem::json(StatusCode::OK, &server.make(|| answer(&server, &request)).await)
+            problem::json(StatusCode::OK, &server.make(|| json!(answer(&server, &request))).await)
         }
         Err(detail) => problem::bad_query(&detail),
     }
 }
 
-fn answer(server: &PeerState, request: &Request<()>) -> Value {
+fn answer(server: &PeerState, request: &Request<()>) -> ExplanationDocument {
     let tls = server.traffic.tls(&server.traffic.listeners());
     let parents = server.relays.parents.table.load_full();
     let node = NodeState {
@@ -55,16 +58,16 @@ fn answer(server: &PeerState, request: &Request<()>) -> Value {
     }
     let view = server.view.load();
     let level = |id: &RuleId| Level::of(id, view.status.rule_set.effective(id)?.body.data()?);
-    let mut body = explanation_json(&found, level);
-    body["node"] = json!(server.node.as_str());
+    let mut body = explanation_document(&found, level);
+    body.node = Some(server.node.as_str().to_owned());
     if let Some(rule) = &found.rule {
         let mut targets: Vec<&ExplainedTarget> = found.targets.iter().collect();
         targets.sort_by(|a, b| {
             a.level.cmp(&b.level).then(a.now.cost.total.total_cmp(&b.now.cost.total))
         });
-        body["setsOut"] = json!(sets_out(&targets));
-        body["relayProblems"] = relay_problems(server, rule, &found.targets).into();
-        body["targets"] = targets.into_iter().map(|it| target_json(server, rule, it)).collect();
+        body.sets_out = Some(sets_out(&targets).into_iter().collect());
+        body.relay_problems = Some(relay_problems(server, rule, &found.targets));
+        body.targets = Some(targets.into_iter().map(|it| target_entry(server, rule, it)).collect());
     }
     body
 }
@@ -85,7 +88,11 @@ fn sets_out(targets: &[&ExplainedTarget]) -> BTreeSet<String> {
 }
 
 /// The worst problem with the relays of each region in which the rule has targets.
-fn relay_problems(server: &PeerState, rule: &RuleId, targets: &[ExplainedTarget]) -> Vec<Value> {
+fn relay_problems(
+    server: &PeerState,
+    rule: &RuleId,
+    targets: &[ExplainedTarget],
+) -> Vec<RelayProblemEntry> {
     let targets = targets.iter().filter(|target| target.weight > 0);
     let mut problems: Vec<RelayProblem> =
         targets.filter_map(|target| relay_problem(server, rule, target)).collect();
@@ -93,7 +100,7 @@ fn relay_problems(server: &PeerState, rule: &RuleId, targets: &[ExplainedTarget]
     problems.dedup_by(|later, first| later.region == first.region);
     let shown = |problem: &RelayProblem| {
         let text = problem.text(server.node.as_str(), &problem.cause());
-        json!({ "region": problem.region, "text": text, "next": problem.next_step() })
+        RelayProblemEntry { region: Some(problem.region.clone()), text, next: problem.next_step() }
     };
     problems.iter().map(shown).collect()
 }
@@ -114,13 +121,13 @@ fn is_blocked(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> bo
     relay_problem(server, rule, target).is_some_and(|problem| problem.fault.blocks_requests())
 }
 
-fn relay_json(relay: &RelayStatus, target: &ExplainedTarget) -> Value {
-    json!({
-        "node": relay.name.node,
-        "address": relay.name.address,
-        "state": relay.as_str(),
-        "targetFails": target.failing_at_relays.contains(&relay.name.address),
-    })
+fn relay_entry(relay: &RelayStatus, target: &ExplainedTarget) -> RelayEntry {
+    RelayEntry {
+        node: relay.name.node.clone(),
+        address: relay.name.address.clone(),
+        state: relay.as_str().to_owned(),
+        target_fails: target.failing_at_relays.contains(&relay.name.address),
+    }
 }
 
 /// Says so if a target fails its health check at some reachable relays, and not at others.
@@ -138,68 +145,61 @@ fn disagreement(relays: &[RelayStatus], failing_at: &[String]) -> Option<String>
     Some(format!("its health check fails at {failing}, so requests go through {others}"))
 }
 
-fn target_json(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> Value {
+fn target_entry(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> TargetEntry {
     let Explained { standing, share, cost, net_ms, in_flight } = target.now;
-    let address = |one: &AddressLatency| {
-        json!({
-            "address": one.address.to_string(),
-            "state": one.state,
-            "latencyMs": one.latency_ms.map(round),
-        })
+    let address = |one: &AddressLatency| AddressEntry {
+        address: one.address.to_string(),
+        state: one.state.to_owned(),
+        latency_ms: one.latency_ms.map(round),
     };
-    let mut json = json!({
-        "url": target.address.to_string(),
-        "region": target.region,
-        "weight": target.weight,
-        "set": target.set,
-        "share": round(share),
-        "state": standing.as_str(),
-        "costMs": round(cost.total),
-        "estimateMs": round(cost.est),
-        "netMs": round(net_ms),
-        "svcMs": round(cost.svc),
-        "price": round(cost.price),
-        "stall": round(cost.stall),
-        "errorMs": round(cost.err),
-        "inFlight": in_flight,
-    });
+    let mut entry = TargetEntry {
+        url: target.address.to_string(),
+        region: target.region.clone(),
+        weight: target.weight,
+        set: target.set.clone(),
+        share: Some(round(share)),
+        state: standing.as_str().to_owned(),
+        cost_ms: Some(round(cost.total)),
+        estimate_ms: Some(round(cost.est)),
+        net_ms: Some(round(net_ms)),
+        svc_ms: Some(round(cost.svc)),
+        price: Some(round(cost.price)),
+        stall: Some(round(cost.stall)),
+        error_ms: Some(round(cost.err)),
+        in_flight,
+        ..TargetEntry::default()
+    };
     match target.level {
         Some(Ok(level)) => {
-            json["priority"] = json!(level.priority);
-            json["step"] = json!(level.step + 1);
-            json["leaving"] = json!(level.leaving);
-            json["level"] = json!(level.to_string());
+            entry.priority = Some(level.priority);
+            entry.step = Some(level.step + 1);
+            entry.leaving = Some(level.leaving);
+            entry.level = Some(level.to_string());
         }
         Some(Err(why)) => {
-            json["leftOut"] = json!(why.to_string());
-            return json;
+            entry.left_out = Some(why.to_string());
+            return entry;
         }
         None => {}
     }
     if !target.address.is_reached_from(&server.region) {
-        json["relays"] = json!(server.relays.count(&target.region));
-        json["behindRelayMs"] = json!(target.behind_relay_ms.map(round));
+        entry.relays = Some(server.relays.count(&target.region));
+        entry.behind_relay_ms = Some(target.behind_relay_ms.map(round));
         let relays = server.relay_access().states(&target.region);
-        json["relayNodes"] = relays.iter().map(|relay| relay_json(relay, target)).collect();
-        json["blockedByRelays"] = json!(is_blocked(server, rule, target));
-        if let Some(text) = disagreement(&relays, &target.failing_at_relays) {
-            json["relaysDisagree"] = json!(text);
-        }
+        entry.relay_nodes = Some(relays.iter().map(|relay| relay_entry(relay, target)).collect());
+        entry.blocked_by_relays = Some(is_blocked(server, rule, target));
+        entry.relays_disagree = disagreement(&relays, &target.failing_at_relays);
     }
     if let Some((pool, added_by)) = &target.added_by {
-        json["pool"] = json!(pool.as_str());
-        json["addedBy"] = json!(added_by.as_str());
+        entry.pool = Some(pool.as_str().to_owned());
+        entry.added_by = Some(added_by.as_str().to_owned());
     }
-    if let Some(handicap) = target.handicap {
-        json["handicap"] = json!(handicap.to_string());
-    }
-    if let Some(handicap) = target.reduced_by {
-        json["reducedBy"] = json!(handicap.to_string());
-    }
+    entry.handicap = target.handicap.map(|handicap| handicap.to_string());
+    entry.reduced_by = target.reduced_by.map(|handicap| handicap.to_string());
     if !target.addresses.is_empty() {
-        json["addresses"] = target.addresses.iter().map(address).collect();
+        entry.addresses = Some(target.addresses.iter().map(address).collect());
     }
-    json
+    entry
 }
 
 fn round(number: f64) -> f64 {

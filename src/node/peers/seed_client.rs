@@ -19,7 +19,7 @@ use tradewind_model::limits;
 use tradewind_model::overrides::Override;
 use tradewind_platform::http_client::client::{HttpClient, Options};
 use tradewind_platform::identity::sealing::SealingKey;
-use tradewind_platform::identity::stream::OTHER_CLUSTER;
+use tradewind_platform::identity::stream::is_other_cluster;
 use tradewind_platform::identity::tls::{ControlTls, Peer};
 
 use super::client::{PeerError, gather, read_pulled, read_sealing_keys};
@@ -142,11 +142,10 @@ impl SeedClient {
         let request = request.header(AUTHORIZATION, format!("Bearer {token}")).body(Bytes::new());
         let request = request.map_err(|_| PeerError::Unreadable("address"))?;
         let response = self.0.send(request).await.map_err(|error| {
-            SeedError::Unavailable(match error.to_string() {
-                cause if cause == OTHER_CLUSTER => {
-                    "it has no certificate of this cluster; it may be provisional itself".to_owned()
-                }
-                cause => cause,
+            SeedError::Unavailable(if is_other_cluster(&error) {
+                "it has no certificate of this cluster; it may be provisional itself".to_owned()
+            } else {
+                error.to_string()
             })
         })?;
         let response = response.map(Body::new);

@@ -12,12 +12,16 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use serde_json::Value;
+use serde_json::json;
 use tokio::sync::watch;
 use tonic::transport::Channel;
-use tradewind_control::wire::fleet_document::{FleetFacts, NodeRow, RULES, fleet_document};
+use tradewind_control::wire::fleet::document::nodes::NodeEntry;
+use tradewind_control::wire::fleet::document::{FleetDocument, ForwardedDocument, Source};
+use tradewind_control::wire::fleet::facts::{FleetFacts, NodeRow};
+use tradewind_control::wire::fleet::readiness::add_readiness;
+use tradewind_control::wire::fleet::rules::RULES;
+use tradewind_control::wire::fleet::writer::fleet_document;
 use tradewind_control::wire::purges::response::{DASHBOARD_PURGES, list_json};
-use tradewind_control::wire::readiness_document::add_readiness;
 use tradewind_engine::fleet::node_state::{Severity, correct};
 use tradewind_engine::fleet::problem::Problem;
 use tradewind_engine::problems::auth_problems::auth_problems;
@@ -32,7 +36,7 @@ use tradewind_model::follow::FeedState;
 use tradewind_model::head::Position;
 use tradewind_model::ids::{Epoch, NodeId, PeerAddr, Revision};
 use tradewind_model::lock::Locked;
-use tradewind_model::moment::Moment;
+use tradewind_model::moment::{Moment, millis};
 use tradewind_model::rule::RULE_FORMAT;
 use tradewind_model::traffic::TrafficSummary;
 use tradewind_platform::telemetry::clock::Clock;
@@ -68,11 +72,18 @@ struct State {
     traffic: FleetTraffic,
     /// The last summary of this node, with its number.
     summary: (u64, TrafficSummary),
-    received: Option<(Moment, Value)>,
+    received: Option<Received>,
     /// Neighbours since the orchestrator was last there: one that is gone is missing, not forgotten.
     neighbours: BTreeMap<NodeId, Known>,
     /// The URL of the orchestrator that the node followed last, for the dashboard's commands.
     orchestrator: Option<String>,
+}
+
+/// The last document of the orchestrator.
+struct Received {
+    at: Moment,
+    document: ForwardedDocument,
+    nodes: Vec<NodeEntry>,
 }
 
 /// A node that is or was a neighbour.
@@ -131,27 +142,30 @@ impl FleetPage {
         let without = self.without_orchestrator();
         let state = self.state();
         let mut document = match (&state.received, &without) {
-            (Some((at, document)), None) => {
-                let mut document = document.clone();
-                let age = u64::try_from(now.since(*at).as_millis()).unwrap_or(u64::MAX);
-                document["ageMs"] = age.into();
-                document
-            }
-            _ => self.own_document(&state, now),
+            (Some(last), None) => ForwardedDocument {
+                source: self.source(&state),
+                age_ms: millis(now.since(last.at)),
+                ..last.document.clone()
+            },
+            _ => serde_json::from_value(json!(self.own_document(&state, now))).unwrap_or_default(),
         };
         if let Some(why) = without {
-            document["detached"] = why.into();
-            if let Some((_, last)) = &state.received {
-                document["changes"] = last["changes"].clone();
+            document.detached = Some(why);
+            if let Some(last) = &state.received {
+                document.changes.clone_from(&last.document.changes);
             }
         }
-        document["source"] = serde_json::json!({
-            "kind": "node", "name": self.node.as_str(), "programVersion": self.release,
-        });
-        if let Some(url) = &state.orchestrator {
-            document["source"]["orchestrator"] = url.as_str().into();
+        Bytes::from(json!(document).to_string())
+    }
+
+    fn source(&self, state: &State) -> Source {
+        Source {
+            kind: "node".to_owned(),
+            name: self.node.to_string(),
+            program_version: self.release.to_owned(),
+            orchestrator: state.orchestrator.clone(),
+            ..Source::default()
         }
-        Bytes::from(document.to_string())
     }
 
     /// Why there is no orchestrator, if so.
@@ -166,7 +180,7 @@ impl FleetPage {
         }
     }
 
-    fn own_document(&self, state: &State, now: Moment) -> Value {
+    fn own_document(&self, state: &State, now: Moment) -> FleetDocument {
         let view = self.view.load();
         let routes = self.routes.load();
         let busy = state.traffic.rules(now);
@@ -190,8 +204,7 @@ impl FleetPage {
         let head = view.status.rule_set.ledger.as_ref().map(|ledger| *ledger.head());
         let nowhere = Position { epoch: Epoch(0), revision: Revision(0) };
         let mut document = fleet_document(FleetFacts {
-            source: ("node", self.node.as_str()),
-            release: self.release,
+            source: self.source(state),
             cluster: head.map(|head| head.cluster.to_string()).unwrap_or_default(),
             position: view.status.active.unwrap_or(nowhere),
             now,
@@ -206,7 +219,7 @@ impl FleetPage {
             changes: Vec::new(),
         });
         add_readiness(&mut document, &drains, &state.traffic, now);
-        document["purges"] = list_json(&view.purges, DASHBOARD_PURGES);
+        document.purges = list_json(&view.purges, DASHBOARD_PURGES);
         self.sites.of(&routes).add_to(&mut document, &rules);
         document
     }
@@ -247,18 +260,16 @@ impl FleetPage {
             let is_heard = heard.get(name).is_some_and(|at| now.since(*at) < SILENCE_TIMEOUT);
             if is_heard { row } else { NodeRow { state: "unknown", ..row } }
         });
-        let listed = state.received.iter().filter_map(|(_, last)| last["nodes"].as_array());
-        let others = listed.flatten().filter_map(|node| {
-            let name = NodeId::parse(node["name"].as_str()?)?;
+        let others = state.received.iter().flat_map(|last| &last.nodes).filter_map(|node| {
+            let name = NodeId::parse(&node.name)?;
             let is_other = name != self.node && !state.neighbours.contains_key(&name);
-            let region = node["region"].as_str().unwrap_or_default();
             // Without an orchestrator, nobody says whether it runs.
-            let (state, detail) = match node["state"].as_str() {
-                Some("gone") => ("gone", "before the orchestrator was lost"),
-                Some("shut_down") => ("shut_down", "before the orchestrator was lost"),
+            let (state, detail) = match node.state.as_str() {
+                "gone" => ("gone", "before the orchestrator was lost"),
+                "shut_down" => ("shut_down", "before the orchestrator was lost"),
                 _ => ("unknown", "not a neighbour of this node"),
             };
-            is_other.then(|| NodeRow { state, ..row(&name, region, detail) })
+            is_other.then(|| NodeRow { state, ..row(&name, &node.region, detail) })
         });
         std::iter::once(own).chain(neighbours).chain(others).collect()
     }
@@ -309,10 +320,9 @@ impl FleetPage {
             if is_followed {
                 if is_due {
                     asked = Some(now);
-                    let document = orchestrators.fleet_document(&mut channel).await;
-                    let document = document.and_then(|text| serde_json::from_str(&text).ok());
-                    if let Some(document) = document {
-                        self.state().received = Some((self.clock.now(), document));
+                    let text = orchestrators.fleet_document(&mut channel).await;
+                    if let Some(last) = text.and_then(|it| Received::read(&it, self.clock.now())) {
+                        self.state().received = Some(last);
                     }
                 }
             } else if is_read {
@@ -354,12 +364,20 @@ impl FleetPage {
     }
 }
 
+impl Received {
+    fn read(text: &str, at: Moment) -> Option<Received> {
+        let document = serde_json::from_str(text).ok()?;
+        // A document is passed on even if this release cannot read its entries.
+        let FleetDocument { nodes, .. } = serde_json::from_str(text).unwrap_or_default();
+        Some(Received { at, document, nodes })
+    }
+}
+
 impl State {
     /// The address on which a node was a relay in the last document of the orchestrator.
     fn relay_address(&self, name: &NodeId) -> Option<SocketAddr> {
-        let nodes = self.received.as_ref()?.1["nodes"].as_array()?;
-        let node = nodes.iter().find(|node| node["name"] == name.as_str())?;
-        node["relayAddress"].as_str()?.parse().ok()
+        let node = self.received.as_ref()?.nodes.iter().find(|node| node.name == name.as_str())?;
+        node.relay_address.as_ref()?.parse().ok()
     }
 }
 

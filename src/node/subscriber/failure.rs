@@ -4,6 +4,8 @@ use std::error::Error;
 use std::io;
 
 use tonic::{Code, Status};
+use tonic_types::StatusExt;
+use tradewind_control::wire::grpc_status::REASON_REVOKED;
 use tradewind_platform::identity::grant::REVOKED_CERTIFICATE;
 
 /// Why a follow stream could not be opened, or ended.
@@ -46,7 +48,7 @@ impl FollowFailure {
         let message = status.message();
         match status.code() {
             _ if is_not_grpc(status) => FollowFailure::lasting(NOT_GRPC),
-            Code::Unauthenticated if message == REVOKED_CERTIFICATE => FollowFailure::revoked(),
+            Code::Unauthenticated if is_revoked(status) => FollowFailure::revoked(),
             Code::Unauthenticated if has_token => FollowFailure::lasting(
                 "the orchestrator rejected this node's token: --token-file must contain the \
                  orchestrator's token",
@@ -77,7 +79,7 @@ impl FollowFailure {
     pub(super) fn of_stream(status: &Status) -> FollowFailure {
         let message = status.message();
         match status.code() {
-            Code::Unauthenticated if message == REVOKED_CERTIFICATE => FollowFailure::revoked(),
+            Code::Unauthenticated if is_revoked(status) => FollowFailure::revoked(),
             Code::FailedPrecondition => FollowFailure::lasting(format!(
                 "the orchestrator refused this node: {message}. Correct --orchestrator, or give \
                  the node an empty --data directory"
@@ -89,6 +91,15 @@ impl FollowFailure {
             _ if is_not_grpc(status) => FollowFailure::lasting(NOT_GRPC),
             _ => FollowFailure::transient(format!("the stream ended: {message}")),
         }
+    }
+}
+
+/// Whether the orchestrator refuses this node's certificate as revoked.
+fn is_revoked(status: &Status) -> bool {
+    match status.get_details_error_info() {
+        Some(info) => info.reason == REASON_REVOKED,
+        // The fallback for older releases, which send only the sentence.
+        None => status.message() == REVOKED_CERTIFICATE,
     }
 }
 
@@ -110,6 +121,7 @@ fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn
 /// What to do about it.
 pub const NOT_GRPC: &str = "the server does not answer gRPC: --orchestrator needs the orchestrator's \
                         gRPC port (7400 by default), not its HTTP port, and no TLS";
-/// How tonic describes a response without a gRPC status, and one whose body is not gRPC.
+/// How tonic describes a response without a gRPC status, and one whose body is not gRPC. It has
+/// no error type or code of their own for them.
 const NO_GRPC_STATUS: &str = "grpc-status header missing";
 const NO_GRPC_MESSAGE: &str = "protocol error";

@@ -7,7 +7,7 @@ use rustls::pki_types::CertificateDer;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 use tradewind_platform::http_client::client::root_cause;
-use tradewind_platform::identity::stream::OTHER_CLUSTER;
+use tradewind_platform::identity::stream::is_other_cluster;
 use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
 use tradewind_proto::v1::{JoinRequest, RenewRequest};
 
@@ -48,10 +48,10 @@ impl IdentityClient {
         let endpoint = endpoint.map_err(|_| CallError::Incompatible("not a URL".to_owned()))?;
         match endpoint.connect_with_connector(connector).await {
             Ok(channel) => Ok(IdentityClient(IdentityServiceClient::new(channel))),
-            Err(error) => Err(match root_cause(&error) {
-                cause if cause == OTHER_CLUSTER => CallError::Incompatible(cause),
-                cause => CallError::Unavailable(cause),
-            }),
+            Err(error) if is_other_cluster(&error) => {
+                Err(CallError::Incompatible(root_cause(&error)))
+            }
+            Err(error) => Err(CallError::Unavailable(root_cause(&error))),
         }
     }
 

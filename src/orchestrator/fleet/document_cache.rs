@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::Value;
-use tradewind_control::wire::fleet_document::RULES;
+use tradewind_control::wire::fleet::rules::RULES;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::RuleId;

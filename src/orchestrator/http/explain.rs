@@ -10,7 +10,7 @@ use std::sync::Arc;
 use axum::extract::{RawQuery, State};
 use axum::response::Response;
 use http::StatusCode;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::sync::Semaphore;
 use tradewind_control::port::explain::{ActiveRules, Explain, Explained};
 use tradewind_control::port::problem;
@@ -22,7 +22,10 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::plural::plural;
 use tradewind_model::rule::{NodeSelector, Rule, TargetAddress};
 use tradewind_model::traffic::share;
-use tradewind_rules::wire::pools::pool_targets_json;
+use tradewind_rules::wire::explanation::{
+    ExplanationDocument, RegionFlows, RelayProblemEntry, TargetShare,
+};
+use tradewind_rules::wire::pools::pool_targets;
 use tradewind_rules::wire::rollout_proto::rollout_of;
 
 use crate::fleet::state::{FleetState, relay_regions};
@@ -62,7 +65,7 @@ pub(crate) async fn explain(
     let respond = move || {
         let ledger = records.view().ledger.clone();
         match explain(&query.unwrap_or_default(), &ledger, &records.pools.of(&ledger)) {
-            Ok(found) => problem::json(StatusCode::OK, &with_fleet(found, &ledger, &fleet)),
+            Ok(found) => problem::json(StatusCode::OK, &json!(with_fleet(found, &ledger, &fleet))),
             Err(detail) => problem::bad_query(&detail),
         }
     };
@@ -76,34 +79,30 @@ pub(crate) async fn explain(
 }
 
 /// The rule of a request, with what the nodes do with it.
-fn with_fleet(found: Explained, ledger: &Ledger, fleet: &FleetState) -> Value {
-    let Explained { json: mut explained, rule, involved, active } = found;
-    let mut notes = Vec::new();
+fn with_fleet(found: Explained, ledger: &Ledger, fleet: &FleetState) -> ExplanationDocument {
+    let Explained { document: mut explained, rule, involved, active } = found;
     for id in &involved {
-        notes.extend(differences_between_nodes(ledger, &active, id));
+        explained.notes.extend(differences_between_nodes(ledger, &active, id));
         if let rejecting @ 1.. = rejecting(ledger, fleet, id) {
             let nodes = plural(rejecting, "node");
-            notes.push(format!(
+            explained.notes.push(format!(
                 "this version of `{id}` is rejected by {nodes}: see `tradewind status`"
             ));
         }
     }
-    if let Some(listed) = explained["notes"].as_array_mut() {
-        listed.extend(notes.into_iter().map(Value::from));
-    }
     let route = rule.as_ref().and_then(|id| active.get_key_value(id));
     let rejecting = rule.as_ref().map_or(0, |rule| rejecting(ledger, fleet, rule));
-    if let (Some(why), 1..) = (explained["why"].as_str(), rejecting) {
+    if rejecting > 0 {
         let nodes = plural(rejecting, "node");
-        let why = format!("{why}; but this version is rejected by {nodes}: see `tradewind status`");
-        explained["why"] = why.into();
+        explained.why +=
+            &format!("; but this version is rejected by {nodes}: see `tradewind status`");
     }
     let relays = route.map_or_else(Vec::new, |(id, rule)| relay_problems(fleet, id, rule));
-    let shown = |it: &Problem| json!({ "region": it.region, "text": it.text, "next": it.next });
-    explained["relayProblems"] = relays.iter().map(shown).collect();
-    explained["regions"] =
-        route.map_or_else(|| json!([]), |(id, rule)| regions(ledger, fleet, id, rule));
-    explained["poolTargets"] = route.map_or_else(|| json!([]), |(_, rule)| pool_targets_json(rule));
+    let shown = |it: Problem| RelayProblemEntry { region: it.region, text: it.text, next: it.next };
+    explained.relay_problems = Some(relays.into_iter().map(shown).collect());
+    explained.regions =
+        Some(route.map_or_else(Vec::new, |(id, rule)| regions(ledger, fleet, id, rule)));
+    explained.pool_targets = Some(route.map_or_else(Vec::new, |(_, rule)| pool_targets(rule)));
     explained
 }
 
@@ -153,7 +152,7 @@ fn rejecting(ledger: &Ledger, fleet: &FleetState, rule: &RuleId) -> usize {
 type Flow<'a> = (&'a TargetAddress, u64, Option<f64>);
 
 /// Where requests of a rule go, by the region of the nodes.
-fn regions(ledger: &Ledger, fleet: &FleetState, id: &RuleId, rule: &Rule) -> Value {
+fn regions(ledger: &Ledger, fleet: &FleetState, id: &RuleId, rule: &Rule) -> Vec<RegionFlows> {
     let version = ledger.record(id).map(|record| record.version);
     let (sums, _) = fleet.traffic().recent(fleet.clock.now());
     // The sums are in the order of the regions.
@@ -174,14 +173,12 @@ fn regions(ledger: &Ledger, fleet: &FleetState, id: &RuleId, rule: &Rule) -> Val
     let listed = regions.into_iter().map(|(region, mut targets)| {
         targets.sort_by_key(|(_, attempts, _)| Reverse(*attempts));
         let total = targets.iter().map(|(_, attempts, _)| attempts).sum();
-        let targets = targets.into_iter().map(|(address, attempts, latency)| {
-            json!({
-                "url": address.to_string(),
-                "share": share(attempts, total),
-                "latencyMs": latency,
-            })
+        let targets = targets.into_iter().map(|(address, attempts, latency)| TargetShare {
+            url: address.to_string(),
+            share: share(attempts, total),
+            latency_ms: latency,
         });
-        json!({ "region": region, "targets": targets.collect::<Vec<_>>() })
+        RegionFlows { region, targets: targets.collect() }
     });
     listed.collect()
 }

@@ -17,7 +17,7 @@ use serde_json::{Map, Value, json};
 use tradewind_control::port::access::{Access, refused};
 use tradewind_control::port::caller::{Caller, Port};
 use tradewind_control::port::{exposition, page, problem};
-use tradewind_control::wire::fleet_proto::NodePage;
+use tradewind_control::wire::fleet::messages::NodePage;
 use tradewind_model::release;
 use tradewind_model::release::VERSION;
 use tradewind_rules::wire::document::rule_data_to_json;

@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use tradewind_control::wire::fleet_protection::SiteSummary;
+use tradewind_control::wire::fleet::protection::SiteSummary;
 use tradewind_control::wire::rules::scope::rule_scope;
 use tradewind_engine::protection::scope::Scope;
 use tradewind_model::head::Position;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use serde_json::Value;
+use tradewind_control::wire::fleet::document::changes::RolloutEntry;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::lock::Locked;
@@ -27,7 +27,7 @@ pub(crate) struct Rollouts {
     pub(crate) settings: Vec<RolloutSetting>,
     staged: Mutex<LedgerIndex<Arc<Staged>>>,
     /// The rollouts for the dashboard, as of their last evaluation.
-    documents: Mutex<Vec<Value>>,
+    documents: Mutex<Vec<RolloutEntry>>,
 }
 
 /// A rule in a rollout.
@@ -54,12 +54,12 @@ impl Rollouts {
     }
 
     /// For the document of the dashboard.
-    pub(crate) fn documents(&self) -> Vec<Value> {
+    pub(crate) fn documents(&self) -> Vec<RolloutEntry> {
         self.documents.locked().clone()
     }
 
     /// The controller has looked.
-    pub(crate) fn set_documents(&self, documents: Vec<Value>) {
+    pub(crate) fn set_documents(&self, documents: Vec<RolloutEntry>) {
         *self.documents.locked() = documents;
     }
 

@@ -1,6 +1,6 @@
 //! A rollout as people see it: for `rollout status` and for the dashboard.
 
-use serde_json::{Value, json};
+use tradewind_control::wire::fleet::document::changes::RolloutEntry;
 use tradewind_engine::rollout::decision::{Decision, Situation, decide};
 use tradewind_model::moment::Moment;
 
@@ -53,26 +53,26 @@ pub(crate) fn under_way(records: &Records, fleet: &FleetState, now: Moment) -> V
     records.rollouts_under_way().into_iter().map(status).collect()
 }
 
-/// The rollouts as JSON, for the dashboard.
-pub(super) fn documents(under_way: &[Status]) -> Vec<Value> {
+/// The rollouts for the fleet document.
+pub(super) fn documents(under_way: &[Status]) -> Vec<RolloutEntry> {
     let shown = |one: &Status| {
         let rollout = one.group.rollout();
         let rules = one.group.0.iter().take(RULES).map(|staged| staged.id.to_string());
-        json!({
-            "id": rollout.id,
-            "rules": rules.collect::<Vec<_>>(),
-            "rulesTotal": one.group.0.len(),
-            "state": one.state(),
-            "stage": rollout.stage(),
-            "stageNumber": rollout.begun,
-            "stages": rollout.stages.len(),
-            "nodesNew": one.included,
-            "nodes": one.situation.members.len(),
-            "detail": one.detail(),
-            "unclear": one.is_unclear(),
-            "began": rollout.began.0,
-            "author": rollout.author,
-        })
+        RolloutEntry {
+            id: rollout.id.clone(),
+            rules: rules.collect(),
+            rules_total: one.group.0.len(),
+            state: one.state().to_owned(),
+            stage: rollout.stage(),
+            stage_number: rollout.begun,
+            stages: rollout.stages.len(),
+            nodes_new: one.included,
+            nodes: one.situation.members.len(),
+            detail: one.detail(),
+            unclear: one.is_unclear(),
+            began: rollout.began.0,
+            author: rollout.author.clone(),
+        }
     };
     under_way.iter().take(ROLLOUTS).map(shown).collect()
 }

@@ -15,9 +15,10 @@ use tower::Service;
 use tradewind_control::port::access::is_proxied;
 use tradewind_control::port::caller::{Caller, required};
 use tradewind_control::port::lasting::{Lasting, MayRead};
-use tradewind_control::port::token::Token;
+use tradewind_control::port::token::{BadCredential, Token};
 
 use super::grpc_connection::GrpcConnectInfo;
+use super::status;
 
 /// A service that receives only calls that their callers may make. The `Caller` is an extension.
 #[derive(Clone)]
@@ -71,7 +72,10 @@ impl<S> Authorized<S> {
             Err(_) if Caller::Nobody.has(right) => Ok(Caller::Nobody),
             Err(why) => {
                 self.token.log_refusal(info.and_then(|info| info.tcp.remote_addr()));
-                Err(Status::unauthenticated(why))
+                Err(match why {
+                    BadCredential::RevokedCertificate => status::revoked(),
+                    _ => Status::unauthenticated(why.as_str()),
+                })
             }
         }
     }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
-use tradewind_control::wire::fleet_proto as words;
-use tradewind_control::wire::fleet_proto::NodePage;
+use tradewind_control::wire::fleet::messages as words;
+use tradewind_control::wire::fleet::messages::NodePage;
 use tradewind_control::wire::groups_proto::group_rows;
 use tradewind_control::wire::stream::follow_proto::drain_frame;
 use tradewind_engine::fleet::followers::{Forgetting, StreamId};

@@ -29,7 +29,6 @@ use tradewind_model::overrides::AuthorCertificate;
 use tradewind_model::purge::PurgePositions;
 use tradewind_model::report_details::ReportDetails;
 use tradewind_model::trust::Trust;
-use tradewind_platform::identity::grant::REVOKED_CERTIFICATE;
 use tradewind_platform::identity::name::Identity;
 use tradewind_platform::identity::tls::Peer;
 use tradewind_proto::v1::FollowRequest;
@@ -160,7 +159,7 @@ async fn end_of_certificate(shared: &Shared, certificate: Option<&Peer>) -> Stat
     let mut changed = shared.records.published.subscribe();
     loop {
         if shared.cluster.token.is_certificate_revoked(identity, key) {
-            return Status::unauthenticated(REVOKED_CERTIFICATE);
+            return status::revoked();
         }
         if is_in_group && shared.clock.wall() > *expires {
             return Status::aborted(

@@ -4,9 +4,11 @@ use std::collections::HashMap;
 
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, FieldViolation, StatusExt};
+use tradewind_control::wire::grpc_status::REASON_REVOKED;
 use tradewind_engine::commits::recovery::RecoverError;
 use tradewind_engine::commits::write_error::{Fault, FaultKind, Faults, WriteError};
 use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_platform::identity::grant::REVOKED_CERTIFICATE;
 use tradewind_proto::error::WireError;
 use tradewind_rules::schema::problems::Problems;
 
@@ -72,6 +74,11 @@ fn shown(violations: impl Iterator<Item = FieldViolation>) -> Vec<FieldViolation
         (*bytes < DETAIL_BYTES).then_some(violation)
     });
     shown.collect()
+}
+
+/// The certificate of the caller was revoked.
+pub(super) fn revoked() -> Status {
+    with_reason(Code::Unauthenticated, REASON_REVOKED, &REVOKED_CERTIFICATE, [])
 }
 
 /// A field that is not what it should be.

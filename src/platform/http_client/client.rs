@@ -45,7 +45,7 @@ pub enum HttpError {
     TooManyRedirects,
     /// The connection failed, or the response is malformed or too large.
     #[error("{}", root_cause(.0.as_ref()))]
-    Failed(BoxError),
+    Failed(#[source] BoxError),
 }
 
 impl Options {

@@ -73,7 +73,8 @@ pub(super) struct GrantMessage {
     pub(super) group: Option<GroupMessage>,
 }
 
-/// What somebody is told whose certificate was revoked.
+/// What somebody is told whose certificate was revoked. Older releases recognise this sentence, so
+/// it must not change.
 pub const REVOKED_CERTIFICATE: &str = "the certificate was revoked";
 
 /// Why a token does not count.

@@ -4,6 +4,7 @@
 //! other is in clear text. What a connection in clear text may do is decided where requests are
 //! checked.
 
+use std::error::Error;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -76,7 +77,7 @@ pub async fn connect<T: AsyncRead + AsyncWrite + Unpin>(
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
         match cause {
             Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-                io::Error::other(OTHER_CLUSTER)
+                io::Error::other(OtherCluster)
             }
             Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
                 io::Error::other(NO_TLS)
@@ -168,8 +169,19 @@ impl AsyncWrite for ServerStream {
 }
 
 /// Why a connection fails to a server that another cluster key has certified.
-pub const OTHER_CLUSTER: &str =
-    "the server belongs to another cluster than the token or certificate used here";
+#[derive(Debug, thiserror::Error)]
+#[error("the server belongs to another cluster than the token or certificate used here")]
+pub struct OtherCluster;
+
+/// Whether an error or one of its causes is [`OtherCluster`].
+pub fn is_other_cluster(error: &(dyn Error + 'static)) -> bool {
+    // The `source` of an `io::Error` skips the error that it wraps.
+    match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
+        Some(wrapped) => is_other_cluster(wrapped),
+        None => error.is::<OtherCluster>() || error.source().is_some_and(is_other_cluster),
+    }
+}
+
 /// Why a connection fails to a server that answers in clear text.
 const NO_TLS: &str =
     "the server has no TLS, as those of the cluster of this token or certificate do";

@@ -3,7 +3,8 @@
 //!
 //! For people who ask. Works on documents, and says what `proxy::rules::policy` and `filters::combined` do.
 
-use serde_json::{Map, Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use tradewind_model::ids::RuleId;
 
 use super::document::rule_data_to_json;
@@ -27,13 +28,15 @@ impl Level {
 }
 
 /// One setting that applies.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Setting {
     /// Such as `timeouts.request`.
-    pub(crate) name: String,
-    pub(crate) value: Value,
+    #[serde(rename = "setting")]
+    pub name: String,
+    pub value: Value,
     /// The id of the rule or the site that says it.
-    pub(crate) from: String,
+    pub from: String,
 }
 
 /// The settings of these levels together, the most specific first.
@@ -52,12 +55,6 @@ pub fn combined(levels: &[Level]) -> Vec<Setting> {
         of_kind(kind, levels, &mut settings);
     }
     settings
-}
-
-/// As programs get them.
-pub fn settings_json(settings: &[Setting]) -> Value {
-    let one = |it: &Setting| json!({ "setting": it.name, "value": it.value, "from": it.from });
-    settings.iter().map(one).collect()
 }
 
 fn setting(name: &str, value: Value, level: &Level) -> Setting {
@@ -132,6 +129,8 @@ const ONE_COUNTS: [&str; 2] = ["cors", "rewrite"];
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn level(id: &str, data: Value) -> Level {

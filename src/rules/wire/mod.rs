@@ -5,6 +5,7 @@ pub mod by_id;
 pub mod combined_settings;
 pub mod counted;
 pub mod document;
+pub mod explanation;
 mod format;
 pub(crate) mod included_files;
 pub mod json_schema;

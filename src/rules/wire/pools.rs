@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 use tradewind_model::pool::{NO_ENDPOINTS_HOST, Pool, PoolName};
 use tradewind_model::rule::{Action, Rule, Target};
 use tradewind_proto::v1 as proto;
@@ -34,6 +34,16 @@ pub struct HomeRule {
     pub requests: [u8; 32],
     /// Equal for rules that differ only in `home`.
     pub settings: [u8; 32],
+}
+
+/// A target of a pool, and the rule that added it.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PoolTarget {
+    pub url: String,
+    pub region: String,
+    pub pool: String,
+    pub added_by: String,
 }
 
 /// Whether a rule adds to a pool.
@@ -127,15 +137,15 @@ pub fn is_same_route(one: &Bytes, other: &Bytes) -> bool {
 }
 
 /// The targets that a joined rule has from its pools, each with the rule that added it.
-pub fn pool_targets_json(joined: &Rule) -> Value {
+pub fn pool_targets(joined: &Rule) -> Vec<PoolTarget> {
     let row = |(index, target): (usize, &Target)| {
         let (pool, added_by) = joined.added_by(index)?;
-        Some(json!({
-            "url": target.address.to_string(),
-            "region": target.region,
-            "pool": pool.as_str(),
-            "addedBy": added_by.as_str(),
-        }))
+        Some(PoolTarget {
+            url: target.address.to_string(),
+            region: target.region.clone(),
+            pool: pool.as_str().to_owned(),
+            added_by: added_by.to_string(),
+        })
     };
     joined.targets().iter().enumerate().filter_map(row).collect()
 }

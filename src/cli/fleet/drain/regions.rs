@@ -1,6 +1,7 @@
 //! The regions of a fleet and which of them are in service, to refuse drains that are mistakes.
 
-use serde_json::Value;
+use tradewind_control::wire::fleet::document::FleetDocument;
+use tradewind_control::wire::fleet::document::nodes::NodeEntry;
 use tradewind_rules::schema::problems::closest;
 
 use crate::console::failure::Failure;
@@ -17,23 +18,21 @@ struct Region {
 
 impl Regions {
     /// Reads a fleet document. `drained` are the names of the regions that have a drain rule.
-    pub(super) fn new(document: &Value, drained: &[String]) -> Regions {
-        let list = |key: &str| document[key].as_array().into_iter().flatten();
-        let regions = list("regions").map(|region| {
-            let name = region["name"].as_str().unwrap_or_default();
-            let nodes = || list("nodes").filter(|node| node["region"] == name);
-            let is_stopped = |node: &&Value| {
-                matches!(node["state"].as_str(), Some("gone" | "silent" | "shut_down"))
-            };
-            let stopped = nodes().filter(is_stopped).count() as u64;
-            let draining = nodes().filter(|node| !is_stopped(node) && node["draining"] == true);
+    pub(super) fn new(document: &FleetDocument, drained: &[String]) -> Regions {
+        let regions = document.regions.iter().map(|region| {
+            let name = region.name.as_str();
+            let nodes = || document.nodes.iter().filter(|node| node.region == name);
+            let is_stopped =
+                |node: &&NodeEntry| matches!(node.state.as_str(), "gone" | "silent" | "shut_down");
+            let stopped = nodes().filter(is_stopped).count();
+            let draining = nodes().filter(|node| !is_stopped(node) && node.draining);
             // With a `ready` rule, the draining nodes are among those that are not ready.
-            let not_ready = region["notReady"]["nodes"].as_u64().unwrap_or(0);
-            let out_of_service = stopped + not_ready.max(draining.count() as u64);
+            let not_ready = region.not_ready.as_ref().map_or(0, |not_ready| not_ready.nodes);
+            let out_of_service = stopped + not_ready.max(draining.count());
             Region {
                 name: name.to_owned(),
                 is_drained: drained.iter().any(|other| other.eq_ignore_ascii_case(name)),
-                has_ready_node: region["nodes"].as_u64().unwrap_or(0) > out_of_service,
+                has_ready_node: region.nodes > out_of_service,
             }
         });
         Regions(regions.collect())
@@ -91,6 +90,7 @@ mod tests {
             ],
             "nodes": states.map(node),
         });
+        let document = serde_json::from_value(document).unwrap();
         Regions::new(&document, &drained.iter().map(ToString::to_string).collect::<Vec<_>>())
     }
 

@@ -3,24 +3,23 @@
 //! Answers the same questions in the same order as the page. Invariant: text of the document is
 //! escaped (`Markup::text`), and its invisible characters are visible.
 
-use std::fmt::Write;
-
-use serde_json::Value;
+use std::fmt::{Display, Write};
 
 use super::markup::Markup;
+use crate::wire::fleet::document::rules::{Label, ProtectionEntry};
+use crate::wire::fleet::document::traffic::Figures;
+use crate::wire::fleet::document::{FleetDocument, Source};
 
 /// All tables.
-pub(super) fn tables(document: &Value) -> String {
+pub(super) fn tables(document: &FleetDocument) -> String {
     let mut out = Markup(String::with_capacity(8 * 1_024));
     out.0.push_str("<div class=\"plain\">");
-    let source = &document["source"];
-    let at = document["at"].as_u64().map(clock).unwrap_or_default();
-    let revision = document["position"]["revision"].as_u64().unwrap_or_default();
+    let source = &document.source;
+    let at = clock(document.at);
+    let revision = document.position.revision;
     out.paragraph(&format!(
         "{} {}, revision {revision}, at {at} UTC, Tradewind {}",
-        text(&source["kind"]),
-        text(&source["name"]),
-        text(&source["programVersion"])
+        source.kind, source.name, source.program_version
     ));
     health(&mut out, document);
     refusals(&mut out, document);
@@ -39,40 +38,40 @@ pub(super) fn tables(document: &Value) -> String {
     out.0
 }
 
-fn health(out: &mut Markup, document: &Value) {
-    let is_bad = document["healthy"] == false;
-    let figures = figures(&document["traffic"]);
-    let problems = list(&document["problems"]);
-    let worst = problems.first().filter(|_| is_bad).map(|problem| text(&problem["text"]));
+fn health(out: &mut Markup, document: &FleetDocument) {
+    let is_bad = document.healthy == Some(false);
+    let figures = figures(&document.traffic);
+    let problems = list(&document.problems);
+    let worst = problems.first().filter(|_| is_bad).map(|problem| &problem.text);
     let _ = write!(out.0, "<p class=\"verdict {}\">", tone(document));
     out.text(worst.unwrap_or(&figures));
     out.0.push_str("</p>");
     if is_bad {
         out.paragraph(&figures);
     }
-    if let Some(detached) = document["detached"].as_str() {
+    if let Some(detached) = &document.detached {
         out.paragraph(&format!("This node works without an orchestrator: {detached}."));
     }
     let rows = problems.iter().map(|problem| {
-        let since = problem["since"].as_u64().map(clock).unwrap_or_default();
-        let next = problem["next"].as_str().filter(|next| !next.is_empty());
-        let next = next.unwrap_or(text(&problem["command"]));
-        vec![text(&problem["text"]).to_owned(), since, next.to_owned()]
+        let since = problem.since.map(clock).unwrap_or_default();
+        let next = problem.next.as_deref().filter(|next| !next.is_empty());
+        let next = next.or(problem.command.as_deref()).unwrap_or_default();
+        vec![problem.text.clone(), since, next.to_owned()]
     });
     out.table("Problems", &["problem", "since (UTC)", "next step"], rows);
 }
 
 /// The colour of the headline, chosen as in `refusals.js`.
-fn tone(document: &Value) -> &'static str {
-    let traffic = &document["traffic"];
-    let requests = traffic["requestsPerSecond"].as_f64().unwrap_or_default();
-    let unusual: f64 = list(&document["refusals"])
+fn tone(document: &FleetDocument) -> &'static str {
+    let traffic = &document.traffic;
+    let requests = traffic.requests_per_second.unwrap_or_default();
+    let unusual: f64 = list(&document.refusals)
         .iter()
-        .filter(|refusal| !USUAL_CAUSES.contains(&text(&refusal["cause"])))
-        .filter_map(|refusal| refusal["requestsPerSecond"].as_f64())
+        .filter(|refusal| !USUAL_CAUSES.contains(&refusal.cause.as_str()))
+        .map(|refusal| refusal.requests_per_second)
         .sum();
-    let refused_share = traffic["refusedShare"].as_f64().unwrap_or_default();
-    if document["healthy"] == false {
+    let refused_share = traffic.refused_share.unwrap_or_default();
+    if document.healthy == Some(false) {
         "bad"
     } else if requests > 0.0 && unusual >= requests * WARNING_SHARE {
         "warn"
@@ -83,102 +82,98 @@ fn tone(document: &Value) -> &'static str {
     }
 }
 
-fn refusals(out: &mut Markup, document: &Value) {
-    let rows = list(&document["refusals"]).iter().map(|refusal| {
-        let cause = text(&refusal["cause"]).replace('_', " ");
-        vec![cause, text(&refusal["rule"]).to_owned(), rate(refusal)]
+fn refusals(out: &mut Markup, document: &FleetDocument) {
+    let rows = list(&document.refusals).iter().map(|refusal| {
+        let cause = refusal.cause.replace('_', " ");
+        vec![cause, cell(&refusal.rule), rate(refusal.requests_per_second)]
     });
     out.table("Refused by the proxy", &["cause", "decided by", "requests/s"], rows);
 }
 
-fn regions_out_of_service(out: &mut Markup, document: &Value) {
-    let rows = list(&document["regions"]).iter().filter_map(|region| {
-        let (drained, not_ready) = (&region["drained"], &region["notReady"]);
-        let state = if drained.is_object() {
-            let (author, message) = (text(&drained["author"]), text(&drained["message"]));
-            format!("drained by {author} at {} UTC. {message}", date(&drained["since"]))
-        } else if not_ready.is_object() {
-            format!("not ready: {}", text(&not_ready["cause"]))
+fn regions_out_of_service(out: &mut Markup, document: &FleetDocument) {
+    let rows = list(&document.regions).iter().filter_map(|region| {
+        let state = if let Some(drain) = &region.drained {
+            format!("drained by {} at {} UTC. {}", drain.author, date(drain.since), drain.message)
+        } else if let Some(not_ready) = &region.not_ready {
+            format!("not ready: {}", not_ready.cause)
         } else {
             return None;
         };
-        Some(vec![text(&region["name"]).to_owned(), state, rate(region)])
+        Some(vec![region.name.clone(), state, rate(region.figures.requests_per_second)])
     });
     let heads = ["region", "state", "requests/s that still arrive"];
     out.table("Regions out of service", &heads, rows);
 }
 
-fn rollouts(out: &mut Markup, document: &Value) {
-    let rows = list(&document["rollouts"]).iter().map(|rollout| {
-        let rules: Vec<&str> = list(&rollout["rules"]).iter().map(text).collect();
-        let nodes = format!("{} of {}", rollout["nodesNew"], rollout["nodes"]);
-        let stage = text(&rollout["stage"]).to_owned();
-        vec![rules.join(", "), stage, nodes, text(&rollout["detail"]).to_owned()]
+fn rollouts(out: &mut Markup, document: &FleetDocument) {
+    let rows = document.rollouts.iter().flatten().take(ROWS).map(|rollout| {
+        let nodes = format!("{} of {}", rollout.nodes_new, rollout.nodes);
+        let stage = cell(&rollout.stage);
+        vec![rollout.rules.join(", "), stage, nodes, rollout.detail.clone()]
     });
     let heading = ["rules", "stage", "nodes with the new version", "waits for"];
     out.table("Rollouts", &heading, rows);
 }
 
 /// `4210 requests/s, 0.02 % failed, 1.50 % refused, p99 38 ms`.
-fn figures(traffic: &Value) -> String {
-    match traffic["requestsPerSecond"].as_f64() {
+fn figures(traffic: &Figures) -> String {
+    match traffic.requests_per_second {
         None => "No traffic figures yet".to_owned(),
         Some(rate) if rate <= 0.0 => "No requests at the moment".to_owned(),
         Some(rate) => {
-            let failed = percent(&traffic["failedShare"]);
+            let failed = percent(traffic.failed_share);
             let mut figures = format!("{rate:.0} requests/s, {failed} failed");
-            if traffic["refusedShare"].is_number() {
-                let _ = write!(figures, ", {} refused", percent(&traffic["refusedShare"]));
+            if traffic.refused_share.is_some() {
+                let _ = write!(figures, ", {} refused", percent(traffic.refused_share));
             }
-            if traffic["p99Ms"].is_number() {
-                let _ = write!(figures, ", p99 {}", milliseconds(&traffic["p99Ms"]));
+            if traffic.p99_ms.is_some() {
+                let _ = write!(figures, ", p99 {}", milliseconds(traffic.p99_ms));
             }
             figures
         }
     }
 }
 
-fn traffic(out: &mut Markup, document: &Value) {
-    let targets = list(&document["targets"]);
-    let rows = list(&document["flows"]).iter().filter_map(|flow| {
-        let target = targets.get(usize::try_from(flow["target"].as_u64()?).ok()?)?;
-        let state = Some(text(&target["state"])).filter(|state| *state != "ok");
+fn traffic(out: &mut Markup, document: &FleetDocument) {
+    let targets = list(&document.targets);
+    let rows = list(&document.flows).iter().filter_map(|flow| {
+        let target = targets.get(flow.target)?;
+        let state = Some(target.state.as_str()).filter(|state| *state != "ok");
         Some(vec![
-            text(&flow["region"]).to_owned(),
-            text(&target["url"]).to_owned(),
-            percent(&flow["share"]),
-            milliseconds(&flow["latencyMs"]),
-            percent(&flow["failedShare"]),
-            [state.unwrap_or_default(), text(&target["detail"])].join(" ").trim().to_owned(),
+            flow.region.clone(),
+            target.url.clone(),
+            percent(flow.share),
+            milliseconds(flow.latency_ms),
+            percent(flow.failed_share),
+            [state.unwrap_or_default(), &target.detail].join(" ").trim().to_owned(),
         ])
     });
     let heads = ["from", "to target", "share", "latency", "failed", "state"];
     out.table("Where traffic goes", &heads, rows);
-    let rows = list(&document["distances"]).iter().map(|distance| {
-        let [from, to] = ["from", "to"].map(|end| text(&distance[end]).to_owned());
-        vec![from, to, milliseconds(&distance["rttMs"])]
+    let rows = list(&document.distances).iter().map(|distance| {
+        vec![distance.from.clone(), distance.to.clone(), milliseconds(distance.rtt_ms)]
     });
     out.table("Round trips between regions", &["from", "to", "time"], rows);
 }
 
-fn changes(out: &mut Markup, document: &Value) {
-    let rows = list(&document["changes"]).iter().map(|change| {
-        let rules = list(&change["rules"]).iter().map(|rule| {
-            let to = rule["to"].as_u64().map_or("deleted".to_owned(), |to| to.to_string());
-            format!("{} {} → {to}", text(&rule["id"]), rule["from"])
+fn changes(out: &mut Markup, document: &FleetDocument) {
+    let rows = list(&document.changes).iter().map(|change| {
+        let rules = list(&change.rules).iter().map(|rule| {
+            let to = rule.to.map_or("deleted".to_owned(), |to| to.to_string());
+            format!("{} {} → {to}", rule.id, rule.from)
         });
-        let mut reached = format!("{} of {} nodes", change["reached"], change["nodes"]);
-        if change["afterMs"].is_number() {
-            let _ = write!(reached, " after {}", milliseconds(&change["afterMs"]));
+        let mut reached = format!("{} of {} nodes", change.reached, change.nodes);
+        if change.after_ms.is_some() {
+            let _ = write!(reached, " after {}", milliseconds(change.after_ms));
         }
-        if let Some(rejected) = change["rejected"].as_u64().filter(|rejected| *rejected > 0) {
-            let _ = write!(reached, ", rejected by {rejected}");
+        if change.rejected > 0 {
+            let _ = write!(reached, ", rejected by {}", change.rejected);
         }
         vec![
-            change["at"].as_u64().map(clock).unwrap_or_default(),
+            clock(change.at),
             rules.collect::<Vec<_>>().join(", "),
-            text(&change["author"]).to_owned(),
-            text(&change["message"]).to_owned(),
+            change.author.clone(),
+            change.message.clone(),
             reached,
         ]
     });
@@ -186,74 +181,66 @@ fn changes(out: &mut Markup, document: &Value) {
     out.table("What changed in the last hour", &heads, rows);
 }
 
-fn nodes(out: &mut Markup, document: &Value) {
-    let total = document["nodesTotal"].as_u64().unwrap_or_default();
+fn nodes(out: &mut Markup, document: &FleetDocument) {
+    let total = document.nodes_total;
     if total == 0 {
-        out.paragraph(&format!("No nodes yet. {}", first_node(&document["source"])));
+        out.paragraph(&format!("No nodes yet. {}", first_node(&document.source)));
     }
     // A group has one row of its own, which stands for its healthy nodes.
-    let is_listed = |node: &&Value| text(&node["group"]).is_empty() || node["state"] != "live";
-    let rows = list(&document["nodes"])
-        .iter()
-        .filter(is_listed)
-        .map(|node| cells(node, &["region", "name", "state", "detail", "next", "programVersion"]));
+    let listed = list(&document.nodes).iter().filter(|it| it.group.is_none() || it.state != "live");
+    let rows = listed.map(|it| {
+        cells(&[&it.region, &it.name, &it.state, &it.detail, &it.next, &it.program_version])
+    });
     let title = format!("Nodes: {total}");
     out.table(&title, &["region", "node", "state", "detail", "next step", "version"], rows);
 }
 
 /// How to start a node on the orchestrator's machine.
-fn first_node(source: &Value) -> String {
-    let port = source["grpcPort"].as_u64().unwrap_or(7400);
+fn first_node(source: &Source) -> String {
+    let port = source.grpc_port.unwrap_or(7400);
     let identity = format!("--id fra1 --region fra --orchestrator http://127.0.0.1:{port}");
-    let command = match text(&source["requires"]) {
-        "certificate" => {
+    let command = match source.requires.as_deref() {
+        Some("certificate") => {
             format!("tradewind join-token {identity} | tradewind node --data ./fra1 --join -")
         }
-        "token" => format!("tradewind node --data ./fra1 {identity} --token-file token"),
+        Some("token") => format!("tradewind node --data ./fra1 {identity} --token-file token"),
         _ => format!("tradewind node --data ./fra1 {identity}"),
     };
     format!("Start one on the orchestrator's machine: {command}")
 }
 
-fn groups(out: &mut Markup, document: &Value) {
-    let rows = list(&document["groups"]).iter().map(|group| {
-        let mut row = cells(group, &["name", "region", "nodes", "lost", "attention"]);
-        row.push(date(&group["tokenExpiresAt"]));
-        row
+fn groups(out: &mut Markup, document: &FleetDocument) {
+    let rows = document.groups.iter().flatten().take(ROWS).map(|group| {
+        let expires = date(group.token_expires_at);
+        cells(&[&group.name, &group.region, &group.nodes, &group.lost, &group.attention, &expires])
     });
     let heads = ["group", "region", "nodes", "lost", "need attention", "token expires (UTC)"];
     out.table("Groups of nodes", &heads, rows);
 }
 
-fn rules(out: &mut Markup, document: &Value) {
-    let targets = list(&document["targets"]);
-    let rows = list(&document["rules"]).iter().map(|rule| {
-        let named = list(&rule["targets"]).iter().filter_map(|index| {
-            let target = targets.get(usize::try_from(index.as_u64()?).ok()?)?;
-            Some(text(&target["url"]))
-        });
-        let named: Vec<&str> = named.collect();
-        let does = match rule["redirect"]["to"].as_str() {
-            Some(to) => format!("redirects to {to}"),
-            None if rule["rulesAffected"].is_number() => {
-                format!("site, rules affected: {}", rule["rulesAffected"])
-            }
-            None if named.is_empty() => text(&rule["action"]).to_owned(),
-            None => named.join(", "),
+fn rules(out: &mut Markup, document: &FleetDocument) {
+    let targets = list(&document.targets);
+    let rows = list(&document.rules).iter().map(|rule| {
+        let named = rule.targets.iter().filter_map(|index| targets.get(*index));
+        let named: Vec<&str> = named.map(|target| target.url.as_str()).collect();
+        let does = match (&rule.redirect, rule.rules_affected) {
+            (Some(redirect), _) => format!("redirects to {}", redirect.to),
+            (None, Some(affected)) => format!("site, rules affected: {affected}"),
+            _ if named.is_empty() => rule.action.clone(),
+            _ => named.join(", "),
         };
-        let texts = |key: &str| list(&rule[key]).iter().map(text).collect::<Vec<_>>().join(", ");
         vec![
-            format!("{} {}", text(&rule["id"]), rule["version"]),
-            format!("{} {}", texts("hosts"), texts("paths")),
+            format!("{} {}", rule.id, rule.version),
+            format!("{} {}", rule.hosts.join(", "), rule.paths.join(", ")),
             does,
-            texts("sites"),
-            list(&rule["protection"]).iter().map(protection).collect::<Vec<_>>().join(", "),
-            text(&rule["tls"]["state"]).to_owned(),
-            rate(rule),
-            percent(&rule["failedShare"]),
-            percent(&rule["refusedShare"]),
-            milliseconds(&rule["p99Ms"]),
-            list(&rule["labels"]).iter().map(label).collect::<Vec<_>>().join(", "),
+            rule.sites.join(", "),
+            list(&rule.protection).iter().map(protection).collect::<Vec<_>>().join(", "),
+            rule.tls.as_ref().map(|tls| tls.state.clone()).unwrap_or_default(),
+            rate(rule.figures.requests_per_second),
+            percent(rule.figures.failed_share),
+            percent(rule.figures.refused_share),
+            milliseconds(rule.figures.p99_ms),
+            list(&rule.labels).iter().map(label).collect::<Vec<_>>().join(", "),
         ]
     });
     let heads = [
@@ -272,92 +259,86 @@ fn rules(out: &mut Markup, document: &Value) {
     out.table("What each rule does", &heads, rows);
 }
 
-fn protection(filter: &Value) -> String {
-    format!("{} ({})", text(&filter["text"]), text(&filter["from"]))
+fn protection(filter: &ProtectionEntry) -> String {
+    format!("{} ({})", filter.text, filter.from)
 }
 
-fn cache(out: &mut Markup, document: &Value) {
-    let rows = list(&document["cache"]["rules"]).iter().map(|rule| {
-        let reason = text(&rule["unstored"]["reason"]).replace('_', " ");
-        vec![cell(&rule["id"]), rate(rule), percent(&rule["hitShare"]), reason]
+fn cache(out: &mut Markup, document: &FleetDocument) {
+    let rows = document.cache.iter().flat_map(|cache| list(&cache.rules)).map(|rule| {
+        let reason = rule.unstored.as_ref().map(|unstored| unstored.reason.replace('_', " "));
+        let rate = rate(rule.figures.requests_per_second);
+        vec![rule.id.clone(), rate, percent(rule.figures.hit_share), cell(&reason)]
     });
     out.table("Cache", &["rule", "requests/s", "from cache", "not stored"], rows);
-    let rows = list(&document["purges"]).iter().map(|purge| {
-        let hosts: Vec<&str> = list(&purge["hosts"]).iter().map(text).collect();
-        let mut row = vec![date(&purge["at"]), hosts.join(", ")];
-        row.extend(cells(purge, &["kind", "value", "author"]));
-        row
+    let rows = list(&document.purges).iter().map(|purge| {
+        let hosts = list(&purge.hosts).join(", ");
+        cells(&[&date(purge.at), &hosts, &purge.kind, &purge.value, &purge.author])
     });
     out.table("Recent purges", &["time (UTC)", "hosts", "kind", "value", "author"], rows);
 }
 
-fn certificates(out: &mut Markup, document: &Value) {
-    let rows = list(&document["certificates"]).iter().map(|certificate| {
-        let mut row = cells(certificate, &["name", "node", "state", "lastError"]);
-        row.extend([date(&certificate["expiresAt"]), date(&certificate["nextAttemptAt"])]);
+fn certificates(out: &mut Markup, document: &FleetDocument) {
+    let rows = document.certificates.iter().flatten().take(ROWS).map(|it| {
+        let mut row = cells(&[&it.name, &cell(&it.node), &it.state, &cell(&it.last_error)]);
+        row.extend([date(it.expires_at), date(it.next_attempt_at)]);
         row
     });
-    let title = format!("Certificates: {}", cell(&document["certificatesTotal"]));
+    let title = format!("Certificates: {}", cell(&document.certificates_total));
     let heads = ["name", "node", "state", "last error", "expires (UTC)", "next attempt (UTC)"];
     out.table(&title, &heads, rows);
 }
 
-fn relays(out: &mut Markup, document: &Value) {
-    let keys = ["node", "region", "address", "state", "detail"];
-    out.table("Relays", &keys, list(&document["relays"]).iter().map(|relay| cells(relay, &keys)));
+fn relays(out: &mut Markup, document: &FleetDocument) {
+    let relays = document.relays.iter().flatten().take(ROWS);
+    let rows = relays.map(|it| cells(&[&it.node, &it.region, &it.address, &it.state, &it.detail]));
+    out.table("Relays", &["node", "region", "address", "state", "detail"], rows);
 }
 
-fn sources(out: &mut Markup, document: &Value) {
-    let rows = list(&document["sources"]).iter().map(|source| {
-        let mut row = cells(source, &["name", "kind", "prefix", "rules", "state", "detail"]);
-        row.push(date(&source["lastHeardAt"]));
-        row
+fn sources(out: &mut Markup, document: &FleetDocument) {
+    let rows = document.sources.iter().flatten().take(ROWS).map(|it| {
+        let reported = date(it.last_heard_at);
+        cells(&[&it.name, &it.kind, &it.prefix, &it.rules, &it.state, &it.detail, &reported])
     });
     let heads = ["source", "kind", "prefix", "rules", "state", "detail", "last report (UTC)"];
     out.table("Sources of sync", &heads, rows);
 }
 
-fn label(label: &Value) -> String {
-    let kind = text(&label["kind"]).replace('_', " ");
-    match (label["by"].as_str(), label["wanted"].as_f64()) {
+fn label(label: &Label) -> String {
+    let kind = label.kind.replace('_', " ");
+    match (&label.by, label.wanted) {
         (Some(by), _) => format!("{kind}: {by} takes its requests"),
         (None, Some(_)) => {
-            let actual = Some(percent(&label["actual"])).filter(|actual| !actual.is_empty());
+            let actual = Some(percent(label.actual)).filter(|actual| !actual.is_empty());
             let actual = actual.map_or_else(String::new, |actual| format!(", {actual} actual"));
-            format!("{kind}: {} wanted{actual}", percent(&label["wanted"]))
+            format!("{kind}: {} wanted{actual}", percent(label.wanted))
         }
         _ => kind,
     }
 }
 
-fn list(value: &Value) -> &[Value] {
-    let all = value.as_array().map_or(&[][..], Vec::as_slice);
+fn list<T>(all: &[T]) -> &[T] {
     &all[..all.len().min(ROWS)]
 }
 
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
 /// A text or a number; empty where it is unknown.
-fn cell(value: &Value) -> String {
-    if value.is_number() { value.to_string() } else { text(value).to_owned() }
+fn cell(value: &Option<impl Display>) -> String {
+    value.as_ref().map(ToString::to_string).unwrap_or_default()
 }
 
-fn cells(row: &Value, keys: &[&str]) -> Vec<String> {
-    keys.iter().map(|key| cell(&row[key])).collect()
+fn cells(values: &[&dyn Display]) -> Vec<String> {
+    values.iter().map(ToString::to_string).collect()
 }
 
-fn rate(row: &Value) -> String {
-    row["requestsPerSecond"].as_f64().map_or_else(String::new, |rate| format!("{rate:.1}"))
+fn rate(rate: impl Into<Option<f64>>) -> String {
+    rate.into().map_or_else(String::new, |rate| format!("{rate:.1}"))
 }
 
-fn percent(share: &Value) -> String {
-    share.as_f64().map_or_else(String::new, |share| format!("{:.2} %", share * 100.0))
+fn percent(share: impl Into<Option<f64>>) -> String {
+    share.into().map_or_else(String::new, |share| format!("{:.2} %", share * 100.0))
 }
 
-fn milliseconds(value: &Value) -> String {
-    value.as_f64().map_or_else(String::new, |ms| format!("{ms:.0} ms"))
+fn milliseconds(ms: impl Into<Option<f64>>) -> String {
+    ms.into().map_or_else(String::new, |ms| format!("{ms:.0} ms"))
 }
 
 /// The time of day in UTC: the server does not know the reader's time zone.
@@ -367,8 +348,8 @@ fn clock(at: u64) -> String {
 }
 
 /// The date and time in UTC; empty where it is unknown.
-fn date(at: &Value) -> String {
-    let Some(at) = at.as_u64() else { return String::new() };
+fn date(at: impl Into<Option<u64>>) -> String {
+    let Some(at) = at.into() else { return String::new() };
     let seconds = i64::try_from(at / 1_000).unwrap_or_default();
     let rfc_3339 = prost_types::Timestamp { seconds, nanos: 0 }.to_string();
     rfc_3339.replace('T', " ").chars().take("2000-01-01 00:00".len()).collect()
@@ -385,13 +366,18 @@ const ROWS: usize = 200;
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde::Deserialize;
+    use serde_json::{Value, json};
 
     use super::*;
 
+    fn tables_of(document: &Value) -> String {
+        tables(&FleetDocument::deserialize(document).unwrap())
+    }
+
     #[test]
     fn the_tables_answer_the_five_questions() {
-        let tables = tables(&json!({
+        let tables = tables_of(&json!({
             "healthy": false,
             "traffic": { "requestsPerSecond": 4210.0, "failedShare": 0.31, "p99Ms": 38.0 },
             "problems": [{ "text": "shop-api: all requests fail with 502", "since": 80_760_000u64,
@@ -429,7 +415,7 @@ mod tests {
     #[test]
     fn the_tables_show_protection_certificates_and_the_fleets_parts() {
         let at = 1_800_000_000_000u64;
-        let tables = tables(&json!({
+        let tables = tables_of(&json!({
             "traffic": { "requestsPerSecond": 100.0, "failedShare": 0.0, "refusedShare": 0.05 },
             "refusals": [{ "cause": "rate_limit", "rule": "office", "requestsPerSecond": 5.0 }],
             "regions": [
@@ -466,7 +452,7 @@ mod tests {
             assert!(tables.contains(part), "{part} is missing in {tables}");
         }
         assert!(!tables.contains("edge-well") && !tables.contains(">fra<"), "{tables}");
-        assert!(!super::tables(&json!({ "nodesTotal": 1 })).contains("<table"));
+        assert!(!tables_of(&json!({ "nodesTotal": 1 })).contains("<table"));
     }
 
     #[test]
@@ -483,6 +469,7 @@ mod tests {
                 "traffic": { "requestsPerSecond": 100.0, "refusedShare": refused / 100.0 },
                 "refusals": [{ "cause": cause, "requestsPerSecond": refused }],
             });
+            let document = FleetDocument::deserialize(document).unwrap();
             assert_eq!(tone(&document), wanted, "{refused} % for {cause}");
         }
     }
@@ -490,12 +477,12 @@ mod tests {
     #[test]
     fn names_are_text_and_an_empty_document_is_no_error() {
         let hostile = "<script>alert('1')</script>\u{202e}\"&";
-        let tables = tables(&json!({
+        let tables = tables_of(&json!({
             "nodes": [{ "name": hostile, "region": hostile, "state": hostile }],
             "rules": [{ "id": hostile, "hosts": [hostile], "labels": [{ "kind": hostile }] }],
         }));
         let shown = "&lt;script&gt;alert(&#39;1&#39;)&lt;/script&gt;\\u{202e}&quot;&amp;";
         assert!(tables.contains(shown) && !tables.contains("<script"), "{tables}");
-        assert!(super::tables(&Value::Null).contains("No nodes yet"));
+        assert!(tables_of(&json!({})).contains("No nodes yet"));
     }
 }

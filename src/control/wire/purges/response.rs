@@ -2,6 +2,7 @@
 //!
 //! Invariant: a list never shows the query of a URL, which may contain a secret.
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tradewind_engine::purges::issuer::Receipt;
 use tradewind_engine::purges::logs::PurgeLogs;
@@ -93,6 +94,22 @@ pub fn limit_warnings(purges: &[Purge]) -> Vec<String> {
     limited.map(warning).into_iter().collect()
 }
 
+/// A recent purge in `GET /v1/purges` and in the fleet document.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PurgeEntry {
+    pub at: u64,
+    pub hosts: Vec<String>,
+    pub kind: String,
+    pub value: String,
+    pub soft: bool,
+    pub author: String,
+    pub rule_prefixes: Vec<String>,
+    pub node: String,
+    pub log: String,
+    pub number: u64,
+}
+
 /// The newest purges as a message.
 pub fn list_message(logs: &PurgeLogs, count: usize) -> proto::ListPurgesResponse {
     let listed = logs.recent(count).into_iter().map(|(batch, purge)| {
@@ -118,13 +135,13 @@ pub fn list_message(logs: &PurgeLogs, count: usize) -> proto::ListPurgesResponse
     proto::ListPurgesResponse { purges: listed.collect() }
 }
 
-/// The newest purges as a JSON array.
-pub fn list_json(logs: &PurgeLogs, count: usize) -> Value {
+/// The newest purges as the entries of a JSON array.
+pub fn list_json(logs: &PurgeLogs, count: usize) -> Vec<PurgeEntry> {
     listed_json(&list_message(logs, count))
 }
 
 /// The same from a message.
-pub fn listed_json(message: &proto::ListPurgesResponse) -> Value {
+pub fn listed_json(message: &proto::ListPurgesResponse) -> Vec<PurgeEntry> {
     let rows = message.purges.iter().filter_map(|listed| {
         let purge = listed.purge.as_ref()?;
         let (kind, value) = match &purge.scope {
@@ -133,18 +150,18 @@ pub fn listed_json(message: &proto::ListPurgesResponse) -> Value {
             Some(Scope::Tag(tag)) => ("tag", tag.as_str()),
             None => ("all", ""),
         };
-        Some(json!({
-            "at": listed.time_ms,
-            "hosts": purge.hosts,
-            "kind": kind,
-            "value": value,
-            "soft": purge.soft,
-            "author": purge.author,
-            "rulePrefixes": purge.rule_prefixes,
-            "node": listed.node,
-            "log": listed.log,
-            "number": listed.number,
-        }))
+        Some(PurgeEntry {
+            at: listed.time_ms,
+            hosts: purge.hosts.clone(),
+            kind: kind.to_owned(),
+            value: value.to_owned(),
+            soft: purge.soft,
+            author: purge.author.clone(),
+            rule_prefixes: purge.rule_prefixes.clone(),
+            node: listed.node.clone(),
+            log: listed.log.clone(),
+            number: listed.number,
+        })
     });
     rows.collect()
 }

@@ -84,7 +84,7 @@ fn a_batch_keeps_its_signature_on_the_wire_and_its_list_hides_queries() {
     assert!(decode_update(&bytes[..bytes.len() / 2]).is_err());
     assert_eq!(parse_positions(&positions_text(logs.positions())), update.positions);
     assert_eq!((parse_positions(""), parse_positions("1:1")), (Some(Default::default()), None));
-    let listed = list_json(&logs, 2);
+    let listed = json!(list_json(&logs, 2));
     assert_eq!((&listed[0]["value"], &listed[1]["value"]), (&json!("/b"), &json!("/a?...")));
     assert_eq!(listed.as_array().unwrap().len(), 2);
 }

@@ -1,48 +1,53 @@
 //! The part of the response to `GET /v1/explain` that nodes and orchestrators have in common.
 
-use serde_json::{Value, json};
 use tradewind_model::ids::RuleId;
-use tradewind_rules::wire::combined_settings::{Level, combined, settings_json};
+use tradewind_rules::wire::combined_settings::{Level, Setting, combined};
+use tradewind_rules::wire::explanation::{ExplanationDocument, OtherRule, StepEntry, VerdictEntry};
 
 use crate::phases::explain::explanation::{Explanation, Step, StepResult};
 
-/// An explanation as JSON. `level` finds the data of a rule or site, without its passwords.
-pub fn explanation_json(found: &Explanation, level: impl Fn(&RuleId) -> Option<Level>) -> Value {
+/// The document of an explanation. `level` finds the data of a rule or site, without its passwords.
+pub fn explanation_document(
+    found: &Explanation,
+    level: impl Fn(&RuleId) -> Option<Level>,
+) -> ExplanationDocument {
     let verdict = &found.verdict;
     let status = verdict.status_code();
-    let other = |(rule, why): &(RuleId, String)| json!({ "rule": rule.as_str(), "why": why });
-    let mut body = json!({
-        "rule": found.rule.as_ref().map(RuleId::as_str),
-        "version": found.version.map(|version| version.get()),
-        "why": why(found),
-        "rejected": found.other_rules.iter().map(other).collect::<Vec<_>>(),
-        "sites": found.sites.iter().map(RuleId::as_str).collect::<Vec<_>>(),
-        "protectedBy": found.protecting.iter().map(RuleId::as_str).collect::<Vec<_>>(),
-        "settings": settings(found, level),
-        "steps": found.trace.steps.iter().map(step_json).collect::<Vec<_>>(),
-        "verdict": {
-            "text": found.summary(),
-            "status": status,
-            "forwarded": verdict.is_forwarded(),
-            "from": verdict.step.from.as_ref().map(|owner| owner.id.as_str()),
-            "assumes": found.trace.assumptions,
-            "next": verdict.next,
-        },
-        "notes": found.trace.notes,
-    });
+    let other =
+        |(rule, why): &(RuleId, String)| OtherRule { rule: rule.to_string(), why: why.clone() };
+    let mut document = ExplanationDocument {
+        rule: found.rule.as_ref().map(RuleId::to_string),
+        version: found.version.map(|version| version.get()),
+        why: why(found),
+        rejected: found.other_rules.iter().map(other).collect(),
+        sites: found.sites.iter().map(RuleId::to_string).collect(),
+        protected_by: found.protecting.iter().map(RuleId::to_string).collect(),
+        settings: settings(found, level),
+        steps: found.trace.steps.iter().map(step_entry).collect(),
+        verdict: Some(VerdictEntry {
+            text: found.summary(),
+            status,
+            forwarded: verdict.is_forwarded(),
+            from: verdict.step.from.as_ref().map(|owner| owner.id.to_string()),
+            assumes: found.trace.assumptions.clone(),
+            next: verdict.next.clone(),
+        }),
+        notes: found.trace.notes.clone(),
+        ..ExplanationDocument::default()
+    };
     if found.rule.is_some() {
-        body["alternative"] = json!(found.alternative);
-        body["action"] = json!(verdict.action);
+        document.alternative = Some(found.alternative);
+        document.action = Some(verdict.action.to_owned());
         // Earlier releases of the command show the targets only if there is no status.
         if !verdict.is_forwarded() {
-            body["status"] = json!(status);
-            body["location"] = json!(verdict.location);
+            document.status = Some(status);
+            document.location = Some(verdict.location.clone());
         }
     }
-    body
+    document
 }
 
-fn step_json(step: &Step) -> Value {
+fn step_entry(step: &Step) -> StepEntry {
     let result = match step.result {
         StepResult::Passes => "passes",
         StepResult::Depends => "depends",
@@ -50,13 +55,13 @@ fn step_json(step: &Step) -> Value {
         StepResult::Responds => "responds",
         StepResult::Skipped => "skipped",
     };
-    json!({
-        "phase": step.phase,
-        "from": step.from.as_ref().map(|owner| owner.id.as_str()),
-        "fromKind": step.from.as_ref().map(|owner| owner.noun),
-        "result": result,
-        "text": step.text,
-    })
+    StepEntry {
+        phase: step.phase.to_owned(),
+        from: step.from.as_ref().map(|owner| owner.id.to_string()),
+        from_kind: step.from.as_ref().map(|owner| owner.noun.to_owned()),
+        result: result.to_owned(),
+        text: step.text.clone(),
+    }
 }
 
 /// Why the request has this rule, or none.
@@ -76,11 +81,11 @@ fn why(found: &Explanation) -> String {
 }
 
 /// The settings of the rule and its sites together, each with its source; empty without a site.
-fn settings(found: &Explanation, level: impl Fn(&RuleId) -> Option<Level>) -> Value {
+fn settings(found: &Explanation, level: impl Fn(&RuleId) -> Option<Level>) -> Vec<Setting> {
     if found.sites.is_empty() {
-        return json!([]);
+        return Vec::new();
     }
     let rule = found.rule.iter().filter(|rule| !found.sites.contains(rule));
     let levels: Vec<Level> = rule.chain(&found.sites).filter_map(level).collect();
-    settings_json(&combined(&levels))
+    combined(&levels)
 }

@@ -1,9 +1,15 @@
 //! The document of a fleet in order, and of one with a failing rule.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use serde_json::{Value, json};
 use tradewind_engine::problems::traffic_problems::traffic_problems;
-use tradewind_model::ids::{Epoch, Revision};
+use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
+use tradewind_engine::traffic::overview::{Overview, Rules};
+use tradewind_model::head::Position;
+use tradewind_model::ids::{Epoch, Revision, Version};
+use tradewind_model::moment::WallTime;
 use tradewind_model::refusal::{RefusalSummary, StatusClasses};
 use tradewind_model::traffic::{
     Attempts, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
@@ -11,6 +17,8 @@ use tradewind_model::traffic::{
 use tradewind_rules::wire::document::rules_from_yaml_or_json;
 
 use super::*;
+use crate::wire::fleet::document::Source;
+use crate::wire::fleet::facts::NodeRow;
 
 const SHOP: &str = "
 id: shop
@@ -81,9 +89,8 @@ fn document_of(rules: &Rules, traffic: &FleetTraffic, nodes: usize, now: Moment)
         last_message: Some(now),
         relay_address: None,
     };
-    fleet_document(FleetFacts {
-        source: ("orchestrator", "test"),
-        release: "0.2.0",
+    let document = fleet_document(FleetFacts {
+        source: Source::default(),
         cluster: "abc".to_owned(),
         position: Position { epoch: Epoch(1), revision: Revision(9) },
         now,
@@ -96,7 +103,8 @@ fn document_of(rules: &Rules, traffic: &FleetTraffic, nodes: usize, now: Moment)
         problems: &problems,
         nodes: (1..=nodes).map(node).collect(),
         changes: Vec::new(),
-    })
+    });
+    json!(document)
 }
 
 #[test]
@@ -133,7 +141,7 @@ fn the_document_answers_the_questions_of_the_page() {
         (&shown["nodesTotal"], &shown["nodes"][0]["name"]),
         (&1_000.into(), &"fra700".into())
     );
-    assert!(shown["nodes"].as_array().unwrap().len() <= NODES);
+    assert!(shown["nodes"].as_array().unwrap().len() <= nodes::NODES);
     assert_eq!(shown["regions"][0]["attention"], 1);
     assert_eq!(shown["distances"][0], json!({ "from": "fra", "to": "iad", "rttMs": 88.0 }));
     let [first, second] = [0, 1].map(|flow| shown["flows"][flow]["share"].as_f64().unwrap());

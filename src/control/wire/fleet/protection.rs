@@ -6,13 +6,15 @@
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
 use tradewind_engine::protection::scope::{Scope, SiteIndex};
 use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::{Action, Rule};
 use tradewind_rules::filters;
 use tradewind_rules::filters::condition_text;
+
+use super::document::FleetDocument;
+use super::document::rules::{ProtectionEntry, RuleEntry};
 
 /// How many sites, and how many protecting filters, the row of a rule lists.
 const MAX_LISTED: usize = 20;
@@ -61,23 +63,23 @@ impl SiteSummary {
     }
 
     /// Adds the keys to the rows in `rules` of a fleet document that was made of these rules.
-    pub fn add_to(&self, document: &mut Value, rules: &Rules) {
-        for row in document["rules"].as_array_mut().into_iter().flatten() {
-            let id = row["id"].as_str().and_then(RuleId::parse);
+    pub fn add_to(&self, document: &mut FleetDocument, rules: &Rules) {
+        for row in &mut document.rules {
+            let id = RuleId::parse(&row.id);
             if let Some((id, (_, rule))) = id.and_then(|id| rules.get_key_value(&id)) {
                 self.add_to_row(row, id, rule);
             }
         }
     }
 
-    fn add_to_row(&self, row: &mut Value, id: &RuleId, rule: &Rule) {
-        let mut protection: Vec<Value> =
-            protection_of(rule).iter().map(|it| it.json(id, "")).collect();
+    fn add_to_row(&self, row: &mut RuleEntry, id: &RuleId, rule: &Rule) {
+        let mut protection: Vec<ProtectionEntry> =
+            protection_of(rule).iter().map(|it| it.entry(id, "")).collect();
         let scope = Scope::of(rule);
         let mut sites = Vec::new();
         match rule.action {
             Action::Site => {
-                row["rulesAffected"] = json!(self.sites.get(id).map_or(0, |it| it.rules_affected));
+                row.rules_affected = Some(self.sites.get(id).map_or(0, |it| it.rules_affected));
             }
             // Maintenance responds before the protection of any site, and the others take no requests.
             Action::Maintenance(_) | Action::Drain(_) | Action::Pool(_) => {}
@@ -89,21 +91,22 @@ impl SiteSummary {
                 continue;
             }
             let part = if self.index.covers(site, &scope) { "" } else { ", on some of its hosts" };
-            protection.extend(filters.iter().map(|filter| filter.json(site, part)));
+            protection.extend(filters.iter().map(|filter| filter.entry(site, part)));
         }
         if matches!(rule.action, Action::Ready(_)) {
             // Authentication and rate limits do not apply to readiness checks.
-            protection.retain(|filter| filter["kind"] == "access");
+            protection.retain(|filter| filter.kind == "access");
         }
         protection.truncate(MAX_LISTED);
-        row["sites"] = sites.iter().take(MAX_LISTED).map(|(site, _)| site.as_str()).collect();
-        row["protection"] = protection.into();
+        row.sites = sites.iter().take(MAX_LISTED).map(|(site, _)| site.to_string()).collect();
+        row.protection = protection;
     }
 }
 
 impl Protection {
-    fn json(&self, from: &RuleId, remark: &str) -> Value {
-        json!({ "kind": self.kind, "from": from.as_str(), "text": format!("{}{remark}", self.text) })
+    fn entry(&self, from: &RuleId, remark: &str) -> ProtectionEntry {
+        let text = format!("{}{remark}", self.text);
+        ProtectionEntry { kind: self.kind.to_owned(), from: from.to_string(), text }
     }
 }
 
@@ -123,6 +126,7 @@ fn protection_of(rule: &Rule) -> Vec<Protection> {
 mod tests {
     use std::sync::Arc;
 
+    use serde_json::json;
     use tradewind_model::ids::Version;
     use tradewind_rules::wire::document::rules_from_yaml_or_json;
 
@@ -159,9 +163,10 @@ mod tests {
             .iter()
             .map(|it| (it.id.clone(), (Version::FIRST, Arc::new(it.rule.clone()))))
             .collect();
-        let rows: Vec<Value> = parsed.iter().map(|it| json!({ "id": it.id.as_str() })).collect();
-        let mut document = json!({ "rules": rows });
+        let rows: Vec<_> = parsed.iter().map(|it| json!({ "id": it.id.as_str() })).collect();
+        let mut document = serde_json::from_value(json!({ "rules": rows })).unwrap();
         summary.add_to(&mut document, &rules);
+        let document = json!(document);
 
         let [all, office, typo, shop, both, closed, ready] =
             &document["rules"].as_array().unwrap()[..]

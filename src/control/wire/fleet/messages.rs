@@ -13,8 +13,8 @@ use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::report_details::Sighting;
 use tradewind_proto::v1 as proto;
 
-use super::stream::follow_words;
-use super::stream::report_details::sighting_message;
+use crate::wire::stream::follow_words;
+use crate::wire::stream::report_details::sighting_message;
 
 /// Which rows of the fleet table are asked for.
 pub struct NodePage {
@@ -213,5 +213,5 @@ const PAGE_BYTES: usize = 2 << 20;
 const ALL_BYTES: usize = 7 << 19;
 
 #[cfg(test)]
-#[path = "tests/fleet_proto.rs"]
+#[path = "tests/messages.rs"]
 mod tests;

@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 
-use serde_json::{Map, Value, json};
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::cache_traffic::{CacheRequests, CacheResult, CacheSize};
 use tradewind_model::moment::Moment;
@@ -10,13 +9,15 @@ use tradewind_model::rule::Rule;
 use tradewind_model::traffic::share;
 use tradewind_routing::cache::settings::CacheSettings;
 
-use super::fleet_figures::{rate, rounded};
+use super::document::rules::Label;
+use super::document::traffic::{Cache, CacheFigures, CachedRule, Unstored};
+use super::figures::{rate, rounded};
 
 /// Rules that are listed.
 const RULES_MAX: usize = 100;
 
 /// None if no node uses its cache. `seconds` is the time that the recent figures cover.
-pub(super) fn cache(traffic: &FleetTraffic, now: Moment, seconds: f64) -> Option<Value> {
+pub(super) fn cache(traffic: &FleetTraffic, now: Moment, seconds: f64) -> Option<Cache> {
     let sums = traffic.recent_cache(now);
     let mut size = CacheSize::default();
     traffic.nodes(now).for_each(|(_, node)| size.add(node.cache_size));
@@ -25,24 +26,21 @@ pub(super) fn cache(traffic: &FleetTraffic, now: Moment, seconds: f64) -> Option
     }
     let mut rules: Vec<_> = sums.rules.iter().collect();
     rules.sort_by_key(|(_, rule)| Reverse((rule.requests.hidden_failures, rule.requests.total())));
-    let rules = rules.into_iter().take(RULES_MAX).map(|(id, rule)| {
-        let mut row = figures(&rule.requests, seconds);
-        row["id"] = id.as_str().into();
-        if let Some((reason, count)) = rule.most_frequent_unstored() {
-            row["unstored"] = json!({ "reason": reason, "share": part(count, &rule.requests) });
-        }
-        row
+    let rules = rules.into_iter().take(RULES_MAX).map(|(id, rule)| CachedRule {
+        id: id.to_string(),
+        figures: figures(&rule.requests, seconds),
+        unstored: rule.most_frequent_unstored().map(|(reason, count)| Unstored {
+            reason: reason.to_owned(),
+            share: part(count, &rule.requests),
+        }),
     });
-    let mut cache = figures(&sums.total, seconds);
-    cache["rules"] = rules.collect();
-    cache["bytes"] = size.bytes.into();
-    cache["limitBytes"] = size.limit_bytes.into();
-    cache["entries"] = size.entries.into();
-    Some(cache)
+    let CacheSize { bytes, limit_bytes, entries } = size;
+    let figures = figures(&sums.total, seconds);
+    Some(Cache { figures, rules: rules.collect(), bytes, limit_bytes, entries })
 }
 
 /// The label of a rule or a site that has `cache` filters of its own.
-pub(super) fn label(rule: &Rule) -> Option<Value> {
+pub(super) fn label(rule: &Rule) -> Option<Label> {
     let caches = rule.filters.iter().filter_map(|filter| {
         let (filter, conditions) = filter.parts();
         Some((!filter.settings::<CacheSettings>()?.off, conditions.is_empty()))
@@ -54,20 +52,18 @@ pub(super) fn label(rule: &Rule) -> Option<Value> {
         ref all if all.iter().any(|(is_on, _)| *is_on) => "cache for some requests",
         _ => "cache off for some requests",
     };
-    Some(json!({ "kind": "cache", "text": text, "warns": false }))
+    Some(Label::with_text("cache", text.to_owned(), false))
 }
 
-fn figures(requests: &CacheRequests, seconds: f64) -> Value {
-    let mut figures = json!({ "requestsPerSecond": rate(requests.total(), seconds) });
-    if requests.total() > 0 {
-        let entry = |result: CacheResult| {
-            (result.as_str().to_owned(), part(requests.with(result), requests).into())
-        };
-        figures["results"] = CacheResult::ALL.into_iter().map(entry).collect::<Map<_, _>>().into();
-        figures["hitShare"] = part(requests.reused(), requests).into();
-        figures["staleOnErrorShare"] = part(requests.hidden_failures, requests).into();
+fn figures(requests: &CacheRequests, seconds: f64) -> CacheFigures {
+    let has_requests = requests.total() > 0;
+    let entry = |it: CacheResult| (it.as_str().to_owned(), part(requests.with(it), requests));
+    CacheFigures {
+        requests_per_second: rate(requests.total(), seconds),
+        results: has_requests.then(|| CacheResult::ALL.into_iter().map(entry).collect()),
+        hit_share: has_requests.then(|| part(requests.reused(), requests)),
+        stale_on_error_share: has_requests.then(|| part(requests.hidden_failures, requests)),
     }
-    figures
 }
 
 fn part(count: u64, requests: &CacheRequests) -> f64 {
@@ -76,6 +72,7 @@ fn part(count: u64, requests: &CacheRequests) -> f64 {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
     use tradewind_rules::wire::document::rule_data_from_json;
 
     use super::*;
@@ -91,7 +88,7 @@ mod tests {
         ] {
             let data = json!({ "filters": filters, "targets": [{ "url": "http://127.0.0.1:1" }] });
             let rule = rule_data_from_json("a", &data).unwrap_or_else(|it| panic!("{it}")).rule;
-            assert_eq!(label(&rule).as_ref().and_then(|label| label["text"].as_str()), text);
+            assert_eq!(json!(label(&rule))["text"].as_str(), text);
         }
     }
 }

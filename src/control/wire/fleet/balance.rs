@@ -1,6 +1,5 @@
 //! The labels of a rule in the fleet document that show its levels and its sticky cookie.
 
-use serde_json::{Value, json};
 use tradewind_engine::problems::level_problems::standbys_in_use;
 use tradewind_engine::traffic::overview::Overview;
 use tradewind_model::balance::{RegionName, RegionPreference};
@@ -8,12 +7,13 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::plural::plural;
 use tradewind_model::rule::Rule;
 
+use super::document::rules::Label;
+
 /// Entries of `balance.regions` that get a label, and names that a label lists.
 const MAX_LISTED: usize = 4;
 
 /// The labels, each with a text for people; none for a rule without these settings.
-pub(super) fn labels(id: &RuleId, rule: &Rule, overview: &Overview) -> Vec<Value> {
-    let label = |kind, text: String, warns| json!({ "kind": kind, "text": text, "warns": warns });
+pub(super) fn labels(id: &RuleId, rule: &Rule, overview: &Overview) -> Vec<Label> {
     let mut labels = Vec::new();
     let used = || rule.targets().iter().filter(|target| target.weight > 0);
     let first = used().map(|target| target.priority).min();
@@ -22,18 +22,18 @@ pub(super) fn labels(id: &RuleId, rule: &Rule, overview: &Overview) -> Vec<Value
         let in_use = standbys_in_use(id, rule, overview).len();
         let state = if in_use == 0 { "none".to_owned() } else { in_use.to_string() };
         let text = format!("{}, {state} in use", plural(standbys, "standby target"));
-        labels.push(label("standby", text, in_use > 0));
+        labels.push(Label::with_text("standby", text, in_use > 0));
     }
     for entry in rule.region_preferences().iter().take(MAX_LISTED) {
         let is_only = rule.region_preferences().len() == 1;
-        labels.push(label("regions", describe(entry, is_only, rule), false));
+        labels.push(Label::with_text("regions", describe(entry, is_only, rule), false));
     }
     if let Some(sticky) = rule.sticky() {
-        labels.push(label("sticky", format!("sticky cookie {}", sticky.cookie), false));
+        labels.push(Label::with_text("sticky", format!("sticky cookie {}", sticky.cookie), false));
     }
     let leaving = used().filter(|target| target.leaving).count();
     if leaving > 0 {
-        labels.push(label("leaving", plural(leaving, "leaving target"), false));
+        labels.push(Label::with_text("leaving", plural(leaving, "leaving target"), false));
     }
     labels
 }

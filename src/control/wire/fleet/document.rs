@@ -1,0 +1,169 @@
+//! The fleet as one JSON document: `GET /v1/fleet`, which the dashboard, commands and scripts read.
+//!
+//! docs/internals/protocol.md describes the fields. Times are milliseconds since 1970, and an
+//! `Option<Option<_>>` is written as absent, `null` or a value.
+//!
+//! Invariant: documents of other releases can be read. Missing fields have defaults, unknown keys
+//! are ignored, and states and kinds are strings.
+
+pub mod changes;
+pub mod inventory;
+pub mod nodes;
+pub mod rules;
+pub mod traffic;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use self::changes::{Change, RolloutEntry};
+use self::inventory::{CertificateEntry, RelayEntry, SyncEntry};
+use self::nodes::{Distance, NodeEntry, RegionEntry};
+use self::rules::RuleEntry;
+use self::traffic::{Cache, Figures, Flow, History, Refusal, TargetEntry};
+use crate::wire::groups_proto::GroupRow;
+use crate::wire::purges::response::PurgeEntry;
+
+/// The whole document. Only an orchestrator writes `rollouts` and the fields after it.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct FleetDocument {
+    pub version: u32,
+    pub cluster: String,
+    pub source: Source,
+    pub at: u64,
+    pub age_ms: u64,
+    /// Why the node that serves the document has no orchestrator.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub detached: Option<String>,
+    pub position: LedgerPosition,
+    pub window_ms: u64,
+    pub traffic: Figures,
+    pub healthy: Option<bool>,
+    pub problems: Vec<ProblemEntry>,
+    pub regions: Vec<RegionEntry>,
+    pub targets: Vec<TargetEntry>,
+    pub flows: Vec<Flow>,
+    pub distances: Vec<Distance>,
+    pub changes: Vec<Change>,
+    pub nodes: Vec<NodeEntry>,
+    pub nodes_total: usize,
+    pub rules: Vec<RuleEntry>,
+    pub rules_total: usize,
+    pub history: History,
+    pub refusals: Vec<Refusal>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cache: Option<Cache>,
+    pub purges: Vec<PurgeEntry>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollouts: Option<Vec<RolloutEntry>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub groups: Option<Vec<GroupRow>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sources: Option<Vec<SyncEntry>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sources_total: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub relays: Option<Vec<RelayEntry>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub relays_total: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificates: Option<Vec<CertificateEntry>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificates_total: Option<usize>,
+}
+
+/// A document as a node passes it on: the fields that the node replaces, and all others unread.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ForwardedDocument {
+    pub source: Source,
+    pub age_ms: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub detached: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub changes: Option<Value>,
+    #[serde(flatten)]
+    pub rest: Map<String, Value>,
+}
+
+/// The server of a document.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Source {
+    /// `orchestrator` or `node`.
+    pub kind: String,
+    pub name: String,
+    pub program_version: String,
+    /// The URL for the commands that the dashboard offers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub orchestrator: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grpc_port: Option<u16>,
+    /// The credential that a node needs, such as `certificate` or `token`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub requires: Option<String>,
+}
+
+/// The position of the rules that a document describes.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct LedgerPosition {
+    pub epoch: u64,
+    pub revision: u64,
+}
+
+/// Something that needs attention.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ProblemEntry {
+    pub severity: String,
+    pub kind: Option<String>,
+    pub text: String,
+    pub next: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rule: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<u64>,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn of_another_release() -> Value {
+        json!({
+            "source": { "kind": "orchestrator", "name": "a", "programVersion": "9.0.0" },
+            "ageMs": 0,
+            "later": [1, null],
+            "changes": [{ "revision": 7, "later": true }],
+            "nodes": [{ "name": "fra1", "state": "asleep", "p99Ms": null, "later": {} }],
+            "rules": [{ "id": "shop", "requestsPerSecond": 3, "labels": [{ "kind": "later" }] }],
+        })
+    }
+
+    #[test]
+    fn a_document_with_missing_and_unknown_keys_is_read() {
+        let document = FleetDocument::deserialize(of_another_release()).unwrap();
+        assert_eq!(document.nodes[0].state, "asleep");
+        assert_eq!(document.rules[0].figures.requests_per_second, Some(3.0));
+        assert!(document.problems.is_empty());
+    }
+
+    #[test]
+    fn a_forwarded_document_neither_loses_nor_gains_keys() {
+        let forwarded = ForwardedDocument::deserialize(of_another_release()).unwrap();
+        assert_eq!(json!(forwarded), of_another_release());
+    }
+}

@@ -1,0 +1,49 @@
+//! Commits and rollouts in the fleet document.
+
+use serde::{Deserialize, Serialize};
+
+/// A commit, and how far it has come among the connected nodes.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Change {
+    pub revision: u64,
+    pub at: u64,
+    pub author: String,
+    pub message: String,
+    pub rules: Vec<VersionChange>,
+    pub rules_total: usize,
+    pub reached: usize,
+    pub nodes: usize,
+    pub rejected: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after_ms: Option<f64>,
+}
+
+/// The versions of a rule before and after a commit.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct VersionChange {
+    pub id: String,
+    pub from: u64,
+    /// None if the rule was deleted.
+    pub to: Option<u64>,
+}
+
+/// A rollout under way.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RolloutEntry {
+    pub id: String,
+    pub rules: Vec<String>,
+    pub rules_total: usize,
+    pub state: String,
+    pub stage: Option<String>,
+    pub stage_number: usize,
+    pub stages: usize,
+    pub nodes_new: usize,
+    pub nodes: usize,
+    pub detail: String,
+    pub unclear: bool,
+    pub began: u64,
+    pub author: String,
+}

@@ -1,0 +1,46 @@
+//! Sources of `sync`, certificates and relays in the fleet document.
+
+use serde::{Deserialize, Serialize};
+
+/// A `sync` process and the rules of its prefix.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct SyncEntry {
+    pub kind: String,
+    pub name: String,
+    pub prefix: String,
+    pub rules: usize,
+    pub state: String,
+    pub detail: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_heard_at: Option<u64>,
+}
+
+/// The certificate of one name.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct CertificateEntry {
+    pub name: String,
+    pub state: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_error: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_attempt_at: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
+}
+
+/// A node that forwards requests of other regions.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RelayEntry {
+    pub node: String,
+    pub region: String,
+    pub address: String,
+    pub state: String,
+    pub detail: String,
+}

@@ -1,0 +1,113 @@
+//! Rules in the fleet document.
+
+use serde::{Deserialize, Serialize};
+
+use super::traffic::Figures;
+
+/// One rule or site.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RuleEntry {
+    pub id: String,
+    pub version: u64,
+    pub hosts: Vec<String>,
+    pub paths: Vec<String>,
+    pub action: String,
+    pub targets: Vec<usize>,
+    pub labels: Vec<Label>,
+    #[serde(flatten)]
+    pub figures: Figures,
+    pub sites: Vec<String>,
+    pub protection: Vec<ProtectionEntry>,
+    /// Only for a site.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rules_affected: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub redirect: Option<RedirectEntry>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls: Option<Tls>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub home: Option<String>,
+    /// The pool that the rule adds to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pool: Option<PoolEntry>,
+    /// The pools that the rule uses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pools: Option<Vec<PoolEntry>>,
+}
+
+/// A remark on a rule. Its `kind` decides which other fields it has.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Label {
+    pub kind: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub text: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warns: Option<bool>,
+    /// For `never_matches`: the rule that takes the requests.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub by: Option<String>,
+    /// For `canary`: the share that the smallest set should have.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wanted: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub actual: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target: Option<Option<usize>>,
+}
+
+impl Label {
+    pub(crate) fn new(kind: &str) -> Label {
+        Label { kind: kind.to_owned(), ..Label::default() }
+    }
+
+    pub(crate) fn with_text(kind: &str, text: String, warns: bool) -> Label {
+        Label { text: Some(text), warns: Some(warns), ..Label::new(kind) }
+    }
+}
+
+/// A filter that refuses requests, and the rule or site that has it.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ProtectionEntry {
+    pub kind: String,
+    pub from: String,
+    pub text: String,
+}
+
+/// Where a redirect leads.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RedirectEntry {
+    pub status: u16,
+    pub to: String,
+}
+
+/// The state of the certificates for the hosts of a rule.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Tls {
+    pub state: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<u64>,
+}
+
+/// The targets that a rule adds to a pool, or has from it.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PoolEntry {
+    pub name: String,
+    pub targets_total: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sources: Option<Vec<PoolSource>>,
+}
+
+/// The targets that one rule has added to a pool.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PoolSource {
+    pub rule: String,
+    pub urls: Vec<String>,
+    pub targets_total: usize,
+}

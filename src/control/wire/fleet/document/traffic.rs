@@ -1,0 +1,119 @@
+//! Requests, targets, refusals and the cache in the fleet document.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// The recent requests of the fleet, a region or a rule.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Figures {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub requests_per_second: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed_share: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused_share: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub p50_ms: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub p99_ms: Option<f64>,
+}
+
+/// One target. Flows and rules name it by its index in `targets`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct TargetEntry {
+    pub url: String,
+    pub region: String,
+    pub rules: usize,
+    pub requests_per_second: f64,
+    pub state: String,
+    pub detail: String,
+}
+
+/// The requests from one region to one target.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Flow {
+    pub region: String,
+    pub target: usize,
+    pub share: f64,
+    pub requests_per_second: f64,
+    pub failed_share: f64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub latency_ms: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub p99_ms: Option<f64>,
+}
+
+/// The last hour, with `null` for each step without reports.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct History {
+    pub step_ms: u64,
+    pub end: u64,
+    pub requests_per_second: Vec<Option<f64>>,
+    pub failed_share: Vec<Option<f64>>,
+    pub p50_ms: Vec<Option<f64>>,
+    pub p99_ms: Vec<Option<f64>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused_share: Option<Vec<Option<f64>>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub by_status: Option<BTreeMap<String, Vec<Option<f64>>>>,
+}
+
+/// A cause of refusals, with the rule or site that decided.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Refusal {
+    pub cause: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rule: Option<String>,
+    pub requests_per_second: f64,
+}
+
+/// What the caches of all nodes hold and answer.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Cache {
+    #[serde(flatten)]
+    pub figures: CacheFigures,
+    pub rules: Vec<CachedRule>,
+    pub bytes: u64,
+    pub limit_bytes: u64,
+    pub entries: u64,
+}
+
+/// A rule with a cache.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct CachedRule {
+    pub id: String,
+    #[serde(flatten)]
+    pub figures: CacheFigures,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unstored: Option<Unstored>,
+}
+
+/// The requests that a cache has handled.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct CacheFigures {
+    pub requests_per_second: f64,
+    /// The share of each `CacheResult`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub results: Option<BTreeMap<String, f64>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hit_share: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stale_on_error_share: Option<f64>,
+}
+
+/// The most frequent reason why responses are not stored.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Unstored {
+    pub reason: String,
+    pub share: f64,
+}

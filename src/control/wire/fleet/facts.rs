@@ -1,0 +1,60 @@
+//! What an orchestrator or a node knows when it writes the fleet document.
+
+use std::net::SocketAddr;
+
+use tradewind_engine::fleet::problem::Problem;
+use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
+use tradewind_engine::traffic::overview::{Overview, Rules};
+use tradewind_model::head::Position;
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::moment::{Moment, WallTime, millis};
+
+use super::document::Source;
+use super::document::changes::Change;
+
+/// What a document is made from.
+pub struct FleetFacts<'a> {
+    pub source: Source,
+    pub cluster: String,
+    pub position: Position,
+    pub now: Moment,
+    /// The wall clock at `now`.
+    pub wall: WallTime,
+    pub traffic: &'a FleetTraffic,
+    pub overview: &'a Overview,
+    /// The rules to list; also those that the overview was made with.
+    pub rules: &'a Rules,
+    pub rules_total: usize,
+    /// Rules that never match, each with the one that takes its requests.
+    pub never_matching: &'a [(RuleId, RuleId)],
+    pub problems: &'a [Problem],
+    pub nodes: Vec<NodeRow>,
+    pub changes: Vec<Change>,
+}
+
+/// One node of the fleet.
+pub struct NodeRow {
+    pub name: NodeId,
+    pub region: String,
+    pub state: &'static str,
+    /// Whether somebody has to look after it.
+    pub needs_attention: bool,
+    /// Whether it is taken out of service, whatever else its state says.
+    pub draining: bool,
+    pub detail: String,
+    pub next: String,
+    /// The neighbour that reports for it, and whether `revision` is confirmed to be in force.
+    pub fed_by: Option<(NodeId, bool)>,
+    pub revision: Option<u64>,
+    pub program_version: String,
+    pub last_message: Option<Moment>,
+    /// The address on which it is a relay.
+    pub relay_address: Option<SocketAddr>,
+}
+
+impl FleetFacts<'_> {
+    /// Milliseconds since 1970.
+    pub(super) fn wall_at(&self, moment: Moment) -> u64 {
+        self.wall.0.saturating_sub(millis(self.now.since(moment)))
+    }
+}

@@ -1,0 +1,21 @@
+//! What is known about the fleet, as the document of `GET /v1/fleet` and as gRPC `messages`.
+//!
+//! `document` has the types that writers and readers share. `writer` makes a document from `facts`,
+//! and each of the other files fills in one part of it.
+
+pub mod document;
+pub mod facts;
+pub mod messages;
+pub mod writer;
+
+mod balance;
+mod cache;
+mod figures;
+pub mod inventory;
+mod nodes;
+mod pools;
+pub mod protection;
+pub mod readiness;
+mod refusals;
+pub mod rules;
+mod targets;

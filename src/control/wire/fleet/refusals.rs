@@ -1,0 +1,62 @@
+//! The keys of the fleet document that cover refusals, status classes and the traffic of sites.
+
+use std::cmp::Reverse;
+
+use tradewind_engine::refusals::figures::{RefusalStep, RefusalSums, RefusedShare};
+use tradewind_engine::traffic::fleet_traffic::STEP;
+use tradewind_model::ids::RuleId;
+use tradewind_model::refusal::StatusClasses;
+use tradewind_model::traffic::share;
+
+use super::document::traffic::{Figures, History, Refusal};
+use super::figures::{rate, rounded};
+
+/// Reasons that are listed.
+const REASONS_MAX: usize = 50;
+
+/// Adds `refusedShare` to figures that have a `failedShare`, unless only older nodes have reported.
+pub(super) fn add_share(figures: &mut Figures, counts: Option<&RefusedShare>) {
+    let share = counts.and_then(|counts| counts.share());
+    if figures.failed_share.is_some() {
+        figures.refused_share = share.map(|share| rounded(share, 1e5));
+    }
+}
+
+/// The figures of the requests that a site applied to; none if no node has reported any.
+pub(super) fn site_figures(sums: &RefusalSums, site: &RuleId, seconds: f64) -> Option<Figures> {
+    let requests = sums.sites.get(site).filter(|requests| requests.answered > 0)?;
+    let part = |count| rounded(share(count, requests.answered).min(1.0), 1e5);
+    Some(Figures {
+        requests_per_second: Some(rate(requests.answered, seconds)),
+        failed_share: Some(part(requests.failed)),
+        refused_share: Some(part(requests.refused)),
+        ..Figures::default()
+    })
+}
+
+/// The list `refusals`, the most frequent reason first.
+pub(super) fn reasons(sums: &RefusalSums, seconds: f64) -> Vec<Refusal> {
+    let mut reasons: Vec<_> = sums.reasons.iter().collect();
+    reasons.sort_by_key(|(_, requests)| Reverse(**requests));
+    let listed = reasons.into_iter().take(REASONS_MAX).map(|(reason, requests)| Refusal {
+        cause: reason.cause.as_str().to_owned(),
+        rule: reason.by.as_ref().map(RuleId::to_string),
+        requests_per_second: rate(*requests, seconds),
+    });
+    listed.collect()
+}
+
+/// Adds `refusedShare` and `byStatus` to the history, unless only older nodes have reported.
+pub(super) fn add_history(history: &mut History, hour: &[Option<&RefusalStep>]) {
+    if hour.iter().all(Option::is_none) {
+        return;
+    }
+    let series = |value: &dyn Fn(&RefusalStep) -> Option<f64>| -> Vec<Option<f64>> {
+        hour.iter().map(|step| step.and_then(value)).collect()
+    };
+    history.refused_share = Some(series(&|step| step.total.share().map(|it| rounded(it, 1e5))));
+    for (class, name) in StatusClasses::NAMES.into_iter().enumerate() {
+        let rates = series(&|step| Some(rate(step.by_status.0[class], STEP.as_secs_f64())));
+        history.by_status.get_or_insert_default().insert(name.to_owned(), rates);
+    }
+}

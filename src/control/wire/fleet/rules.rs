@@ -1,0 +1,188 @@
+//! The key `rules` of the fleet document: what each rule matches and does, and its traffic.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use tradewind_engine::traffic::overview::Overview;
+use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::rule::{
+    Action, Alternative, HostPattern, PathMatch, PathRewrite, Redirect, Rule, Target, TargetAddress,
+};
+use tradewind_model::traffic::share;
+use tradewind_routing::sets;
+use tradewind_rules::filters;
+
+use super::document::rules::{Label, RedirectEntry, RuleEntry};
+use super::document::traffic::Figures;
+use super::facts::FleetFacts;
+use super::figures::{figures, rounded};
+use super::targets::Targets;
+use super::{balance, cache, pools, refusals};
+
+/// Rules that are listed.
+pub const RULES: usize = 200;
+/// Hosts, paths and targets of one rule.
+const NAMES: usize = 20;
+/// Attempts from which on the share of a set is more than chance.
+const CANARY_REQUESTS: u64 = 50;
+
+pub(super) fn rules(facts: &FleetFacts<'_>, targets: &Targets<'_>, seconds: f64) -> Vec<RuleEntry> {
+    let sums = &facts.overview.rules;
+    let refusals = &facts.overview.refusals;
+    let never: BTreeMap<&RuleId, &RuleId> =
+        facts.never_matching.iter().map(|(rule, by)| (rule, by)).collect();
+    let failing: BTreeSet<&RuleId> =
+        facts.problems.iter().filter_map(|problem| problem.rule.as_ref()).collect();
+    let mut rows: Vec<(&RuleId, &(Version, std::sync::Arc<Rule>))> = facts.rules.iter().collect();
+    rows.sort_by_key(|(id, _)| {
+        let answered = sums.get(id).map_or(0, |sums| sums.requests.answered);
+        let answered = refusals.sites.get(id).map_or(answered, |site| site.answered);
+        (!failing.contains(id), Reverse(answered), *id)
+    });
+    rows.truncate(RULES);
+    // Summaries name the busiest rules only: silence says nothing where others are left out.
+    let named: u64 = sums.values().map(|sums| sums.requests.answered).sum();
+    let is_complete = share(named, facts.overview.requests.answered) > 0.98;
+    let listed = rows.into_iter().map(|(id, (version, rule))| {
+        let own = sums.get(id);
+        let all = own.map(|own| figures(own.requests, &own.latencies, seconds));
+        let mut figures = Figures { p50_ms: None, ..all.unwrap_or_default() };
+        refusals::add_share(&mut figures, refusals.rules.get(id));
+        let site = refusals::site_figures(refusals, id, seconds);
+        let may_apply = site.is_some() || rule.action == Action::Site && refusals.has_more_sites;
+        if let Some(site) = site {
+            figures = Figures { p99_ms: figures.p99_ms, ..site };
+        }
+        let mut labels = Vec::new();
+        // Readiness checks are not counted, and drains and pools take no requests.
+        let is_counted =
+            !matches!(rule.action, Action::Ready(_) | Action::Drain(_) | Action::Pool(_));
+        if let Some(by) = never.get(id) {
+            labels.push(Label { by: Some(by.to_string()), ..Label::new("never_matches") });
+        } else if is_counted
+            && is_complete
+            && !may_apply
+            && own.is_none_or(|own| own.requests.answered == 0)
+        {
+            labels.push(Label::new("no_traffic"));
+        }
+        labels.extend(canary(id, rule, facts.overview, targets));
+        labels.extend(balance::labels(id, rule, facts.overview));
+        labels.extend(cache::label(rule));
+        let used = rule.targets().iter();
+        let used = used.filter_map(|target| targets.places.get(&target.address).copied());
+        let mut row = RuleEntry {
+            id: id.to_string(),
+            version: version.get(),
+            hosts: rule.hosts.iter().take(NAMES).map(HostPattern::text).collect(),
+            paths: rule.alternatives.iter().filter_map(path).take(NAMES).collect(),
+            action: action(rule).to_owned(),
+            targets: used.take(NAMES).collect(),
+            labels,
+            figures,
+            ..RuleEntry::default()
+        };
+        pools::add_to_row(&mut row, rule);
+        if let Action::Redirect(redirect) = &rule.action {
+            row.redirect =
+                Some(RedirectEntry { status: redirect.status, to: destination(redirect) });
+        }
+        row
+    });
+    listed.collect()
+}
+
+/// The smallest set of a rule that divides its traffic: the share that it should have, and has.
+fn canary(id: &RuleId, rule: &Rule, overview: &Overview, targets: &Targets<'_>) -> Option<Label> {
+    let used = rule.targets();
+    let mut sums: BTreeMap<_, (u64, u64, Vec<&TargetAddress>)> = BTreeMap::new();
+    // Standbys and leaving targets have no share while all is well.
+    let rank = |target: &Target| (target.leaving, target.priority);
+    let first = used.iter().filter(|target| target.weight > 0).map(rank).min()?;
+    let has_share = |target: &Target| target.weight > 0 && rank(target) == first;
+    for (target, set) in used.iter().zip(sets::number(used)).filter(|(one, _)| has_share(one)) {
+        let set = sums.entry(set?).or_default();
+        set.0 += u64::from(target.weight);
+        let key = (id.clone(), target.address.clone());
+        set.1 += overview.shares.get(&key).copied().unwrap_or_default();
+        set.2.push(&target.address);
+    }
+    let [weights, attempts] =
+        [0, 1].map(|of| sums.values().map(|set| if of == 0 { set.0 } else { set.1 }).sum::<u64>());
+    let (weight, got, addresses) = sums.into_values().min_by_key(|set| set.0)?;
+    let wanted = share(weight, weights);
+    if wanted > 0.4 {
+        return None;
+    }
+    let mut label = Label { wanted: Some(rounded(wanted, 1e4)), ..Label::new("canary") };
+    if attempts >= CANARY_REQUESTS {
+        label.actual = Some(rounded(share(got, attempts), 1e4));
+    }
+    if let [address] = addresses[..] {
+        label.target = Some(targets.places.get(address).copied());
+    }
+    Some(label)
+}
+
+/// `POST /api`, `= /exact`, `~ regex`, with the headers and the scheme that it needs; none where all
+/// match.
+fn path(alternative: &Alternative) -> Option<String> {
+    let mut parts = alternative.methods.clone();
+    parts.extend(match &alternative.path {
+        Some(PathMatch::Prefix(path)) => Some(path.clone()),
+        Some(PathMatch::Exact(path)) => Some(format!("= {path}")),
+        Some(PathMatch::Regex(path)) => Some(format!("~ {path}")),
+        None => None,
+    });
+    parts.extend(alternative.headers.iter().map(|(name, value)| format!("{name}: {value}")));
+    parts.extend(alternative.query.iter().map(|(name, value)| format!("?{name}={value}")));
+    parts.extend(alternative.scheme.map(|scheme| format!("over {}", scheme.as_str())));
+    if let Some(further) = &alternative.further {
+        parts.extend(further.client_addresses.first().map(|network| format!("from {network}")));
+        let more = further.count() - usize::from(!further.client_addresses.is_empty());
+        parts.extend((more > 0).then(|| format!("and {more} more conditions")));
+    }
+    (!parts.is_empty()).then(|| parts.join(" "))
+}
+
+fn action(rule: &Rule) -> &'static str {
+    match &rule.action {
+        Action::Forward(_) => "forward",
+        Action::Redirect(_) => "redirect",
+        Action::Respond(_) => "respond",
+        Action::Maintenance(_) => "maintenance",
+        Action::Site => "site",
+        Action::Ready(_) => "ready",
+        Action::Drain(_) => "drain",
+        Action::Pool(_) => "pool",
+    }
+}
+
+/// Where a redirect leads, with what it keeps of the request as in a `template`:
+/// `https://{host}{path}`.
+fn destination(redirect: &Redirect) -> String {
+    let templates = redirect.templates.as_deref();
+    let host = templates.and_then(|templates| templates.host.as_deref()).map(filters::shown);
+    let path = templates.and_then(|templates| templates.path.as_deref()).map(filters::shown);
+    let (host, path) = (host.as_deref(), path.as_deref());
+    let is_elsewhere = redirect.scheme.is_some()
+        || redirect.host.is_some()
+        || host.is_some()
+        || redirect.port.is_some();
+    let mut url =
+        redirect.scheme.as_ref().map_or_else(String::new, |scheme| format!("{scheme}://"));
+    if is_elsewhere {
+        url.push_str(host.or(redirect.host.as_deref()).unwrap_or("{host}"));
+    }
+    if let Some(port) = redirect.port {
+        url.push_str(&format!(":{port}"));
+    }
+    url.push_str(match &redirect.path {
+        None => path.unwrap_or("{path}"),
+        Some(PathRewrite::Whole(path) | PathRewrite::Prefix(path)) => path,
+    });
+    if let Some(PathRewrite::Prefix(_)) = &redirect.path {
+        url.push('…');
+    }
+    url
+}

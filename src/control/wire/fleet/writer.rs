@@ -1,0 +1,99 @@
+//! Makes the part of the fleet document that orchestrators and nodes have in common.
+//!
+//! Fields that they do not know are absent. Invariant: the number of entries is bounded, whatever
+//! the size of the fleet, and `nodesTotal` and `rulesTotal` say how many there are.
+
+use tradewind_engine::fleet::node_state::Severity;
+use tradewind_engine::fleet::problem::Problem;
+use tradewind_engine::traffic::fleet_traffic::STEP;
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::latencies::Latencies;
+use tradewind_model::moment::{Moment, millis};
+use tradewind_model::traffic::Requests;
+
+use super::document::traffic::{Figures, History};
+use super::document::{FleetDocument, LedgerPosition, ProblemEntry};
+use super::facts::FleetFacts;
+use super::figures::{figures, quantile_ms, rate, rounded};
+use super::targets::{Targets, flows};
+use super::{cache, nodes, refusals, rules};
+
+/// The document.
+pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
+    let FleetFacts { overview, traffic, now, problems, position, .. } = facts;
+    let targets = Targets::choose(overview);
+    let seconds = overview.covered.as_secs_f64();
+    let errors = problems.iter().filter(|problem| problem.severity == Severity::Error);
+    let mut totals = figures(overview.requests, &overview.latencies, seconds);
+    refusals::add_share(&mut totals, Some(&overview.refusals.total));
+    if traffic.nodes(now).next().is_none() {
+        totals = Figures::default();
+    }
+    let mut history = history(&facts);
+    refusals::add_history(&mut history, &traffic.refusal_hour(now));
+    FleetDocument {
+        version: 1,
+        at: facts.wall.0,
+        position: LedgerPosition { epoch: position.epoch.0, revision: position.revision.0 },
+        window_ms: millis(overview.covered),
+        traffic: totals,
+        healthy: Some(errors.count() == 0),
+        problems: problems.iter().map(|one| problem(one, &facts)).collect(),
+        regions: nodes::regions(&facts, seconds),
+        targets: targets.listed(seconds),
+        flows: flows(overview, &targets, seconds),
+        distances: nodes::distances(traffic, now),
+        nodes: nodes::nodes(&facts),
+        nodes_total: facts.nodes.len(),
+        rules: rules::rules(&facts, &targets, seconds),
+        rules_total: facts.rules_total,
+        history,
+        refusals: refusals::reasons(&overview.refusals, seconds),
+        cache: cache::cache(traffic, now, seconds),
+        cluster: facts.cluster,
+        source: facts.source,
+        changes: facts.changes,
+        ..FleetDocument::default()
+    }
+}
+
+fn problem(problem: &Problem, facts: &FleetFacts<'_>) -> ProblemEntry {
+    ProblemEntry {
+        severity: problem.severity.as_str().to_owned(),
+        kind: Some(problem.kind.to_owned()),
+        text: problem.text.clone(),
+        next: Some(problem.next.clone()),
+        node: problem.node.as_ref().map(NodeId::to_string),
+        region: problem.region.clone(),
+        rule: problem.rule.as_ref().map(RuleId::to_string),
+        target: problem.target.clone(),
+        command: problem.command(),
+        revision: problem.revision.map(|revision| revision.0),
+        since: problem.since.map(|since| facts.wall_at(since)),
+    }
+}
+
+/// The last hour; `null` where nothing was heard.
+fn history(facts: &FleetFacts<'_>) -> History {
+    let hour = facts.traffic.hour(facts.now);
+    let seconds = STEP.as_secs_f64();
+    let series = |of: &dyn Fn(&Requests, &Latencies) -> Option<f64>| -> Vec<Option<f64>> {
+        hour.iter().map(|step| step.and_then(|step| of(&step.requests, &step.latencies))).collect()
+    };
+    let since_end = millis(facts.now.since(Moment::START)) % millis(STEP);
+    History {
+        step_ms: millis(STEP),
+        end: facts.wall.0.saturating_sub(since_end),
+        requests_per_second: series(&|requests, _| Some(rate(requests.answered, seconds))),
+        failed_share: series(&|requests, _| {
+            (requests.answered > 0).then(|| rounded(requests.failed_share(), 1e5))
+        }),
+        p50_ms: series(&|_, latencies| quantile_ms(latencies, 0.5)),
+        p99_ms: series(&|_, latencies| quantile_ms(latencies, 0.99)),
+        ..History::default()
+    }
+}
+
+#[cfg(test)]
+#[path = "tests/writer.rs"]
+mod tests;

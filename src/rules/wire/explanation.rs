@@ -1,0 +1,176 @@
+//! What the rules do with one request, as the JSON document of `GET /v1/explain`.
+//!
+//! An `Option<Option<_>>` is written as absent, `null` or a value. Invariant: documents of other
+//! releases can be read. Missing fields have defaults, unknown keys are ignored, and states and
+//! kinds are strings.
+
+use serde::{Deserialize, Serialize};
+
+use super::combined_settings::Setting;
+use super::pools::PoolTarget;
+
+/// The whole document.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ExplanationDocument {
+    pub rule: Option<String>,
+    pub version: Option<u64>,
+    pub why: String,
+    pub rejected: Vec<OtherRule>,
+    pub sites: Vec<String>,
+    pub protected_by: Vec<String>,
+    pub settings: Vec<Setting>,
+    pub steps: Vec<StepEntry>,
+    /// None from a release that sends no steps.
+    pub verdict: Option<VerdictEntry>,
+    pub notes: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub alternative: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub action: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status: Option<Option<u16>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub location: Option<Option<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub relay_problems: Option<Vec<RelayProblemEntry>>,
+    /// Only from a node, like `targets` and `sets_out`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub targets: Option<Vec<TargetEntry>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sets_out: Option<Vec<String>>,
+    /// Only from an orchestrator, like `pool_targets`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub regions: Option<Vec<RegionFlows>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pool_targets: Option<Vec<PoolTarget>>,
+}
+
+/// A rule that does not take the request.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct OtherRule {
+    pub rule: String,
+    pub why: String,
+}
+
+/// What one phase does with the request.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct StepEntry {
+    pub phase: String,
+    pub from: Option<String>,
+    pub from_kind: Option<String>,
+    pub result: String,
+    pub text: String,
+}
+
+/// What becomes of the request.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct VerdictEntry {
+    pub text: String,
+    pub status: Option<u16>,
+    pub forwarded: bool,
+    pub from: Option<String>,
+    pub assumes: Vec<String>,
+    pub next: Option<String>,
+}
+
+/// A problem with the relays of a region in which the rule has targets.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RelayProblemEntry {
+    pub region: Option<String>,
+    pub text: String,
+    pub next: String,
+}
+
+/// A target as one node sees it. JSON has `null` for a number that is not finite.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct TargetEntry {
+    pub url: String,
+    pub region: String,
+    pub weight: u32,
+    pub set: Option<String>,
+    pub share: Option<f64>,
+    pub state: String,
+    pub cost_ms: Option<f64>,
+    pub estimate_ms: Option<f64>,
+    pub net_ms: Option<f64>,
+    pub svc_ms: Option<f64>,
+    pub price: Option<f64>,
+    pub stall: Option<f64>,
+    pub error_ms: Option<f64>,
+    pub in_flight: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub priority: Option<u8>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub step: Option<u8>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub leaving: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub level: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub left_out: Option<String>,
+    /// The number of relays, for a target that only another region reaches.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub relays: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub behind_relay_ms: Option<Option<f64>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub relay_nodes: Option<Vec<RelayEntry>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub blocked_by_relays: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub relays_disagree: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pool: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub added_by: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub handicap: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reduced_by: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub addresses: Option<Vec<AddressEntry>>,
+}
+
+/// A relay that leads to a target.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RelayEntry {
+    pub node: String,
+    pub address: String,
+    pub state: String,
+    pub target_fails: bool,
+}
+
+/// One of the addresses of a target's host name.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct AddressEntry {
+    pub address: String,
+    pub state: String,
+    pub latency_ms: Option<f64>,
+}
+
+/// Where the nodes of one region have sent the last requests of the rule.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RegionFlows {
+    pub region: String,
+    pub targets: Vec<TargetShare>,
+}
+
+/// The share of one target in the requests of a region.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct TargetShare {
+    pub url: String,
+    pub share: f64,
+    pub latency_ms: Option<f64>,
+}
