@@ -8,6 +8,7 @@
 use std::fs::read_to_string;
 use std::os::fd::RawFd;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -21,7 +22,7 @@ use tradewind_proxy::transport::buffers::Buffers;
 use tradewind_proxy::upstream::idle_budget::MaxIdle;
 
 use super::memory_pressure::MemoryPressure;
-use super::stall_pressure::StallPressure;
+use super::stall_pressure::{StallPressure, make_room_for_successor};
 
 /// NodeLimits set by the operator; `None` derives the limit from the machine.
 #[derive(Clone, Copy, Debug, Default)]
@@ -132,6 +133,9 @@ async fn watch(
         // Reading fails when descriptors have run out, which says nothing about memory.
         let refuse = used.is_some_and(|used| {
             let end = |count, stalled| shedding.stalls.end_longest(count, stalled);
+            if shedding.is_handed_over.load(Relaxed) {
+                make_room_for_successor(used, limit, end);
+            }
             pressure.update(stalls.update(used, limit, clock.now(), end), limit, clock.now())
         });
         if shedding.memory_is_short(refuse) {

@@ -34,6 +34,16 @@ impl StallPressure {
     }
 }
 
+/// After a hand-over, two processes or more share the limit, so paused responses end much sooner.
+pub(super) fn make_room_for_successor(
+    used: u64,
+    limit: u64,
+    end: impl FnOnce(u64, Duration) -> u64,
+) {
+    end(used.saturating_sub(limit / 100 * HANDED_OVER) / RESPONSE_BYTES, PAUSED);
+}
+
+const HANDED_OVER: u64 = 25;
 /// Percent of the limit above which paused responses end. The cache has begun to shrink before.
 const BEGIN: u64 = 82;
 const GOAL: u64 = 75;
@@ -54,6 +64,16 @@ mod tests {
     use tradewind_model::samples::s;
 
     use super::*;
+
+    #[test]
+    fn a_former_process_ends_pauses_only_above_a_quarter_of_the_limit() {
+        for (used, ends) in [(60 << 20, false), (130 << 20, true)] {
+            make_room_for_successor(used, 256 << 20, |count, stalled| {
+                assert_eq!((count > 0, stalled), (ends, PAUSED));
+                count
+            });
+        }
+    }
 
     #[test]
     fn responses_end_once_for_each_growth_and_only_then_does_the_reading_count_less() {

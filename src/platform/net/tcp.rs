@@ -21,7 +21,7 @@ pub fn enable_keep_alive(socket: impl AsFd) {
     let _ = sockopt::set_socket_keepalive(&socket, true);
 }
 
-/// Ends connections whose peer has not acknowledged sent bytes for as long as unanswered probes take:
+/// Ends connections whose peer has not acknowledged sent bytes for a while: keep-alive
 /// probes are only sent while there are none, and the kernel repeats these for a quarter of an hour.
 /// For clients only: it also ends a connection whose peer reads nothing, which a target may do for
 /// longer.
@@ -30,15 +30,22 @@ pub fn limit_unacknowledged(socket: impl AsFd) {
 }
 
 /// Lets a client that has read nothing for so long pause a little longer, if its machine still answers.
-/// Call it every few seconds, and `limit_unacknowledged` after the pause.
+/// Call it every few seconds, and `limit_unacknowledged` once it returns false.
 ///
 /// The kernel probes at the latest when the timeout that it knew would have ended. A client that
 /// disappears is therefore dropped within three leases, although one probe may get lost.
-pub fn extend_pause(socket: &TcpStream, paused: Duration) {
+pub fn extend_pause(socket: &TcpStream, paused: Duration) -> bool {
     let probes = || unanswered_probes(socket.local_addr()?, socket.peer_addr()?);
-    let lease =
-        if matches!(probes(), Ok(Some(0 | 1))) { paused + PAUSE_LEASE } else { Duration::ZERO };
-    set_user_timeout(socket, lease.max(UNACKNOWLEDGED));
+    let is_paused = matches!(probes(), Ok(Some(0 | 1)));
+    if is_paused {
+        set_user_timeout(socket, (paused + PAUSE_LEASE).max(UNACKNOWLEDGED));
+    }
+    is_paused
+}
+
+/// Leaves the unsent bytes of a socket that is about to be closed to the kernel's own limits for orphans.
+pub fn deliver_after_close(socket: &TcpStream) {
+    set_user_timeout(socket, Duration::ZERO);
 }
 
 fn set_user_timeout(socket: impl AsFd, timeout: Duration) {
@@ -52,8 +59,9 @@ pub(crate) fn limit_unsent(socket: impl AsFd) {
 }
 
 const UNSENT_BYTES: u32 = 128 << 10;
-const UNACKNOWLEDGED: Duration = PROBE_AFTER.saturating_add(PROBE_EACH.saturating_mul(PROBES));
-const PAUSE_LEASE: Duration = Duration::from_secs(50);
+/// Half of three minutes, because a write at the end of such a silence begins it anew.
+const UNACKNOWLEDGED: Duration = Duration::from_secs(90);
+const PAUSE_LEASE: Duration = Duration::from_secs(25);
 /// Silence before the first probe: less than the minutes after which firewalls and load balancers
 /// forget a connection.
 const PROBE_AFTER: Duration = Duration::from_secs(60);

@@ -11,6 +11,7 @@ pub(super) mod http1;
 pub(super) mod http2;
 pub(super) mod http3;
 pub(super) mod lingering;
+mod pause_watch;
 pub(super) mod service;
 pub(super) mod splicing_stream;
 pub(crate) mod stall_guard;

@@ -9,6 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tradewind_platform::net::tcp;
 
+use super::pause_watch::PauseWatch;
 use crate::transport::activity::Activity;
 use crate::transport::body::BodyTimeouts;
 use crate::transport::cuts::{self, Cut};
@@ -29,14 +30,13 @@ impl ClientIo for TcpStream {
 }
 
 /// Allows the pause that the responses of a connection allow.
-pub(crate) struct StallGuard<T> {
+pub(crate) struct StallGuard<T: ClientIo> {
     pub(crate) inner: T,
     /// Whether the client is another node.
     pub(crate) is_shared: bool,
     activity: Rc<Activity>,
     stall: Option<Box<Stall>>,
-    /// Whether the kernel's timeout was extended for this stall.
-    is_extended: bool,
+    pause: PauseWatch,
     has_failed: bool,
 }
 
@@ -47,9 +47,29 @@ impl<T: ClientIo> StallGuard<T> {
             activity,
             stall: None,
             is_shared: false,
-            is_extended: false,
+            pause: PauseWatch::default(),
             has_failed: false,
         }
+    }
+
+    #[inline]
+    fn watch_pause(&mut self, cx: &mut Context<'_>) {
+        if let Some(socket) = self.inner.socket() {
+            self.pause.poll(cx, socket);
+            self.activity.set_has_backlog(self.pause.is_active());
+        }
+    }
+
+    fn check_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        written: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        if let Poll::Ready(Ok(bytes)) = written {
+            self.pause.wrote(bytes);
+            self.watch_pause(cx);
+        }
+        self.check(cx, written)
     }
 
     fn check<R>(
@@ -59,25 +79,30 @@ impl<T: ClientIo> StallGuard<T> {
     ) -> Poll<io::Result<R>> {
         if let Poll::Ready(written) = written {
             if self.stall.take().is_some()
-                && std::mem::take(&mut self.is_extended)
                 && let Some(socket) = self.inner.socket()
             {
-                tcp::limit_unacknowledged(socket);
+                self.pause.resumed(socket);
             }
             return Poll::Ready(written.inspect_err(note_timeout));
         }
+        self.watch_pause(cx);
         if !self.has_failed {
             let timeouts = BodyTimeouts { idle: self.activity.allowed_pause(), until: None };
             let stall = self.stall.get_or_insert_with(|| Stall::new(timeouts, self.is_shared));
-            ready!(stall.poll(cx, timeouts, |paused| {
-                if let Some(socket) = self.inner.socket() {
-                    tcp::extend_pause(socket, paused);
-                    self.is_extended = true;
-                }
-            }));
+            ready!(stall.poll(cx, timeouts));
             self.has_failed = true;
         }
         Poll::Ready(Err(ErrorKind::TimedOut.into()))
+    }
+}
+
+impl<T: ClientIo> Drop for StallGuard<T> {
+    fn drop(&mut self) {
+        if let Some(socket) =
+            self.inner.socket().filter(|_| self.pause.is_active() && !self.has_failed)
+        {
+            tcp::deliver_after_close(socket);
+        }
     }
 }
 
@@ -94,6 +119,7 @@ impl<T: ClientIo> AsyncRead for StallGuard<T> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        self.watch_pause(cx);
         Pin::new(&mut self.inner).poll_read(cx, buffer).map(|read| read.inspect_err(note_timeout))
     }
 }
@@ -105,7 +131,7 @@ impl<T: ClientIo> AsyncWrite for StallGuard<T> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.inner).poll_write(cx, bytes);
-        self.check(cx, written)
+        self.check_write(cx, written)
     }
 
     fn poll_write_vectored(
@@ -114,7 +140,7 @@ impl<T: ClientIo> AsyncWrite for StallGuard<T> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.inner).poll_write_vectored(cx, slices);
-        self.check(cx, written)
+        self.check_write(cx, written)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -23,6 +23,8 @@ pub struct Shedding {
     pub(crate) buffers: Arc<Buffers>,
     /// What ends first when memory is short.
     pub stalls: Arc<Stalls>,
+    /// Whether a successor has the ports, and needs most of the memory.
+    pub is_handed_over: AtomicBool,
 }
 
 impl Shedding {
@@ -33,6 +35,7 @@ impl Shedding {
             memory_is_short: AtomicBool::new(false),
             room: Arc::default(),
             stalls: Arc::default(),
+            is_handed_over: AtomicBool::new(false),
             buffers: Arc::new(buffers),
         }
     }

@@ -390,7 +390,9 @@ async fn accept(
         }
     }
     // This turns the cache off. During the grace period, that would send all traffic to the targets.
-    pipeline.worker.is_handed_over.set(*phase.borrow() == Phase::Draining(DrainCause::HandOver));
+    let is_handed_over = *phase.borrow() == Phase::Draining(DrainCause::HandOver);
+    pipeline.worker.is_handed_over.set(is_handed_over);
+    pipeline.worker.shedding.is_handed_over.store(is_handed_over, Relaxed);
 }
 
 /// After a failed accept: the process may have no file descriptors left.

@@ -404,7 +404,7 @@ pub(super) fn with_runtime<F: Future>(future: F) -> F::Output {
 }
 
 /// Polls a claim until it holds.
-pub(super) fn eventually(what: &str, mut claim: impl FnMut() -> bool) {
+pub(crate) fn eventually(what: &str, mut claim: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !claim() {
         assert!(begun.elapsed() < PATIENCE, "{what}");

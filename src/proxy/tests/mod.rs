@@ -7,7 +7,7 @@ mod access_log;
 mod approvals;
 mod auth_bed;
 mod auth_service;
-mod bed;
+pub(crate) mod bed;
 mod bounds;
 mod buffering;
 mod cache;

@@ -18,6 +18,8 @@ pub(crate) struct Activity {
     in_progress: Cell<u32>,
     /// Whether response bytes wait for the client to read.
     write_blocked: Cell<bool>,
+    /// Whether some may wait in the socket.
+    has_backlog: Cell<bool>,
     /// Whether the last request had no body.
     bodiless: Cell<bool>,
     /// Whether the next request's head was read, so that the next bytes are behind it.
@@ -48,6 +50,7 @@ impl Activity {
             requests: Cell::new(0),
             in_progress: Cell::new(0),
             write_blocked: Cell::new(false),
+            has_backlog: Cell::new(false),
             bodiless: Cell::new(true),
             has_head: Cell::new(false),
             idle_since: Cell::new(now),
@@ -108,7 +111,14 @@ impl Activity {
 
     /// Whether the client may still be reading what was written before `sent`.
     pub(crate) fn may_lag_behind(&self, sent: Instant) -> bool {
-        self.write_blocked.get() || self.idle_since.get().max(sent).elapsed() < self.allowed_pause()
+        let has_unread = self.has_backlog.get() || self.in_progress.get() > 0;
+        self.write_blocked.get()
+            || has_unread && self.idle_since.get().max(sent).elapsed() < self.allowed_pause()
+    }
+
+    /// Records whether response bytes may wait in the socket.
+    pub(crate) fn set_has_backlog(&self, has_backlog: bool) {
+        self.has_backlog.set(has_backlog);
     }
 
     /// Whether the response in progress has passed its deadline. Its body fails then, too, but is

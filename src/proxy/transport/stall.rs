@@ -72,13 +72,8 @@ impl Stall {
         Box::new(Stall { since, timer, listed: None, is_shared })
     }
 
-    /// Ready when the response has to end. Until then, `tick` gets the time so far every few seconds.
-    pub(crate) fn poll(
-        &mut self,
-        cx: &mut Context<'_>,
-        timeouts: BodyTimeouts,
-        mut tick: impl FnMut(Duration),
-    ) -> Poll<()> {
+    /// Ready when the response has to end.
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>, timeouts: BodyTimeouts) -> Poll<()> {
         let cut = loop {
             if self.listed.take_if(|it| Pin::new(&mut it.ended).poll(cx).is_ready()).is_some() {
                 break Cut::Memory;
@@ -91,10 +86,8 @@ impl Stall {
             if !self.is_shared {
                 self.listed.get_or_insert_with(|| Listed::new(self.since));
             }
-            if now - self.since >= TICK {
-                tick(now - self.since);
-            }
-            self.timer.reset(deadline.min(now + TICK));
+
+            self.timer.reset(deadline);
         };
         cuts::note(cut);
         Poll::Ready(())
@@ -107,7 +100,7 @@ pub(crate) fn poll_stream(
     timeouts: BodyTimeouts,
     cx: &mut Context<'_>,
 ) -> Poll<()> {
-    stall.get_or_insert_with(|| Stall::new(timeouts, false)).poll(cx, timeouts, |_| ())
+    stall.get_or_insert_with(|| Stall::new(timeouts, false)).poll(cx, timeouts)
 }
 
 fn deadline(since: Instant, timeouts: BodyTimeouts) -> Instant {
@@ -131,7 +124,6 @@ impl Drop for Listed {
 }
 
 const LISTED_AFTER: Duration = Duration::from_secs(1);
-const TICK: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {
@@ -145,7 +137,7 @@ mod tests {
     async fn stall(idle: u64, is_shared: bool) -> u64 {
         let timeouts = BodyTimeouts { idle: Duration::from_secs(idle), until: None };
         let mut stall = Stall::new(timeouts, is_shared);
-        poll_fn(|cx| stall.poll(cx, timeouts, |_| ())).await;
+        poll_fn(|cx| stall.poll(cx, timeouts)).await;
         stall.since.elapsed().as_secs()
     }
 

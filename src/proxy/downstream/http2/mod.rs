@@ -73,6 +73,9 @@ pub(crate) async fn serve<T>(
             }
         }
     };
+    if !connection.as_ref().is_ok_and(|it| it.as_ref().err().is_none_or(h2::Error::is_io)) {
+        cuts::note_client(Cut::Handshake, service.client.address(), "no HTTP/2 preface");
+    }
     let Ok(Ok(mut connection)) = connection else { return };
     let streams = Rc::new(Streams::new(&service.client));
     let keep_alive = KeepAlive::new(connection.ping_pong(), bounds.asked.0, bounds.asked.1);
@@ -171,10 +174,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
         cuts::note(Cut::KeepAlive);
         self.go_away();
         // A client that has read everything confirms the GOAWAY at once.
-        let to_read = timeout.max(self.service.client.activity.allowed_pause());
+        let (activity, sent) = (self.service.client.activity.clone(), Instant::now());
         let streams = self.streams.clone();
         let not_closed = async {
-            tokio::time::sleep(to_read).await;
+            tokio::time::sleep(timeout).await;
+            while activity.may_lag_behind(sent) {
+                tokio::time::sleep(timeout).await;
+            }
             streams.idle_for(timeout).await;
         };
         tokio::select! {

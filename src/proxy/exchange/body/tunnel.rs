@@ -78,11 +78,20 @@ impl Tunnel {
         let recorder = &self.recorder;
         let (moved, ended, broken) =
             (Cell::new(Instant::now()), Cell::new(false), Cell::new(false));
+        let is_writing = Cell::new(false);
         let (mut from_client, mut to_client) = tokio::io::split(client);
         let (mut from_target, mut to_target) = tokio::io::split(target);
         let received = |bytes| recorder.received(bytes);
         let up = async {
-            match copy(early, &mut from_client, &mut to_target, &moved, received).await {
+            match copy(
+                early,
+                &mut from_client,
+                &mut to_target,
+                (&moved, &Cell::default()),
+                received,
+            )
+            .await
+            {
                 Ok(()) => {
                     broken.set(to_target.shutdown().await.is_err());
                 }
@@ -94,13 +103,20 @@ impl Tunnel {
         };
         let sent = |bytes| recorder.sent(bytes);
         let down = async {
-            let in_order =
-                match copy(behind_head, &mut from_target, &mut to_client, &moved, sent).await {
-                    // Many servers close TLS without close_notify.
-                    Err(Failed::Reading(error)) => error.kind() == ErrorKind::UnexpectedEof,
-                    Err(Failed::Writing) => false,
-                    Ok(()) => true,
-                };
+            let in_order = match copy(
+                behind_head,
+                &mut from_target,
+                &mut to_client,
+                (&moved, &is_writing),
+                sent,
+            )
+            .await
+            {
+                // Many servers close TLS without close_notify.
+                Err(Failed::Reading(error)) => error.kind() == ErrorKind::UnexpectedEof,
+                Err(Failed::Writing) => false,
+                Ok(()) => true,
+            };
             if !in_order || broken.get() {
                 // Over HTTP/2 the connection's task sends what was written; a reset discards it.
                 yield_now().await;
@@ -120,7 +136,7 @@ impl Tunnel {
             biased;
             both = both => both.is_ok() && !broken.get(),
             () = given_up => false,
-            () = silence(&moved, &self.timeouts) => false,
+            () = silence(&moved, &is_writing, &self.timeouts) => false,
         }
     }
 
@@ -142,7 +158,7 @@ async fn copy<R, W>(
     early: &[u8],
     mut from: R,
     mut to: W,
-    moved: &Cell<Instant>,
+    (moved, is_writing): (&Cell<Instant>, &Cell<bool>),
     carried: impl Fn(usize),
 ) -> Result<(), Failed>
 where
@@ -157,7 +173,9 @@ where
         if bytes.is_empty() {
             return Ok(());
         }
+        is_writing.set(true);
         write(&bytes, &mut to).await?;
+        is_writing.set(false);
         carried(bytes.len());
         moved.set(Instant::now());
     }
@@ -180,9 +198,12 @@ async fn read<R: AsyncRead + Unpin>(from: &mut R) -> io::Result<Vec<u8>> {
 }
 
 /// Returns when nothing has moved for too long, or when all of it has taken too long.
-async fn silence(moved: &Cell<Instant>, timeouts: &BodyTimeouts) {
+async fn silence(moved: &Cell<Instant>, waits_for_client: &Cell<bool>, timeouts: &BodyTimeouts) {
     let deadline = || timeouts.deadline(moved.get());
     let mut timer = Timer::new(deadline());
+    // The guard of the client's connection decides how long it may take to read.
+    let deadline =
+        || if waits_for_client.get() { timeouts.deadline(Instant::now()) } else { deadline() };
     poll_fn(|cx| timer.poll_passed(deadline, cx)).await;
     timeouts.expire();
 }
