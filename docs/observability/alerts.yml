@@ -5,20 +5,42 @@
 groups:
   - name: tradewind-traffic
     rules:
-      # Only rules with targets: others respond with an error because they say so.
+      # The second part is for nodes of 0.2.0. Rules without targets respond with an error on purpose.
+      - record: tradewind:failed:rate5m
+        expr: |
+          sum by (rule) (
+            sum by (rule, instance) (rate(tradewind_unsuccessful_requests_total{outcome="failed"}[5m]))
+            or sum by (rule, instance) (rate(tradewind_requests_total{code_class="5xx"}[5m]))
+          )
+          and on (rule) group by (rule) (tradewind_upstream_attempts_total)
+
       - alert: TradewindRuleFailing
         expr: |
-          sum by (rule) (rate(tradewind_requests_total{code_class="5xx"}[5m]))
-            / sum by (rule) (rate(tradewind_requests_total[5m])) > 0.05
-          and on (rule) sum by (rule) (increase(tradewind_requests_total{code_class="5xx"}[5m])) >= 2
-          and on (rule) group by (rule) (tradewind_upstream_attempts_total)
+          (tradewind:failed:rate5m >= 2 / 300) / sum by (rule) (rate(tradewind_requests_total[5m])) > 0.05
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: 'Rule {{ $labels.rule }}: {{ $value | humanizePercentage }} of the requests fail'
           description: >-
-            Responses have a status from 500 on. `tradewind check` names the targets that fail;
+            Responses have a 5xx or a gRPC error, or break off. `tradewind check` names the targets that fail;
             `tradewind rule history {{ $labels.rule }}` shows whether the rule was changed.
+
+      - record: tradewind:abandoned:rate5m
+        expr: sum by (rule) (rate(tradewind_unsuccessful_requests_total{outcome=~"abandoned.*"}[5m]))
+
+      # Not for long polls, which clients also ended themselves in the hours before.
+      - alert: TradewindRuleHanging
+        expr: |
+          (tradewind:abandoned:rate5m >= 10 / 300)
+            / (tradewind:abandoned:rate5m + sum by (rule) (rate(tradewind_requests_total[5m]))) > 0.08
+          and sum by (rule) (rate(tradewind_requests_total[3h] offset 30m)) > 0
+          unless sum by (rule) (rate(tradewind_unsuccessful_requests_total{outcome=~"abandoned.*"}[3h] offset 30m))
+            > tradewind:abandoned:rate5m / 4
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: 'Rule {{ $labels.rule }}: {{ $value | humanizePercentage }} of the clients give up'
+          description: 'They get no response in time. `tradewind check` names a commit that came before.'
 
       # The mean of ten minutes against that of the day before.
       - alert: TradewindRuleSlow

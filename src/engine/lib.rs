@@ -9,6 +9,7 @@ pub mod config;
 pub mod port;
 pub mod times;
 
+mod detector;
 mod node;
 pub use node::Engine;
 

@@ -43,6 +43,7 @@ pub mod group;
 pub mod latencies;
 pub mod latency;
 pub mod outcome;
+pub mod outcome_counts;
 pub mod peer;
 pub mod purge;
 pub mod purge_batch;

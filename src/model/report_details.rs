@@ -1,10 +1,11 @@
-//! What a node reports besides the fields of `Report`, whose shape is released.
+//! What a node reports besides the fields of `Report` and `TrafficSummary`, whose shapes are released.
 
 use std::time::Duration;
 
 use super::follow::RejectedRule;
 use super::head::Position;
 use super::ids::NodeId;
+use crate::outcome_counts::OutcomeSummary;
 
 /// The further fields of a report. All are empty in reports of earlier releases.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,6 +16,8 @@ pub struct ReportDetails {
     pub keeps_drain: Option<bool>,
     /// How far its clock was ahead of the newest beacon when that arrived.
     pub ahead_of_beacon_ms: Option<i64>,
+    /// Only beside a summary of traffic.
+    pub outcomes: Option<Box<OutcomeSummary>>,
 }
 
 /// What a node has said about itself in a digest.

@@ -19,6 +19,7 @@ use crate::key::{KeyLink, PrivateKey, PublicKey, Signature};
 use crate::moment::{Moment, WallTime};
 use crate::overrides::{AuthorCertificate, Override};
 use crate::record::{Body, Record};
+use crate::rule::{Action, Rule, Scheme, Target, TargetAddress};
 
 pub fn key(seed: u8) -> PrivateKey {
     PrivateKey::from_seed([seed; 32])
@@ -153,4 +154,43 @@ pub fn report(revision: u64) -> Report {
 
 pub fn s(seconds: u64) -> Moment {
     Moment::START + Duration::from_secs(seconds)
+}
+
+/// The address of a target of `forwarding`.
+pub fn address(port: u16) -> TargetAddress {
+    let (scheme, host) = (Scheme::Http, "10.1.0.10".to_owned());
+    TargetAddress { scheme, host, port, via: None }
+}
+
+/// A rule with one target per weight, from port 8080 on.
+pub fn forwarding(weights: &[u32]) -> Rule {
+    let targets = (8_080..).zip(weights).map(|(port, weight)| Target {
+        address: address(port),
+        server_name: None,
+        weight: *weight,
+        region: "fra".to_owned(),
+        latency_hint: None,
+        group: None,
+        http1_only: false,
+        idle_timeout: None,
+        priority: 0,
+        leaving: false,
+    });
+    Rule {
+        hosts: Vec::new(),
+        alternatives: Vec::new(),
+        filters: Vec::new(),
+        action: Action::Forward(targets.collect()),
+        balance: Default::default(),
+        balance_options: None,
+        timeouts: Default::default(),
+        retry: Default::default(),
+        health: Default::default(),
+        limits: Default::default(),
+        buffering: Default::default(),
+        nodes: Default::default(),
+        home: None,
+        pools: None,
+        given: None,
+    }
 }

@@ -74,7 +74,8 @@ pub struct RefusedClient {
 pub struct Requests {
     /// Those with a response.
     pub answered: u64,
-    /// Those answered with a status from 500 on, unless the rule itself says so.
+    /// Those with a status from 500 on that the rule does not send on purpose, a gRPC error of the
+    /// server, or a body that the target broke off.
     pub failed: u64,
 }
 
@@ -172,7 +173,7 @@ impl Requests {
 
     /// The share that failed; 0 without any.
     pub fn failed_share(self) -> f64 {
-        share(self.failed, self.answered)
+        share(self.failed, self.answered).min(1.0)
     }
 }
 

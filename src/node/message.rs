@@ -12,10 +12,10 @@ use tradewind_model::digest::{Digest, DigestReply};
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
+use tradewind_model::outcome_counts::TrafficReport;
 use tradewind_model::purge::Purge;
 use tradewind_model::rate_limit::UsageReport;
 use tradewind_model::report_details::Sighting;
-use tradewind_model::traffic::TrafficSummary;
 use tradewind_model::writer::WriterKey;
 
 use super::activation::Activated;
@@ -63,7 +63,7 @@ pub(crate) enum Message {
     /// Purges that no orchestrator has taken.
     Purge { purges: Vec<Purge>, is_awaited: bool, reply: PurgeReply },
     /// What the requests of the last second were like.
-    Traffic(Box<TrafficSummary>),
+    Traffic(Box<TrafficReport>),
     /// What clients have used of shared rate limits.
     Usage(Vec<UsageReport>),
     /// Answered when the rules of all earlier messages are active or rejected.

@@ -29,8 +29,8 @@ mod problems;
 mod purges;
 mod records;
 mod recover;
-mod refusal_problems;
 mod shared;
+mod suspects;
 mod view;
 
 pub mod etcd;

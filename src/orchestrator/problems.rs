@@ -8,8 +8,9 @@ use std::net::IpAddr;
 use tradewind_control::wire::rules::readiness::required_rule;
 use tradewind_engine::commits::fence::Fence;
 use tradewind_engine::commits::filed::Filed;
+use tradewind_engine::fleet::node_problems::node_problems;
 use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::{Problem, node_problems};
+use tradewind_engine::fleet::problem::{Finding, Next, worst_first};
 use tradewind_engine::problems::auth_problems::auth_problems;
 use tradewind_engine::problems::credentials::{
     former_key_problem, old_token_problems, peer_auth_problem,
@@ -20,11 +21,12 @@ use tradewind_engine::problems::readiness::{
     drain_notices, drain_problems, ignored_rule_problems, not_ready_problems,
     refused_check_problems, unreported_nodes,
 };
+use tradewind_engine::problems::refusal_problems::refusal_findings;
 use tradewind_engine::problems::refused_clients::refused_clients;
 use tradewind_engine::problems::relay_problems::relay_problems;
 use tradewind_engine::problems::releases::mixed_releases;
 use tradewind_engine::problems::sync_sources::source_problems;
-use tradewind_engine::problems::traffic_problems::traffic_problems;
+use tradewind_engine::problems::traffic_problems::traffic_findings;
 use tradewind_engine::problems::{fleet_certificates, uploads};
 use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::ids::{NodeId, RuleId};
@@ -35,12 +37,12 @@ use super::dependencies::Dependencies;
 use super::fleet::state::relay_regions;
 use super::indexes::certificate_records::HeldCertificates;
 use super::records::Records;
-use super::refusal_problems;
 use super::shared::Shared;
+use super::suspects;
 use crate::store::conflicts::Conflict;
 
 /// Everything that needs attention now, the worst first; at most `PROBLEMS`.
-pub(crate) fn problems(shared: &Shared) -> Vec<Problem> {
+pub(crate) fn problems(shared: &Shared) -> Vec<Finding> {
     let now = shared.clock.now();
     let (overview, rules) = shared.overview(&shared.records.view().ledger, now);
     problems_with(shared, &overview, &rules, now)
@@ -52,23 +54,24 @@ pub(crate) fn problems_with(
     overview: &Overview,
     rules: &Rules,
     now: Moment,
-) -> Vec<Problem> {
+) -> Vec<Finding> {
     let view = shared.records.view();
     let trouble = shared.records.trouble();
     // The trouble says why they were not read.
     let is_told = |fence: &&Fence| trouble.is_none() || **fence != Fence::Unread;
-    let mut problems: Vec<Problem> = view.fence.iter().filter(is_told).map(fenced).collect();
+    let mut problems: Vec<Finding> = view.fence.iter().filter(is_told).map(fenced).collect();
+    let mut without_command = Vec::new();
     match trouble {
         Some(trouble) => problems.push(store_trouble(&shared.dependencies, trouble)),
-        None => problems.extend(shared.dependencies.silent_members()),
+        None => without_command.extend(shared.dependencies.silent_members()),
     }
     problems.extend(shared.dependencies.full_disk().map(full_disk));
-    problems.extend(shared.others.colleagues().problems(now));
-    problems.extend(shared.fleet.clocks().problem(now));
+    problems.extend(shared.others.colleagues().findings(now));
+    without_command.extend(shared.fleet.clocks().problem(now));
     problems.extend(shared.records.pools.problems(&view.ledger, shared.clock.wall()));
     {
         let protection = shared.records.protection.of(&view.ledger);
-        problems.extend(protection.protected_auth_services(&view.ledger));
+        without_command.extend(protection.protected_auth_services(&view.ledger));
         let (followers, head) = (shared.fleet.followers(), view.ledger.position());
         let seen = shared.fleet.observe(&followers, head);
         problems.extend(protection.problems(&followers));
@@ -76,22 +79,20 @@ pub(crate) fn problems_with(
         let (groups, wall) = (groups(&followers, &seen), shared.clock.wall());
         problems.extend(group_problems(&groups, |id| view.written(id), seen.now, wall));
         let retired = shared.cluster.retired_keys();
-        problems.extend(groups.iter().filter_map(|group| group.retired_token(&retired)));
-        problems.extend(peer_auth_problem(&followers));
-        problems.extend(mixed_releases(shared.release, &followers));
+        problems.extend(groups.iter().filter_map(|group| group.retired_token_finding(&retired)));
+        without_command.extend(peer_auth_problem(&followers));
+        without_command.extend(mixed_releases(shared.release, &followers));
     }
     {
         let (traffic, wall) = (shared.fleet.traffic(), shared.clock.wall());
-        // Before the rules that fail because of them.
         problems.extend(relay_problems(
             &traffic,
             Some(&relay_regions(&shared.fleet.followers())),
             now,
         ));
-        problems.extend(auth_problems(&traffic, now));
-        problems.extend(traffic_problems(overview, &traffic, rules, now));
-        relay_regions(&shared.fleet.followers()).suspect_lost_relays(overview, &mut problems);
-        problems.extend(refused_clients(&traffic, now));
+        without_command.extend(auth_problems(&traffic, now));
+
+        without_command.extend(refused_clients(&traffic, now));
         let certificates = traffic.nodes(now).map(|(node, of)| (node, &*of.expiring));
         problems.extend(certificate_problems(certificates, wall));
         problems.extend(token_problems(&shared.cluster.token.ending(), wall));
@@ -100,14 +101,14 @@ pub(crate) fn problems_with(
         ));
         problems.extend(old_token_problems(&shared.cluster.token.users_of_old_tokens()));
     }
-    problems.extend(refusal_problems::problems(&shared.records, &shared.fleet, now));
+
     problems.extend(fleet_certificates(shared));
     problems.extend(uploaded_certificates(shared));
     problems.extend(source_problems(&shared.fleet.heartbeats.statuses(&view.ledger), now));
     problems.extend(shared.records.never_matching.problems());
     problems.extend(maintenance(&shared.records));
     problems.extend(readiness(shared, overview, now));
-    problems.extend(shared.fleet.refusals.recent(now));
+    without_command.extend(shared.fleet.refusals.recent(now));
     let has_authority = shared.cluster.authority.is_some();
     problems.extend(
         shared.cluster.token.refused_lately().map(|from| without_token(from, has_authority)),
@@ -116,23 +117,39 @@ pub(crate) fn problems_with(
     problems
         .extend(shared.records.store.conflicts(PROBLEMS).iter().flatten().map(Conflict::problem));
     problems.extend(archived(&shared.records));
-    worst_first(problems)
+    let mut found = of_clients(shared, overview, rules, now);
+    found.extend(problems);
+    found.extend(without_command.into_iter().map(Finding::from));
+    worst_first(&mut found);
+    limited(found)
 }
 
-/// Sorts the problems, and replaces those beyond the limit with their number.
-fn worst_first(mut problems: Vec<Problem>) -> Vec<Problem> {
-    problems.sort_by_key(|problem| problem.severity);
+/// The requests that go wrong.
+fn of_clients(shared: &Shared, overview: &Overview, rules: &Rules, now: Moment) -> Vec<Finding> {
+    let versions = suspects::versions(&shared.records, &shared.fleet, rules, now);
+    let traffic = shared.fleet.traffic();
+    let mut found = traffic_findings(overview, &traffic, rules, &versions, now);
+    for one in &mut found {
+        relay_regions(&shared.fleet.followers())
+            .suspect_lost_relays(overview, std::slice::from_mut(&mut one.problem));
+    }
+    found.extend(refusal_findings(&traffic, &versions, now));
+    found
+}
+
+/// Replaces the problems beyond the limit with their number.
+fn limited(mut problems: Vec<Finding>) -> Vec<Finding> {
     let more = problems.len().saturating_sub(PROBLEMS);
     if more > 0 {
         problems.truncate(PROBLEMS - 1);
-        let (text, next) = (format!("{} more problems", more + 1), "tradewind status".to_owned());
-        problems.push(Problem::new(Severity::Notice, "more", text, next));
+        let (text, next) = (format!("{} more problems", more + 1), Next::run("tradewind status"));
+        problems.push(Finding::new(Severity::Notice, "more", text, next));
     }
     problems
 }
 
 /// What is wrong with the certificates that are ordered for the fleet.
-fn fleet_certificates(shared: &Shared) -> Vec<Problem> {
+fn fleet_certificates(shared: &Shared) -> Vec<Finding> {
     let HeldCertificates { account, names: held } = shared.records.certificates();
     let status = &shared.acme_status;
     let mut problems = Vec::new();
@@ -140,16 +157,21 @@ fn fleet_certificates(shared: &Shared) -> Vec<Problem> {
         let skipped = status.skipped_hosts();
         let skipped = skipped.iter().filter(|(host, _)| !held.contains_key(*host));
         let causes: Vec<(&str, &str)> = skipped.map(|(host, it)| (&**host, &*it.why)).collect();
-        problems.extend(fleet_certificates::skipped_hosts(&causes));
+        problems.extend(fleet_certificates::skipped_hosts(&causes).map(Finding::from));
     }
     if let Some(account) = account.map(|account| account.value) {
         let directory = status.directory(shared.acme.as_ref(), &account);
         let states = held.values().map(|held| &held.state.value);
         problems.extend(fleet_certificates::of_other_ca(states, directory));
-        problems
-            .extend(status.account_failure().as_deref().map(fleet_certificates::account_failure));
+        problems.extend(
+            status
+                .account_failure()
+                .as_deref()
+                .map(fleet_certificates::account_failure)
+                .map(Finding::from),
+        );
         if let Some(own) = shared.acme.as_ref().filter(|own| own.directory != directory) {
-            problems.push(fleet_certificates::superseded(&own.directory, directory));
+            problems.push(fleet_certificates::superseded(&own.directory, directory).into());
         }
     }
     if held.is_empty() {
@@ -166,12 +188,12 @@ fn fleet_certificates(shared: &Shared) -> Vec<Problem> {
         shared.fleet.followers().get(node).is_some_and(|follower| follower.stream.is_some())
     };
     let older: Vec<&NodeId> = older.iter().filter(connected).collect();
-    problems.extend(fleet_certificates::older_nodes(&older));
+    problems.extend(fleet_certificates::older_nodes(&older).map(Finding::from));
     problems
 }
 
 /// What is wrong with the certificates that were uploaded.
-fn uploaded_certificates(shared: &Shared) -> Vec<Problem> {
+fn uploaded_certificates(shared: &Shared) -> Vec<Finding> {
     let held = shared.records.uploads();
     if held.all.is_empty() {
         return Vec::new();
@@ -181,31 +203,32 @@ fn uploaded_certificates(shared: &Shared) -> Vec<Problem> {
     let ordered = names.values().filter_map(|held| held.certificate.as_ref());
     let ordered: Vec<_> = ordered.map(|held| &held.value).collect();
     let mut problems = uploads::expiry_problems(&all, &ordered, shared.clock.wall());
-    problems.extend(uploads::displaced_problem(&all, &ordered, shared.clock.wall()));
+    problems
+        .extend(uploads::displaced_problem(&all, &ordered, shared.clock.wall()).map(Finding::from));
     let keys = UploadKeys::of(&held, &shared.cluster.keys);
     let exposed = all.iter().filter(|upload| keys.is_exposed(upload));
     let exposed: Vec<&str> = exposed.map(|upload| upload.name()).collect();
     problems.extend(uploads::exposed_problem(&exposed));
-    problems.extend(uploads::older_nodes_problem(&shared.fleet.followers()));
+    problems.extend(uploads::older_nodes_problem(&shared.fleet.followers()).map(Finding::from));
     problems
 }
 
-fn fenced(fence: &Fence) -> Problem {
+fn fenced(fence: &Fence) -> Finding {
     let next = match fence {
-        Fence::StoreFailed(_) => "correct the disk, then start the orchestrator again",
-        Fence::Unread => "wait a moment; if it stays so, look at etcd",
-        _ => "tradewind orchestrator recover --dry-run",
+        Fence::StoreFailed(_) => "correct the disk, then start the orchestrator again".into(),
+        Fence::Unread => "wait a moment; if it stays so, look at etcd".into(),
+        _ => Next::run("tradewind orchestrator recover --dry-run"),
     };
     let text = format!("the orchestrator takes no writes: {fence}");
-    Problem::new(Severity::Error, "fenced", text, next.to_owned())
+    Finding::new(Severity::Error, "fenced", text, next)
 }
 
-fn full_disk(why: String) -> Problem {
+fn full_disk(why: String) -> Finding {
     let next = "make room: without it, writes are refused here".to_owned();
-    Problem::new(Severity::Error, "disk_full", format!("this orchestrator: {why}"), next)
+    Finding::new(Severity::Error, "disk_full", format!("this orchestrator: {why}"), next)
 }
 
-fn store_trouble(dependencies: &Dependencies, why: String) -> Problem {
+fn store_trouble(dependencies: &Dependencies, why: String) -> Finding {
     let silent = dependencies.members().into_iter().filter(|(_, answers)| !answers);
     let silent: Vec<String> = silent.map(|(member, _)| member).collect();
     let members = match silent.len() {
@@ -214,11 +237,11 @@ fn store_trouble(dependencies: &Dependencies, why: String) -> Problem {
     };
     let text = format!("writes are refused until the store works again: {why}{members}");
     let next = "correct the disk or etcd; nodes keep their rules meanwhile".to_owned();
-    Problem::new(Severity::Error, "store_unavailable", text, next)
+    Finding::new(Severity::Error, "store_unavailable", text, next)
 }
 
 /// Calls without the cluster's token: their senders are not known by name.
-fn without_token(from: Option<IpAddr>, has_authority: bool) -> Problem {
+fn without_token(from: Option<IpAddr>, has_authority: bool) -> Finding {
     let from = from.map_or(String::new(), |from| format!(", the last from {from}"));
     let text = format!("refused calls without credentials of this cluster{from}");
     let next = if has_authority {
@@ -226,48 +249,46 @@ fn without_token(from: Option<IpAddr>, has_authority: bool) -> Problem {
     } else {
         "if it is a node of this fleet, give it the cluster's token: --token-file FILE"
     };
-    Problem::new(Severity::Notice, "call_refused", text, next.to_owned())
+    Finding::new(Severity::Notice, "call_refused", text, next.to_owned())
 }
 
 /// Regions that are drained or not ready, and `ready` rules that do less than they seem to.
-fn readiness(shared: &Shared, overview: &Overview, now: Moment) -> Vec<Problem> {
+fn readiness(shared: &Shared, overview: &Overview, now: Moment) -> Vec<Finding> {
     let (view, drains) = (shared.records.view(), shared.records.drained_regions());
     let ready = shared.records.readiness.ready_rules(&view.ledger);
     let required = |id: &RuleId| view.ledger.record(id)?.body.data().map(required_rule);
     let traffic = shared.fleet.traffic();
     let mut problems = not_ready_problems(&traffic, now);
-    problems.extend(refused_check_problems(&ready, &traffic, now));
+    problems.extend(refused_check_problems(&ready, &traffic, now).into_iter().map(Finding::from));
     let followers = shared.fleet.followers();
     let uncounted = |drained: &_| unreported_nodes(drained, &followers, &traffic, now);
     problems.extend(drain_notices(&drains, overview, uncounted, now, shared.clock.wall()));
     problems.extend(drain_problems(&drains, &ready, &followers));
-    problems.extend(ignored_rule_problems(&ready, required, &followers));
+    problems
+        .extend(ignored_rule_problems(&ready, required, &followers).into_iter().map(Finding::from));
     problems
 }
 
 /// Hosts whose rules do not serve.
-fn maintenance(records: &Records) -> Vec<Problem> {
+fn maintenance(records: &Records) -> Vec<Finding> {
     let hosts = records.hosts_in_maintenance();
     let more = hosts.len().saturating_sub(NAMED);
-    let next = || "tradewind maintenance list".to_owned();
-    let notice = |text| Problem::new(Severity::Notice, "maintenance", text, next());
+    let next = || Next::run("tradewind maintenance list");
+    let notice = |text| Finding::new(Severity::Notice, "maintenance", text, next());
     let named = hosts.into_iter().take(NAMED).map(|(host, since)| {
         let host = if host == "*" { "'*'" } else { &host };
-        Problem {
-            since: records.clock.moment_at(since),
-            ..notice(format!("{host} is in maintenance"))
-        }
+        notice(format!("{host} is in maintenance")).with_since(records.clock.moment_at(since))
     });
     let rest = (more > 0).then(|| notice(format!("{more} more hosts are in maintenance")));
     named.chain(rest).collect()
 }
 
 /// Versions that lost in merges, until an operator has dealt with them.
-fn archived(records: &Records) -> Vec<Problem> {
+fn archived(records: &Records) -> Vec<Finding> {
     // The archive is small, and a store that fails says so elsewhere.
     let (versions, total) = records.store.archived(("", 0), NAMED).unwrap_or_default();
-    let notice = |text, next| Problem::new(Severity::Notice, "archived", text, next);
-    let mut notices: Vec<Problem> = versions
+    let notice = |text, next| Finding::new(Severity::Notice, "archived", text, next);
+    let mut notices: Vec<Finding> = versions
         .iter()
         .map(|one| {
             let Filed { record, node, .. } = &one.filed;
@@ -276,13 +297,13 @@ fn archived(records: &Records) -> Vec<Problem> {
             let text = format!(
                 "rule {id} {version} was in force {of} and lost in a merge: it is archived"
             );
-            let next = format!("tradewind rule history {id}");
-            Problem { rule: Some(id.clone()), node: node.clone(), ..notice(text, next) }
+            let next = Next::run(format!("tradewind rule history {id}"));
+            notice(text, next).with_rule(id.clone()).with_node(node.clone())
         })
         .collect();
     let more = total.saturating_sub(notices.len() as u64);
     if more > 0 {
-        let next = "tradewind rule archived".to_owned();
+        let next = Next::run("tradewind rule archived");
         notices.push(notice(format!("{more} more versions are archived"), next));
     }
     notices

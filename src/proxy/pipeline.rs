@@ -18,6 +18,7 @@ use crate::exchange::client::Client;
 use crate::exchange::reply::Reply;
 use crate::exchange::worker::Worker;
 use crate::exchange::{Exchange, reply, spliced};
+use crate::exchange::{grpc, outcome};
 use crate::forward::attempts;
 use crate::phases::acme::Challenges;
 use crate::phases::alt_svc::AltSvc;
@@ -136,6 +137,9 @@ impl Pipeline {
 
         // Metrics and the access log show the HTTP status of an error, also for gRPC.
         exchange.recorder.respond(response.status());
+        if grpc::is_call(&exchange.parts) {
+            exchange.recorder.decided(outcome::of_grpc_status(response.headers()));
+        }
         error_page::convert_for_streams(exchange, &mut response, failure);
         auth::add_response_headers(exchange, &mut response);
         observe::finish(exchange, &mut response);

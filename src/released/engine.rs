@@ -41,13 +41,14 @@ pub mod config {
 }
 
 pub mod credentials {
-    pub use tradewind_engine::problems::credentials::{
-        former_key_problem, old_token_problems, peer_auth_problem,
-    };
+    pub use crate::released::problems::former_key_problem;
+    pub use crate::released::problems::old_token_problems;
+    pub use tradewind_engine::problems::credentials::peer_auth_problem;
 }
 
 pub mod expiry {
-    pub use tradewind_engine::problems::expiry::{certificate_problems, token_problems};
+    pub use crate::released::problems::certificate_problems;
+    pub use crate::released::problems::token_problems;
 }
 
 pub mod fence {
@@ -59,8 +60,10 @@ pub mod filed {
 }
 
 pub mod fleet_certificates {
+    pub use crate::released::problems::of_other_ca;
+    pub use crate::released::problems::ordered_certificate_problems as certificate_problems;
     pub use tradewind_engine::problems::fleet_certificates::{
-        account_failure, certificate_problems, of_other_ca, older_nodes, skipped_hosts, superseded,
+        account_failure, older_nodes, skipped_hosts, superseded,
     };
 }
 
@@ -77,8 +80,9 @@ pub mod followers {
 }
 
 pub mod groups {
+    pub use crate::released::problems::group_problems;
     pub use tradewind_engine::problems::groups::{
-        Group, RECONNECT_GRACE, departed, group_problems, groups, groups_with_token_of,
+        Group, RECONNECT_GRACE, departed, groups, groups_with_token_of,
     };
 }
 
@@ -87,7 +91,8 @@ pub mod known_heads {
 }
 
 pub mod level_problems {
-    pub use tradewind_engine::problems::level_problems::{level_problems, standbys_in_use};
+    pub use crate::released::problems::level_problems;
+    pub use tradewind_engine::problems::level_problems::standbys_in_use;
 }
 
 pub mod log_copy {
@@ -123,7 +128,8 @@ pub mod port {
 }
 
 pub mod problems {
-    pub use tradewind_engine::fleet::problem::{Problem, node_problems};
+    pub use crate::released::problems::node_problems;
+    pub use tradewind_engine::fleet::problem::Problem;
 }
 
 pub mod propagation {
@@ -198,10 +204,12 @@ pub mod purges {
 }
 
 pub mod readiness {
+    pub use crate::released::problems::drain_notices;
+    pub use crate::released::problems::drain_problems;
+    pub use crate::released::problems::not_ready_problems;
     pub use tradewind_engine::problems::readiness::{
-        DrainedRegion, NotReadyNodes, ReadyRule, RequiredRule, drain_notices, drain_problems,
-        ignored_rule_problems, not_ready_problems, not_ready_regions, refused_check_problems,
-        unreported_nodes,
+        DrainedRegion, NotReadyNodes, ReadyRule, RequiredRule, ignored_rule_problems,
+        not_ready_regions, refused_check_problems, unreported_nodes,
     };
 }
 
@@ -239,7 +247,8 @@ pub mod refused_clients {
 }
 
 pub mod relay_problems {
-    pub use tradewind_engine::problems::relay_problems::{relay_problems, relay_problems_of_rule};
+    pub use crate::released::problems::relay_problems;
+    pub use crate::released::problems::relay_problems_of_rule;
 }
 
 pub mod relay_regions {
@@ -313,8 +322,9 @@ pub mod rollout {
 }
 
 pub mod sync_sources {
+    pub use crate::released::problems::source_problems;
     pub use tradewind_engine::problems::sync_sources::{
-        SourceState, SourceStatus, SyncSources, TooManySources, source_problems,
+        SourceState, SourceStatus, SyncSources, TooManySources,
     };
 }
 
@@ -327,9 +337,9 @@ pub mod traffic_problems {
 }
 
 pub mod uploads {
-    pub use tradewind_engine::problems::uploads::{
-        displaced_problem, expiry_problems, exposed_problem, older_nodes_problem,
-    };
+    pub use crate::released::problems::expiry_problems;
+    pub use crate::released::problems::exposed_problem;
+    pub use tradewind_engine::problems::uploads::{displaced_problem, older_nodes_problem};
 }
 
 pub mod usage {

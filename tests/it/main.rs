@@ -64,4 +64,5 @@ mod sync_prefix;
 mod target;
 mod tidy;
 mod uploads;
+mod verdicts;
 mod wire;

@@ -199,6 +199,28 @@ fn refusals_raise_an_alert_only_if_they_replace_served_requests() {
     run_alert_tests(&tests);
 }
 
+#[test]
+fn failed_calls_and_hangs_raise_an_alert_and_long_polls_do_not() {
+    let mut tests = String::new();
+    for (outcome, values, expected) in [
+        ("failed", "_x180 0+75x10", "TradewindRuleFailing"),
+        ("abandoned", "_x180 0+200x10", "TradewindRuleHanging"),
+        ("abandoned_late", "0+900x190", ""),
+    ] {
+        let input = [
+            ("requests_total{rule=\"shop\",code_class=\"2xx\"}", "0+600x190"),
+            ("upstream_attempts_total{rule=\"shop\"}", "0+600x190"),
+            (
+                &format!("unsuccessful_requests_total{{rule=\"shop\",outcome=\"{outcome}\"}}"),
+                values,
+            ),
+        ]
+        .map(|(series, values)| (format!("tradewind_{series}"), values.to_owned()));
+        tests += &alert_test(outcome, &input, 190, expected);
+    }
+    run_alert_tests(&tests);
+}
+
 /// A test for `promtool`: after so many minutes of these series, only the `expected` alert fires.
 fn alert_test(name: &str, input: &[(String, String)], minutes: u32, expected: &str) -> String {
     let mut test = format!("  - name: {name}\n    interval: 1m\n    input_series:\n");

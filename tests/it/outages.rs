@@ -6,7 +6,7 @@ use crate::fleet::Relay;
 use crate::harness::{DEADLINE, Fleet, eventually, http, ok, run};
 
 /// A chain of nodes, of which all but the first `direct` ones follow through the relay.
-fn chain(count: usize, direct: usize) -> (Fleet, Relay) {
+pub fn chain(count: usize, direct: usize) -> (Fleet, Relay) {
     let (mut fleet, relay) = (Fleet::prepare(count, None), Relay::start());
     relay.to(fleet.grpc);
     fleet.start_orchestrator();
@@ -30,7 +30,7 @@ fn chain(count: usize, direct: usize) -> (Fleet, Relay) {
     (fleet, relay)
 }
 
-fn command(fleet: &Fleet, arguments: &[&str]) -> String {
+pub fn command(fleet: &Fleet, arguments: &[&str]) -> String {
     ok(&[arguments, &["--orchestrator", &fleet.url()]].concat())
 }
 
@@ -38,12 +38,12 @@ fn says(text: &str) -> Value {
     json!({ "data": { "respond": { "status": 200, "body": text } } })
 }
 
-fn rule_file(fleet: &Fleet, mut rule: Value) -> String {
+pub fn rule_file(fleet: &Fleet, mut rule: Value) -> String {
     rule["id"] = "shop".into();
     fleet.rules_file("shop.json", &rule.to_string())
 }
 
-fn problems(fleet: &Fleet, kind: &str) -> Vec<Value> {
+pub fn problems(fleet: &Fleet, kind: &str) -> Vec<Value> {
     let output = run(&["check", "-o", "json", "--orchestrator", &fleet.url()]);
     let all: Value = serde_json::from_slice(&output.stdout).unwrap();
     all["details"].as_array().unwrap().iter().filter(|it| it["kind"] == kind).cloned().collect()

@@ -97,6 +97,25 @@ fn import_cycles_are_small_and_within_a_folder() {
 }
 
 #[test]
+fn no_log_field_has_the_name_of_a_key_that_each_json_line_has() {
+    for (_, module) in MODULES.iter() {
+        for call in module.text.split("tracing::").skip(1) {
+            let Some((_, fields)) = call.split(['"', ';']).next().unwrap().split_once("!(") else {
+                continue;
+            };
+            for field in fields.split(',') {
+                let name = field.split('=').next().unwrap().trim().trim_start_matches(['%', '?']);
+                assert!(
+                    !["target", "level", "timestamp"].contains(&name),
+                    "{name} in {}",
+                    module.file
+                );
+            }
+        }
+    }
+}
+
+#[test]
 fn files_open_with_their_purpose() {
     let silent = MODULES.iter().filter(|(_, module)| !module.text.starts_with("//!"));
     let silent: Vec<&str> = silent.map(|(_, module)| module.file.as_str()).collect();

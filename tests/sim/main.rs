@@ -9,3 +9,5 @@ mod latency;
 mod parents;
 mod rate_limits;
 mod refusals;
+mod rollouts;
+mod verdicts;

@@ -53,12 +53,15 @@ fn text(document: &FleetDocument) -> String {
     let traffic = &document.traffic;
     let mut text = if traffic.requests_per_second.is_some() {
         format!(
-            "{} requests/s, {} failed, {} refused, p50 {}, p99 {}",
+            "{} requests/s, {} failed, {} refused, p50 {}, p99 {}{}",
             number(traffic.requests_per_second),
             percent(traffic.failed_share),
             percent(traffic.refused_share),
             millis(traffic.p50_ms),
-            millis(traffic.p99_ms)
+            millis(traffic.p99_ms),
+            traffic
+                .abandoned_share
+                .map_or(String::new(), |it| format!(", {} abandoned", percent(Some(it))))
         )
     } else {
         "no traffic figures yet".to_owned()
@@ -77,13 +80,14 @@ fn text(document: &FleetDocument) -> String {
             percent(of.refused_share),
             millis(of.p50_ms),
             millis(of.p99_ms),
+            percent(of.abandoned_share),
         ]
     };
     let regions = document.regions.iter().map(|region| {
         let nodes = [region.name.clone(), region.nodes.to_string()];
         [nodes.to_vec(), figures(&region.figures)].concat()
     });
-    let heading = ["REGION", "NODES", "REQ/S", "FAILED", "REFUSED", "P50", "P99"];
+    let heading = ["REGION", "NODES", "REQ/S", "FAILED", "REFUSED", "P50", "P99", "ABANDONED"];
     append(&mut text, &heading, regions.collect());
     let mut targets: Vec<&TargetEntry> = document.targets.iter().collect();
     let rate = |of: &TargetEntry| of.requests_per_second;
@@ -96,11 +100,11 @@ fn text(document: &FleetDocument) -> String {
     });
     append(&mut text, &["TARGET", "REGION", "REQ/S", "STATE", ""], rows.collect());
     let rows = document.rules.iter().take(ROWS).map(|rule| {
-        let [rate, failed, refused, _, p99]: [String; 5] =
+        let [rate, failed, refused, _, p99, abandoned]: [String; 6] =
             figures(&rule.figures).try_into().unwrap_or_default();
-        vec![format!("{} v{}", rule.id, rule.version), rate, failed, refused, p99]
+        vec![format!("{} v{}", rule.id, rule.version), rate, failed, refused, p99, abandoned]
     });
-    append(&mut text, &["RULE", "REQ/S", "FAILED", "REFUSED", "P99"], rows.collect());
+    append(&mut text, &["RULE", "REQ/S", "FAILED", "REFUSED", "P99", "ABANDONED"], rows.collect());
     append(&mut text, &["REFUSED FOR", "BY", "REQ/S"], refusal_rows(document));
     let heading = ["CACHE OF", "REQ/S", "FROM CACHE", "STALE", "NOT STORED"];
     append(&mut text, &heading, cache_rows(document));

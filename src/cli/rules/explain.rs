@@ -180,6 +180,9 @@ fn targets_text(explained: &ExplanationDocument, targets: &[TargetEntry]) -> Str
         if let Some(why) = &target.handicap {
             text.push_str(&format!("\nrequests go farther than {url}: {}", one_line(why)));
         }
+        if let Some(why) = &target.check_failure {
+            text.push_str(&format!("\n{url} fails its health check: {}", one_line(why)));
+        }
         if let Some(why) = &target.reduced_by {
             text.push_str(&format!("\n{url} gets fewer requests: {}", one_line(why)));
         }

@@ -54,8 +54,9 @@ pub(super) async fn wait(
             let all = plural(rollout.nodes_new + rollout.nodes_old, "node");
             let nodes = format!("{} of {all}", rollout.nodes_new);
             say!("rollout {id}   {}   {}   {nodes}", rollout.state, rollout.stage);
-            said = state;
-        } else if format == Format::Table && rollout.unclear && !has_explained {
+            (said, has_explained) = (state, false);
+        }
+        if format == Format::Table && rollout.unclear && !has_explained {
             say!("rollout {id}   waits   {}   {}", rollout.stage, rollout.detail);
         }
         has_explained = rollout.unclear;

@@ -2,6 +2,8 @@
 
 pub mod followers;
 mod next_command;
+mod next_step;
+pub mod node_problems;
 pub mod node_state;
 pub mod problem;
 pub mod propagation;

@@ -1,6 +1,8 @@
-//! Finds the command in the next step of a problem, so that people can copy it and scripts run it.
+//! Finds the command in the text of a next step, only for the released `Problem::command`.
 //!
 //! A command stands at the beginning of the text, after a colon, or between backticks.
+
+use super::next_step::quoted;
 
 /// The command of a next step, ready for a shell. There is none if the step has several commands, or
 /// one with a placeholder such as `NAME`.
@@ -33,12 +35,7 @@ fn shell_word(word: &str) -> Option<String> {
     if has_capitals && word.chars().all(|it| it.is_ascii_uppercase() || "_:/".contains(it)) {
         return None;
     }
-    let is_plain = word.chars().all(|it| it.is_ascii_alphanumeric() || "-_./:=@,%+".contains(it));
-    let quoted = word.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\''));
-    if is_plain || quoted.is_some_and(|inner| !inner.contains('\'')) {
-        return Some(word.to_owned());
-    }
-    Some(format!("'{}'", word.replace('\'', r"'\''")))
+    Some(quoted(word))
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use tradewind_model::rule::RULE_FORMAT;
 use tradewind_model::words;
 
 use super::followers::{Fed, Follower, Followers};
+use super::next_step::Next;
 use crate::times::TIMES;
 
 /// What a node is judged against.
@@ -146,15 +147,52 @@ pub fn conditions(follower: &Follower, seen: &Observation) -> Vec<Condition> {
     }
     let is_absent = matches!(found[0].state, NodeState::Gone | NodeState::Silent);
     if let Some(fed) = follower.fed(seen.now).filter(|fed| is_absent && fed.is_confirmed()) {
-        found.extend(fed.sighting.has_alarm.then(|| Condition {
-            state: NodeState::Alarm,
-            detail: "it tells its neighbours that it has an alarm".to_owned(),
-            next: format!("tradewind status --node {}", follower.hello.node),
-            since: None,
+        found.extend(fed.sighting.has_alarm.then(|| {
+            Condition::new(
+                NodeState::Alarm,
+                "it tells its neighbours that it has an alarm".to_owned(),
+                None,
+            )
         }));
         found.extend(rejecting(follower));
     }
+    found.iter_mut().for_each(|it| it.next = next_step(follower, it.state, seen).text);
     found
+}
+
+/// What to do about a node in this state.
+pub(super) fn next_step(follower: &Follower, state: NodeState, seen: &Observation) -> Next {
+    let hello = &follower.hello;
+    let command = |words: &str| format!("tradewind {words} {}", hello.node);
+    match state {
+        _ if seen.fed(follower, state).is_some() => {
+            "check its log, and its network to the orchestrator".into()
+        }
+        NodeState::Gone if hello.group().is_some() => {
+            format!("nodes of a group are forgotten after {}", span(LOST_RETENTION)).into()
+        }
+        NodeState::Gone => {
+            Next::advise("check its process, its log and its network, or", command("forget"))
+        }
+        NodeState::ShutDown => Next::advise("if it does not come back", command("forget")),
+        NodeState::Silent => {
+            "check that its process is not stopped or overloaded, and its network".into()
+        }
+        NodeState::Alarm if follower.is_contested(seen.now) => {
+            "give one of the two nodes another --id".into()
+        }
+        NodeState::Alarm if follower.fed(seen.now).is_none() => Next::default(),
+        NodeState::Alarm | NodeState::Behind => Next::run(command("status --node")),
+        NodeState::Rejecting => {
+            follower.rejected().first().map(|it| correct(it, hello.rule_format)).unwrap_or_default()
+        }
+        NodeState::NoNeighbours => Next::from(
+            "check that its peer port and those of other nodes reach each other \
+             (--peer-advertise, firewalls)",
+        ),
+        NodeState::Draining => Next::run(command("undrain")),
+        NodeState::Live => Next::default(),
+    }
 }
 
 fn by_own_stream(follower: &Follower, seen: &Observation) -> Vec<Condition> {
@@ -166,12 +204,11 @@ fn by_own_stream(follower: &Follower, seen: &Observation) -> Vec<Condition> {
     }
     let silence = follower.last_seen.map_or(Duration::ZERO, |at| seen.now.since(at));
     if silence >= seen.longest_silence() {
-        return vec![Condition {
-            state: NodeState::Silent,
-            detail: format!("its stream is open, and nothing came for {}", span(silence)),
-            next: "check that its process is not stopped or overloaded, and its network".to_owned(),
-            since: follower.last_seen,
-        }];
+        return vec![Condition::new(
+            NodeState::Silent,
+            format!("its stream is open, and nothing came for {}", span(silence)),
+            follower.last_seen,
+        )];
     }
     let mut found = Vec::new();
     found.extend(alarm(follower, seen.now));
@@ -179,16 +216,14 @@ fn by_own_stream(follower: &Follower, seen: &Observation) -> Vec<Condition> {
     found.extend(behind(follower, seen));
     found.extend(alone(follower, seen));
     if follower.report.as_ref().is_some_and(|report| report.draining) {
-        let node = &follower.hello.node;
-        found.push(Condition {
-            state: NodeState::Draining,
-            detail: match follower.keeps_drain() {
+        found.push(Condition::new(
+            NodeState::Draining,
+            match follower.keeps_drain() {
                 Some(true) => "it is taken out of service, also after a restart".to_owned(),
                 _ => "it is taken out of service".to_owned(),
             },
-            next: format!("tradewind undrain {node}"),
-            since: follower.since.draining,
-        });
+            follower.since.draining,
+        ));
     }
     if found.is_empty() {
         found.push(Condition::live());
@@ -197,6 +232,11 @@ fn by_own_stream(follower: &Follower, seen: &Observation) -> Vec<Condition> {
 }
 
 impl Condition {
+    /// `conditions` adds the next step.
+    fn new(state: NodeState, detail: String, since: Option<Moment>) -> Condition {
+        Condition { state, detail, next: String::new(), since }
+    }
+
     fn explain_feeding(&mut self, fed: &Fed, seen: &Observation) {
         let (by, revision) = (&fed.by, fed.sighting.position.revision);
         let doubt = match (fed.is_stuck(), fed.is_confirmed()) {
@@ -207,26 +247,22 @@ impl Condition {
         let stream = if self.state == NodeState::Behind { "its stream lags" } else { &self.detail };
         self.detail =
             format!("fed by a neighbour: {by} sees it at revision {revision}{doubt}; {stream}");
-        self.next = "check its log, and its network to the orchestrator".to_owned();
     }
 
     fn live() -> Condition {
-        let (detail, next) = (String::new(), String::new());
-        Condition { state: NodeState::Live, detail, next, since: None }
+        Condition::new(NodeState::Live, String::new(), None)
     }
 }
 
 fn disconnected(follower: &Follower, now: Moment) -> Condition {
-    let node = &follower.hello.node;
     let ago = follower.lost.map(|at| format!("{} ago", span(now.since(at))));
     if follower.shut_down && follower.fed(now).is_none() {
         let when = ago.unwrap_or_else(|| "before this orchestrator started".to_owned());
-        return Condition {
-            state: NodeState::ShutDown,
-            detail: format!("it ended normally {when}"),
-            next: format!("if it does not come back: tradewind forget {node}"),
-            since: follower.lost,
-        };
+        return Condition::new(
+            NodeState::ShutDown,
+            format!("it ended normally {when}"),
+            follower.lost,
+        );
     }
     let started = now.since(Moment::START);
     let detail = match ago {
@@ -235,17 +271,12 @@ fn disconnected(follower: &Follower, now: Moment) -> Condition {
             format!("it has not connected since this orchestrator started {} ago", span(started))
         }
     };
-    let next = match follower.hello.group() {
-        Some(_) => format!("nodes of a group are forgotten after {}", span(LOST_RETENTION)),
-        None => format!("check its process, its log and its network, or: tradewind forget {node}"),
-    };
-    Condition { state: NodeState::Gone, detail, next, since: follower.lost }
+    Condition::new(NodeState::Gone, detail, follower.lost)
 }
 
 fn alarm(follower: &Follower, now: Moment) -> Option<Condition> {
     let own = follower.report.as_ref().map_or("", |report| &report.alarm);
     let contested = follower.is_contested(now);
-    let next = if contested { "give one of the two nodes another --id" } else { "" };
     let detail = match (contested, own) {
         (false, "") => return None,
         (false, own) => own.to_owned(),
@@ -253,7 +284,7 @@ fn alarm(follower: &Follower, now: Moment) -> Option<Condition> {
         (true, own) => format!("{SAME_NAME}; {own}"),
     };
     let since = follower.since.alarm.or(follower.contested);
-    Some(Condition { state: NodeState::Alarm, detail, next: next.to_owned(), since })
+    Some(Condition::new(NodeState::Alarm, detail, since))
 }
 
 /// Why a rule is rejected at a node that knows this format of rules. An orchestrator has accepted it, so
@@ -271,13 +302,13 @@ fn is_too_new(rejected: &RejectedRule, format: u32) -> bool {
 }
 
 /// What to do about a rule that is rejected.
-pub fn correct(rejected: &RejectedRule, format: u32) -> String {
+pub fn correct(rejected: &RejectedRule, format: u32) -> Next {
     if is_too_new(rejected, format) {
-        return "update the node; until then it uses an earlier version, if it has one".to_owned();
+        return "update the node; until then it uses an earlier version, if it has one".into();
     }
     let id = &rejected.id;
     let way = if rejected.version.get() > 1 { "rollback" } else { "delete" };
-    format!("correct the rule, or: tradewind rule {way} {id}")
+    Next::advise("correct the rule, or", format!("tradewind rule {way} {id}"))
 }
 
 fn rejecting(follower: &Follower) -> Option<Condition> {
@@ -287,17 +318,16 @@ fn rejecting(follower: &Follower) -> Option<Condition> {
         1 => String::new(),
         all => format!("; and {} more", all - 1),
     };
-    Some(Condition {
-        state: NodeState::Rejecting,
-        detail: format!(
+    Some(Condition::new(
+        NodeState::Rejecting,
+        format!(
             "rule {} v{} is rejected: {}{more}",
             first.id,
             first.version.get(),
             reason(first, follower.hello.rule_format)
         ),
-        next: correct(first, follower.hello.rule_format),
-        since: follower.since.rejecting,
-    })
+        follower.since.rejecting,
+    ))
 }
 
 fn behind(follower: &Follower, seen: &Observation) -> Option<Condition> {
@@ -312,28 +342,27 @@ fn behind(follower: &Follower, seen: &Observation) -> Option<Condition> {
     }
     let active = follower.report.as_ref().and_then(|report| report.active);
     let at = active.map_or("nothing".to_owned(), |active| format!("revision {}", active.revision));
-    (behind > TIMES.catching_up).then(|| Condition {
-        state: NodeState::Behind,
-        detail: format!(
-            "behind for {}: {at} is in force there, and the newest revision is {}",
-            span(behind),
-            seen.head.revision
-        ),
-        next: format!("tradewind status --node {}", follower.hello.node),
-        since: Some(seen.now - behind),
+    (behind > TIMES.catching_up).then(|| {
+        Condition::new(
+            NodeState::Behind,
+            format!(
+                "behind for {}: {at} is in force there, and the newest revision is {}",
+                span(behind),
+                seen.head.revision
+            ),
+            Some(seen.now - behind),
+        )
     })
 }
 
 fn alone(follower: &Follower, seen: &Observation) -> Option<Condition> {
     let since = follower.since.alone?;
-    (seen.connected > 1 && seen.now.since(since) >= TIMES.first_neighbour).then(|| Condition {
-        state: NodeState::NoNeighbours,
-        detail: "it reaches no other node: without the orchestrator it would get no rules"
-            .to_owned(),
-        next: "check that its peer port and those of other nodes reach each other \
-               (--peer-advertise, firewalls)"
-            .to_owned(),
-        since: Some(since),
+    (seen.connected > 1 && seen.now.since(since) >= TIMES.first_neighbour).then(|| {
+        Condition::new(
+            NodeState::NoNeighbours,
+            "it reaches no other node: without the orchestrator it would get no rules".to_owned(),
+            Some(since),
+        )
     })
 }
 

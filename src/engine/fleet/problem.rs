@@ -1,16 +1,13 @@
-//! What needs attention in a fleet, as a list for people and programs; here what nodes show.
-//!
-//! Pure. The same problem at several nodes is one entry. Cost: O(nodes), and text only where
-//! something is wrong.
+//! The form in which everything is reported that needs attention in a fleet.
 
-use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
 
-use tradewind_model::ids::{NodeId, Revision, RuleId, Version};
+use tradewind_model::ids::{NodeId, Revision, RuleId};
 use tradewind_model::moment::Moment;
 
-use super::followers::{Follower, Followers};
 use super::next_command::next_command;
-use super::node_state::{Condition, NodeState, Observation, Severity, conditions, correct, reason};
+pub use super::next_step::Next;
+use super::node_state::Severity;
 
 /// Something that needs attention.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,122 +55,86 @@ impl Problem {
     }
 }
 
-/// Nodes that share a problem.
-struct Shared<'a> {
-    nodes: Vec<&'a Follower>,
-    severity: Severity,
-    since: Option<Moment>,
-    why: String,
-    next: String,
+/// A problem with the fields that its released shape has no room for.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Finding {
+    /// What is wrong.
+    pub problem: Problem,
+    /// The command of the next step, ready for a shell.
+    pub(crate) command: Option<String>,
+    /// The requests a second that go wrong because of it.
+    pub affected: f64,
 }
 
-/// Everything that is wrong with nodes, in no particular order.
-pub fn node_problems(followers: &Followers, seen: &Observation) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    let mut alike: BTreeMap<(NodeState, String), Shared<'_>> = BTreeMap::new();
-    let mut rejected: BTreeMap<(&RuleId, Version), Shared<'_>> = BTreeMap::new();
-    for follower in followers.iter() {
-        for condition in conditions(follower, seen) {
-            if condition.state == NodeState::Live {
-                problems.extend(lagging(follower));
-            }
-            let Some(severity) = condition.state.severity() else { continue };
-            if seen.fed(follower, condition.state).is_some_and(|fed| !fed.is_stuck()) {
-                let problem = of_one(follower, Severity::Warning, condition);
-                problems.push(Problem { kind: "node_fed_by_neighbour", ..problem });
-                continue;
-            }
-            match condition.state {
-                // The problems of its group include it.
-                state if seen.has_lost(follower, state) => {}
-                NodeState::Rejecting => note_rejected(&mut rejected, follower, severity),
-                NodeState::Alarm | NodeState::NoNeighbours => {
-                    let key = (condition.state, condition.detail.clone());
-                    let Condition { detail: why, next, since, .. } = condition;
-                    let first = Shared { nodes: Vec::new(), severity, since, why, next };
-                    let shared = alike.entry(key).or_insert(first);
-                    shared.nodes.push(follower);
-                    shared.since = earlier(shared.since, since);
-                }
-                _ => problems.push(of_one(follower, severity, condition)),
-            }
-        }
+impl Finding {
+    /// One that is about nothing in particular, and affects no request.
+    pub fn new(
+        severity: Severity,
+        kind: &'static str,
+        text: String,
+        next: impl Into<Next>,
+    ) -> Finding {
+        let Next { text: next, command } = next.into();
+        Finding { problem: Problem::new(severity, kind, text, next), command, affected: 0.0 }
     }
-    problems.extend(alike.into_iter().map(|((state, _), shared)| {
-        let text = format!("{}: {}", names(&shared.nodes), shared.why);
-        shared.problem(state, text)
-    }));
-    problems.extend(rejected.into_iter().map(|((id, version), shared)| {
-        let (at, why) = (names(&shared.nodes), &shared.why);
-        let text = format!("rule {id} v{} is rejected at {at}: {why}", version.get());
-        Problem { rule: Some(id.clone()), ..shared.problem(NodeState::Rejecting, text) }
-    }));
-    problems
-}
 
-/// A node that is up to date although its stream is slow.
-fn lagging(follower: &Follower) -> Option<Problem> {
-    let condition = Condition {
-        state: NodeState::Live,
-        since: Some(follower.lags_since()?),
-        detail: "its stream lags, so it gets new rules from its neighbours".to_owned(),
-        next: "check its network to the orchestrator".to_owned(),
-    };
-    Some(Problem {
-        kind: "node_fed_by_neighbour",
-        ..of_one(follower, Severity::Warning, condition)
-    })
-}
+    /// The command that it was created with.
+    pub fn command(&self) -> Option<String> {
+        self.command.clone()
+    }
 
-fn note_rejected<'a>(
-    rejected: &mut BTreeMap<(&'a RuleId, Version), Shared<'a>>,
-    follower: &'a Follower,
-    severity: Severity,
-) {
-    let (since, format) = (follower.since.rejecting, follower.hello.rule_format);
-    for one in follower.rejected().iter().take(REJECTED) {
-        let shared = rejected.entry((&one.id, one.version)).or_insert_with(|| Shared {
-            nodes: Vec::new(),
-            severity,
-            since,
-            why: reason(one, format).to_owned(),
-            next: correct(one, format),
-        });
-        shared.nodes.push(follower);
-        shared.since = earlier(shared.since, since);
+    /// Sets `rule`.
+    pub fn with_rule(mut self, rule: impl Into<Option<RuleId>>) -> Finding {
+        self.rule = rule.into();
+        self
+    }
+
+    /// Sets `node`.
+    pub fn with_node(mut self, node: impl Into<Option<NodeId>>) -> Finding {
+        self.node = node.into();
+        self
+    }
+
+    /// Sets `region`.
+    pub fn with_region(mut self, region: impl Into<Option<String>>) -> Finding {
+        self.region = region.into();
+        self
+    }
+
+    /// Sets `since`.
+    pub fn with_since(mut self, since: impl Into<Option<Moment>>) -> Finding {
+        self.since = since.into();
+        self
     }
 }
 
-fn of_one(follower: &Follower, severity: Severity, condition: Condition) -> Problem {
-    let Condition { state, detail, next, since } = condition;
-    let hello = &follower.hello;
-    Problem {
-        node: Some(hello.node.clone()),
-        region: region_of(follower),
-        since,
-        ..Problem::new(severity, kind(state), format!("{}: {detail}", hello.node), next)
+/// For a problem whose next step has no command.
+impl From<Problem> for Finding {
+    fn from(problem: Problem) -> Finding {
+        Finding { command: None, problem, affected: 0.0 }
     }
 }
 
-impl Shared<'_> {
-    fn problem(&self, state: NodeState, text: String) -> Problem {
-        let only = Some(&self.nodes).filter(|nodes| nodes.len() == 1).map(|nodes| nodes[0]);
-        Problem {
-            node: only.map(|follower| follower.hello.node.clone()),
-            region: only.and_then(region_of),
-            since: self.since,
-            ..Problem::new(self.severity, kind(state), text, self.next.clone())
-        }
+impl Deref for Finding {
+    type Target = Problem;
+
+    fn deref(&self) -> &Problem {
+        &self.problem
     }
 }
 
-fn region_of(follower: &Follower) -> Option<String> {
-    Some(follower.hello.region.clone()).filter(|region| !region.is_empty())
+impl DerefMut for Finding {
+    fn deref_mut(&mut self) -> &mut Problem {
+        &mut self.problem
+    }
 }
 
-fn names(nodes: &[&Follower]) -> String {
-    let nodes: Vec<&str> = nodes.iter().map(|follower| follower.hello.node.as_str()).collect();
-    named(&nodes, "nodes")
+/// Sorts what clients feel before the rest, and both by severity and by the requests affected.
+pub fn worst_first(findings: &mut [Finding]) {
+    let rank = |it: &Finding| (it.affected == 0.0, it.severity);
+    findings.sort_by(|one, other| {
+        rank(one).cmp(&rank(other)).then(other.affected.total_cmp(&one.affected))
+    });
 }
 
 /// `fra1`, or `9 nodes (fra1, fra2, fra3 and 6 more)`.
@@ -186,25 +147,5 @@ pub fn named(all: &[&str], what: &str) -> String {
     }
 }
 
-fn earlier(one: Option<Moment>, other: Option<Moment>) -> Option<Moment> {
-    one.into_iter().chain(other).min()
-}
-
-fn kind(state: NodeState) -> &'static str {
-    match state {
-        NodeState::Gone => "node_gone",
-        NodeState::Silent => "node_silent",
-        NodeState::Behind => "node_behind",
-        NodeState::Rejecting => "rule_rejected",
-        other => other.as_str(),
-    }
-}
-
 /// Those that a text names.
 const NAMED: usize = 3;
-/// Rejected rules of one node that become problems of their own.
-const REJECTED: usize = 20;
-
-#[cfg(test)]
-#[path = "../tests/problems.rs"]
-mod tests;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tradewind_model::moment::Moment;
 
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::Problem;
+use crate::fleet::problem::{Finding, Next, Problem};
 
 /// What is known of them, by URL.
 #[derive(Clone, Debug, Default)]
@@ -63,16 +63,22 @@ impl Colleagues {
 
     /// What needs attention.
     pub fn problems(&self, now: Moment) -> Vec<Problem> {
+        self.findings(now).into_iter().map(|found| found.problem).collect()
+    }
+
+    /// The same with commands.
+    #[doc(hidden)]
+    pub fn findings(&self, now: Moment) -> Vec<Finding> {
         let problem = |(url, held): (&String, &Colleague)| {
             if let Some(since) = held.silent_since(now) {
                 let text = format!("the orchestrator {url} does not answer");
                 let next = "start it again, or look at its machine and its network".to_owned();
-                let gone = Problem::new(Severity::Error, "orchestrator_gone", text, next);
-                return Some(Problem { since: Some(since), ..gone });
+                let gone = Finding::new(Severity::Error, "orchestrator_gone", text, next);
+                return Some(gone.with_since(since));
             }
             let text = format!("the orchestrator {url}: {}", held.trouble);
-            let next = format!("tradewind check --orchestrator {url}");
-            let troubled = || Problem::new(Severity::Error, "orchestrator_trouble", text, next);
+            let next = Next::run(format!("tradewind check --orchestrator {url}"));
+            let troubled = || Finding::new(Severity::Error, "orchestrator_trouble", text, next);
             (!held.trouble.is_empty()).then(troubled)
         };
         self.known.iter().filter_map(problem).collect()

@@ -2,29 +2,29 @@
 
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Problem, named};
+use crate::fleet::problem::{Finding, Next, Problem, named};
 
 /// Credentials that a former cluster key has certified, by who uses them.
-pub fn former_key_problem(holders: &[String]) -> Option<Problem> {
+pub fn former_key_problem(holders: &[String]) -> Option<Finding> {
     let holders: Vec<&str> = holders.iter().map(String::as_str).collect();
     let text = format!(
         "a former cluster key has certified the credentials of {}",
         named(&holders, "holders")
     );
-    let next = "tradewind keys".to_owned();
-    (!holders.is_empty()).then(|| Problem::new(Severity::Notice, "former_key", text, next))
+    let next = Next::run("tradewind keys");
+    (!holders.is_empty()).then(|| Finding::new(Severity::Notice, "former_key", text, next))
 }
 
 /// Tokens of releases that did not sign what their holders write at nodes.
-pub fn old_token_problems(holders: &[String]) -> Vec<Problem> {
+pub fn old_token_problems(holders: &[String]) -> Vec<Finding> {
     let problem = |holder: &String| {
         let (role, name) = holder.split_once(' ').unwrap_or(("writer", holder));
         let text = format!(
             "the token of {name} is of an earlier release: rules that it writes at a node while no \
              orchestrator can be reached carry the name of the node, and it is not limited to hosts"
         );
-        let next = format!("tradewind token {name} --role {role}");
-        Problem::new(Severity::Notice, "old_token", text, next)
+        let next = Next::run(format!("tradewind token {name} --role {role}"));
+        Finding::new(Severity::Notice, "old_token", text, next)
     };
     holders.iter().map(problem).collect()
 }

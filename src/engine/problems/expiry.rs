@@ -9,13 +9,13 @@ use tradewind_model::ids::NodeId;
 use tradewind_model::moment::WallTime;
 
 use crate::fleet::node_state::{Severity, span};
-use crate::fleet::problem::{Problem, named};
+use crate::fleet::problem::{Finding, Next, named};
 
 /// The certificates that nodes report.
 pub fn certificate_problems<'a>(
     nodes: impl Iterator<Item = (&'a NodeId, &'a [Expiry])>,
     now: WallTime,
-) -> Vec<Problem> {
+) -> Vec<Finding> {
     let mut found: BTreeMap<&str, (WallTime, Vec<&str>)> = BTreeMap::new();
     for (node, expiring) in nodes {
         for (what, at) in expiring {
@@ -33,10 +33,10 @@ pub fn certificate_problems<'a>(
 }
 
 /// The tokens that callers used lately.
-pub fn token_problems(tokens: &[Expiry], now: WallTime) -> Vec<Problem> {
+pub fn token_problems(tokens: &[Expiry], now: WallTime) -> Vec<Finding> {
     let problem = |(holder, at): &Expiry| {
         let (role, name) = holder.split_once(' ').unwrap_or(("reader", holder));
-        let next = format!("tradewind token {name} --role {role}");
+        let next = Next::run(format!("tradewind token {name} --role {role}"));
         let text = format!("the token of {name} {}", expires(*at, now));
         expiry_problem("token_expires", text, next, *at <= now)
     };
@@ -46,11 +46,11 @@ pub fn token_problems(tokens: &[Expiry], now: WallTime) -> Vec<Problem> {
 pub(super) fn expiry_problem(
     kind: &'static str,
     text: String,
-    next: String,
+    next: impl Into<Next>,
     is_over: bool,
-) -> Problem {
+) -> Finding {
     let severity = if is_over { Severity::Error } else { Severity::Warning };
-    Problem::new(severity, kind, text, next)
+    Finding::new(severity, kind, text, next)
 }
 
 pub(super) fn expires(at: WallTime, now: WallTime) -> String {

@@ -8,7 +8,7 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::plural::plural;
 
 use crate::fleet::node_state::{Severity, span};
-use crate::fleet::problem::{Problem, named};
+use crate::fleet::problem::{Finding, Next, Problem, named};
 
 /// A problem for each name without a certificate, or whose certificate is not renewed in time. `orders` says
 /// whether this orchestrator orders certificates.
@@ -16,7 +16,7 @@ pub fn certificate_problems<'a>(
     names: impl Iterator<Item = (&'a ManagedName, Option<&'a FleetCertificate>)>,
     orders: bool,
     now: WallTime,
-) -> Vec<Problem> {
+) -> Vec<Finding> {
     let (mut problems, mut replaced) = (Vec::new(), 0);
     let mut waiting_for_ca = Vec::new();
     for (state, certificate) in names {
@@ -37,8 +37,8 @@ pub fn certificate_problems<'a>(
              know the private keys",
             plural(replaced, "certificate")
         );
-        let next = "tradewind certificate list".to_owned();
-        problems.push(Problem::new(Severity::Notice, "certificates_replaced", text, next));
+        let next = Next::run("tradewind certificate list");
+        problems.push(Finding::new(Severity::Notice, "certificates_replaced", text, next));
     }
     problems
 }
@@ -47,7 +47,7 @@ pub fn certificate_problems<'a>(
 pub fn of_other_ca<'a>(
     names: impl Iterator<Item = &'a ManagedName>,
     directory: &str,
-) -> Option<Problem> {
+) -> Option<Finding> {
     let other: Vec<&ManagedName> = names.filter(|name| name.is_of_other_ca(directory)).collect();
     let issuer = &other.first()?.issued_by;
     let names: Vec<&str> = other.iter().map(|state| state.name.as_str()).collect();
@@ -60,8 +60,8 @@ pub fn of_other_ca<'a>(
         text = format!("{text}; {}: {}", failed.name, failed.failure);
         severity = Severity::Error;
     }
-    let next = "tradewind certificate list".to_owned();
-    Some(Problem::new(severity, "certificates_of_former_ca", text, next))
+    let next = Next::run("tradewind certificate list");
+    Some(Finding::new(severity, "certificates_of_former_ca", text, next))
 }
 
 /// The account cannot be moved to another CA, or cannot get a new key.
@@ -102,16 +102,16 @@ pub fn older_nodes(nodes: &[&NodeId]) -> Option<Problem> {
 }
 
 /// One problem for all names that have no certificate because the CA is down.
-fn ca_unavailable(waiting: &[&ManagedName], now: WallTime) -> Option<Problem> {
+fn ca_unavailable(waiting: &[&ManagedName], now: WallTime) -> Option<Finding> {
     let first = waiting.iter().min_by_key(|state| state.retry)?;
     let names: Vec<&str> = waiting.iter().map(|state| state.name.as_str()).collect();
     let text = format!("there is no certificate for {}: {}", named(&names, "names"), first.failure);
-    Some(Problem::new(Severity::Error, "certificate_missing", text, again(first, now)))
+    Some(Finding::new(Severity::Error, "certificate_missing", text, again(first, now)))
 }
 
-fn missing(state: &ManagedName, orders: bool, now: WallTime) -> Option<Problem> {
+fn missing(state: &ManagedName, orders: bool, now: WallTime) -> Option<Finding> {
     let name = &state.name;
-    let problem = |text, next| Problem::new(Severity::Error, "certificate_missing", text, next);
+    let problem = |text, next| Finding::new(Severity::Error, "certificate_missing", text, next);
     if !state.failure.is_empty() {
         let text = format!("there is no certificate for {name}: {}", state.failure);
         return Some(problem(text, again(state, now)));
@@ -120,17 +120,17 @@ fn missing(state: &ManagedName, orders: bool, now: WallTime) -> Option<Problem> 
     let is_left = !orders && state.order.is_none() && state.retry <= now;
     is_left.then(|| {
         let text = format!("nobody orders the certificate for {name}");
-        problem(text, "start an orchestrator with --acme".to_owned())
+        problem(text, "start an orchestrator with --acme".into())
     })
 }
 
-fn late(state: &ManagedName, certificate: &FleetCertificate, now: WallTime) -> Option<Problem> {
+fn late(state: &ManagedName, certificate: &FleetCertificate, now: WallTime) -> Option<Finding> {
     let name = &state.name;
     if !certificate.is_late(now) {
         return (state.revoke && !state.failure.is_empty()).then(|| {
             let why = &state.failure;
             let text = format!("the key for {name} may be exposed, and is not replaced: {why}");
-            Problem::new(Severity::Warning, "certificate_not_renewed", text, again(state, now))
+            Finding::new(Severity::Warning, "certificate_not_renewed", text, again(state, now))
         });
     }
     let time = span(Duration::from_millis(certificate.ends.0.abs_diff(now.0)));
@@ -142,11 +142,11 @@ fn late(state: &ManagedName, certificate: &FleetCertificate, now: WallTime) -> O
     };
     let text = format!("the certificate for {name} {when}: {why}");
     let severity = if is_over { Severity::Error } else { Severity::Warning };
-    Some(Problem::new(severity, "certificate_not_renewed", text, again(state, now)))
+    Some(Finding::new(severity, "certificate_not_renewed", text, again(state, now)))
 }
 
 /// What to do after the cause was corrected.
-fn again(state: &ManagedName, now: WallTime) -> String {
+fn again(state: &ManagedName, now: WallTime) -> Next {
     let left = Duration::from_millis(state.retry.0.saturating_sub(now.0));
     let name = &state.name;
     let by_itself = match left.is_zero() {
@@ -159,7 +159,8 @@ fn again(state: &ManagedName, now: WallTime) -> String {
     } else {
         "correct it"
     };
-    format!("{correction}, then: tradewind certificate renew {name}{by_itself}")
+    Next::advise(", then", format!("tradewind certificate renew {name}"))
+        .within(correction, &by_itself)
 }
 
 #[cfg(test)]
@@ -188,7 +189,7 @@ mod tests {
         let lines = |state: &ManagedName, certificate: Option<&FleetCertificate>, day: u64| {
             let names = [(state, certificate)].into_iter();
             let problems = certificate_problems(names, true, WallTime(day * DAY));
-            problems.iter().map(Problem::line).collect::<Vec<_>>()
+            problems.iter().map(|found| found.line()).collect::<Vec<_>>()
         };
         let elsewhere = name("it leads to 198.51.100.7, which is not a node");
         assert_eq!(lines(&name(""), None, 60), [""; 0], "it is being ordered");

@@ -18,7 +18,7 @@ use super::expiry::{expires, expiry_problem};
 use super::relay_regions::names;
 use crate::fleet::followers::{Follower, Followers};
 use crate::fleet::node_state::{NodeState, Observation, Severity, node_state, span};
-use crate::fleet::problem::Problem;
+use crate::fleet::problem::{Finding, Next, Problem};
 
 /// How long a group may be without nodes before that is an error. A hand-over, or the switch to another
 /// orchestrator, takes less.
@@ -110,13 +110,13 @@ pub fn group_problems(
     written: impl Fn(&RuleId) -> Option<WallTime>,
     now: Moment,
     wall: WallTime,
-) -> Vec<Problem> {
+) -> Vec<Finding> {
     let mut problems = Vec::new();
     for group in groups {
         let found =
             [group.loss(now, wall), group.ending_token(wall), group.revoked_token(&written)];
         let region = Some(group.region.to_owned()).filter(|region| !region.is_empty());
-        let located = |problem| Problem { region: region.clone(), ..problem };
+        let located = |problem: Finding| problem.with_region(region.clone());
         problems.extend(found.into_iter().flatten().map(located));
     }
     problems
@@ -137,6 +137,12 @@ pub fn groups_with_token_of(followers: &Followers, keys: &[PublicKey]) -> Vec<Gr
 impl Group<'_> {
     /// The error that running nodes use a token which one of these retired cluster keys has signed.
     pub fn retired_token(&self, retired: &[PublicKey]) -> Option<Problem> {
+        self.retired_token_finding(retired).map(|found| found.problem)
+    }
+
+    /// The same with commands.
+    #[doc(hidden)]
+    pub fn retired_token_finding(&self, retired: &[PublicKey]) -> Option<Finding> {
         let affected = self.running.iter().filter(|(_, token)| retired.contains(&token.token_key));
         let nodes: Vec<&Follower> = affected.map(|(node, _)| *node).collect();
         if nodes.is_empty() {
@@ -150,8 +156,8 @@ impl Group<'_> {
         );
         let region = Some(self.region.to_owned()).filter(|region| !region.is_empty());
         let problem =
-            Problem::new(Severity::Error, "token_key_retired", text, self.replace_token());
-        Some(Problem { region, ..problem })
+            Finding::new(Severity::Error, "token_key_retired", text, self.replace_token());
+        Some(problem.with_region(region))
     }
 
     /// The token in use that expires first.
@@ -159,37 +165,37 @@ impl Group<'_> {
         self.running.iter().map(|(_, token)| token).min_by_key(|token| token.token_expires)
     }
 
-    fn loss(&self, now: Moment, wall: WallTime) -> Option<Problem> {
+    fn loss(&self, now: Moment, wall: WallTime) -> Option<Finding> {
         let since = self.lost.iter().map(|node| lost_since(node)).max()?;
         let name = &self.name;
         let is_empty = self.running.is_empty() && !self.is_leaving;
         let problem = if is_empty && now.since(since) >= RECONNECT_GRACE {
             let mut text = format!("group {name} has lost all its nodes without a goodbye");
-            let mut next = "check its autoscaler, its machines and their network".to_owned();
+            let forget =
+                Next::advise("; if it was removed", format!("tradewind forget --group {name}"));
+            let mut next =
+                forget.clone().within("check its autoscaler, its machines and their network", "");
             let tokens = self.lost.iter().filter_map(|node| node.hello.group());
             if let Some(at) = tokens.map(|token| token.token_expires).max()
                 && at <= wall
             {
                 text.push_str(&format!("; their token {}", expires(at, wall)));
-                next = format!(
-                    "they may still serve, and reconnect without a restart if you {}",
-                    self.replace_token()
-                );
+                let advice = "they may still serve, and reconnect without a restart if you ";
+                next = self.replace_token().within(advice, &forget.text);
             }
-            next.push_str(&format!("; if it was removed: tradewind forget --group {name}"));
-            Problem::new(Severity::Error, "group_lost", text, next)
+            Finding::new(Severity::Error, "group_lost", text, next)
         } else {
             let text = format!(
                 "group {name} has lost {} without a goodbye; lost nodes are forgotten after {}",
                 names(&self.lost),
                 span(LOST_RETENTION)
             );
-            Problem::new(Severity::Notice, "group_nodes_lost", text, String::new())
+            Finding::new(Severity::Notice, "group_nodes_lost", text, String::new())
         };
-        Some(Problem { since: Some(since), ..problem })
+        Some(problem.with_since(since))
     }
 
-    fn ending_token(&self, now: WallTime) -> Option<Problem> {
+    fn ending_token(&self, now: WallTime) -> Option<Finding> {
         let ending = self.running.iter().filter(|(_, token)| token.is_token_ending(now));
         let at = ending.clone().map(|(_, token)| token.token_expires).min()?;
         let nodes: Vec<&Follower> = ending.map(|(node, _)| *node).collect();
@@ -206,7 +212,7 @@ impl Group<'_> {
         Some(expiry_problem("token_expires", text, self.replace_token(), at <= now))
     }
 
-    fn revoked_token(&self, written: impl Fn(&RuleId) -> Option<WallTime>) -> Option<Problem> {
+    fn revoked_token(&self, written: impl Fn(&RuleId) -> Option<WallTime>) -> Option<Finding> {
         let revoked = self.running.iter().filter(|(_, token)| token.is_token_revoked(&written));
         let nodes: Vec<&Follower> = revoked.map(|(node, _)| *node).collect();
         if nodes.is_empty() {
@@ -218,19 +224,16 @@ impl Group<'_> {
             self.name,
             names(&nodes)
         );
-        Some(Problem::new(Severity::Warning, "token_revoked", text, self.replace_token()))
+        Some(Finding::new(Severity::Warning, "token_revoked", text, self.replace_token()))
     }
 
-    fn replace_token(&self) -> String {
+    fn replace_token(&self) -> Next {
         let region = match self.region {
             "" => String::new(),
             region => format!(" --region {region}"),
         };
-        format!(
-            "put a new token into the template and into the --join file of the nodes: tradewind \
-             join-token --group {}{region}",
-            self.name
-        )
+        let advice = "put a new token into the template and into the --join file of the nodes";
+        Next::advise(advice, format!("tradewind join-token --group {}{region}", self.name))
     }
 }
 

@@ -8,14 +8,14 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::rule::{Rule, Target};
 
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Problem, named};
+use crate::fleet::problem::{Finding, Next, named};
 use crate::traffic::overview::{Overview, Rules};
 
 /// Problems that are listed.
 const MAX_LISTED: usize = 20;
 
 /// The problems of the rules with traffic.
-pub fn level_problems(overview: &Overview, rules: &Rules) -> Vec<Problem> {
+pub fn level_problems(overview: &Overview, rules: &Rules) -> Vec<Finding> {
     let with_traffic = rules.iter().filter(|(id, _)| overview.rules.contains_key(*id));
     let problems = with_traffic.flat_map(|(id, (_, rule))| {
         [without_target(id, rule, overview), on_standby(id, rule, overview)]
@@ -46,7 +46,7 @@ pub fn standbys_in_use<'r>(id: &RuleId, rule: &'r Rule, overview: &Overview) -> 
     standbys
 }
 
-fn on_standby(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Problem> {
+fn on_standby(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Finding> {
     let standbys = standbys_in_use(id, rule, overview);
     let Target { address, priority, .. } = standbys.first()?;
     let others = match standbys.len() - 1 {
@@ -60,11 +60,11 @@ fn on_standby(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Problem> 
          targets with a lower priority number are available{leaving}"
     );
     let next = "check those targets; `tradewind explain URL` shows their state".to_owned();
-    let problem = Problem::new(Severity::Warning, "standby_in_use", text, next);
-    Some(Problem { rule: Some(id.clone()), ..problem })
+    let problem = Finding::new(Severity::Warning, "standby_in_use", text, next);
+    Some(problem.with_rule(id.clone()))
 }
 
-fn without_target(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Problem> {
+fn without_target(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Finding> {
     let entries = rule.region_preferences();
     let fails = overview.rules.get(id).is_some_and(|sums| sums.requests.failed > 0);
     if entries.is_empty() || !fails || rule.targets().iter().all(|target| target.weight == 0) {
@@ -82,9 +82,10 @@ fn without_target(id: &RuleId, rule: &Rule, overview: &Overview) -> Option<Probl
     };
     let text =
         format!("{id}: the nodes in {} answer 503, because {why}", named(&regions, "regions"));
-    let next = format!("allow them a region with a target: tradewind rule get {id}");
-    let problem = Problem::new(Severity::Warning, "no_allowed_target", text, next);
-    Some(Problem { rule: Some(id.clone()), ..problem })
+    let next =
+        Next::advise("allow them a region with a target", format!("tradewind rule get {id}"));
+    let problem = Finding::new(Severity::Warning, "no_allowed_target", text, next);
+    Some(problem.with_rule(id.clone()))
 }
 
 /// The targets with a weight that the nodes of a region may use.

@@ -17,6 +17,8 @@ pub mod relay_regions;
 pub mod relay_states;
 pub mod relay_warnings;
 pub mod releases;
+pub mod rule_problems;
 pub mod sync_sources;
+mod target_problems;
 pub mod traffic_problems;
 pub mod uploads;

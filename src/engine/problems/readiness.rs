@@ -12,10 +12,10 @@ use tradewind_model::readiness::{Drain, NotReady, NotReadyCause, READINESS_FORMA
 use tradewind_model::refusal::RefusalCause;
 use tradewind_model::rule::NodeSelector;
 
+use crate::detector::second;
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Problem, named};
-use crate::refusals::rise::second;
+use crate::fleet::problem::{Finding, Next, Problem, named};
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::Overview;
 
@@ -73,7 +73,7 @@ pub fn not_ready_regions(traffic: &FleetTraffic, now: Moment) -> BTreeMap<&str, 
 }
 
 /// A problem for each region and cause for which nodes answer 503, except for drained regions.
-pub fn not_ready_problems(traffic: &FleetTraffic, now: Moment) -> Vec<Problem> {
+pub fn not_ready_problems(traffic: &FleetTraffic, now: Moment) -> Vec<Finding> {
     let regions = not_ready_regions(traffic, now);
     let problems = regions.iter().flat_map(|(region, causes)| {
         causes.values().filter_map(move |nodes| not_ready_problem(region, nodes))
@@ -82,7 +82,7 @@ pub fn not_ready_problems(traffic: &FleetTraffic, now: Moment) -> Vec<Problem> {
 }
 
 /// The problem of nodes that answer 503 for the same cause.
-fn not_ready_problem(region: &str, nodes: &[(&NodeId, &NotReady)]) -> Option<Problem> {
+fn not_ready_problem(region: &str, nodes: &[(&NodeId, &NotReady)]) -> Option<Finding> {
     let (first, NotReady { rule, cause, failed_rule }) = nodes.first()?;
     let concerned = failed_rule.as_ref().unwrap_or(rule);
     let (severity, why, next) = match cause {
@@ -90,30 +90,33 @@ fn not_ready_problem(region: &str, nodes: &[(&NodeId, &NotReady)]) -> Option<Pro
         NotReadyCause::NoTarget => (
             Severity::Error,
             format!("rule {concerned} has no usable target there"),
-            format!("check the targets of {concerned}: tradewind latency --node {first}"),
+            Next::advise(
+                &format!("check the targets of {concerned}"),
+                format!("tradewind latency --node {first}"),
+            ),
         ),
         NotReadyCause::Stalled => (
             Severity::Error,
             "the control tasks are stalled".to_owned(),
-            format!("read the log of {first}"),
+            format!("read the log of {first}").into(),
         ),
         NotReadyCause::Starting => (
             Severity::Warning,
             "the first rules are not loaded completely".to_owned(),
-            format!("tradewind status --node {first}"),
+            Next::run(format!("tradewind status --node {first}")),
         ),
         NotReadyCause::Draining => {
-            (Severity::Notice, "draining or shutting down".to_owned(), String::new())
+            (Severity::Notice, "draining or shutting down".to_owned(), Next::default())
         }
     };
     let names: Vec<&str> = nodes.iter().map(|(node, _)| node.as_str()).collect();
     let place = if region.is_empty() { String::new() } else { format!("region {region}: ") };
     let text = format!("{place}rule {rule} answers 503 at {}: {why}", named(&names, "nodes"));
-    Some(Problem {
-        region: Some(region.to_owned()).filter(|region| !region.is_empty()),
-        rule: Some(concerned.clone()),
-        ..Problem::new(severity, "not_ready", text, next)
-    })
+    Some(
+        Finding::new(severity, "not_ready", text, next)
+            .with_region(Some(region.to_owned()).filter(|region| !region.is_empty()))
+            .with_rule(concerned.clone()),
+    )
 }
 
 /// A notice for each drained region, with the requests that still arrive there. `wall` is the wall
@@ -124,7 +127,7 @@ pub fn drain_notices(
     uncounted: impl Fn(&DrainedRegion) -> Option<String>,
     now: Moment,
     wall: WallTime,
-) -> Vec<Problem> {
+) -> Vec<Finding> {
     let notice = |drained: &DrainedRegion| {
         let DrainedRegion { drain: Drain { region, message }, since, author } = drained;
         let sums = overview.regions.iter().filter(|(name, _)| drained.is(name));
@@ -147,12 +150,10 @@ pub fn drain_notices(
         };
         let text = format!("region {region} is drained{by}{why}: {arriving}");
         let age = Duration::from_millis(wall.0.saturating_sub(since.0));
-        let next = format!("tradewind undrain --region {region}");
-        Problem {
-            region: Some(region.clone()),
-            since: Some(now - age).filter(|since| *since > Moment::START),
-            ..Problem::new(Severity::Notice, "region_drained", text, next)
-        }
+        let next = Next::run(format!("tradewind undrain --region {region}"));
+        Finding::new(Severity::Notice, "region_drained", text, next)
+            .with_region(region.clone())
+            .with_since(Some(now - age).filter(|since| *since > Moment::START))
     };
     drains.iter().map(notice).collect()
 }
@@ -174,14 +175,14 @@ pub fn drain_problems(
     drains: &[DrainedRegion],
     ready: &[ReadyRule],
     followers: &Followers,
-) -> Vec<Problem> {
+) -> Vec<Finding> {
     let mut problems = Vec::new();
     for drained in drains {
         let region = &drained.drain.region;
         let nodes = || running(followers).filter(|node| drained.is(&node.region));
         let mut add = |severity, kind, text, next: &str| {
-            let problem = Problem::new(severity, kind, text, next.to_owned());
-            problems.push(Problem { region: Some(region.clone()), ..problem });
+            let problem = Finding::new(severity, kind, text, next.to_owned());
+            problems.push(problem.with_region(region.clone()));
         };
         if let Some(older) = names(nodes().filter(|node| node.rule_format < READINESS_FORMAT)) {
             let text = format!(
@@ -207,8 +208,8 @@ pub fn drain_problems(
         && running(followers).all(is_drained)
     {
         let text = "all regions are drained, so no node is ready for clients".to_owned();
-        let next = format!("tradewind undrain --region {}", node.region);
-        problems.push(Problem::new(Severity::Warning, "all_regions_drained", text, next));
+        let next = Next::run(format!("tradewind undrain --region {}", node.region));
+        problems.push(Finding::new(Severity::Warning, "all_regions_drained", text, next));
     }
     problems
 }

@@ -15,13 +15,14 @@ use tradewind_model::moment::Moment;
 use tradewind_model::refusal::{RefusalCause, RefusalReason};
 
 use super::auth_problems::auth_problems;
+use crate::detector::{NEARLY_ALL, second};
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Problem, named};
+use crate::fleet::problem::{Finding, Next, Problem, named};
 pub use crate::refusals::changes::Versions;
-use crate::refusals::changes::{PastVersion, relevant_changes};
+use crate::refusals::changes::relevant_changes;
 use crate::refusals::history::{Ongoing, RuleHistory};
 use crate::refusals::rise::{
-    NEARLY_ALL, RISE_MIN, Rise, are_real_clients, effective_from, find_lockout, find_rise, second,
+    RISE_MIN, Rise, are_real_clients, effective_from, find_lockout, find_partial_rise, find_rise,
 };
 use crate::traffic::fleet_traffic::FleetTraffic;
 
@@ -37,7 +38,7 @@ const LIMITED_CLIENTS_MIN: usize = 4;
 const PROBLEMS_MAX: usize = 20;
 
 /// The refusals of one rule's requests that need attention.
-struct Finding<'a> {
+struct Judged<'a> {
     rule: &'a RuleId,
     /// The rule or site whose settings lead to them.
     subject: &'a RuleId,
@@ -49,6 +50,8 @@ struct Finding<'a> {
 enum Verdict<'a> {
     /// A commit has locked clients out.
     Rise(Rise<'a>),
+    /// It probably has, but a scanner may also have begun at the same time.
+    SuspectedRise(Rise<'a>),
     /// Since this second, authentication refuses the clients that it accepted, and no commit is the cause.
     CredentialsRefused(u64),
     /// A rate limit refuses most clients.
@@ -66,6 +69,7 @@ pub fn suspects(traffic: &FleetTraffic, now: Moment) -> Vec<RuleId> {
     for (rule, history, reason) in traffic.refusal_history().reasons() {
         let ongoing = history.ongoing(reason, 0..second(now));
         let share = ongoing.filter(|it| it.refused >= REFUSALS_MIN).map(|it| it.share());
+        let share = share.or_else(|| Some(history.detector.incident(second(now))?.share));
         if let Some((subject, share)) = subject(rule, reason).zip(share) {
             suspects.extend([(subject, share), (rule, share - 1.0)]);
         }
@@ -77,9 +81,17 @@ pub fn suspects(traffic: &FleetTraffic, now: Moment) -> Vec<RuleId> {
 
 /// The refusals that need attention, the worst first. Without `versions`, no commit is named.
 pub fn refusal_problems(traffic: &FleetTraffic, versions: &Versions, now: Moment) -> Vec<Problem> {
+    refusal_findings(traffic, versions, now).into_iter().map(|found| found.problem).collect()
+}
+
+/// The same with their commands.
+pub fn refusal_findings(traffic: &FleetTraffic, versions: &Versions, now: Moment) -> Vec<Finding> {
     let reasons = traffic.refusal_history().reasons();
-    let mut findings: Vec<Finding<'_>> = reasons
-        .filter_map(|(rule, history, reason)| judge(rule, history, reason, versions, now))
+    let mut findings: Vec<Judged<'_>> = reasons
+        .filter_map(|(rule, history, reason)| {
+            judge(rule, history, reason, versions, now)
+                .or_else(|| judge_part(rule, history, reason, versions, now))
+        })
         .collect();
     findings.sort_by_key(|it| (it.severity(), Reverse(it.ongoing.refused as u64)));
     let mut groups: BTreeMap<(&RuleId, &str, Option<Revision>), Vec<usize>> = BTreeMap::new();
@@ -90,7 +102,7 @@ pub fn refusal_problems(traffic: &FleetTraffic, versions: &Versions, now: Moment
     let mut groups: Vec<Vec<usize>> = groups.into_values().collect();
     groups.sort();
     let problems = groups.iter().take(PROBLEMS_MAX).map(|places| {
-        let group: Vec<&Finding<'_>> = places.iter().map(|place| &findings[*place]).collect();
+        let group: Vec<&Judged<'_>> = places.iter().map(|place| &findings[*place]).collect();
         problem(&group, traffic, now)
     });
     problems.collect()
@@ -107,7 +119,7 @@ fn judge<'a>(
     reason: &'a RefusalReason,
     versions: &'a Versions,
     now: Moment,
-) -> Option<Finding<'a>> {
+) -> Option<Judged<'a>> {
     let subject = subject(rule, reason)?;
     let cause = reason.cause;
     let changes = relevant_changes(versions, rule, subject, cause);
@@ -138,7 +150,25 @@ fn judge<'a>(
         }
         (rise, without_commit) => rise.or(without_commit)?,
     };
-    Some(Finding { rule, subject, cause, ongoing, verdict })
+    Some(Judged { rule, subject, cause, ongoing, verdict })
+}
+
+/// The refusals of a smaller part of the clients, which take more requests to tell.
+fn judge_part<'a>(
+    rule: &'a RuleId,
+    history: &RuleHistory,
+    reason: &'a RefusalReason,
+    versions: &'a Versions,
+    now: Moment,
+) -> Option<Judged<'a>> {
+    let incident = history.detector.incident(second(now))?;
+    let (subject, cause) = (subject(rule, reason)?, reason.cause);
+    let ongoing = history.ongoing_among(f64::INFINITY, reason, incident.since..second(now))?;
+    let changes = relevant_changes(versions, rule, subject, cause);
+    let rise = find_partial_rise(&incident, cause, &ongoing, &changes, now)?;
+    let verdict =
+        if incident.is_certain { Verdict::Rise(rise) } else { Verdict::SuspectedRise(rise) };
+    Some(Judged { rule, subject, cause, ongoing, verdict })
 }
 
 /// Counts clients and not requests, because one abusive client can send most of the requests.
@@ -151,17 +181,17 @@ fn judge_limit(ongoing: &Ongoing) -> Option<Verdict<'static>> {
 }
 
 /// The problem for findings with the same subject and kind. The first one is the worst.
-fn problem(group: &[&Finding<'_>], traffic: &FleetTraffic, now: Moment) -> Problem {
+fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Finding {
     let first = group[0];
-    let Finding { subject, cause, .. } = *first;
+    let Judged { subject, cause, .. } = *first;
     let requests = requests_text(group);
     let (text, next) = match &first.verdict {
-        Verdict::Rise(rise) => {
+        Verdict::Rise(rise) | Verdict::SuspectedRise(rise) => {
             let mut text = rise_text(subject, cause, &requests, rise);
             if let Some(address) = shared_address(subject, cause, traffic, now) {
                 text.push_str(&format!("; all clients are counted as {address}"));
             }
-            (text, undo_step(rise))
+            (text, rise.change.undo_step())
         }
         Verdict::CredentialsRefused(_) => credentials_texts(subject, &requests, traffic, now),
         Verdict::MostClientsLimited | Verdict::OnlyClientLimited => {
@@ -169,34 +199,36 @@ fn problem(group: &[&Finding<'_>], traffic: &FleetTraffic, now: Moment) -> Probl
         }
         Verdict::NearlyAll if cause == RefusalCause::NoRule => (
             format!("no rule matches {requests} any more"),
-            format!("if that is not intended: tradewind rule history {subject}"),
+            Next::advise("if that is not intended", format!("tradewind rule history {subject}")),
         ),
         Verdict::NearlyAll => (
             format!("{subject} refuses {requests}: {}", cause_text(cause)),
-            format!("to see which clients: tradewind tap --rule {subject}"),
+            Next::advise("to see which clients", format!("tradewind tap --rule {subject}")),
         ),
     };
     let since = match first.verdict {
-        Verdict::Rise(Rise { onset, .. }) | Verdict::CredentialsRefused(onset) => {
-            Some(Moment::START + Duration::from_secs(onset))
-        }
+        Verdict::Rise(Rise { onset, .. })
+        | Verdict::SuspectedRise(Rise { onset, .. })
+        | Verdict::CredentialsRefused(onset) => Some(Moment::START + Duration::from_secs(onset)),
         _ => None,
     };
-    Problem {
-        rule: Some(subject.clone()),
-        revision: first.revision(),
-        since,
-        ..Problem::new(first.severity(), first.kind(), text, next)
+    let mut found = Finding::new(first.severity(), first.kind(), text, next);
+    (found.rule, found.revision, found.since) = (Some(subject.clone()), first.revision(), since);
+    // The others are probably intended.
+    if first.severity() == Severity::Error || matches!(first.verdict, Verdict::SuspectedRise(_)) {
+        found.affected =
+            group.iter().map(|it| it.ongoing.refused / it.ongoing.recent.seconds.max(1.0)).sum();
     }
+    found
 }
 
 /// Such as `40 % of the requests for shop`, or `all of its requests` if a rule refuses its own.
-fn requests_text(group: &[&Finding<'_>]) -> String {
+fn requests_text(group: &[&Judged<'_>]) -> String {
     let refused: f64 = group.iter().map(|it| it.ongoing.refused).sum();
     let requests: BTreeMap<&str, f64> =
         group.iter().map(|it| (it.rule.as_str(), it.ongoing.recent.requests)).collect();
     let share = refused / requests.values().sum::<f64>();
-    let Finding { rule, subject, cause, .. } = *group[0];
+    let Judged { rule, subject, cause, .. } = *group[0];
     let is_own = requests.len() == 1 && rule == subject && cause != RefusalCause::NoRule;
     let rules = named(&requests.into_keys().collect::<Vec<_>>(), "rules");
     match (is_own, share > 0.995) {
@@ -208,13 +240,7 @@ fn requests_text(group: &[&Finding<'_>]) -> String {
 }
 
 fn rise_text(subject: &RuleId, cause: RefusalCause, requests: &str, rise: &Rise<'_>) -> String {
-    let PastVersion { revision, author, sync_source, outline, .. } = rise.change.after;
-    let by = match sync_source {
-        Some(source) => format!(" by the sync with {source}"),
-        None if author.is_empty() => String::new(),
-        None => format!(" by {author}"),
-    };
-    let since = format!("since revision {}{by}", revision.0);
+    let (since, outline) = (rise.change.since_text(), &rise.change.after.outline);
     if rise.change.is_of_auth_service {
         let (service, why) = (rise.change.id, cause_text(cause));
         return format!(
@@ -236,24 +262,6 @@ fn rise_text(subject: &RuleId, cause: RefusalCause, requests: &str, rise: &Rise<
     text
 }
 
-fn undo_step(rise: &Rise<'_>) -> String {
-    let change = &rise.change;
-    let id = change.id;
-    if let Some(source) = &change.after.sync_source {
-        return format!(
-            "{id} follows {source}, so correct it there: check that its container is running and has \
-             the right labels, or check its Kubernetes objects"
-        );
-    }
-    let Some(command) = change.undo_command() else {
-        return format!(
-            "if that is not intended, correct the rule and apply it again: tradewind get {id}"
-        );
-    };
-    let later = if change.has_successors() { " and the later ones" } else { "" };
-    format!("if that is not intended, undo this change{later}: {command}")
-}
-
 /// The text and the next step for authentication that has stopped accepting its clients. A fault that
 /// nodes report for the same rule or site is the probable cause.
 fn credentials_texts(
@@ -261,33 +269,35 @@ fn credentials_texts(
     requests: &str,
     traffic: &FleetTraffic,
     now: Moment,
-) -> (String, String) {
+) -> (String, Next) {
     let text =
         format!("{subject} refuses {requests}: it no longer accepts the clients' credentials");
     let mut faults = auth_problems(traffic, now).into_iter();
     match faults.find(|fault| fault.rule.as_ref() == Some(subject)) {
-        Some(fault) => (format!("{text}; the probable cause is at {}", fault.text), fault.next),
+        Some(fault) => {
+            (format!("{text}; the probable cause is at {}", fault.text), fault.next.into())
+        }
         None => (
             text,
             format!(
                 "check the password file, the issuer or the auth service of {subject}; \
                  `auth_failure` in the access log says why each request is refused"
-            ),
+            )
+            .into(),
         ),
     }
 }
 
 /// The text and the next step for a rate limit that no commit is blamed for.
-fn limit_texts(finding: &Finding<'_>, requests: &str, address: Option<IpAddr>) -> (String, String) {
+fn limit_texts(finding: &Judged<'_>, requests: &str, address: Option<IpAddr>) -> (String, Next) {
     let subject = finding.subject;
     let whom = match finding.verdict {
         Verdict::MostClientsLimited => "most clients",
         _ => "every client address",
     };
     let text = format!("the rate limit of {subject} refuses {whom}, and {requests}");
-    let raise =
-        format!("raise `rate` in its rateLimit and apply it again: tradewind get {subject}");
-    match address {
+    let raise = "raise `rate` in its rateLimit and apply it again";
+    let (text, advice) = match address {
         Some(address) => (
             format!("{text}; all clients are counted as {address}"),
             format!(
@@ -295,8 +305,9 @@ fn limit_texts(finding: &Finding<'_>, requests: &str, address: Option<IpAddr>) -
                  {address}` or `--proxy-protocol {address}`; otherwise {raise}"
             ),
         ),
-        None => (text, raise),
-    }
+        None => (text, raise.to_owned()),
+    };
+    (text, Next::advise(&advice, format!("tradewind get {subject}")))
 }
 
 /// The address of the refused clients, if the rate limits of a rule or site see only one.
@@ -325,19 +336,21 @@ fn cause_text(cause: RefusalCause) -> &'static str {
     }
 }
 
-impl Finding<'_> {
+impl Judged<'_> {
     fn severity(&self) -> Severity {
         match &self.verdict {
             Verdict::Rise(rise) if rise.change.after.age < ERROR_PERIOD => Severity::Error,
             Verdict::MostClientsLimited | Verdict::CredentialsRefused(_) => Severity::Error,
-            Verdict::Rise(_) | Verdict::OnlyClientLimited => Severity::Warning,
+            Verdict::Rise(_) | Verdict::SuspectedRise(_) | Verdict::OnlyClientLimited => {
+                Severity::Warning
+            }
             Verdict::NearlyAll => Severity::Notice,
         }
     }
 
     fn kind(&self) -> &'static str {
         match self.verdict {
-            Verdict::Rise(_) => "refusals_rose",
+            Verdict::Rise(_) | Verdict::SuspectedRise(_) => "refusals_rose",
             Verdict::CredentialsRefused(_) => "credentials_refused",
             Verdict::MostClientsLimited | Verdict::OnlyClientLimited => "limit_refuses_most",
             Verdict::NearlyAll => "mostly_refused",
@@ -346,7 +359,7 @@ impl Finding<'_> {
 
     fn revision(&self) -> Option<Revision> {
         match &self.verdict {
-            Verdict::Rise(rise) => Some(rise.change.after.revision),
+            Verdict::Rise(rise) | Verdict::SuspectedRise(rise) => Some(rise.change.after.revision),
             _ => None,
         }
     }

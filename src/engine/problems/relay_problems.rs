@@ -13,7 +13,7 @@ use tradewind_model::rule::{Rule, TargetAddress};
 
 use super::relay_regions::{Diagnosis, RelayRegions};
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Problem, named};
+use crate::fleet::problem::{Finding, Next, named};
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::Overview;
 
@@ -28,7 +28,7 @@ pub fn relay_problems(
     traffic: &FleetTraffic,
     regions: Option<&RelayRegions<'_>>,
     now: Moment,
-) -> Vec<Problem> {
+) -> Vec<Finding> {
     problems(reported(traffic, now, |_, _| true), regions, now)
 }
 
@@ -39,7 +39,7 @@ pub fn relay_problems_of_rule(
     id: &RuleId,
     rule: &Rule,
     now: Moment,
-) -> Vec<Problem> {
+) -> Vec<Finding> {
     let mut found = reported_for_rule(traffic, rule, now);
     found.iter_mut().for_each(|one| one.problem.rule = id.clone());
     problems(found, Some(regions), now)
@@ -118,7 +118,7 @@ fn problems(
     reports: Vec<Reported<'_>>,
     regions: Option<&RelayRegions<'_>>,
     now: Moment,
-) -> Vec<Problem> {
+) -> Vec<Finding> {
     reports.into_iter().filter_map(|one| problem(one, regions, now)).take(MAX_PROBLEMS).collect()
 }
 
@@ -126,7 +126,7 @@ fn problem(
     mut reported: Reported<'_>,
     regions: Option<&RelayRegions<'_>>,
     now: Moment,
-) -> Option<Problem> {
+) -> Option<Finding> {
     let fault = reported.problem.fault;
     if let (RelayFault::PartlyUnreachable, Some(regions)) = (fault, regions) {
         // An operator has stopped those on purpose, and the region has others.
@@ -145,6 +145,8 @@ fn problem(
         _ => None,
     };
     let Diagnosis { cause, next } = known.unwrap_or_else(|| Diagnosis::from(problem));
+    let command = (fault == RelayFault::Refused).then(|| "tradewind status".to_owned());
+    let next = Next { text: next, command };
     let (severity, kind) = match fault {
         RelayFault::NoCertificate => (Severity::Error, "relay_needs_certificate"),
         RelayFault::NoRelay => (Severity::Error, "relay_missing"),
@@ -154,12 +156,12 @@ fn problem(
             (Severity::Warning, "relay_degraded")
         }
     };
-    Some(Problem {
-        node: (reported.nodes.len() == 1).then(|| reported.nodes[0].clone()),
-        region: Some(problem.region.clone()),
-        rule: Some(problem.rule.clone()),
-        ..Problem::new(severity, kind, problem.text(&reported.node_names(), &cause), next)
-    })
+    Some(
+        Finding::new(severity, kind, problem.text(&reported.node_names(), &cause), next)
+            .with_node((reported.nodes.len() == 1).then(|| reported.nodes[0].clone()))
+            .with_region(problem.region.clone())
+            .with_rule(problem.rule.clone()),
+    )
 }
 
 /// The number of problems with relays that are listed.

@@ -13,7 +13,7 @@ use tradewind_model::sync_source::{
 use tradewind_model::words;
 
 use crate::fleet::node_state::{Severity, span};
-use crate::fleet::problem::Problem;
+use crate::fleet::problem::{Finding, Next};
 
 /// The heartbeats that one orchestrator has received, by prefix.
 #[derive(Clone, Debug)]
@@ -188,7 +188,7 @@ impl SourceStatus {
         }
     }
 
-    fn problem(&self, now: Moment) -> Option<Problem> {
+    fn problem(&self, now: Moment) -> Option<Finding> {
         let SourceStatus { prefix, source, .. } = self;
         let command = format!("`sync {}`", source.kind.as_str());
         let correction = self.failure.as_ref().map(|failure| failure.next.as_str());
@@ -196,7 +196,7 @@ impl SourceStatus {
             SourceState::Live => return None,
             SourceState::Failing => {
                 let what = format!("has been failing for {}", span(now.since(self.since)));
-                ("sync_failing", what, correction.unwrap_or_default().to_owned())
+                ("sync_failing", what, correction.unwrap_or_default().into())
             }
             SourceState::Silent => {
                 let start = match correction {
@@ -207,8 +207,8 @@ impl SourceStatus {
                     ),
                 };
                 let marker = Marker::Heartbeat.as_str();
-                let dismiss = format!("tradewind rule delete {prefix}{marker}");
-                let next = format!("{start}; if it was retired on purpose: {dismiss}");
+                let dismiss = Next::run(format!("tradewind rule delete {prefix}{marker}"));
+                let next = dismiss.within(&format!("{start}; if it was retired on purpose: "), "");
                 ("sync_silent", "has stopped or is cut off".to_owned(), next)
             }
         };
@@ -221,18 +221,18 @@ impl SourceStatus {
             source.description(),
             self.detail(now)
         );
-        Some(Problem { since: Some(self.since), ..Problem::new(Severity::Error, kind, text, next) })
+        Some(Finding::new(Severity::Error, kind, text, next).with_since(self.since))
     }
 }
 
 /// A problem for each source that is failing or silent.
-pub fn source_problems(statuses: &[SourceStatus], now: Moment) -> Vec<Problem> {
-    let mut problems: Vec<Problem> = statuses.iter().filter_map(|one| one.problem(now)).collect();
+pub fn source_problems(statuses: &[SourceStatus], now: Moment) -> Vec<Finding> {
+    let mut problems: Vec<Finding> = statuses.iter().filter_map(|one| one.problem(now)).collect();
     let rest = problems.split_off(problems.len().min(MAX_PROBLEMS));
     if let Some(first) = rest.first() {
         let text = format!("{} more sources of `sync` are not followed", rest.len());
         let next = "the dashboard lists them".to_owned();
-        problems.push(Problem::new(Severity::Error, first.kind, text, next));
+        problems.push(Finding::new(Severity::Error, first.kind, text, next));
     }
     problems
 }

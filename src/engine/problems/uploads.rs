@@ -9,7 +9,7 @@ use tradewind_model::moment::WallTime;
 use super::expiry::{expires, expiry_problem};
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Problem, named};
+use crate::fleet::problem::{Finding, Next, Problem, named};
 
 /// Nodes that know this format of rules also serve uploaded certificates.
 const FIRST_FORMAT: u32 = 6;
@@ -74,7 +74,7 @@ pub fn expiry_problems(
     uploads: &[&Upload],
     ordered: &[&FleetCertificate],
     now: WallTime,
-) -> Vec<Problem> {
+) -> Vec<Finding> {
     let best = best_ranks(uploads, ordered, |certificate| certificate.begins <= now);
     let mut ending: BTreeMap<(WallTime, &str), Vec<&str>> = BTreeMap::new();
     for upload in uploads {
@@ -87,11 +87,11 @@ pub fn expiry_problems(
     let problem = |((ends, source), names): ((WallTime, &str), Vec<&str>)| {
         let (names, when) = (named(&names, "names"), expires(ends, now));
         let (from, next) = if source == MANUAL_SOURCE {
-            ("certificate put", "renew it, then: tradewind certificate put FILE".to_owned())
+            ("certificate put", "renew it, then: tradewind certificate put FILE".into())
         } else {
-            let next = format!(
-                "renew that Secret; if no `sync --secrets` follows it any more: tradewind \
-                 certificate remove --from {source}"
+            let next = Next::advise(
+                "renew that Secret; if no `sync --secrets` follows it any more",
+                format!("tradewind certificate remove --from {source}"),
             );
             (source, next)
         };
@@ -102,7 +102,7 @@ pub fn expiry_problems(
 }
 
 /// The uploads for these names have private keys that somebody else may know.
-pub fn exposed_problem(names: &[&str]) -> Option<Problem> {
+pub fn exposed_problem(names: &[&str]) -> Option<Finding> {
     if names.is_empty() {
         return None;
     }
@@ -112,8 +112,13 @@ pub fn exposed_problem(names: &[&str]) -> Option<Problem> {
         named(names, "names")
     );
     let next = "issue them again with new private keys, and revoke the old ones at their CA; \
-                they are marked in: tradewind certificate list";
-    Some(Problem::new(Severity::Warning, "certificates_exposed", text, next.to_owned()))
+                they are marked in";
+    Some(Finding::new(
+        Severity::Warning,
+        "certificates_exposed",
+        text,
+        Next::advise(next, "tradewind certificate list"),
+    ))
 }
 
 /// The connected nodes of earlier releases, which ignore uploaded certificates.

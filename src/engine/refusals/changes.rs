@@ -1,4 +1,4 @@
-//! The recent changes of a rule or site that can lead to refusals, and the commands that undo them.
+//! The recent changes of a rule or site that can make requests go wrong, and the commands that undo them.
 //!
 //! A change is relevant to a cause if it alters which requests the rule is for, or its filters for
 //! that cause. Other edits, such as a new target, neither get the blame nor hide an earlier change.
@@ -6,12 +6,15 @@
 //! relevant, because its targets decide who is admitted.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use tradewind_model::ids::{Revision, RuleId, Version};
+use tradewind_model::moment::Moment;
 use tradewind_model::outline::{Outline, ProtectionKind};
 use tradewind_model::refusal::RefusalCause;
 
+use crate::fleet::problem::Next;
 use crate::protection::host_index::HostIndex;
 
 /// For this long, a change can be named as the cause of refusals.
@@ -53,7 +56,6 @@ pub(crate) struct Change<'v> {
     current: &'v PastVersion,
     /// The versions that followed `after`.
     later: &'v [PastVersion],
-    cause: RefusalCause,
     /// The rule whose requests are refused, if it is known.
     refused_rule: Option<&'v Outline>,
     /// Whether the changed rule is the auth service of the rule or site that refuses.
@@ -73,14 +75,14 @@ pub(crate) fn relevant_changes<'v>(
 ) -> Vec<Change<'v>> {
     let current = |id: &RuleId| versions.get(id)?.first()?.outline.as_ref();
     let refused_rule = current(rule);
-    let mut changes = recent_changes(versions, subject, cause, refused_rule);
+    let mut changes = recent_changes(versions, subject, refused_rule);
     changes.retain(|change| {
         let (before, after) = (change.outline_before(), change.after.outline.as_ref());
         !is_alike(before, after, cause) && (change.applies(before) || change.applies(after))
     });
     if protection_kind(cause) == Some(ProtectionKind::Authentication) {
         for service in current(subject).into_iter().flat_map(|outline| &outline.auth_rules) {
-            let edits = recent_changes(versions, service, cause, refused_rule);
+            let edits = recent_changes(versions, service, refused_rule);
             changes.extend(edits.into_iter().map(|it| Change { is_of_auth_service: true, ..it }));
         }
         changes.sort_by_key(|change| change.after.age);
@@ -88,11 +90,22 @@ pub(crate) fn relevant_changes<'v>(
     changes
 }
 
+/// The last edit of one of these rules in these seconds.
+pub(crate) fn last_edit<'v>(
+    versions: &'v Versions,
+    ids: impl Iterator<Item = &'v RuleId>,
+    seconds: &RangeInclusive<u64>,
+    now: Moment,
+) -> Option<Change<'v>> {
+    let changes = ids.flat_map(|id| recent_changes(versions, id, None));
+    let edits = changes.filter(|change| change.before.is_some() && change.is_within(seconds, now));
+    edits.min_by_key(|change| change.after.age)
+}
+
 /// All changes of one rule or site within `BLAME_PERIOD` whose previous state is known.
 fn recent_changes<'v>(
     versions: &'v Versions,
     id: &'v RuleId,
-    cause: RefusalCause,
     refused_rule: Option<&'v Outline>,
 ) -> Vec<Change<'v>> {
     let Some(versions) = versions.get(id) else { return Vec::new() };
@@ -105,7 +118,6 @@ fn recent_changes<'v>(
             before: before.filter(|before| before.outline.is_some()),
             current: &versions[0],
             later: &versions[..place],
-            cause,
             refused_rule,
             is_of_auth_service: false,
         })
@@ -116,12 +128,12 @@ fn recent_changes<'v>(
 impl Change<'_> {
     /// Whether the change can be why requests are refused now: it has added or altered what refuses
     /// them, and has not been undone.
-    pub(crate) fn is_suspect(&self) -> bool {
+    pub(crate) fn is_suspect(&self, cause: RefusalCause) -> bool {
         let before = self.outline_before();
         if self.is_of_auth_service {
             return before.is_some() && self.after.outline.is_some();
         }
-        let can_refuse = match (self.cause, &self.after.outline) {
+        let can_refuse = match (cause, &self.after.outline) {
             (RefusalCause::NoRule, _) => before.is_some(),
             (_, None) => false,
             (_, after) if !self.applies(after.as_ref()) => false,
@@ -130,7 +142,41 @@ impl Change<'_> {
                 None => after.has_limits,
             },
         };
-        can_refuse && !self.later.iter().any(|it| is_alike(before, it.outline.as_ref(), self.cause))
+        can_refuse && !self.later.iter().any(|it| is_alike(before, it.outline.as_ref(), cause))
+    }
+
+    /// Whether it was committed in these seconds.
+    pub(crate) fn is_within(&self, seconds: &RangeInclusive<u64>, now: Moment) -> bool {
+        let since_start = now.since(Moment::START).checked_sub(self.after.age);
+        since_start.is_some_and(|time| seconds.contains(&time.as_secs()))
+    }
+
+    /// Such as `since revision 12 by anna`.
+    pub(crate) fn since_text(&self) -> String {
+        let PastVersion { revision, author, sync_source, .. } = self.after;
+        let by = match sync_source {
+            Some(source) => format!(" by the sync with {source}"),
+            None if author.is_empty() => String::new(),
+            None => format!(" by {author}"),
+        };
+        format!("since revision {}{by}", revision.0)
+    }
+
+    /// How to undo it.
+    pub(crate) fn undo_step(&self) -> Next {
+        let id = self.id;
+        if let Some(source) = &self.after.sync_source {
+            return Next::from(format!(
+                "{id} follows {source}, so correct it there: check that its container is running and has \
+                 the right labels, or check its Kubernetes objects"
+            ));
+        }
+        let Some(command) = self.undo_command() else {
+            let advice = "if that is not intended, correct the rule and apply it again";
+            return Next::advise(advice, format!("tradewind get {id}"));
+        };
+        let later = if self.has_successors() { " and the later ones" } else { "" };
+        Next::advise(&format!("if that is not intended, undo this change{later}"), command)
     }
 
     /// Whether it created a rule. A new site is different: it applies to requests of existing rules.
@@ -139,7 +185,7 @@ impl Change<'_> {
     }
 
     /// Whether undoing it also undoes later changes of the rule. The end of its rollout is none.
-    pub(crate) fn has_successors(&self) -> bool {
+    fn has_successors(&self) -> bool {
         let own = u64::from(self.after.is_staged);
         self.current.version.get() > self.after.version.get() + own
     }
@@ -152,7 +198,7 @@ impl Change<'_> {
 
     /// The command that restores what was in force before. There is none for a new rule: without
     /// the rule, its requests would get a 404, or go to another rule that may not protect them.
-    pub(crate) fn undo_command(&self) -> Option<String> {
+    fn undo_command(&self) -> Option<String> {
         let id = self.id;
         let is_current = self.after.version == self.current.version;
         if is_current && self.after.is_staged {

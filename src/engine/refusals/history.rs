@@ -13,6 +13,7 @@ use tradewind_model::refusal::{RefusalReason, Refusals, RuleRefusals};
 use tradewind_model::traffic::TrafficSummary;
 
 use super::figures::without_refusals;
+use crate::detector::Detector;
 
 /// Rules with a history. Rules with refusals may take a further fifth.
 const RULES_MAX: usize = 5_000;
@@ -52,6 +53,7 @@ pub(crate) struct RuleHistory {
     /// Refusals that a node counted one summary earlier than their requests. Those requests must not
     /// pass for served ones when they arrive.
     early_refusals: u64,
+    pub(crate) detector: Detector,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -142,6 +144,16 @@ impl RuleHistory {
     /// The refusals for this reason among the most recent requests within these seconds; none if
     /// they have ended.
     pub(crate) fn ongoing(&self, reason: &RefusalReason, within: Range<u64>) -> Option<Ongoing> {
+        self.ongoing_among(RECENT_REQUESTS, reason, within)
+    }
+
+    /// The same among this many requests, as far as their reasons are known.
+    pub(crate) fn ongoing_among(
+        &self,
+        enough: f64,
+        reason: &RefusalReason,
+        within: Range<u64>,
+    ) -> Option<Ongoing> {
         let now = within.end;
         let oldest = now.saturating_sub(RECENT_SECONDS_MAX);
         let from = within.start.max(oldest);
@@ -150,7 +162,7 @@ impl RuleHistory {
         for step in newest.filter(|step| (from..now).contains(&step.first)) {
             seconds.push(step.first);
             requests += step.requests;
-            if seconds.len() >= RECENT_STEPS && requests >= RECENT_REQUESTS {
+            if seconds.len() >= RECENT_STEPS && requests >= enough {
                 break;
             }
         }
@@ -218,6 +230,7 @@ impl RuleHistory {
         }
         let unpaired = self.early_refusals.saturating_add(refused);
         let served = requests.saturating_sub(unpaired);
+        self.detector.count(second, served + refused, refused);
         self.early_refusals = unpaired.saturating_sub(requests);
         if let Some(step) = self.steps.back_mut() {
             step.requests += (served + refused) as f64;

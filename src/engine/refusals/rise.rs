@@ -14,11 +14,10 @@ use tradewind_model::refusal::RefusalCause;
 
 use super::changes::Change;
 use super::history::{Ongoing, Period, RuleHistory};
+use crate::detector::{Incident, NEARLY_ALL, second};
 
 /// By how much the refused share has to rise.
 pub(crate) const RISE_MIN: f64 = 0.2;
-/// The share that is "nearly all".
-pub(crate) const NEARLY_ALL: f64 = 0.9;
 /// Each sign-in begins with a 401, so these refusals only matter if few sign-ins follow.
 const NO_CREDENTIALS_SHARE_MIN: f64 = 0.8;
 /// Fewer public addresses may be a scanner, or a client that was banned on purpose.
@@ -86,7 +85,8 @@ pub(crate) fn find_rise<'v>(
     }
     let end = second(now);
     let mut without_baseline = None;
-    for (place, change) in changes.iter().enumerate().filter(|(_, change)| change.is_suspect()) {
+    for (place, change) in changes.iter().enumerate().filter(|(_, change)| change.is_suspect(cause))
+    {
         let changed = second(now - change.after.age);
         let onset = history.onset(changed..end, ongoing.recent.refused_share() / 2.0);
         let effective = effective_from(history, change, now);
@@ -120,6 +120,24 @@ pub(crate) fn find_rise<'v>(
         }
     }
     without_baseline
+}
+
+/// The change after which a smaller part of the clients is refused than `find_rise` can prove. A ban of
+/// a few addresses is probably intended.
+pub(crate) fn find_partial_rise<'v>(
+    incident: &Incident,
+    cause: RefusalCause,
+    ongoing: &Ongoing,
+    changes: &[Change<'v>],
+    now: Moment,
+) -> Option<Rise<'v>> {
+    let is_routine = matches!(cause, RefusalCause::NoCredentials | RefusalCause::RateLimit);
+    let is_main_reason = ongoing.refused * 2.0 >= ongoing.recent.refused;
+    let is_cause =
+        |it: &&Change<'_>| it.is_suspect(cause) && it.is_within(&incident.causes(0), now);
+    let change = *changes.iter().find(is_cause)?;
+    let rise = Rise { change, onset: incident.since, share_before: Some(incident.share_before) };
+    (!is_routine && is_main_reason && are_real_clients(ongoing)).then_some(rise)
 }
 
 /// Whether the rule has served its clients with this change in force, or may have done so before this
@@ -186,11 +204,6 @@ pub(crate) fn effective_from(history: &RuleHistory, change: &Change<'_>, now: Mo
 /// where one address can be a load balancer with everybody behind it.
 pub(crate) fn are_real_clients(ongoing: &Ongoing) -> bool {
     ongoing.clients.at_least() >= MANY_CLIENTS || ongoing.clients.has_private()
-}
-
-/// The whole seconds since the start.
-pub(crate) fn second(moment: Moment) -> u64 {
-    moment.since(Moment::START).as_secs()
 }
 
 impl Comparison<'_> {

@@ -1,15 +1,17 @@
 //! Whether the requests of a new version are worse than they would be with the old one.
 //!
-//! Compares how responses ended, and how long they took: with the same nodes before the rollout,
-//! and with what happens to the old version now. Each share has a tolerance, and counts as worse
-//! once the counts speak against its being within it (`evidence`). docs/guides/rollouts.md states
-//! the same rules with the same numbers.
+//! Each node is held against its own requests before the rollout, and the counts are added up, so it
+//! does not matter where the traffic is. The nodes with the old version are the control: what has risen
+//! there too has another cause. A share counts as worse once the counts speak against its being within
+//! its tolerance (`measures`, `evidence`).
 
-use tradewind_model::latencies::{BUCKETS, Latencies};
-use tradewind_model::traffic::{Figures, share};
+use tradewind_model::outcome_counts::Observed;
+use tradewind_model::traffic::share;
 
 use super::evidence::{Part, against};
-use super::figures::{Group, Groups, Others, Single};
+use super::figures::{Groups, NodeFigures, Others, Single};
+use super::measures::{ENDINGS, LATENCIES, Measure, REFUSALS};
+use crate::detector::NEARLY_ALL;
 
 /// What is known about a new version. The worst is the greatest.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,204 +38,217 @@ pub fn worse(groups: &Groups) -> Option<String> {
 /// is left out, also while they may still do so, unless it is `late`. If one has most of the requests,
 /// the others count by themselves, too.
 pub fn judge(groups: &Groups, rules: usize, late: bool) -> Verdict {
-    let Groups { new, old, worst, busiest, .. } = groups;
-    let all_nodes = |group: &Group| compare(group, old, &nodes(group.nodes), rules);
-    let (mut all, mut found) = (new.clone(), Verdict::Fine);
-    if let Some(one) = worst.as_deref() {
-        // It was chosen among all of them.
-        let alone = compare(&one.group(), old, one.node.as_str(), rules * new.nodes);
-        match one.others {
-            Others::Agree => found = alone,
-            Others::Silent if late => found = alone,
-            Others::Silent => {
-                all.remove(one);
-                found = match alone {
-                    Verdict::Worse(why) => Verdict::Unclear(why),
-                    other => other,
-                };
+    Comparison::of(&groups.nodes()).endings(groups, rules, late)
+}
+
+/// Why the requests of a new version take longer, if they do.
+pub fn slower(groups: &Groups) -> Option<String> {
+    Comparison::of(&groups.nodes()).slower()
+}
+
+/// The nodes of one rule.
+pub(super) struct Comparison<'a> {
+    new: Vec<&'a NodeFigures>,
+    old: Vec<&'a NodeFigures>,
+    /// The old version in the whole fleet, for nodes with too few requests of their own.
+    fleet: Observed,
+}
+
+/// The requests of some nodes, and what their baselines predict.
+#[derive(Default)]
+struct Counts {
+    own: Part,
+    /// The part that the old version would have had.
+    expected: f64,
+    /// The variance of that, without the factor that depends on the share.
+    uncertainty: f64,
+    /// What is tolerated in addition, because some nodes have no baseline and their clients may differ.
+    slack: f64,
+}
+
+impl<'a> Comparison<'a> {
+    pub(super) fn of(nodes: &'a [NodeFigures]) -> Comparison<'a> {
+        let (new, old): (Vec<_>, Vec<_>) = nodes.iter().partition(|node| node.uses_new);
+        let mut fleet = sum(nodes.iter().map(|node| &node.before));
+        if fleet.figures.requests.answered < PREFERRED {
+            old.iter().for_each(|node| fleet.add(&node.now));
+        }
+        Comparison { new, old, fleet }
+    }
+
+    /// As `judge`.
+    pub(super) fn endings(
+        &self,
+        Groups { worst, busiest, .. }: &Groups,
+        rules: usize,
+        late: bool,
+    ) -> Verdict {
+        let compare = |new: &[&NodeFigures], at: &str, chances| {
+            let verdicts = ENDINGS.iter().map(|measure| self.verdict(measure, new, at, chances));
+            verdicts.max().unwrap_or(Verdict::Fine)
+        };
+        let is = |node: &NodeFigures, one: &Single| node.node.as_ref() == Some(&one.node);
+        let (mut all, mut found) = (self.new.clone(), Verdict::Fine);
+        if let Some(one) = worst.as_deref() {
+            let (itself, others): (Vec<_>, Vec<_>) = all.iter().partition(|node| is(node, one));
+            // It was chosen among all of them.
+            match (one.others, compare(&itself, one.node.as_str(), rules * all.len())) {
+                (Others::Disagree, _) => all = others,
+                (Others::Silent, Verdict::Worse(why) | Verdict::Unclear(why)) if !late => {
+                    (all, found) = (others, Verdict::Unclear(why))
+                }
+                (_, alone) => found = alone,
             }
-            Others::Disagree => all.remove(one),
+        }
+        found = found.max(compare(&all, &nodes(all.len()), rules));
+        if let Some(busiest) = busiest.as_deref() {
+            all.retain(|node| !is(node, busiest));
+            found = found.max(compare(&all, &nodes(all.len()), rules));
+        }
+        found
+    }
+
+    /// Only a node's own baseline counts here, because the others may be nearer to the targets.
+    pub(super) fn slower(&self) -> Option<String> {
+        let has_baseline =
+            |node: &&NodeFigures| node.before.figures.latencies.count() >= LEAST_TIMED;
+        let [new, old] = [&self.new, &self.old]
+            .map(|all| all.iter().copied().filter(has_baseline).collect::<Vec<_>>());
+        let (measure, quantile) = LATENCIES.iter().find(|(measure, _)| {
+            let [new, old] = [&new, &old].map(|nodes| {
+                Counts::of(measure, nodes.iter().map(|node| (&node.now, &node.before)))
+            });
+            // The first requests of a version find no connections and empty caches.
+            new.own.1 >= LEAST_TIMED && new.evidence(measure, &old) >= CLEAR
+        })?;
+        let [now, before] =
+            [sum(new.iter().map(|it| &it.now)), sum(new.iter().map(|it| &it.before))]
+                .map(|it| it.figures.latencies);
+        let [took, usual] =
+            [now, before].map(|it| millis(it.quantile(*quantile).unwrap_or_default()));
+        let (what, at) = (measure.what, nodes(new.len()));
+        Some(format!(
+            "{what} of {} requests was {took} at {at}; {usual} of {} before the rollout",
+            now.count(),
+            before.count()
+        ))
+    }
+
+    /// Whether the nodes with the new version have begun to refuse nearly everybody.
+    pub(super) fn locks_out(&self) -> Option<String> {
+        let (refused, all) = self.counts(&REFUSALS, &self.new).own;
+        match self.verdict(&REFUSALS, &self.new, &nodes(self.new.len()), 1) {
+            Verdict::Worse(why) if share(refused, all) >= NEARLY_ALL => Some(why),
+            _ => None,
         }
     }
-    found = found.max(all_nodes(&all));
-    let is_left_out = |one: &Single| all.now.requests.answered < one.now.requests.answered;
-    if let Some(busiest) = busiest.as_deref().filter(|one| !is_left_out(one)) {
-        all.remove(busiest);
-        found = found.max(all_nodes(&all));
-    }
-    found
-}
 
-/// A share of all requests that must not rise.
-struct Measure {
-    /// The part and the whole, by the measure of what is usual.
-    count: fn(&Figures, &Figures) -> Part,
-    /// For people.
-    what: &'static str,
-    /// So much may be added,
-    more: f64,
-    /// and this part of what was there before.
-    relative: f64,
-    /// What is tolerated if there is nothing to compare.
-    alone: Option<f64>,
-}
-
-const MEASURES: [Measure; 5] = [
-    Measure {
-        count: |of, _| (of.requests.failed, of.requests.answered),
-        what: "requests failed",
-        more: 0.01,
-        relative: 0.5,
-        alone: Some(0.05),
-    },
-    Measure {
-        count: |of, _| (of.responses.broken(), of.responses.count()),
-        what: "responses broke off",
-        more: 0.01,
-        relative: 0.5,
-        alone: Some(0.05),
-    },
-    Measure {
-        count: |of, _| (of.responses.refused(), of.responses.count()),
-        what: "responses had a status 4xx",
-        more: 0.05,
-        relative: 0.5,
-        alone: Some(0.5),
-    },
-    Measure {
-        count: |of, _| (of.responses.redirected(), of.responses.count()),
-        what: "responses were redirects",
-        more: 0.2,
-        relative: 0.0,
-        alone: None,
-    },
-    Measure {
-        count: |of, usual| (of.responses.small(&usual.responses), of.responses.count()),
-        what: "responses had no content or next to none",
-        more: 0.2,
-        relative: 0.0,
-        alone: None,
-    },
-];
-
-fn compare(new: &Group, old: &Group, at: &str, chances: usize) -> Verdict {
-    let verdicts = MEASURES.iter().map(|measure| measure.verdict(new, old, at, chances));
-    verdicts.max().unwrap_or(Verdict::Fine)
-}
-
-impl Measure {
-    #[allow(clippy::cast_precision_loss, reason = "nodes and rules are few")]
-    fn verdict(&self, new: &Group, old: &Group, at: &str, chances: usize) -> Verdict {
-        let reference = reference(new, old, LEAST_HELD, |of| (self.count)(of, of).1);
-        let Some(tolerated) = reference.as_ref().map_or(self.alone, |_| Some(0.0)) else {
-            return Verdict::Fine;
+    fn verdict(
+        &self,
+        measure: &Measure,
+        new: &[&NodeFigures],
+        at: &str,
+        chances: usize,
+    ) -> Verdict {
+        let (own, found, usual) = if (measure.count)(&self.fleet, &self.fleet).1 >= LEAST_HELD {
+            let counts = self.counts(measure, new);
+            let found = counts.evidence(measure, &self.counts(measure, &self.old));
+            let (part, whole) = counts.usual();
+            (
+                counts.own,
+                found,
+                format!("{} of {whole} before the rollout", percent(share(part, whole))),
+            )
+        } else {
+            let own = (measure.count)(&sum(new.iter().map(|node| &node.now)), &self.fleet);
+            let found = measure.alone.map_or(0.0, |tolerated| against(own, (0, 0), |_| tolerated));
+            (own, found, "there is nothing to compare it with".to_owned())
         };
-        let nothing = Figures::default();
-        let usual = reference.as_ref().map_or(&nothing, |of| of.figures);
-        let [own, held, now] =
-            [&new.now, usual, &old.now].map(|figures| (self.count)(figures, usual));
-        let evidence = |held: Part| match &reference {
-            Some(_) => against(own, held, |share| self.tolerated(share)),
-            None => against(own, held, |_| tolerated),
-        };
-        let found = evidence(held);
-        // What happens to the old version now, too, has another cause.
-        if found < SUSPICIOUS || now.1 > 0 && evidence(now) < SUSPICIOUS {
+        if found < SUSPICIOUS {
             return Verdict::Fine;
         }
-        let against = reference.map_or_else(
-            || "there is nothing to compare it with".to_owned(),
-            |of| format!("{} of {} {}", percent(share(held.0, held.1)), held.1, of.whose()),
-        );
-        let (part, what) = (percent(share(own.0, own.1)), self.what);
-        let text = format!("{part} of {} {what} at {at}; {against}", own.1);
+        let (part, what) = (percent(share(own.0, own.1)), measure.what);
+        let text = format!("{part} of {} {what} at {at}; {usual}", own.1);
         let is_enough = found >= CLEAR + (chances as f64).ln() && own.0 >= LEAST_PART;
         if is_enough { Verdict::Worse(text) } else { Verdict::Unclear(text) }
     }
 
-    fn tolerated(&self, share: f64) -> f64 {
-        share + self.more + self.relative * share * (1.0 - share)
-    }
-}
-
-/// Why the requests of a new version take longer, if they do.
-pub fn slower(Groups { new, old, .. }: &Groups) -> Option<String> {
-    let count = |figures: &Figures| figures.latencies.count();
-    let reference = reference(new, old, LEAST_TIMED, count)?;
-    // A node without a baseline may be farther from the targets than the nodes that have one.
-    let judged = if reference.is_own { new.comparable() } else { new.now };
-    let answered = count(&judged);
-    // The first requests of a version find no connections and empty caches.
-    if answered < LEAST_TIMED {
-        return None;
-    }
-    let usual = &reference.figures.latencies;
-    // Where the old version has become much slower, too, that has another cause.
-    let drift = |quantile| {
-        let [before, now] = [&old.before, &old.comparable()]
-            .map(|of| of.latencies.quantile(quantile).filter(|_| count(of) >= LEAST_TIMED));
-        let ratio = before.zip(now).map(|(before, now)| now / before);
-        ratio.filter(|ratio| *ratio > DRIFT).unwrap_or(1.0)
-    };
-    for (quantile, tolerated) in SLOW {
-        let expected = usual.quantile(quantile)?;
-        let limit = |expected: f64| (expected * SLOWER).max(expected + SLOWER_MS);
-        let own = slow(&judged.latencies, limit(expected * drift(quantile)));
-        let held = slow(usual, limit(expected));
-        let evidence = against((own, answered), (held, usual.count()), |share| share + tolerated);
-        if evidence >= CLEAR {
-            let took = judged.latencies.quantile(quantile).unwrap_or_default();
-            let name = if quantile < 0.9 { "the median" } else { "the 95th percentile" };
-            return Some(format!(
-                "{name} of {answered} requests was {} at {}; {} of {} {}",
-                millis(took),
-                nodes(new.nodes),
-                millis(expected),
-                usual.count(),
-                reference.whose(),
-            ));
+    /// A node with few requests before the rollout is held against the fleet, unless even those differ.
+    fn counts(&self, measure: &Measure, nodes: &[&NodeFigures]) -> Counts {
+        let usual = |before: &Observed| (measure.count)(before, before);
+        let of_fleet = usual(&self.fleet);
+        let (mut borrowing, mut pairs) = (Observed::default(), Vec::new());
+        for node in nodes {
+            let (part, whole) = usual(&node.before);
+            let difference = (share(part, whole) - share(of_fleet.0, of_fleet.1)).abs();
+            // Long polls and scanners remain when the visitors have left.
+            if node.is_deserted && share(part, whole) > measure.more {
+                continue;
+            }
+            if whole < LEAST_HELD || whole < PREFERRED && difference <= measure.more {
+                borrowing.add(&node.now);
+            } else {
+                pairs.push((&node.now, &node.before));
+            }
+        }
+        let counts = Counts::of(measure, pairs.into_iter().chain([(&borrowing, &self.fleet)]));
+        let borrowed = share(usual(&borrowing).1, counts.own.1);
+        Counts {
+            slack: if of_fleet.1 < PREFERRED { 0.0 } else { borrowed * measure.more },
+            ..counts
         }
     }
-    None
 }
 
-/// What the new version is held against.
-struct Reference<'a> {
-    figures: &'a Figures,
-    /// Whether the figures come from the nodes that use the new version.
-    is_own: bool,
-}
+impl Counts {
+    /// Adds up requests, each with their baseline.
+    fn of<'o>(
+        measure: &Measure,
+        pairs: impl Iterator<Item = (&'o Observed, &'o Observed)>,
+    ) -> Counts {
+        let mut counts = Counts::default();
+        for (now, before) in pairs {
+            let [(part, whole), held] = [now, before].map(|of| (measure.count)(of, before));
+            counts.own = (counts.own.0 + part.min(whole), counts.own.1 + whole);
+            counts.expected += whole as f64 * share(held.0, held.1).min(1.0);
+            counts.uncertainty += (whole as f64).powi(2) / held.1.max(1) as f64;
+        }
+        counts
+    }
 
-impl Reference<'_> {
-    /// The origin of the figures, as a part of a sentence.
-    fn whose(&self) -> &'static str {
-        if self.is_own { "before the rollout" } else { "with the old version at other nodes" }
+    /// The one baseline that would predict the same, with the same uncertainty.
+    fn usual(&self) -> Part {
+        let size = (self.own.1 as f64).powi(2) / self.uncertainty;
+        ((self.expected_share() * size).round() as u64, size.round() as u64)
+    }
+
+    fn expected_share(&self) -> f64 {
+        self.expected / self.own.1.max(1) as f64
+    }
+
+    /// How strongly they speak against the new version, beside those of the old one.
+    fn evidence(&self, measure: &Measure, control: &Counts) -> f64 {
+        let evidence =
+            |held| against(self.own, held, |share| measure.tolerated(share) + self.slack);
+        let found = evidence(self.usual());
+        let rise = share(control.own.0, control.own.1) - control.expected_share();
+        if rise <= measure.more {
+            return found;
+        }
+        let part = (self.expected_share() + rise).min(1.0) * control.own.1 as f64;
+        match evidence((part.round() as u64, control.own.1)) {
+            0.0 => 0.0,
+            // The control has too few requests yet to tell.
+            ..SUSPICIOUS => found.min(SUSPICIOUS),
+            _ => found,
+        }
     }
 }
 
-/// The same nodes before the rollout; or those that still use the old version, if more is known of
-/// them.
-fn reference<'a>(
-    new: &'a Group,
-    old: &'a Group,
-    least: u64,
-    count: impl Fn(&Figures) -> u64,
-) -> Option<Reference<'a>> {
-    let before = Reference { figures: &new.before, is_own: true };
-    let others = Reference { figures: &old.now, is_own: false };
-    let prefers_others = count(&new.before) < PREFERRED && count(&old.now) > count(&new.before);
-    let chosen = if prefers_others { others } else { before };
-    (count(chosen.figures) >= least).then_some(chosen)
-}
-
-/// How many took longer than about `limit` milliseconds: from the next bound of a bucket on, so that
-/// both histograms are cut at the same place.
-fn slow(latencies: &Latencies, limit: f64) -> u64 {
-    let is_below = |bucket: &usize| {
-        Latencies::upper_bound(*bucket).is_some_and(|bound| bound.as_secs_f64() * 1e3 < limit)
-    };
-    let first = (0..BUCKETS).take_while(is_below).count() + 1;
-    latencies.0.iter().skip(first).sum()
+fn sum<'o>(all: impl Iterator<Item = &'o Observed>) -> Observed {
+    let mut sum = Observed::default();
+    all.for_each(|one| sum.add(one));
+    sum
 }
 
 fn percent(share: f64) -> String {
@@ -261,11 +276,3 @@ const LEAST_HELD: u64 = 5;
 const LEAST_TIMED: u64 = 50;
 /// From so many requests on the values of the same nodes are preferred to those of others.
 const PREFERRED: u64 = 200;
-/// A request is slow if it took so many times what was usual,
-const SLOWER: f64 = 2.0;
-/// and so many milliseconds more.
-const SLOWER_MS: f64 = 2.0;
-/// Times that the latencies of the old version have to rise before that counts.
-const DRIFT: f64 = 1.5;
-/// What is usual, as a quantile, and how many more requests may be slow.
-const SLOW: [(f64, f64); 2] = [(0.5, 0.2), (0.95, 0.05)];

@@ -6,10 +6,11 @@
 use std::time::Duration;
 
 use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::outcome_counts::Symptom;
 use tradewind_model::rollout::{Rollout, Unclear};
 
-use super::comparison::{Verdict, judge, slower};
-use super::figures::{FEW, Groups};
+use super::comparison::{Comparison, Verdict};
+use super::figures::{FEW, Group, Groups, NodeFigures};
 use super::stages::{Member, Step, included, next, replacement, with_node};
 
 /// What is known of a rollout.
@@ -44,16 +45,32 @@ pub enum Decision {
 
 /// Decides on one rollout.
 pub fn decide(rollout: &Rollout, situation: &Situation) -> Decision {
+    let nodes: Vec<_> = situation.rules.iter().map(|(_, groups)| groups.nodes()).collect();
+    decide_by_node(rollout, situation, &nodes)
+}
+
+/// Why a person should decide on a rule with these nodes, if its new version changes its protection: a
+/// revert could remove protection that is intended.
+pub fn lockout(nodes: &[NodeFigures]) -> Option<String> {
+    Comparison::of(nodes).locks_out()
+}
+
+/// The same as `decide`, with the figures of each node for each rule of the situation.
+pub fn decide_by_node(
+    rollout: &Rollout,
+    situation: &Situation,
+    nodes: &[Vec<NodeFigures>],
+) -> Decision {
     let Situation { elapsed, rules, members, rejected, .. } = situation;
     if let Some((node, rule, why)) = rejected.first() {
         return Decision::Revert(format!("{rule} cannot be activated at {node}: {why}"));
     }
-    let doubt = match judge_all(rollout, situation) {
+    let doubt = match judge_all(rollout, situation, nodes) {
         Verdict::Worse(why) => return Decision::Revert(why),
         Verdict::Unclear(why) => Some(why),
         Verdict::Fine => None,
     };
-    if let Some(why) = misses_requests(rollout, situation) {
+    if let Some(why) = misses_requests(rollout, situation, nodes) {
         return Decision::Revert(why);
     }
     if rollout.paused {
@@ -72,7 +89,7 @@ pub fn decide(rollout: &Rollout, situation: &Situation) -> Decision {
         let waits = || Decision::Wait("its nodes are not connected".to_owned());
         return step.map_or_else(waits, Decision::Advance);
     }
-    match unfinished(rollout, rules, *elapsed, doubt) {
+    match unfinished(rollout, rules, nodes, *elapsed, doubt) {
         None => goes_on(),
         Some(Decision::Unclear(why)) => match rollout.unclear {
             Unclear::Continue(after) if *elapsed >= after => goes_on(),
@@ -84,14 +101,19 @@ pub fn decide(rollout: &Rollout, situation: &Situation) -> Decision {
 }
 
 /// The worst that is known of any of the rules.
-fn judge_all(rollout: &Rollout, Situation { elapsed, rules, age, .. }: &Situation) -> Verdict {
+fn judge_all(
+    rollout: &Rollout,
+    Situation { elapsed, rules, age, .. }: &Situation,
+    nodes: &[Vec<NodeFigures>],
+) -> Verdict {
     let is_late = *elapsed >= rollout.stage_time;
-    let verdicts = rules.iter().map(|(rule, groups)| {
+    let verdicts = rules.iter().zip(nodes).map(|((rule, groups), nodes)| {
+        let comparison = Comparison::of(nodes);
         // Without the old version nothing shows whether everything became slower meanwhile.
         let is_timed = groups.old.nodes > 0 || *age < REMEMBERED;
-        let found = match judge(groups, rules.len(), is_late) {
+        let found = match comparison.endings(groups, rules.len(), is_late) {
             worse @ Verdict::Worse(_) => worse,
-            other => slower(groups).filter(|_| is_timed).map_or(other, Verdict::Worse),
+            other => comparison.slower().filter(|_| is_timed).map_or(other, Verdict::Worse),
         };
         match found {
             Verdict::Fine => Verdict::Fine,
@@ -105,17 +127,23 @@ fn judge_all(rollout: &Rollout, Situation { elapsed, rules, age, .. }: &Situatio
 /// Whether the new version does not match the requests of the old one any more. How many it should
 /// get follows from what its nodes had before, and from how the traffic of the others has changed.
 #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
-fn misses_requests(rollout: &Rollout, situation: &Situation) -> Option<String> {
+fn misses_requests(
+    rollout: &Rollout,
+    situation: &Situation,
+    nodes: &[Vec<NodeFigures>],
+) -> Option<String> {
     let members = situation.members.iter();
     let mut included = members.filter(|one| rollout.includes(&one.node, &one.region));
     // A node without any requests may have been taken out of service.
     if situation.elapsed < LEAST_TIME || !included.any(|one| one.requests > 0) {
         return None;
     }
-    situation.rules.iter().find_map(|(rule, Groups { new, old, .. })| {
-        let [before, others_before, others, came] =
-            [&new.before, &old.before, &old.comparable(), &new.now]
-                .map(|of| of.requests.answered as f64);
+    situation.rules.iter().zip(nodes).find_map(|((rule, Groups { new, old, .. }), nodes)| {
+        // Requests that the rule no longer matches still arrive at the node.
+        let visited = nodes.iter().filter(|node| node.uses_new && !node.is_deserted);
+        let before: f64 = visited.map(|node| node.before.figures.requests.answered as f64).sum();
+        let [others_before, others, came] =
+            [&old.before, &old.comparable(), &new.now].map(|of| of.requests.answered as f64);
         let expected = others * before / others_before.max(1.0);
         // Traffic may have risen only at the others, so it must also have fallen at these nodes.
         let at_former_rate = before * situation.elapsed.div_duration_f64(BASELINE);
@@ -131,6 +159,7 @@ fn misses_requests(rollout: &Rollout, situation: &Situation) -> Option<String> {
 fn unfinished(
     rollout: &Rollout,
     rules: &[(RuleId, Groups)],
+    nodes: &[Vec<NodeFigures>],
     elapsed: Duration,
     doubt: Option<String>,
 ) -> Option<Decision> {
@@ -154,7 +183,11 @@ fn unfinished(
     if rules.iter().all(|(_, groups)| groups.new.nodes + groups.old.nodes == 0) {
         return Some(Decision::Wait("no node has reported on this stage".to_owned()));
     }
-    if let Some(hangs) = rules.iter().find_map(|(rule, groups)| hangs(rule, groups)) {
+    if let Some(hangs) = rules
+        .iter()
+        .zip(nodes)
+        .find_map(|((rule, groups), nodes)| hangs(rule, groups, nodes, elapsed))
+    {
         return Some(hangs);
     }
     if let Some(doubt) = doubt {
@@ -174,14 +207,29 @@ fn is_used(Groups { new, old, .. }: &Groups) -> bool {
     [new.now, new.before, old.now, old.before].iter().any(|of| of.requests.answered > 0)
 }
 
-/// Requests that get no response are in no other figure until they time out.
-fn hangs(rule: &RuleId, Groups { new, old, .. }: &Groups) -> Option<Decision> {
-    let hangs = |waiting: u64, answered| waiting >= WAITING && waiting > answered;
-    let answered = new.now.requests.answered;
-    (hangs(new.waiting, answered) && !hangs(old.waiting, old.now.requests.answered)).then(|| {
-        let text = format!("{} requests wait for a response, {answered} got one", new.waiting);
-        Decision::Revert(format!("{rule}: {text}"))
-    })
+/// Requests that get no response are in no other figure until they time out or their clients give up, so
+/// a stage waits for that while they pile up.
+fn hangs(
+    rule: &RuleId,
+    Groups { new, old, .. }: &Groups,
+    nodes: &[NodeFigures],
+    elapsed: Duration,
+) -> Option<Decision> {
+    let per_response = |of: &Group| of.waiting as f64 / of.now.requests.answered.max(1) as f64;
+    let (own, control) = (per_response(new), per_response(old));
+    if new.waiting < WAITING || own < control + PILE {
+        return None;
+    }
+    let text = format!(
+        "{rule}: {} requests wait for a response, {} got one",
+        new.waiting, new.now.requests.answered
+    );
+    let has_habit = |node: &NodeFigures| node.before.outcomes[Symptom::AbandonedLate] >= WAITING;
+    let has_long_polls = nodes.iter().any(has_habit);
+    if own > 1.0 && (control <= 1.0 || old.waiting < WAITING) && !has_long_polls {
+        return Some(Decision::Revert(text));
+    }
+    (elapsed < PATIENCE).then_some(Decision::Wait(text))
 }
 
 /// Requests with the new version that end a stage: a share of failures that is three percent higher
@@ -202,3 +250,7 @@ const EXPECTED: f64 = 200.0;
 const CAME: f64 = 0.1;
 /// Fewer requests without a response are no sign of anything.
 const WAITING: u64 = 10;
+/// So many more of them per response than with the old version make a stage wait, for at most a little
+/// longer than the default timeout.
+const PILE: f64 = 0.05;
+const PATIENCE: Duration = Duration::from_secs(90);

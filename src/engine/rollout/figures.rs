@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
+use tradewind_model::outcome_counts::{Observed, OutcomeSummary, Outcomes};
 use tradewind_model::traffic::{Figures, RolloutFigures, TrafficSummary};
 
 use super::super::times::TIMES;
@@ -24,7 +25,33 @@ struct Reported {
     at: Moment,
     // Of all rules, in the last summary.
     requests: u64,
-    rules: BTreeMap<RuleId, (Moment, RolloutFigures)>,
+    /// Its requests a second of all rules, over the last few summaries.
+    rate: f64,
+    rules: BTreeMap<RuleId, Stage>,
+}
+
+/// What one node has reported of one rule.
+#[derive(Clone, Debug)]
+struct Stage {
+    at: Moment,
+    version: Version,
+    /// The `rate` of the node when the rollout began.
+    rate_before: f64,
+    figures: NodeFigures,
+}
+
+/// The requests of one rule at one node.
+#[derive(Clone, Debug, Default)]
+pub struct NodeFigures {
+    /// None for what `Groups` have added up.
+    pub(super) node: Option<NodeId>,
+    pub(super) uses_new: bool,
+    /// Since the stage began, and before the rollout.
+    pub(super) now: Observed,
+    pub(super) before: Observed,
+    waiting: u32,
+    /// Whether the node as a whole has lost most of its clients in this stage, as in a drain.
+    pub(super) is_deserted: bool,
 }
 
 /// The figures of one rule in the current stage.
@@ -85,6 +112,16 @@ pub enum Others {
 impl RolloutTraffic {
     /// A node sent a summary.
     pub fn heard(&mut self, node: &NodeId, summary: &TrafficSummary, now: Moment) {
+        self.heard_with(node, summary, None, now);
+    }
+
+    pub(crate) fn heard_with(
+        &mut self,
+        node: &NodeId,
+        summary: &TrafficSummary,
+        outcomes: Option<&OutcomeSummary>,
+        now: Moment,
+    ) {
         if !summary.takes_rollouts {
             self.nodes.remove(node);
             return;
@@ -92,15 +129,22 @@ impl RolloutTraffic {
         if self.nodes.len() >= limits::FOLLOWERS && !self.nodes.contains_key(node) {
             self.nodes.retain(|_, reported| now.since(reported.at) < TIMES.traffic_retention);
         }
-        let first = || Reported { at: now, requests: 0, rules: BTreeMap::new() };
+        let requests = outcomes.map_or(summary.total.answered, |it| it.total.requests);
+        let rate = requests as f64 / summary.window.as_secs_f64().max(1.0);
+        let first = || Reported { at: now, rate, requests: 0, rules: BTreeMap::new() };
         let reported = self.nodes.entry(node.clone()).or_insert_with(first);
         (reported.at, reported.requests) = (now, summary.total.answered);
+        reported.rate += (rate - reported.rate) * RATE_GAIN;
         if !reported.rules.is_empty() {
-            reported.rules.retain(|_, (at, _)| now.since(*at) < TIMES.traffic_retention);
+            reported.rules.retain(|_, stage| now.since(stage.at) < TIMES.traffic_retention);
         }
         for figures in &summary.rollouts {
             if reported.rules.len() < RULES || reported.rules.contains_key(&figures.rule) {
-                reported.rules.insert(figures.rule.clone(), (now, figures.clone()));
+                let own = outcomes
+                    .iter()
+                    .flat_map(|it| &it.rollouts)
+                    .find(|(rule, _)| *rule == figures.rule);
+                reported.add(node, figures, own.map(|(_, outcomes)| *outcomes).unwrap_or_default());
             }
         }
     }
@@ -128,48 +172,112 @@ impl RolloutTraffic {
         version: Version,
         region: impl Fn(&NodeId, bool) -> Option<&'a str>,
     ) -> Groups {
-        let mut groups = Groups::default();
+        self.by_node(rule, version, region).0
+    }
+
+    /// The same, and the figures of each of these nodes.
+    #[doc(hidden)]
+    pub fn by_node<'a>(
+        &self,
+        rule: &RuleId,
+        version: Version,
+        region: impl Fn(&NodeId, bool) -> Option<&'a str>,
+    ) -> (Groups, Vec<NodeFigures>) {
+        let (mut groups, mut nodes) = (Groups::default(), Vec::new());
         let (mut new, mut asked) = (Vec::new(), Vec::new());
         for (node, reported) in &self.nodes {
-            let Some((_, figures)) = reported.rules.get(rule) else { continue };
-            if figures.version != version {
-                continue;
-            }
+            let stage = reported.rules.get(rule).filter(|stage| stage.version == version);
+            let Some(Stage { figures, .. }) = stage else { continue };
             let Some(region) = region(node, figures.uses_new) else { continue };
             let group = if figures.uses_new { &mut groups.new } else { &mut groups.old };
-            group.add(&figures.now, &figures.before);
+            nodes.push(figures.clone());
+            group.add(&figures.now.figures, &figures.before.figures);
             group.waiting += u64::from(figures.waiting);
             if figures.uses_new {
                 new.push((node, region, figures));
-            } else if figures.now.requests.answered >= FEW {
-                asked.push((figures.now.requests.answered, node));
+            } else if figures.now.figures.requests.answered >= FEW {
+                asked.push((figures.now.figures.requests.answered, node));
             }
         }
         asked.sort_unstable();
         groups.asked = asked.get(asked.len() / 2).map(|(_, node)| (*node).clone());
         if new.len() > 1 {
             groups.worst = worst(&new);
-            let answered = |one: &&Reporting<'_>| one.2.now.requests.answered;
+            let answered = |one: &&Reporting<'_>| one.2.now.figures.requests.answered;
             let busiest = new.iter().max_by_key(answered);
             let busiest =
                 busiest.filter(|one| answered(one) > groups.new.now.requests.answered / 2);
             groups.busiest = busiest.map(|one| Box::new(Single::of(one, Others::Agree)));
         }
-        groups
+        (groups, nodes)
+    }
+}
+
+impl Reported {
+    fn add(&mut self, node: &NodeId, new: &RolloutFigures, [now, before]: [Outcomes; 2]) {
+        let (now, before) = (
+            Observed { figures: new.now, outcomes: now },
+            Observed { figures: new.before, outcomes: before },
+        );
+        let earlier = self.rules.get(&new.rule).filter(|stage| stage.figures.before == before);
+        let of_rule = new.before.requests.answered as f64 / MAX_BASELINE_SECONDS;
+        let rate_before = earlier.map_or(self.rate.max(of_rule), |stage| stage.rate_before);
+        let was_deserted =
+            earlier.is_some_and(|it| it.version == new.version && it.figures.is_deserted);
+        let is_deserted = was_deserted || self.rate < rate_before * DESERTED;
+        let figures = NodeFigures {
+            node: Some(node.clone()),
+            uses_new: new.uses_new,
+            now,
+            before,
+            waiting: new.waiting,
+            is_deserted,
+        };
+        self.rules.insert(
+            new.rule.clone(),
+            Stage { at: self.at, version: new.version, rate_before, figures },
+        );
+    }
+}
+
+impl Groups {
+    /// Takes the sums apart as far as possible, for the released functions that only get these.
+    pub(super) fn nodes(&self) -> Vec<NodeFigures> {
+        let one = |node: Option<&NodeId>, uses_new, [now, before]: [Figures; 2]| {
+            let [now, before] =
+                [now, before].map(|figures| Observed { figures, ..Observed::default() });
+            NodeFigures { node: node.cloned(), uses_new, now, before, ..NodeFigures::default() }
+        };
+        let (mut nodes, mut rest) = (Vec::<NodeFigures>::new(), self.new.clone());
+        for single in self.worst.iter().chain(&self.busiest) {
+            if nodes.iter().all(|known| known.node.as_ref() != Some(&single.node)) {
+                nodes.push(one(Some(&single.node), true, [single.now, single.before]));
+                rest.remove(single);
+            }
+        }
+        for (group, uses_new) in [(&rest, true), (&self.old, false)] {
+            let none = Figures::default();
+            let mut parts =
+                vec![[group.comparable(), group.before], [group.without_baseline, none]];
+            parts.retain(|part| *part != [none; 2]);
+            parts.resize(group.nodes.max(parts.len()), [none; 2]);
+            nodes.extend(parts.into_iter().map(|part| one(None, uses_new, part)));
+        }
+        nodes
     }
 }
 
 /// A node with its region and what it reports.
-type Reporting<'a> = (&'a NodeId, &'a str, &'a RolloutFigures);
+type Reporting<'a> = (&'a NodeId, &'a str, &'a NodeFigures);
 
 /// The node where most is wrong, and what the others of its region say.
 fn worst(new: &[Reporting<'_>]) -> Option<Box<Single>> {
     let wrong = |now: &Figures, before: &Figures| now.wrong_share() - before.wrong_share();
-    let of = |one: &Reporting<'_>| wrong(&one.2.now, &one.2.before);
+    let of = |one: &Reporting<'_>| wrong(&one.2.now.figures, &one.2.before.figures);
     let found = new.iter().max_by(|one, other| of(one).total_cmp(&of(other)))?;
     let mut region = Group::default();
     for (_, _, figures) in new.iter().filter(|one| one.1 == found.1 && one.0 != found.0) {
-        region.add(&figures.now, &figures.before);
+        region.add(&figures.now.figures, &figures.before.figures);
     }
     let others = if of(found) < ODD || region.nodes < 2 {
         Others::Agree
@@ -185,12 +293,12 @@ fn worst(new: &[Reporting<'_>]) -> Option<Box<Single>> {
 
 impl Single {
     fn of((node, _, figures): &Reporting<'_>, others: Others) -> Single {
-        let RolloutFigures { now, before, .. } = **figures;
+        let (now, before) = (figures.now.figures, figures.before.figures);
         Single { node: (*node).clone(), now, before, others }
     }
 
     /// As a group of its own.
-    pub(super) fn group(&self) -> Group {
+    fn group(&self) -> Group {
         let mut group = Group::default();
         group.add(&self.now, &self.before);
         group
@@ -214,7 +322,7 @@ impl Group {
     }
 
     /// Leaves out one of its nodes.
-    pub(super) fn remove(&mut self, one: &Single) {
+    fn remove(&mut self, one: &Single) {
         self.nodes = self.nodes.saturating_sub(1);
         self.now = self.now.since(&one.now);
         self.before = self.before.since(&one.before);
@@ -228,3 +336,8 @@ const RULES: usize = 2 * limits::ROLLOUT_RULES;
 pub const FEW: u64 = 10;
 /// Where the share of bad responses has risen by less, a node is like all others.
 const ODD: f64 = 0.2;
+/// Nodes report one to two minutes from before a rollout, or less if the node or the rule is new.
+const MAX_BASELINE_SECONDS: f64 = 120.0;
+/// The weight of the newest summary in the rate of a node, and the part of it that a drain leaves at most.
+const RATE_GAIN: f64 = 0.25;
+const DESERTED: f64 = 0.4;

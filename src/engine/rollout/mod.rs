@@ -9,6 +9,7 @@ pub mod comparison;
 pub mod decision;
 pub mod evidence;
 pub mod figures;
+mod measures;
 pub mod stages;
 
 #[cfg(test)]

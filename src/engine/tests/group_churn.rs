@@ -10,7 +10,7 @@ use tradewind_test_support::seeds;
 use super::tests::member;
 use super::*;
 use crate::fleet::followers::StreamId;
-use crate::fleet::problem::node_problems;
+use crate::fleet::node_problems::node_problems;
 
 const NODES: usize = 1_000;
 /// The group has between half as many running nodes and this many.
@@ -66,7 +66,7 @@ impl World {
     }
 
     /// One second passes, and gives what is an error then.
-    fn tick(&mut self) -> Vec<Problem> {
+    fn tick(&mut self) -> Vec<Finding> {
         self.second += 1;
         self.revision += u64::from(self.rng.random_bool(0.2));
         let (now, head) = (s(self.second), at(self.revision));

@@ -6,7 +6,7 @@ use tradewind_model::samples::{at, hello, report, s};
 
 use super::*;
 use crate::fleet::followers::StreamId;
-use crate::fleet::problem::node_problems;
+use crate::fleet::node_problems::node_problems;
 use crate::relays::AnnouncedRelays;
 
 const DAY: u64 = 86_400_000;
@@ -159,7 +159,7 @@ fn a_group_that_lost_all_nodes_stays_an_error_also_after_a_restart() {
 
     let seen = Observation::of(&fleet.followers, at(1), Duration::from_secs(1), s(RETENTION));
     let group = groups(&fleet.followers, &seen).remove(0);
-    let text = |day: u64| group.loss(seen.now, WallTime(day * DAY)).unwrap().text;
+    let text = |day: u64| group.loss(seen.now, WallTime(day * DAY)).unwrap().problem.text;
     assert!(!text(89).contains("token") && text(93).ends_with("their token expired 3 days ago"));
 
     let mut fleet = fleet.restarted();

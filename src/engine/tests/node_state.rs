@@ -7,7 +7,7 @@ use tradewind_model::samples::{at, hello, report, s};
 
 use super::*;
 use crate::fleet::followers::StreamId;
-use crate::fleet::problem::node_problems;
+use crate::fleet::node_problems::node_problems;
 
 /// A fleet of two nodes, of which `a` reported revision 1 at second 10.
 struct Bed {

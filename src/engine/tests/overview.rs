@@ -3,8 +3,8 @@
 use tradewind_model::balance::{BalanceOptions, RegionName, RegionPreference};
 use tradewind_model::follow::Hello;
 use tradewind_model::relay_problem::{RelayFault, RelayProblem};
-use tradewind_model::rule::{Action, Target};
-use tradewind_model::samples::hello;
+use tradewind_model::rule::Action;
+use tradewind_model::samples::{address, forwarding, hello};
 use tradewind_model::traffic::{RuleTraffic, TargetTraffic, TrafficSummary};
 
 use super::*;
@@ -13,42 +13,9 @@ use crate::fleet::problem::Problem;
 use crate::problems::relay_regions::RelayRegions;
 use crate::problems::traffic_problems::traffic_problems;
 
-fn address(port: u16) -> TargetAddress {
-    let (scheme, host) = (tradewind_model::rule::Scheme::Http, "10.1.0.10".to_owned());
-    TargetAddress { scheme, host, port, via: None }
-}
-
 /// The rule `shop` with one target per weight.
 fn shop(weights: &[u32]) -> Rules {
-    let targets = (8_080..).zip(weights).map(|(port, weight)| Target {
-        address: address(port),
-        server_name: None,
-        weight: *weight,
-        region: "fra".to_owned(),
-        latency_hint: None,
-        group: None,
-        http1_only: false,
-        idle_timeout: None,
-        priority: 0,
-        leaving: false,
-    });
-    let rule = Rule {
-        hosts: Vec::new(),
-        alternatives: Vec::new(),
-        filters: Vec::new(),
-        action: Action::Forward(targets.collect()),
-        balance: Default::default(),
-        balance_options: None,
-        timeouts: Default::default(),
-        retry: Default::default(),
-        health: Default::default(),
-        limits: Default::default(),
-        buffering: Default::default(),
-        nodes: Default::default(),
-        home: None,
-        pools: None,
-        given: None,
-    };
+    let rule = forwarding(weights);
     Rules::from([(RuleId::parse("shop").unwrap(), (Version::new(7).unwrap(), Arc::new(rule)))])
 }
 

@@ -44,3 +44,21 @@ fn what_many_nodes_have_in_common_is_one_problem() {
     assert_eq!((&found[2].rule, &found[2].node), (&Some(id), &None));
     assert_eq!(found[2].since, Some(s(11)), "the first of them");
 }
+
+#[test]
+fn nine_silent_nodes_are_one_line_and_two_keep_their_own() {
+    for (nodes, lines) in [(9, 1), (2, 2)] {
+        let mut followers = Followers::default();
+        for number in 0..nodes {
+            followers
+                .hello(Hello { region: "fra".to_owned(), ..hello(&format!("n{number}")) }, s(10));
+        }
+        let seen = Observation::of(&followers, at(1), Duration::from_secs(1), s(90));
+        let found = node_problems(&followers, &seen);
+        assert_eq!(
+            (found.len(), found[0].kind, found[0].region.as_deref()),
+            (lines, "node_silent", Some("fra"))
+        );
+        assert_eq!(found[0].text.starts_with("9 nodes (n0, n1, n2 and 6 more) in fra"), lines == 1);
+    }
+}

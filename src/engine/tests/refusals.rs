@@ -182,9 +182,9 @@ impl Bed {
 fn a_new_site_that_refuses_everybody_is_named_within_seconds_with_its_commit() {
     let mut bed = Bed::after_commit(RefusalCause::Access, access("office"));
     let began = bed.now();
-    bed.run(4, 0, 100, MANY);
+    bed.run(2, 0, 100, MANY);
     assert_eq!(bed.problem(), None, "two seconds of evidence are too few");
-    bed.run(1, 0, 100, MANY);
+    bed.run(3, 0, 100, MANY);
     let problem = bed.problem().unwrap();
     assert_eq!(
         problem.line(),
@@ -229,8 +229,8 @@ fn a_rise_is_an_error_then_a_warning_and_then_a_notice() {
 }
 
 #[test]
-fn a_fifth_of_the_requests_has_to_be_lost() {
-    for (refused, is_error) in [(19, false), (21, true)] {
+fn a_few_percent_of_refusals_are_no_error() {
+    for (refused, is_error) in [(3, false), (15, true)] {
         let mut bed = Bed::after_commit(RefusalCause::Access, access("office"));
         bed.run(60, 100 - refused, refused, MANY);
         assert_eq!(bed.is_error(), is_error, "{refused}");

@@ -57,7 +57,10 @@ fn reports(nodes: &[(&str, RelayFault, &[&str])]) -> FleetTraffic {
 }
 
 fn lines(traffic: &FleetTraffic, followers: &Followers) -> Vec<String> {
-    relay_problems(traffic, Some(&regions(followers)), NOW).iter().map(Problem::line).collect()
+    relay_problems(traffic, Some(&regions(followers)), NOW)
+        .iter()
+        .map(|found| found.line())
+        .collect()
 }
 
 fn written(rule: &str, region: &str, only_in: &[&str]) -> RelayUse {

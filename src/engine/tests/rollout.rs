@@ -15,8 +15,8 @@ use tradewind_model::responses::Responses;
 use tradewind_model::rollout::{Rollout, Scope, Stage, Unclear};
 use tradewind_model::traffic::{Figures, Requests, RolloutFigures, TrafficSummary};
 
-use super::decision::{ABSENCE, Decision, ENOUGH, LEAST_TIME, Situation, decide};
-use super::figures::{FEW, RolloutTraffic};
+use super::decision::{ABSENCE, Decision, ENOUGH, LEAST_TIME, Situation, decide, decide_by_node};
+use super::figures::{FEW, NodeFigures, RolloutTraffic};
 use super::stages::{Member, included, next};
 
 /// How the requests of a version end.
@@ -143,6 +143,7 @@ impl World {
             let summary = TrafficSummary {
                 rollouts: vec![figures],
                 takes_rollouts: true,
+                total: Requests { answered: 1_000, failed: 0 },
                 ..TrafficSummary::default()
             };
             self.traffic.heard(&self.members[node].node, &summary, self.now);
@@ -150,26 +151,32 @@ impl World {
     }
 
     fn situation(&self) -> Situation {
+        self.by_node().0
+    }
+
+    fn by_node(&self) -> (Situation, Vec<NodeFigures>) {
         let rule = RuleId::parse("shop").unwrap();
         let region = |node: &NodeId, _| {
             let member = self.members.iter().find(|one| one.node == *node)?;
             Some(member.region.as_str())
         };
-        let groups = self.traffic.among(&rule, self.version, region);
-        Situation {
+        let (groups, nodes) = self.traffic.by_node(&rule, self.version, region);
+        let situation = Situation {
             elapsed: self.now.since(self.since),
             age: Duration::ZERO,
             rules: vec![(rule, groups)],
             members: self.members.clone(),
             rejected: Vec::new(),
-        }
+        };
+        (situation, nodes)
     }
 
     /// Runs to the end: how many nodes had the new version then, and why it was taken back, if so.
     fn run(&mut self) -> (usize, Option<String>) {
         for _ in 0..100_000 {
             let used = included(&self.rollout.id, &self.rollout.scope, &self.members);
-            match decide(&self.rollout, &self.situation()) {
+            let (situation, nodes) = self.by_node();
+            match decide_by_node(&self.rollout, &situation, &[nodes]) {
                 Decision::Complete => return (self.members.len(), None),
                 Decision::Revert(why) => return (used, Some(why)),
                 Decision::Advance(step) => {
@@ -355,7 +362,6 @@ fn traffic_that_rises_only_at_other_nodes_does_not_count_as_missing() {
         for node in 1..12 {
             world.figures[node].1 = world.requests(node, 1.0, GOOD);
         }
-        // One region, because a shift between regions also changes their combined latency.
         world.rollout.stages = vec![Stage::Node, Stage::Region("fra".to_owned())];
         world.rollout.begun = 1;
         world.rollout.scope.nodes.push(member(0).node);

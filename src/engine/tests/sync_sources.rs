@@ -42,7 +42,10 @@ fn statuses(sources: &SyncSources, markers: &Markers, now: u64) -> Vec<SourceSta
 }
 
 fn lines(sources: &SyncSources, markers: &Markers, now: u64) -> Vec<String> {
-    source_problems(&statuses(sources, markers, now), at(now)).iter().map(Problem::line).collect()
+    source_problems(&statuses(sources, markers, now), at(now))
+        .iter()
+        .map(|found| found.line())
+        .collect()
 }
 
 #[test]

@@ -9,7 +9,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::traffic::share;
 
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::Problem;
+use crate::fleet::problem::{Finding, Next, Problem};
 
 /// Rules that are kept for each second.
 const RULES_MAX: usize = 5_000;
@@ -80,6 +80,12 @@ impl CacheFigures {
 impl CacheSums {
     /// The rules whose targets fail while their clients get stale responses, the worst first.
     pub fn problems(&self) -> Vec<Problem> {
+        self.findings().into_iter().map(|found| found.problem).collect()
+    }
+
+    /// The same with commands.
+    #[doc(hidden)]
+    pub fn findings(&self) -> Vec<Finding> {
         let mut hiding: Vec<_> = self.rules.iter().filter(|(_, it)| it.hides_failures()).collect();
         hiding.sort_by_key(|(_, rule)| std::cmp::Reverse(rule.requests.hidden_failures));
         let problems = hiding.into_iter().take(PROBLEMS_MAX).map(|(id, rule)| {
@@ -89,9 +95,12 @@ impl CacheSums {
                  cache; they will fail when staleIfError has passed",
                 percent.max(1.0)
             );
-            let next = format!("check the targets of the rule, or: tradewind rule history {id}");
-            let problem = Problem::new(Severity::Warning, "cache_serves_stale", text, next);
-            Problem { rule: Some(id.clone()), ..problem }
+            let next = Next::advise(
+                "check the targets of the rule, or",
+                format!("tradewind rule history {id}"),
+            );
+            let problem = Finding::new(Severity::Warning, "cache_serves_stale", text, next);
+            problem.with_rule(id.clone())
         });
         problems.collect()
     }

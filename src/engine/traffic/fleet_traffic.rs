@@ -13,6 +13,7 @@ use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::latencies::Latencies;
 use tradewind_model::login::AuthProblem;
 use tradewind_model::moment::Moment;
+use tradewind_model::outcome_counts::{OutcomeSummary, Symptom};
 use tradewind_model::readiness::NotReady;
 use tradewind_model::relay_problem::RelayProblem;
 use tradewind_model::traffic::{
@@ -21,6 +22,8 @@ use tradewind_model::traffic::{
 };
 
 use super::cache_figures::{CacheFigures, CacheSums};
+use super::outcomes::{FleetOutcomes, Unanswered};
+use crate::detector::second as seconds;
 use crate::refusals::figures::{RefusalFigures, RefusalStep, RefusalSums};
 use crate::refusals::history::RefusalHistory;
 use crate::rollout::figures::RolloutTraffic;
@@ -32,8 +35,7 @@ pub struct FleetTraffic {
     nodes: BTreeMap<NodeId, NodeTraffic>,
     seconds: VecDeque<(u64, Sums)>,
     hour: VecDeque<(u64, Step)>,
-    // Since when requests of a rule fail, and when the last one did.
-    failing: BTreeMap<RuleId, (Moment, Moment)>,
+    pub(crate) outcomes: FleetOutcomes,
     // The last word on each target.
     evidence: BTreeMap<TargetPlace, Evidence>,
     medians: BTreeMap<(String, TargetPlace), Median>,
@@ -149,8 +151,21 @@ pub type Step = Figures;
 impl FleetTraffic {
     /// A node sent a summary.
     pub fn heard(&mut self, node: &NodeId, region: &str, summary: &TrafficSummary, now: Moment) {
+        self.heard_with(node, region, summary, None, now);
+    }
+
+    /// The same with the outcomes, if the node reports them.
+    #[doc(hidden)]
+    pub fn heard_with(
+        &mut self,
+        node: &NodeId,
+        region: &str,
+        summary: &TrafficSummary,
+        outcomes: Option<&OutcomeSummary>,
+        now: Moment,
+    ) {
         self.forget_old(now);
-        self.rollouts.heard(node, summary, now);
+        self.rollouts.heard_with(node, summary, outcomes, now);
         let second = seconds(now);
         if self.seconds.back().is_none_or(|(last, _)| *last < second) {
             self.seconds.push_back((second, Sums::default()));
@@ -172,7 +187,7 @@ impl FleetTraffic {
         if let Some(cache) = &summary.cache {
             self.cache.add(cache, second);
         }
-        self.note_failures(summary, now);
+        self.outcomes.add((node, region), summary, outcomes, second);
         self.note_evidence(summary, now);
         let before = self.nodes.get(node);
         let mut troubled = BTreeMap::new();
@@ -201,15 +216,6 @@ impl FleetTraffic {
             cache_size: summary.cache.as_ref().map(|cache| cache.size).unwrap_or_default(),
         };
         self.nodes.insert(node.clone(), traffic);
-    }
-
-    fn note_failures(&mut self, summary: &TrafficSummary, now: Moment) {
-        for rule in summary.rules.iter().filter(|rule| rule.requests.failed > 0) {
-            if self.failing.len() < FLOWS {
-                self.failing.entry(rule.rule.clone()).or_insert((now, now)).1 = now;
-            }
-        }
-        self.failing.retain(|_, (_, last)| now.since(*last) < WINDOW);
     }
 
     fn note_evidence(&mut self, summary: &TrafficSummary, now: Moment) {
@@ -254,9 +260,13 @@ impl FleetTraffic {
         self.evidence.retain(|_, of| is_current(of));
     }
 
-    /// Since when requests of a rule fail; none where the last ones did not.
+    /// Since when too many requests of a rule fail, if they do.
     pub fn failing_since(&self, rule: &RuleId) -> Option<Moment> {
-        self.failing.get(rule).map(|(since, _)| *since)
+        let watch = self.outcomes.rules.get(rule)?;
+        let (newest, _) = self.seconds.back()?;
+        let (_, incident) =
+            watch.incidents(newest + 1).find(|(symptom, _)| *symptom == Symptom::Failed)?;
+        Some(incident.began())
     }
 
     /// The median latency of each target from each region, where it had requests lately.
@@ -295,6 +305,7 @@ impl FleetTraffic {
     pub fn forget(&mut self, node: &NodeId) {
         self.nodes.remove(node);
         self.rollouts.forget(node);
+        self.outcomes.nodes.remove(node);
     }
 
     /// The last summaries of the nodes that still send them.
@@ -320,7 +331,26 @@ impl FleetTraffic {
     pub fn rules(&self, now: Moment) -> BTreeSet<&RuleId> {
         let troubled = self.refused(now).map(|(place, _)| &place.rule);
         let busy = self.seconds.iter().flat_map(|(_, sums)| sums.rules.keys());
-        busy.chain(troubled).chain(self.refusals.sites()).collect()
+        busy.chain(troubled)
+            .chain(self.rules_with_incidents(now))
+            .chain(self.outcomes.unanswered_rules())
+            .chain(self.refusals.sites())
+            .collect()
+    }
+
+    /// The rules of which too many requests go wrong.
+    #[doc(hidden)]
+    pub fn rules_with_incidents(&self, now: Moment) -> impl Iterator<Item = &RuleId> {
+        let all = self.outcomes.rules.iter();
+        all.filter(move |(_, watch)| watch.incidents(seconds(now)).next().is_some())
+            .map(|(id, _)| id)
+    }
+
+    /// The requests without a response in the time that `recent` covers.
+    #[doc(hidden)]
+    pub fn recent_unanswered(&self, now: Moment) -> Unanswered {
+        let second = seconds(now);
+        self.outcomes.unanswered(second.saturating_sub(WINDOW.as_secs())..second)
     }
 
     /// The requests of each rule in the last two or three seconds.
@@ -426,10 +456,6 @@ impl Sums {
             sums.1 += latencies;
         }
     }
-}
-
-fn seconds(now: Moment) -> u64 {
-    now.since(Moment::START).as_secs()
 }
 
 /// The time that rates and latencies cover.

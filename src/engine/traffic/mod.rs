@@ -2,6 +2,7 @@
 
 pub mod cache_figures;
 pub mod fleet_traffic;
+pub mod outcomes;
 pub mod overview;
 pub mod usage;
 pub mod usage_delay;

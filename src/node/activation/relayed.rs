@@ -58,7 +58,7 @@ impl LocalNode {
             let is_allowed = self.refused_address(address).is_none();
             if !is_allowed {
                 tracing::warn!(
-                    target = %address,
+                    url = %address,
                     "this relay does not serve a target, because its address is not allowed here; \
                      an address on the loopback needs --allow-target"
                 );

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tradewind_model::ids::Version;
+use tradewind_model::outcome_counts::Observed;
 use tradewind_model::rule::Rule;
-use tradewind_model::traffic::Figures;
 use tradewind_rules::wire::readable_part::ReadablePart;
 use tradewind_rules::wire::rollout_proto;
 use tradewind_rules::wire::rollout_proto::StagedData;
@@ -41,8 +41,8 @@ pub(crate) struct Staged {
     pub(crate) is_single: bool,
     pub(super) failed: bool,
     /// Of the old version, before the rollout.
-    pub(crate) before: Figures,
-    pub(crate) from: Figures,
+    pub(crate) before: Observed,
+    pub(crate) from: Observed,
 }
 
 impl LocalNode {

@@ -17,9 +17,9 @@ use tradewind_model::head::Position;
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
+use tradewind_model::outcome_counts::Observed;
 use tradewind_model::rule::{Action, Rule, TargetAddress};
 use tradewind_model::rule_set::{RuleSet, Serving};
-use tradewind_model::traffic::Figures;
 use tradewind_platform::identity::name::Identity;
 use tradewind_platform::telemetry::histogram::Histogram;
 use tradewind_proxy::routes::table::{RouteChange, RoutesState};
@@ -149,11 +149,11 @@ impl Worker {
         let in_stages: Vec<RuleId> = in_stages.map(|(id, _)| id.clone()).collect();
         let (refused, mut figures) = {
             let mut routes = self.routes.locked();
-            let before: Vec<Figures> = in_stages.iter().map(|id| routes.figures(id)).collect();
+            let before: Vec<Observed> = in_stages.iter().map(|id| routes.figures(id)).collect();
             let refused = routes.apply(changes);
             // Nobody uses the new routes yet: the figures of this stage begin here.
             let from = in_stages.iter().map(|id| routes.figures(id));
-            let figures: BTreeMap<&RuleId, (Figures, Figures)> =
+            let figures: BTreeMap<&RuleId, (Observed, Observed)> =
                 in_stages.iter().zip(before.into_iter().zip(from)).collect();
             (refused, figures)
         };
@@ -183,7 +183,7 @@ impl Worker {
     }
 
     /// Keeps where the figures of a rule in a rollout begin; those from before it stay the same.
-    fn set_staged(&self, serving: &Serving, stage: Option<(Side, (Figures, Figures))>) {
+    fn set_staged(&self, serving: &Serving, stage: Option<(Side, (Observed, Observed))>) {
         let mut states = self.states.locked();
         let known = states.staged.remove(&serving.id);
         let (Some((side, (before, from))), Some(version)) = (stage, serving.version) else {
@@ -311,7 +311,7 @@ impl LocalNode {
                 return Err(format!("the target {address} is a control port of this fleet"));
             }
             Some(target) => {
-                tracing::warn!(%target, "a target is a control port of the fleet: excluded");
+                tracing::warn!(url = %target, "a target is a control port of the fleet: excluded");
             }
             None => {}
         }

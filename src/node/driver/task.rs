@@ -16,6 +16,7 @@ use tradewind_model::digest::Digest;
 use tradewind_model::exchange::FromNode;
 use tradewind_model::follow::Report;
 use tradewind_model::ids::PeerAddr;
+use tradewind_model::outcome_counts::TrafficReport;
 use tradewind_model::report_details::{ReportDetails, Sighting};
 use tradewind_platform::telemetry::clock::Clock;
 
@@ -165,12 +166,7 @@ impl Driver {
             Message::Purge { purges, is_awaited, reply } => {
                 self.purges.issue(purges, is_awaited, reply)
             }
-            Message::Traffic(summary) => {
-                if !self.summary_interval.is_zero() {
-                    self.follow.send(FromNode::Traffic(summary));
-                }
-                return;
-            }
+            Message::Traffic(report) => return self.send_traffic(*report),
             Message::Usage(reports) => return self.follow.send(FromNode::Usage(reports)),
             Message::Settled(done) => return self.activator.notify_settled(done),
             Message::KeepDrain | Message::End(..) => return,
@@ -289,6 +285,14 @@ impl Driver {
         }
     }
 
+    fn send_traffic(&mut self, TrafficReport { summary, outcomes }: TrafficReport) {
+        if !self.summary_interval.is_zero() {
+            let details =
+                ReportDetails { outcomes: outcomes.map(Box::new), ..ReportDetails::default() };
+            self.follow.send_with(FromNode::Traffic(Box::new(summary)), details);
+        }
+    }
+
     fn send_report(&mut self, mut report: Report) {
         if report.alarm.is_empty() {
             report.alarm = self.local_alarm().unwrap_or_default();
@@ -297,6 +301,7 @@ impl Driver {
         let details = ReportDetails {
             sightings: self.engine.sightings(now),
             keeps_drain: Some(self.kept_drain.is_set()),
+            outcomes: None,
             ahead_of_beacon_ms: self.view.load().ahead_of_beacon_ms(now, self.clock.wall()),
         };
         self.follow.send_with(FromNode::Report(Box::new(report)), details);

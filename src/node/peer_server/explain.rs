@@ -195,6 +195,7 @@ fn target_entry(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> 
         entry.added_by = Some(added_by.as_str().to_owned());
     }
     entry.handicap = target.handicap.map(|handicap| handicap.to_string());
+    entry.check_failure.clone_from(&target.check_failure);
     entry.reduced_by = target.reduced_by.map(|handicap| handicap.to_string());
     if !target.addresses.is_empty() {
         entry.addresses = Some(target.addresses.iter().map(address).collect());

@@ -26,13 +26,13 @@ use tradewind_model::exchange::PullFrame;
 use tradewind_model::follow::RelayNode;
 use tradewind_model::ids::{NodeId, PeerAddr, RuleId, Version};
 use tradewind_model::latency::LatencyInfoRow;
+use tradewind_model::outcome_counts::TrafficReport;
 use tradewind_model::peer::PeerCard;
 use tradewind_model::purge::PurgePositions;
 use tradewind_model::purge_batch::PurgeUpdate;
 use tradewind_model::rate_limit::{BucketLevel, UsageReport};
 use tradewind_model::record;
 use tradewind_model::report_details::Sighting;
-use tradewind_model::traffic::TrafficSummary;
 use tradewind_platform::http_client::client::{HttpClient, HttpError, Options};
 use tradewind_platform::identity::sealing::SealingKey;
 use tradewind_proto::error::WireError;
@@ -235,7 +235,7 @@ impl PeerClient {
     pub(crate) async fn traffic_summary(
         &self,
         from: PeerAddr,
-    ) -> Result<(u64, TrafficSummary), PeerError> {
+    ) -> Result<(u64, TrafficReport), PeerError> {
         let call = async {
             let response = self.get(from, "/v1/traffic", PROTOBUF).await?;
             let number = response.headers().get(SUMMARY_HEADER);

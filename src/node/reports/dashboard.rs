@@ -23,13 +23,13 @@ use tradewind_control::wire::fleet::rules::RULES;
 use tradewind_control::wire::fleet::writer::fleet_document;
 use tradewind_control::wire::purges::response::{DASHBOARD_PURGES, list_json};
 use tradewind_engine::fleet::node_state::{Severity, correct};
-use tradewind_engine::fleet::problem::Problem;
+use tradewind_engine::fleet::problem::{Finding, worst_first};
 use tradewind_engine::problems::auth_problems::auth_problems;
 use tradewind_engine::problems::readiness::{drain_notices, not_ready_problems};
-use tradewind_engine::problems::refusal_problems::{Versions, refusal_problems};
+use tradewind_engine::problems::refusal_problems::{Versions, refusal_findings};
 use tradewind_engine::problems::refused_clients::refused_clients;
 use tradewind_engine::problems::relay_problems::relay_problems;
-use tradewind_engine::problems::traffic_problems::traffic_problems;
+use tradewind_engine::problems::traffic_problems::traffic_findings;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::follow::FeedState;
@@ -37,8 +37,8 @@ use tradewind_model::head::Position;
 use tradewind_model::ids::{Epoch, NodeId, PeerAddr, Revision};
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::{Moment, millis};
+use tradewind_model::outcome_counts::TrafficReport;
 use tradewind_model::rule::RULE_FORMAT;
-use tradewind_model::traffic::TrafficSummary;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::routes::active::RouteTargets;
 use tradewind_proxy::routes::sites::Routes;
@@ -71,7 +71,7 @@ struct State {
     /// The requests of this node, and of its neighbours while there is no orchestrator.
     traffic: FleetTraffic,
     /// The last summary of this node, with its number.
-    summary: (u64, TrafficSummary),
+    summary: (u64, TrafficReport),
     received: Option<Received>,
     /// Neighbours since the orchestrator was last there: one that is gone is missing, not forgotten.
     neighbours: BTreeMap<NodeId, Known>,
@@ -124,14 +124,20 @@ impl FleetPage {
     }
 
     /// Takes in what the requests of this node were like.
-    pub(crate) fn note_own(&self, summary: &TrafficSummary) {
+    pub(crate) fn note_own(&self, report: &TrafficReport) {
         let mut state = self.state();
-        state.traffic.heard(&self.node, &self.region, summary, self.clock.now());
-        state.summary = (state.summary.0 + 1, summary.clone());
+        state.traffic.heard_with(
+            &self.node,
+            &self.region,
+            &report.summary,
+            report.outcomes.as_ref(),
+            self.clock.now(),
+        );
+        state.summary = (state.summary.0 + 1, report.clone());
     }
 
     /// The last summary of this node, with its number.
-    pub(crate) fn own_summary(&self) -> (u64, TrafficSummary) {
+    pub(crate) fn own_summary(&self) -> (u64, TrafficReport) {
         self.state().summary.clone()
     }
 
@@ -191,16 +197,16 @@ impl FleetPage {
         let rules: Rules = listed.collect();
         let overview = Overview::new(&state.traffic, &rules, now);
         let mut problems = relay_problems(&state.traffic, None, now);
-        problems.extend(auth_problems(&state.traffic, now));
-        problems.extend(traffic_problems(&overview, &state.traffic, &rules, now));
-        problems.extend(refusal_problems(&state.traffic, &Versions::new(), now));
-        problems.extend(refused_clients(&state.traffic, now));
+        problems.extend(auth_problems(&state.traffic, now).into_iter().map(Finding::from));
+        problems.extend(traffic_findings(&overview, &state.traffic, &rules, &Versions::new(), now));
+        problems.extend(refusal_findings(&state.traffic, &Versions::new(), now));
+        problems.extend(refused_clients(&state.traffic, now).into_iter().map(Finding::from));
         problems.extend(own_problems(&view));
         let drains = drained_regions(&routes, &view.status.rule_set);
         problems.extend(not_ready_problems(&state.traffic, now));
         let uncounted = |_: &_| Some(format!("nodes other than {}", self.node));
         problems.extend(drain_notices(&drains, &overview, uncounted, now, self.clock.wall()));
-        problems.sort_by_key(|problem| problem.severity);
+        worst_first(&mut problems);
         let head = view.status.rule_set.ledger.as_ref().map(|ledger| *ledger.head());
         let nowhere = Position { epoch: Epoch(0), revision: Revision(0) };
         let mut document = fleet_document(FleetFacts {
@@ -354,10 +360,16 @@ impl FleetPage {
                 known.silent = known.silent.or(Some(now)).filter(|_| !runs);
             }
             // The same summary again is no news.
-            if let Ok(Ok((number, summary))) = answer
+            if let Ok(Ok((number, report))) = answer
                 && numbers.insert(address, number) != Some(number)
             {
-                state.traffic.heard(&node, &region, &summary, now);
+                state.traffic.heard_with(
+                    &node,
+                    &region,
+                    &report.summary,
+                    report.outcomes.as_ref(),
+                    now,
+                );
             }
         }
         numbers.retain(|address, _| neighbours.values().any(|known| known.address == *address));
@@ -392,14 +404,14 @@ fn own_state(view: &View) -> &'static str {
 }
 
 /// What this node says of itself.
-fn own_problems(view: &View) -> Vec<Problem> {
+fn own_problems(view: &View) -> Vec<Finding> {
     let status = &view.status;
     let mut problems = Vec::new();
     if view.is_provisional {
         let text =
             "this node is provisional: it has no neighbours, uses no relays and takes no writes";
         let next = "start an orchestrator, or let this node reach one; it then joins by itself";
-        problems.push(Problem::new(
+        problems.push(Finding::new(
             Severity::Warning,
             "provisional",
             text.to_owned(),
@@ -408,14 +420,14 @@ fn own_problems(view: &View) -> Vec<Problem> {
     }
     if !status.alarm.is_empty() {
         let text = format!("this node: {}", status.alarm);
-        problems.push(Problem::new(Severity::Error, "alarm", text, String::new()));
+        problems.push(Finding::new(Severity::Error, "alarm", text, String::new()));
     }
     for one in status.rejected.iter().take(REJECTED) {
         let text = format!("rule {} v{} is rejected: {}", one.id, one.version.get(), one.why);
         let rule = Some(one.id.clone());
         let next = correct(one, RULE_FORMAT);
-        let problem = Problem::new(Severity::Error, "rule_rejected", text, next);
-        problems.push(Problem { rule, ..problem });
+        let problem = Finding::new(Severity::Error, "rule_rejected", text, next);
+        problems.push(problem.with_rule(rule));
     }
     problems
 }

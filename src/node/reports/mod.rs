@@ -4,6 +4,7 @@ pub(super) mod cache_summary;
 pub(super) mod dashboard;
 pub(super) mod limit_reports;
 pub(super) mod metrics;
+mod outcome_summary;
 pub(super) mod own_certificates;
 pub(super) mod problems;
 mod readers;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
+use tradewind_model::outcome_counts::{Observed, Outcomes};
 use tradewind_model::traffic::Figures;
 use tradewind_proxy::routes::active::RouteTraffic;
 use tradewind_proxy::routes::sites::Routes;
@@ -33,7 +34,7 @@ struct Readings {
     is_partial: bool,
 }
 
-/// The counters that were not 0, by their place in `Figures::counts`.
+/// The counters that were not 0, by their place among all.
 #[derive(Clone, Debug, Default)]
 struct Reading(Box<[(u8, u64)]>);
 
@@ -58,18 +59,18 @@ impl RecentFigures {
     }
 
     /// The figures of a rule between the last two readings; none where they are not known.
-    pub(crate) fn last_minute(&self, rule: &RuleId) -> Figures {
+    pub(crate) fn last_minute(&self, rule: &RuleId) -> Observed {
         match (self.older.get(rule), self.newer.get(rule)) {
             (Some(older), Some(newer)) => newer.figures().since(&older.figures()),
-            _ => Figures::default(),
+            _ => Observed::default(),
         }
     }
 
     /// The figures from before a rollout without those that are old.
-    pub(crate) fn before(&self, rule: &RuleId, staged: &Staged) -> Figures {
+    pub(crate) fn before(&self, rule: &RuleId, staged: &Staged) -> Observed {
         match self.kept.get(rule) {
             None => staged.before,
-            Some(None) => Figures::default(),
+            Some(None) => Observed::default(),
             Some(Some(reading)) => staged.before.since(&reading.figures()),
         }
     }
@@ -79,14 +80,14 @@ impl Readings {
     fn of(routes: &Routes) -> Readings {
         let mut readings = Readings::default();
         for route in routes.routes() {
-            if route.payload.stats.counters.answered().answered == 0 {
+            if route.payload.stats.counters.outcomes().requests == 0 {
                 continue;
             }
             if readings.rules.len() == RULES {
                 readings.is_partial = true;
                 break;
             }
-            readings.rules.insert(route.id.clone(), Reading::of(&route.figures()));
+            readings.rules.insert(route.id.clone(), Reading::of(&route.observed()));
         }
         readings
     }
@@ -99,17 +100,18 @@ impl Readings {
 }
 
 impl Reading {
-    fn of(figures: &Figures) -> Reading {
-        let counted = (0..).zip(figures.counts());
+    fn of(Observed { figures, outcomes }: &Observed) -> Reading {
+        let counted = (0..).zip(figures.counts().chain(outcomes.counts()));
         Reading(counted.filter(|(_, count)| *count > 0).collect())
     }
 
-    fn figures(&self) -> Figures {
-        let mut counts = [0; Figures::COUNTS];
+    fn figures(&self) -> Observed {
+        let mut counts = [0; Figures::COUNTS + Outcomes::COUNTS];
         for (place, count) in &self.0 {
             counts[usize::from(*place)] = *count;
         }
-        Figures::from_counts(&counts)
+        let figures = Figures::from_counts(&std::array::from_fn(|place| counts[place]));
+        Observed { figures, outcomes: Outcomes::from_counts(&counts[Figures::COUNTS..]) }
     }
 }
 
@@ -133,9 +135,12 @@ mod tests {
         figures.latencies.add(Latencies::bucket(Duration::from_millis(9)), 897);
         figures.responses.add(8, 890);
         figures.responses.add(13, 7);
+        let mut figures =
+            Observed { figures, outcomes: Outcomes::from_counts(&[9, 0, 0, 0, 0, 0, 2]) };
         assert_eq!(Reading::of(&figures).figures(), figures);
+        figures.outcomes = Outcomes::default();
         assert_eq!(Reading::of(&figures).0.len(), 5);
-        assert_eq!(Reading::default().figures(), Figures::default());
+        assert_eq!(Reading::default().figures(), Observed::default());
     }
 
     #[test]

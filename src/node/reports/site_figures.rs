@@ -2,9 +2,8 @@
 //!
 //! A site takes no request itself, and requests are counted by rule. So for each host of a site the
 //! rules that name it are added up, or else the rules with a wider pattern. A node reports them also
-//! while it does not have the site, for the comparison. Statuses are those of targets: the 401 and 403
-//! of a new protection are requests, and nothing bad. The auth service of the site is left out for the
-//! same reason.
+//! while it does not have the site, for the comparison. The auth service of the site is left out, because
+//! its 401 and 403 are no faults of a target.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,10 +12,11 @@ use tradewind_engine::protection::host_index::HostIndex;
 use tradewind_model::head::Position;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::Ledger;
+use tradewind_model::outcome_counts::{Observed, Outcomes};
 use tradewind_model::outline::{Outline, OutlineReader};
 use tradewind_model::record::Record;
 use tradewind_model::rule::{HostPattern, Rule};
-use tradewind_model::traffic::{Figures, RolloutFigures};
+use tradewind_model::traffic::RolloutFigures;
 use tradewind_proxy::routes::active::{ActiveRoute, RouteTraffic};
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_rules::wire::protection::{StoredRules, is_site};
@@ -38,10 +38,10 @@ struct StagedSite {
     /// The old version, if there is one, and the new one.
     outlines: Vec<Outline>,
     /// The figures of its hosts before the rollout, once they were read.
-    before: Option<Figures>,
+    before: Option<Observed>,
     uses_new: bool,
     /// The counters of each rule when it was first read in this stage.
-    from: BTreeMap<RuleId, Figures>,
+    from: BTreeMap<RuleId, Observed>,
 }
 
 impl SiteFigures {
@@ -76,7 +76,7 @@ impl SiteFigures {
         routes: &Routes,
         staged: &[(RuleId, Staged)],
         recent: &RecentFigures,
-    ) -> Vec<RolloutFigures> {
+    ) -> Vec<StageFigures> {
         if self.sites.is_empty() {
             return Vec::new();
         }
@@ -101,6 +101,9 @@ impl SiteFigures {
         figures.collect()
     }
 }
+
+/// What is reported of a rule or site in a rollout, with its outcomes now and before.
+pub(super) type StageFigures = (RolloutFigures, [Outcomes; 2]);
 
 /// Active rules by id.
 type Rules<'r> = BTreeMap<&'r RuleId, &'r ActiveRoute>;
@@ -138,34 +141,30 @@ impl StagedSite {
         rules
     }
 
-    fn figures(
-        &mut self,
-        id: &RuleId,
-        rules: &Rules<'_>,
-        recent: &RecentFigures,
-    ) -> RolloutFigures {
+    fn figures(&mut self, id: &RuleId, rules: &Rules<'_>, recent: &RecentFigures) -> StageFigures {
         let before = *self.before.get_or_insert_with(|| {
-            let mut sum = Figures::default();
+            let mut sum = Observed::default();
             rules.keys().for_each(|rule| sum.add(&recent.last_minute(rule)));
             sum
         });
-        let mut now = Figures::default();
+        let mut now = Observed::default();
         // Rules share the state of a target.
         let mut waiting = BTreeMap::new();
         for (rule, route) in rules {
-            let figures = route.figures();
+            let figures = route.observed();
             now.add(&figures.since(self.from.entry((*rule).clone()).or_insert(figures)));
             let targets = route.payload.upstreams.iter().map(|upstream| &upstream.known);
             waiting.extend(targets.map(|known| (Arc::as_ptr(known), known.cell.in_flight())));
         }
-        RolloutFigures {
+        let figures = RolloutFigures {
             rule: id.clone(),
             version: self.version,
             uses_new: self.uses_new,
-            now,
-            before,
+            now: now.figures,
+            before: before.figures,
             waiting: waiting.values().sum(),
-        }
+        };
+        (figures, [now.outcomes, before.outcomes])
     }
 }
 

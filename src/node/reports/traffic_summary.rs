@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, watch};
 use tradewind_model::ids::RuleId;
 use tradewind_model::latencies::Latencies;
 use tradewind_model::moment::Moment;
+use tradewind_model::outcome_counts::{MAX_LISTED, OutcomeSummary, Outcomes, TrafficReport};
 use tradewind_model::rule::TargetAddress;
 use tradewind_model::traffic::{
     Attempts, Requests, RolloutFigures, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
@@ -31,9 +32,10 @@ use super::own_certificates::OwnCertificates;
 use super::recent_figures::RecentFigures;
 use super::refusal_summary::RefusalSummarizer;
 use super::relay_problems::RelayProblems;
-use super::site_figures::SiteFigures;
+use super::site_figures::{SiteFigures, StageFigures};
 use crate::activation::Activator;
 use crate::message::Message;
+use crate::reports::outcome_summary::PendingOutcomes;
 use crate::view::View;
 
 /// The parts of a node that summaries are made from.
@@ -58,6 +60,7 @@ pub(crate) struct Summarizer {
     recent: RecentFigures,
     sites: SiteFigures,
     refusals: RefusalSummarizer,
+    pending: PendingOutcomes,
     /// The rule in a rollout with which the next summary begins: they take turns.
     turn: usize,
     last: Moment,
@@ -112,6 +115,7 @@ impl Summarizer {
             recent: RecentFigures::default(),
             sites: SiteFigures::default(),
             refusals: RefusalSummarizer::default(),
+            pending: PendingOutcomes::default(),
             turn: 0,
             last,
         }
@@ -129,27 +133,24 @@ impl Summarizer {
     }
 
     /// What happened since the last summary.
-    fn summarize(&mut self) -> TrafficSummary {
+    fn summarize(&mut self) -> TrafficReport {
         let now = self.node.clock.now();
         let routes = self.node.routes.load_full();
         let relay_problems = self.relay_problems.update(&routes, now);
         let is_small = routes.len() <= SMALL;
-        let mut total = self.node.requests.unrouted.newly_answered();
-        // The failures of requests without a rule are those of their clients.
-        total.failed = 0;
+        let mut total = self.node.requests.unrouted.take_outcomes();
         let mut busy: Vec<(Requests, &Arc<ActiveRoute>)> = Vec::new();
         let mut sites = Vec::new();
         for route in routes.routes() {
             let counters = &route.payload.stats.counters;
-            let mut new = counters.newly_answered();
+            let new = counters.take_outcomes();
             if !route.forwards() {
-                // The rule itself responds so.
-                new.failed = 0;
                 sites.extend(counters.take_site_requests().map(|it| (route.id.clone(), it)));
             }
-            total.add(new);
-            if new.answered > 0 || is_small {
-                busy.push((new, route));
+            if new != Outcomes::default() || is_small {
+                total.add(&new);
+                self.pending.add(route, &new);
+                busy.push((new.answered(), route));
             }
         }
         let refusals = self.refusals.summarize(&self.node.requests, &busy, sites, now);
@@ -172,7 +173,7 @@ impl Summarizer {
             targets.iter().for_each(|target| latencies += &target.latencies);
             self.before.insert(route.id.clone(), readings);
             if rules.len() < SHOWN && (requests.answered > 0 || !targets.is_empty()) {
-                let failed_with = if requests.failed > 0 { counters.failed_with() } else { 0 };
+                let failed_with = if requests.failed > 0 { counters.take_failed_with() } else { 0 };
                 let (rule, version) = (route.id.clone(), route.payload.version);
                 rules.push(RuleTraffic { rule, version, requests, failed_with, targets });
             }
@@ -180,13 +181,15 @@ impl Summarizer {
         let window = now.since(std::mem::replace(&mut self.last, now));
         let (rollouts, distances) = (self.rollouts(&routes, &mut rules), self.distances());
         let made = self.node.clock.wall();
-        TrafficSummary {
+        let staged = rollouts.iter().map(|(figures, outcomes)| (figures.rule.clone(), *outcomes));
+        let outcomes = self.outcomes(&routes, total, staged.collect());
+        let summary = TrafficSummary {
             window,
-            total,
+            total: total.answered(),
             latencies,
             rules,
             distances,
-            rollouts,
+            rollouts: rollouts.into_iter().map(|(figures, _)| figures).collect(),
             takes_rollouts: true,
             made,
             expiring: self.certificates.expiring(now, made),
@@ -197,12 +200,40 @@ impl Summarizer {
             not_ready: routes.readiness.answers(&routes).find_map(|(_, answer)| answer),
             file_certificates: Some(self.certificates.files()),
             cache,
+        };
+        TrafficReport { summary, outcomes: Some(outcomes) }
+    }
+
+    /// The outcomes, with the health checks of the targets that were just read.
+    fn outcomes(
+        &mut self,
+        routes: &Routes,
+        total: Outcomes,
+        rollouts: Vec<(RuleId, [Outcomes; 2])>,
+    ) -> OutcomeSummary {
+        let mut failing = BTreeMap::new();
+        for (id, readings) in &self.before {
+            let Some(route) = routes.route(id) else { continue };
+            for Reading { index, target, .. } in readings {
+                let upstream = &route.payload.upstreams[*index];
+                if failing.len() < MAX_LISTED && upstream.is_down() {
+                    failing.extend(
+                        upstream.check_failure().map(|reason| (target.to_string(), reason)),
+                    );
+                }
+            }
+        }
+        OutcomeSummary {
+            total,
+            rules: self.pending.take(),
+            rollouts,
+            failing_checks: failing.into_iter().collect(),
         }
     }
 
     /// The figures of all rules in a rollout, those with requests first. A summary may have no room for
     /// all: another one is the first each time.
-    fn rollouts(&mut self, routes: &Routes, rules: &mut [RuleTraffic]) -> Vec<RolloutFigures> {
+    fn rollouts(&mut self, routes: &Routes, rules: &mut [RuleTraffic]) -> Vec<StageFigures> {
         let staged = self.node.activator.staged();
         if let Some(ledger) = &self.node.view.load().status.rule_set.ledger {
             self.sites.follow(ledger);
@@ -224,19 +255,22 @@ impl Summarizer {
             let route = routes.route(rule).filter(|_| !self.sites.contains(rule))?;
             let ActiveRule { upstreams, version, .. } = &route.payload;
             let waiting = upstreams.iter().map(|one| one.known.cell.in_flight()).sum();
-            (*version == Some(staged.version)).then(|| RolloutFigures {
+            let (now, before) =
+                (route.observed().since(&staged.from), self.recent.before(rule, staged));
+            let figures = RolloutFigures {
                 rule: rule.clone(),
                 version: staged.version,
                 uses_new: staged.uses_new,
-                now: route.figures().since(&staged.from),
-                before: self.recent.before(rule, staged),
+                now: now.figures,
+                before: before.figures,
                 waiting,
-            })
+            };
+            (*version == Some(staged.version)).then_some((figures, [now.outcomes, before.outcomes]))
         });
-        let mut figures: Vec<RolloutFigures> = figures.chain(of_sites).collect();
+        let mut figures: Vec<StageFigures> = figures.chain(of_sites).collect();
         self.turn = (self.turn + TURN) % figures.len().max(1);
         figures.rotate_left(self.turn);
-        figures.sort_by_key(|one| one.now.requests.answered == 0 && one.waiting == 0);
+        figures.sort_by_key(|(one, [now, _])| now.requests == 0 && one.waiting == 0);
         figures
     }
 

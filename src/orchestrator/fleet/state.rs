@@ -16,6 +16,7 @@ use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
+use tradewind_model::report_details::ReportDetails;
 use tradewind_model::rule::NodeSelector;
 use tradewind_model::traffic::TrafficSummary;
 use tradewind_platform::telemetry::clock::Clock;
@@ -99,12 +100,18 @@ impl FleetState {
     }
 
     /// Takes a summary of traffic, which a node may have sent to another orchestrator.
-    pub(crate) fn take_summary(&self, node: &NodeId, region: &str, summary: &TrafficSummary) {
+    pub(crate) fn take_summary(
+        &self,
+        node: &NodeId,
+        region: &str,
+        summary: &TrafficSummary,
+        details: &ReportDetails,
+    ) {
         let now = self.clock.now();
         if summary.made.0 > 0 {
             self.clocks().heard(node.as_str(), summary.made, self.clock.wall(), now);
         }
-        self.traffic().heard(node, region, summary, now);
+        self.traffic().heard_with(node, region, summary, details.outcomes.as_deref(), now);
     }
 
     /// The rules that the dashboard lists now with the targets of their pools, and their traffic.

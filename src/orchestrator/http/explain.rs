@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 use tradewind_control::port::explain::{ActiveRules, Explain, Explained};
 use tradewind_control::port::problem;
 use tradewind_engine::fleet::followers::Follower;
-use tradewind_engine::fleet::problem::Problem;
+use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::problems::relay_problems::relay_problems_of_rule;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
@@ -98,7 +98,11 @@ fn with_fleet(found: Explained, ledger: &Ledger, fleet: &FleetState) -> Explanat
             &format!("; but this version is rejected by {nodes}: see `tradewind status`");
     }
     let relays = route.map_or_else(Vec::new, |(id, rule)| relay_problems(fleet, id, rule));
-    let shown = |it: Problem| RelayProblemEntry { region: it.region, text: it.text, next: it.next };
+    let shown = |it: Finding| RelayProblemEntry {
+        region: it.problem.region,
+        text: it.problem.text,
+        next: it.problem.next,
+    };
     explained.relay_problems = Some(relays.into_iter().map(shown).collect());
     explained.regions =
         Some(route.map_or_else(Vec::new, |(id, rule)| regions(ledger, fleet, id, rule)));
@@ -133,7 +137,7 @@ fn has_rivals_at_home(active: &ActiveRules, id: &RuleId) -> bool {
 }
 
 /// What nodes report about the relays that lead to the targets of a rule.
-fn relay_problems(fleet: &FleetState, id: &RuleId, rule: &Rule) -> Vec<Problem> {
+fn relay_problems(fleet: &FleetState, id: &RuleId, rule: &Rule) -> Vec<Finding> {
     let (traffic, followers) = (fleet.traffic(), fleet.followers());
     relay_problems_of_rule(&traffic, &relay_regions(&followers), id, rule, fleet.clock.now())
 }

@@ -10,7 +10,7 @@ use arc_swap::ArcSwap;
 use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;
 use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::Problem;
+use tradewind_engine::fleet::problem::{Finding, Next};
 use tradewind_engine::protection::warnings::{UNENFORCED_REMEDY, unenforced_protection};
 use tradewind_model::head::Position;
 use tradewind_model::ids::RuleId;
@@ -50,24 +50,25 @@ impl NeverMatching {
     }
 
     /// What was found, as problems. A rule whose protection does not apply is an error, and comes first.
-    pub(crate) fn problems(&self) -> Vec<Problem> {
+    pub(crate) fn problems(&self) -> Vec<Finding> {
         let (found, unenforced) = (self.found(), self.unenforced.load());
         let problem = |(rule, by): &(RuleId, RuleId)| {
             let mut text = format!("rule {rule} never matches: rule {by} takes all its requests");
             let (severity, next) = match unenforced.get(rule) {
                 Some(kinds) => {
                     text.push_str(&format!(", without its {kinds}"));
-                    (Severity::Error, UNENFORCED_REMEDY.to_owned())
+                    (Severity::Error, UNENFORCED_REMEDY.into())
                 }
                 None => (
                     Severity::Warning,
-                    format!(
-                        "change the conditions of one of them, or: tradewind rule delete {rule}"
+                    Next::advise(
+                        "change the conditions of one of them, or",
+                        format!("tradewind rule delete {rule}"),
                     ),
                 ),
             };
-            let about = Problem::new(severity, "rule_never_matches", text, next);
-            Problem { rule: Some(rule.clone()), ..about }
+            let about = Finding::new(severity, "rule_never_matches", text, next);
+            about.with_rule(rule.clone())
         };
         let errors = found.iter().filter(|(rule, _)| unenforced.contains_key(rule));
         let warnings = found.iter().filter(|(rule, _)| !unenforced.contains_key(rule));

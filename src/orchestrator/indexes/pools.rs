@@ -9,7 +9,7 @@ use std::time::Duration;
 use tradewind_engine::commits::write::Intent;
 use tradewind_engine::fleet::followers::Followers;
 use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::{Problem, named};
+use tradewind_engine::fleet::problem::{Finding, Next, named};
 use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::head::Position;
 use tradewind_model::ids::RuleId;
@@ -74,7 +74,7 @@ impl PoolIndex {
     }
 
     /// Rules without targets or with too many, and rules of different regions that differ for long.
-    pub(crate) fn problems(&self, ledger: &Ledger, now: WallTime) -> Vec<Problem> {
+    pub(crate) fn problems(&self, ledger: &Ledger, now: WallTime) -> Vec<Finding> {
         let state = self.follow(ledger);
         let mut faults: BTreeMap<Fault<'_>, Vec<&RuleId>> = BTreeMap::new();
         for (id, uses) in &state.users {
@@ -84,12 +84,12 @@ impl PoolIndex {
             }
         }
         let listed = faults.iter().take(MAX_LISTED);
-        let mut problems: Vec<Problem> =
+        let mut problems: Vec<Finding> =
             listed.map(|(it, ids)| it.problem(ids, &state.pools)).collect();
         if let more @ 1.. = faults.len().saturating_sub(MAX_LISTED) {
             let text = format!("{} with the targets of rules", plural(more, "more problem"));
-            let next = "tradewind rule list".to_owned();
-            problems.push(Problem::new(Severity::Notice, "more", text, next));
+            let next = Next::run("tradewind rule list");
+            problems.push(Finding::new(Severity::Notice, "more", text, next));
         }
         problems.extend(state.differing_homes(now));
         problems
@@ -178,7 +178,7 @@ impl State {
     }
 
     /// Rules of different regions for the same requests that have differed for `MAX_DIFFERENCE_AGE`.
-    fn differing_homes(&self, now: WallTime) -> Vec<Problem> {
+    fn differing_homes(&self, now: WallTime) -> Vec<Finding> {
         let mut first: BTreeMap<[u8; 32], (&RuleId, &HomeRule)> = BTreeMap::new();
         let mut reported = BTreeSet::new();
         let mut problems = Vec::new();
@@ -198,8 +198,8 @@ impl State {
                 "make their sources equal; compare `tradewind rule get {other_id}` with `tradewind \
                  rule get {id}`"
             );
-            let problem = Problem::new(Severity::Warning, "homes_differ", text, next);
-            problems.push(Problem { rule: Some(id.clone()), ..problem });
+            let problem = Finding::new(Severity::Warning, "homes_differ", text, next);
+            problems.push(problem.with_rule(id.clone()));
         }
         problems
     }
@@ -229,31 +229,35 @@ impl<'a> Fault<'a> {
         faults
     }
 
-    fn problem(&self, ids: &[&RuleId], pools: &Pools) -> Problem {
+    fn problem(&self, ids: &[&RuleId], pools: &Pools) -> Finding {
         let rules = named(&ids.iter().map(|id| id.as_str()).collect::<Vec<_>>(), "rules");
         let listed = |names: &[&PoolName]| {
             named(&names.iter().map(|name| name.as_str()).collect::<Vec<_>>(), "pools")
         };
-        let compare = || "compare the name with the pools in `tradewind rule list`".to_owned();
+        let compare =
+            || Next::run("tradewind rule list").within("compare the name with the pools in `", "`");
         let problem = match self {
             Fault::NoTargets(names) if names.is_empty() => {
                 let text = format!("{rules}: the service has no endpoints, so requests get a 503");
                 let next = "check why the service has no ready pod or container".to_owned();
-                Problem::new(Severity::Error, "no_targets", text, next)
+                Finding::new(Severity::Error, "no_targets", text, next)
             }
             Fault::NoTargets(names) => {
                 let text =
                     format!("{rules}: no target in pool {}, so requests get a 503", listed(names));
                 let source = names.iter().find_map(|name| pools.sources(name).next());
                 let next = source.map_or_else(compare, |(id, _)| {
-                    format!("check that the service has ready servers: tradewind rule history {id}")
+                    Next::advise(
+                        "check that the service has ready servers",
+                        format!("tradewind rule history {id}"),
+                    )
                 });
-                Problem::new(Severity::Error, "no_targets", text, next)
+                Finding::new(Severity::Error, "no_targets", text, next)
             }
             Fault::Unknown(name) => {
                 let text =
                     format!("{rules}: no rule adds to pool {name}, so other targets get its share");
-                Problem::new(Severity::Warning, "pool_unknown", text, compare())
+                Finding::new(Severity::Warning, "pool_unknown", text, compare())
             }
             Fault::TooLarge(names, count) => {
                 let text = format!(
@@ -262,9 +266,9 @@ impl<'a> Fault<'a> {
                     listed(names)
                 );
                 let next = "put a load balancer in front of some targets, or divide the pool";
-                Problem::new(Severity::Warning, "pool_too_large", text, next.to_owned())
+                Finding::new(Severity::Warning, "pool_too_large", text, next.to_owned())
             }
         };
-        Problem { rule: ids.first().map(|id| (*id).clone()), ..problem }
+        problem.with_rule(ids.first().map(|id| (*id).clone()))
     }
 }

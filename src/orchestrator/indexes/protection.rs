@@ -10,7 +10,7 @@ use tradewind_control::wire::rules::scope;
 use tradewind_engine::commits::write::Intent;
 use tradewind_engine::fleet::followers::Followers;
 use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::Problem;
+use tradewind_engine::fleet::problem::{Finding, Next, Problem};
 use tradewind_engine::protection::auth_services::{
     REMEDY, auth_service_warning, protected_auth_service,
 };
@@ -86,7 +86,7 @@ impl ProtectionIndex {
 
 impl Protection {
     /// Hosts that are open at nodes of earlier releases, and protection that applies at no node.
-    pub(crate) fn problems(&self, followers: &Followers) -> Vec<Problem> {
+    pub(crate) fn problems(&self, followers: &Followers) -> Vec<Finding> {
         let versions = self.0.iter().flat_map(|entry| entry.settled.iter().chain(&entry.next));
         let mut problems = open_hosts(&versions.collect::<Vec<_>>(), followers);
         problems.extend(refused_tokens(self.0.iter().filter_map(|it| it.newest()), followers));
@@ -103,12 +103,11 @@ impl Protection {
                 return None;
             };
             let text = format!("{} {id}: {why}", outline.noun());
-            let next = "compare its `nodes` with `tradewind status`".to_owned();
-            let problem = Problem::new(Severity::Warning, "protection_unused", text, next);
-            Some(Problem { rule: Some(id.clone()), ..problem })
+            let next = Next::run("tradewind status").within("compare its `nodes` with `", "`");
+            let problem = Finding::new(Severity::Warning, "protection_unused", text, next);
+            Some(problem.with_rule(id.clone()))
         });
-        problems.extend(unused.take(NAMED));
-        problems
+        problems.into_iter().map(Finding::from).chain(unused.take(NAMED)).collect()
     }
 
     /// Sites that protect the sign-in page of their own auth service.

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tradewind_engine::commits::write::{Intent, Write};
 use tradewind_engine::commits::write_error::{FaultKind, WriteError};
 use tradewind_engine::rollout::decision::{Decision, Situation};
+use tradewind_engine::rollout::figures::NodeFigures;
 use tradewind_engine::rollout::stages::{Member, Step};
 use tradewind_model::commit_note::CommitNote;
 use tradewind_model::ids::{NodeId, RuleId, WriteId};
@@ -21,6 +22,7 @@ use tradewind_model::rollout::Rollout;
 use tradewind_model::rule::NodeSelector;
 use tradewind_rules::wire::rollout_proto::{StagedData, encode};
 
+use super::lockout::AUTHOR;
 use super::status::{Status, documents, under_way};
 use crate::command::DriverError;
 use crate::fleet::state::FleetState;
@@ -46,12 +48,13 @@ pub(crate) async fn carry_on(
         resting.retain(|_, until| now < *until);
         let under_way = under_way(&records, &fleet, now);
         records.rollouts.set_documents(documents(&under_way));
-        for Status { group, decision, .. } in under_way {
+        for Status { group, decision, lockout, .. } in under_way {
             let id = &group.rollout().id;
             if resting.contains_key(id) {
                 continue;
             }
-            let Some(write) = next_write(&group, decision) else { continue };
+            let pause = lockout.filter(|_| !group.rollout().paused).map(|why| pause(&group, &why));
+            let Some(write) = pause.or_else(|| next_write(&group, decision)) else { continue };
             let message = write.note.message().to_owned();
             match records.write(write).await {
                 Ok(_) => tracing::info!("{message}"),
@@ -66,8 +69,12 @@ pub(crate) async fn carry_on(
     }
 }
 
-/// What is known of a rollout.
-pub(crate) fn situation(fleet: &FleetState, group: &Group, now: Moment) -> Situation {
+/// What is known of a rollout, and of the nodes of each of its rules.
+pub(crate) fn situation(
+    fleet: &FleetState,
+    group: &Group,
+    now: Moment,
+) -> (Situation, Vec<Vec<NodeFigures>>) {
     let selectors: Vec<NodeSelector> =
         group.0.iter().flat_map(|staged| staged.nodes.clone()).collect();
     let members = fleet.members(&selectors);
@@ -81,17 +88,18 @@ pub(crate) fn situation(fleet: &FleetState, group: &Group, now: Moment) -> Situa
         let region = regions.get(node)?;
         (rollout.includes(node, region) == uses_new).then_some(region.as_str())
     };
-    let rules: Vec<_> = {
+    let (rules, nodes) = {
         let traffic = fleet.traffic();
         let figures = |one: &Arc<Staged>| {
-            (one.id.clone(), traffic.rollouts.among(&one.id, one.version, region))
+            let (groups, nodes) = traffic.rollouts.by_node(&one.id, one.version, region);
+            ((one.id.clone(), groups), nodes)
         };
-        group.0.iter().map(figures).collect()
+        group.0.iter().map(figures).unzip()
     };
     let began = group.0.iter().map(|staged| staged.since).max().unwrap_or(now);
     let age = Duration::from_millis(fleet.clock.wall().0.saturating_sub(rollout.began.0));
     let rejected = rejected(fleet, group, &members);
-    Situation { elapsed: now.since(began), age, rules, members, rejected }
+    (Situation { elapsed: now.since(began), age, rules, members, rejected }, nodes)
 }
 
 /// New versions that their nodes could not activate.
@@ -136,6 +144,13 @@ fn next_write(group: &Group, decision: Decision) -> Option<Write> {
             let note = CommitNote::new(AUTHOR, &format!("rollout {id} reverted: {reason}"));
             write(group, note, old_body)
         }
+    })
+}
+
+fn pause(group: &Group, why: &str) -> Write {
+    let note = CommitNote::new(AUTHOR, why);
+    write(group, note, |staged| {
+        with_rollout(staged, |rollout| Rollout { paused: true, ..rollout.clone() })
     })
 }
 
@@ -191,8 +206,6 @@ fn is_overtaken(error: &DriverError) -> bool {
     }
 }
 
-/// Who takes versions back.
-const AUTHOR: &str = "tradewind";
 /// How often the rollouts are evaluated.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The pause of a rollout after a write that was refused, as behind a fence.

@@ -4,6 +4,7 @@
 //! of a write, `controller` makes all others, and `status` shows them.
 
 pub(super) mod controller;
+mod lockout;
 pub(super) mod placement;
 pub(super) mod start;
 pub(super) mod status;

@@ -1,10 +1,11 @@
 //! A rollout as people see it: for `rollout status` and for the dashboard.
 
 use tradewind_control::wire::fleet::document::changes::RolloutEntry;
-use tradewind_engine::rollout::decision::{Decision, Situation, decide};
+use tradewind_engine::rollout::decision::{Decision, Situation, decide_by_node};
 use tradewind_model::moment::Moment;
 
 use super::controller::situation;
+use super::lockout;
 use crate::fleet::state::FleetState;
 use crate::indexes::staged_rules::Group;
 use crate::records::Records;
@@ -15,6 +16,8 @@ pub(crate) struct Status {
     pub(crate) situation: Situation,
     /// What is to become of it now.
     pub(super) decision: Decision,
+    /// Why it needs the decision of a person.
+    pub(super) lockout: Option<String>,
     /// Connected nodes that use the new version.
     pub(crate) included: usize,
 }
@@ -43,12 +46,19 @@ impl Status {
 /// All rollouts under way.
 pub(crate) fn under_way(records: &Records, fleet: &FleetState, now: Moment) -> Vec<Status> {
     let status = |group: Group| {
-        let situation = situation(fleet, &group, now);
+        let (situation, nodes) = situation(fleet, &group, now);
         let rollout = group.rollout();
-        let decision = decide(rollout, &situation);
+        let mut decision = decide_by_node(rollout, &situation, &nodes);
+        let lockout = lockout::reason(records, &group, &nodes);
+        if let Some(why) = &lockout {
+            let id = &rollout.id;
+            decision = Decision::Unclear(format!(
+                "{why}; `tradewind rollout resume {id}` if that is intended, or else `tradewind rollout abort {id}`"
+            ));
+        }
         let members = situation.members.iter();
         let included = members.filter(|one| rollout.includes(&one.node, &one.region)).count();
-        Status { group, situation, decision, included }
+        Status { group, situation, decision, lockout, included }
     };
     records.rollouts_under_way().into_iter().map(status).collect()
 }

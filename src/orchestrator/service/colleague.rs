@@ -192,7 +192,12 @@ impl RemoteNodes {
                     followers.get(&node).map(|node| node.hello.region.clone())
                 };
                 let region = region.unwrap_or_default();
-                self.shared.fleet.take_summary(&node, &region, &summary);
+                self.shared.fleet.take_summary(
+                    &node,
+                    &region,
+                    &summary,
+                    &details.unwrap_or_default(),
+                );
             }
             Some(FromNode::Goodbye) => {
                 self.shared.fleet.followers().said_goodbye(&node, own, now);

@@ -12,7 +12,7 @@ use tradewind_control::wire::groups_proto::group_rows;
 use tradewind_control::wire::stream::follow_proto::drain_frame;
 use tradewind_engine::fleet::followers::{Forgetting, StreamId};
 use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::Problem;
+use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::problems::groups::groups;
 use tradewind_engine::times::TIMES;
 use tradewind_model::head::Position;
@@ -210,14 +210,14 @@ pub(crate) fn nodes(shared: &Shared, page: &NodePage, here: Option<IpAddr>) -> L
         }
     }
     let notices = found.iter().filter(|problem| problem.severity == Severity::Notice);
-    let at = |problem: &Problem| problem.since.map(|since| shared.clock.wall_at(since));
+    let at = |problem: &Finding| problem.since.map(|since| shared.clock.wall_at(since));
     let groups = if page.is_first() { groups(&followers, &seen) } else { Vec::new() };
     ListNodesResponse {
         nodes,
         groups: group_rows(&groups),
         head: Some(view.ledger.signed().into()),
         fenced,
-        notices: notices.map(Problem::line).collect(),
+        notices: notices.map(|notice| notice.line()).collect(),
         problems: found.iter().map(|one| words::problem_message(one, at(one))).collect(),
         next_page_token,
         total: u32::try_from(followers.len()).unwrap_or(u32::MAX),

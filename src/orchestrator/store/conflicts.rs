@@ -6,7 +6,7 @@
 use redb::{ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 use tradewind_engine::commits::filed::{Filed, FiledKind};
 use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::Problem;
+use tradewind_engine::fleet::problem::{Finding, Next};
 use tradewind_model::ids::RuleId;
 use tradewind_platform::storage::format::open_table;
 use tradewind_rules::wire::pools::is_pool;
@@ -47,17 +47,17 @@ impl Store {
 
 impl Conflict {
     /// Names both versions, and the commands that choose one.
-    pub(crate) fn problem(&self) -> Problem {
+    pub(crate) fn problem(&self) -> Finding {
         let (id, in_force, lost) = (&self.lost.record.id, name(&self.in_force), name(&self.lost));
         let text = format!(
             "rule {id} was edited on both sides of a partition: {in_force} is in force, and {lost} \
              is not; `tradewind rule discard {id}` accepts that"
         );
-        let next = format!("to restore the other edit: tradewind rule rollback {id} --conflict");
-        Problem {
-            rule: Some(id.clone()),
-            ..Problem::new(Severity::Warning, "rule_conflict", text, next)
-        }
+        let next = Next::advise(
+            "to restore the other edit",
+            format!("tradewind rule rollback {id} --conflict"),
+        );
+        Finding::new(Severity::Warning, "rule_conflict", text, next).with_rule(id.clone())
     }
 }
 

@@ -20,6 +20,7 @@ pub mod request_metrics;
 pub mod request_record;
 pub(crate) mod rule_metrics;
 pub mod service;
+pub mod symptom_counters;
 pub mod tap;
 mod timestamps;
 pub mod tracer;

@@ -22,6 +22,7 @@ use crate::telemetry::refusals::{NodeRefusals, ThreadRefusals};
 use crate::telemetry::request_record::StickyResult;
 pub use crate::telemetry::rule_metrics::{AttemptEnd, Counted, CountedAt, RuleCounters};
 use crate::telemetry::rule_metrics::{Sums, write_attempts, write_requests};
+use crate::telemetry::symptom_counters;
 
 /// The metrics of one node.
 #[derive(Debug, Default)]
@@ -225,6 +226,15 @@ impl RequestMetrics {
         }
         write_requests(name, "_other", &other, out);
         write_requests(name, "_none", &self.unrouted.sums(), out);
+        let name = "tradewind_unsuccessful_requests_total";
+        declare(name, "counter", "Requests that went wrong for their clients.", out);
+        let counted =
+            own.iter().map(|(id, rule)| (id.as_str(), rule.counters().outcomes().symptoms));
+        for (rule, counts) in counted
+            .chain([("_other", other.symptoms), ("_none", self.unrouted.outcomes().symptoms)])
+        {
+            symptom_counters::write(name, rule, &counts, out);
+        }
         let name = "tradewind_upstream_attempts_total";
         declare(name, "counter", "Attempts at targets.", out);
         for (id, rule) in &own {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use http::Version;
 use tradewind_model::ids;
 use tradewind_model::moment::Moment;
+use tradewind_model::outcome_counts::Symptom;
 use tradewind_model::responses::Responses;
 
 use super::auth_failure::AuthFailure;
@@ -36,6 +37,8 @@ pub struct RequestRecord {
     /// To the head of a target's response.
     pub responded: Option<Duration>,
     pub outcome: Outcome,
+    /// What `status` does not show: a gRPC error, a broken body, or a cancelled upload.
+    pub hidden: Option<Symptom>,
     /// Why authentication has refused the request.
     pub auth_failure: Option<AuthFailure>,
     /// Present if this node has refused the request.
@@ -103,6 +106,7 @@ impl RequestRecord {
             overhead: None,
             responded: None,
             outcome: Outcome::Cancelled,
+            hidden: None,
             auth_failure: None,
             refusal: None,
             cache: None,
@@ -113,7 +117,8 @@ impl RequestRecord {
     /// The place of a target's response in `Responses`; none where the client left before its end.
     pub fn place(&self) -> Option<usize> {
         let is_complete = self.outcome != Outcome::Truncated;
-        let place = || Responses::place(self.status, self.sent, is_complete);
+        let status = if self.hidden == Some(Symptom::Rejected) { 400 } else { self.status };
+        let place = || Responses::place(status, self.sent, is_complete);
         (self.outcome != Outcome::Cancelled).then(place)
     }
 }

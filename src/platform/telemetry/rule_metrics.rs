@@ -5,7 +5,7 @@
 
 use std::fmt::{Debug, Write};
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU16, AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicU16, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use http::Version;
@@ -13,13 +13,15 @@ use tradewind_model::cache_traffic::CacheResult;
 use tradewind_model::clients::ClientSample;
 use tradewind_model::latencies::Latencies;
 use tradewind_model::lock::Locked;
+use tradewind_model::outcome_counts::{Outcomes, Symptom};
 use tradewind_model::refusal::SiteRequests;
 use tradewind_model::rule::TargetAddress;
-use tradewind_model::traffic::{Attempts, Figures, Requests};
+use tradewind_model::traffic::{Attempts, Figures};
 
 use crate::telemetry::cache_counters::CacheCounters;
 use crate::telemetry::exchanges::Exchanges;
 use crate::telemetry::protection_counters::{LimitedClients, SiteCounters};
+use crate::telemetry::symptom_counters::SymptomCounters;
 
 /// Holds the counters of a rule among other things.
 pub trait Counted: Debug + Send + Sync {
@@ -36,8 +38,8 @@ pub struct RuleCounters {
     others: OnceLock<Box<Others>>,
     /// The status of the last response from 500 on.
     failed_with: AtomicU16,
-    /// The last result of `answered`, wrapping.
-    summarized: [AtomicU32; 2],
+    /// The answered requests that summaries have had.
+    summarized: AtomicU64,
     /// GET over HTTP/1.1, the only requests of most rules. Those with a status 2xx are in `served`.
     usual: Classes,
     first: TargetCounters,
@@ -55,6 +57,7 @@ struct Others {
     /// Of the targets without their own histogram.
     exchanges: OnceLock<Arc<Exchanges>>,
     site: SiteCounters,
+    symptoms: SymptomCounters,
     limited: OnceLock<Box<LimitedClients>>,
     cache: OnceLock<Box<CacheCounters>>,
 }
@@ -109,6 +112,7 @@ pub(super) struct Sums {
     requests: [[[u64; CLASSES]; METHODS.len()]; PROTOCOLS.len()],
     pub(super) attempts: [u64; OUTCOMES.len()],
     pub(super) cache: [u64; CacheResult::ALL.len()],
+    pub(super) symptoms: [u64; Symptom::ALL.len()],
 }
 
 const CLASSES: usize = 5;
@@ -167,23 +171,23 @@ impl RuleCounters {
         (attempts, latencies.unwrap_or_default())
     }
 
-    /// All requests so far, and those answered with a status from 500 on.
-    pub fn answered(&self) -> Requests {
-        let others = self.others.get().into_iter();
-        let others = others.flat_map(|others| others.classes());
-        let failed = others.chain([&self.usual]).map(|classes| classes[FAILED].load(Relaxed));
-        Requests { answered: self.total(), failed: failed.sum() }
+    /// Where the requests are counted that went wrong.
+    pub fn symptoms(&self) -> &SymptomCounters {
+        &self.others().symptoms
+    }
+
+    /// All requests so far.
+    pub fn outcomes(&self) -> Outcomes {
+        let wrong = self.others.get().map(|others| others.symptoms.read()).unwrap_or_default();
+        Outcomes { requests: wrong.requests + self.total(), ..wrong }
     }
 
     /// The requests since the last call, for the one task that summarises them.
-    pub fn newly_answered(&self) -> Requests {
-        let Requests { answered, failed } = self.answered();
-        let [answered, failed] = [answered, failed].map(|count| count as u32);
-        let [before, failed_before] = &self.summarized;
-        Requests {
-            answered: answered.wrapping_sub(before.swap(answered, Relaxed)).into(),
-            failed: failed.wrapping_sub(failed_before.swap(failed, Relaxed)).into(),
-        }
+    pub fn take_outcomes(&self) -> Outcomes {
+        let total = self.total();
+        let answered = total - self.summarized.swap(total, Relaxed);
+        let wrong = self.others.get().map(|others| others.symptoms.take()).unwrap_or_default();
+        Outcomes { requests: wrong.requests + answered, ..wrong }
     }
 
     /// Where a site counts the requests that it applies to.
@@ -217,9 +221,9 @@ impl RuleCounters {
         self.others.get()?.cache.get().map(Box::as_ref)
     }
 
-    /// The status of the last response from 500 on; 0 where there was none.
-    pub fn failed_with(&self) -> u16 {
-        self.failed_with.load(Relaxed)
+    /// The last status from 500 on since the last call; 0 where there was none.
+    pub fn take_failed_with(&self) -> u16 {
+        self.failed_with.swap(0, Relaxed)
     }
 
     /// The counter that most requests write.
@@ -336,6 +340,7 @@ impl RuleCounters {
             let load = |rows: &[Classes; METHODS.len()]| rows.each_ref().map(load);
             let http3 = others.http3.get().map(|rows| load(rows));
             let [http1, http2] = others.requests.each_ref().map(load);
+            sums.symptoms = others.symptoms.read().symptoms;
             sums.requests = [http1, http2, http3.unwrap_or_default()];
             sums.attempts = others.attempts.each_ref().map(|count| count.load(Relaxed));
         }
@@ -370,8 +375,12 @@ impl Sums {
     pub(super) fn change(&mut self, by: &Sums, how: fn(u64, u64) -> u64) {
         let requests = self.requests.as_flattened_mut().as_flattened_mut();
         let theirs = by.requests.as_flattened().as_flattened();
-        let all = requests.iter_mut().chain(&mut self.attempts).chain(&mut self.cache);
-        let theirs = theirs.iter().chain(&by.attempts).chain(&by.cache);
+        let all = requests
+            .iter_mut()
+            .chain(&mut self.attempts)
+            .chain(&mut self.cache)
+            .chain(&mut self.symptoms);
+        let theirs = theirs.iter().chain(&by.attempts).chain(&by.cache).chain(&by.symptoms);
         all.zip(theirs).for_each(|(mine, by)| *mine = how(*mine, *by));
     }
 }

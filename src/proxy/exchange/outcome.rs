@@ -2,6 +2,9 @@
 
 use http::{HeaderMap, StatusCode};
 use tradewind_model::outcome::{Fault, RequestOutcome};
+use tradewind_model::outcome_counts::Symptom;
+use tradewind_model::refusal::RefusalCause;
+use tradewind_platform::telemetry::request_record::RequestRecord;
 
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::failure::Failure;
@@ -40,6 +43,20 @@ pub(crate) fn of_head(status: StatusCode, fields: &HeaderMap, is_grpc: bool) -> 
         400..=499 => RequestOutcome::Refused,
         _ if is_grpc => of_grpc_status(fields),
         _ => RequestOutcome::Good,
+    }
+}
+
+/// What went wrong for the client of a request that has ended. A rule without targets responds with its
+/// status on purpose.
+#[inline]
+pub(crate) fn symptom(record: &RequestRecord, has_targets: impl Fn() -> bool) -> Option<Symptom> {
+    let refusal = record.refusal.map(|refusal| refusal.cause);
+    match record.status {
+        0 => record.hidden.or(Some(Symptom::of_leaving(record.duration))),
+        500.. if has_targets() || refusal == Some(RefusalCause::Overload) => Some(Symptom::Failed),
+        _ if refusal.is_some() => Some(Symptom::Refused),
+        400..=499 if has_targets() => Some(Symptom::Rejected),
+        _ => record.hidden,
     }
 }
 

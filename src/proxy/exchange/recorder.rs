@@ -17,6 +17,8 @@ use tradewind_model::cache_traffic::CacheResult;
 use tradewind_model::clients::ClientSet;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
+use tradewind_model::outcome::RequestOutcome;
+use tradewind_model::outcome_counts::Symptom;
 use tradewind_model::refusal::{RefusalCause, RefusalReason};
 use tradewind_platform::telemetry::access_line::{LineTexts, Texts};
 use tradewind_platform::telemetry::auth_failure::AuthFailure;
@@ -25,6 +27,7 @@ use tradewind_platform::telemetry::refusals::Refusal;
 use tradewind_platform::telemetry::request_metrics::{CountedAt, RuleCounters};
 use tradewind_platform::telemetry::request_record::{Outcome, RequestRecord, StickyResult};
 
+use crate::exchange::outcome;
 use crate::exchange::trace::RequestTrace;
 use crate::exchange::worker::Worker;
 use crate::routes::active::{ActiveRoute, RouteTraffic, TargetState};
@@ -353,6 +356,30 @@ impl RequestRecorder {
         self.record.borrow_mut().outcome = outcome;
     }
 
+    /// The outcome that a gRPC status or the end of the body has decided.
+    pub(crate) fn decided(&self, outcome: RequestOutcome) {
+        let symptom = match outcome {
+            RequestOutcome::Failed(_) => Symptom::Failed,
+            RequestOutcome::Refused => Symptom::Rejected,
+            RequestOutcome::Good | RequestOutcome::Abandoned => return,
+        };
+        self.record.borrow_mut().hidden = Some(symptom);
+    }
+
+    fn count_symptom(&self, record: &RequestRecord) {
+        let route = self.route.get();
+        let forwards = || route.is_some_and(|route| route.forwards());
+        let Some(symptom) = outcome::symptom(record, forwards) else { return };
+        let rule = route.map(|route| &route.payload);
+        let counters =
+            rule.map_or(&self.worker.metrics.unrouted, |rule| &rule.stats.counters).symptoms();
+        counters.count(symptom, record.status);
+        let had_choice = record.attempts > 0 && rule.is_some_and(|rule| rule.upstreams.len() > 1);
+        if symptom == Symptom::Rejected && had_choice {
+            counters.rejected_at(self.target.get());
+        }
+    }
+
     /// Passes the record to everything that reads finished requests.
     fn finish(&self) {
         let record = &*self.record.borrow();
@@ -373,6 +400,7 @@ impl RequestRecorder {
         let (relay, from) = (self.relay.take(), self.from.get());
         if from.is_none() {
             tally.duration.observe(record.duration);
+            self.count_symptom(record);
         }
         if let Some(overhead) = record.overhead {
             tally.overhead.observe(overhead);
@@ -418,9 +446,13 @@ impl Drop for RequestRecorder {
             self.respond(Failure::Internal.status());
             self.ends(Outcome::Failed);
         }
-        let uploaded = self.upload.take().map_or(0, |progress| progress.received());
         let record = self.record.get_mut();
-        record.received += uploaded;
+        if let Some(upload) = self.upload.take() {
+            record.received += upload.received();
+            if record.status == 0 && !upload.is_complete() && upload.waits_for_client() {
+                record.hidden = Some(Symptom::Cancelled);
+            }
+        }
         record.duration = now - self.begun;
         if !self.is_omitted.get() {
             self.finish();
@@ -437,6 +469,7 @@ pub(crate) fn unreadable(worker: &Worker, client: &HeaderValue, status: u16) {
     let record =
         RequestRecord { status, outcome, refusal, ..RequestRecord::new(begun, Version::HTTP_11) };
     worker.metrics.unrouted.request(Version::HTTP_11, "", status);
+    worker.metrics.unrouted.symptoms().count(Symptom::Refused, status);
     worker.tally.answered(status);
     worker.tally.refusals.count(None, RefusalReason { cause, by: None }, ClientSet::default());
     if let Some(access_log) = worker.access_log.as_ref().filter(|log| log.is_read()) {

@@ -13,6 +13,7 @@ use std::sync::{Arc, OnceLock};
 use http::HeaderMap;
 use tradewind_model::ids::Version;
 use tradewind_model::moment::Moment;
+use tradewind_model::outcome_counts::Observed;
 use tradewind_model::rule::{Rule, TargetAddress};
 use tradewind_model::traffic::Figures;
 use tradewind_platform::telemetry::prefetch::prefetch;
@@ -173,7 +174,7 @@ pub trait RouteTraffic {
     fn forwards(&self) -> bool;
 
     /// What its requests were like so far. Targets that an edit of the rule has removed are left out.
-    fn figures(&self) -> Figures;
+    fn observed(&self) -> Observed;
 
     /// The latencies and responses of the targets that have left its pools.
     fn departed_figures(&self) -> Figures;
@@ -207,21 +208,19 @@ impl RouteTraffic for ActiveRoute {
         !self.payload.upstreams.is_empty() || self.rule.pools.is_some()
     }
 
-    fn figures(&self) -> Figures {
+    fn observed(&self) -> Observed {
         let counters = &self.payload.stats.counters;
-        let mut figures = Figures { requests: counters.answered(), ..self.departed_figures() };
+        let outcomes = counters.outcomes();
+        let mut figures = Figures { requests: outcomes.answered(), ..self.departed_figures() };
         counters.add_figures(&mut figures, |_| true);
         if let Some(shared) = counters.shared_exchanges() {
             shared.add_to(&mut figures);
         }
-        if !self.forwards() {
-            // The rule itself responds so.
-            figures.requests.failed = 0;
-        }
+
         if let Some(cache) = counters.used_cache() {
             figures.requests = cache.at_targets(figures.requests);
         }
-        figures
+        Observed { figures, outcomes }
     }
 
     fn departed_figures(&self) -> Figures {
@@ -298,6 +297,11 @@ impl Upstream {
     /// Whether its health check fails.
     pub fn is_down(&self) -> bool {
         self.check.as_ref().is_some_and(|check| check.is_down())
+    }
+
+    /// What the last probe of this node got, while the target fails its health check.
+    pub fn check_failure(&self) -> Option<String> {
+        self.check.as_ref()?.failure().map(|failure| failure.to_string())
     }
 }
 

@@ -126,7 +126,7 @@ impl AuthSources {
                     rule: route.id.clone(),
                     failing_rules: Vec::new(),
                 });
-                if route.payload.stats.counters.failed_with() != 0 {
+                if route.payload.stats.counters.outcomes().answered().failed > 0 {
                     add_failing_rule(&mut problem.failing_rules, &route.id);
                 }
             }

@@ -25,6 +25,7 @@ use tradewind_routing::cell::TargetCell;
 use tradewind_routing::hash;
 use tradewind_routing::readiness::Usability;
 
+use crate::routes::probe_failure::ProbeFailure;
 use crate::routes::relay_verdicts::RelayVerdicts;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::known_addresses::FailingCheck;
@@ -39,6 +40,8 @@ pub(crate) struct Check {
     /// The target, whose ejection ends when the check recovers.
     cell: ArcSwapOption<TargetCell>,
     results: Results,
+    /// Of the last probe that failed.
+    pub(super) last_failure: Mutex<Option<ProbeFailure>>,
     /// The addresses of the target, where it has several.
     addresses: Mutex<Vec<CheckedAddress>>,
     /// What relays say, if the target is in another region.
@@ -86,6 +89,11 @@ impl Check {
     /// Whether the target gets no requests.
     pub(crate) fn is_down(&self) -> bool {
         self.results.down.load(Relaxed)
+    }
+
+    /// Why it is down, if this node probes it.
+    pub(super) fn failure(&self) -> Option<ProbeFailure> {
+        self.last_failure.locked().filter(|_| self.is_down())
     }
 
     /// What is known about the target at a node of this region. Unlike for requests, a target is usable
@@ -156,12 +164,12 @@ impl Check {
         if is_first {
             self.first_result.notify_waiters();
         }
-        let (target, check) = (&self.endpoint.address, &self.health.probe);
+        let (url, check) = (&self.endpoint.address, &self.health.probe);
         if changed && down {
-            tracing::warn!(%target, %check, "the target fails its health check at its relays");
+            tracing::warn!(%url, %check, "the target fails its health check at its relays");
         } else if changed {
             self.passed(true, now);
-            tracing::info!(%target, %check, "relays no longer report that the target is down");
+            tracing::info!(%url, %check, "relays no longer report that the target is down");
         }
     }
 
@@ -225,6 +233,7 @@ impl Checks {
             health: health.clone(),
             cell: ArcSwapOption::empty(),
             results: Results { down: AtomicBool::new(down), streak: AtomicI32::new(streak) },
+            last_failure: Mutex::default(),
             addresses: Mutex::default(),
             relay_verdicts: Mutex::default(),
             first_result: Notify::new(),

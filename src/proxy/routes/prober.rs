@@ -26,6 +26,7 @@ use tradewind_platform::telemetry::clock::Clock;
 
 use crate::routes::checks::Check;
 use crate::routes::grpc_health;
+use crate::routes::probe_failure::ProbeFailure;
 use crate::routes::relay_routes::RelayRoutes;
 use crate::routes::report_poller::ReportPoller;
 use crate::routes::table::RoutesState;
@@ -163,11 +164,12 @@ async fn run_check(
         }
         if let Some(healthy) = changed {
             report(&held);
-            let (target, check) = (&held.endpoint.address, &held.health.probe);
+            let (url, check) = (&held.endpoint.address, &held.health.probe);
             if healthy {
-                tracing::info!(%target, %check, "the target passes its health check");
+                tracing::info!(%url, %check, "the target passes its health check");
             } else {
-                tracing::warn!(%target, %check, "the target fails its health check");
+                let reason = held.failure().map(tracing::field::display);
+                tracing::warn!(%url, %check, reason, "the target fails its health check");
             }
         }
         // Jitter, so that probes that began together are spread over time.
@@ -183,46 +185,64 @@ async fn probe(check: &Arc<Check>, pool: &Rc<Pool>, clock: Clock) -> Option<bool
     let longest = check.health.timeout;
     let found = match timeout(longest, pool.addresses(&check.endpoint)).await {
         Ok(Ok(found)) => found,
-        Ok(Err(_)) | Err(_) => return Some(false),
+        Ok(Err(failure)) => return is_healthy(check, Err(failure.into())),
+        Err(_) => return is_healthy(check, Err(Failure::NameUnknown.into())),
     };
     let mut probes = JoinSet::new();
     for &address in &found {
         let (check, pool) = (check.clone(), pool.clone());
         probes.spawn_local(async move {
-            let healthy = timeout(longest, probe_address(&check, address, &pool, clock)).await;
-            Some((address.ip(), healthy.unwrap_or(Some(false))?))
+            let probed = timeout(longest, probe_address(&check, address, &pool, clock)).await;
+            let probed = probed.unwrap_or(Err(ProbeFailure::TimedOut(longest)));
+            Some((address.ip(), is_healthy(&check, probed)?))
         });
     }
     let results: Vec<(IpAddr, bool)> = probes.join_all().await.into_iter().flatten().collect();
     let of_several = if found.len() > 1 { &results[..] } else { &[] };
     for (ip, healthy) in check.record_addresses(of_several) {
-        let (target, check) = (&check.endpoint.address, &check.health.probe);
+        let (url, check) = (&check.endpoint.address, &check.health.probe);
         if healthy {
-            tracing::info!(%target, %ip, %check, "an address of the target passes its health check");
+            tracing::info!(%url, %ip, %check, "an address of the target passes its health check");
         } else {
-            tracing::warn!(%target, %ip, %check, "an address of the target fails its health check");
+            tracing::warn!(%url, %ip, %check, "an address of the target fails its health check");
         }
     }
     let healthy = results.iter().any(|(_, healthy)| *healthy);
     (healthy || results.len() == found.len()).then_some(healthy)
 }
 
-/// The same for one address.
+/// Notes the reason of a failure at the check.
+fn is_healthy(check: &Check, probed: Result<(), ProbeFailure>) -> Option<bool> {
+    match probed {
+        Ok(()) => Some(true),
+        Err(ProbeFailure::NoResponse(Failure::Overloaded)) => None,
+        Err(failure) => {
+            *check.last_failure.locked() = Some(failure);
+            Some(false)
+        }
+    }
+}
+
+/// Probes one address.
 async fn probe_address(
     check: &Check,
     address: SocketAddr,
     pool: &Rc<Pool>,
     clock: Clock,
-) -> Option<bool> {
+) -> Result<(), ProbeFailure> {
     let endpoint = &check.endpoint;
     let progress = Progress::new(clock, Instant::now().into());
-    let healthy = match &check.health.probe {
-        Probe::Tcp => pool.reach(endpoint, Some(address)).await.map(|_| true),
+    match &check.health.probe {
+        Probe::Tcp => Ok(pool.reach(endpoint, Some(address)).await.map(drop)?),
         Probe::Http(path) => {
             let request = request(check, Method::GET, path).header(ACCEPT, "*/*");
             let request = request.body(RequestBody::empty(&progress));
-            let response = send(endpoint, address, request, pool).await;
-            response.map(|(status, _)| (200..400).contains(&status.as_u16()))
+            let (status, _) = send(endpoint, address, request, pool).await?;
+            if (200..400).contains(&status.as_u16()) {
+                Ok(())
+            } else {
+                Err(ProbeFailure::Status(status))
+            }
         }
         Probe::Grpc(service) => {
             let body = grpc_health::question(service);
@@ -230,15 +250,16 @@ async fn probe_address(
                 .header(CONTENT_TYPE, "application/grpc")
                 .header(TE, "trailers")
                 .body(RequestBody::own(body, &progress));
-            match send(endpoint, address, request, pool).await {
-                Ok((StatusCode::OK, lease)) => Ok(is_serving(lease).await.unwrap_or(false)),
-                other => other.map(|_| false),
+            let (status, lease) = send(endpoint, address, request, pool).await?;
+            if status != StatusCode::OK {
+                return Err(ProbeFailure::Status(status));
+            }
+            if is_serving(lease).await == Some(true) {
+                Ok(())
+            } else {
+                Err(ProbeFailure::NotServing)
             }
         }
-    };
-    match healthy {
-        Err(Failure::Overloaded) => None,
-        healthy => Some(healthy.unwrap_or(false)),
     }
 }
 

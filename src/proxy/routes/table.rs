@@ -18,8 +18,8 @@ use tokio::sync::Notify;
 use tradewind_model::ids::{ClusterId, RuleId, Version};
 use tradewind_model::latency::{AddressLatency, LatencyInfoRow};
 use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::outcome_counts::Observed;
 use tradewind_model::rule::{Alternative, Rule, Target, TargetAddress};
-use tradewind_model::traffic::Figures;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_routing::cell::{Standing, TargetCell};
 use tradewind_routing::expression::RegexRefused;
@@ -231,8 +231,8 @@ impl RoutesState {
     }
 
     /// What the requests of a rule were like so far; nothing where there is no such rule.
-    pub fn figures(&self, id: &RuleId) -> Figures {
-        self.table.route(id).map_or_else(Figures::default, |route| route.figures())
+    pub fn figures(&self, id: &RuleId) -> Observed {
+        self.table.route(id).map_or_else(Observed::default, |route| route.observed())
     }
 
     /// Publishes the snapshot to the traffic threads: one swap.
@@ -506,7 +506,7 @@ fn new_state(target: &Target, address: Arc<TargetAddress>) -> Arc<TargetState> {
 }
 
 fn has_requests(route: &ActiveRoute) -> bool {
-    route.payload.stats.counters.answered().answered > 0
+    route.payload.stats.counters.outcomes().requests > 0
 }
 
 /// Targets below which unused ones are never removed.

@@ -155,7 +155,7 @@ fn a_hit_of_the_parent_is_no_sample_of_the_target() {
         let route = routes.route(&RuleId::parse("one").unwrap()).unwrap();
         let cell = &route.payload.upstreams[0].known.cell;
         assert_eq!(cell.in_flight(), 0);
-        let figures = route.figures();
+        let figures = route.observed().figures;
         let is_counted =
             figures.latencies != Default::default() || figures.responses != Default::default();
         (cell.is_sampled(node.bed.clock.now()), is_counted)

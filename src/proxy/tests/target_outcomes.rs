@@ -7,7 +7,9 @@ use bytes::Bytes;
 use h2::RecvStream;
 use h2::server::SendResponse;
 use http::{Request, Response, Version};
+use tradewind_model::outcome_counts::Outcomes;
 use tradewind_model::rule::Scheme;
+use tradewind_model::samples::id;
 
 use super::bed::{Bed, Origin, PATIENCE, forward, forward_by, ok, with_runtime as run};
 use super::http2::{ask, connect, get};
@@ -187,4 +189,30 @@ fn a_query_without_a_path_reaches_an_http2_target_behind_one() {
     let (_, seen) = origin.next();
     assert_eq!(seen.uri(), "http://a/?x=1", "RFC 9113 8.3.1");
     assert_eq!(seen.version(), Version::HTTP_2);
+}
+
+#[test]
+fn a_grpc_status_counts_once_for_its_request_from_the_head_or_the_trailers() {
+    let origin = Origin2::start(
+        |_, request: Request<RecvStream>, mut respond: SendResponse<Bytes>| async move {
+            let (place, code) = request.uri().path()[1..].split_once('/').unwrap();
+            let status = Response::builder().header("grpc-status", code).body(()).unwrap();
+            if place == "head" {
+                respond.send_response(status, true).unwrap();
+            } else {
+                let mut body = respond.send_response(Response::new(()), false).unwrap();
+                body.send_trailers(status.into_parts().0.headers).unwrap();
+            }
+        },
+    );
+    let bed = origin.bed();
+    run(async {
+        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        for path in ["/head/13", "/end/0", "/end/13", "/head/5", "/end/5", "/end/7"] {
+            let _ = ask(&sender, call(path)).await.unwrap().into_body().trailers().await;
+        }
+    });
+    let outcomes = || bed.state.figures(&id("one")).outcomes;
+    super::bed::eventually("all are counted", || outcomes() == Outcomes::from_counts(&[6, 2, 3]));
+    assert!(bed.shown().contains("unsuccessful_requests_total{rule=\"one\",outcome=\"failed\"} 2"));
 }

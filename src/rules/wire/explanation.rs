@@ -136,6 +136,8 @@ pub struct TargetEntry {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reduced_by: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub check_failure: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub addresses: Option<Vec<AddressEntry>>,
 }
 

@@ -24,7 +24,7 @@ export function fleetTone(fleet) {
 export function health(fleet, ui) {
   const tone = fleetTone(fleet);
   const problems = (fleet.problems ?? []).filter((problem) => !hasOwnSection(problem, fleet));
-  const [first, ...others] = tone === "bad" ? worstFirst(problems) : [null, ...problems];
+  const [first, ...others] = tone === "bad" ? problems : [null, ...problems];
   const { shown, more } = shortened(others, ROWS, "problems", ui);
   const otherwise = tone === "bad" ? "traffic is not healthy" : figures(fleet);
   const [headline, ...evidence] = first ? sentence(first).split("; ") : [otherwise];
@@ -49,12 +49,6 @@ export function health(fleet, ui) {
 /** `regions.js` says more about a drained region than its notice does. */
 const hasOwnSection = ({ kind, region }, fleet) => kind === "region_drained"
   && fleet.regions?.some((one) => one.drained && one.name === region);
-
-/** An error that a commit caused comes before other errors: it can be undone at once. */
-function worstFirst(problems) {
-  const caused = problems.find((one) => one.severity === "error" && isKnown(one.revision));
-  return caused ? [caused, ...problems.filter((one) => one !== caused)] : problems;
-}
 
 function advice(problem) {
   if (!problem.next && !problem.command) return null;
@@ -83,6 +77,7 @@ function figures({ traffic, windowMs }) {
   return [
     `${count(traffic.requestsPerSecond)} requests/s`,
     `${percent(traffic.failedShare)} failed`,
+    isKnown(traffic.abandonedShare) && `${percent(traffic.abandonedShare)} abandoned`,
     isKnown(traffic.refusedShare) && `${percent(traffic.refusedShare)} refused`,
     isKnown(traffic.p99Ms) && `p99\u00a0${duration(traffic.p99Ms)}`,
   ].filter(Boolean).join(", ");

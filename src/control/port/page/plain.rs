@@ -123,6 +123,9 @@ fn figures(traffic: &Figures) -> String {
         Some(rate) => {
             let failed = percent(traffic.failed_share);
             let mut figures = format!("{rate:.0} requests/s, {failed} failed");
+            if traffic.abandoned_share.is_some() {
+                let _ = write!(figures, ", {} abandoned", percent(traffic.abandoned_share));
+            }
             if traffic.refused_share.is_some() {
                 let _ = write!(figures, ", {} refused", percent(traffic.refused_share));
             }

@@ -75,6 +75,7 @@ function columns(fleet, isOpen) {
     { title: "req/s", kind: "number", cell: (rule) => count(rule.requestsPerSecond) },
     { title: "failed", kind: "number", cell: (rule) =>
       h("span", { class: rule.failedShare >= FAILING ? "bad" : null }, percent(rule.failedShare)) },
+    { title: "abandoned", kind: "number", cell: (rule) => isKnown(rule.abandonedShare) && percent(rule.abandonedShare) },
     { title: "refused", kind: "number", cell: (rule) => hasRefusals
       && h("span", { class: ruleTone(rule, fleet) }, percent(rule.refusedShare)) },
     { title: "p99", kind: "number", cell: (rule) => duration(rule.p99Ms) },

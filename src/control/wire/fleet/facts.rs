@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use tradewind_engine::fleet::problem::Problem;
+use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::head::Position;
@@ -27,7 +27,7 @@ pub struct FleetFacts<'a> {
     pub rules_total: usize,
     /// Rules that never match, each with the one that takes its requests.
     pub never_matching: &'a [(RuleId, RuleId)],
-    pub problems: &'a [Problem],
+    pub problems: &'a [Finding],
     pub nodes: Vec<NodeRow>,
     pub changes: Vec<Change>,
 }

@@ -1,15 +1,23 @@
 //! How the fleet document writes its numbers.
 
 use tradewind_model::latencies::Latencies;
-use tradewind_model::traffic::Requests;
+use tradewind_model::traffic::{Requests, share};
 
 use super::document::traffic::Figures;
 
-/// The figures of the requests of `seconds`, without their refusals.
-pub(super) fn figures(requests: Requests, latencies: &Latencies, seconds: f64) -> Figures {
+/// The figures of the answered and the abandoned requests of `seconds`, without their refusals.
+pub(super) fn figures(
+    requests: Requests,
+    abandoned: u64,
+    latencies: &Latencies,
+    seconds: f64,
+) -> Figures {
+    let all = requests.answered.saturating_add(abandoned);
+    let part = |count| rounded(share(count, all).min(1.0), 1e5);
     Figures {
-        requests_per_second: Some(rate(requests.answered, seconds)),
-        failed_share: (requests.answered > 0).then(|| rounded(requests.failed_share(), 1e5)),
+        requests_per_second: Some(rate(all, seconds)),
+        failed_share: (all > 0).then(|| part(requests.failed)),
+        abandoned_share: (abandoned > 0).then(|| part(abandoned)),
         refused_share: None,
         p50_ms: quantile_ms(latencies, 0.5),
         p99_ms: quantile_ms(latencies, 0.99),

@@ -3,7 +3,7 @@
 use prost::Message;
 use tradewind_engine::fleet::followers::{Follower, Followers};
 use tradewind_engine::fleet::node_state::{Observation, SAME_NAME, node_state};
-use tradewind_engine::fleet::problem::Problem;
+use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::fleet::propagation::Spread;
 use tradewind_engine::problems::relay_regions::relay_address;
 use tradewind_model::head::Position;
@@ -127,7 +127,7 @@ fn shortened(mut rows: Vec<proto::NodeStatus>) -> Vec<proto::NodeStatus> {
 }
 
 /// Something that needs attention; `since` on the wall clock.
-pub fn problem_message(problem: &Problem, since: Option<WallTime>) -> proto::Problem {
+pub fn problem_message(problem: &Finding, since: Option<WallTime>) -> proto::Problem {
     let text = |of: Option<&str>| of.unwrap_or_default().to_owned();
     proto::Problem {
         severity: problem.severity.as_str().to_owned(),

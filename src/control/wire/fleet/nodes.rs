@@ -53,10 +53,12 @@ pub(super) fn regions(facts: &FleetFacts<'_>, seconds: f64) -> Vec<RegionEntry> 
         *all += 1;
         *attention += usize::from(node.needs_attention);
     }
+    let abandoned = facts.traffic.recent_unanswered(facts.now).regions;
     let known = &facts.overview.regions;
     let listed = nodes.into_iter().map(|(name, [nodes, attention])| {
         let (requests, latencies) = known.get(name).cloned().unwrap_or_default();
-        let mut figures = figures(requests, &latencies, seconds);
+        let mut figures =
+            figures(requests, abandoned.get(name).copied().unwrap_or(0), &latencies, seconds);
         refusals::add_share(&mut figures, facts.overview.refusals.regions.get(name));
         RegionEntry { name: name.to_owned(), nodes, attention, figures, ..RegionEntry::default() }
     });

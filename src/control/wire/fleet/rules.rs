@@ -29,6 +29,7 @@ const CANARY_REQUESTS: u64 = 50;
 pub(super) fn rules(facts: &FleetFacts<'_>, targets: &Targets<'_>, seconds: f64) -> Vec<RuleEntry> {
     let sums = &facts.overview.rules;
     let refusals = &facts.overview.refusals;
+    let (abandoned, none) = (facts.traffic.recent_unanswered(facts.now).rules, Default::default());
     let never: BTreeMap<&RuleId, &RuleId> =
         facts.never_matching.iter().map(|(rule, by)| (rule, by)).collect();
     let failing: BTreeSet<&RuleId> =
@@ -44,8 +45,9 @@ pub(super) fn rules(facts: &FleetFacts<'_>, targets: &Targets<'_>, seconds: f64)
     let named: u64 = sums.values().map(|sums| sums.requests.answered).sum();
     let is_complete = share(named, facts.overview.requests.answered) > 0.98;
     let listed = rows.into_iter().map(|(id, (version, rule))| {
-        let own = sums.get(id);
-        let all = own.map(|own| figures(own.requests, &own.latencies, seconds));
+        let left = abandoned.get(id).copied();
+        let own = sums.get(id).or(left.and(Some(&none)));
+        let all = own.map(|own| figures(own.requests, left.unwrap_or(0), &own.latencies, seconds));
         let mut figures = Figures { p50_ms: None, ..all.unwrap_or_default() };
         refusals::add_share(&mut figures, refusals.rules.get(id));
         let site = refusals::site_figures(refusals, id, seconds);
@@ -62,6 +64,7 @@ pub(super) fn rules(facts: &FleetFacts<'_>, targets: &Targets<'_>, seconds: f64)
         } else if is_counted
             && is_complete
             && !may_apply
+            && left.is_none()
             && own.is_none_or(|own| own.requests.answered == 0)
         {
             labels.push(Label::new("no_traffic"));

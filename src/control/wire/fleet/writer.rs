@@ -4,7 +4,7 @@
 //! the size of the fleet, and `nodesTotal` and `rulesTotal` say how many there are.
 
 use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::Problem;
+use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::traffic::fleet_traffic::STEP;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::latencies::Latencies;
@@ -24,7 +24,8 @@ pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
     let targets = Targets::choose(overview);
     let seconds = overview.covered.as_secs_f64();
     let errors = problems.iter().filter(|problem| problem.severity == Severity::Error);
-    let mut totals = figures(overview.requests, &overview.latencies, seconds);
+    let abandoned = traffic.recent_unanswered(now).regions.values().sum();
+    let mut totals = figures(overview.requests, abandoned, &overview.latencies, seconds);
     refusals::add_share(&mut totals, Some(&overview.refusals.total));
     if traffic.nodes(now).next().is_none() {
         totals = Figures::default();
@@ -57,7 +58,7 @@ pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
     }
 }
 
-fn problem(problem: &Problem, facts: &FleetFacts<'_>) -> ProblemEntry {
+fn problem(problem: &Finding, facts: &FleetFacts<'_>) -> ProblemEntry {
     ProblemEntry {
         severity: problem.severity.as_str().to_owned(),
         kind: Some(problem.kind.to_owned()),

@@ -5,6 +5,7 @@ mod fitting;
 pub mod follow_proto;
 pub(crate) mod follow_words;
 pub mod orchestrator_url;
+mod outcome_proto;
 mod refusal_proto;
 pub(crate) mod relay_nodes;
 pub mod report_details;

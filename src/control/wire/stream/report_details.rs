@@ -10,9 +10,13 @@ use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 
 use super::follow_words::{read_rejected, rejected_message};
+use super::outcome_proto;
 
-/// Adds the details to a message, if that is a report.
+/// Adds the details to a message, if that is a report or a summary.
 pub fn add_details(message: &mut proto::FollowRequest, details: &ReportDetails) {
+    if let Some(proto::follow_request::Kind::Traffic(summary)) = &mut message.kind {
+        summary.outcomes = details.outcomes.as_deref().map(outcome_proto::message);
+    }
     if let Some(proto::follow_request::Kind::Report(report)) = &mut message.kind {
         report.sightings = details.sightings.iter().map(sighting_message).collect();
         report.keeps_drain = details.keeps_drain;
@@ -20,8 +24,12 @@ pub fn add_details(message: &mut proto::FollowRequest, details: &ReportDetails) 
     }
 }
 
-/// The details of a message; empty unless it is a report.
+/// The details of a message; empty unless it is a report or a summary.
 pub fn read_details(message: &proto::FollowRequest) -> Result<ReportDetails, WireError> {
+    if let Some(proto::follow_request::Kind::Traffic(summary)) = &message.kind {
+        let outcomes = summary.outcomes.as_ref().map(outcome_proto::read).transpose()?;
+        return Ok(ReportDetails { outcomes: outcomes.map(Box::new), ..ReportDetails::default() });
+    }
     let Some(proto::follow_request::Kind::Report(report)) = &message.kind else {
         return Ok(ReportDetails::default());
     };
@@ -30,6 +38,7 @@ pub fn read_details(message: &proto::FollowRequest) -> Result<ReportDetails, Wir
         sightings: report.sightings.iter().map(read_sighting).collect::<Result<_, _>>()?,
         keeps_drain: report.keeps_drain,
         ahead_of_beacon_ms: report.ahead_of_beacon_ms,
+        outcomes: None,
     })
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use prost::Message;
 use tradewind_model::login::{AuthFault, AuthProblem};
 use tradewind_model::moment::WallTime;
+use tradewind_model::outcome_counts::TrafficReport;
 use tradewind_model::readiness::{NotReady, NotReadyCause};
 use tradewind_model::relay_problem::{NAMED_RELAYS, RelayFault, RelayName, RelayProblem};
 use tradewind_model::responses::{PLACES, Responses};
@@ -22,6 +23,7 @@ use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 use tradewind_rules::filters::client_name;
 
+use super::outcome_proto;
 use super::{cache_traffic_proto, file_certificates_proto, refusal_proto};
 
 /// A summary as a message, without the rules that don't fit.
@@ -47,6 +49,7 @@ pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
         not_ready: summary.not_ready.as_ref().map(not_ready_message),
         file_certificates: None,
         cache: None,
+        outcomes: None,
     };
     let mut left = SUMMARY_BYTES.saturating_sub(message.encoded_len());
     let problems = summary.auth_problems.iter().map(auth_problem_message);
@@ -107,21 +110,32 @@ fn fitting_refusals(summary: &TrafficSummary, left: &mut usize) -> Option<proto:
     Some(refusals)
 }
 
-/// A summary as bytes.
-pub fn encode(summary: &TrafficSummary) -> Vec<u8> {
-    message(summary).encode_to_vec()
+/// A report as bytes for a neighbour. Earlier releases limit the size of the whole.
+pub fn encode(report: &TrafficReport) -> Vec<u8> {
+    let outcomes = report.outcomes.as_ref().map(outcome_proto::message);
+    let plain = message(&report.summary);
+    let mut whole = proto::TrafficSummary { outcomes, ..plain.clone() };
+    while whole.encoded_len() > SUMMARY_BYTES {
+        if whole.rules.pop().is_none() {
+            return plain.encode_to_vec();
+        }
+    }
+    whole.encode_to_vec()
 }
 
-/// A summary from its bytes.
-pub fn decode(bytes: &[u8]) -> Result<TrafficSummary, WireError> {
+/// A report from these bytes.
+pub fn decode(bytes: &[u8]) -> Result<TrafficReport, WireError> {
     field::at_most(bytes.len(), SUMMARY_BYTES, "traffic")?;
-    let message = proto::TrafficSummary::decode(bytes);
-    read(&message.map_err(|_| WireError::Undecodable("traffic"))?)
+    let message =
+        proto::TrafficSummary::decode(bytes).map_err(|_| WireError::Undecodable("traffic"))?;
+    let outcomes = message.outcomes.as_ref().map(outcome_proto::read).transpose()?;
+    Ok(TrafficReport { summary: read(&message)?, outcomes })
 }
 
 /// A summary from its message.
 pub(crate) fn read(message: &proto::TrafficSummary) -> Result<TrafficSummary, WireError> {
-    field::at_most(message.encoded_len(), SUMMARY_BYTES, "traffic")?;
+    let outcomes = message.outcomes.as_ref().map_or(0, |it| it.encoded_len() + 2 * ENTRY_BYTES);
+    field::at_most(message.encoded_len(), SUMMARY_BYTES + outcomes, "traffic")?;
     let distances = message.distances.iter().map(|one| {
         let region = field::word(one.region.clone(), "region")?;
         Ok((region, Duration::from_micros(one.rtt_us.into())))
@@ -314,6 +328,7 @@ const DISTANCES: usize = 24;
 #[cfg(test)]
 mod tests {
     use tradewind_model::latencies::{BUCKETS, Latencies};
+    use tradewind_model::outcome_counts::{OutcomeSummary, Outcomes, RuleOutcomes};
     use tradewind_model::refusal::RefusalSummary;
     use tradewind_model::samples;
     use tradewind_model::traffic::{Attempts, Requests, TargetCondition, TargetTraffic};
@@ -458,6 +473,30 @@ mod tests {
             let message = proto::RefusedClient { client, redacted, ..refused_message(&refused()) };
             assert_eq!(read_refused(&message).unwrap().client, read);
         }
+    }
+
+    #[test]
+    fn outcomes_arrive_beside_a_full_summary_on_a_stream_and_within_its_size_at_neighbours() {
+        let (rule, counts) = (samples::id("shop"), Outcomes::from_counts(&[90, 1, 2, 0, 0, 5]));
+        let outcomes = OutcomeSummary {
+            total: counts,
+            rollouts: vec![(rule.clone(), [counts, Outcomes::default()])],
+            rules: vec![
+                RuleOutcomes {
+                    rule,
+                    outcomes: counts,
+                    rejected_with: 404,
+                    rejected_at: vec![(3, 2)]
+                };
+                30
+            ],
+            failing_checks: vec![("http://10.1.0.10:8080".to_owned(), "status 404".to_owned())],
+        };
+        let mut sent = message(&summary(1_000));
+        sent.outcomes = Some(outcome_proto::message(&outcomes));
+        assert!(sent.encoded_len() > SUMMARY_BYTES && read(&sent).is_ok());
+        let report = TrafficReport { summary: summary(1_000), outcomes: Some(outcomes) };
+        assert_eq!(decode(&encode(&report)).unwrap().outcomes, report.outcomes);
     }
 
     #[test]

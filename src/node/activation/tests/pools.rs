@@ -171,7 +171,7 @@ fn the_figures_that_a_rollout_reads_keep_the_responses_of_departed_targets() {
             exchanges.responded(Duration::from_millis(5));
         }
     }
-    assert_eq!(node.route("shop").figures().latencies.0.iter().sum::<u64>(), 6);
+    assert_eq!(node.route("shop").observed().figures.latencies.0.iter().sum::<u64>(), 6);
 }
 
 #[test]

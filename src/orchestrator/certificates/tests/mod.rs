@@ -88,7 +88,7 @@ async fn problem(shared: &Shared, kind: &str) -> String {
         problems.find(|problem| problem.kind == kind)
     };
     eventually(kind, || find().is_some()).await;
-    find().unwrap().text
+    find().unwrap().problem.text
 }
 
 async fn add_name(shared: &Shared) {

@@ -46,26 +46,26 @@ impl OpenBody {
         OpenBody { route, index, undecided }
     }
 
-    /// Looks at the result of polling the target's body.
+    /// Looks at the result of polling the target's body, and returns the outcome if that decides it.
     #[inline]
-    pub(crate) fn watch(&mut self, polled: &Poll<Option<Result<Frame<Bytes>, ExchangeError>>>) {
-        let Some(undecided) = &mut self.undecided else { return };
+    pub(crate) fn watch(
+        &mut self,
+        polled: &Poll<Option<Result<Frame<Bytes>, ExchangeError>>>,
+    ) -> Option<RequestOutcome> {
+        let undecided = self.undecided.as_mut()?;
         if undecided.observation.attempt.times_body() {
             undecided.time(polled.is_pending());
         }
-        match polled {
+        let outcome = match polled {
             Poll::Ready(Some(Err(error))) => {
                 undecided.observation.attempt.leave_body();
-                let has_upload_failed = undecided.upload.failure().is_some();
-                self.decide(outcome::of_broken_body(error, has_upload_failed));
+                outcome::of_broken_body(error, undecided.upload.failure().is_some())
             }
-            Poll::Ready(Some(Ok(frame))) => {
-                if let Some(trailers) = frame.trailers_ref() {
-                    self.decide(outcome::of_grpc_status(trailers));
-                }
-            }
-            Poll::Ready(None) | Poll::Pending => {}
-        }
+            Poll::Ready(Some(Ok(frame))) => outcome::of_grpc_status(frame.trailers_ref()?),
+            Poll::Ready(None) | Poll::Pending => return None,
+        };
+        self.decide(outcome);
+        Some(outcome)
     }
 
     /// The body has been received to its end.

@@ -177,8 +177,10 @@ impl ResponseBody {
         } else {
             self.source.poll_frame(cx)
         };
-        if let Some((Some(open), _)) = &mut self.counted {
-            open.watch(&polled);
+        if let Some((Some(open), recorder)) = &mut self.counted
+            && let Some(outcome) = open.watch(&polled)
+        {
+            recorder.decided(outcome);
         }
         if polled.is_ready() && !self.progress.is_complete() {
             self.progress.answered.set(Instant::now());

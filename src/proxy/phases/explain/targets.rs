@@ -32,6 +32,8 @@ pub struct ExplainedTarget {
     pub handicap: Option<Handicap>,
     /// Why it gets fewer requests than others that are as near.
     pub reduced_by: Option<Handicap>,
+    /// What the last probe got, while it fails its health check.
+    pub check_failure: Option<String>,
     /// For how long relays waited for it lately, in milliseconds; none where it is reached directly.
     pub behind_relay_ms: Option<f64>,
     /// Whether reachable relays did not forward a recent request for it.
@@ -84,6 +86,7 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
             now: explained,
             handicap,
             reduced_by: reductions[index],
+            check_failure: upstream.check_failure(),
             behind_relay_ms: upstream.known.endpoint.learned.behind_relay.milliseconds(),
             is_refused_by_relays: upstream.known.endpoint.learned.relay_outcome.is_refused(now),
             failing_at_relays: failing_at_relays(upstream, now),

@@ -93,7 +93,7 @@ impl CacheBed {
 
     /// The requests of the rule as a rollout counts them.
     pub(super) fn judged(&self) -> Requests {
-        self.bed.state.figures(&RuleId::parse("one").unwrap()).requests
+        self.bed.state.figures(&RuleId::parse("one").unwrap()).figures.requests
     }
 }
 

@@ -15,6 +15,8 @@ pub struct Figures {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused_share: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub abandoned_share: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub p50_ms: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub p99_ms: Option<f64>,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tradewind_engine::problems::traffic_problems::traffic_problems;
+use tradewind_engine::problems::traffic_problems::traffic_findings;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::head::Position;
@@ -74,7 +74,7 @@ fn document(traffic: &FleetTraffic, nodes: usize, now: Moment) -> Value {
 
 fn document_of(rules: &Rules, traffic: &FleetTraffic, nodes: usize, now: Moment) -> Value {
     let overview = Overview::new(traffic, rules, now);
-    let problems = traffic_problems(&overview, traffic, rules, now);
+    let problems = traffic_findings(&overview, traffic, rules, &Default::default(), now);
     let node = |number: usize| NodeRow {
         fed_by: None,
         draining: false,

@@ -1,5 +1,5 @@
-//! Reads the histories of the rules and sites that refuse requests, so that `engine/refusals` can name
-//! the commit that caused it.
+//! Reads the histories of the rules and sites whose requests go wrong, so that a problem can name the
+//! commit that caused it.
 //!
 //! The histories are in the store, so they survive a restart. Only those of suspects that have changed
 //! within the last hour are read. Of the others, the current version is taken from the ledger.
@@ -8,9 +8,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tradewind_engine::commits::filed::Filed;
-use tradewind_engine::fleet::problem::Problem;
-use tradewind_engine::problems::refusal_problems::{Versions, refusal_problems, suspects};
+use tradewind_engine::problems::refusal_problems::{Versions, suspects};
+use tradewind_engine::problems::rule_problems::sources;
 use tradewind_engine::refusals::changes::{BLAME_PERIOD, PastVersion};
+use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::{Revision, RuleId, Version};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::moment::{Moment, WallTime};
@@ -29,8 +30,13 @@ const OUTLINES_MAX: usize = 200;
 /// How `sync` begins the messages of its commits. The description of its source follows.
 const SYNC_MESSAGE: &str = "sync with ";
 
-/// The refusals of the fleet that need attention.
-pub(super) fn problems(records: &Records, fleet: &FleetState, now: Moment) -> Vec<Problem> {
+/// The versions that the problems of traffic and refusals need.
+pub(super) fn versions(
+    records: &Records,
+    fleet: &FleetState,
+    rules: &Rules,
+    now: Moment,
+) -> Versions {
     let view = records.view();
     let wall = records.clock.wall();
     let has_changed = |id: &RuleId| {
@@ -48,7 +54,11 @@ pub(super) fn problems(records: &Records, fleet: &FleetState, now: Moment) -> Ve
     let outlines = versions.values().filter_map(|versions| versions.first()?.outline.as_ref());
     let services: BTreeSet<RuleId> = outlines.flat_map(|it| it.auth_rules.clone()).collect();
     versions.extend(services.iter().filter(|id| has_changed(id)).take(SUSPECTS_MAX).map(history));
-    refusal_problems(&fleet.traffic(), &versions, now)
+    let troubled: Vec<RuleId> = fleet.traffic().rules_with_incidents(now).cloned().collect();
+    let sources: BTreeSet<&RuleId> = troubled.iter().flat_map(|id| sources(id, rules)).collect();
+    versions
+        .extend(sources.into_iter().filter(|id| has_changed(id)).take(SUSPECTS_MAX).map(history));
+    versions
 }
 
 /// The version in force, for its outline. It is never blamed, because its predecessor is unknown.

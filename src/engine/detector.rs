@@ -1,0 +1,409 @@
+//! Finds out when the share of bad requests is high or has risen, whatever is bad and whose they are.
+//!
+//! A CUSUM test: each bad request raises a score, and each good one lowers it. The time since the score
+//! was last 0 is a *run*, which becomes an incident once chance does not explain it. What is usual is
+//! learned only outside of runs, so an incident of hours does not become normal. Scanners and long polls
+//! add bad requests, whereas a fault turns good ones into bad ones: that decides how certain a rise is.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use tradewind_model::moment::Moment;
+
+/// What a share is held against.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Norm {
+    /// 5 %, whatever is usual.
+    Rare,
+    /// The share until now.
+    Usual,
+    /// The same, but from this share on it shows how these clients behave, and no rise counts. They may
+    /// take these seconds to show that.
+    Habit(f64, u64),
+}
+
+/// Watches one kind of bad request of one rule, target or node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Detector {
+    norm: Norm,
+    usual: Tally,
+    first: u64,
+    habit_until: u64,
+    run: Option<Run>,
+    /// The last second with requests. They are judged when it is over, because nodes differ.
+    second: u64,
+    pending: Tally,
+}
+
+/// Too many requests are bad now.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Incident {
+    /// The second in which it began, the one in which it was found, and the last one with a bad request.
+    pub(crate) since: u64,
+    found: u64,
+    pub(crate) last: u64,
+    /// Otherwise the bad requests may also be additional ones.
+    pub(crate) is_certain: bool,
+    pub(crate) share: f64,
+    pub(crate) share_before: f64,
+    /// Bad requests a second.
+    pub(crate) rate: f64,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Run {
+    since: u64,
+    score: f64,
+    /// Whether the score has reached `ALARM`.
+    is_alarming: bool,
+    /// When it first was more than harmless.
+    found: Option<u64>,
+    verdict: Verdict,
+    all: Tally,
+    recent: Tally,
+    /// Since the last second with a good request.
+    barren: Tally,
+    /// The seconds with a bad request: their number, the last one, and the longest time between two.
+    active: u32,
+    last_bad: u64,
+    longest_gap: u64,
+    /// The requests since the last of these seconds.
+    clean: f64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Verdict {
+    #[default]
+    Harmless,
+    Suspected,
+    Certain,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Tally {
+    seconds: f64,
+    good: f64,
+    bad: f64,
+    /// The sum over the seconds of the squared numbers of good and of bad requests.
+    squares: [f64; 2],
+}
+
+impl Default for Detector {
+    fn default() -> Detector {
+        Detector::new(Norm::Usual)
+    }
+}
+
+impl Detector {
+    pub(crate) fn new(norm: Norm) -> Detector {
+        let none = Tally::default();
+        Detector {
+            norm,
+            usual: none,
+            first: 0,
+            habit_until: 0,
+            run: None,
+            second: 0,
+            pending: none,
+        }
+    }
+
+    /// Counts requests that were reported in this second.
+    pub(crate) fn count(&mut self, second: u64, requests: u64, bad: u64) {
+        if requests.max(bad) == 0 {
+            return;
+        }
+        if self.pending.seconds == 0.0 {
+            (self.first, self.second, self.pending.seconds) = (second, second, 1.0);
+        } else if second > self.second {
+            self.judge_pending();
+            self.pending = Tally { seconds: (second - self.second) as f64, ..Tally::default() };
+            self.second = second;
+        }
+        self.pending.good += requests.saturating_sub(bad) as f64;
+        self.pending.bad += bad as f64;
+    }
+
+    /// The incident that is going on in this second.
+    pub(crate) fn incident(mut self, second: u64) -> Option<Incident> {
+        if second > self.second {
+            self.judge_pending();
+        }
+        let run = self.run.filter(|run| run.verdict != Verdict::Harmless)?;
+        let silence = (MIN_SILENCE + 2 * run.longest_gap).min(MAX_SILENCE);
+        (second <= run.last_bad + silence).then(|| Incident {
+            since: run.since,
+            last: run.last_bad,
+            found: run.found.unwrap_or(run.last_bad),
+            is_certain: run.verdict == Verdict::Certain,
+            share: run.recent.share(),
+            share_before: self.usual.share(),
+            rate: run.recent.bad / run.recent.seconds,
+        })
+    }
+
+    /// The last second with requests.
+    pub(crate) fn last_second(&self) -> u64 {
+        self.second
+    }
+
+    fn judge_pending(&mut self) {
+        let mut sample = Tally {
+            squares: [self.pending.good.powi(2), self.pending.bad.powi(2)],
+            ..self.pending
+        };
+        if self.run.is_some_and(|run| self.second > run.last_bad + 2 * MAX_SILENCE) {
+            self.end_run();
+        }
+        if self.run.is_none() {
+            if sample.bad == 0.0 {
+                return self.learn(sample);
+            }
+            // A short pause may be the beginning of a hang, but a long one was a lack of clients.
+            let idle = (sample.seconds - MAX_SILENCE as f64).max(0.0);
+            self.usual.seconds += idle;
+            sample.seconds -= idle;
+        }
+        let first = Run { since: self.second, last_bad: self.second, ..Run::default() };
+        let mut run = self.run.unwrap_or(first);
+        run.add(sample, self.weigh(&sample), self.second);
+        run.verdict = self.verdict(&run);
+        run.found = run.found.or((run.verdict != Verdict::Harmless).then_some(self.second));
+        self.run = Some(run);
+        if run.has_recovered() || self.has_become_usual(&run) {
+            self.end_run();
+        }
+    }
+
+    /// The logarithm of how much likelier these requests are with a share that is too high.
+    fn weigh(&self, sample: &Tally) -> f64 {
+        let (fine, high) = match self.norm {
+            Norm::Rare => (RARE, RARE + RISE),
+            Norm::Usual | Norm::Habit(..) => {
+                let fine = (self.usual.share() + MARGIN).min(1.0 - RISE - MARGIN);
+                (fine, fine + RISE)
+            }
+        };
+        sample.bad * (high / fine).ln() + sample.good * ((1.0 - high) / (1.0 - fine)).ln()
+    }
+
+    fn verdict(&self, run: &Run) -> Verdict {
+        if let Norm::Rare = self.norm {
+            // Two bad requests are enough if there have hardly been any others.
+            let is_high =
+                run.all.bad >= 2.0 && self.usual.plus(run.all).share() >= 2.0 * (RARE + RISE);
+            return if run.is_alarming || is_high { Verdict::Certain } else { Verdict::Harmless };
+        }
+        let is_lasting = run.is_alarming && run.active >= MIN_ACTIVE_SECONDS;
+        let has_baseline = self.usual.good >= MIN_BASELINE && run.since >= self.habit_until;
+        if run.verdict == Verdict::Certain || !is_lasting || !has_baseline {
+            return run.verdict;
+        }
+        // The run may have begun with a scanner or with a smaller fault.
+        if run.barren.bad >= RECENT_BAD && compare(&self.usual, &run.barren) == Verdict::Certain {
+            return Verdict::Certain;
+        }
+        match (compare(&self.usual, &run.all), self.norm) {
+            _ if !self.is_comparable(run) => run.verdict,
+            (Verdict::Suspected, Norm::Habit(_, delay)) if run.since < self.first + delay => {
+                Verdict::Harmless
+            }
+            (verdict, _) => verdict,
+        }
+    }
+
+    /// Traffic drifts, so the rates before a run say something only about its beginning.
+    fn is_comparable(&self, run: &Run) -> bool {
+        (self.second - run.since) as f64 <= self.usual.seconds.max(BASELINE_SECONDS)
+    }
+
+    fn has_become_usual(&self, run: &Run) -> bool {
+        match (self.norm, run.verdict) {
+            (Norm::Rare, _) => false,
+            // A scanner would make the test deaf for minutes after it has left.
+            (Norm::Usual, Verdict::Harmless) if self.usual.good >= MIN_BASELINE => {
+                self.second > run.since + MAX_SCAN_SECONDS
+            }
+            (_, Verdict::Harmless) => self.usual.good < MIN_BASELINE || !self.is_comparable(run),
+            _ => self.second > run.since + MAX_RISE_SECONDS && run.recent.share() < NEARLY_ALL,
+        }
+    }
+
+    /// A burst that has ended by itself is not usual, unless it may be a habit.
+    fn end_run(&mut self) {
+        let Some(run) = self.run.take() else { return };
+        let has_habits = matches!(self.norm, Norm::Habit(..));
+        let is_ordinary = run.verdict == Verdict::Harmless && (!run.is_alarming || has_habits);
+        if is_ordinary || self.has_become_usual(&run) && !run.has_recovered() {
+            self.learn(run.all);
+        }
+    }
+
+    fn learn(&mut self, more: Tally) {
+        let all = self.usual.plus(more);
+        let needed = (BASELINE_SECONDS / all.seconds).max(BASELINE_REQUESTS / (all.good + all.bad));
+        self.usual = all.times(needed.min(MAX_BASELINE_SECONDS / all.seconds).min(1.0));
+        if matches!(self.norm, Norm::Habit(habit, _) if all.share() >= habit && all.bad >= MIN_BASELINE)
+        {
+            self.habit_until = self.second + HABIT_SECONDS;
+        }
+    }
+}
+
+/// Whether good requests have turned into bad ones.
+fn compare(before: &Tally, during: &Tally) -> Verdict {
+    // By how many standard deviations a rate is above this multiple of the earlier one.
+    let deviation = |count: fn(&Tally) -> f64, factor: f64| {
+        let part = factor * during.seconds / (factor * during.seconds + before.seconds);
+        let both = count(before) + count(during);
+        (count(during) - both * part) / (both * part * (1.0 - part)).sqrt()
+    };
+    let usual = before.good / before.seconds;
+    // Requests that come in bursts vary more than independent ones.
+    let dispersion = (before.squares[0] / before.good - usual).max(1.0);
+    let bad_rate = during.bad / during.seconds;
+    let burst = (during.squares[1] / during.bad - bad_rate).max(1.0);
+    let good = |factor| deviation(|it| it.good, factor) / dispersion.sqrt();
+    let drift = (DRIFT * (before.seconds + during.seconds / 2.0)).min(0.5);
+    // Both as parts of the usual good requests.
+    let lost = 1.0 - during.good / during.seconds / usual;
+    let added = ((bad_rate - before.bad / before.seconds) / usual).min(NEARLY_ALL);
+    if deviation(|it| it.bad, 1.0) / burst.sqrt() < SIGNIFICANT {
+        Verdict::Harmless
+    } else if good(1.0 - drift) <= -CERTAIN && lost * RETRY_FACTOR >= added {
+        Verdict::Certain
+    } else if during.seconds.min(before.seconds) >= SUSPICION_SECONDS
+        && during.bad / burst >= SUSPICION_BURSTS
+        && bad_rate <= usual * 2.0
+        && good((1.0 - added) * (1.0 + drift)) < SIGNIFICANT
+    {
+        Verdict::Suspected
+    } else {
+        Verdict::Harmless
+    }
+}
+
+impl Run {
+    fn add(&mut self, sample: Tally, weight: f64, second: u64) {
+        self.score = (self.score + weight).min(MAX_SCORE);
+        self.is_alarming |= self.score >= ALARM;
+        self.all = self.all.plus(sample);
+        self.barren = if sample.good > 0.0 { Tally::default() } else { self.barren.plus(sample) };
+        self.recent =
+            self.recent.times(if self.recent.bad < RECENT_BAD { 1.0 } else { 0.5 }).plus(sample);
+        if self.barren.bad >= RECENT_BAD / 2.0 {
+            self.recent.good = 0.0;
+        }
+        self.clean += sample.good;
+        if sample.bad > 0.0 {
+            self.longest_gap = self.longest_gap.max(second - self.last_bad);
+            (self.active, self.last_bad, self.clean) = (self.active + 1, second, 0.0);
+        }
+    }
+
+    /// The higher the share was, the fewer good requests show its end.
+    fn has_recovered(&self) -> bool {
+        let share = self.all.bad / (self.all.good + self.all.bad + RECENT_BAD);
+        self.score <= 0.0 || self.clean * -(1.0 - share).ln() >= MAX_SCORE
+    }
+}
+
+impl Tally {
+    fn share(&self) -> f64 {
+        if self.bad > 0.0 { self.bad / (self.good + self.bad) } else { 0.0 }
+    }
+
+    fn plus(self, more: Tally) -> Tally {
+        let Tally { seconds, good, bad, squares } = self;
+        Tally {
+            seconds: seconds + more.seconds,
+            good: good + more.good,
+            bad: bad + more.bad,
+            squares: [0, 1].map(|at| squares[at] + more.squares[at]),
+        }
+    }
+
+    fn times(self, factor: f64) -> Tally {
+        let [seconds, good, bad] = [self.seconds, self.good, self.bad].map(|it| it * factor);
+        Tally { seconds, good, bad, squares: self.squares.map(|it| it * factor) }
+    }
+}
+
+impl Incident {
+    pub(crate) fn began(&self) -> Moment {
+        Moment::START + Duration::from_secs(self.since)
+    }
+
+    /// The bad requests a second of several incidents, and their share as in `40 % of the requests`.
+    pub(crate) fn together(all: &[Incident]) -> (f64, String) {
+        let rate: f64 = all.iter().map(|it| it.rate).sum();
+        let percent = 100.0 * rate / all.iter().map(|it| it.rate / it.share).sum::<f64>();
+        (
+            rate,
+            if percent > 99.5 {
+                "all requests".to_owned()
+            } else {
+                format!("{percent:.0} % of the requests")
+            },
+        )
+    }
+
+    /// The seconds in which a change may have caused it, if requests go wrong only after `delay`.
+    pub(crate) fn causes(&self, delay: u64) -> RangeInclusive<u64> {
+        // Good requests may have outweighed the first few bad ones.
+        let unnoticed = (MIN_BASELINE / self.rate).min(MAX_BASELINE_SECONDS) as u64;
+        self.since.saturating_sub(SETTLING_SECONDS + delay + unnoticed)..=self.found
+    }
+}
+
+/// The whole seconds since the start.
+pub(crate) fn second(moment: Moment) -> u64 {
+    moment.since(Moment::START).as_secs()
+}
+
+/// The share that is "nearly all".
+pub(crate) const NEARLY_ALL: f64 = 0.9;
+/// The score of an incident: four failures in a row reach it.
+const ALARM: f64 = 6.4;
+/// From here, about 150 good requests end an incident.
+const MAX_SCORE: f64 = 12.0;
+/// The share that may be added to the usual one, and the further rise that is looked for.
+const MARGIN: f64 = 0.01;
+const RISE: f64 = 0.08;
+/// With that rise, the score begins to grow at 5 %.
+const RARE: f64 = 0.02;
+/// Standard deviations.
+const SIGNIFICANT: f64 = 3.0;
+const CERTAIN: f64 = 4.0;
+/// The part by which traffic may change in a second without a cause.
+const DRIFT: f64 = 0.0007;
+/// Clients repeat a request that went wrong, so each lost one may count this often.
+const RETRY_FACTOR: f64 = 3.0;
+/// The baseline covers both this time and these requests, unless that takes too long.
+const BASELINE_SECONDS: f64 = 60.0;
+const BASELINE_REQUESTS: f64 = 600.0;
+const MAX_BASELINE_SECONDS: f64 = 900.0;
+/// Fewer requests show nothing usual.
+const MIN_BASELINE: f64 = 5.0;
+/// The bad requests from which the present share is taken.
+const RECENT_BAD: f64 = 20.0;
+/// One closed tab is no rise.
+const MIN_ACTIVE_SECONDS: u32 = 3;
+/// A rise that is not certain has to last this long, and to consist of this many independent events.
+const SUSPICION_SECONDS: f64 = 20.0;
+const SUSPICION_BURSTS: f64 = 10.0;
+/// After this time, additional bad requests are usual.
+const MAX_SCAN_SECONDS: u64 = 300;
+/// After this time a rise is probably intended, unless nearly all requests are bad.
+const MAX_RISE_SECONDS: u64 = 3_600;
+/// For how long a habit is remembered.
+const HABIT_SECONDS: u64 = 900;
+/// The seconds without a bad request that end an incident, depending on how rare they were.
+const MIN_SILENCE: u64 = 10;
+const MAX_SILENCE: u64 = 75;
+/// The time in which a change reaches all nodes, and their reports arrive.
+const SETTLING_SECONDS: u64 = 10;
+
+#[cfg(test)]
+#[path = "tests/detector.rs"]
+mod tests;

@@ -1,0 +1,42 @@
+//! What to do about a problem: a text for people, and the command in it for scripts and for copying.
+
+/// The next step.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Next {
+    pub(crate) text: String,
+    pub(crate) command: Option<String>,
+}
+
+impl Next {
+    /// A command that needs no explanation.
+    pub fn run(command: impl AsRef<str>) -> Next {
+        let words: Vec<String> = command.as_ref().split_whitespace().map(quoted).collect();
+        Next { text: command.as_ref().to_owned(), command: Some(words.join(" ")) }
+    }
+
+    /// Advice that ends with a command.
+    pub fn advise(advice: &str, command: impl AsRef<str>) -> Next {
+        Next::run(command).within(&format!("{advice}: "), "")
+    }
+
+    /// The same step with words around it.
+    pub fn within(self, before: &str, after: &str) -> Next {
+        Next { text: format!("{before}{}{after}", self.text), ..self }
+    }
+}
+
+impl<T: Into<String>> From<T> for Next {
+    fn from(text: T) -> Next {
+        Next { text: text.into(), command: None }
+    }
+}
+
+/// The word as a shell needs it.
+pub(super) fn quoted(word: &str) -> String {
+    let is_plain = word.chars().all(|it| it.is_ascii_alphanumeric() || "-_./:=@,%+".contains(it));
+    let inner = word.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\''));
+    if is_plain || inner.is_some_and(|inner| !inner.contains('\'')) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
+}

@@ -1,0 +1,174 @@
+//! What is wrong with nodes.
+//!
+//! The same problem at several nodes is one entry. Cost: O(nodes), and text only where something is wrong.
+
+use std::collections::BTreeMap;
+
+use tradewind_model::ids::{NodeId, RuleId, Version};
+use tradewind_model::moment::Moment;
+
+use super::followers::{Follower, Followers};
+use super::node_state::{
+    Condition, NodeState, Observation, Severity, conditions, correct, next_step, reason,
+};
+use super::problem::{Finding, Next, named};
+
+/// Nodes that share a problem.
+struct Shared<'a> {
+    nodes: Vec<&'a Follower>,
+    severity: Severity,
+    since: Option<Moment>,
+    why: String,
+    next: Next,
+}
+
+/// Everything that is wrong with nodes, in no particular order.
+pub fn node_problems(followers: &Followers, seen: &Observation) -> Vec<Finding> {
+    let mut problems = Vec::new();
+    let mut alike: BTreeMap<(NodeState, String), Shared<'_>> = BTreeMap::new();
+    let mut rejected: BTreeMap<(&RuleId, Version), Shared<'_>> = BTreeMap::new();
+    for follower in followers.iter() {
+        for condition in conditions(follower, seen) {
+            if condition.state == NodeState::Live {
+                problems.extend(lagging(follower));
+            }
+            let Some(severity) = condition.state.severity() else { continue };
+            let next = next_step(follower, condition.state, seen);
+            if seen.fed(follower, condition.state).is_some_and(|fed| !fed.is_stuck()) {
+                let problem =
+                    of_one(follower, Finding::new(Severity::Warning, FED, condition.detail, next))
+                        .with_since(condition.since);
+                problems.push(problem);
+                continue;
+            }
+            match condition.state {
+                // The problems of its group include it.
+                state if seen.has_lost(follower, state) => {}
+                NodeState::Rejecting => note_rejected(&mut rejected, follower, severity),
+                NodeState::Alarm | NodeState::NoNeighbours => {
+                    let key = (condition.state, condition.detail.clone());
+                    let Condition { detail: why, since, .. } = condition;
+                    let first = Shared { nodes: Vec::new(), severity, since, why, next };
+                    let shared = alike.entry(key).or_insert(first);
+                    shared.nodes.push(follower);
+                    shared.since = earlier(shared.since, since);
+                }
+                _ => {
+                    let found =
+                        Finding::new(severity, kind(condition.state), condition.detail, next);
+                    problems.push(of_one(follower, found).with_since(condition.since));
+                }
+            }
+        }
+    }
+    for (kind, what) in [
+        ("node_gone", "have lost their streams"),
+        ("node_silent", "have stopped sending reports"),
+        ("node_behind", "do not have the newest rules"),
+        (FED, "get their rules from neighbours instead of their streams"),
+    ] {
+        if problems.iter().filter(|it| it.kind == kind).count() >= MANY {
+            let same: Vec<Finding> = problems.extract_if(.., |it| it.kind == kind).collect();
+            problems.push(of_many(&same, what));
+        }
+    }
+    problems.extend(alike.into_iter().map(|((state, _), shared)| {
+        let text = format!("{}: {}", names(&shared.nodes), shared.why);
+        shared.problem(state, text)
+    }));
+    problems.extend(rejected.into_iter().map(|((id, version), shared)| {
+        let (at, why) = (names(&shared.nodes), &shared.why);
+        let text = format!("rule {id} v{} is rejected at {at}: {why}", version.get());
+        shared.problem(NodeState::Rejecting, text).with_rule(id.clone())
+    }));
+    problems
+}
+
+/// Nodes rarely fail together without a common cause.
+fn of_many(same: &[Finding], what: &str) -> Finding {
+    let (severity, kind, region) = (same[0].severity, same[0].kind, &same[0].region);
+    let region = region.clone().filter(|_| same.iter().all(|it| it.region == *region));
+    let place = region.as_ref().map_or(String::new(), |region| format!(" in {region}"));
+    let nodes: Vec<&str> = same.iter().flat_map(|it| &it.node).map(NodeId::as_str).collect();
+    let text = format!("{}{place} {what}", named(&nodes, "nodes"));
+    let next = Next::advise(
+        "check their machines and their network to the orchestrator",
+        "tradewind status",
+    );
+    let since = same.iter().filter_map(|it| it.since).min();
+    Finding::new(severity, kind, text, next).with_region(region).with_since(since)
+}
+
+/// A node that is up to date although its stream is slow.
+fn lagging(follower: &Follower) -> Option<Finding> {
+    let text = "its stream lags, so it gets new rules from its neighbours".to_owned();
+    let found = Finding::new(Severity::Warning, FED, text, "check its network to the orchestrator");
+    Some(of_one(follower, found).with_since(follower.lags_since()?))
+}
+
+fn note_rejected<'a>(
+    rejected: &mut BTreeMap<(&'a RuleId, Version), Shared<'a>>,
+    follower: &'a Follower,
+    severity: Severity,
+) {
+    let (since, format) = (follower.since.rejecting, follower.hello.rule_format);
+    for one in follower.rejected().iter().take(REJECTED) {
+        let shared = rejected.entry((&one.id, one.version)).or_insert_with(|| Shared {
+            nodes: Vec::new(),
+            severity,
+            since,
+            why: reason(one, format).to_owned(),
+            next: correct(one, format),
+        });
+        shared.nodes.push(follower);
+        shared.since = earlier(shared.since, since);
+    }
+}
+
+fn of_one(follower: &Follower, mut found: Finding) -> Finding {
+    found.text = format!("{}: {}", follower.hello.node, found.text);
+    found.with_node(follower.hello.node.clone()).with_region(region_of(follower))
+}
+
+impl Shared<'_> {
+    fn problem(&self, state: NodeState, text: String) -> Finding {
+        let only = Some(&self.nodes).filter(|nodes| nodes.len() == 1).map(|nodes| nodes[0]);
+        Finding::new(self.severity, kind(state), text, self.next.clone())
+            .with_node(only.map(|follower| follower.hello.node.clone()))
+            .with_region(only.and_then(region_of))
+            .with_since(self.since)
+    }
+}
+
+fn region_of(follower: &Follower) -> Option<String> {
+    Some(follower.hello.region.clone()).filter(|region| !region.is_empty())
+}
+
+fn names(nodes: &[&Follower]) -> String {
+    let nodes: Vec<&str> = nodes.iter().map(|follower| follower.hello.node.as_str()).collect();
+    named(&nodes, "nodes")
+}
+
+fn earlier(one: Option<Moment>, other: Option<Moment>) -> Option<Moment> {
+    one.into_iter().chain(other).min()
+}
+
+fn kind(state: NodeState) -> &'static str {
+    match state {
+        NodeState::Gone => "node_gone",
+        NodeState::Silent => "node_silent",
+        NodeState::Behind => "node_behind",
+        NodeState::Rejecting => "rule_rejected",
+        other => other.as_str(),
+    }
+}
+
+const FED: &str = "node_fed_by_neighbour";
+/// From this many nodes on, those in the same state are one problem.
+const MANY: usize = 3;
+/// Rejected rules of one node that become problems of their own.
+const REJECTED: usize = 20;
+
+#[cfg(test)]
+#[path = "../tests/problems.rs"]
+mod tests;

@@ -1,0 +1,228 @@
+//! The rules of which too many requests go wrong, each with its probable cause: a commit, its targets,
+//! the relays that lead to them, or what nodes lack to authenticate. Rules with the same cause are one
+//! problem.
+
+use std::collections::BTreeMap;
+
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::Moment;
+use tradewind_model::outcome_counts::{LONG_POLL_SECONDS, Symptom};
+use tradewind_model::rule::{Rule, TargetAddress};
+
+use super::auth_problems;
+use super::refusal_problems::ERROR_PERIOD;
+use super::relay_problems::reported_for_rule;
+use super::target_problems::TargetFaults;
+use crate::detector::{Incident, second};
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::{Finding, Next, named};
+use crate::refusals::changes::{Change, Versions, last_edit};
+use crate::traffic::fleet_traffic::FleetTraffic;
+use crate::traffic::overview::Rules;
+
+/// What rules are judged by.
+pub(super) struct Facts<'a> {
+    pub(super) traffic: &'a FleetTraffic,
+    pub(super) rules: &'a Rules,
+    pub(super) versions: &'a Versions,
+    pub(super) faults: &'a TargetFaults<'a>,
+    pub(super) now: Moment,
+}
+
+/// The worst incident of one rule.
+struct Trouble<'a> {
+    id: &'a RuleId,
+    symptom: Symptom,
+    /// Of the last bad response; 0 if there is none.
+    status: u16,
+    incident: Incident,
+    severity: Severity,
+    change: Option<Change<'a>>,
+    causes: Causes<'a>,
+}
+
+/// What is known to be wrong with the things that a rule depends on.
+#[derive(Default)]
+struct Causes<'a> {
+    targets: Vec<&'a TargetAddress>,
+    /// Each begins with a semicolon.
+    text: String,
+    next: Option<Next>,
+}
+
+/// The rules whose edits can change what happens to the requests of this one: itself and its pools.
+pub fn sources<'a>(id: &'a RuleId, rules: &'a Rules) -> Vec<&'a RuleId> {
+    let mut ids = vec![id];
+    if let Some((_, rule)) = rules.get(id) {
+        ids.extend((0..rule.targets().len()).filter_map(|index| Some(&rule.added_by(index)?.1)));
+    }
+    ids.dedup();
+    ids
+}
+
+impl<'a> Facts<'a> {
+    /// The problems, and the targets that they name as a cause.
+    pub(super) fn findings(&self) -> (Vec<Finding>, Vec<&'a TargetAddress>) {
+        let mut groups: BTreeMap<_, Vec<Trouble<'a>>> = BTreeMap::new();
+        for (id, watch) in &self.traffic.outcomes.rules {
+            let troubles = watch.incidents(second(self.now)).filter_map(|(symptom, incident)| {
+                let status = if symptom == Symptom::Rejected {
+                    watch.rejected_with
+                } else {
+                    watch.failed_with
+                };
+                self.trouble(id, symptom, status, incident)
+            });
+            let Some(worst) = troubles.min_by(Trouble::order) else { continue };
+            let revision = worst.change.map(|change| change.after.revision);
+            let is_alone = revision.is_none()
+                && worst.causes.targets.is_empty()
+                && worst.causes.text.is_empty();
+            let cause = (
+                revision,
+                worst.change.map(|it| it.id),
+                worst.causes.targets.first().copied(),
+                worst.causes.text.clone(),
+            );
+            groups.entry((worst.kind(), cause, is_alone.then_some(id))).or_default().push(worst);
+        }
+        let blamed = groups.values().flatten().flat_map(|it| &it.causes.targets).copied().collect();
+        (groups.into_values().map(finding).collect(), blamed)
+    }
+
+    fn trouble(
+        &self,
+        id: &'a RuleId,
+        symptom: Symptom,
+        status: u16,
+        incident: Incident,
+    ) -> Option<Trouble<'a>> {
+        let delay = match (symptom, status) {
+            (Symptom::Abandoned, _) => LONG_POLL_SECONDS,
+            (Symptom::AbandonedLate, _) | (Symptom::Failed, 504) => TIMEOUT_SECONDS,
+            _ => 0,
+        };
+        let change = last_edit(
+            self.versions,
+            sources(id, self.rules).into_iter(),
+            &incident.causes(delay),
+            self.now,
+        );
+        let rule = self.rules.get(id).map(|(_, rule)| &**rule);
+        let causes = rule.map(|rule| self.causes(id, rule, symptom)).unwrap_or_default();
+        let is_explained =
+            change.is_some_and(|it| it.after.age < ERROR_PERIOD) || !causes.text.is_empty();
+        let is_massive = incident.is_certain && incident.share >= MOST;
+        // Clients cause most rejections and cancellations themselves.
+        let severity = match symptom {
+            Symptom::Rejected if !is_explained => is_massive.then_some(Severity::Warning)?,
+            Symptom::Cancelled if !(is_massive || is_explained && incident.is_certain) => {
+                return None;
+            }
+            _ if incident.is_certain => Severity::Error,
+            _ => Severity::Warning,
+        };
+        Some(Trouble { id, symptom, status, incident, severity, change, causes })
+    }
+
+    fn causes(&self, id: &RuleId, rule: &'a Rule, symptom: Symptom) -> Causes<'a> {
+        let mut causes = Causes::default();
+        for address in rule.targets().iter().map(|target| &target.address) {
+            let Some(fault) = self.faults.get(address).filter(|fault| fault.explains(id, symptom))
+            else {
+                continue;
+            };
+            if causes.targets.len() < NAMED_CAUSES {
+                causes.text.push_str(&format!("; {address} {}", fault.text));
+            }
+            causes.targets.push(address);
+        }
+        if let more @ 1.. = causes.targets.len().saturating_sub(NAMED_CAUSES) {
+            causes.text.push_str(&format!("; so do {more} more targets"));
+        }
+        if symptom != Symptom::Failed {
+            if let [only] = rule.targets() {
+                causes.targets = vec![&only.address];
+            }
+            return causes;
+        }
+        let relays = reported_for_rule(self.traffic, rule, self.now).into_iter();
+        for reported in relays.filter(|it| it.problem.fault.blocks_requests()).take(NAMED_CAUSES) {
+            let (nodes, region) = (reported.node_names(), &reported.problem.region);
+            causes.text.push_str(&format!("; {nodes} cannot reach region {region} over relays"));
+            causes.next.get_or_insert_with(|| reported.problem.next_step().into());
+        }
+        if let Some(auth) = auth_problems::blocking_rule(self.traffic, id, self.now) {
+            causes.text.push_str(&format!("; {}", auth.cause()));
+            causes.next.get_or_insert_with(|| auth.next_step().into());
+        }
+        causes
+    }
+}
+
+/// The problem of rules with the same cause.
+fn finding(mut group: Vec<Trouble<'_>>) -> Finding {
+    group.sort_by(Trouble::order);
+    let first = &group[0];
+    let (affected, part) =
+        Incident::together(&group.iter().map(|it| it.incident).collect::<Vec<_>>());
+    let mut ids: Vec<&str> = group.iter().map(|it| it.id.as_str()).collect();
+    ids.sort_unstable();
+    let since = first.change.map_or(String::new(), |change| format!(" {}", change.since_text()));
+    let text =
+        format!("{}: {part} {}{since}{}", named(&ids, "rules"), first.what(), first.causes.text);
+    let mut found =
+        Finding { affected, ..Finding::new(first.severity, first.kind(), text, first.next()) };
+    found.rule = Some(first.id.clone());
+    found.target = first.causes.targets.first().map(ToString::to_string);
+    found.revision = first.change.map(|change| change.after.revision);
+    found.since = group.iter().map(|it| it.incident.began()).min();
+    found
+}
+
+impl Trouble<'_> {
+    /// The worst first.
+    fn order(&self, other: &Self) -> std::cmp::Ordering {
+        self.severity.cmp(&other.severity).then(other.incident.rate.total_cmp(&self.incident.rate))
+    }
+
+    fn kind(&self) -> &'static str {
+        match self.symptom {
+            Symptom::Failed => "rule_fails",
+            Symptom::Rejected | Symptom::Refused => "rejections_rose",
+            Symptom::Cancelled | Symptom::Abandoned | Symptom::AbandonedLate => "rule_hangs",
+        }
+    }
+
+    fn what(&self) -> String {
+        match (self.symptom, self.status) {
+            (Symptom::Failed, 0) => "fail with a gRPC error or a broken response".to_owned(),
+            (Symptom::Failed, status) => format!("fail with {status}"),
+            (Symptom::Rejected, 0) => "are rejected with a gRPC error".to_owned(),
+            (Symptom::Rejected, status) => format!("get {status} from a target"),
+            _ => "get no response before their clients give up".to_owned(),
+        }
+    }
+
+    fn next(&self) -> Next {
+        let history = format!("tradewind rule history {}", self.id);
+        match (self.change, self.causes.targets.first(), &self.causes.next) {
+            (_, None, Some(next)) => next.clone(),
+            (Some(change), ..) => change.undo_step(),
+            (None, Some(address), _) => {
+                Next::advise(&format!("check the service at {address}, or"), history)
+            }
+            (None, None, None) if self.symptom == Symptom::Failed => Next::run(history),
+            (None, None, None) => Next::advise(
+                "to see their targets and paths",
+                format!("tradewind tap --rule {}", self.id),
+            ),
+        }
+    }
+}
+
+/// Targets and regions that are named as the cause.
+const NAMED_CAUSES: usize = 2;
+/// The default time for a response head.
+const TIMEOUT_SECONDS: u64 = 60;
+const MOST: f64 = 0.5;

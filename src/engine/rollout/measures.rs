@@ -1,0 +1,97 @@
+//! The shares of requests that a new version must not raise, and their tolerances.
+//! docs/guides/rollouts.md has the same table.
+
+use tradewind_model::latencies::{BUCKETS, Latencies};
+use tradewind_model::outcome_counts::{Observed, Symptom};
+
+use super::evidence::Part;
+
+/// A share of all requests that must not rise.
+pub(super) struct Measure {
+    /// The part and the whole, by the measure of what is usual.
+    pub(super) count: fn(&Observed, &Observed) -> Part,
+    /// For people.
+    pub(super) what: &'static str,
+    /// So much may be added,
+    pub(super) more: f64,
+    /// and this part of what was there before.
+    relative: f64,
+    /// What is tolerated if there is nothing to compare.
+    pub(super) alone: Option<f64>,
+}
+
+impl Measure {
+    pub(super) fn tolerated(&self, share: f64) -> f64 {
+        share + self.more + self.relative * share * (1.0 - share)
+    }
+}
+
+const fn measure(
+    what: &'static str,
+    (more, relative): (f64, f64),
+    alone: Option<f64>,
+    count: fn(&Observed, &Observed) -> Part,
+) -> Measure {
+    Measure { count, what, more, relative, alone }
+}
+
+/// How requests ended.
+pub(super) const ENDINGS: [Measure; 8] = [
+    measure("requests failed", (0.01, 0.5), Some(0.05), |of, _| {
+        (of.figures.requests.failed, of.figures.requests.answered)
+    }),
+    measure("responses broke off", (0.01, 0.5), Some(0.05), |of, _| {
+        responses(of, of.figures.responses.broken())
+    }),
+    measure("responses had a status 4xx", (0.05, 0.5), Some(0.5), |of, _| {
+        responses(of, of.figures.responses.refused())
+    }),
+    measure("responses were redirects", (0.2, 0.0), None, |of, _| {
+        responses(of, of.figures.responses.redirected())
+    }),
+    measure("responses had no content or next to none", (0.2, 0.0), None, |of, usual| {
+        responses(of, of.figures.responses.small(&usual.figures.responses))
+    }),
+    measure("requests were cancelled", (0.05, 1.0), None, |of, _| with(of, Symptom::Cancelled)),
+    measure("requests got no response before their clients gave up", (0.02, 1.0), None, |of, _| {
+        with(of, Symptom::Abandoned)
+    }),
+    measure("requests got no response for 15 s or more", (0.02, 1.0), None, |of, _| {
+        with(of, Symptom::AbandonedLate)
+    }),
+];
+
+/// How long they took, each with the quantile that counts as usual.
+pub(super) const LATENCIES: [(Measure, f64); 2] = [
+    (measure("the median", (0.2, 0.0), None, |of, usual| slow(of, usual, 0.5)), 0.5),
+    (measure("the 95th percentile", (0.05, 0.0), None, |of, usual| slow(of, usual, 0.95)), 0.95),
+];
+
+/// What the nodes refuse themselves.
+pub(super) const REFUSALS: Measure =
+    measure("requests were refused", (0.1, 0.0), None, |of, _| with(of, Symptom::Refused));
+
+fn responses(of: &Observed, part: u64) -> Part {
+    (part, of.figures.responses.count())
+}
+
+fn with(of: &Observed, symptom: Symptom) -> Part {
+    (of.outcomes[symptom], of.outcomes.requests)
+}
+
+/// Those that took much longer than usual: from the next bound of a bucket on, so that both histograms
+/// are cut at the same place.
+fn slow(of: &Observed, usual: &Observed, quantile: f64) -> Part {
+    let expected = usual.figures.latencies.quantile(quantile).unwrap_or(f64::INFINITY);
+    let limit = (expected * SLOWER).max(expected + SLOWER_MS);
+    let is_below = |bucket: &usize| {
+        Latencies::upper_bound(*bucket).is_some_and(|bound| bound.as_secs_f64() * 1e3 < limit)
+    };
+    let first = (0..BUCKETS).take_while(is_below).count() + 1;
+    (of.figures.latencies.0.iter().skip(first).sum(), of.figures.latencies.count())
+}
+
+/// A request is slow if it took so many times what was usual,
+const SLOWER: f64 = 2.0;
+/// and so many milliseconds more.
+const SLOWER_MS: f64 = 2.0;

@@ -1,0 +1,65 @@
+//! Each threshold of the detector from both sides. `tests/sim/verdicts.rs` has random traffic.
+
+use super::*;
+
+const POLLS: Norm = Norm::Habit(0.2, 15);
+
+/// Whether an incident is certain after these phases of seconds, good and bad requests a second.
+fn after(norm: Norm, phases: &[(u64, u64, u64)]) -> Option<bool> {
+    let (mut detector, mut now) = (Detector::new(norm), 0);
+    for &(seconds, good, bad) in phases {
+        for second in now..now + seconds {
+            // From two nodes.
+            detector.count(second, bad, bad);
+            detector.count(second, good, 0);
+        }
+        now += seconds;
+    }
+    detector.incident(now).map(|incident| incident.is_certain)
+}
+
+#[test]
+fn failures_need_no_baseline_and_count_from_five_percent() {
+    assert_eq!(after(Norm::Rare, &[(600, 96, 4)]), None);
+    assert_eq!(after(Norm::Rare, &[(9_000, 94, 6)]), Some(true));
+    assert_eq!(after(Norm::Rare, &[(2, 0, 1)]), Some(true));
+    assert_eq!(after(Norm::Rare, &[(100, 1, 0), (2, 0, 1)]), None);
+}
+
+#[test]
+fn an_incident_ends_with_good_requests_and_without_any() {
+    for (phase, expected) in [((2, 10, 0), None), ((9, 0, 0), Some(true)), ((13, 0, 0), None)] {
+        assert_eq!(after(Norm::Rare, &[(60, 0, 10), phase]), expected, "{phase:?}");
+    }
+}
+
+#[test]
+fn a_rise_is_certain_only_if_good_requests_are_missing() {
+    for (good, bad, expected) in
+        [(0, 10, Some(true)), (5, 5, Some(true)), (9, 1, Some(false)), (10, 30, None)]
+    {
+        assert_eq!(after(Norm::Usual, &[(300, 10, 0), (40, good, bad)]), expected, "{good} {bad}");
+    }
+    assert_eq!(
+        after(Norm::Usual, &[(300, 50, 1), (300, 0, 1)]),
+        None,
+        "only the visitors have left"
+    );
+}
+
+#[test]
+fn a_hang_lasts_for_hours_and_is_found_again_right_after_a_recovery() {
+    let hang = [(6, 10, 0), (5, 0, 0), (20_000, 0, 10), (5, 10, 0), (8, 0, 10)];
+    assert_eq!(
+        [3, 4, 5].map(|phases| after(POLLS, &hang[..phases])),
+        [Some(true), None, Some(true)]
+    );
+}
+
+#[test]
+fn long_polls_are_no_incident_when_they_begin_or_when_their_events_stop() {
+    let polls = [(30, 3, 0), (40, 3, 7), (200, 3, 7), (300, 0, 10), (60, 10, 0), (60, 0, 10)];
+    for phases in 1..=polls.len() {
+        assert_eq!(after(POLLS, &polls[..phases]), None, "{phases}");
+    }
+}

@@ -1,0 +1,49 @@
+//! Whether a rollout waits for a person, because its own protection refuses nearly everybody.
+
+use tradewind_engine::rollout::decision::lockout;
+use tradewind_engine::rollout::figures::NodeFigures;
+use tradewind_model::outline::OutlineReader;
+use tradewind_rules::wire::protection::StoredRules;
+use tradewind_rules::wire::rollout_proto::rollout_of;
+
+use crate::indexes::staged_rules::{Group, Staged};
+use crate::records::Records;
+
+/// The author of the commits that pause and revert rollouts.
+pub(super) const AUTHOR: &str = "tradewind";
+
+/// Why it waits or has to. A person who has resumed it is not asked again.
+pub(super) fn reason(
+    records: &Records,
+    group: &Group,
+    nodes: &[Vec<NodeFigures>],
+) -> Option<String> {
+    if group.rollout().paused
+        && let Some(why) = pause_message(records, group, 1)
+    {
+        return Some(why);
+    }
+    let mut rules = group.0.iter().zip(nodes);
+    let why = rules.find_map(|(staged, nodes)| {
+        let why = lockout(nodes).filter(|_| changes_protection(staged))?;
+        Some(format!("rollout {} paused: {}: {why}", group.rollout().id, staged.id))
+    })?;
+    pause_message(records, group, usize::MAX).is_none().then_some(why)
+}
+
+fn changes_protection(staged: &Staged) -> bool {
+    let old = staged.data.old.as_ref().and_then(|data| StoredRules.outline(data));
+    let new = StoredRules.outline(&staged.data.rollout.next);
+    new != old && new.is_some_and(|new| !new.protections.is_empty() || new.has_limits)
+}
+
+/// The message with which an orchestrator has paused it within this many versions.
+fn pause_message(records: &Records, group: &Group, versions: usize) -> Option<String> {
+    let history = records.store.history(&group.0[0].id).ok()?;
+    history.into_iter().take(versions).find_map(|entry| {
+        let (rollout, note) = (rollout_of(entry.filed.record.body.data()?)?, entry.filed.note);
+        let is_pause =
+            rollout.paused && rollout.id == group.rollout().id && note.author() == AUTHOR;
+        is_pause.then(|| note.message().to_owned())
+    })
+}

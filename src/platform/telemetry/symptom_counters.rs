@@ -1,0 +1,62 @@
+//! The requests of one rule that went wrong. A good request writes nothing here.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::sync::Mutex;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU16, AtomicU64};
+
+use tradewind_model::lock::Locked;
+use tradewind_model::outcome_counts::{Outcomes, Symptom};
+
+/// The counters.
+#[derive(Debug, Default)]
+pub struct SymptomCounters {
+    counts: [AtomicU64; Symptom::ALL.len()],
+    summarized: Mutex<Outcomes>,
+    rejected_with: AtomicU16,
+    /// By the index of the target, since they were last taken.
+    rejected_at: Mutex<BTreeMap<usize, u64>>,
+}
+
+impl SymptomCounters {
+    /// Counts a request that has ended.
+    pub fn count(&self, symptom: Symptom, status: u16) {
+        self.counts[symptom as usize].fetch_add(1, Relaxed);
+        if symptom == Symptom::Rejected {
+            self.rejected_with.store(if status >= 400 { status } else { 0 }, Relaxed);
+        }
+    }
+
+    /// Notes which of several targets has rejected a request.
+    pub fn rejected_at(&self, index: usize) {
+        *self.rejected_at.locked().entry(index).or_default() += 1;
+    }
+
+    /// The status of the last rejection, and the rejections by target since the last call.
+    pub fn take_rejections(&self) -> (u16, BTreeMap<usize, u64>) {
+        (self.rejected_with.load(Relaxed), std::mem::take(&mut self.rejected_at.locked()))
+    }
+
+    /// All so far. `requests` has only those without a response.
+    pub(super) fn read(&self) -> Outcomes {
+        let read = Outcomes {
+            requests: 0,
+            symptoms: self.counts.each_ref().map(|count| count.load(Relaxed)),
+        };
+        Outcomes { requests: read.unanswered(), ..read }
+    }
+
+    /// The same since the last call.
+    pub(super) fn take(&self) -> Outcomes {
+        let now = self.read();
+        now.since(&std::mem::replace(&mut self.summarized.locked(), now))
+    }
+}
+
+/// Writes the series of one rule, for counts in the order of `Symptom`.
+pub(super) fn write(name: &str, rule: &str, counts: &[u64], out: &mut String) {
+    for (symptom, count) in Symptom::ALL.iter().zip(counts).filter(|(_, count)| **count > 0) {
+        let _ = writeln!(out, "{name}{{rule=\"{rule}\",outcome=\"{}\"}} {count}", symptom.as_str());
+    }
+}

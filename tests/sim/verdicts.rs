@@ -1,0 +1,452 @@
+//! Random fleets and traffic with one fault: the first problem names it in time, and ends with it.
+//! Scanners, long polls, closed tabs and harmless commits raise no error.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use tradewind_engine::fleet::node_state::Severity;
+use tradewind_engine::fleet::problem::{Finding, worst_first};
+use tradewind_engine::problems::refusal_problems::refusal_findings;
+use tradewind_engine::problems::traffic_problems::traffic_findings;
+use tradewind_engine::refusals::changes::{PastVersion, Versions};
+use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
+use tradewind_engine::traffic::overview::{Overview, Rules};
+use tradewind_model::clients::ClientSet;
+use tradewind_model::ids::{NodeId, Revision, Version};
+use tradewind_model::outcome_counts::{OutcomeSummary, Outcomes, RuleOutcomes, Symptom};
+use tradewind_model::outline::{Outline, Protection, ProtectionKind};
+use tradewind_model::refusal::{
+    RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals,
+};
+use tradewind_model::samples::{forwarding, id, s};
+use tradewind_model::traffic::{Attempts, RuleTraffic, TargetTraffic, TrafficSummary};
+
+/// The rule that gets the fault, one whose pages are bursts of requests, and one with long polls.
+const RULES: [&str; 3] = ["shop", "blog", "chat"];
+const SHOP: usize = 0;
+const BLOG: usize = 1;
+const CHAT: usize = 2;
+const PODS: usize = 4;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fault {
+    /// Clients give up after this many seconds.
+    Hang(u64),
+    ServerError,
+    GrpcError,
+    Lockout,
+    NotFound,
+    Shedding,
+    DeadPod,
+    RejectingPod,
+}
+
+/// What one node has counted of one rule in one second.
+#[derive(Clone, Copy, Default)]
+struct Counted {
+    outcomes: Outcomes,
+    refused_clients: ClientSet,
+    attempts: [Attempts; PODS],
+    rejected: [u64; PODS],
+    shed: u64,
+}
+
+#[derive(Clone, Copy)]
+struct Scanner {
+    rule: usize,
+    symptom: Symptom,
+    client: u32,
+    rate: f64,
+    until: u64,
+}
+
+struct World {
+    rng: ChaCha8Rng,
+    second: u64,
+    /// Visits a second of each rule.
+    rates: [f64; 3],
+    /// The shares of the ordinary requests that go wrong.
+    noise: [(Symptom, f64); 5],
+    phase: f64,
+    counted: Vec<[Counted; 3]>,
+    /// The requests that end in a later second.
+    later: BTreeMap<u64, Vec<(usize, Option<Symptom>)>>,
+    scanners: Vec<Scanner>,
+    /// With the share of the requests that it hits.
+    fault: Option<(Fault, f64)>,
+    /// Requests of the shop since the fault began: all, and those that it has hit.
+    hit: (u64, u64),
+    /// The seconds of the commits of each rule.
+    commits: [Vec<u64>; 3],
+    rules: Rules,
+    traffic: FleetTraffic,
+}
+
+/// The independent arrivals in a time in which `mean` are expected.
+pub fn arrivals(rng: &mut ChaCha8Rng, mean: f64) -> usize {
+    let mut time = 0.0;
+    std::iter::from_fn(|| {
+        time -= (1.0 - rng.random::<f64>()).ln();
+        (time < mean).then_some(())
+    })
+    .count()
+}
+
+impl World {
+    fn new(seed: u64) -> World {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let rule = Arc::new(forwarding(&[1; PODS]));
+        let noise = [
+            (Symptom::Failed, 0.003),
+            (Symptom::Rejected, 0.03),
+            (Symptom::Refused, 0.02),
+            (Symptom::Cancelled, 0.05),
+            (Symptom::Abandoned, 0.005),
+        ];
+        World {
+            second: 0,
+            rates: [
+                [5.0, 5.0, 10.0, 40.0][rng.random_range(0..4)],
+                rng.random_range(0.02..0.5),
+                rng.random_range(0.1..5.0),
+            ],
+            noise: noise.map(|(symptom, most)| (symptom, rng.random_range(0.0..most))),
+            phase: rng.random_range(0.0..std::f64::consts::TAU),
+            counted: vec![Default::default(); rng.random_range(1..6)],
+            later: BTreeMap::new(),
+            scanners: Vec::new(),
+            fault: None,
+            hit: (0, 0),
+            commits: RULES.map(|_| vec![0]),
+            rules: RULES.map(|name| (id(name), (Version::FIRST, rule.clone()))).into(),
+            traffic: FleetTraffic::default(),
+            rng,
+        }
+    }
+
+    /// One second of traffic.
+    fn step(&mut self) {
+        // The traffic doubles and halves again within the hour, and the events of the chat come in waves.
+        let wave =
+            |period: f64| (self.phase + self.second as f64 * std::f64::consts::TAU / period).sin();
+        let (tide, events) = (1.5 + 0.5 * wave(3_600.0), 0.45 + 0.4 * wave(600.0));
+        let visits = self.rates.map(|rate| arrivals(&mut self.rng, rate * tide));
+        (0..visits[SHOP]).for_each(|_| self.visit_shop());
+        for _ in 0..visits[BLOG] {
+            let closes_tab = self.rng.random_bool(0.05);
+            let left = closes_tab
+                .then(|| Symptom::of_leaving(Duration::from_secs(self.rng.random_range(0..3))));
+            (0..20).for_each(|number| self.request(BLOG, left.filter(|_| number >= 5)));
+        }
+        for _ in 0..visits[CHAT] {
+            let (wait, symptom) = if self.rng.random_bool(events) {
+                (self.rng.random_range(0..30), None)
+            } else {
+                (30, Some(Symptom::AbandonedLate))
+            };
+            self.later.entry(self.second + wait).or_default().push((CHAT, symptom));
+        }
+        for (rule, symptom) in self.later.remove(&self.second).unwrap_or_default() {
+            self.request(rule, symptom);
+        }
+        self.scanners.retain(|scanner| scanner.until > self.second);
+        for Scanner { rule, symptom, client, rate, .. } in self.scanners.clone() {
+            for _ in 0..arrivals(&mut self.rng, rate) {
+                let pod = self.rng.random_range(0..PODS);
+                self.count(rule, pod, client, Some(symptom));
+            }
+        }
+        self.report();
+        self.second += 1;
+    }
+
+    /// Each rule gets four scanners and four harmless commits an hour.
+    fn disturb(&mut self, rules: std::ops::Range<usize>) {
+        for rule in rules {
+            if self.rng.random_ratio(1, 900) {
+                self.commits[rule].push(self.second);
+            }
+            if self.rng.random_ratio(1, 900) {
+                let symptom = if self.rng.random() { Symptom::Rejected } else { Symptom::Refused };
+                let (client, rate) = (self.client(), self.rng.random_range(0.5..30.0));
+                let until = self.second + self.rng.random_range(5..180);
+                self.scanners.push(Scanner { rule, symptom, client, rate, until });
+            }
+        }
+    }
+
+    fn visit_shop(&mut self) {
+        let fault = self.fault.filter(|(_, share)| self.rng.random_bool(*share));
+        self.hit = (self.hit.0 + 1, self.hit.1 + u64::from(fault.is_some()));
+        match fault.map(|(fault, _)| fault) {
+            None => self.request(SHOP, None),
+            Some(Fault::Hang(patience)) => {
+                let symptom = Symptom::of_leaving(Duration::from_secs(patience));
+                self.later.entry(self.second + patience).or_default().push((SHOP, Some(symptom)));
+            }
+            Some(Fault::ServerError | Fault::GrpcError) => {
+                self.request(SHOP, Some(Symptom::Failed))
+            }
+            Some(Fault::Lockout) => self.request(SHOP, Some(Symptom::Refused)),
+            Some(Fault::NotFound) => self.request(SHOP, Some(Symptom::Rejected)),
+            Some(Fault::DeadPod) => self.count(SHOP, 0, 0, Some(Symptom::Failed)),
+            Some(Fault::RejectingPod) => self.count(SHOP, 0, 0, Some(Symptom::Rejected)),
+            Some(Fault::Shedding) => self.counted[0][SHOP].shed += 1,
+        }
+    }
+
+    fn client(&mut self) -> u32 {
+        self.rng.random_range(0x2000_0000..0x6000_0000)
+    }
+
+    /// A request of a visitor, which goes to a pod that works.
+    fn request(&mut self, rule: usize, symptom: Option<Symptom>) {
+        let noise = self.noise.into_iter().find(|(_, share)| self.rng.random_bool(*share));
+        let has_bad_pod = matches!(self.fault, Some((Fault::DeadPod | Fault::RejectingPod, _)));
+        let (pod, client) = (self.rng.random_range(usize::from(has_bad_pod)..PODS), self.client());
+        self.count(rule, pod, client, symptom.or(noise.map(|(symptom, _)| symptom)));
+    }
+
+    fn count(&mut self, rule: usize, pod: usize, client: u32, symptom: Option<Symptom>) {
+        let node = self.rng.random_range(0..self.counted.len());
+        let counted = &mut self.counted[node][rule];
+        counted.outcomes.requests += 1;
+        symptom.into_iter().for_each(|symptom| counted.outcomes[symptom] += 1);
+        counted.rejected[pod] += u64::from(symptom == Some(Symptom::Rejected));
+        match (symptom, self.fault) {
+            (None | Some(Symptom::Rejected), _)
+            | (Some(Symptom::Failed), Some((Fault::GrpcError, _))) => {
+                counted.attempts[pod].succeeded += 1
+            }
+            (Some(Symptom::Failed), Some((Fault::DeadPod, _))) => {
+                counted.attempts[pod].unconnected += 1
+            }
+            (Some(Symptom::Failed), _) => counted.attempts[pod].failed += 1,
+            (Some(Symptom::Refused), _) => {
+                counted.refused_clients.merge(ClientSet::of(Ipv4Addr::from_bits(client).into()))
+            }
+            _ => {}
+        }
+    }
+
+    fn report(&mut self) {
+        for (number, counted) in self.counted.iter_mut().map(std::mem::take).enumerate() {
+            let refusals = |cause, by, requests, clients| {
+                Vec::from_iter((requests > 0).then_some(Refusals {
+                    reason: RefusalReason { cause, by },
+                    requests,
+                    clients,
+                }))
+            };
+            let shed = counted[SHOP].shed;
+            let mut refused = RefusalSummary {
+                causes: refusals(RefusalCause::Overload, None, shed, ClientSet::default()),
+                ..RefusalSummary::default()
+            };
+            let mut all = OutcomeSummary {
+                total: Outcomes::from_counts(&[shed, shed]),
+                ..OutcomeSummary::default()
+            };
+            let mut rules = Vec::new();
+            for (name, one) in
+                RULES.into_iter().zip(counted).filter(|(_, one)| one.outcomes.requests > 0)
+            {
+                let (rule, outcomes, requests) = (id(name), one.outcomes, one.outcomes.answered());
+                let causes = refusals(
+                    RefusalCause::Access,
+                    Some(rule.clone()),
+                    outcomes[Symptom::Refused],
+                    one.refused_clients,
+                );
+                refused.rules.push(RuleRefusals {
+                    answered: requests.answered,
+                    causes,
+                    ..RuleRefusals::new(rule.clone())
+                });
+                all.total.add(&outcomes);
+                all.rules.push(RuleOutcomes {
+                    rule: rule.clone(),
+                    outcomes,
+                    rejected_with: 404,
+                    rejected_at: (0..).zip(one.rejected).collect(),
+                });
+                let target = |(place, attempts)| TargetTraffic {
+                    place,
+                    attempts,
+                    latencies: Default::default(),
+                    state: Default::default(),
+                };
+                let targets =
+                    (0..).zip(one.attempts).filter(|(_, it)| it.total() > 0).map(target).collect();
+                rules.push(RuleTraffic {
+                    rule,
+                    version: Some(Version::FIRST),
+                    requests,
+                    failed_with: 500,
+                    targets,
+                });
+            }
+            let summary = TrafficSummary {
+                window: Duration::from_secs(1),
+                total: all.total.answered(),
+                rules,
+                refusals: Some(refused),
+                ..TrafficSummary::default()
+            };
+            let node = NodeId::parse(&format!("n{number}")).unwrap();
+            self.traffic.heard_with(&node, "fra", &summary, Some(&all), s(self.second));
+        }
+    }
+
+    /// Each commit changes the rule's protection, and its revision is its second.
+    fn versions(&self) -> Versions {
+        let version = |(number, second): (usize, &u64)| {
+            let protections = vec![Protection {
+                kind: ProtectionKind::Access,
+                when: Vec::new(),
+                settings: number.to_string().into(),
+            }];
+            PastVersion {
+                version: Version::new(number as u64 + 1).unwrap(),
+                revision: Revision(*second),
+                age: Duration::from_secs(self.second - second),
+                author: String::new(),
+                sync_source: None,
+                outline: Some(Outline { protections, ..Outline::default() }),
+                is_first: number == 0,
+                is_staged: false,
+                has_moved_protection: false,
+            }
+        };
+        let histories = self
+            .commits
+            .iter()
+            .map(|seconds| seconds.iter().enumerate().rev().map(version).collect());
+        RULES.map(id).into_iter().zip(histories).collect()
+    }
+
+    /// The errors and warnings, in the order of `check`.
+    fn problems(&self) -> Vec<Finding> {
+        let (now, versions) = (s(self.second), self.versions());
+        let overview = Overview::new(&self.traffic, &self.rules, now);
+        let mut found = traffic_findings(&overview, &self.traffic, &self.rules, &versions, now);
+        found.extend(refusal_findings(&self.traffic, &versions, now));
+        found.retain(|it| it.severity != Severity::Notice);
+        worst_first(&mut found);
+        found
+    }
+
+    fn run(&mut self, seconds: u64, disturbed: std::ops::Range<usize>) {
+        for _ in 0..seconds {
+            self.disturb(disturbed.clone());
+            self.step();
+        }
+    }
+}
+
+/// The seconds until the fault was the first problem; none if it was masked, or by chance hit less than a tenth.
+fn find_fault(seed: u64) -> Result<Option<u64>, String> {
+    let mut world = World::new(seed);
+    let hang = Fault::Hang(world.rng.random_range(1..20));
+    let faults = [
+        hang,
+        Fault::ServerError,
+        Fault::GrpcError,
+        Fault::Lockout,
+        Fault::NotFound,
+        Fault::Shedding,
+        Fault::DeadPod,
+        Fault::RejectingPod,
+    ];
+    let (fault, share) = (faults[seed as usize % 8], [0.1, 0.15, 0.3, 1.0][seed as usize / 8 % 4]);
+    let share = if fault == Fault::RejectingPod { f64::min(share, 0.25) } else { share };
+    world.run(240, SHOP..3);
+    let commit =
+        matches!(fault, Fault::Lockout | Fault::NotFound).then_some(Revision(world.second));
+    world.commits[SHOP].extend(commit.map(|it| it.0));
+    (world.fault, world.hit) = (Some((fault, share)), (0, 0));
+    // Counts cannot show a partial fault beneath a scanner that gets the same responses.
+    let masks = |it: &Scanner| match fault {
+        Fault::NotFound | Fault::RejectingPod => it.symptom == Symptom::Rejected,
+        _ => fault == Fault::Lockout && it.symptom == Symptom::Refused,
+    };
+    let is_masked = share < 1.0 && world.scanners.iter().any(|it| it.rule == SHOP && masks(it));
+    let fail = |what: &str, world: &World| {
+        Err(format!(
+            "seed {seed}: {fault:?} of {share}: {what}: {:?}",
+            world.problems().iter().map(|it| &it.text).collect::<Vec<_>>()
+        ))
+    };
+    let names_it = |it: &Finding| it.rule == Some(id("shop")) || it.node == NodeId::parse("n0");
+    let is_found = |_: &u64| {
+        world.run(3, BLOG..3);
+        world
+            .problems()
+            .first()
+            .is_some_and(|it| names_it(it) && (commit.is_none() || it.revision == commit))
+    };
+    let found = (3..=60).step_by(3).find(is_found);
+    if found.is_none() && !is_masked && world.hit.1 * 10 >= world.hit.0 {
+        return fail("not found", &world);
+    }
+    world.run(30, BLOG..3);
+    world.fault = None;
+    world.run(90, BLOG..3);
+    if world.problems().iter().any(names_it) {
+        return fail("not gone", &world);
+    }
+    Ok(found)
+}
+
+fn faults_are_found(seeds: std::ops::Range<u64>) {
+    let (found, missed): (Vec<_>, Vec<_>) = seeds.map(find_fault).partition(Result::is_ok);
+    let mut seconds: Vec<u64> = found.into_iter().flatten().flatten().collect();
+    seconds.sort_unstable();
+    println!("{} found, half of them within {} s", seconds.len(), seconds[seconds.len() / 2]);
+    assert!(
+        missed.is_empty(),
+        "{}",
+        missed.into_iter().filter_map(Result::err).collect::<Vec<_>>().join("\n")
+    );
+}
+
+/// The hours with an error, as `check` sees them every five seconds.
+fn false_alarms(hours: u64) -> usize {
+    let worst = |seed| {
+        let mut world = World::new(seed);
+        let problems = (0..720).flat_map(|_| {
+            world.run(5, SHOP..3);
+            world.problems()
+        });
+        let worst = problems.min_by_key(|it| it.severity)?;
+        println!("seed {seed}: {:?} since {:?}: {}", worst.severity, worst.since, worst.text);
+        Some(worst.severity)
+    };
+    (0..hours).filter_map(worst).filter(|severity| *severity == Severity::Error).count()
+}
+
+#[test]
+fn a_fault_is_the_first_problem_within_60_s_and_gone_within_90_s() {
+    faults_are_found(0..32);
+}
+
+#[test]
+fn an_hour_without_a_fault_raises_no_error() {
+    assert_eq!(false_alarms(2), 0);
+}
+
+#[test]
+#[ignore = "slow; run in release"]
+fn of_640_faults_all_are_found_that_no_scanner_masks() {
+    faults_are_found(0..640);
+}
+
+#[test]
+#[ignore = "slow; run in release"]
+fn at_most_one_of_100_hours_without_a_fault_raises_an_error() {
+    assert!(false_alarms(100) <= 1);
+}
