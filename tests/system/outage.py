@@ -107,12 +107,12 @@ class HttpsFleet(Fleet):
     def write_group_token(self, group, valid):
         return self.write_join_token(group, "--group", group, "--region", group[-3:], "--valid", valid, "--write", "*")
 
-    def add_node(self, name, token):
+    def add_node(self, name, token, *flags):
         plain, https, peer, relay = (next(self.ports) for _ in range(4))
         arguments = [
             self.binary, "node", "--data", self.home / name, "--join", token, "--traffic-threads", "1",
             "--listen", f"127.0.0.1:{plain}", "--listen-tls", f"127.0.0.1:{https}",
-            "--peer-listen", f"127.0.0.1:{peer}", "--access-log", self.home / f"{name}.access",
+            "--peer-listen", f"127.0.0.1:{peer}", "--access-log", self.home / f"{name}.access", *flags,
         ]  # fmt: skip
         if name in RELAYS:
             arguments += ["--relay-listen", f"127.0.0.1:{relay}"]

@@ -26,7 +26,7 @@ PATIENCE = 60
 class Browser:
     """One tab of headless Chromium."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, *flags):
         from websockets.sync.client import connect
 
         program = next((name for name in NAMES if shutil.which(name)), None)
@@ -36,7 +36,7 @@ class Browser:
             [program, "--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage",
              "--no-first-run", "--disable-background-networking", "--disable-component-update",
              "--disable-sync", "--no-proxy-server", "--remote-debugging-port=0",
-             f"--user-data-dir={folder}", "about:blank"],
+             f"--user-data-dir={folder}", *flags, "about:blank"],
             stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         try:
             port = until(lambda: port_of(folder), "the port of Chromium")
