@@ -10,7 +10,7 @@ pub(super) mod conflicts;
 mod entries;
 pub mod error;
 mod file;
-pub(super) mod history;
+pub(crate) mod history;
 pub(super) mod key_file;
 pub(super) mod node_table;
 pub(super) mod recent_changes;

@@ -152,8 +152,9 @@ fn status(fleet: &Fleet) -> Value {
 
 #[test]
 fn a_version_that_fails_is_taken_back_from_the_first_node() {
-    let (fleet, _old, _load) = fleet(3);
     for (delay, fails, why) in [(5, 10, "requests failed at 1 node"), (60, 0, "the median of")] {
+        // Right after a revert, the first node has no latencies of the old targets to compare with.
+        let (fleet, _old, _load) = fleet(3);
         let new = Target::start(Duration::from_millis(delay), fails);
         let file = fleet.rules_file("new.yaml", &new.rule("shop.test"));
         let words = ["apply", "-f", &file, "--rollout", "--wait", "--orchestrator", &fleet.url()];

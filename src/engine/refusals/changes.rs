@@ -90,7 +90,7 @@ pub(crate) fn relevant_changes<'v>(
     changes
 }
 
-/// The last edit of one of these rules in these seconds.
+/// The last edit of one of these rules in these seconds. The end of a rollout is none.
 pub(crate) fn last_edit<'v>(
     versions: &'v Versions,
     ids: impl Iterator<Item = &'v RuleId>,
@@ -98,7 +98,9 @@ pub(crate) fn last_edit<'v>(
     now: Moment,
 ) -> Option<Change<'v>> {
     let changes = ids.flat_map(|id| recent_changes(versions, id, None));
-    let edits = changes.filter(|change| change.before.is_some() && change.is_within(seconds, now));
+    let edits = changes.filter(|change| {
+        change.before.is_some_and(|it| !it.is_staged) && change.is_within(seconds, now)
+    });
     edits.min_by_key(|change| change.after.age)
 }
 

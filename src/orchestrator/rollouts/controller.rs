@@ -22,12 +22,12 @@ use tradewind_model::rollout::Rollout;
 use tradewind_model::rule::NodeSelector;
 use tradewind_rules::wire::rollout_proto::{StagedData, encode};
 
-use super::lockout::AUTHOR;
 use super::status::{Status, documents, under_way};
 use crate::command::DriverError;
 use crate::fleet::state::FleetState;
 use crate::indexes::staged_rules::{Group, Staged};
 use crate::records::Records;
+use crate::store::history::OWN_AUTHOR;
 
 /// Runs until the orchestrator ends.
 pub(crate) async fn carry_on(
@@ -141,14 +141,14 @@ fn next_write(group: &Group, decision: Decision) -> Option<Write> {
             write(group, note, |staged| Body::Live(staged.data.rollout.next.clone()))
         }
         Decision::Revert(reason) => {
-            let note = CommitNote::new(AUTHOR, &format!("rollout {id} reverted: {reason}"));
+            let note = CommitNote::new(OWN_AUTHOR, &format!("rollout {id} reverted: {reason}"));
             write(group, note, old_body)
         }
     })
 }
 
 fn pause(group: &Group, why: &str) -> Write {
-    let note = CommitNote::new(AUTHOR, why);
+    let note = CommitNote::new(OWN_AUTHOR, why);
     write(group, note, |staged| {
         with_rollout(staged, |rollout| Rollout { paused: true, ..rollout.clone() })
     })

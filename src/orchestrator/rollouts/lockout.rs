@@ -8,9 +8,7 @@ use tradewind_rules::wire::rollout_proto::rollout_of;
 
 use crate::indexes::staged_rules::{Group, Staged};
 use crate::records::Records;
-
-/// The author of the commits that pause and revert rollouts.
-pub(super) const AUTHOR: &str = "tradewind";
+use crate::store::history::OWN_AUTHOR;
 
 /// Why it waits or has to. A person who has resumed it is not asked again.
 pub(super) fn reason(
@@ -43,7 +41,7 @@ fn pause_message(records: &Records, group: &Group, versions: usize) -> Option<St
     history.into_iter().take(versions).find_map(|entry| {
         let (rollout, note) = (rollout_of(entry.filed.record.body.data()?)?, entry.filed.note);
         let is_pause =
-            rollout.paused && rollout.id == group.rollout().id && note.author() == AUTHOR;
+            rollout.paused && rollout.id == group.rollout().id && note.author() == OWN_AUTHOR;
         is_pause.then(|| note.message().to_owned())
     })
 }

@@ -122,7 +122,7 @@ impl Filing {
                     let filed = read_filed(kind, node, record).ok();
                     if read.numbers.is_empty() {
                         read.next = key.value().1 + 1;
-                        read.rollout = filed.as_ref().and_then(rollout_in);
+                        read.rollout = filed.as_ref().and_then(replaceable_stage);
                     }
                     let in_force = filed.filter(Filed::was_in_force);
                     read.in_force = read.in_force.or(in_force.map(|filed| filed.record));
@@ -149,7 +149,7 @@ impl Filing {
         let record = encode_noted(&filed.record, &filed.note);
         table.insert((id, self.next), (filed.kind as u8, node, record.as_slice()))?;
         self.numbers.push_back(self.next);
-        (self.next, self.rollout) = (self.next + 1, rollout);
+        (self.next, self.rollout) = (self.next + 1, replaceable_stage(filed));
         if filed.was_in_force() {
             self.in_force = Some(filed.record.clone());
         }
@@ -165,6 +165,15 @@ impl Filing {
 fn rollout_in(filed: &Filed) -> Option<String> {
     Some(rollout_of(filed.record.body.data()?)?.id)
 }
+
+/// The same, unless an orchestrator has paused it there. That version stays, and shows that a person has
+/// been asked.
+fn replaceable_stage(filed: &Filed) -> Option<String> {
+    rollout_in(filed).filter(|_| filed.note.author() != OWN_AUTHOR)
+}
+
+/// The author of the commits that pause and revert rollouts.
+pub(crate) const OWN_AUTHOR: &str = "tradewind";
 
 /// Whether the version in force is in the history; `newest` is the last one there that was in force.
 fn is_filed(held: &Record, newest: Option<&Record>) -> bool {
