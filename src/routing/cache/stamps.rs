@@ -7,6 +7,7 @@
 //! Invariant: a response that is older than a forgotten row is treated as purged. Forgetting too early
 //! therefore costs misses, and never serves a purged response.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -77,6 +78,13 @@ struct Row {
     soft_at: Moment,
 }
 
+/// The host and the rules to which some rows are limited.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Owner {
+    host: Box<str>,
+    rule_prefixes: Vec<String>,
+}
+
 impl Stamps {
     /// The stamp for a fetch that begins now.
     pub fn current(&self) -> Stamp {
@@ -123,6 +131,28 @@ impl Stamps {
     pub fn empty(&mut self) {
         let current = Stamp(self.current.0 + 1);
         *self = Stamps { current, floor: current, ..Stamps::default() };
+    }
+
+    /// Shrinks the table towards `size` bytes. The hosts whose purges take the most memory get one hard
+    /// purge of everything in their place, with the same limit to rules.
+    #[doc(hidden)]
+    pub fn shrink_to(&mut self, size: usize) {
+        let mut excess = self.size.saturating_sub(size);
+        let all = scope_key(&PurgeScope::All);
+        let current = self.current;
+        for (owner, bytes) in self.largest_owners() {
+            if excess == 0 {
+                break;
+            }
+            for rows in self.hosts.entry(owner.host.clone()).or_default().values_mut() {
+                rows.retain(|row| row.rule_prefixes != owner.rule_prefixes);
+            }
+            let row = self.row(&owner.host, &all, &owner.rule_prefixes);
+            row.hard = current;
+            excess = excess.saturating_sub(bytes - row.size(&all));
+        }
+        // This removes the scopes without rows, and measures the table again.
+        self.forget_through(self.floor);
     }
 
     /// Forgets the purges up to a stamp with which all responses have been compared.
@@ -173,6 +203,23 @@ impl Stamps {
             }
         }
         verdict
+    }
+
+    /// The bytes of each owner's rows, in descending order.
+    fn largest_owners(&self) -> Vec<(Owner, usize)> {
+        let mut sizes = BTreeMap::new();
+        for (host, scopes) in &self.hosts {
+            for (scope, rows) in scopes {
+                for row in rows {
+                    let owner =
+                        Owner { host: host.clone(), rule_prefixes: row.rule_prefixes.clone() };
+                    *sizes.entry(owner).or_default() += row.size(scope);
+                }
+            }
+        }
+        let mut sizes: Vec<(Owner, usize)> = sizes.into_iter().collect();
+        sizes.sort_by_key(|(_, bytes)| Reverse(*bytes));
+        sizes
     }
 
     /// The row of a scope, which is added if there is none.

@@ -14,9 +14,11 @@ use tradewind_routing::cache::stamps::{Stamp, Stamps, Subject, Verdict};
 use super::entry::Entry;
 use super::tickets::{RunningFetch, RunningFetches};
 
-/// If purges come faster than sweeps, the cache is emptied when the table has so many bytes. That is
+/// If purges come faster than sweeps, their hosts are emptied when the table has so many bytes. That is
 /// some 100,000 purges, or five seconds of one issuer at its highest rate.
 pub(super) const MAX_TABLE_BYTES: usize = 32 << 20;
+/// The size to which a full table shrinks, so that it is not full again at once.
+const SHRUNK_TABLE_BYTES: usize = MAX_TABLE_BYTES / 2;
 /// Above this size, rows are forgotten although older fetches still run. These are then not stored.
 pub(super) const MAX_RETAINED_BYTES: usize = MAX_TABLE_BYTES / 4;
 
@@ -67,8 +69,14 @@ impl Purging {
         self.purges.fetch_add(purges.len() as u64, Relaxed);
         self.change(|stamps| stamps.apply(purges, now));
         let size = self.read().size();
-        if size > MAX_TABLE_BYTES {
-            tracing::warn!("purges arrive faster than the cache is swept: emptying the cache");
+        if size <= MAX_TABLE_BYTES {
+            return;
+        }
+        tracing::warn!("purges arrive faster than the cache is swept: emptying their hosts");
+        self.change(|stamps| stamps.shrink_to(SHRUNK_TABLE_BYTES));
+        let size = self.read().size();
+        if size > SHRUNK_TABLE_BYTES {
+            tracing::warn!("the purges name too many hosts: emptying the cache");
             self.empty();
         }
     }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use tradewind_model::ids::NodeId;
 use tradewind_model::purge::{Purge, PurgeScope};
+use tradewind_model::rule::HostPattern;
 use tradewind_routing::cache::tags::Tags;
 
 use super::*;
@@ -163,7 +164,26 @@ fn neither_an_endless_fetch_nor_a_missing_sweep_lets_the_table_grow() {
         store.apply(&large(number), at(0));
         assert!(store.unswept().unwrap() <= MAX_TABLE_BYTES);
     }
-    assert_eq!(store.statistics().emptied, 1);
+    assert!(!page("/kept").is_stored(&store));
+}
+
+#[test]
+fn purges_that_overflow_the_table_leave_other_hosts_and_rules_alone() {
+    let of_host = Purge { hosts: vec![HostPattern::Exact("other.example".to_owned())], ..tag("") };
+    let of_rules = Purge { rule_prefixes: vec!["other-".to_owned()], ..tag("") };
+    for limited in [of_host, of_rules] {
+        let store = CacheStore::default();
+        tagged("kept").fetch(&store).unwrap();
+        tagged("purged").fetch(&store).unwrap();
+        store.apply(&[tag("purged")], at(0));
+        for number in 0..40 {
+            let scope = PurgeScope::Tag(format!("{number}{}", "x".repeat(1 << 20)));
+            store.apply(&[Purge { scope, ..limited.clone() }], at(0));
+            assert!(store.unswept().unwrap() <= MAX_TABLE_BYTES);
+        }
+        assert!(tagged("kept").is_stored(&store));
+        assert!(!tagged("purged").is_stored(&store));
+    }
 }
 
 #[test]
