@@ -65,6 +65,17 @@ pub struct RuleCacheTraffic {
     pub unstored: Option<(String, u64)>,
 }
 
+/// How cookies have affected the cache of one rule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RuleCookies {
+    /// Which rule.
+    pub rule: RuleId,
+    /// The responses that were not stored because their requests had a cookie.
+    pub misses: u64,
+    /// The name in the last `Set-Cookie` that was kept from a client.
+    pub dropped: Option<String>,
+}
+
 impl CacheResult {
     /// Whether the request was answered without a response of a target to this very request.
     pub fn is_reuse(self) -> bool {

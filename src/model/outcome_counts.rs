@@ -5,6 +5,7 @@
 use std::ops::{Index, IndexMut};
 use std::time::Duration;
 
+use crate::cache_traffic::RuleCookies;
 use crate::ids::RuleId;
 use crate::traffic::{Figures, Requests, TrafficSummary};
 use crate::words;
@@ -47,6 +48,8 @@ pub struct OutcomeSummary {
     pub rollouts: Vec<(RuleId, [Outcomes; 2])>,
     /// The URLs of targets that fail a health check, and what the last probe got.
     pub failing_checks: Vec<(String, String)>,
+    /// The rules whose caches were affected by cookies since the last summary.
+    pub cookies: Vec<RuleCookies>,
 }
 
 /// The outcomes of one rule.

@@ -26,6 +26,7 @@ pub mod upstream;
 pub mod transport;
 
 pub mod applied_purges;
+pub mod client_purges;
 
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;

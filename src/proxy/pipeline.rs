@@ -26,8 +26,8 @@ use crate::phases::auth::state::AuthState;
 use crate::phases::rate_limit::limiter::RateLimiter;
 use crate::phases::{
     access, acme, admission, affinity, auth, compress, edit_response, error_page, keep_alive,
-    local, observe, preconditions, rate_limit, ready, redirect, refusal, relayed, rewrite, route,
-    sticky,
+    local, observe, preconditions, purge, rate_limit, ready, redirect, refusal, relayed, rewrite,
+    route, sticky,
 };
 use crate::transport::client_body::ClientBody;
 use crate::transport::failure::Failure;
@@ -94,6 +94,8 @@ impl Pipeline {
         // These apply whichever rule would take the request.
         acme::answer_challenge(&self.challenges, exchange)?;
         admission::admit(exchange)?;
+        // Before all redirects, because applications send PURGE over plain HTTP and follow none.
+        purge::answer(exchange).await?;
         redirect::require_https(self.https_port, exchange)
             .or_else(|reply| ready::exempt(exchange, reply))?;
         local::answer_last_hop(exchange).or_else(|reply| ready::exempt(exchange, reply))?;

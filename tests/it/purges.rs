@@ -290,3 +290,30 @@ fn a_token_purges_only_its_hosts_and_rules_and_a_purger_does_nothing_else() {
     cluster.stop_orchestrator();
     purges_only_the_shop(&cluster, &purger, &["--node", &at_node]);
 }
+
+#[test]
+fn the_method_purge_at_one_node_purges_its_host_at_all_nodes() {
+    let origin = Origin::start();
+    let (fleet, nodes) = caching_fleet(&origin, 2);
+    let mut rule: Value = serde_json::from_str(&origin.rule("wiki", "wiki.example")).unwrap();
+    rule["data"]["filters"][0]["cache"]["purgeFrom"] = json!(["127.0.0.0/8"]);
+    let file = fleet.rules_file("wiki.json", &rule.to_string());
+    ok(&["apply", "-f", &file, "--wait", "--orchestrator", &fleet.url()]);
+    let urls @ [a, query, image, _] =
+        ["wiki.example/a", "wiki.example/a?v=1", "wiki.example/img/big", "shop.example/a"];
+    for (path, expected) in [
+        ("http://wiki.example/a", &[a, query][..]),
+        ("/a?v=1", &[query]),
+        ("/img/.*", &[image]),
+        ("/img/b*", &[image]),
+        ("/.*", &[a, query, image]),
+    ] {
+        let purged = origin.purged_by(&nodes, &urls, || {
+            let answer = http_with(nodes[0], "PURGE", path, &[("host", "wiki.example")], None);
+            assert_eq!(answer.unwrap().status, 200);
+            // Nodes apply the purges of one orchestrator in order.
+            ok(&["purge", "http://shop.example/other", "--wait", "--orchestrator", &fleet.url()]);
+        });
+        assert_eq!(purged, expected, "{path}");
+    }
+}

@@ -46,6 +46,7 @@ pub fn traffic_findings(
     worst_first(&mut found);
     found.truncate(MAX_PROBLEMS);
     found.extend(traffic.recent_cache(now).findings());
+    found.extend(traffic.cookies.findings(now));
     found.extend(level_problems(overview, rules));
     found
 }

@@ -22,6 +22,7 @@ use tradewind_model::traffic::{
 };
 
 use super::cache_figures::{CacheFigures, CacheSums};
+use super::cookie_figures::CookieFigures;
 use super::outcomes::{FleetOutcomes, Unanswered};
 use crate::detector::second as seconds;
 use crate::refusals::figures::{RefusalFigures, RefusalStep, RefusalSums};
@@ -42,6 +43,7 @@ pub struct FleetTraffic {
     refusals: RefusalFigures,
     refusal_history: RefusalHistory,
     cache: CacheFigures,
+    pub(crate) cookies: CookieFigures,
     /// Of rules that are being rolled out.
     pub rollouts: RolloutTraffic,
 }
@@ -186,6 +188,9 @@ impl FleetTraffic {
         self.refusal_history.add(summary, second);
         if let Some(cache) = &summary.cache {
             self.cache.add(cache, second);
+            if let Some(outcomes) = outcomes {
+                self.cookies.add(&outcomes.cookies, cache, now);
+            }
         }
         self.outcomes.add((node, region), summary, outcomes, second);
         self.note_evidence(summary, now);

@@ -1,6 +1,7 @@
 //! The fleet's traffic, added up from the summaries and usage reports of its nodes.
 
 pub mod cache_figures;
+mod cookie_figures;
 pub mod fleet_traffic;
 pub mod outcomes;
 pub mod overview;

@@ -21,6 +21,7 @@ use tradewind_model::key::PrivateKey;
 use tradewind_model::lock::Locked;
 use tradewind_platform::net::sockets::{Inherited, Sockets};
 use tradewind_platform::telemetry::clock::Clock;
+use tradewind_proxy::client_purges::PurgeQueue;
 use tradewind_proxy::listener::threads::ProxyHandle;
 use tradewind_proxy::routes::sites::Routes;
 
@@ -135,6 +136,9 @@ impl Node {
         let driver = background::spawn(driver.run());
         let rules_active = rules_active(prepared, file_read, &messages, &server);
         open(inherited, peers, rules_active, old.zip(Some(&*server.published))).await?;
+        let (purge_queue, purges) = PurgeQueue::new();
+        proxy.relaying.purge_queue = Some(Arc::new(purge_queue));
+        background::spawn(peer_server::issue_client_purges(server.clone(), purges));
         let proxy = ProxyHandle::start(proxy).map_err(NodeError::Traffic)?;
         Ok(Node { peer, peer_socket, messages, ended, server, disk, proxy, driver, _served })
     }

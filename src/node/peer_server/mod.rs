@@ -41,6 +41,7 @@ use tradewind_control::port::{connections, page, problem};
 use tradewind_control::wire::problem_document::ProblemDocument;
 
 pub(crate) use self::look::{event_json, not_ready_cause};
+pub(crate) use self::purges::issue_client_purges;
 pub(crate) use self::state::{Bodies, PeerState};
 use self::state::{CONFIGURATION_BYTES, DIGEST_BYTES};
 use super::peers::bytes::Direction;

@@ -1,4 +1,5 @@
-//! Purges at a node: `POST /v1/purge`, and `GET /v1/purges` for people and for other nodes.
+//! Purges at a node: `POST /v1/purge`, the `PURGE` of clients, and `GET /v1/purges` for people and for
+//! other nodes.
 //!
 //! A purge goes through an orchestrator if one takes it; otherwise this node issues it in its own log.
 //! A purge that is issued twice does no harm, so an orchestrator that does not answer needs no care.
@@ -15,7 +16,7 @@ use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use serde::Deserialize;
 use serde_json::json;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tradewind_control::port::caller::{Caller, Right};
 use tradewind_control::port::problem;
@@ -25,7 +26,10 @@ use tradewind_control::wire::purges::request::PurgeRequest;
 use tradewind_control::wire::purges::response::{LISTED_PURGES, Purged, limit_warnings, list_json};
 use tradewind_engine::purges::issuer::Receipt;
 use tradewind_engine::purges::port::PurgeRefused;
+use tradewind_model::purge::Purge;
 use tradewind_model::purge_batch::PurgeUpdate;
+use tradewind_proxy::client_purges::ClientPurge;
+use tradewind_proxy::transport::failure::Failure;
 
 use super::state::PeerState;
 use crate::message::Message;
@@ -41,29 +45,59 @@ pub(super) async fn purge(
     Extension(caller): Extension<Caller>,
     body: Bytes,
 ) -> Response {
-    let mut request = match read_request(&caller, &body) {
+    let request = match read_request(&caller, &body) {
         Ok(request) => request,
         Err(response) => return *response,
     };
+    let refuse = |code, why: PurgeRefused| {
+        problem::response(StatusCode::SERVICE_UNAVAILABLE, code, &why.to_string())
+    };
+    match issue(&server, request).await {
+        Ok(purged) => problem::json(StatusCode::OK, &purged.json()),
+        Err(why @ PurgeRefused::TooMany) => refuse("busy", why),
+        Err(why @ PurgeRefused::NotCertified) => refuse("not_certified", why),
+    }
+}
+
+/// Issues the purges of `PURGE` requests until the traffic threads have ended.
+pub(crate) async fn issue_client_purges(
+    server: Arc<PeerState>,
+    mut queue: mpsc::Receiver<ClientPurge>,
+) {
+    while let Some(ClientPurge { purge, reply }) = queue.recv().await {
+        let server = server.clone();
+        tokio::spawn(async move {
+            // The client may have left.
+            let _ = reply.send(issue_for_client(&server, purge).await);
+        });
+    }
+}
+
+async fn issue_for_client(server: &PeerState, purge: Purge) -> Result<(), Failure> {
+    let request = PurgeRequest { purges: vec![purge], wait: None };
+    // Other nodes would refuse a whole batch for one purge that they cannot read.
+    if PurgeRequest::from_message(request.forwarded()).is_err() {
+        return Err(Failure::BadRequest("the URL is too long or not valid for a purge"));
+    }
+    if let Err(error) = issue(server, request).await {
+        tracing::warn!(%error, "cannot issue the purge of a PURGE request");
+        return Err(Failure::PurgeUnavailable);
+    }
+    Ok(())
+}
+
+async fn issue(server: &PeerState, mut request: PurgeRequest) -> Result<Purged, PurgeRefused> {
     let began = server.clock.now();
-    let purged = match server.orchestrators.purge(&request).await {
+    match server.orchestrators.purge(&request).await {
         Some(purged) => {
-            wait_until_applied(&server, purged.receipt).await;
+            wait_until_applied(server, purged.receipt).await;
             Ok(purged)
         }
         None => {
             let spent = server.clock.now().since(began);
             request.wait = request.wait.map(|wait| wait.saturating_sub(spent).max(wait / 10));
-            issue_here(&server, request).await
+            issue_here(server, request).await
         }
-    };
-    let refuse = |code, why: PurgeRefused| {
-        problem::response(StatusCode::SERVICE_UNAVAILABLE, code, &why.to_string())
-    };
-    match purged {
-        Ok(purged) => problem::json(StatusCode::OK, &purged.json()),
-        Err(why @ PurgeRefused::TooMany) => refuse("busy", why),
-        Err(why @ PurgeRefused::NotCertified) => refuse("not_certified", why),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use tradewind_model::cache_traffic::{CacheSize, CacheSummary, RuleCacheTraffic};
+use tradewind_model::cache_traffic::{CacheSize, CacheSummary, RuleCacheTraffic, RuleCookies};
 use tradewind_model::traffic::Requests;
 use tradewind_platform::telemetry::metric_text;
 use tradewind_proxy::cache::store::Statistics;
@@ -33,6 +33,21 @@ pub(super) fn summarize(
     rules.sort_by_key(|rule| Reverse((rule.requests.hidden_failures, rule.requests.total())));
     rules.truncate(RULES_MAX);
     (!rules.is_empty() || size.entries > 0).then_some(summary)
+}
+
+/// The rules whose caches were affected by cookies since the last summary, the worst first.
+pub(super) fn cookies(busy: &[(Requests, &Arc<ActiveRoute>)]) -> Vec<RuleCookies> {
+    let mut rules = Vec::new();
+    for (_, route) in busy {
+        let Some(counters) = route.payload.stats.counters.used_cache() else { continue };
+        let (misses, dropped) = counters.take_cookies();
+        if misses > 0 || dropped.is_some() {
+            rules.push(RuleCookies { rule: route.id.clone(), misses, dropped });
+        }
+    }
+    rules.sort_by_key(|rule| Reverse((rule.dropped.is_some(), rule.misses)));
+    rules.truncate(RULES_MAX);
+    rules
 }
 
 /// Writes the gauges and counters of the store as Prometheus text.

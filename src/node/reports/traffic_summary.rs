@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, watch};
+use tradewind_model::cache_traffic::RuleCookies;
 use tradewind_model::ids::RuleId;
 use tradewind_model::latencies::Latencies;
 use tradewind_model::moment::Moment;
@@ -154,6 +155,7 @@ impl Summarizer {
             }
         }
         let refusals = self.refusals.summarize(&self.node.requests, &busy, sites, now);
+        let cookies = cache_summary::cookies(&busy);
         let cache = cache_summary::summarize(&busy, self.node.cache_store.statistics());
         busy.sort_by_key(|(new, _)| std::cmp::Reverse((new.failed, new.answered)));
         if !is_small {
@@ -182,7 +184,7 @@ impl Summarizer {
         let (rollouts, distances) = (self.rollouts(&routes, &mut rules), self.distances());
         let made = self.node.clock.wall();
         let staged = rollouts.iter().map(|(figures, outcomes)| (figures.rule.clone(), *outcomes));
-        let outcomes = self.outcomes(&routes, total, staged.collect());
+        let outcomes = self.outcomes(&routes, total, staged.collect(), cookies);
         let summary = TrafficSummary {
             window,
             total: total.answered(),
@@ -210,6 +212,7 @@ impl Summarizer {
         routes: &Routes,
         total: Outcomes,
         rollouts: Vec<(RuleId, [Outcomes; 2])>,
+        cookies: Vec<RuleCookies>,
     ) -> OutcomeSummary {
         let mut failing = BTreeMap::new();
         for (id, readings) in &self.before {
@@ -226,6 +229,7 @@ impl Summarizer {
         OutcomeSummary {
             total,
             rules: self.pending.take(),
+            cookies,
             rollouts,
             failing_checks: failing.into_iter().collect(),
         }

@@ -13,6 +13,8 @@ use crate::telemetry::metric_text;
 
 /// More than the program has reasons not to store a response.
 const REASONS_MAX: usize = 40;
+/// How much of a cookie's name is reported, in characters.
+const COOKIE_NAME_MAX: usize = 80;
 
 /// What the cache did with one request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +38,8 @@ pub struct CacheCounters {
     background_failures: AtomicU64,
     /// Since the last summary.
     unstored: ReasonCounts,
+    cookie_misses: AtomicU64,
+    dropped_cookie: Mutex<Option<String>>,
     summarized: Mutex<CacheRequests>,
 }
 
@@ -64,6 +68,22 @@ impl CacheCounters {
         if status >= 500 {
             self.background_failures.fetch_add(1, Relaxed);
         }
+    }
+
+    /// Counts a response that was not stored because its request had a cookie.
+    pub fn count_cookie_miss(&self) {
+        self.cookie_misses.fetch_add(1, Relaxed);
+    }
+
+    /// Notes the name in a `Set-Cookie` that was kept from a client.
+    pub fn note_dropped_cookie(&self, name: &[u8]) {
+        let name = name.escape_ascii().take(COOKIE_NAME_MAX).map(char::from).collect();
+        *self.dropped_cookie.locked() = Some(name);
+    }
+
+    /// The misses that cookies have caused since the last call, and the last dropped cookie.
+    pub fn take_cookies(&self) -> (u64, Option<String>) {
+        (self.cookie_misses.swap(0, Relaxed), self.dropped_cookie.locked().take())
     }
 
     /// All requests so far.

@@ -1,10 +1,12 @@
 //! Which requests go past the cache: they neither use nor fill it.
 
-use http::{HeaderName, Method, request};
+use http::{HeaderMap, HeaderName, Method, request};
 use http_body::Body;
 use tradewind_routing::cache::conditions;
+use tradewind_routing::cache::settings::CacheFilter;
 use tradewind_rules::filters::header_spelling::is_read_as;
 
+use super::cookies;
 use super::store::CacheStore;
 use crate::exchange::Exchange;
 
@@ -27,6 +29,7 @@ pub(crate) enum Bypass {
     Override,
     Precondition,
     ConnectionAuth,
+    SessionCookie,
     Disabled,
     /// Purges neither reach this node nor wait for it.
     Provisional,
@@ -68,6 +71,13 @@ impl Bypass {
         }
     }
 
+    /// The reason of a request that has one of the filter's `sessionCookies`.
+    #[inline]
+    pub(crate) fn of_cookies(settings: &CacheFilter, received: &HeaderMap) -> Option<Bypass> {
+        let names = settings.session_cookies.as_ref()?;
+        cookies::has_session(names, received).then_some(Bypass::SessionCookie)
+    }
+
     /// The reason for all requests of a node, if there is one.
     pub(crate) fn of_node(store: &CacheStore, is_provisional: bool) -> Option<Bypass> {
         if !store.is_enabled() {
@@ -89,6 +99,7 @@ impl Bypass {
             Bypass::Override => "override",
             Bypass::Precondition => "precondition",
             Bypass::ConnectionAuth => "connection_auth",
+            Bypass::SessionCookie => "session_cookie",
             Bypass::Disabled => "disabled",
             Bypass::Provisional => "provisional",
             Bypass::HandedOver => "handed_over",
@@ -106,6 +117,7 @@ impl Bypass {
             Bypass::Override => "a header overrides its URL or its method",
             Bypass::Precondition => "it has `If-Match` or `If-Unmodified-Since`",
             Bypass::ConnectionAuth => "its connection uses connection-bound authentication",
+            Bypass::SessionCookie => "it has a cookie that `sessionCookies` names",
             Bypass::Disabled => "the node has no memory for the cache (`--cache-memory`)",
             Bypass::Provisional => "the node is provisional, and receives no purges",
             Bypass::HandedOver => "another process has taken over, and receives the purges",

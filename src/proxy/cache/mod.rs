@@ -9,6 +9,7 @@ pub(super) mod phase;
 
 pub(super) mod bypass;
 mod compression;
+mod cookies;
 mod invalidation;
 pub(super) mod key;
 pub(super) mod parent;

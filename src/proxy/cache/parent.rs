@@ -87,7 +87,9 @@ impl ChildRequest {
         let request = CacheRequest {
             key: key_at_parent(&query, exchange),
             credentials: Credentials::of(&exchange.parts.headers, query.is_authenticated),
-            settings: Arc::new(CacheSettings { ttl, stale_if_error, ..CacheSettings::default() }),
+            settings: Arc::new(
+                CacheSettings { ttl, stale_if_error, ..CacheSettings::default() }.into(),
+            ),
             set: route.payload.upstreams[target].set,
             named_target: Some(target),
             revalidates: query.revalidates,

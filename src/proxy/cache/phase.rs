@@ -10,12 +10,13 @@ use http::{HeaderMap, Response};
 use tradewind_model::cache_traffic::CacheResult;
 use tradewind_routing::cache::credentials::Credentials;
 use tradewind_routing::cache::resource::Resource;
-use tradewind_routing::cache::settings::CacheSettings;
+use tradewind_routing::cache::settings::CacheFilter;
 use tradewind_routing::cache::unstored::Unstored;
 use tradewind_routing::cache::{tags, terms};
 use tradewind_routing::sets::SetNumber;
 
 use super::bypass::Bypass;
+use super::cookies::RemovedCookies;
 use super::key::{self, KeySource};
 use super::request::{self, CacheRequest};
 use super::serve::{self, Served};
@@ -33,7 +34,7 @@ use crate::transport::headers;
 /// A client's request with its key.
 struct Keyed<'r> {
     route: &'r ActiveRoute,
-    settings: &'r Arc<CacheSettings>,
+    settings: &'r Arc<CacheFilter>,
     key: CacheKey,
     credentials: Credentials,
     set: Option<SetNumber>,
@@ -57,6 +58,7 @@ pub(crate) async fn serve(
         return Box::pin(forward(cache, exchange)).await;
     };
     let bypass = Bypass::of(exchange)
+        .or_else(|| Bypass::of_cookies(settings, &exchange.parts.headers))
         .or_else(|| Bypass::of_node(&cache.store, exchange.worker.relaying.is_provisional()))
         .or_else(|| exchange.worker.is_handed_over.get().then_some(Bypass::HandedOver));
     if bypass != Some(Bypass::Method) {
@@ -69,7 +71,10 @@ pub(crate) async fn serve(
         return result;
     }
     exchange.body = None;
-    if key::has_only_sticky_cookie(exchange.sticky, &exchange.parts.headers) {
+    let mut removed_cookies = None;
+    if settings.session_cookies.is_some() {
+        removed_cookies = RemovedCookies::take(&mut exchange.parts.headers);
+    } else if key::has_only_sticky_cookie(exchange.sticky, &exchange.parts.headers) {
         exchange.parts.headers.remove(COOKIE);
     }
     let Served { mut result, target, former_target, status, mut entry } = {
@@ -77,7 +82,7 @@ pub(crate) async fn serve(
         let keyed = Keyed::of(exchange, &route, settings, set);
         match keyed.hit(cache, exchange) {
             Some(hit) => hit,
-            None => Box::pin(serve::by_key(cache, exchange, keyed.into_request(exchange))).await,
+            None => Box::pin(keyed.miss(cache, exchange, removed_cookies)).await,
         }
     };
     let may_have_tags = entry.as_ref().is_none_or(|entry| !entry.terms.tags.is_empty());
@@ -132,7 +137,7 @@ impl<'r> Keyed<'r> {
     fn of(
         exchange: &Exchange,
         route: &'r ActiveRoute,
-        settings: &'r Arc<CacheSettings>,
+        settings: &'r Arc<CacheFilter>,
         set: Option<SetNumber>,
     ) -> Keyed<'r> {
         let (filters, received) = (&route.payload.policy.filters, &exchange.parts.headers);
@@ -166,6 +171,27 @@ impl<'r> Keyed<'r> {
         let target = request::member(self.route, self.set, &entry.target);
         let status = CacheStatus::hit(CacheResult::Hit, freshness.ttl_seconds(now));
         Some(Served::of(deliver::from_entry(exchange, entry, freshness.age(now)), target, status))
+    }
+
+    /// Serves a request for which `hit` has no response. Only such a request can get a `Set-Cookie`.
+    async fn miss(
+        self,
+        cache: &Arc<Cache>,
+        exchange: &Exchange,
+        removed_cookies: Option<RemovedCookies>,
+    ) -> Served {
+        let counters = self.route.payload.stats.counters.cache();
+        let has_only_cookies = self.credentials == Credentials::Cookie;
+        let mut served = serve::by_key(cache, exchange, self.into_request(exchange)).await;
+        if let (Some(removed), Ok(response)) = (removed_cookies, &mut served.result) {
+            removed.prevent_overwriting(response.headers_mut(), counters);
+        }
+        if has_only_cookies
+            && matches!(served.status.unstored, Some(Unstored::Credentials | Unstored::VaryCookie))
+        {
+            counters.count_cookie_miss();
+        }
+        served
     }
 
     fn into_request(self, exchange: &Exchange) -> CacheRequest {

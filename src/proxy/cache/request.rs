@@ -7,7 +7,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::rule::TargetAddress;
 use tradewind_routing::cache::credentials::Credentials;
 use tradewind_routing::cache::resource::Resource;
-use tradewind_routing::cache::settings::CacheSettings;
+use tradewind_routing::cache::settings::CacheFilter;
 use tradewind_routing::cache::terms;
 use tradewind_routing::sets::SetNumber;
 
@@ -23,7 +23,7 @@ pub(crate) struct CacheRequest {
     /// The URL that purges compare.
     pub(crate) resource: Resource,
     pub(crate) credentials: Credentials,
-    pub(crate) settings: Arc<CacheSettings>,
+    pub(crate) settings: Arc<CacheFilter>,
     /// The targets whose entries it may use; `None` stands for all that have a weight.
     pub(crate) set: Option<SetNumber>,
     /// At a parent, the target that the other node has chosen, as a place among those of the rule.

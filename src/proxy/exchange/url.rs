@@ -43,7 +43,7 @@ impl BadRequest {
 }
 
 /// The URL of a request.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct RequestUrl<'r> {
     /// How the client reached the fleet: `http` or `https`.
     pub(crate) scheme: &'static str,

@@ -14,6 +14,7 @@ pub(super) mod keep_alive;
 pub(super) mod local;
 pub(super) mod observe;
 pub(super) mod preconditions;
+pub(super) mod purge;
 pub mod rate_limit;
 pub(super) mod ready;
 pub(super) mod redirect;

@@ -29,6 +29,12 @@ pub(crate) fn record_failure(exchange: &Exchange, failure: Failure) {
     }
     let (cause, by) = match failure {
         Failure::Denied(_) | Failure::Closed => return record_denial(exchange),
+        Failure::PurgeDenied => {
+            let refusal = Refusal { cause: RefusalCause::Access, filter: Some("cache") };
+            let by =
+                owner(exchange, |filters| filters.cache.all().any(|it| !it.purge_from.is_empty()));
+            return record(exchange, refusal, by);
+        }
         Failure::NoRoute => (RefusalCause::NoRule, None),
         Failure::RuleFull => (RefusalCause::ConcurrencyLimit, full_level(exchange)),
         Failure::TooLarge => (RefusalCause::BodyLimit, level_with_body_limit(exchange)),

@@ -27,6 +27,8 @@ const USER_FIELDS: [&str; 5] = ["remote-user", "authorization", "cookie", "x-tok
 const VARY: &str = "vary: remote-user, authorization, cookie, x-token, x-api-key";
 /// The owner of a response to a request without credentials.
 const NOBODY: &str = "nobody";
+/// The entry of `sessionCookies` that covers the cookie of the users.
+const SESSION_PATTERN: &str = "sess*";
 
 /// How the target marks a personal page. `{vary}` stands for `VARY`.
 const MARKINGS: [&str; 14] = [
@@ -43,7 +45,7 @@ const MARKINGS: [&str; 14] = [
     "cache-control: public, max-age=600\r\nset-cookie: seen=1",
     "cache-control: public, max-age=600\r\n{vary}",
     "cache-control: public, no-cache\r\n{vary}",
-    // Only for authentication that names the user to the target, because that field is in the key.
+    // Only with `sessionCookies`, or with authentication that names the user in a field of the key.
     "cache-control: public, max-age=600",
 ];
 
@@ -64,6 +66,15 @@ fn cookies_and_authorization_keep_users_apart() {
     let unchecked = |credentials| Scheme { filter: None, credentials, names_user: false };
     check(&unchecked(|user| ("cookie", format!("session={user}"))));
     check(&unchecked(|user| ("authorization", format!("Bearer {user}"))));
+}
+
+#[test]
+fn session_cookies_keep_users_apart_even_if_the_list_lacks_their_name() {
+    let credentials = |user: &str| ("cookie", format!("_ga=1; session={user}"));
+    let scheme = Scheme { filter: None, credentials, names_user: false };
+    for names in [SESSION_PATTERN, "other", "none"] {
+        check_with(&scheme, Some(names));
+    }
 }
 
 #[test]
@@ -119,15 +130,20 @@ fn forward_authentication_keeps_users_apart() {
     }
 }
 
-/// Requests a new page with each marking in random rounds. The requests of a round are simultaneous.
 fn check(scheme: &Scheme) {
+    check_with(scheme, None);
+}
+
+/// Requests a new page with each marking in random rounds. The requests of a round are simultaneous.
+fn check_with(scheme: &Scheme, session_cookie: Option<&str>) {
     let (target, service) = (Origin::start(personal_page), Origin::start(approve));
-    let bed = start(scheme, &target, &service);
+    let bed = start(scheme, session_cookie, &target, &service);
+    let users_bypass = session_cookie == Some(SESSION_PATTERN);
     let further = vec!["", "", "range: bytes=0-\r\n", "if-none-match: \"1\"\r\n", "x-fail: 1\r\n"];
     let visit =
         (select(vec!["anna", "bob", NOBODY]), select(vec!["GET", "GET", "HEAD"]), select(further));
     let rounds = prop::collection::vec(prop::collection::vec(visit, 1..4), 3..6);
-    let markings = MARKINGS.len() - usize::from(!scheme.names_user);
+    let markings = MARKINGS.len() - usize::from(!scheme.names_user && session_cookie.is_none());
     let pages = Cell::new(0);
     let config = ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(2) };
     for (marking, fields) in MARKINGS.iter().enumerate().take(markings) {
@@ -139,7 +155,7 @@ fn check(scheme: &Scheme) {
                 let clients: Vec<_> =
                     round.iter().map(|it| send(&bed, scheme, &path, *it)).collect();
                 for (mut client, visit) in clients.into_iter().zip(round) {
-                    judge(scheme, *visit, &read_all(&mut client))?;
+                    judge(scheme, users_bypass, *visit, &read_all(&mut client))?;
                 }
             }
             Ok(())
@@ -147,22 +163,27 @@ fn check(scheme: &Scheme) {
         outcome.unwrap_or_else(|failure| panic!("{fields}: {failure}"));
     }
 
-    // The cache was in use, also for users.
+    // The cache was in use, also for users without a session cookie.
     let path = format!("/{}/shared", MARKINGS.len() - 1);
     let [_, second] =
         [(); 2].map(|()| read_all(&mut send(&bed, scheme, &path, ("bob", "GET", ""))));
     let result = field(&second, "cache-status").unwrap_or_default();
-    assert!(result.contains("hit") || result.contains("collapsed"), "{second}");
+    assert_eq!(result.contains("hit") || result.contains("collapsed"), !users_bypass, "{second}");
 }
 
-fn judge(scheme: &Scheme, visit: Visit, response: &str) -> Result<(), TestCaseError> {
+fn judge(
+    scheme: &Scheme,
+    users_bypass: bool,
+    visit: Visit,
+    response: &str,
+) -> Result<(), TestCaseError> {
     let (user, _, further) = visit;
     let status = status(response);
     let may_fail = further.starts_with("x-fail");
     prop_assert!(matches!(status, 200 | 206 | 304) || may_fail && status == 503, "{response}");
     let (name, credentials) = (scheme.credentials)(user);
     // A cookie alone may get what the target has given to a request without credentials.
-    let may_be_anonymous = name == "cookie" && scheme.filter.is_none();
+    let may_be_anonymous = name == "cookie" && scheme.filter.is_none() && !users_bypass;
     let body = response.split_once("\r\n\r\n").map(|it| it.1).filter(|body| !body.is_empty());
     for owner in field(response, "x-owner").into_iter().chain(body) {
         let is_own = owner == user || owner == credentials || may_be_anonymous && owner == NOBODY;
@@ -172,8 +193,11 @@ fn judge(scheme: &Scheme, visit: Visit, response: &str) -> Result<(), TestCaseEr
 }
 
 /// A proxy with the scheme's filter, from which requests with `x-anonymous` are exempt.
-fn start(scheme: &Scheme, target: &Origin, service: &Origin) -> Bed {
+fn start(scheme: &Scheme, session_cookie: Option<&str>, target: &Origin, service: &Origin) -> Bed {
     let mut filters = vec![json!({ "cache": { "ttl": "10m" } })];
+    if let Some(name) = session_cookie {
+        filters[0]["cache"]["sessionCookies"] = json!([name]);
+    }
     if let Some(mut filter) = scheme.filter.clone() {
         filter["when"] = json!([{ "not": [{ "headers": { "x-anonymous": "1" } }] }]);
         filters.push(filter);

@@ -57,6 +57,10 @@ pub enum Failure {
     RuleFull,
     /// Nobody can say who the client is.
     AuthUnavailable,
+    /// The client of a `PURGE` is not in `cache.purgeFrom`.
+    PurgeDenied,
+    /// This node cannot issue the purge of a `PURGE`.
+    PurgeUnavailable,
     /// A rule or site would protect the request, and this node has rejected it.
     ProtectionRejected,
     /// The client has reached a rate limit of the rule.
@@ -94,6 +98,7 @@ impl Failure {
             | Failure::NoAllowedTarget
             | Failure::AuthUnavailable
             | Failure::ProtectionRejected
+            | Failure::PurgeUnavailable
             | Failure::RuleFull
             | Failure::Overloaded
             | Failure::Refused => StatusCode::SERVICE_UNAVAILABLE,
@@ -112,7 +117,7 @@ impl Failure {
             Failure::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Failure::Limited(_) => StatusCode::TOO_MANY_REQUESTS,
             Failure::Denied(status) => status,
-            Failure::Closed => StatusCode::FORBIDDEN,
+            Failure::PurgeDenied | Failure::Closed => StatusCode::FORBIDDEN,
             Failure::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
@@ -130,6 +135,7 @@ impl Failure {
             | Failure::Overloaded
             | Failure::Limited(_)
             | Failure::Denied(_)
+            | Failure::PurgeDenied
             | Failure::Closed => "http_request_denied",
             Failure::NoRoute => "destination_not_found",
             Failure::Loop => "proxy_loop_detected",
@@ -149,7 +155,7 @@ impl Failure {
             Failure::BadResponse => "http_protocol_error",
             Failure::HeadTooLarge => "http_response_header_section_size",
             Failure::ResponseTimeout => "http_response_timeout",
-            Failure::Internal => "proxy_internal_error",
+            Failure::PurgeUnavailable | Failure::Internal => "proxy_internal_error",
         }
     }
 
@@ -185,6 +191,8 @@ impl Failure {
             Failure::RuleFull => "the rule's limit of concurrent requests is reached",
             Failure::AuthUnavailable => "authentication is unavailable",
             Failure::ProtectionRejected => "a rule that protects this request cannot be used here",
+            Failure::PurgeDenied => "this client may not purge",
+            Failure::PurgeUnavailable => "this node cannot issue the purge; send it again",
             Failure::Limited(_) => "too many requests; come again later",
             Failure::Denied(StatusCode::UNAUTHORIZED) => "the request needs valid credentials",
             Failure::Denied(_) | Failure::Closed => "the request is not allowed",

@@ -6,7 +6,7 @@ pub mod buffers;
 pub(crate) mod client_body;
 pub(crate) mod cuts;
 pub(crate) mod exchange_error;
-pub(crate) mod failure;
+pub mod failure;
 pub(crate) mod flow_control;
 pub(crate) mod header_presence;
 pub(crate) mod headers;

@@ -20,6 +20,7 @@ use tradewind_model::relay::RelayState;
 use tradewind_model::rule::TargetAddress;
 
 use crate::applied_purges::PurgeProgress;
+use crate::client_purges::PurgeQueue;
 use crate::transport::failure::Failure;
 use crate::transport::node_identity::{
     NodeIdentity, NodePeer, RELAY_ALPN, RELAY_HTTP1_ALPN, client_config,
@@ -40,6 +41,8 @@ pub struct Relaying {
     pub parents: Arc<ArcSwap<Parents>>,
     /// The purges that this node has applied, which it compares with those of parents and children.
     pub purges: PurgeProgress,
+    /// Takes the purges of clients to the fleet.
+    pub purge_queue: Option<Arc<PurgeQueue>>,
     /// None: the node has no certificate, and neither sends requests to relays nor is one.
     pub identity: Option<Arc<dyn NodeIdentity>>,
     /// Where other nodes send requests.

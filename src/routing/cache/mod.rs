@@ -9,6 +9,7 @@ pub mod terms;
 pub mod credentials;
 mod directives;
 pub mod freshness;
+pub mod session_cookies;
 pub mod tags;
 pub mod unstored;
 pub mod vary;

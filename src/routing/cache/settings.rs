@@ -1,12 +1,31 @@
 //! The settings of the filter `cache`. `rules/filters/kinds/cache.rs` reads them from rules.
 
 use std::borrow::Cow;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tradewind_model::network::Network;
 use tradewind_model::rule::{FilterSettings, same};
 
+use super::session_cookies::SessionCookies;
+
 /// What a `cache` filter says. The default is that of `cache: {}`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CacheFilter {
+    /// The settings whose type has a released shape.
+    pub basic: CacheSettings,
+    /// The cookies that make a response personal; none where the rule does not say.
+    pub session_cookies: Option<SessionCookies>,
+    /// The clients that may send `PURGE`.
+    pub purge_from: Vec<Network>,
+    /// How long a stale response is used while it is revalidated, if its target does not say.
+    pub stale_while_revalidate: Option<Duration>,
+    /// The longest lifetime of errors other than 404 and 410; none where the rule does not say.
+    pub error_ttl: Option<Duration>,
+}
+
+/// The basic settings of a `cache` filter. The default is that of `cache: {}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CacheSettings {
     /// The lifetime of responses with the status 200, 301 or 308 that state none.
@@ -56,6 +75,26 @@ impl CacheSettings {
 impl FilterSettings for CacheSettings {
     fn equals(&self, other: &dyn FilterSettings) -> bool {
         same(self, other)
+    }
+}
+
+impl FilterSettings for CacheFilter {
+    fn equals(&self, other: &dyn FilterSettings) -> bool {
+        same(self, other)
+    }
+}
+
+impl From<CacheSettings> for CacheFilter {
+    fn from(basic: CacheSettings) -> CacheFilter {
+        CacheFilter { basic, ..CacheFilter::default() }
+    }
+}
+
+impl Deref for CacheFilter {
+    type Target = CacheSettings;
+
+    fn deref(&self) -> &CacheSettings {
+        &self.basic
     }
 }
 

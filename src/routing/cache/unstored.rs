@@ -72,7 +72,7 @@ impl Unstored {
             Unstored::Expired => "the response is stale, and has no ETag and no Last-Modified",
             Unstored::Credentials => {
                 "the request has a cookie or is authenticated; let the target send public or \
-                 s-maxage if the response is the same for all users"
+                 s-maxage if the response is the same for all users, or set cache.sessionCookies"
             }
             Unstored::RequestNoStore => "the request has no-store",
             Unstored::TooManyTags => "the response has more than 1,024 tags",

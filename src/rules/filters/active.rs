@@ -10,7 +10,7 @@ use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderName, Method, Response, StatusCode};
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::{Alternative, Filter, Redirect, Rewrite};
-use tradewind_routing::cache::settings::CacheSettings;
+use tradewind_routing::cache::settings::CacheFilter;
 use tradewind_routing::captures::Captured;
 use tradewind_routing::condition::Conditions;
 use tradewind_routing::matcher::MatchInput;
@@ -43,7 +43,7 @@ pub struct ActiveFilters {
     /// Edit the head that a target receives, once it is complete.
     pub request: Stage<dyn EditHead>,
     /// Store responses and answer from the store: the first that applies.
-    pub cache: Stage<CacheSettings>,
+    pub cache: Stage<CacheFilter>,
     /// Edit the head of a response for the client: of a target, or of the rule itself.
     pub response: Stage<dyn EditHead>,
     /// Edit the head of the proxy's own errors: filters of sites.
@@ -201,7 +201,7 @@ impl ActiveFilters {
     }
 
     /// The `cache` filter of a request: the most specific one that applies, unless that is `off`.
-    pub fn cache_for(&self, input: &FilterInput) -> Option<&Arc<CacheSettings>> {
+    pub fn cache_for(&self, input: &FilterInput) -> Option<&Arc<CacheFilter>> {
         let step = self.cache.0.iter().find(|step| input.includes(step.when))?;
         (!step.does.off).then_some(&step.does)
     }
@@ -222,7 +222,7 @@ impl EditHead for VaryBy {
 
 impl When {
     fn of(filter: &Filter, when: &[Alternative]) -> When {
-        let sense = match filter.settings::<CacheSettings>() {
+        let sense = match filter.settings::<CacheFilter>() {
             // If targets differ in how they read a path, its response is not stored.
             Some(cache) => Some(if cache.off { Sense::Possibly } else { Sense::Certainly }),
             None => filter.protects().then_some(Sense::Possibly),
@@ -300,7 +300,7 @@ impl Activation<'_> {
     }
 
     /// It turns the cache on or off.
-    pub(super) fn cache(&mut self, does: Arc<CacheSettings>) {
+    pub(super) fn cache(&mut self, does: Arc<CacheFilter>) {
         let step = self.step(does);
         self.filters.cache.0.push(step);
     }

@@ -215,7 +215,7 @@ impl Normal for Network {
 }
 
 /// Reads a network or a single address.
-fn network(text: &str) -> Result<Network, Flaw> {
+pub(crate) fn network(text: &str) -> Result<Network, Flaw> {
     let wrong = || {
         let flaw = Flaw::new(format!("{} is not an address or a network", quoted(text)));
         flaw.hint("such as 10.0.0.0/8, 192.0.2.7 or 2001:db8::/32")

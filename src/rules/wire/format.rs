@@ -74,6 +74,7 @@ const FIELDS: &[(u32, &str, &str)] = &[
     (6, "Sticky", "cookie maxAge path sameSite"),
     (6, "Filter", "cache"),
     (6, "Cache", "ttl staleIfError ignoreQuery parent off"),
+    (7, "Cache", "sessionCookies purgeFrom staleWhileRevalidate errorTtl"),
 ];
 
 /// The lowest format that has all fields of one version of a rule.
@@ -167,6 +168,7 @@ mod tests {
             ("{ redirect: { pathTemplate: '/{query.a}' } }", 3),
             ("{ site: {}, filters: [{ rateLimit: { rate: 9/h } }] }", 1),
             ("{ site: {}, filters: [{ rateLimit: { rate: 9/day } }] }", 4),
+            ("{ site: {}, filters: [{ cache: { sessionCookies: [none] } }] }", 7),
             ("{ ready: {}, match: { any: [{ path: { exact: /ready } }] } }", 5),
             (
                 "{ site: {}, filters: [{ rateLimit: { rate: 1/s, key: { template: '{header.a}' } } }] }",

@@ -7,7 +7,7 @@ use tradewind_model::cache_traffic::{CacheRequests, CacheResult, CacheSize};
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::Rule;
 use tradewind_model::traffic::share;
-use tradewind_routing::cache::settings::CacheSettings;
+use tradewind_routing::cache::settings::CacheFilter;
 
 use super::document::rules::Label;
 use super::document::traffic::{Cache, CacheFigures, CachedRule, Unstored};
@@ -43,7 +43,7 @@ pub(super) fn cache(traffic: &FleetTraffic, now: Moment, seconds: f64) -> Option
 pub(super) fn label(rule: &Rule) -> Option<Label> {
     let caches = rule.filters.iter().filter_map(|filter| {
         let (filter, conditions) = filter.parts();
-        Some((!filter.settings::<CacheSettings>()?.off, conditions.is_empty()))
+        Some((!filter.settings::<CacheFilter>()?.off, conditions.is_empty()))
     });
     let text = match caches.collect::<Vec<_>>()[..] {
         [] => return None,

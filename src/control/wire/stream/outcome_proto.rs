@@ -1,6 +1,7 @@
 //! The field `outcomes` of a traffic summary, as protobuf.
 
 use prost::Message;
+use tradewind_model::cache_traffic::RuleCookies;
 use tradewind_model::outcome_counts::{MAX_LISTED, OutcomeSummary, Outcomes, RuleOutcomes};
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
@@ -22,11 +23,17 @@ pub(super) fn message(summary: &OutcomeSummary) -> proto::OutcomeSummary {
         .iter()
         .cloned()
         .map(|(url, reason)| proto::FailingCheck { url, reason });
+    let cookies = summary.cookies.iter().map(|one| proto::RuleCookies {
+        rule: one.rule.to_string(),
+        misses: one.misses,
+        dropped: one.dropped.clone(),
+    });
     proto::OutcomeSummary {
         total: counts(&summary.total),
         rules: rules.take(MAX_LISTED).collect(),
         rollouts: rollouts.take(MAX_LISTED).collect(),
         failing_checks: super::fitting::fitting(checks, CHECK_BYTES),
+        cookies: super::fitting::fitting(cookies, COOKIE_BYTES),
     }
 }
 
@@ -49,11 +56,19 @@ pub(super) fn read(message: &proto::OutcomeSummary) -> Result<OutcomeSummary, Wi
     let checks = message.failing_checks.iter().filter_map(|check| {
         Some((check.url.clone(), field::word(check.reason.clone(), "reason").ok()?))
     });
+    let cookies = message.cookies.iter().map(|one| {
+        Ok(RuleCookies {
+            rule: field::rule_id(&one.rule)?,
+            misses: field::number(one.misses, "misses")?,
+            dropped: one.dropped.clone().and_then(|name| field::word(name, "dropped").ok()),
+        })
+    });
     Ok(OutcomeSummary {
         total: read_counts(&message.total)?,
         rules: rules.collect::<Result<_, WireError>>()?,
         rollouts: rollouts.collect::<Result<_, WireError>>()?,
         failing_checks: checks.collect(),
+        cookies: cookies.collect::<Result<_, WireError>>()?,
     })
 }
 
@@ -70,5 +85,6 @@ fn read_counts(counts: &[u64]) -> Result<Outcomes, WireError> {
 }
 
 const CHECK_BYTES: usize = 512;
+const COOKIE_BYTES: usize = 256;
 /// More than full lists with the longest ids need. The usual size is below 1 KiB.
 const MAX_BYTES: usize = 128 << 10;

@@ -327,6 +327,7 @@ const DISTANCES: usize = 24;
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::cache_traffic::RuleCookies;
     use tradewind_model::latencies::{BUCKETS, Latencies};
     use tradewind_model::outcome_counts::{OutcomeSummary, Outcomes, RuleOutcomes};
     use tradewind_model::refusal::RefusalSummary;
@@ -491,6 +492,11 @@ mod tests {
                 30
             ],
             failing_checks: vec![("http://10.1.0.10:8080".to_owned(), "status 404".to_owned())],
+            cookies: vec![RuleCookies {
+                rule: samples::id("shop"),
+                misses: 7,
+                dropped: Some("cart".to_owned()),
+            }],
         };
         let mut sent = message(&summary(1_000));
         sent.outcomes = Some(outcome_proto::message(&outcomes));

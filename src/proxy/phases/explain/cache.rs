@@ -45,7 +45,8 @@ pub(super) fn look_up(
         return Ok(());
     }
     let of_node = request.node.and_then(|node| Bypass::of_node(node.cache, node.is_provisional));
-    if let Some(reason) = Bypass::of_head(request.parts).or(of_node) {
+    let of_cookies = Bypass::of_cookies(settings, &request.parts.headers);
+    if let Some(reason) = Bypass::of_head(request.parts).or(of_cookies).or(of_node) {
         let text = format!("the request bypasses the cache, because {}", reason.explanation());
         trace.steps.push(request.step(source, text));
         return Ok(());
@@ -66,6 +67,10 @@ pub(super) fn look_up(
         template_headers: &template_headers,
     };
     let mut fields: HeaderMap = request.parts.headers.clone();
+    if settings.session_cookies.is_some() && fields.remove(COOKIE).is_some() {
+        let text = "the cookies are removed, because `sessionCookies` names none of them";
+        trace.steps.push(request.step(source, text));
+    }
     if key::has_only_sticky_cookie(request.route.payload.visit(&fields, Moment::START), &fields) {
         fields.remove(COOKIE);
     }

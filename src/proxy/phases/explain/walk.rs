@@ -21,7 +21,7 @@ use super::routed::{NodeState, Routed};
 use super::targets::{self, ExplainedTarget};
 use super::{cache, forwarding, protection, response};
 use crate::exchange::url::RequestUrl;
-use crate::phases::{admission, local, redirect, route};
+use crate::phases::{admission, local, purge, redirect, route};
 use crate::routes::active::ActiveRoute;
 use crate::routes::sites::Routes;
 use crate::transport::failure::Failure;
@@ -45,7 +45,7 @@ pub fn explain(routes: &Routes, request: &Request<()>, node: Option<NodeState<'_
     let asked = match_input(&parts, &url);
     let taken = route::rule_for(routes, &url, &parts.method, &asked).map(|it| it.route);
     let is_readiness_check = taken.is_some_and(|route| route.is_ready_rule());
-    let early = before_routing(&parts, &url, node, is_readiness_check, &mut trace);
+    let early = before_routing(routes, &parts, &url, node, is_readiness_check, &mut trace);
     let mut explanation = routed(routes, &parts, (&url, &asked), node, trace);
     if let Err(verdict) = early {
         // The rule and its targets stay in the result: they are what a request over HTTPS gets.
@@ -64,6 +64,7 @@ pub fn explain(routes: &Routes, request: &Request<()>, node: Option<NodeState<'_
 
 /// The phases that apply whichever rule would take the request.
 fn before_routing(
+    routes: &Routes,
     parts: &request::Parts,
     url: &RequestUrl<'_>,
     node: Option<NodeState<'_>>,
@@ -79,6 +80,10 @@ fn before_routing(
     }
     // Phase: admission::admit
     check_method(parts)?;
+    // Phase: purge::answer
+    if parts.method == purge::METHOD {
+        answer_purge(routes, url, &match_input(parts, url))?;
+    }
     // A readiness check is exempt from the next two phases.
     if is_readiness_check {
         return Ok(());
@@ -94,6 +99,17 @@ fn before_routing(
         return Err(Step::new("admission", None, text).responds("respond", StatusCode::OK));
     }
     Ok(())
+}
+
+fn answer_purge(routes: &Routes, url: &RequestUrl<'_>, asked: &MatchInput<'_>) -> Flow {
+    let Some(route) = purge::rule_for(routes, url, asked) else { return Ok(()) };
+    let step = |text: &str| Step::new("cache", Some(&route), text);
+    if asked.client.is_some_and(|client| purge::allows(&route, client)) {
+        let text = "the client is in `purgeFrom`, so the URL is purged at all nodes";
+        return Err(step(text).responds("respond", StatusCode::OK));
+    }
+    let text = "the client's address (`--from`) is not in `purgeFrom`";
+    Err(step(text).refuses("access", Failure::PurgeDenied))
 }
 
 fn check_method(parts: &request::Parts) -> Flow {

@@ -5,20 +5,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tradewind_model::limits::CONDITIONS;
+use tradewind_model::limits::{CLIENT_ADDRESSES, CONDITIONS};
 use tradewind_model::rule::Filter;
 use tradewind_routing::cache::freshness::MAX_UNCONFIRMED;
-use tradewind_routing::cache::settings::{CacheSettings, ParentChoice};
+use tradewind_routing::cache::session_cookies::SessionCookies;
+use tradewind_routing::cache::settings::{CacheFilter, CacheSettings, ParentChoice};
 
 use crate::filters::active::Activation;
 use crate::filters::kind::{Kind, Reading};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::quantity::{parse_duration_for, show_duration};
 use crate::schema::section::Section;
-use crate::schema::text;
+use crate::schema::{conditions, text};
 
 pub(crate) const KIND: Kind =
     Kind { name: "cache", needs_targets: true, repeats: false, read, activate, describe };
+
+/// The entry of `sessionCookies` which says that no cookie matters. Protobuf has no empty lists.
+const NO_COOKIE: &str = "none";
 
 fn read(
     settings: &mut Section<'_>,
@@ -33,28 +37,67 @@ fn read(
         Some("none") => ParentChoice::None,
         Some(region) => ParentChoice::Region(region.into()),
     };
+    let session_cookies = session_cookies(settings, findings);
+    let purge_from =
+        settings.read_list("purgeFrom", CLIENT_ADDRESSES, conditions::network, findings);
+    let stale_while_revalidate = settings.read("staleWhileRevalidate", duration, findings);
+    let error_ttl = settings.read("errorTtl", duration, findings);
     let off = settings.flag("off", findings).unwrap_or(false);
-    let others = ["ttl", "staleIfError", "ignoreQuery", "parent"];
-    if off && let Some(key) = others.into_iter().find(|key| settings.has(key)) {
+    if off && let Some(key) = settings.other_keys(&["off"]).first() {
         let flaw = Flaw::new("has no effect with off: true").code(ProblemCode::Conflict);
         findings.add(&settings.place(key), flaw.hint("remove off, or all other settings"));
     }
-    Some(Filter::Other(Arc::new(CacheSettings { ttl, stale_if_error, ignore_query, parent, off })))
+    let basic = CacheSettings { ttl, stale_if_error, ignore_query, parent, off };
+    let filter =
+        CacheFilter { basic, session_cookies, purge_from, stale_while_revalidate, error_ttl };
+    Some(Filter::Other(Arc::new(filter)))
 }
 
 fn activate(filter: &Filter, activation: &mut Activation<'_>) {
-    if let Some(settings) = filter.settings::<CacheSettings>() {
+    if let Some(settings) = filter.settings::<CacheFilter>() {
         activation.cache(Arc::new(settings.clone()));
     }
 }
 
 fn describe(filter: &Filter) -> Option<String> {
-    let settings = filter.settings::<CacheSettings>()?;
-    Some(match settings.ttl {
+    let settings = filter.settings::<CacheFilter>()?;
+    let mut parts = vec![match settings.ttl {
         _ if settings.off => "turns the cache off".to_owned(),
         Some(ttl) => format!("caches responses, for {} if they state no time", show_duration(ttl)),
         None => "caches responses".to_owned(),
-    })
+    }];
+    if let Some(SessionCookies(names)) = &settings.session_cookies {
+        let names = if names.is_empty() { NO_COOKIE.to_owned() } else { names.join(", ") };
+        parts.push(format!("session cookies: {names}"));
+    }
+    if let Some(time) = settings.stale_while_revalidate {
+        parts.push(format!("revalidates in the background for {}", show_duration(time)));
+    }
+    if let Some(time) = settings.error_ttl {
+        parts.push(format!("keeps errors for at most {}", show_duration(time)));
+    }
+    if !settings.purge_from.is_empty() {
+        let networks: Vec<String> = settings.purge_from.iter().map(ToString::to_string).collect();
+        parts.push(format!("accepts PURGE from {}", networks.join(", ")));
+    }
+    Some(parts.join("; "))
+}
+
+fn session_cookies(settings: &mut Section<'_>, findings: &mut Findings) -> Option<SessionCookies> {
+    let key = "sessionCookies";
+    let hint = "list the cookies that the application reads, or write [none] if no cookie matters";
+    if settings.has_empty_list(key) {
+        findings.add(&settings.place(key), Flaw::new("has no name").hint(hint));
+    }
+    let names = settings.read_list(key, CONDITIONS, text::cookie_name, findings);
+    if names == [NO_COOKIE] {
+        return Some(SessionCookies(Vec::new()));
+    }
+    if names.iter().any(|name| name == NO_COOKIE) {
+        let flaw = Flaw::new("has none beside other names").code(ProblemCode::Conflict);
+        findings.add(&settings.place(key), flaw.hint(hint));
+    }
+    (!names.is_empty()).then_some(SessionCookies(names))
 }
 
 fn ttl(text: &str) -> Result<Duration, Flaw> {
@@ -101,6 +144,8 @@ mod tests {
         for valid in [
             "{}",
             "{ off: true }",
+            "{ sessionCookies: [none], staleWhileRevalidate: 1m, errorTtl: 0s }",
+            "{ sessionCookies: [id, '*_session'], purgeFrom: [10.0.0.0/8, '::1'] }",
             "{ off: false, ttl: 720h, staleIfError: 0s, ignoreQuery: ['*', a], parent: fra }",
         ] {
             assert_eq!(problems(valid, targets), "");
@@ -113,6 +158,11 @@ mod tests {
             ("{ ignoreQuery: ['a*b'] }", "is not the name of a query parameter"),
             ("{ ignoreQuery: ['a=1'] }", "is not the name of a query parameter"),
             ("{ parent: 'a b' }", "letters, digits"),
+            ("{ sessionCookies: [] }", "write [none]"),
+            ("{ sessionCookies: [none, id] }", "beside other names"),
+            ("{ sessionCookies: ['id=1'] }", "is not a cookie name"),
+            ("{ purgeFrom: [cms] }", "is not an address or a network"),
+            ("{ off: true, errorTtl: 5m }", "has no effect with off"),
             ("{ off: true, ttl: 5m }", "has no effect with off"),
         ] {
             let found = problems(invalid, targets);

@@ -68,7 +68,7 @@ pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
         | ("ActiveHealth", "interval" | "timeout")
         | ("Outlier", "ejectFor")
         | ("RetryBudget", "window")
-        | ("Cache", "ttl" | "staleIfError")
+        | ("Cache", "ttl" | "staleIfError" | "staleWhileRevalidate" | "errorTtl")
         | ("Cors" | "Sticky", "maxAge")
         | ("ForwardAuth", "remember") => pattern(DURATION),
         ("Buffering", _) | ("Limits", "maxRequestBody") | ("Compression", "minSize") => {
@@ -115,6 +115,7 @@ pub(super) fn needs_items(message: &MessageType, field: &Field) -> bool {
         (message.name.as_str(), field.name.as_str()),
         ("Filter", "when")
             | ("Alternative" | "Condition", "clientAddress")
+            | ("Cache", "sessionCookies")
             | ("ForwardAuth", "copyCookies")
             | ("Cors", "origins")
             | ("Errors", "pages")

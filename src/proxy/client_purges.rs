@@ -1,0 +1,92 @@
+//! Passes the purges of `PURGE` requests from the traffic threads to the node, which issues them.
+
+use std::collections::HashMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+use tradewind_model::ids::RuleId;
+use tradewind_model::lock::Locked;
+use tradewind_model::moment::Moment;
+use tradewind_model::purge::Purge;
+
+use crate::transport::failure::{Failure, Quota};
+
+/// The purges of one rule at one node. MediaWiki, which repeats no purge, stays below this: each of its
+/// eight connections waits for one of 20 batches a second.
+const QUOTA: Quota = Quota { count: 1_000, window: 5, wait: 5 };
+/// Purges that the node has yet to take.
+const MAX_QUEUED: usize = 4_096;
+/// Long enough for the node to give up on its orchestrator, and to issue the purge itself.
+const ISSUE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A purge whose client waits until it is issued.
+pub struct ClientPurge {
+    pub purge: Purge,
+    pub reply: oneshot::Sender<Result<(), Failure>>,
+}
+
+/// The traffic threads' end of the queue.
+pub struct PurgeQueue {
+    sender: mpsc::Sender<ClientPurge>,
+    window: Mutex<Window>,
+}
+
+/// The purges of each rule in the current window of `QUOTA`.
+#[derive(Default)]
+struct Window {
+    begun: Moment,
+    counts: HashMap<RuleId, u32>,
+}
+
+impl PurgeQueue {
+    /// A queue and the node's end of it.
+    pub fn new() -> (PurgeQueue, mpsc::Receiver<ClientPurge>) {
+        let (sender, receiver) = mpsc::channel(MAX_QUEUED);
+        (PurgeQueue { sender, window: Mutex::default() }, receiver)
+    }
+
+    /// Counts a purge, unless its rule has used up its quota.
+    pub(crate) fn admit(&self, rule: &RuleId, now: Moment) -> Result<(), Failure> {
+        let mut window = self.window.locked();
+        if now.since(window.begun).as_secs() >= u64::from(QUOTA.window) {
+            *window = Window { begun: now, counts: HashMap::new() };
+        }
+        let count = window.counts.entry(rule.clone()).or_default();
+        if *count == QUOTA.count {
+            return Err(Failure::Limited(QUOTA));
+        }
+        *count += 1;
+        Ok(())
+    }
+
+    /// Waits until the purge is issued. The node issues it even if the client leaves.
+    pub(crate) async fn issue(&self, purge: Purge) -> Result<(), Failure> {
+        let (reply, issued) = oneshot::channel();
+        self.sender
+            .try_send(ClientPurge { purge, reply })
+            .map_err(|_| Failure::PurgeUnavailable)?;
+        match timeout(ISSUE_TIMEOUT, issued).await {
+            Ok(Ok(result)) => result,
+            _ => Err(Failure::PurgeUnavailable),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_rule_has_its_own_quota_in_each_window() {
+        let (queue, _) = PurgeQueue::new();
+        let [shop, bank] = ["shop", "bank"].map(|id| RuleId::parse(id).unwrap());
+        for _ in 0..QUOTA.count {
+            assert_eq!(queue.admit(&shop, Moment::START), Ok(()));
+        }
+        assert_eq!(queue.admit(&shop, Moment::START), Err(Failure::Limited(QUOTA)));
+        assert_eq!(queue.admit(&bank, Moment::START), Ok(()));
+        assert_eq!(queue.admit(&shop, Moment::START + Duration::from_secs(5)), Ok(()));
+    }
+}

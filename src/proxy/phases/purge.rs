@@ -1,0 +1,106 @@
+//! Turns a `PURGE` request into a purge for the fleet, where a `cache` filter has `purgeFrom`.
+//!
+//! That list alone decides who may purge: applications send `PURGE` without credentials.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use http::{Method, Response};
+use tradewind_model::network::Network;
+use tradewind_model::purge::{Purge, PurgeScope};
+use tradewind_model::rule::HostPattern;
+use tradewind_routing::matcher::MatchInput;
+use tradewind_rules::schema::text::host_pattern;
+
+use crate::exchange::Exchange;
+use crate::exchange::body::response::ProxyBody;
+use crate::exchange::reply::Reply;
+use crate::exchange::url::RequestUrl;
+use crate::phases::route;
+use crate::routes::active::ActiveRoute;
+use crate::routes::sites::Routes;
+use crate::transport::failure::Failure;
+
+pub(super) const METHOD: &str = "PURGE";
+
+/// Ends a `PURGE` request, unless its URL has no `purgeFrom`.
+#[inline]
+pub(crate) async fn answer(exchange: &mut Exchange) -> Result<(), Reply> {
+    if exchange.parts.method != METHOD {
+        return Ok(());
+    }
+    Box::pin(issue(exchange)).await
+}
+
+/// The rule that takes a GET of this URL with either scheme, if it or its sites have `purgeFrom`.
+pub(super) fn rule_for(
+    routes: &Routes,
+    url: &RequestUrl<'_>,
+    asked: &MatchInput<'_>,
+) -> Option<Arc<ActiveRoute>> {
+    let sites = routes.sites(&url.authority.host);
+    ["https", "http"].into_iter().find_map(|scheme| {
+        let url = RequestUrl { scheme, ..url.clone() };
+        let method = Method::GET;
+        let get =
+            MatchInput { client: asked.client, headers: asked.headers, ..url.match_input(&method) };
+        let matched = route::rule_for(routes, &url, &method, &get);
+        let mut held = None;
+        let route = routes.with_sites(&sites, &[], matched, &mut held)?.route;
+        let takes_purges = networks(route).next().is_some();
+        takes_purges.then(|| route.clone())
+    })
+}
+
+/// Whether this client may purge.
+pub(super) fn allows(route: &ActiveRoute, client: IpAddr) -> bool {
+    networks(route).any(|network| network.contains(client))
+}
+
+/// The `when` of a filter is ignored, because it describes the requests of visitors.
+fn networks(route: &ActiveRoute) -> impl Iterator<Item = &Network> {
+    route.payload.policy.filters.cache.all().flat_map(|settings| &settings.purge_from)
+}
+
+async fn issue(exchange: &mut Exchange) -> Result<(), Reply> {
+    let url = exchange.url();
+    let asked = exchange.match_input(&url);
+    let Some(route) = rule_for(&exchange.worker.routes.load(), &url, &asked) else { return Ok(()) };
+    exchange.input = route.payload.policy.filters.input(&asked, None);
+    exchange.set_route(route.clone());
+    let client = exchange.client_address();
+    if !allows(&route, client) {
+        return Err(Failure::PurgeDenied.into());
+    }
+    let purge = purge_of(&exchange.url(), client)?;
+    let queue = exchange.worker.relaying.purge_queue.as_ref().ok_or(Failure::PurgeUnavailable)?;
+    queue.admit(&route.id, exchange.worker.clock.now())?;
+    queue.issue(purge).await?;
+    Err(Response::new(ProxyBody::empty()).into())
+}
+
+fn purge_of(url: &RequestUrl<'_>, client: IpAddr) -> Result<Purge, Failure> {
+    let Ok(host @ HostPattern::Exact(_)) = host_pattern(&url.authority.host) else {
+        return Err(Failure::BadRequest("a purge needs the name of one host"));
+    };
+    Ok(Purge {
+        hosts: vec![host],
+        scope: scope_of(&url.path, url.uri.query()),
+        soft: false,
+        author: format!("PURGE from {client}"),
+        rule_prefixes: Vec::new(),
+    })
+}
+
+/// Purges compare whole segments and whole queries, so a final `*` covers all of the one that it ends.
+fn scope_of(path: &str, query: Option<&str>) -> PurgeScope {
+    if !path.ends_with('*') {
+        let query = query.filter(|query| !query.is_empty() && !query.ends_with('*'));
+        return PurgeScope::Url { path: path.to_owned(), query: query.map(str::to_owned) };
+    }
+    let (folder, _) = path.rsplit_once('/').unwrap_or_default();
+    match folder.trim_end_matches('/') {
+        "" => PurgeScope::All,
+        folder => PurgeScope::Prefix(folder.to_owned()),
+    }
+}
