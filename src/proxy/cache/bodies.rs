@@ -1,7 +1,8 @@
 //! The bodies that the cache gives to clients, counted and timed like those of targets.
 
+use std::ops::Range;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,20 +14,26 @@ use crate::exchange::body::response::{CacheSource, ProxyBody, ResponseBody};
 use crate::transport::body::{BodyError, BodyTimeouts, Progress};
 use crate::transport::exchange_error::ExchangeError;
 
-/// The most that a connection gets at once. A longer body is sent in slices, so that its request lasts
+/// The most that a connection gets at once. A longer body is sent in pieces, so that its request lasts
 /// until the client has read it, and no connection copies all of it.
-const SLICE_BYTES: usize = 128 << 10;
+const PIECE_BYTES: usize = 128 << 10;
 
 /// The rest of a stored body.
-struct Slices(Bytes);
+struct Pieces(Bytes);
 
 /// The body of a fetch that only one client gets.
 struct Unshared(ProxyBody);
 
+/// A range of a body that is arriving, counted from its next byte.
+struct Part {
+    source: CacheSource,
+    wanted: Range<usize>,
+}
+
 /// A stored body, or a part of one.
 pub(crate) fn stored(exchange: &Exchange, bytes: Bytes) -> ProxyBody {
-    if bytes.len() > SLICE_BYTES {
-        return streamed(exchange, Box::pin(Slices(bytes)));
+    if bytes.len() > PIECE_BYTES {
+        return streamed(exchange, Box::pin(Pieces(bytes)));
     }
     exchange.recorder.ends(Outcome::Forwarded);
     ProxyBody::full(bytes)
@@ -34,7 +41,17 @@ pub(crate) fn stored(exchange: &Exchange, bytes: Bytes) -> ProxyBody {
 
 /// The body of a fetch, for the client that the fetch was made for.
 pub(super) fn unshared(exchange: &Exchange, body: ProxyBody) -> ProxyBody {
-    streamed(exchange, Box::pin(Unshared(body)))
+    streamed(exchange, source(body))
+}
+
+/// The body of a fetch as a source.
+pub(super) fn source(body: ProxyBody) -> CacheSource {
+    Box::pin(Unshared(body))
+}
+
+/// These bytes of a source.
+pub(super) fn part(source: CacheSource, wanted: Range<usize>) -> CacheSource {
+    Box::pin(Part { source, wanted })
 }
 
 /// A body from this source, with the timeouts of the request's rule.
@@ -48,7 +65,7 @@ pub(super) fn streamed(exchange: &Exchange, source: CacheSource) -> ProxyBody {
     ProxyBody::Streamed(Box::new(body))
 }
 
-impl Body for Slices {
+impl Body for Pieces {
     type Data = Bytes;
     type Error = ExchangeError;
 
@@ -57,8 +74,8 @@ impl Body for Slices {
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, ExchangeError>>> {
         let rest = &mut self.get_mut().0;
-        let slice = rest.split_to(rest.len().min(SLICE_BYTES));
-        Poll::Ready((!slice.is_empty()).then(|| Ok(Frame::data(slice))))
+        let piece = rest.split_to(rest.len().min(PIECE_BYTES));
+        Poll::Ready((!piece.is_empty()).then(|| Ok(Frame::data(piece))))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -90,5 +107,35 @@ impl Body for Unshared {
 
     fn size_hint(&self) -> SizeHint {
         self.0.size_hint()
+    }
+}
+
+impl Body for Part {
+    type Data = Bytes;
+    type Error = ExchangeError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, ExchangeError>>> {
+        let Part { source, wanted } = self.get_mut();
+        while wanted.end > 0 {
+            let frame = ready!(source.as_mut().poll_frame(cx)).ok_or(ExchangeError::Ended)??;
+            let data = frame.into_data().unwrap_or_default();
+            let inside = wanted.start.min(data.len())..wanted.end.min(data.len());
+            *wanted = wanted.start - inside.start..wanted.end - inside.end;
+            if !inside.is_empty() {
+                return Poll::Ready(Some(Ok(Frame::data(data.slice(inside)))));
+            }
+        }
+        Poll::Ready(None)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.wanted.is_empty()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.wanted.len() as u64)
     }
 }

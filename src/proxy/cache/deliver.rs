@@ -1,5 +1,6 @@
 //! Makes one client's response from a shared one: conditions, HEAD, ranges and `Age`.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,16 +11,17 @@ use tradewind_routing::cache::conditions;
 
 use super::bodies;
 use super::range::{self, Requested};
-use super::shared_body::Reader;
+
 use super::store::Entry;
 use crate::exchange::Exchange;
-use crate::exchange::body::response::ProxyBody;
+use crate::exchange::body::response::{CacheSource, ProxyBody};
 
 /// Where the body of a response comes from.
 pub(super) enum Content {
     Stored(Arc<Entry>),
-    Arriving(Reader),
-    /// A response that may not be stored. The client gets it as the target has sent it.
+    /// A whole response to a fetch that had neither the client's conditions nor its range.
+    Arriving(CacheSource),
+    /// An unstored response to the client's own request. The client gets it as the target has sent it.
     Unshared(ProxyBody),
 }
 
@@ -28,7 +30,11 @@ pub(super) struct Delivery {
     pub(super) response: Response<ProxyBody>,
     /// The entry whose whole body the response has.
     pub(super) entry: Option<Arc<Entry>>,
+    pub(super) sliced: Option<Sliced>,
 }
+
+/// The entry of a large response, and the bytes of it that have yet to become the body.
+pub(super) type Sliced = Box<(Arc<Entry>, Range<usize>)>;
 
 /// The response from an entry of this age.
 pub(super) fn from_entry(exchange: &Exchange, entry: Arc<Entry>, age: Duration) -> Delivery {
@@ -67,7 +73,7 @@ pub(super) fn respond(
             return without_body(exchange, StatusCode::NOT_MODIFIED, head);
         }
         Content::Stored(entry) => return from_stored(exchange, status, headers, entry),
-        Content::Arriving(reader) => bodies::streamed(exchange, Box::pin(reader)),
+        Content::Arriving(source) => return from_arriving(exchange, status, headers, source),
     };
     Delivery::of(status, headers, body)
 }
@@ -78,33 +84,68 @@ fn from_stored(
     mut headers: HeaderMap,
     entry: Arc<Entry>,
 ) -> Delivery {
-    let (request, length) = (&exchange.parts.headers, entry.body().len());
+    let sliced_length = entry.sliced_length();
+    let length = sliced_length.unwrap_or(entry.body().len());
     if status != StatusCode::NO_CONTENT {
         headers.entry(CONTENT_LENGTH).or_insert_with(|| HeaderValue::from(length));
     }
     if exchange.parts.method == Method::HEAD {
         return without_body(exchange, status, headers);
     }
-    let requested = range::requested(request, length);
-    let is_cut = requested != Requested::Whole
-        && status == StatusCode::OK
-        && conditions::range_applies(request, &headers);
-    match requested {
-        Requested::Part(part) if is_cut => {
-            let text = format!("bytes {}-{}/{length}", part.start, part.end - 1);
-            headers.extend(HeaderValue::try_from(text).map(|text| (CONTENT_RANGE, text)));
-            headers.insert(CONTENT_LENGTH, HeaderValue::from(part.len()));
-            let body = bodies::stored(exchange, entry.body().slice(part));
-            Delivery::of(StatusCode::PARTIAL_CONTENT, headers, body)
+    let (status, part) = select(exchange, status, &mut headers, length);
+    match part {
+        part if sliced_length.is_some() && part != Some(0..0) => {
+            let sliced = Some(Box::new((entry, part.unwrap_or(0..length))));
+            Delivery { sliced, ..Delivery::of(status, headers, ProxyBody::full(Bytes::new())) }
         }
-        Requested::Unsatisfiable if is_cut => {
-            let text = HeaderValue::try_from(format!("bytes */{length}"));
-            let head = text.map(|text| (CONTENT_RANGE, text)).into_iter().collect();
-            without_body(exchange, StatusCode::RANGE_NOT_SATISFIABLE, head)
+        Some(part) => {
+            Delivery::of(status, headers, bodies::stored(exchange, entry.body().slice(part)))
         }
-        _ => {
+        None => {
             let body = bodies::stored(exchange, entry.body().clone());
             Delivery { entry: Some(entry), ..Delivery::of(status, headers, body) }
+        }
+    }
+}
+
+/// No range is cut from a body of unknown length.
+fn from_arriving(
+    exchange: &Exchange,
+    status: StatusCode,
+    mut headers: HeaderMap,
+    source: CacheSource,
+) -> Delivery {
+    let length = source.size_hint().exact().unwrap_or(0) as usize;
+    let (status, source) = match select(exchange, status, &mut headers, length) {
+        (status, Some(part)) => (status, bodies::part(source, part)),
+        (status, None) => (status, source),
+    };
+    Delivery::of(status, headers, bodies::streamed(exchange, source))
+}
+
+/// Adapts a head to the request's range. Returns the status, and the bytes to send unless it is all.
+#[inline]
+fn select(
+    exchange: &Exchange,
+    status: StatusCode,
+    headers: &mut HeaderMap,
+    length: usize,
+) -> (StatusCode, Option<Range<usize>>) {
+    let request = &exchange.parts.headers;
+    match range::requested(request, length) {
+        Requested::Whole => (status, None),
+        _ if status != StatusCode::OK || !conditions::range_applies(request, headers) => {
+            (status, None)
+        }
+        Requested::Part(part) => {
+            headers.insert(CONTENT_RANGE, range::content_range(&part, length));
+            headers.insert(CONTENT_LENGTH, HeaderValue::from(part.len()));
+            (StatusCode::PARTIAL_CONTENT, Some(part))
+        }
+        Requested::Unsatisfiable => {
+            let text = HeaderValue::try_from(format!("bytes */{length}"));
+            *headers = text.map(|text| (CONTENT_RANGE, text)).into_iter().collect();
+            (StatusCode::RANGE_NOT_SATISFIABLE, Some(0..0))
         }
     }
 }
@@ -118,6 +159,6 @@ impl Delivery {
         let mut response = Response::new(body);
         *response.status_mut() = status;
         *response.headers_mut() = headers;
-        Delivery { response, entry: None }
+        Delivery { response, entry: None, sliced: None }
     }
 }

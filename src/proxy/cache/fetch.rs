@@ -8,11 +8,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
 
+use bytes::Bytes;
 use http::header::{HeaderMap, IF_RANGE, RANGE};
 use http::{Method, StatusCode};
 use http_body::Body;
 use tokio::sync::OwnedSemaphorePermit;
-use tradewind_model::rule::TargetAddress;
 use tradewind_routing::cache::freshness::Timing;
 use tradewind_routing::cache::terms::Terms;
 use tradewind_routing::cache::unstored::Unstored;
@@ -20,14 +20,14 @@ use tradewind_routing::cache::{conditions, freshness, stored_head, vary};
 
 use super::deliver::Content;
 use super::fetches::{Announcement, Announcer, SharedHead};
-use super::range;
 use super::receiver::{self, Receiver};
-use super::request::CacheRequest;
+use super::request::{self, CacheRequest};
 use super::shared_body::SharedBody;
 use super::state::Cache;
 use super::status::CACHE_STATUS;
-use super::store::{Entry, FetchTicket, Found};
+use super::store::{Entry, FetchTicket, Found, Source};
 use super::upstream::{self, Fetched, FromParent};
+use super::{bodies, slice};
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::recorder::RequestRecorder;
@@ -66,8 +66,8 @@ pub(super) struct FetchResponse {
     pub(super) origin: ResponseOrigin,
     /// `None` for a response to the client's own conditions or range, and for one to HEAD.
     pub(super) stored: Option<Result<(), Unstored>>,
-    /// It is a part of a response that could be stored.
-    pub(super) is_part_of_storable: bool,
+    /// The entry of a response whose body is stored in slices, and not from `content`.
+    pub(super) head_entry: Option<Arc<Entry>>,
 }
 
 /// Where and when a response came from.
@@ -76,7 +76,7 @@ pub(super) struct ResponseOrigin {
     pub(super) status: StatusCode,
     pub(super) target: usize,
     pub(super) parent: Option<FromParent>,
-    address: TargetAddress,
+    source: Source,
     timing: Timing,
 }
 
@@ -94,7 +94,9 @@ impl Fetch {
         fetch.is_shared = true;
         let parts = &mut fetch.exchange.parts;
         parts.method = Method::GET;
-        parts.headers.remove(RANGE);
+        if request.slice.is_none() {
+            parts.headers.remove(RANGE);
+        }
         conditions::remove(&mut parts.headers);
         fetch
     }
@@ -203,6 +205,7 @@ impl Fetch {
         let response = match self.send().await {
             Ok((headers, body, origin)) => Ok(self.receive(headers, body, origin).await),
             Err(failure) => {
+                self.note_failure();
                 self.announce(Announcement::Failed(failure));
                 Err(failure)
             }
@@ -228,10 +231,9 @@ impl Fetch {
             }
             self.exchange.recorder.respond(head.status);
             let route = self.exchange.route.as_ref().ok_or(Failure::Internal)?;
-            let upstream = route.payload.upstreams.get(target).ok_or(Failure::Internal)?;
-            let address = TargetAddress::clone(&upstream.known.endpoint.address);
+            let source = request::source(route, target, &head.headers).ok_or(Failure::Internal)?;
             let timing = Timing { requested, received: clock.now(), wall: clock.wall() };
-            let origin = ResponseOrigin { status: head.status, target, parent, address, timing };
+            let origin = ResponseOrigin { status: head.status, target, parent, source, timing };
             return Ok((head.headers, body, origin));
         }
     }
@@ -243,15 +245,22 @@ impl Fetch {
         origin: ResponseOrigin,
     ) -> FetchResponse {
         let status = origin.status;
+        if freshness::is_error(status) || origin.parent.as_ref().is_some_and(|it| it.is_stale) {
+            self.note_failure();
+        }
         if let Some(entry) = self.confirmed_by(status) {
             return self.refresh(entry, &headers, origin);
         }
-        let is_about_request = matches!(
-            status,
-            StatusCode::NOT_MODIFIED
-                | StatusCode::PARTIAL_CONTENT
-                | StatusCode::RANGE_NOT_SATISFIABLE
-        );
+        let length = body.size_hint().exact();
+        let is_about_request = match &self.request.slice {
+            Some(slice) => !slice.is(status, &headers, length),
+            None => matches!(
+                status,
+                StatusCode::NOT_MODIFIED
+                    | StatusCode::PARTIAL_CONTENT
+                    | StatusCode::RANGE_NOT_SATISFIABLE
+            ),
+        };
         let is_hidden = freshness::is_error(status)
             && self.stale.as_ref().is_some_and(|stale| {
                 let allowed = self.request.settings.stale_if_error;
@@ -259,7 +268,6 @@ impl Fetch {
             });
         if is_about_request || is_hidden || self.exchange.parts.method == Method::HEAD {
             self.announce(Announcement::Unstorable(status));
-            let is_part_of_storable = self.is_part_of_storable(&headers, &origin);
             let content = Content::Unshared(body);
             return FetchResponse {
                 status,
@@ -267,17 +275,33 @@ impl Fetch {
                 content,
                 origin,
                 stored: None,
-                is_part_of_storable,
+                head_entry: None,
             };
         }
-        let shared = SharedBody::new(body.size_hint().exact());
-        let head = self.shared_head(status, &headers, &origin);
-        match head.and_then(|head| self.reserve(&shared, &body).map(|()| head)) {
-            Ok(head) => self.store(Arc::new(head), headers, (body, shared), origin).await,
-            Err(reason) => {
-                self.refuse(reason, &origin);
-                FetchResponse::whole(headers, Content::Unshared(body), origin, Err(reason))
+        let shared = SharedBody::new(length);
+        let is_sliceable =
+            length.is_some_and(|it| slice::is_sliceable(&self.cache.store, status, &headers, it));
+        let head_entry = match self
+            .shared_head(status, &headers, &origin)
+            .map(|head| (self.reserve(&shared, &body), head))
+        {
+            Ok((Ok(()), head)) => {
+                return self.store(Arc::new(head), headers, (body, shared), origin).await;
             }
+            Ok((Err(Unstored::TooLarge), head)) if is_sliceable && self.is_shared => {
+                self.store_head(head)
+            }
+            // Its slices have failed lately. The mark of that is left to expire.
+            Ok((Err(reason @ Unstored::TooLarge), _)) if is_sliceable => {
+                return FetchResponse::whole(headers, self.unstored(body), origin, Err(reason));
+            }
+            Ok((Err(reason), _)) | Err(reason) => Err(reason),
+        };
+        let stored =
+            head_entry.clone().map(drop).inspect_err(|reason| self.refuse(*reason, &origin));
+        FetchResponse {
+            head_entry: head_entry.ok(),
+            ..FetchResponse::whole(headers, self.unstored(body), origin, stored)
         }
     }
 
@@ -313,7 +337,8 @@ impl Fetch {
                 None
             }
         };
-        let content = body.entry().map_or(Content::Arriving(reader), Content::Stored);
+        let content =
+            body.entry().map_or_else(|| Content::Arriving(Box::pin(reader)), Content::Stored);
         FetchResponse::whole(headers, content, origin, unstored.map_or(Ok(()), Err))
     }
 
@@ -356,8 +381,12 @@ impl Fetch {
         headers: &HeaderMap,
         origin: &ResponseOrigin,
     ) -> Result<SharedHead, Unstored> {
+        let CacheRequest { settings, slice, .. } = &self.request;
+        let of_whole = if slice.is_some() { StatusCode::OK } else { status };
         let mut terms =
-            Terms::of(&self.request.terms(&self.fields), status, headers, origin.timing)?;
+            Terms::of(&self.request.terms(&self.fields), of_whole, headers, origin.timing)?;
+        terms.freshness =
+            terms.freshness.under_rule(status, settings.stale_while_revalidate, settings.error_ttl);
         let mut headers = stored_head::copy(headers, origin.timing.wall);
         let parent = origin.parent.as_ref();
         if parent.is_some() {
@@ -368,7 +397,7 @@ impl Fetch {
         if hides_failure {
             terms.freshness = terms.freshness.into_stale(origin.timing.received);
         }
-        let (target, parent) = (origin.address.clone(), parent.map(|it| it.node.clone()));
+        let (target, parent) = (origin.source.clone(), parent.map(|it| it.node.clone()));
         Ok(SharedHead { status, headers, terms, target, parent, hides_failure })
     }
 
@@ -387,29 +416,47 @@ impl Fetch {
     fn refuse(&self, reason: Unstored, origin: &ResponseOrigin) {
         let CacheRequest { key, credentials, .. } = self.request;
         // A parent has stored such a response, so only this copy is too old.
-        let is_stored_by_parent = origin.parent.as_ref().is_some_and(|it| it.is_hit || it.is_stale);
+        let is_only_too_old = reason == Unstored::Expired
+            && origin.parent.as_ref().is_some_and(|it| it.is_hit || it.is_stale);
         let (store, now) = (&self.cache.store, origin.timing.received);
         if origin.status.is_server_error() || origin.status == StatusCode::TOO_MANY_REQUESTS {
             // An overloaded target needs shared fetches most, and its next response may be storable.
             store.note_unstored(key, credentials, reason, now);
-        } else if !(reason == Unstored::Expired && is_stored_by_parent) {
+        } else if !is_only_too_old {
             store.mark_unstorable(key, credentials, reason, now);
         }
         // What one user gets, or an error that one request causes, says nothing about the entry.
         let is_replacement = origin.status.as_u16() < 400
             || matches!(origin.status, StatusCode::NOT_FOUND | StatusCode::GONE);
         let is_for_everybody = !credentials.is_some() && reason != Unstored::RequestNoStore;
-        if let Some(stale) = self.stale.as_ref().filter(|_| is_replacement && is_for_everybody) {
+        if let Some(stale) =
+            self.stale.as_ref().filter(|_| is_replacement && is_for_everybody && !is_only_too_old)
+        {
             self.cache.store.remove(&stale.entry);
         }
         self.announce(Announcement::Unstorable(origin.status));
     }
 
-    fn is_part_of_storable(&self, headers: &HeaderMap, origin: &ResponseOrigin) -> bool {
-        let request = self.request.terms(&self.fields);
-        origin.status == StatusCode::PARTIAL_CONTENT
-            && range::complete_length(headers).is_some_and(|it| it <= self.cache.store.max_body())
-            && Terms::of(&request, StatusCode::OK, headers, origin.timing).is_ok()
+    /// Stores the head of a response that is too large for one entry. Slices are fetched as clients ask.
+    fn store_head(&self, head: SharedHead) -> Result<Arc<Entry>, Unstored> {
+        let of = (&self.request, self.exchange.route.as_deref());
+        let entry = receiver::insert(&self.cache.store, &self.ticket, of, &head, Bytes::new())?;
+        self.announce(Announcement::Response(Arc::new(head), SharedBody::of_entry(entry.clone())));
+        Ok(entry)
+    }
+
+    /// A whole response that only the client of this fetch gets.
+    fn unstored(&self, body: ProxyBody) -> Content {
+        let is_as_asked = self.announcer.is_none() && self.stale.is_none();
+        if is_as_asked { Content::Unshared(body) } else { Content::Arriving(bodies::source(body)) }
+    }
+
+    /// Lets the stale entry answer for a moment without another fetch.
+    fn note_failure(&self) {
+        let worker = &self.exchange.worker;
+        if let Some(stale) = &self.stale {
+            stale.entry.set_failing_until(worker.clock.now() + worker.bounds.stale_after_failure);
+        }
     }
 
     /// The stale entry, if a response with this status answers its validators.
@@ -442,6 +489,6 @@ impl FetchResponse {
         stored: Result<(), Unstored>,
     ) -> FetchResponse {
         let (status, stored) = (origin.status, Some(stored));
-        FetchResponse { status, headers, content, origin, stored, is_part_of_storable: false }
+        FetchResponse { status, headers, content, origin, stored, head_entry: None }
     }
 }

@@ -5,18 +5,18 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tradewind_model::ids::NodeId;
 use tradewind_model::lock::Locked;
-use tradewind_model::rule::TargetAddress;
 use tradewind_routing::cache::credentials::Credentials;
 use tradewind_routing::cache::terms::Terms;
 
 use super::shared_body::SharedBody;
-use super::store::{CacheKey, FetchTicket};
+use super::store::{CacheKey, FetchTicket, Source};
 use crate::transport::failure::Failure;
 
 /// The running fetches of all traffic threads. Only misses take its lock.
@@ -38,6 +38,8 @@ pub(super) struct FetchKey {
 struct ListedFetch {
     ticket: Arc<FetchTicket>,
     begun: Instant,
+    /// When the last request for it was sent.
+    repeated: Instant,
     announcement: watch::Sender<Option<Announcement>>,
 }
 
@@ -63,7 +65,7 @@ pub(super) struct SharedHead {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
     pub(super) terms: Terms,
-    pub(super) target: TargetAddress,
+    pub(super) target: Source,
     pub(super) parent: Option<NodeId>,
     /// A parent has sent it in place of a failure.
     pub(super) hides_failure: bool,
@@ -103,10 +105,29 @@ impl Fetches {
         let listed = ListedFetch {
             ticket: ticket.clone(),
             begun: Instant::now(),
+            repeated: Instant::now(),
             announcement: sender.clone(),
         };
         running.insert(key, listed);
         Turn::Fetch(Announcer { fetches: self.clone(), key, ticket, announcement: sender })
+    }
+
+    /// The right to send the request of a fetch again, for one of its waiters. They all take the response
+    /// that comes first. The pauses grow, because the target may only be slow.
+    pub(super) fn repeat(
+        self: &Arc<Self>,
+        key: FetchKey,
+        ticket: &Arc<FetchTicket>,
+        pause: Duration,
+    ) -> Option<Announcer> {
+        let mut running = self.lock();
+        let fetch = running.get_mut(&key).filter(|fetch| Arc::ptr_eq(&fetch.ticket, ticket))?;
+        if fetch.repeated.elapsed() < pause + (fetch.repeated - fetch.begun) * 2 {
+            return None;
+        }
+        fetch.repeated = Instant::now();
+        let (ticket, announcement) = (ticket.clone(), fetch.announcement.clone());
+        Some(Announcer { fetches: self.clone(), key, ticket, announcement })
     }
 
     /// Lets no further request join the fetch with this ticket.

@@ -3,7 +3,7 @@
 //! Begin with `phase`, which the pipeline calls. It computes the `key` and answers fresh hits. `serve`
 //! does the rest: it joins one of the running `fetches`, or begins a `fetch`, whose `receiver` writes a
 //! `shared_body` and stores it. `deliver` makes each client's response. `parent` serves the misses of other
-//! nodes in place of `phase`.
+//! nodes in place of `phase`. `sliced_body` joins the slices of a large response.
 
 pub(super) mod phase;
 
@@ -14,6 +14,8 @@ mod invalidation;
 pub(super) mod key;
 pub(super) mod parent;
 pub(super) mod serve;
+mod served;
+mod sliced_body;
 
 mod fetch;
 mod receiver;
@@ -24,6 +26,7 @@ mod deliver;
 mod parent_query;
 mod range;
 pub(super) mod request;
+mod slice;
 mod state;
 pub(super) mod status;
 

@@ -20,7 +20,8 @@ use tradewind_routing::table::Matched;
 use super::bypass::Bypass;
 use super::parent_query::ParentQuery;
 use super::request::CacheRequest;
-use super::serve::{self, Served};
+use super::served::Served;
+use super::sliced_body;
 use super::state::Cache;
 use super::store::CacheKey;
 use crate::exchange::Exchange;
@@ -96,8 +97,10 @@ impl ChildRequest {
             // The other node would not know that a soft purge has made the response stale.
             allows_stale_while_revalidate: false,
             resource: query.resource,
+            slice: None,
         };
-        let Served { result, target, status, .. } = serve::by_key(cache, exchange, request).await;
+        let Served { result, target, status, .. } =
+            sliced_body::serve(cache, exchange, request).await;
         exchange.recorder.cache(status.result, status.unstored.map(Unstored::name));
         let mut response = result.map_err(reported)?;
         let result = match status.result {

@@ -19,7 +19,8 @@ use super::bypass::Bypass;
 use super::cookies::RemovedCookies;
 use super::key::{self, KeySource};
 use super::request::{self, CacheRequest};
-use super::serve::{self, Served};
+use super::served::Served;
+use super::sliced_body;
 use super::state::Cache;
 use super::status::{CacheStatus, Forward};
 use super::store::{CacheKey, Found, Lookup};
@@ -77,7 +78,7 @@ pub(crate) async fn serve(
     } else if key::has_only_sticky_cookie(exchange.sticky, &exchange.parts.headers) {
         exchange.parts.headers.remove(COOKIE);
     }
-    let Served { mut result, target, former_target, status, mut entry } = {
+    let Served { mut result, target, former_target, status, mut entry, .. } = {
         let set = selection::choose_set(exchange);
         let keyed = Keyed::of(exchange, &route, settings, set);
         match keyed.hit(cache, exchange) {
@@ -165,7 +166,7 @@ impl<'r> Keyed<'r> {
         let Lookup::Found(Found { entry, freshness }) = lookup else { return None };
         let is_compared_exactly = self.edited_fields.is_some()
             || entry.terms.variant.names().iter().all(headers::is_passed_unchanged);
-        if !freshness.is_fresh(now) || !is_compared_exactly {
+        if !freshness.is_fresh(now) || !is_compared_exactly || entry.sliced_length().is_some() {
             return None;
         }
         let target = request::member(self.route, self.set, &entry.target);
@@ -182,7 +183,7 @@ impl<'r> Keyed<'r> {
     ) -> Served {
         let counters = self.route.payload.stats.counters.cache();
         let has_only_cookies = self.credentials == Credentials::Cookie;
-        let mut served = serve::by_key(cache, exchange, self.into_request(exchange)).await;
+        let mut served = sliced_body::serve(cache, exchange, self.into_request(exchange)).await;
         if let (Some(removed), Ok(response)) = (removed_cookies, &mut served.result) {
             removed.prevent_overwriting(response.headers_mut(), counters);
         }
@@ -208,6 +209,7 @@ impl<'r> Keyed<'r> {
             named_target: None,
             revalidates: false,
             allows_stale_while_revalidate: true,
+            slice: None,
         }
     }
 }

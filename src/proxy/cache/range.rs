@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use http::header::{CONTENT_RANGE, HeaderMap, RANGE};
+use http::header::{HeaderMap, HeaderValue, RANGE};
 
 /// The part of a body that a request asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,9 +24,20 @@ pub(super) fn requested(request: &HeaderMap, length: usize) -> Requested {
     }
 }
 
-/// The length of the whole body that a 206 is a part of, if it states one.
-pub(super) fn complete_length(response: &HeaderMap) -> Option<usize> {
-    number(response.get(CONTENT_RANGE)?.to_str().ok()?.rsplit_once('/')?.1)
+/// Whether `Range` names several ranges.
+pub(super) fn has_several(request: &HeaderMap) -> bool {
+    request.get(RANGE).is_some_and(|line| line.as_bytes().contains(&b','))
+}
+
+/// `Range` for these bytes.
+pub(super) fn request_for(part: &Range<usize>) -> HeaderValue {
+    HeaderValue::try_from(format!("bytes={}-{}", part.start, part.end - 1)).expect("it is ASCII")
+}
+
+/// `Content-Range` for these bytes of a body of this length.
+pub(super) fn content_range(part: &Range<usize>, length: usize) -> HeaderValue {
+    HeaderValue::try_from(format!("bytes {}-{}/{length}", part.start, part.end - 1))
+        .expect("it is ASCII")
 }
 
 fn parse(text: &str, length: usize) -> Option<Requested> {

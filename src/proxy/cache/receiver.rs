@@ -16,14 +16,13 @@ use http::HeaderMap;
 use http_body::Body;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
-use tradewind_model::rule::TargetAddress;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_routing::cache::unstored::Unstored;
 
 use super::fetches::{Announcer, SharedHead};
 use super::request::{self, CacheRequest};
 use super::shared_body::{Buffer, End, PART_BYTES, SharedBody};
-use super::store::{CacheStore, Entry, FetchTicket, NewEntry};
+use super::store::{CacheStore, Entry, FetchTicket, NewEntry, Source};
 use crate::exchange::body::response::ProxyBody;
 use crate::routes::active::ActiveRoute;
 
@@ -162,7 +161,13 @@ impl Receiver {
         let bytes = Vec::from(std::mem::take(&mut buffer.bytes));
         // Only an empty body has no charge.
         let whole = buffer.charge.take().map_or_else(Bytes::new, |charge| charge.into_body(bytes));
-        match self.insert(whole.clone()) {
+        match insert(
+            &self.store,
+            &self.ticket,
+            (&self.request, self.route.as_deref()),
+            &self.head,
+            whole.clone(),
+        ) {
             Ok(entry) => buffer.finish(End::Stored(entry)),
             Err(reason) => {
                 buffer.finish(End::Refused(whole));
@@ -170,23 +175,6 @@ impl Receiver {
                 self.give_up(reason);
             }
         }
-    }
-
-    fn insert(&self, body: Bytes) -> Result<Arc<Entry>, Unstored> {
-        let head = &*self.head;
-        let entry = NewEntry {
-            status: head.status,
-            headers: head.headers.clone(),
-            terms: head.terms.clone(),
-            target: head.target.clone(),
-            parent: head.parent.clone(),
-            body,
-        };
-        let is_member = |target: &TargetAddress| {
-            let member = |route| request::member(route, self.request.set, target);
-            self.route.as_deref().and_then(member).is_some()
-        };
-        self.store.insert(&self.ticket, self.request.key, entry, is_member)
     }
 
     /// Records the first reason not to store the body, and lets no further request join.
@@ -204,6 +192,28 @@ impl Drop for Receiver {
     fn drop(&mut self) {
         self.body.lock().finish(End::Broken);
     }
+}
+
+/// Stores the response to a request of this rule.
+pub(super) fn insert(
+    store: &CacheStore,
+    ticket: &FetchTicket,
+    (request, route): (&CacheRequest, Option<&ActiveRoute>),
+    head: &SharedHead,
+    body: Bytes,
+) -> Result<Arc<Entry>, Unstored> {
+    let entry = NewEntry {
+        status: head.status,
+        headers: head.headers.clone(),
+        terms: head.terms.clone(),
+        target: head.target.clone(),
+        parent: head.parent.clone(),
+        body,
+    };
+    let is_member = |target: &Source| {
+        route.and_then(|route| request::member(route, request.set, target)).is_some()
+    };
+    store.insert(ticket, request.key, entry, is_member)
 }
 
 /// Gives a buffer a charged capacity of at least `needed` and at most `limit` bytes.

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use http::HeaderMap;
 use tradewind_model::moment::Moment;
-use tradewind_model::rule::TargetAddress;
 use tradewind_routing::cache::credentials::Credentials;
 use tradewind_routing::cache::resource::Resource;
 use tradewind_routing::cache::settings::CacheFilter;
 use tradewind_routing::cache::terms;
 use tradewind_routing::sets::SetNumber;
 
-use super::store::CacheKey;
+use super::slice::Slice;
+use super::store::{CacheKey, Source};
 use crate::exchange::Exchange;
 use crate::forward::{outgoing_head, selection};
 use crate::routes::active::{ActiveRoute, RouteTargets, Upstream};
@@ -31,6 +31,8 @@ pub(crate) struct CacheRequest {
     /// Whether a target has to confirm even a fresh entry. Such a request joins no other fetch.
     pub(crate) revalidates: bool,
     pub(crate) allows_stale_while_revalidate: bool,
+    /// Present if it is for one slice of a large response.
+    pub(crate) slice: Option<Box<Slice>>,
 }
 
 impl CacheRequest {
@@ -44,7 +46,7 @@ impl CacheRequest {
     }
 
     /// Whether the entries of a target count. A parent follows the other node's choice of a priority.
-    pub(super) fn uses(&self, route: &ActiveRoute, target: &TargetAddress, now: Moment) -> bool {
+    pub(super) fn uses(&self, route: &ActiveRoute, target: &Source, now: Moment) -> bool {
         let Some(named) = self.named_target else {
             return member_in_use(route, self.set, target, now).is_some();
         };
@@ -62,15 +64,32 @@ pub(super) fn compared_fields(exchange: &Exchange) -> HeaderMap {
     }
 }
 
-/// The place of a target among those of the rule, if it is a member of the set.
+/// The place of a target among those of the rule, if it is a member of the set. For one that has left its
+/// pool, it is the place of a successor.
 pub(crate) fn member(
     route: &ActiveRoute,
     set: Option<SetNumber>,
-    target: &TargetAddress,
+    target: &Source,
 ) -> Option<usize> {
     let upstreams = &route.payload.upstreams;
-    let has_address = |index: usize| *upstreams[index].known.endpoint.address == *target;
-    (0..upstreams.len()).find(|index| has_address(*index) && is_member(route, set, *index))
+    let has_address = |index: usize| *upstreams[index].known.endpoint.address == target.address;
+    let find = |is_it: &dyn Fn(usize) -> bool| {
+        (0..upstreams.len()).find(|index| is_it(*index) && is_member(route, set, *index))
+    };
+    find(&has_address).or_else(|| {
+        let pool = target.pool.as_ref().filter(|_| !(0..upstreams.len()).any(has_address))?;
+        find(&|index| route.joined().added_by(index) == Some(pool))
+    })
+}
+
+/// The target at this place, as the source of a response with this head. No successor can stand in for a
+/// target that names itself there, because its URLs are rewritten for each client.
+pub(super) fn source(route: &ActiveRoute, index: usize, head: &HeaderMap) -> Option<Source> {
+    let address = (*route.payload.upstreams.get(index)?.known.endpoint.address).clone();
+    let names_itself =
+        || head.values().any(|it| it.to_str().is_ok_and(|it| it.contains(&address.host)));
+    let pool = route.joined().added_by(index).filter(|_| !names_itself()).cloned();
+    Some(Source { address, pool })
 }
 
 /// The same, unless the target is a standby that gets no requests at present.
@@ -78,7 +97,7 @@ pub(crate) fn member(
 pub(crate) fn member_in_use(
     route: &ActiveRoute,
     set: Option<SetNumber>,
-    target: &TargetAddress,
+    target: &Source,
     now: Moment,
 ) -> Option<usize> {
     member(route, set, target)
@@ -87,13 +106,10 @@ pub(crate) fn member_in_use(
 
 /// Whether the entries of a target may take the place of a failure, although they do not count
 /// otherwise: it is a standby, or it has left pools that now have no target for this node.
-pub(crate) fn is_last_resort(
-    route: &ActiveRoute,
-    set: Option<SetNumber>,
-    target: &TargetAddress,
-) -> bool {
+pub(crate) fn is_last_resort(route: &ActiveRoute, set: Option<SetNumber>, target: &Source) -> bool {
     let upstreams = &route.payload.upstreams;
-    let is_unrelated = |it: &Upstream| it.weight == 0 && *it.known.endpoint.address != *target;
+    let is_unrelated =
+        |it: &Upstream| it.weight == 0 && *it.known.endpoint.address != target.address;
     member(route, set, target).is_some()
         || route.rule.pools.is_some() && upstreams.iter().all(is_unrelated)
 }

@@ -6,55 +6,44 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::header::{HeaderMap, RANGE};
-use http::{Method, Response, StatusCode};
-use tokio::time::{Instant, timeout_at};
+use http::header::HeaderMap;
+use http::{Method, StatusCode};
+use tokio::time::{Instant, sleep, timeout_at};
 use tradewind_model::cache_traffic::CacheResult;
 use tradewind_model::moment::Moment;
-use tradewind_model::rule::TargetAddress;
 use tradewind_routing::cache::credentials::Audience;
 use tradewind_routing::cache::freshness;
 use tradewind_routing::cache::tags::Tags;
 use tradewind_routing::cache::vary::Variant;
 
-use super::deliver::{self, Content, Delivery};
-use super::fetch::{Fetch, FetchResult};
-use super::fetches::{Announcement, FetchKey, RunningFetch, SharedHead, Turn};
+use super::deliver::{self, Content};
+use super::fetch::{Fetch, FetchResponse, FetchResult};
+use super::fetches::{Announcement, Announcer, FetchKey, RunningFetch, SharedHead, Turn};
+use super::range::{self, Requested};
 use super::request::{self, CacheRequest};
+use super::served::Served;
 use super::shared_body::SharedBody;
+use super::slice::SLICE_BYTES;
 use super::state::Cache;
 use super::status::{CacheStatus, Forward};
-use super::store::{Entry, Found, Lookup};
+use super::store::{Found, Lookup};
 use crate::exchange::Exchange;
-use crate::exchange::body::response::ProxyBody;
 use crate::routes::active::ActiveRoute;
 use crate::transport::failure::Failure;
 
 /// How many fetches of others a request waits for. The first may turn out to be for another variant,
 /// and the second may be purged.
 const MAX_WAITS: usize = 3;
-/// How long after its beginning requests with credentials wait for a fetch that may be another user's
-/// long poll. A short `timeouts.request` reduces this to a quarter of it.
+/// After this time without progress, a fetch is stalled: who has a stale entry gets it, and otherwise
+/// one waiter asks again. A short `timeouts.request` reduces this to a quarter of it.
 const MAX_PATIENCE: Duration = Duration::from_secs(3);
-
-/// What the cache has for a request.
-pub(crate) struct Served {
-    pub(crate) result: Result<Response<ProxyBody>, Failure>,
-    /// Whose response it is, as a place among the targets of the rule.
-    pub(crate) target: Option<usize>,
-    /// Whose response it is, if the rule no longer has that target.
-    pub(super) former_target: Option<Box<TargetAddress>>,
-    pub(crate) status: CacheStatus,
-    /// The entry whose whole body the response has.
-    pub(super) entry: Option<Arc<Entry>>,
-}
 
 /// A request on its way through the cache.
 struct Serving<'r> {
     cache: &'r Arc<Cache>,
     exchange: &'r Exchange,
     route: &'r ActiveRoute,
-    request: CacheRequest,
+    request: &'r CacheRequest,
     /// The fields that `Vary` compares.
     fields: HeaderMap,
     /// Names the fields by which the responses of the key are known to vary.
@@ -74,28 +63,56 @@ enum Waited {
 }
 
 /// Serves a request without a body whose rule and outgoing URL are set.
-pub(crate) async fn by_key(
+pub(super) async fn by_key(
     cache: &Arc<Cache>,
     exchange: &Exchange,
-    request: CacheRequest,
+    request: &CacheRequest,
 ) -> Served {
-    let Some(route) = exchange.route.as_deref() else {
-        return Served::failed(Failure::NoRoute, Forward::UriMiss);
-    };
-    let serving = Serving {
-        cache,
-        exchange,
-        route,
-        request,
-        fields: request::compared_fields(exchange),
-        vary: Variant::default(),
-        stale: None,
-        forward: Forward::UriMiss,
-    };
-    serving.run().await
+    match Serving::new(cache, exchange, request) {
+        Some(serving) => serving.run().await,
+        None => Served::failed(Failure::NoRoute, Forward::UriMiss),
+    }
 }
 
-impl Serving<'_> {
+/// Sends such a request to a target as it is.
+pub(super) async fn unshared(
+    cache: &Arc<Cache>,
+    exchange: &Exchange,
+    request: &CacheRequest,
+) -> Served {
+    let fetch =
+        Fetch::for_one(cache, exchange, request, &request::compared_fields(exchange), false);
+    Served::of_fetch(exchange, Box::pin(fetch.run()).await, Forward::UriMiss)
+}
+
+/// Fetches the response to such a request in the background, unless it is stored or cannot be.
+pub(super) fn prefetch(cache: &Arc<Cache>, exchange: &Exchange, request: &CacheRequest) {
+    if let Some(mut serving) = Serving::new(cache, exchange, request)
+        && serving.find(serving.now()).is_none()
+        && !serving.is_unstorable()
+    {
+        serving.fetch_in_background();
+    }
+}
+
+impl<'r> Serving<'r> {
+    fn new(
+        cache: &'r Arc<Cache>,
+        exchange: &'r Exchange,
+        request: &'r CacheRequest,
+    ) -> Option<Serving<'r>> {
+        Some(Serving {
+            cache,
+            exchange,
+            route: exchange.route.as_deref()?,
+            request,
+            fields: request::compared_fields(exchange),
+            vary: Variant::default(),
+            stale: None,
+            forward: Forward::UriMiss,
+        })
+    }
+
     async fn run(mut self) -> Served {
         for waits in 0.. {
             if let Some(served) = self.look_up() {
@@ -112,12 +129,7 @@ impl Serving<'_> {
                     if let Some(served) = self.look_up() {
                         return served;
                     }
-                    let Serving { cache, exchange, request, fields, .. } = &self;
-                    let fetch = Fetch::for_all(cache, exchange, request, fields, announcer);
-                    return match fetch.revalidating(self.stale.clone()).spawn_for_client().await {
-                        Some(result) => self.of_own_fetch(result),
-                        None => Served::failed(Failure::Internal, self.forward),
-                    };
+                    return self.fetch_for_all(announcer).await;
                 }
             };
             match self.wait(key, running).await {
@@ -136,8 +148,12 @@ impl Serving<'_> {
         if self.request.revalidates {
             return None;
         }
-        let result = if found.freshness.is_fresh(now) {
+        let result = if found.freshness.is_fresh(now) || self.request.slice.is_some() {
             CacheResult::Hit
+        } else if found.entry.is_failing(now)
+            && let Some(stale) = self.stale_on_error(None)
+        {
+            return Some(stale);
         } else if self.request.allows_stale_while_revalidate
             && found.freshness.may_serve_while_revalidating(now)
             // Otherwise the last fetch has shown that such a request cannot renew the entry.
@@ -174,10 +190,10 @@ impl Serving<'_> {
         self.stale.clone()
     }
 
-    /// Whether the request asks for a whole response of a key that is not known as unstorable.
+    /// Whether the request can use a whole response, and its key is not known as unstorable.
     fn wants_storable(&self) -> bool {
         let parts = &self.exchange.parts;
-        parts.method == Method::GET && !parts.headers.contains_key(RANGE) && !self.is_unstorable()
+        parts.method == Method::GET && !range::has_several(&parts.headers) && !self.is_unstorable()
     }
 
     fn is_unstorable(&self) -> bool {
@@ -197,7 +213,7 @@ impl Serving<'_> {
     }
 
     fn fetch_key(&self) -> FetchKey {
-        let CacheRequest { key, credentials, set, .. } = self.request;
+        let CacheRequest { key, credentials, set, .. } = *self.request;
         let set = request::set_identity(self.route, set);
         FetchKey { key, credentials, set, variant: self.vary.digest_for(&self.fields) }
     }
@@ -217,10 +233,43 @@ impl Serving<'_> {
             return;
         }
         if let Turn::Fetch(announcer) = self.join_or_begin(self.fetch_key()) {
-            let Serving { cache, exchange, request, fields, .. } = self;
-            let fetch = Fetch::for_all(cache, exchange, request, fields, announcer);
-            fetch.revalidating(self.stale.clone()).spawn_in_background();
+            self.shared_fetch(announcer).spawn_in_background();
         }
+    }
+
+    fn shared_fetch(&self, announcer: Announcer) -> Fetch {
+        let Serving { cache, exchange, request, fields, .. } = self;
+        Fetch::for_all(cache, exchange, request, fields, announcer).revalidating(self.stale.clone())
+    }
+
+    /// Fetches for this request and for those that join it.
+    async fn fetch_for_all(&self, announcer: Announcer) -> Served {
+        let fetching = self.shared_fetch(announcer).spawn_for_client();
+        let stalled = async {
+            sleep(self.patience()).await;
+            self.stale_on_stall()
+        };
+        let result = tokio::select! {
+        biased;
+        result = fetching => result,
+        Some(stale) = stalled, if self.stale.is_some() => return stale,
+        };
+        let Some(result) = result else { return Served::failed(Failure::Internal, self.forward) };
+        // The fetch had no range. Reading up to a late one is only worth while if all is stored.
+        let is_late = |it: &FetchResponse| {
+            let Content::Arriving(source) = &it.content else { return false };
+            let length = source.size_hint().exact().map_or(usize::MAX, |length| length as usize);
+            matches!(range::requested(&self.exchange.parts.headers, length), Requested::Part(part) if part.start >= SLICE_BYTES)
+        };
+        if result
+            .response
+            .as_ref()
+            .is_ok_and(|it| it.status == StatusCode::OK && it.stored != Some(Ok(())) && is_late(it))
+        {
+            drop(result);
+            return unshared(self.cache, self.exchange, self.request).await;
+        }
+        self.of_own_fetch(result)
     }
 
     /// Fetches without waiters. The fetch ends with its client, unless it has a storable body by then.
@@ -230,10 +279,6 @@ impl Serving<'_> {
         // The entry is looked up after the fetch has its stamp, so that a 304 revives no purged one.
         let stale = self.find(self.now());
         let result = Box::pin(fetch.revalidating(stale).run()).await;
-        let has_part = result.response.as_ref().is_ok_and(|it| it.is_part_of_storable);
-        if has_part && !self.is_unstorable() {
-            self.fetch_in_background();
-        }
         self.of_own_fetch(result)
     }
 
@@ -241,19 +286,32 @@ impl Serving<'_> {
         let store = &self.cache.store;
         // Only a purge from before this request matters to it.
         let may_be_purged = store.stamp() != running.ticket.stamp();
-        let (joined, patience) = (Instant::now(), self.patience());
-        let announcement = match patience.map(|patience| running.begun + patience) {
-            None => running.announcement().await,
-            Some(until) => match timeout_at(until, running.announcement()).await {
-                Ok(announcement) => announcement,
-                Err(_) => return Waited::Alone,
-            },
+        let (joined, patience, may_be_personal) =
+            (Instant::now(), self.patience(), self.may_be_personal());
+        let mut until = running.begun + patience;
+        let announcement = loop {
+            if let Ok(announcement) = timeout_at(until, running.announcement()).await {
+                break announcement;
+            }
+            if let Some(stale) = self.stale_on_stall() {
+                return Waited::Served(Box::new(stale));
+            }
+            if may_be_personal {
+                return Waited::Alone;
+            }
+            if let Some(announcer) = self.cache.fetches.repeat(key, &running.ticket, patience) {
+                // It runs for as long as anybody waits.
+                drop(self.shared_fetch(announcer).spawn_for_client());
+            }
+            until = Instant::now() + patience;
         };
         let served = match announcement {
             None => return Waited::Again,
             Some(Announcement::Response(head, body)) => {
                 let parent = head.parent.as_ref();
-                if may_be_purged && store.is_purged(&running.ticket, &head.terms.tags, parent) {
+                if body.is_stalled(patience)
+                    || may_be_purged && store.is_purged(&running.ticket, &head.terms.tags, parent)
+                {
                     self.cache.fetches.close(&key, &running.ticket);
                     return Waited::Again;
                 }
@@ -266,7 +324,7 @@ impl Serving<'_> {
             Some(Announcement::Failed(failure)) => match (self.stale_on_error(None), failure) {
                 (Some(stale), _) => Some(stale),
                 // The slow response was another user's.
-                (None, Failure::ResponseTimeout) if patience.is_some() => None,
+                (None, Failure::ResponseTimeout) if may_be_personal => None,
                 // This request has had less than half of its time.
                 (None, Failure::ResponseTimeout) if joined.elapsed() < joined - running.begun => {
                     return Waited::Again;
@@ -282,13 +340,23 @@ impl Serving<'_> {
         served.map_or(Waited::Alone, |served| Waited::Served(Box::new(served)))
     }
 
-    /// For how long after its beginning another request's fetch is waited for. `None` if the response
-    /// is expected to be the same for both.
-    fn patience(&self) -> Option<Duration> {
-        let is_shared =
-            self.stale.as_ref().is_some_and(|it| it.entry.terms.audience == Audience::Everyone);
-        let may_be_personal = self.request.credentials.is_some() && !is_shared;
-        may_be_personal.then(|| MAX_PATIENCE.min(self.exchange.head_timeout / 4))
+    fn patience(&self) -> Duration {
+        MAX_PATIENCE.min(self.exchange.head_timeout / 4)
+    }
+
+    /// Whether the fetch of another request may be that user's long poll.
+    fn may_be_personal(&self) -> bool {
+        let is_shared = self.request.slice.is_some()
+            || self.cache.store.was_shared(&self.request.key)
+            || self.stale.as_ref().is_some_and(|it| it.entry.terms.audience == Audience::Everyone);
+        self.request.credentials.is_some() && !is_shared
+    }
+
+    /// The stale entry in place of a fetch that is stalled. That is no failure yet.
+    fn stale_on_stall(&self) -> Option<Served> {
+        self.stale.as_ref()?;
+        let served = self.stale_on_error(None)?;
+        Some(Served { status: CacheStatus::hit(CacheResult::Stale, served.status.ttl?), ..served })
     }
 
     /// Uses the response to another request's fetch, if this request could use it as an entry.
@@ -304,13 +372,15 @@ impl Serving<'_> {
         let target = request::member(self.route, self.request.set, &head.target);
         let is_usable = freshness.is_fresh(now)
             || head.hides_failure
+            || self.request.slice.is_some()
             || self.request.allows_stale_while_revalidate
                 && freshness.may_serve_while_revalidating(now);
         if target.is_none() || !is_usable {
             return Waited::Alone;
         }
         let content = body.entry().map(Content::Stored);
-        let Some(content) = content.or_else(|| body.reader().map(Content::Arriving)) else {
+        let Some(content) = content.or_else(|| Some(Content::Arriving(Box::pin(body.reader()?))))
+        else {
             return Waited::Alone;
         };
         let headers = deliver::with_age(&head.headers, freshness.age(now));
@@ -330,29 +400,7 @@ impl Serving<'_> {
         if let Some(stale) = stale {
             return stale;
         }
-        self.exchange.recorder.adopt(&result.recorder);
-        let fetched = match result.response {
-            Ok(fetched) => fetched,
-            Err(failure) => return Served::failed(failure, self.forward),
-        };
-        let origin = &fetched.origin;
-        let result = match &origin.parent {
-            Some(parent) if parent.is_stale => CacheResult::Stale,
-            Some(parent) if parent.is_hit => CacheResult::Parent,
-            _ if origin.status != fetched.status => CacheResult::Revalidated,
-            _ => CacheResult::Miss,
-        };
-        let delivery =
-            deliver::respond(self.exchange, fetched.status, fetched.headers, fetched.content);
-        let shows_status = origin.status != delivery.response.status();
-        let status = CacheStatus {
-            forward_status: shows_status.then_some(origin.status),
-            is_stored: fetched.stored == Some(Ok(())),
-            unstored: fetched.stored.and_then(Result::err),
-            hides_failure: result == CacheResult::Stale,
-            ..CacheStatus::forwarded(result, self.forward)
-        };
-        Served::of(delivery, Some(origin.target), status)
+        Served::of_fetch(self.exchange, result, self.forward)
     }
 
     /// The stale entry in place of a failure, or of an error with this status, if it may be used so.
@@ -384,24 +432,12 @@ impl Serving<'_> {
     fn of_entry(&self, found: Found, status: CacheStatus) -> Served {
         let target = request::member(self.route, self.request.set, &found.entry.target);
         let age = found.freshness.age(self.now());
-        let former_target = target.is_none().then(|| Box::new(found.entry.target.clone()));
+        let former_target = target.is_none().then(|| Box::new(found.entry.target.address.clone()));
         let delivery = deliver::from_entry(self.exchange, found.entry, age);
         Served { former_target, ..Served::of(delivery, target, status) }
     }
 
     fn now(&self) -> Moment {
         self.exchange.worker.clock.now()
-    }
-}
-
-impl Served {
-    pub(super) fn of(delivery: Delivery, target: Option<usize>, status: CacheStatus) -> Served {
-        let Delivery { response, entry } = delivery;
-        Served { result: Ok(response), target, former_target: None, status, entry }
-    }
-
-    fn failed(failure: Failure, forward: Forward) -> Served {
-        let status = CacheStatus::forwarded(CacheResult::Miss, forward);
-        Served { result: Err(failure), target: None, former_target: None, status, entry: None }
     }
 }

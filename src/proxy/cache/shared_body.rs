@@ -7,10 +7,12 @@ use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
+use tokio::time::Instant;
 use tradewind_model::lock::Locked;
 
 use super::store::{Charge, Entry};
@@ -39,6 +41,8 @@ pub(super) struct Buffer {
     readers: Vec<Option<Position>>,
     /// The writer, while it waits for readers.
     writer: Option<Waker>,
+    /// When the head or the last bytes arrived.
+    written: Option<Instant>,
 }
 
 /// How a body has ended.
@@ -66,7 +70,8 @@ pub(super) struct Reader {
 
 impl SharedBody {
     pub(super) fn new(length: Option<u64>) -> Arc<SharedBody> {
-        Arc::new(SharedBody { length, buffer: Mutex::default() })
+        let buffer = Buffer { written: Some(Instant::now()), ..Buffer::default() };
+        Arc::new(SharedBody { length, buffer: Mutex::new(buffer) })
     }
 
     /// A body that is stored already.
@@ -90,6 +95,12 @@ impl SharedBody {
         Some(Reader { body: self.clone(), number, offset: 0, has_ended: false })
     }
 
+    /// Whether more is to come, and nothing has for this long.
+    pub(super) fn is_stalled(&self, time: Duration) -> bool {
+        let buffer = self.lock();
+        buffer.end.is_none() && buffer.written.is_some_and(|at| at.elapsed() >= time)
+    }
+
     /// The entry, once the body is stored.
     pub(super) fn entry(&self) -> Option<Arc<Entry>> {
         match &self.lock().end {
@@ -107,6 +118,7 @@ impl Buffer {
     /// Appends bytes, for which the writer has made room.
     pub(super) fn write(&mut self, part: &[u8]) {
         self.bytes.extend(part);
+        self.written = Some(Instant::now());
         self.wake_readers();
     }
 

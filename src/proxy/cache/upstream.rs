@@ -37,7 +37,7 @@ pub(super) struct FromParent {
     pub(super) is_stale: bool,
 }
 
-/// Sends a fetch. `is_shared` is false for HEAD, for ranges, and for keys that are known as unstorable,
+/// Sends a fetch. `is_shared` is false for HEAD, for several ranges, and for keys that are known as unstorable,
 /// which use no parent.
 pub(super) async fn send(
     fetch: &mut Exchange,
@@ -76,8 +76,9 @@ fn parent_request(
     {
         return None;
     }
+    let key = request.slice.as_ref().map_or(request.key, |slice| slice.whole);
     let query = ParentQuery {
-        key: request.key,
+        key,
         resource: request.resource.clone(),
         is_authenticated: request.credentials == Credentials::Authenticated,
         ttl: settings.ttl,
@@ -88,7 +89,7 @@ fn parent_request(
     let purged = RequiredPurges::of(&relaying.purges.announced());
     Some(ParentRequest {
         choice: settings.parent.clone(),
-        key: hash::identity(&request.key.0),
+        key: hash::identity(&key.0),
         cache: HeaderValue::try_from(query.to_string()).ok()?,
         purged: HeaderValue::try_from(purged.to_string()).ok()?,
     })

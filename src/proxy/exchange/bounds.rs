@@ -43,6 +43,8 @@ pub struct Bounds {
     /// response can announce the close, and a request that crosses an unannounced one is lost. It is
     /// short because the old process no longer receives rule changes.
     pub hand_over_grace: Duration,
+    /// For how long after a failure a stale entry of the cache answers without a new fetch.
+    pub stale_after_failure: Duration,
 }
 
 /// Longer than the minute for which many load balancers keep a connection: the side that sends
@@ -70,6 +72,7 @@ impl Default for Bounds {
             asked: (Duration::from_secs(30), Duration::from_secs(20)),
             drain_spread: Duration::from_secs(60),
             hand_over_grace: Duration::from_secs(5),
+            stale_after_failure: Duration::from_secs(2),
         }
     }
 }

@@ -86,6 +86,8 @@ pub(crate) struct Exchange {
     pub(crate) sticky: Visit,
     /// The set of targets, where it was chosen before the target.
     pub(crate) chosen_set: Option<ChosenSet>,
+    /// The target of the first attempt, if it is available.
+    pub(crate) preferred_target: Option<usize>,
     /// Present if this is a fetch of the cache that goes to a parent first.
     pub(crate) parent: Option<Box<ParentRequest>>,
     /// How long to wait for the head of a response: the rule's timeout, or that of a gRPC caller
@@ -161,6 +163,7 @@ impl Exchange {
             hash_key: None,
             sticky: Visit::default(),
             chosen_set: None,
+            preferred_target: None,
             parent: None,
             head_timeout: Duration::ZERO,
             deadline: None,
@@ -202,6 +205,7 @@ impl Exchange {
             added_headers: self.added_headers.clone(),
             hash_key: self.hash_key,
             chosen_set: self.chosen_set,
+            preferred_target: self.preferred_target,
             sticky: self.sticky,
             head_timeout: self.head_timeout,
             deadline: self.deadline,

@@ -47,6 +47,13 @@ pub(super) fn first_target(route: &ActiveRoute, exchange: &Exchange, now: Moment
     if let Some(authenticated) = authenticated_at(&route.payload, exchange, now) {
         return Some(authenticated);
     }
+    let is_available = |index: &usize| {
+        let (upstream, cells) = (&route.payload.upstreams[*index], route.payload.cells());
+        !upstream.is_down() && !cells.of(&upstream.known.cell).is_failing()
+    };
+    if let Some(preferred) = exchange.preferred_target.filter(is_available) {
+        return Some(preferred);
+    }
     let chosen = match named_by_cookie(&route.payload, exchange, now) {
         Some(named) => named,
         None => pick_target(route, exchange, &[], now)?,

@@ -81,7 +81,8 @@ impl Default for Setup {
     fn default() -> Self {
         Setup {
             threads: 1,
-            bounds: Bounds::default(),
+            // Most tests decide themselves what each request to a target gets.
+            bounds: Bounds { stale_after_failure: Duration::ZERO, ..Bounds::default() },
             distance: None,
             access_log: None,
             tracer: None,

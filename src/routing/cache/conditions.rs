@@ -98,6 +98,15 @@ pub fn range_applies(request: &HeaderMap, stored: &HeaderMap) -> bool {
         && date(stored, &DATE).is_some_and(|sent| sent > modified)
 }
 
+/// The validator that changes with every byte of the body, if there is one (RFC 9110, section 8.8).
+pub fn strong_validator(response: &HeaderMap) -> Option<&http::HeaderValue> {
+    if let Some(tag) = response.get(ETAG) {
+        return Some(tag).filter(|tag| tag.as_bytes().starts_with(b"\""));
+    }
+    let is_settled = date(response, &DATE)? > date(response, &LAST_MODIFIED)?;
+    response.get(LAST_MODIFIED).filter(|_| is_settled)
+}
+
 /// An entity tag for the weak comparison.
 fn opaque(tag: &[u8]) -> &[u8] {
     tag.strip_prefix(b"W/").unwrap_or(tag)

@@ -20,6 +20,9 @@ pub const MAX_UNCONFIRMED: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// A node that may be missing purges revalidates responses that it has had for longer than this.
 pub const MAX_UNCONFIRMED_ALONE: Duration = Duration::from_secs(60);
 
+/// Applications often set a lifetime before they know that the request fails.
+const DEFAULT_ERROR_TTL: Duration = Duration::from_secs(5);
+
 /// When a response was requested and received.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
@@ -110,6 +113,25 @@ impl Freshness {
     #[must_use]
     pub fn while_alone(self, now: Moment) -> Freshness {
         Freshness { is_in_doubt: now.since(self.received) > MAX_UNCONFIRMED_ALONE, ..self }
+    }
+
+    /// The freshness of a response with this status under a rule's `staleWhileRevalidate` and `errorTtl`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn under_rule(
+        mut self,
+        status: StatusCode,
+        stale_while_revalidate: Option<Duration>,
+        error_ttl: Option<Duration>,
+    ) -> Freshness {
+        let never = OnError::For(Duration::ZERO);
+        if status.as_u16() >= 400 && !matches!(status.as_u16(), 404 | 410) {
+            self.lifetime = self.lifetime.min(error_ttl.unwrap_or(DEFAULT_ERROR_TTL));
+            (self.stale_while_revalidate, self.on_error) = (Duration::ZERO, never);
+        } else if self.stale_while_revalidate.is_zero() && self.on_error != never {
+            self.stale_while_revalidate = stale_while_revalidate.unwrap_or_default();
+        }
+        self
     }
 
     /// The value for `Age`.

@@ -11,7 +11,6 @@ use http::HeaderMap;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
 use tradewind_model::purge::Purge;
-use tradewind_model::rule::TargetAddress;
 use tradewind_routing::cache::credentials::Credentials;
 use tradewind_routing::cache::freshness::Freshness;
 use tradewind_routing::cache::resource::Resource;
@@ -23,7 +22,7 @@ use tradewind_routing::cache::vary::Variant;
 use tradewind_rules::filters::Coding;
 
 use super::contents::{Contents, Member};
-use super::entry::{Entry, NewEntry};
+use super::entry::{Entry, NewEntry, Source};
 use super::key::CacheKey;
 use super::marks::Marks;
 use super::memory::{Charge, Evict};
@@ -110,7 +109,7 @@ impl CacheStore {
         key: &CacheKey,
         request: &CacheRequest<'_>,
         now: Moment,
-        is_member: impl Fn(&TargetAddress) -> bool,
+        is_member: impl Fn(&Source) -> bool,
     ) -> Lookup {
         self.contents.read(key, |members| match self.select(members, request, now, is_member) {
             Ok((member, freshness)) => {
@@ -127,7 +126,7 @@ impl CacheStore {
         key: &CacheKey,
         request: &CacheRequest<'_>,
         now: Moment,
-        is_member: impl Fn(&TargetAddress) -> bool,
+        is_member: impl Fn(&Source) -> bool,
     ) -> Lookup {
         self.contents.read(key, |members| match self.select(members, request, now, is_member) {
             Ok((member, freshness)) => {
@@ -162,7 +161,7 @@ impl CacheStore {
         ticket: &FetchTicket,
         key: CacheKey,
         new: NewEntry,
-        is_member: impl Fn(&TargetAddress) -> bool,
+        is_member: impl Fn(&Source) -> bool,
     ) -> Result<Arc<Entry>, Unstored> {
         if new.body.len() > self.max_body() {
             return Err(Unstored::TooLarge);
@@ -237,7 +236,7 @@ impl CacheStore {
         members: &'m [Member],
         request: &CacheRequest<'_>,
         now: Moment,
-        is_member: impl Fn(&TargetAddress) -> bool,
+        is_member: impl Fn(&Source) -> bool,
     ) -> Result<(&'m Member, Freshness), Lookup> {
         let mut miss = Lookup::UriMiss;
         // The variants of a key nearly always have the same `Vary`.
@@ -305,6 +304,11 @@ impl CacheStore {
         usize::try_from(self.limit / MAX_BODY_DIVISOR).map_or(MAX_BODY, |it| it.min(MAX_BODY))
     }
 
+    /// The same for a body in slices.
+    pub(crate) fn max_sliced(&self) -> u64 {
+        self.limit / 2
+    }
+
     /// Counts memory that a fetch holds, for which entries may be evicted. None if there is no room.
     pub(crate) fn charge(&self, bytes: usize) -> Option<Charge> {
         let mut charge = Charge::empty(self.contents.clone());
@@ -362,6 +366,11 @@ impl CacheStore {
         now: Moment,
     ) -> Option<Unstored> {
         self.marks.lasting(key, credentials, now)
+    }
+
+    /// Whether the last stored response of the key was the same for everybody, even if it is gone.
+    pub(crate) fn was_shared(&self, key: &CacheKey) -> bool {
+        self.marks.was_shared(key)
     }
 
     /// The last reason why a response was not stored, and when that was.

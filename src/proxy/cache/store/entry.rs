@@ -5,10 +5,12 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use bytes::Bytes;
+use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, StatusCode};
 use tokio::sync::OnceCell;
-use tradewind_model::ids::NodeId;
+use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::moment::Moment;
+use tradewind_model::pool::PoolName;
 use tradewind_model::rule::TargetAddress;
 use tradewind_routing::cache::resource::Resource;
 use tradewind_routing::cache::stamps::{Stamp, Subject, Verdict};
@@ -30,6 +32,14 @@ const FIELD_OVERHEAD: usize = 64;
 /// The value of `stale_since` while no soft purge has covered the entry.
 const NEVER: u64 = u64::MAX;
 
+/// The target that a response came from.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Source {
+    pub(crate) address: TargetAddress,
+    /// The pool and the rule that added it, if their later targets may stand in for it.
+    pub(crate) pool: Option<(PoolName, RuleId)>,
+}
+
 /// A complete response that is to be stored.
 pub(crate) struct NewEntry {
     pub(crate) status: StatusCode,
@@ -37,7 +47,7 @@ pub(crate) struct NewEntry {
     pub(crate) headers: HeaderMap,
     pub(crate) terms: Terms,
     /// The target whose response it is.
-    pub(crate) target: TargetAddress,
+    pub(crate) target: Source,
     /// The parent that has delivered it.
     pub(crate) parent: Option<NodeId>,
     /// A body whose memory the store counts already.
@@ -52,7 +62,7 @@ pub(crate) struct Entry {
     /// As the response has stated them. A lookup returns the freshness that applies now.
     pub(crate) terms: Terms,
     /// The target whose response it is.
-    pub(crate) target: TargetAddress,
+    pub(crate) target: Source,
     /// The parent that has delivered or revalidated it last.
     pub(crate) parent: Option<NodeId>,
     pub(super) key: CacheKey,
@@ -65,6 +75,8 @@ pub(crate) struct Entry {
     compared: AtomicU64,
     /// The moment of the first soft purge among them, in nanoseconds.
     stale_since: AtomicU64,
+    /// Until when it answers in place of a failure without a new fetch, in nanoseconds.
+    failing_until: AtomicU64,
     is_used: AtomicBool,
     /// For everything but the content.
     charge: Charge,
@@ -87,7 +99,7 @@ impl NewEntry {
             + lines.map(|length| FIELD_OVERHEAD + length).sum::<usize>()
             + vary.sum::<usize>()
             + self.terms.tags.size()
-            + self.target.host.len()
+            + self.target.address.host.len()
             + resource.size()
     }
 }
@@ -125,6 +137,7 @@ impl Entry {
             resource: ticket.resource.clone(),
             compared: AtomicU64::new(ticket.stamp().0),
             stale_since: AtomicU64::new(NEVER),
+            failing_until: AtomicU64::new(0),
             is_used: AtomicBool::new(previous.is_some()),
             charge,
         }
@@ -133,6 +146,24 @@ impl Entry {
     /// The body as the target has sent it.
     pub(crate) fn body(&self) -> &Bytes {
         &self.content.body
+    }
+
+    /// The length of the body, if that is stored in slices and not here.
+    #[inline]
+    pub(crate) fn sliced_length(&self) -> Option<usize> {
+        if !self.body().is_empty() || self.status != StatusCode::OK {
+            return None;
+        }
+        self.headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok().filter(|length| *length > 0)
+    }
+
+    /// A fetch that was to renew it has failed, and the next one has to wait.
+    pub(crate) fn set_failing_until(&self, until: Moment) {
+        self.failing_until.store(until.as_nanos(), Relaxed);
+    }
+
+    pub(crate) fn is_failing(&self, now: Moment) -> bool {
+        now.as_nanos() < self.failing_until.load(Relaxed)
     }
 
     /// The body in a coding of `compression`, if that has been made.

@@ -16,7 +16,7 @@ pub(super) struct KeyMap<V>(Box<[RwLock<HashMap<CacheKey, V>>]>);
 
 impl CacheKey {
     /// The hash of a list of parts, in which the end of each part is unambiguous.
-    pub(super) fn of(parts: &[&[u8]]) -> CacheKey {
+    pub(crate) fn of(parts: &[&[u8]]) -> CacheKey {
         let mut hasher = blake3::Hasher::new();
         for part in parts {
             hasher.update(&part.len().to_le_bytes()).update(part);

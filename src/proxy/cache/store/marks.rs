@@ -1,7 +1,8 @@
-//! What the store remembers of responses that it does not have: why a key was not stored, and which
+//! What the store remembers of responses that it does not have: why a key was not stored, which keys were
+//! shared, and which
 //! URLs have been written to.
 //!
-//! Both tables have a fixed size and forget what is least used. Forgetting costs a wait or a hint.
+//! The tables have a fixed size and forget what is least used. Forgetting costs a wait or a hint.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use super::key::CacheKey;
 const MARK_LIFETIME: Duration = Duration::from_secs(120);
 /// The same reason is noted at most this often, so that most requests for a busy key only read.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
-/// Each table has one row for so many bytes of the cache. The two take less than 1 % of it.
+/// Each table has one row for so many bytes of the cache. Together they take less than 1 % of it.
 const BYTES_PER_ROW: u64 = 64 << 10;
 const MIN_ROWS: u64 = 1_024;
 const MAX_ROWS: u64 = 256 << 10;
@@ -26,6 +27,7 @@ pub(super) struct Marks {
     unstored: Cache<CacheKey, [Mark; 2]>,
     /// The URLs that have not been stored since an unsafe request.
     written: Cache<CacheKey, ()>,
+    shared: Cache<CacheKey, ()>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -40,7 +42,7 @@ impl Marks {
     pub(super) fn new(limit: u64) -> Marks {
         let rows = (limit / BYTES_PER_ROW).clamp(MIN_ROWS, MAX_ROWS);
         let rows = usize::try_from(rows).unwrap_or(usize::MAX);
-        Marks { unstored: Cache::new(rows), written: Cache::new(rows) }
+        Marks { unstored: Cache::new(rows), written: Cache::new(rows), shared: Cache::new(rows) }
     }
 
     pub(super) fn mark(
@@ -60,12 +62,18 @@ impl Marks {
         mark.last = Some((reason, now));
         if is_lasting {
             mark.lasting = mark.last;
+            self.shared.remove(&key);
         }
         self.unstored.insert(key, marks);
     }
 
     /// Clears the marks that a stored response for this audience disproves.
     pub(super) fn clear(&self, key: CacheKey, audience: Audience) {
+        if audience == Audience::Everyone {
+            self.shared.insert(key, ());
+        } else {
+            self.shared.remove(&key);
+        }
         let Some([_, with_credentials]) = self.unstored.peek(&key) else { return };
         if audience == Audience::Everyone || with_credentials.last.is_none() {
             self.unstored.remove(&key);
@@ -86,6 +94,10 @@ impl Marks {
 
     pub(super) fn last(&self, key: &CacheKey) -> Option<(Unstored, Moment)> {
         self.unstored.peek(key)?.iter().filter_map(|mark| mark.last).max_by_key(|(_, at)| *at)
+    }
+
+    pub(super) fn was_shared(&self, key: &CacheKey) -> bool {
+        self.shared.get(key).is_some()
     }
 
     pub(super) fn note_write(&self, url: CacheKey) {

@@ -19,7 +19,7 @@ mod tests;
 
 pub use cache_store::{CacheStore, Statistics};
 pub(crate) use cache_store::{Found, Lookup};
-pub(crate) use entry::{Entry, NewEntry};
+pub(crate) use entry::{Entry, NewEntry, Source};
 pub(crate) use key::CacheKey;
 pub(crate) use memory::Charge;
 pub(crate) use tickets::FetchTicket;

@@ -9,7 +9,6 @@ use http::Uri;
 use http::header::{COOKIE, HeaderMap, HeaderName, HeaderValue};
 use tradewind_model::moment::Moment;
 use tradewind_model::plural::plural;
-use tradewind_model::rule::TargetAddress;
 use tradewind_routing::cache::credentials::Credentials;
 use tradewind_routing::cache::freshness::Freshness;
 use tradewind_routing::cache::terms::CacheRequest;
@@ -22,7 +21,7 @@ use crate::cache::bypass::Bypass;
 use crate::cache::key;
 use crate::cache::key::{KeyPart, KeySource};
 use crate::cache::request::{is_last_resort, member_in_use};
-use crate::cache::store::{CacheKey, Entry, Found, Lookup};
+use crate::cache::store::{CacheKey, Entry, Found, Lookup, Source};
 use crate::exchange::OutgoingUrl;
 use crate::phases::rewrite;
 
@@ -161,8 +160,7 @@ fn stored_under(
     if !entries.is_empty() {
         trace.steps.push(request.step(source, describe_variants(&entries)));
     }
-    let is_member =
-        |target: &TargetAddress| member_in_use(request.route, None, target, now).is_some();
+    let is_member = |target: &Source| member_in_use(request.route, None, target, now).is_some();
     let Lookup::Found(Found { entry, freshness }) = node.cache.peek(&key, asked, now, is_member)
     else {
         let text = if entries.is_empty() {
@@ -201,7 +199,10 @@ fn without_targets(
         Lookup::Found(Found { entry, freshness })
             if freshness.may_serve_on_error(now, stale_if_error) =>
         {
-            let text = format!("no target is available, so an entry from {} answers", entry.target);
+            let text = format!(
+                "no target is available, so an entry from {} answers",
+                entry.target.address
+            );
             Err(request.step(source, text).responds("cache", entry.status))
         }
         _ => Ok(()),
@@ -238,7 +239,7 @@ fn describe_entry(
     let mut text = format!(
         "an entry of {} from {} is {} old and {state}",
         plural(entry.body().len(), "byte"),
-        entry.target,
+        entry.target.address,
         seconds(freshness.age(now)),
     );
     if let Some(parent) = &entry.parent {

@@ -18,7 +18,7 @@ fn wait_for_fetch(bed: &CacheBed, first: &str, others: &[&str]) -> (Client, Aske
     (client, asked, waiters)
 }
 
-fn purge(scope: PurgeScope) -> Purge {
+pub(super) fn purge(scope: PurgeScope) -> Purge {
     Purge {
         hosts: Vec::new(),
         scope,

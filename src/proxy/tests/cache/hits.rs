@@ -136,26 +136,53 @@ fn ranges_are_cut_from_an_entry() {
 }
 
 #[test]
-fn a_missed_range_is_passed_on_and_the_whole_is_fetched_if_it_fits() {
+fn missed_ranges_share_one_fetch_and_are_cut_while_it_arrives() {
     let bed = CacheBed::start();
-    let ask_part = |path: &str, length: usize| {
-        let client = bed.send(&format!("GET {path}"), "range: bytes=0-1\r\n");
-        let asked = bed.target.next();
-        assert_eq!(asked.field("range"), Some("bytes=0-1"));
-        asked.respond(206, &format!("{FRESH}content-range: bytes 0-1/{length}\r\n"), "01");
-        let reply = client.reply();
-        assert_eq!((reply.status(), reply.text()), (206, "01"));
-    };
-    ask_part("/large", bed.store.max_body() + 1);
-    bed.await_in_flight(0);
-    assert!(bed.target.is_left_alone());
-
-    ask_part("/small", 4);
-    let whole = bed.target.next();
+    let [early, late] =
+        ["0-1", "3-"].map(|range| bed.send("GET /", &format!("range: bytes={range}\r\n")));
+    let mut whole = bed.target.next();
     assert_eq!(whole.field("range"), None);
-    whole.respond(200, FRESH, "0123");
-    bed.await_in_flight(0);
-    assert_eq!(bed.hit("GET /small", "range: bytes=2-\r\n").text(), "23");
+    bed.await_in_flight(3);
+    whole.write(format!("HTTP/1.1 200 OK\r\ncontent-length: 6\r\n{FRESH}\r\n0123"));
+    let early = early.reply();
+    assert_eq!(
+        (early.status(), early.field("content-range"), early.text()),
+        (206, Some("bytes 0-1/6"), "01")
+    );
+    whole.write("45");
+    assert_eq!(late.reply().text(), "345");
+    assert_eq!(bed.hit("GET /", "").text(), "012345");
+}
+
+#[test]
+fn conditions_and_ranges_apply_to_a_response_that_is_not_stored() {
+    let bed = CacheBed::start();
+    for (path, headers, expected) in [
+        ("a", "if-none-match: \"1\"", (304, "")),
+        ("b", "if-none-match: \"0\"", (200, "0123")),
+        ("c", "range: bytes=1-2", (206, "12")),
+    ] {
+        let reply =
+            bed.miss(&format!("GET /{path}"), &format!("{headers}\r\n"), "etag: \"1\"\r\n", "0123");
+        assert_eq!((reply.status(), reply.text()), expected);
+    }
+}
+
+#[test]
+fn an_error_is_kept_for_seconds_unless_the_rule_asks_for_more() {
+    for (settings, status, seconds) in [
+        (json!({}), 500, 1..=5),
+        (json!({}), 429, 1..=5),
+        (json!({}), 404, 31..=60),
+        (json!({ "errorTtl": "30s" }), 500, 6..=30),
+    ] {
+        let bed = CacheBed::with(&json!({ "filters": [{ "cache": settings }] }));
+        let client = bed.send("GET /", "");
+        bed.target.next().respond(status, FRESH, "error");
+        client.reply();
+        let ttl: u32 = bed.hit("GET /", "").cache_status()["hit; ttl=".len()..].parse().unwrap();
+        assert!(seconds.contains(&ttl), "{status}: {ttl}");
+    }
 }
 
 #[test]

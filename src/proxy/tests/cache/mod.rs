@@ -8,6 +8,8 @@ mod hits;
 mod keys;
 mod purge_method;
 mod scripted;
+mod slices;
 mod stale;
+mod stalls;
 mod targets;
 mod users;

@@ -29,7 +29,7 @@ pub(super) struct CacheBed {
 
 pub(super) struct Target {
     pub(super) address: SocketAddr,
-    requests: Receiver<Asked>,
+    pub(super) requests: Receiver<Asked>,
 }
 
 /// A request that waits at the target.

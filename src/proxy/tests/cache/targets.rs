@@ -129,7 +129,12 @@ fn entries_hide_that_the_pools_of_their_rule_are_empty() {
 
     let new = Target::start();
     set_pool(&mut bed, &[new.url()]);
+    assert_eq!(bed.hit("GET /fresh", "").text(), "page", "the new pod stands in for the old one");
+
+    let canary = json!({ "pool": { "name": "canary" }, "targets": [{ "url": new.url() }] });
+    bed.bed.put("canary", rule_data_from_json("canary", &canary).unwrap().rule);
+    bed.bed.put("one", new.rule(&json!({ "targets": [{ "pool": "canary" }] })));
     let client = bed.send("GET /fresh", "");
     new.next().respond(503, "", "down");
-    assert_eq!(client.reply().status(), 503, "the entries of former members no longer count");
+    assert_eq!(client.reply().status(), 503, "the entries of another pool do not count");
 }

@@ -80,14 +80,17 @@ impl Page {
             status: StatusCode::OK,
             headers: self.response.clone(),
             terms: self.terms(at(0)),
-            target: TargetAddress { scheme: Scheme::Http, host, port: self.port, via: None },
+            target: super::Source {
+                address: TargetAddress { scheme: Scheme::Http, host, port: self.port, via: None },
+                pool: None,
+            },
             parent: None,
             body: charge.into_body(vec![0; self.length]),
         })
     }
 
     fn finish(&self, store: &CacheStore, ticket: &FetchTicket) -> Result<Arc<Entry>, Unstored> {
-        store.insert(ticket, self.key(), self.new_entry(store)?, |it| it.port == self.port)
+        store.insert(ticket, self.key(), self.new_entry(store)?, |it| it.address.port == self.port)
     }
 
     fn fetch(&self, store: &CacheStore) -> Result<Arc<Entry>, Unstored> {
@@ -95,7 +98,7 @@ impl Page {
     }
 
     fn find_at(&self, store: &CacheStore, now: Moment) -> Option<Found> {
-        match store.lookup(&self.key(), &self.request(), now, |it| it.port == self.port) {
+        match store.lookup(&self.key(), &self.request(), now, |it| it.address.port == self.port) {
             Lookup::Found(found) => Some(found),
             Lookup::UriMiss | Lookup::VaryMiss => None,
         }

@@ -1,0 +1,78 @@
+//! The cache's result for one request.
+
+use std::sync::Arc;
+
+use http::Response;
+use http::header::RANGE;
+use tradewind_model::cache_traffic::CacheResult;
+use tradewind_model::rule::TargetAddress;
+
+use super::deliver::{self, Content, Delivery, Sliced};
+use super::fetch::FetchResult;
+use super::status::{CacheStatus, Forward};
+use super::store::Entry;
+use crate::exchange::Exchange;
+use crate::exchange::body::response::ProxyBody;
+use crate::transport::failure::Failure;
+
+/// What the cache has for a request.
+pub(crate) struct Served {
+    pub(crate) result: Result<Response<ProxyBody>, Failure>,
+    /// Whose response it is, as a place among the targets of the rule.
+    pub(crate) target: Option<usize>,
+    /// Whose response it is, if the rule no longer has that target.
+    pub(super) former_target: Option<Box<TargetAddress>>,
+    pub(crate) status: CacheStatus,
+    /// The entry whose whole body the response has.
+    pub(super) entry: Option<Arc<Entry>>,
+    pub(super) sliced: Option<Sliced>,
+}
+
+impl Served {
+    pub(super) fn of(delivery: Delivery, target: Option<usize>, status: CacheStatus) -> Served {
+        let Delivery { response, entry, sliced } = delivery;
+        Served { result: Ok(response), target, former_target: None, status, entry, sliced }
+    }
+
+    pub(super) fn of_fetch(exchange: &Exchange, result: FetchResult, forward: Forward) -> Served {
+        exchange.recorder.adopt(&result.recorder);
+        let fetched = match result.response {
+            Ok(fetched) => fetched,
+            Err(failure) => return Served::failed(failure, forward),
+        };
+        let origin = &fetched.origin;
+        let result = match &origin.parent {
+            Some(parent) if parent.is_stale => CacheResult::Stale,
+            Some(parent) if parent.is_hit => CacheResult::Parent,
+            _ if origin.status != fetched.status => CacheResult::Revalidated,
+            _ => CacheResult::Miss,
+        };
+        // A client that wants all of a large response reads the body that is on its way.
+        let content = match fetched.head_entry {
+            Some(entry) if exchange.parts.headers.contains_key(RANGE) => Content::Stored(entry),
+            _ => fetched.content,
+        };
+        let delivery = deliver::respond(exchange, fetched.status, fetched.headers, content);
+        let shows_status = origin.status != delivery.response.status();
+        let status = CacheStatus {
+            forward_status: shows_status.then_some(origin.status),
+            is_stored: fetched.stored == Some(Ok(())),
+            unstored: fetched.stored.and_then(Result::err),
+            hides_failure: result == CacheResult::Stale,
+            ..CacheStatus::forwarded(result, forward)
+        };
+        Served::of(delivery, Some(origin.target), status)
+    }
+
+    pub(super) fn failed(failure: Failure, forward: Forward) -> Served {
+        let status = CacheStatus::forwarded(CacheResult::Miss, forward);
+        Served {
+            result: Err(failure),
+            target: None,
+            former_target: None,
+            status,
+            entry: None,
+            sliced: None,
+        }
+    }
+}

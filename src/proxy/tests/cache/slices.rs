@@ -1,0 +1,140 @@
+//! Large responses, which are stored in slices.
+
+use std::io::Write;
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use serde_json::json;
+use tradewind_model::purge::PurgeScope;
+
+use super::fetches::purge;
+use super::scripted::{Asked, CacheBed, Reply, Target};
+use crate::cache::store::CacheStore;
+use crate::tests::bed::Setup;
+
+const MIB: usize = 1 << 20;
+const LENGTH: usize = 3 * MIB + 500;
+
+/// What a file server has, and the ranges that it was asked for.
+#[derive(Default)]
+struct File {
+    version: u8,
+    length: usize,
+    ranges: Vec<Range<usize>>,
+}
+
+/// The bytes show their version and their offset. A user has a private version.
+fn content(version: u8, bytes: Range<usize>) -> Vec<u8> {
+    let cycle: Vec<u8> = (bytes.start..).take(251).map(|at| (at % 251) as u8 ^ version).collect();
+    cycle.repeat(bytes.len() / 251 + 1)[..bytes.len()].to_vec()
+}
+
+const PRIVATE: u8 = 255;
+
+fn answer(mut asked: Asked, file: &Mutex<File>) {
+    let range = asked.field("range").and_then(|text| {
+        let (first, last) = text.strip_prefix("bytes=")?.split_once('-')?;
+        Some(first.parse().ok()?..last.parse::<usize>().ok()? + 1)
+    });
+    let (version, length) = {
+        let mut file = file.lock().unwrap();
+        file.ranges.extend(range.clone());
+        (asked.field("authorization").map_or(file.version, |_| PRIVATE), file.length)
+    };
+    let status = range.as_ref().map_or("200 OK".to_owned(), |it| {
+        format!("206 Part\r\ncontent-range: bytes {}-{}/{length}", it.start, it.end - 1)
+    });
+    let body = content(version, range.unwrap_or(0..length));
+    let fields = "connection: close\r\naccept-ranges: bytes\r\ncache-control: max-age=600";
+    let head = format!(
+        "HTTP/1.1 {status}\r\n{fields}\r\netag: \"{version}\"\r\ncontent-length: {}\r\n\r\n",
+        body.len()
+    );
+    // The proxy may want only the head.
+    let _ = asked.stream.write_all(&[head.into_bytes(), body].concat());
+}
+
+/// A cache of 16 MiB, whose largest entry has 2 MiB.
+fn start(length: usize) -> (CacheBed, Arc<Mutex<File>>) {
+    let setup = Setup { cache_store: Arc::new(CacheStore::new(16 << 20)), ..Setup::default() };
+    let mut bed = CacheBed::set_up(&json!({}), setup);
+    let file = Arc::new(Mutex::new(File { length, ..File::default() }));
+    let (target, shared) = (std::mem::replace(&mut bed.target, Target::start()), file.clone());
+    std::thread::spawn(move || {
+        for asked in target.requests {
+            let file = shared.clone();
+            std::thread::spawn(move || answer(asked, &file));
+        }
+    });
+    (bed, file)
+}
+
+fn get(bed: &CacheBed, bytes: &Range<usize>, headers: &str) -> Reply {
+    bed.send("GET /", &format!("range: bytes={}-{}\r\n{headers}", bytes.start, bytes.end - 1))
+        .reply()
+}
+
+#[test]
+fn seeking_costs_only_the_missing_slices_and_a_purge_removes_all() {
+    let (bed, file) = start(LENGTH);
+    let fetched = || file.lock().unwrap().ranges.len();
+    for (bytes, slices) in
+        [(LENGTH - 9..LENGTH, 1), (MIB - 5..MIB + 5, 3), (7..MIB + 99, 3), (0..LENGTH, 4)]
+    {
+        assert!(get(&bed, &bytes, "").body == content(0, bytes.clone()), "{bytes:?}");
+        bed.await_in_flight(0);
+        assert_eq!(fetched(), slices, "{bytes:?}");
+    }
+    assert!(bed.hit("GET /", "").body == content(0, 0..LENGTH));
+    assert_eq!(bed.hit("HEAD /", "").field("content-length"), Some(&*LENGTH.to_string()));
+    assert_eq!(bed.hit("GET /", "if-none-match: \"0\"\r\n").status(), 304);
+    assert_eq!((get(&bed, &(LENGTH..LENGTH + 1), "").status(), fetched()), (416, 4));
+    bed.store.apply(&[purge(PurgeScope::All)], bed.bed.clock.now());
+    bed.store.sweep();
+    assert_eq!(bed.store.statistics().entries, 0);
+}
+
+#[test]
+fn a_file_of_more_than_half_of_the_cache_passes_through() {
+    let ((bed, file), bytes) = (start(8 * MIB + 1), 5 * MIB..5 * MIB + 9);
+    assert_eq!(get(&bed, &bytes, "").body, content(0, bytes.clone()));
+    assert_eq!(
+        (&file.lock().unwrap().ranges[..], bed.store.statistics().entries),
+        (&[bytes][..], 0)
+    );
+}
+
+#[test]
+fn no_response_mixes_versions_or_has_one_that_is_purged_or_private() {
+    for seed in 0..12 {
+        let ((bed, file), mut rng) = (start(LENGTH), ChaCha8Rng::seed_from_u64(seed));
+        let (mut oldest, mut newest) = (0, 0);
+        for step in 0..12 {
+            if rng.random_ratio(1, 4) {
+                newest += 1;
+                file.lock().unwrap().version = newest;
+                if rng.random() {
+                    bed.store.apply(&[purge(PurgeScope::All)], bed.bed.clock.now());
+                    oldest = newest;
+                }
+            }
+            let (start, is_user) = (rng.random_range(0..LENGTH), rng.random_ratio(1, 5));
+            let bytes = start..rng.random_range(start + 1..=LENGTH);
+            let reply =
+                get(&bed, &bytes, if is_user { "authorization: Bearer anna\r\n" } else { "" });
+            let version: u8 = reply.field("etag").unwrap().trim_matches('"').parse().unwrap();
+            let allowed = if is_user { PRIVATE..=PRIVATE } else { oldest..=newest };
+            assert!(allowed.contains(&version), "seed {seed}, step {step}: version {version}");
+            assert!(
+                content(version, bytes.clone()).starts_with(&reply.body),
+                "seed {seed}, step {step}"
+            );
+            assert!(
+                reply.body.len() == bytes.len() || version < newest,
+                "seed {seed}, step {step}"
+            );
+        }
+    }
+}

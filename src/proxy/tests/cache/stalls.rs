@@ -1,0 +1,75 @@
+//! Fetches that make no progress, and targets that have just failed.
+
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::scripted::{CacheBed, FRESH, STALE};
+use crate::exchange::bounds::Bounds;
+use crate::tests::bed::{Setup, eventually};
+
+#[test]
+fn a_stale_entry_answers_everybody_while_its_fetch_hangs() {
+    let bed = CacheBed::start();
+    bed.miss("GET /", "", STALE, "old");
+    let clients = [bed.send("GET /", ""), bed.send("GET /", "")];
+    let hanging = bed.target.next();
+    for client in clients {
+        assert_eq!(client.reply().text(), "old");
+    }
+    assert_eq!(bed.hit("GET /", "").text(), "old");
+    assert!(bed.target.is_left_alone());
+    hanging.respond(200, FRESH, "new");
+    bed.await_in_flight(0);
+    assert_eq!(bed.hit("GET /", "").text(), "new");
+}
+
+#[test]
+fn one_waiter_repeats_a_stalled_fetch_and_all_take_the_first_response() {
+    for first_to_answer in [0, 1] {
+        let bed = CacheBed::start();
+        let _owner = bed.send("GET /", "");
+        let mut asked = vec![bed.target.next()];
+        let waiters: Vec<_> = (0..5).map(|_| bed.send("GET /", "")).collect();
+        asked.push(bed.target.next());
+        asked.remove(first_to_answer).respond(200, FRESH, "page");
+        assert!(
+            waiters.into_iter().all(|it| it.reply().text() == "page") && bed.target.is_left_alone()
+        );
+    }
+}
+
+#[test]
+fn nobody_joins_a_body_that_has_stalled() {
+    let bed = CacheBed::with(&json!({ "timeouts": { "request": "4s" } }));
+    let mut first = bed.send("GET /", "");
+    let mut stalled = bed.target.next();
+    stalled.begin_chunks(FRESH);
+    first.head();
+    let begun = std::time::Instant::now();
+    eventually("a quarter of the timeout has passed", || begun.elapsed() > Duration::from_secs(1));
+    assert_eq!(bed.miss("GET /", "", FRESH, "whole").text(), "whole");
+}
+
+#[test]
+fn after_a_failure_the_stale_entry_answers_without_a_fetch() {
+    let bounds = Bounds { stale_after_failure: Duration::from_secs(60), ..Bounds::default() };
+    let bed = CacheBed::set_up(&json!({}), Setup { bounds, ..Setup::default() });
+    bed.miss("GET /", "", STALE, "old");
+    let client = bed.send("GET /", "");
+    bed.target.next().respond(500, "", "error");
+    for reply in [client.reply(), bed.send("GET /", "").reply()] {
+        assert!(reply.cache_status().ends_with("detail=stale_if_error"), "{}", reply.head);
+    }
+    assert!(bed.target.is_left_alone());
+}
+
+#[test]
+fn a_rule_allows_stale_while_revalidate_unless_the_target_forbids_it() {
+    let bed =
+        CacheBed::with(&json!({ "filters": [{ "cache": { "staleWhileRevalidate": "5m" } }] }));
+    bed.miss("GET /strict", "", &format!("{STALE}cache-control: must-revalidate\r\n"), "old");
+    assert_eq!(bed.miss("GET /strict", "", FRESH, "new").text(), "new");
+    bed.miss("GET /", "", STALE, "old");
+    assert_eq!(bed.miss("GET /", "", FRESH, "new").text(), "old");
+}
