@@ -9,10 +9,10 @@ groups:
       - record: tradewind:failed:rate5m
         expr: |
           sum by (rule) (
-            sum by (rule, instance) (rate(tradewind_unsuccessful_requests_total{outcome="failed"}[5m]))
+            sum by (rule, instance) (rate(tradewind_unsuccessful_requests_total{outcome="failed",rule!="_none"}[5m]))
             or sum by (rule, instance) (rate(tradewind_requests_total{code_class="5xx"}[5m]))
+              and on (rule) group by (rule) (tradewind_upstream_attempts_total)
           )
-          and on (rule) group by (rule) (tradewind_upstream_attempts_total)
 
       - alert: TradewindRuleFailing
         expr: |

@@ -195,16 +195,21 @@ impl Detector {
             return if run.is_alarming || is_high { Verdict::Certain } else { Verdict::Harmless };
         }
         let is_lasting = run.is_alarming && run.active >= MIN_ACTIVE_SECONDS;
-        let has_baseline = self.usual.good >= MIN_BASELINE && run.since >= self.habit_until;
+        let has_baseline = self.usual.good >= MIN_BASELINE;
         if run.verdict == Verdict::Certain || !is_lasting || !has_baseline {
             return run.verdict;
         }
         // The run may have begun with a scanner or with a smaller fault.
-        if run.barren.bad >= RECENT_BAD && compare(&self.usual, &run.barren) == Verdict::Certain {
+        let is_habit = run.since < self.habit_until;
+        let was_serving = !is_habit || self.usual.share() < MOSTLY_POLLS;
+        if was_serving
+            && run.barren.bad >= RECENT_BAD
+            && compare(&self.usual, &run.barren) == Verdict::Certain
+        {
             return Verdict::Certain;
         }
         match (compare(&self.usual, &run.all), self.norm) {
-            _ if !self.is_comparable(run) => run.verdict,
+            _ if is_habit || !self.is_comparable(run) => run.verdict,
             (Verdict::Suspected, Norm::Habit(_, delay)) if run.since < self.first + delay => {
                 Verdict::Harmless
             }
@@ -396,6 +401,8 @@ const SUSPICION_BURSTS: f64 = 10.0;
 const MAX_SCAN_SECONDS: u64 = 300;
 /// After this time a rise is probably intended, unless nearly all requests are bad.
 const MAX_RISE_SECONDS: u64 = 3_600;
+/// Above this share of a habit, even the loss of all responses may only be a lack of events.
+const MOSTLY_POLLS: f64 = 0.25;
 /// For how long a habit is remembered.
 const HABIT_SECONDS: u64 = 900;
 /// The seconds without a bad request that end an incident, depending on how rare they were.

@@ -135,7 +135,8 @@ fn in_force(records: &Records, id: &RuleId) -> Vec<Filed> {
 }
 
 fn outline(record: &Record) -> Option<Outline> {
-    StoredRules.outline(&newest(record.body.data()?))
+    // A pool has none, and must not pass for a deleted rule.
+    Some(StoredRules.outline(&newest(record.body.data()?)).unwrap_or_default())
 }
 
 fn age(time: WallTime, now: WallTime) -> Duration {

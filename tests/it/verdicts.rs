@@ -80,3 +80,20 @@ fn a_rollout_that_locks_everybody_out_pauses_once() {
     command(&fleet, &["rollout", "resume", "shop"]);
     shows("completed");
 }
+
+#[test]
+fn check_names_the_commit_that_has_changed_a_pool() {
+    let (fleet, _relay) = chain(1, 1);
+    write(&fleet, json!({ "targets": [{ "pool": "web" }] }), &[]);
+    for address in crate::harness::free_ports(2) {
+        let data = json!({ "pool": { "name": "web" }, "targets": [{ "url": format!("http://{address}") }] });
+        let file =
+            fleet.rules_file("pods.json", &json!({ "id": "pods", "data": data }).to_string());
+        command(&fleet, &["apply", &file, "--wait=all"]);
+    }
+    let problem = eventually(DEADLINE, "it fails", || {
+        visit(&fleet);
+        problems(&fleet, "rule_fails").pop()
+    });
+    assert_eq!(problem["command"], "tradewind rule rollback pods --to 1", "{problem}");
+}

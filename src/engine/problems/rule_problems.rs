@@ -78,12 +78,8 @@ impl<'a> Facts<'a> {
             let is_alone = revision.is_none()
                 && worst.causes.targets.is_empty()
                 && worst.causes.text.is_empty();
-            let cause = (
-                revision,
-                worst.change.map(|it| it.id),
-                worst.causes.targets.first().copied(),
-                worst.causes.text.clone(),
-            );
+            let cause = revision
+                .ok_or_else(|| (worst.causes.targets.first().copied(), worst.causes.text.clone()));
             groups.entry((worst.kind(), cause, is_alone.then_some(id))).or_default().push(worst);
         }
         let blamed = groups.values().flatten().flat_map(|it| &it.causes.targets).copied().collect();
@@ -171,8 +167,17 @@ fn finding(mut group: Vec<Trouble<'_>>) -> Finding {
     let since = first.change.map_or(String::new(), |change| format!(" {}", change.since_text()));
     let text =
         format!("{}: {part} {}{since}{}", named(&ids, "rules"), first.what(), first.causes.text);
-    let mut found =
-        Finding { affected, ..Finding::new(first.severity, first.kind(), text, first.next()) };
+    let next = match first.change.filter(|it| it.after.sync_source.is_none() && !it.after.is_staged)
+    {
+        Some(change) if group.iter().flat_map(|it| it.change).any(|it| it.id != change.id) => {
+            Next::advise(
+                "if that is not intended, undo this commit",
+                format!("tradewind rollback {} --yes", change.after.revision.0),
+            )
+        }
+        _ => first.next(),
+    };
+    let mut found = Finding { affected, ..Finding::new(first.severity, first.kind(), text, next) };
     found.rule = Some(first.id.clone());
     found.target = first.causes.targets.first().map(ToString::to_string);
     found.revision = first.change.map(|change| change.after.revision);

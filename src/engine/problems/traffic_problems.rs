@@ -37,10 +37,10 @@ pub fn traffic_findings(
 ) -> Vec<Finding> {
     let faults = target_problems::faults(overview, traffic, rules, now);
     let (mut found, blamed) = Facts { traffic, rules, versions, faults: &faults, now }.findings();
-    if found.is_empty() {
+    if found.iter().all(|it| it.kind != "rule_fails") {
         found.extend(failing_nodes(traffic, second(now)));
-        found.extend(never_answered(overview, traffic, now));
     }
+    found.extend(never_answered(overview, traffic, now));
     found.extend(shedding_nodes(traffic, second(now)));
     found.extend(target_problems::findings(&faults, &blamed));
     worst_first(&mut found);
@@ -84,7 +84,7 @@ fn of_nodes(
     let names: Vec<&str> = nodes.iter().map(|node| node.as_str()).collect();
     let (affected, part) = Incident::together(&incidents);
     let text = format!("{}: {part} {what}", named(&names, "nodes"));
-    let next = Next::advise(advice, format!("tradewind latency --node {first}"));
+    let next = Next::advise(advice, "tradewind top");
     let mut found = Finding { affected, ..Finding::new(Severity::Error, kind, text, next) };
     found.node = (nodes.len() == 1).then(|| first.clone());
     found.since = incidents.iter().map(Incident::began).min();
@@ -97,6 +97,7 @@ fn never_answered(overview: &Overview, traffic: &FleetTraffic, now: Moment) -> O
     rules.retain(|id, left| {
         *left >= MIN_UNANSWERED && overview.rules.get(id).is_none_or(|it| it.requests.answered == 0)
     });
+    traffic.rules_with_incidents(now).for_each(|id| _ = rules.remove(id));
     let first = rules.keys().next()?;
     let names: Vec<&str> = rules.keys().map(|id| id.as_str()).collect();
     let text = format!("{}: all clients leave without a response", named(&names, "rules"));

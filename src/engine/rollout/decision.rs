@@ -149,7 +149,12 @@ fn misses_requests(
         let at_former_rate = before * situation.elapsed.div_duration_f64(BASELINE);
         let has_fallen = at_former_rate >= FEW as f64 && came < at_former_rate * CAME;
         let misses = has_fallen && expected >= EXPECTED && came < expected * CAME;
-        misses.then(|| {
+        // Requests that end with a 404 of the node need no estimate, so a few are enough.
+        let unmatched: f64 =
+            nodes.iter().filter(|it| it.uses_new).map(|it| it.unmatched as f64).sum();
+        let is_unmatched = unmatched >= FEW as f64 && came < unmatched * CAME;
+        let expected = if misses { expected } else { unmatched };
+        (misses || is_unmatched).then(|| {
             format!("{rule}: {came} requests came where about {expected:.0} were expected")
         })
     })

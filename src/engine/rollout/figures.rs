@@ -38,6 +38,8 @@ struct Stage {
     /// The `rate` of the node when the rollout began.
     rate_before: f64,
     figures: NodeFigures,
+    /// Its figures in the stage before, if it had the old version then.
+    as_control: Option<Box<NodeFigures>>,
 }
 
 /// The requests of one rule at one node.
@@ -52,6 +54,8 @@ pub struct NodeFigures {
     waiting: u32,
     /// Whether the node as a whole has lost most of its clients in this stage, as in a drain.
     pub(super) is_deserted: bool,
+    /// Requests in this stage that the old version would have matched, and that no rule matches now.
+    pub(super) unmatched: u64,
 }
 
 /// The figures of one rule in the current stage.
@@ -144,7 +148,17 @@ impl RolloutTraffic {
                     .iter()
                     .flat_map(|it| &it.rollouts)
                     .find(|(rule, _)| *rule == figures.rule);
-                reported.add(node, figures, own.map(|(_, outcomes)| *outcomes).unwrap_or_default());
+                let refusals = summary
+                    .refusals
+                    .iter()
+                    .flat_map(|it| &it.rules)
+                    .find(|it| it.rule == figures.rule);
+                reported.add(
+                    node,
+                    figures,
+                    refusals.map_or(0, |it| it.unmatched()),
+                    own.map(|(_, outcomes)| *outcomes).unwrap_or_default(),
+                );
             }
         }
     }
@@ -184,13 +198,14 @@ impl RolloutTraffic {
         region: impl Fn(&NodeId, bool) -> Option<&'a str>,
     ) -> (Groups, Vec<NodeFigures>) {
         let (mut groups, mut nodes) = (Groups::default(), Vec::new());
-        let (mut new, mut asked) = (Vec::new(), Vec::new());
+        let (mut new, mut asked, mut former_control) = (Vec::new(), Vec::new(), Vec::new());
         for (node, reported) in &self.nodes {
             let stage = reported.rules.get(rule).filter(|stage| stage.version == version);
-            let Some(Stage { figures, .. }) = stage else { continue };
+            let Some(Stage { figures, as_control, .. }) = stage else { continue };
             let Some(region) = region(node, figures.uses_new) else { continue };
             let group = if figures.uses_new { &mut groups.new } else { &mut groups.old };
             nodes.push(figures.clone());
+            former_control.extend(as_control.as_deref());
             group.add(&figures.now.figures, &figures.before.figures);
             group.waiting += u64::from(figures.waiting);
             if figures.uses_new {
@@ -198,6 +213,10 @@ impl RolloutTraffic {
             } else if figures.now.figures.requests.answered >= FEW {
                 asked.push((figures.now.figures.requests.answered, node));
             }
+        }
+        if groups.old.nodes == 0 {
+            // What had risen with the old version too, such as a scanner, is still there in the last stage.
+            nodes.extend(former_control.into_iter().cloned());
         }
         asked.sort_unstable();
         groups.asked = asked.get(asked.len() / 2).map(|(_, node)| (*node).clone());
@@ -214,7 +233,13 @@ impl RolloutTraffic {
 }
 
 impl Reported {
-    fn add(&mut self, node: &NodeId, new: &RolloutFigures, [now, before]: [Outcomes; 2]) {
+    fn add(
+        &mut self,
+        node: &NodeId,
+        new: &RolloutFigures,
+        unmatched: u64,
+        [now, before]: [Outcomes; 2],
+    ) {
         let (now, before) = (
             Observed { figures: new.now, outcomes: now },
             Observed { figures: new.before, outcomes: before },
@@ -222,8 +247,8 @@ impl Reported {
         let earlier = self.rules.get(&new.rule).filter(|stage| stage.figures.before == before);
         let of_rule = new.before.requests.answered as f64 / MAX_BASELINE_SECONDS;
         let rate_before = earlier.map_or(self.rate.max(of_rule), |stage| stage.rate_before);
-        let was_deserted =
-            earlier.is_some_and(|it| it.version == new.version && it.figures.is_deserted);
+        let same_stage = earlier.filter(|it| it.version == new.version);
+        let was_deserted = same_stage.is_some_and(|it| it.figures.is_deserted);
         let is_deserted = was_deserted || self.rate < rate_before * DESERTED;
         let figures = NodeFigures {
             node: Some(node.clone()),
@@ -232,10 +257,17 @@ impl Reported {
             before,
             waiting: new.waiting,
             is_deserted,
+            unmatched: unmatched + same_stage.map_or(0, |it| it.figures.unmatched),
+        };
+        let as_control = match same_stage {
+            Some(stage) => stage.as_control.clone(),
+            None => {
+                earlier.filter(|it| !it.figures.uses_new).map(|it| Box::new(it.figures.clone()))
+            }
         };
         self.rules.insert(
             new.rule.clone(),
-            Stage { at: self.at, version: new.version, rate_before, figures },
+            Stage { at: self.at, version: new.version, rate_before, figures, as_control },
         );
     }
 }

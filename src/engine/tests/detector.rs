@@ -58,8 +58,13 @@ fn a_hang_lasts_for_hours_and_is_found_again_right_after_a_recovery() {
 
 #[test]
 fn long_polls_are_no_incident_when_they_begin_or_when_their_events_stop() {
-    let polls = [(30, 3, 0), (40, 3, 7), (200, 3, 7), (300, 0, 10), (60, 10, 0), (60, 0, 10)];
+    let polls = [(30, 3, 0), (40, 3, 7), (200, 3, 7), (300, 0, 10), (60, 6, 4), (60, 0, 10)];
     for phases in 1..=polls.len() {
         assert_eq!(after(POLLS, &polls[..phases]), None, "{phases}");
     }
+}
+
+#[test]
+fn some_long_polls_do_not_hide_that_nothing_is_answered() {
+    assert_eq!(after(Norm::Habit(0.02, 150), &[(300, 6, 1), (20, 0, 1), (10, 0, 7)]), Some(true));
 }

@@ -11,6 +11,9 @@ use rand_chacha::ChaCha8Rng;
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::latencies::Latencies;
 use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::refusal::{
+    RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals,
+};
 use tradewind_model::responses::Responses;
 use tradewind_model::rollout::{Rollout, Scope, Stage, Unclear};
 use tradewind_model::traffic::{Figures, Requests, RolloutFigures, TrafficSummary};
@@ -45,6 +48,8 @@ struct World {
     new: Quality,
     /// The new version matches nothing.
     misses: bool,
+    /// Nor does any other rule match those requests.
+    is_unmatched: bool,
     /// This node reports wrong figures of the new version, these.
     liar: Option<(usize, Figures)>,
     traffic: RolloutTraffic,
@@ -85,6 +90,7 @@ impl World {
             old: GOOD,
             new,
             misses: false,
+            is_unmatched: false,
             liar: None,
             traffic: RolloutTraffic::default(),
         };
@@ -138,11 +144,20 @@ impl World {
                 now = wrong;
             }
             let rule = RuleId::parse("shop").unwrap();
-            let version = self.version;
+            let (version, mut refused) = (self.version, RuleRefusals::new(rule.clone()));
+            if uses_new && self.is_unmatched {
+                let reason = RefusalReason { cause: RefusalCause::NoRule, by: None };
+                refused.causes.push(Refusals {
+                    reason,
+                    requests: self.rate as u64,
+                    clients: Default::default(),
+                });
+            }
             let figures = RolloutFigures { rule, version, uses_new, now, before, waiting: 0 };
             let summary = TrafficSummary {
                 rollouts: vec![figures],
                 takes_rollouts: true,
+                refusals: Some(RefusalSummary { rules: vec![refused], ..Default::default() }),
                 total: Requests { answered: 1_000, failed: 0 },
                 ..TrafficSummary::default()
             };
@@ -508,4 +523,22 @@ fn a_version_that_a_node_cannot_use_is_taken_back() {
     situation.rejected = vec![(node, rule, "no such file".to_owned())];
     let Decision::Revert(why) = decide(&world.rollout, &situation) else { panic!() };
     assert_eq!(why, "shop cannot be activated at n0: no such file");
+}
+
+#[test]
+fn a_misspelt_host_of_a_quiet_rule_stays_at_one_node() {
+    let mut world = World::new(7, 3, 1.0, GOOD);
+    (world.misses, world.is_unmatched) = (true, true);
+    assert_eq!(
+        world.run(),
+        (1, Some("shop: 0 requests came where about 10 were expected".to_owned()))
+    );
+}
+
+#[test]
+fn what_has_risen_with_the_old_version_too_reverts_nothing_in_the_last_stage() {
+    let troubled = Quality { failed: 0.3, ..GOOD };
+    let mut world = World::new(7, 6, 50.0, troubled);
+    world.old = troubled;
+    assert_eq!(world.run(), (6, None));
 }

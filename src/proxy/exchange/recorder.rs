@@ -370,6 +370,9 @@ impl RequestRecorder {
         let route = self.route.get();
         let forwards = || route.is_some_and(|route| route.forwards());
         let Some(symptom) = outcome::symptom(record, forwards) else { return };
+        if record.outcome == Outcome::Truncated && self.has_former_target(record) {
+            return;
+        }
         let rule = route.map(|route| &route.payload);
         let counters =
             rule.map_or(&self.worker.metrics.unrouted, |rule| &rule.stats.counters).symptoms();
@@ -378,6 +381,23 @@ impl RequestRecorder {
         if symptom == Symptom::Rejected && had_choice {
             counters.rejected_at(self.target.get());
         }
+    }
+
+    /// Whether the rule no longer has the target. A deployment ends the streams of such a target as a
+    /// matter of course, which says nothing about its successor.
+    #[cold]
+    fn has_former_target(&self, record: &RequestRecord) -> bool {
+        let (routes, route) = (self.worker.routes.load(), self.route.get());
+        let current = route.and_then(|route| routes.route(&route.id));
+        current.zip(target(route, record.attempts, self.target.get())).is_some_and(
+            |(current, used)| {
+                current
+                    .payload
+                    .upstreams
+                    .iter()
+                    .all(|it| it.known.endpoint.address != used.endpoint.address)
+            },
+        )
     }
 
     /// Passes the record to everything that reads finished requests.

@@ -138,3 +138,21 @@ fn entries_hide_that_the_pools_of_their_rule_are_empty() {
     new.next().respond(503, "", "down");
     assert_eq!(client.reply().status(), 503, "the entries of another pool do not count");
 }
+
+#[test]
+fn a_stream_that_breaks_off_has_failed_unless_its_target_has_left_the_rule() {
+    for (is_replaced, failed) in [(false, 1), (true, 0)] {
+        let uncached = json!({ "filters": [{ "cache": { "off": true } }] });
+        let mut bed = CacheBed::with(&uncached);
+        let mut client = bed.send("GET /", "");
+        let mut stream = bed.target.next();
+        stream.begin_chunks("");
+        client.head();
+        if is_replaced {
+            bed.bed.put("one", Target::start().rule(&uncached));
+        }
+        drop(stream);
+        client.rest();
+        assert_eq!(bed.judged(), Requests { answered: 1, failed });
+    }
+}
