@@ -81,6 +81,8 @@ pub(super) enum Turn {
 pub(super) struct Announcer {
     fetches: Arc<Fetches>,
     key: FetchKey,
+    /// Whether the first request may still succeed if this one fails.
+    is_repetition: bool,
     pub(super) ticket: Arc<FetchTicket>,
     announcement: watch::Sender<Option<Announcement>>,
 }
@@ -109,7 +111,13 @@ impl Fetches {
             announcement: sender.clone(),
         };
         running.insert(key, listed);
-        Turn::Fetch(Announcer { fetches: self.clone(), key, ticket, announcement: sender })
+        Turn::Fetch(Announcer {
+            fetches: self.clone(),
+            key,
+            ticket,
+            announcement: sender,
+            is_repetition: false,
+        })
     }
 
     /// The right to send the request of a fetch again, for one of its waiters. They all take the response
@@ -127,7 +135,7 @@ impl Fetches {
         }
         fetch.repeated = Instant::now();
         let (ticket, announcement) = (ticket.clone(), fetch.announcement.clone());
-        Some(Announcer { fetches: self.clone(), key, ticket, announcement })
+        Some(Announcer { fetches: self.clone(), key, ticket, announcement, is_repetition: true })
     }
 
     /// Lets no further request join the fetch with this ticket.
@@ -154,7 +162,16 @@ impl RunningFetch {
 impl Announcer {
     /// Wakes all waiters at once. Requests that join later get the same announcement.
     pub(super) fn announce(&self, announcement: Announcement) {
-        self.announcement.send_replace(Some(announcement));
+        let has_failed = match &announcement {
+            Announcement::Response(..) => false,
+            Announcement::Unstorable(status) => {
+                status.is_server_error() || *status == StatusCode::TOO_MANY_REQUESTS
+            }
+            Announcement::Failed(_) => true,
+        };
+        if !(self.is_repetition && has_failed) {
+            self.announcement.send_replace(Some(announcement));
+        }
     }
 
     /// Counts the client that has begun the fetch as a waiter, until the result is dropped.
@@ -171,6 +188,8 @@ impl Announcer {
 
 impl Drop for Announcer {
     fn drop(&mut self) {
-        self.fetches.close(&self.key, &self.ticket);
+        if !self.is_repetition || self.announcement.borrow().is_some() {
+            self.fetches.close(&self.key, &self.ticket);
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! Simultaneous misses: who shares a fetch, and who must not.
 
 use std::io::Read;
+use std::io::Write;
 use std::time::Duration;
 
 use serde_json::json;
@@ -82,7 +83,7 @@ fn a_user_waits_only_briefly_for_the_fetch_of_another_unless_the_response_is_kno
     let bed = CacheBed::with(&json!({ "timeouts": { "request": "4s" } }));
     bed.miss("GET /", "", &format!("{STALE}cache-control: public\r\n"), "shared");
     bed.await_in_flight(0);
-    let (_first, revalidation, mut waiters) = wait_for_fetch(&bed, anna, &[bob]);
+    let (_first, _revalidation, mut waiters) = wait_for_fetch(&bed, anna, &[bob]);
 
     let polling = bed.send("GET /poll", anna);
     let poll = bed.target.next();
@@ -94,8 +95,7 @@ fn a_user_waits_only_briefly_for_the_fetch_of_another_unless_the_response_is_kno
     poll.respond(200, "", "anna");
     assert_eq!(polling.reply().text(), "anna");
 
-    revalidation.respond(304, "cache-control: public, max-age=60\r\n", "");
-    assert_eq!(waiters.remove(0).reply().cache_status(), "fwd=stale; collapsed");
+    assert_eq!(waiters.remove(0).reply().text(), "shared");
 }
 
 #[test]
@@ -106,7 +106,13 @@ fn only_a_request_that_has_waited_for_most_of_a_fetch_shares_its_timeout() {
     std::thread::sleep(Duration::from_millis(1_400));
     let late = bed.send("GET /", "");
     assert_eq!((first.reply().status(), early.remove(0).reply().status()), (504, 504));
-    bed.target.next().respond(200, FRESH, "page");
+    // The first of these repeat the fetch that has timed out, and may be closed.
+    let page =
+        format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 4\r\n{FRESH}\r\npage");
+    let requests = bed.target.requests;
+    std::thread::spawn(move || {
+        requests.iter().for_each(|mut asked| drop(asked.stream.write_all(page.as_bytes())))
+    });
     assert_eq!(late.reply().text(), "page");
 }
 

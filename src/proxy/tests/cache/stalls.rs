@@ -40,6 +40,20 @@ fn one_waiter_repeats_a_stalled_fetch_and_all_take_the_first_response() {
 }
 
 #[test]
+fn users_wait_for_a_purged_page_that_was_shared_even_if_the_repetition_fails() {
+    let (bed, public) = (CacheBed::start(), "cache-control: public, max-age=60\r\n");
+    bed.miss("GET /", "", public, "old");
+    bed.store.empty();
+    let _owner = bed.send("GET /", "cookie: a=0\r\n");
+    let slow = bed.target.next();
+    let waiters = [1, 2, 3].map(|user| bed.send("GET /", &format!("cookie: a={user}\r\n")));
+    bed.target.next().respond(500, "", "busy");
+    bed.await_in_flight(5);
+    slow.respond(200, public, "new");
+    assert!(waiters.into_iter().all(|it| it.reply().text() == "new"));
+}
+
+#[test]
 fn nobody_joins_a_body_that_has_stalled() {
     let bed = CacheBed::with(&json!({ "timeouts": { "request": "4s" } }));
     let mut first = bed.send("GET /", "");
