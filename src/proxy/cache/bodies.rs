@@ -33,7 +33,7 @@ struct Part {
 /// A stored body, or a part of one.
 pub(crate) fn stored(exchange: &Exchange, bytes: Bytes) -> ProxyBody {
     if bytes.len() > PIECE_BYTES {
-        return streamed(exchange, Box::pin(Pieces(bytes)));
+        return streamed(exchange, pieces(bytes));
     }
     exchange.recorder.ends(Outcome::Forwarded);
     ProxyBody::full(bytes)
@@ -42,6 +42,11 @@ pub(crate) fn stored(exchange: &Exchange, bytes: Bytes) -> ProxyBody {
 /// The body of a fetch, for the client that the fetch was made for.
 pub(super) fn unshared(exchange: &Exchange, body: ProxyBody) -> ProxyBody {
     streamed(exchange, source(body))
+}
+
+/// Stored bytes as a source.
+pub(super) fn pieces(bytes: Bytes) -> CacheSource {
+    Box::pin(Pieces(bytes))
 }
 
 /// The body of a fetch as a source.

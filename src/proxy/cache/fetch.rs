@@ -23,6 +23,7 @@ use super::fetches::{Announcement, Announcer, SharedHead};
 use super::receiver::{self, Receiver};
 use super::request::{self, CacheRequest};
 use super::shared_body::SharedBody;
+use super::slicing::Slicing;
 use super::state::Cache;
 use super::status::CACHE_STATUS;
 use super::store::{Entry, FetchTicket, Found, Source};
@@ -66,8 +67,10 @@ pub(super) struct FetchResponse {
     pub(super) origin: ResponseOrigin,
     /// `None` for a response to the client's own conditions or range, and for one to HEAD.
     pub(super) stored: Option<Result<(), Unstored>>,
-    /// The entry of a response whose body is stored in slices, and not from `content`.
+    /// The entry of a response whose body is stored in slices.
     pub(super) head_entry: Option<Arc<Entry>>,
+    /// The body of a response that is being stored in one piece.
+    pub(super) arriving: Option<Arc<SharedBody>>,
 }
 
 /// Where and when a response came from.
@@ -276,8 +279,20 @@ impl Fetch {
                 origin,
                 stored: None,
                 head_entry: None,
+                arriving: None,
             };
         }
+        self.receive_whole(headers, body, origin).await
+    }
+
+    /// Stores a response that others could use: in one piece, in slices, or not at all.
+    async fn receive_whole(
+        self,
+        headers: HeaderMap,
+        body: ProxyBody,
+        origin: ResponseOrigin,
+    ) -> FetchResponse {
+        let (status, length) = (origin.status, body.size_hint().exact());
         let shared = SharedBody::new(length);
         let is_sliceable =
             length.is_some_and(|it| slice::is_sliceable(&self.cache.store, status, &headers, it));
@@ -299,9 +314,22 @@ impl Fetch {
         };
         let stored =
             head_entry.clone().map(drop).inspect_err(|reason| self.refuse(*reason, &origin));
+        let content = match &head_entry {
+            Ok(head) => {
+                let (source, store) = (bodies::source(body), self.cache.store.clone());
+                Content::Arriving(Box::pin(Slicing::new(
+                    source,
+                    store,
+                    self.ticket,
+                    self.request.key,
+                    head.clone(),
+                )))
+            }
+            Err(_) => self.unstored(body),
+        };
         FetchResponse {
             head_entry: head_entry.ok(),
-            ..FetchResponse::whole(headers, self.unstored(body), origin, stored)
+            ..FetchResponse::whole(headers, content, origin, stored)
         }
     }
 
@@ -339,7 +367,11 @@ impl Fetch {
         };
         let content =
             body.entry().map_or_else(|| Content::Arriving(Box::pin(reader)), Content::Stored);
-        FetchResponse::whole(headers, content, origin, unstored.map_or(Ok(()), Err))
+        let stored = unstored.map_or(Ok(()), Err);
+        FetchResponse {
+            arriving: Some(body),
+            ..FetchResponse::whole(headers, content, origin, stored)
+        }
     }
 
     /// Renews the entry that a 304 has confirmed.
@@ -437,7 +469,7 @@ impl Fetch {
         self.announce(Announcement::Unstorable(origin.status));
     }
 
-    /// Stores the head of a response that is too large for one entry. Slices are fetched as clients ask.
+    /// Stores the head of a response that is too large for one entry.
     fn store_head(&self, head: SharedHead) -> Result<Arc<Entry>, Unstored> {
         let of = (&self.request, self.exchange.route.as_deref());
         let entry = receiver::insert(&self.cache.store, &self.ticket, of, &head, Bytes::new())?;
@@ -489,6 +521,6 @@ impl FetchResponse {
         stored: Result<(), Unstored>,
     ) -> FetchResponse {
         let (status, stored) = (origin.status, Some(stored));
-        FetchResponse { status, headers, content, origin, stored, head_entry: None }
+        FetchResponse { status, headers, content, origin, stored, head_entry: None, arriving: None }
     }
 }

@@ -15,6 +15,7 @@ pub(super) mod key;
 pub(super) mod parent;
 pub(super) mod serve;
 mod served;
+mod slice_source;
 mod sliced_body;
 
 mod fetch;
@@ -27,6 +28,7 @@ mod parent_query;
 mod range;
 pub(super) mod request;
 mod slice;
+mod slicing;
 mod state;
 pub(super) mod status;
 

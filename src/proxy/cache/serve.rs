@@ -36,7 +36,7 @@ use crate::transport::failure::Failure;
 const MAX_WAITS: usize = 3;
 /// After this time without progress, a fetch is stalled: who has a stale entry gets it, and otherwise
 /// one waiter asks again. A short `timeouts.request` reduces this to a quarter of it.
-const MAX_PATIENCE: Duration = Duration::from_secs(3);
+pub(super) const MAX_PATIENCE: Duration = Duration::from_secs(3);
 
 /// A request on its way through the cache.
 struct Serving<'r> {
@@ -244,6 +244,7 @@ impl<'r> Serving<'r> {
 
     /// Fetches for this request and for those that join it.
     async fn fetch_for_all(&self, announcer: Announcer) -> Served {
+        let begun = Instant::now();
         let fetching = self.shared_fetch(announcer).spawn_for_client();
         let stalled = async {
             sleep(self.patience()).await;
@@ -255,6 +256,11 @@ impl<'r> Serving<'r> {
         Some(stale) = stalled, if self.stale.is_some() => return stale,
         };
         let Some(result) = result else { return Served::failed(Failure::Internal, self.forward) };
+        if let Ok(FetchResponse { arriving: Some(body), .. }) = &result.response
+            && let Some(stale) = self.stale_unless_complete(body, begun).await
+        {
+            return stale;
+        }
         // The fetch had no range. Reading up to a late one is only worth while if all is stored.
         let is_late = |it: &FetchResponse| {
             let Content::Arriving(source) = &it.content else { return false };
@@ -315,7 +321,11 @@ impl<'r> Serving<'r> {
                     self.cache.fetches.close(&key, &running.ticket);
                     return Waited::Again;
                 }
-                return self.read_along(&head, &body);
+                let stale = self.stale_unless_complete(&body, running.begun).await;
+                return stale.map_or_else(
+                    || self.read_along(&head, &body),
+                    |it| Waited::Served(Box::new(it)),
+                );
             }
             Some(Announcement::Unstorable(status)) if freshness::is_error(status) => {
                 self.stale_on_error(Some(status))
@@ -357,6 +367,24 @@ impl<'r> Serving<'r> {
         self.stale.as_ref()?;
         let served = self.stale_on_error(None)?;
         Some(Served { status: CacheStatus::hit(CacheResult::Stale, served.status.ttl?), ..served })
+    }
+
+    /// The stale entry in place of a body that stalls or breaks off. A client that had begun to read
+    /// that body could not be helped any more.
+    async fn stale_unless_complete(
+        &self,
+        body: &Arc<SharedBody>,
+        begun: Instant,
+    ) -> Option<Served> {
+        let allowed = self.request.settings.stale_if_error;
+        self.stale
+            .as_ref()
+            .filter(|stale| stale.freshness.may_serve_on_error(self.now(), allowed))?;
+        match timeout_at(begun + self.patience(), body.completion()).await {
+            Ok(true) => None,
+            Ok(false) => self.stale_on_error(None),
+            Err(_) => self.stale_on_stall(),
+        }
     }
 
     /// Uses the response to another request's fetch, if this request could use it as an entry.

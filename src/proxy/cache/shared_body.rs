@@ -4,6 +4,7 @@
 //! they continue with the entry. `receiver` decides what is kept.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
@@ -99,6 +100,17 @@ impl SharedBody {
     pub(super) fn is_stalled(&self, time: Duration) -> bool {
         let buffer = self.lock();
         buffer.end.is_none() && buffer.written.is_some_and(|at| at.elapsed() >= time)
+    }
+
+    /// Waits for its end, and returns whether it is complete.
+    pub(super) async fn completion(self: &Arc<Self>) -> bool {
+        let Some(mut reader) = self.reader() else { return false };
+        while let Some(frame) = poll_fn(|cx| Pin::new(&mut reader).poll_frame(cx)).await {
+            if frame.is_err() {
+                return false;
+            }
+        }
+        true
     }
 
     /// The entry, once the body is stored.

@@ -13,7 +13,7 @@ use http::header::{
 use tradewind_routing::cache::conditions::strong_validator;
 
 use super::range;
-use super::store::{CacheKey, CacheStore};
+use super::store::{CacheKey, CacheStore, Entry};
 
 /// The same at all nodes, so that a parent answers a slice from one of its own.
 pub(super) const SLICE_BYTES: usize = 1 << 20;
@@ -24,7 +24,7 @@ pub(crate) struct Slice {
     /// The key of the whole response, by which a parent knows it.
     pub(super) whole: CacheKey,
     pub(super) bytes: Range<usize>,
-    length: usize,
+    pub(super) length: usize,
     validator: HeaderValue,
     coding: Option<HeaderValue>,
 }
@@ -45,13 +45,10 @@ pub(super) fn is_sliceable(
 }
 
 impl Slice {
-    /// The slice with this offset of the response that has this key, head and length.
-    pub(super) fn at(
-        offset: usize,
-        whole: CacheKey,
-        head: &HeaderMap,
-        length: usize,
-    ) -> Option<Slice> {
+    /// The slice with this offset of the response that has this key and entry.
+    pub(super) fn at(offset: usize, whole: CacheKey, entry: &Entry) -> Option<Slice> {
+        let (head, length) =
+            (&entry.headers, entry.sliced_length().filter(|length| offset < *length)?);
         let start = offset - offset % SLICE_BYTES;
         let (validator, coding) =
             (strong_validator(head)?.clone(), head.get(CONTENT_ENCODING).cloned());

@@ -22,6 +22,8 @@ const LENGTH: usize = 3 * MIB + 500;
 struct File {
     version: u8,
     length: usize,
+    /// A request that begins here gets a 503, unless it asks for all the rest.
+    fails_at: Option<usize>,
     ranges: Vec<Range<usize>>,
 }
 
@@ -41,6 +43,10 @@ fn answer(mut asked: Asked, file: &Mutex<File>) {
     let (version, length) = {
         let mut file = file.lock().unwrap();
         file.ranges.extend(range.clone());
+        if range.as_ref().is_some_and(|it| Some(it.start) == file.fails_at && it.end < file.length)
+        {
+            return asked.respond(503, "", "busy");
+        }
         (asked.field("authorization").map_or(file.version, |_| PRIVATE), file.length)
     };
     let status = range.as_ref().map_or("200 OK".to_owned(), |it| {
@@ -136,5 +142,32 @@ fn no_response_mixes_versions_or_has_one_that_is_purged_or_private() {
                 "seed {seed}, step {step}"
             );
         }
+    }
+}
+
+#[test]
+fn the_first_download_stores_all_slices() {
+    let (bed, file) = start(LENGTH);
+    for reply in [bed.send("GET /", "").reply(), bed.hit("GET /", "")] {
+        assert!(reply.body == content(0, 0..LENGTH));
+    }
+    assert!(file.lock().unwrap().ranges.is_empty());
+}
+
+#[test]
+fn a_download_is_complete_after_a_replacement_a_failed_slice_and_with_slices_that_it_cannot_store()
+{
+    for (version, fails_at, headers) in
+        [(1, None, ""), (0, Some(2 * MIB), ""), (0, None, "cookie: a=1\r\n")]
+    {
+        let (bed, file) = start(LENGTH);
+        get(&bed, &(0..9), "");
+        bed.await_in_flight(0);
+        *file.lock().unwrap() = File { version, fails_at, length: LENGTH, ranges: Vec::new() };
+        assert!(
+            bed.send("GET /", headers).reply().body == content(version, 0..LENGTH),
+            "{fails_at:?} {headers}"
+        );
+        assert!(fails_at.is_some() || file.lock().unwrap().ranges.len() == 1);
     }
 }

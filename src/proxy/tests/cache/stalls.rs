@@ -87,3 +87,17 @@ fn a_rule_allows_stale_while_revalidate_unless_the_target_forbids_it() {
     bed.miss("GET /", "", STALE, "old");
     assert_eq!(bed.miss("GET /", "", FRESH, "new").text(), "old");
 }
+
+#[test]
+fn a_stale_entry_answers_in_place_of_a_body_that_stalls_or_breaks_off() {
+    for stalls in [false, true] {
+        let bed = CacheBed::start();
+        bed.miss("GET /", "", STALE, "old");
+        let client = bed.send("GET /", "");
+        let mut asked = bed.target.next();
+        asked.begin_chunks(FRESH);
+        asked.chunk(b"ne");
+        let _open = stalls.then_some(asked);
+        assert_eq!(client.reply().text(), "old");
+    }
+}
