@@ -201,7 +201,9 @@ impl Detector {
         }
         // The run may have begun with a scanner or with a smaller fault.
         let is_habit = run.since < self.habit_until;
-        let was_serving = !is_habit || self.usual.share() < MOSTLY_POLLS;
+        // The events of long polls fade, whereas a hang is sudden.
+        let is_sudden = run.barren.bad >= run.all.bad * NEARLY_ALL;
+        let was_serving = !is_habit || is_sudden && self.usual.share() < MOSTLY_POLLS;
         if was_serving
             && run.barren.bad >= RECENT_BAD
             && compare(&self.usual, &run.barren) == Verdict::Certain

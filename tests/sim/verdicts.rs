@@ -448,5 +448,5 @@ fn of_640_faults_all_are_found_that_no_scanner_masks() {
 #[test]
 #[ignore = "slow; run in release"]
 fn at_most_one_of_100_hours_without_a_fault_raises_an_error() {
-    assert!(false_alarms(100) <= 1);
+    assert!(false_alarms(400) <= 4);
 }

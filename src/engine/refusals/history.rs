@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use tradewind_model::clients::{ClientSample, ClientSet};
 use tradewind_model::ids::RuleId;
+use tradewind_model::outcome_counts::OutcomeSummary;
 use tradewind_model::refusal::{RefusalReason, Refusals, RuleRefusals};
 use tradewind_model::traffic::TrafficSummary;
 
@@ -99,7 +100,12 @@ pub(crate) struct Ongoing {
 
 impl RefusalHistory {
     /// Adds a summary that has arrived in this second.
-    pub(crate) fn add(&mut self, summary: &TrafficSummary, second: u64) {
+    pub(crate) fn add(
+        &mut self,
+        summary: &TrafficSummary,
+        outcomes: Option<&OutcomeSummary>,
+        second: u64,
+    ) {
         let Some(refusals) = &summary.refusals else { return };
         if second >= self.pruned + STEP_SECONDS_MAX {
             self.pruned = second;
@@ -114,9 +120,16 @@ impl RefusalHistory {
                 history.add_detail(second, rule);
             }
         }
-        for (rule, answered) in without_refusals(summary, refusals) {
+        // A long poll that its client has ended was let in, too.
+        let left = outcomes
+            .iter()
+            .flat_map(|all| &all.rules)
+            .map(|it| (&it.rule, it.outcomes.unanswered()));
+        for (rule, admitted) in
+            without_refusals(summary, refusals).chain(left.filter(|(_, count)| *count > 0))
+        {
             if let Some(history) = self.rule_mut(rule, RULES_MAX) {
-                history.count(second, answered, 0);
+                history.count(second, admitted, 0);
             }
         }
     }

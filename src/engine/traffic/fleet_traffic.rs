@@ -185,7 +185,7 @@ impl FleetTraffic {
             step.latencies += &summary.latencies;
         }
         self.refusals.add(region, summary, second, number);
-        self.refusal_history.add(summary, second);
+        self.refusal_history.add(summary, outcomes, second);
         if let Some(cache) = &summary.cache {
             self.cache.add(cache, second);
             if let Some(outcomes) = outcomes {
