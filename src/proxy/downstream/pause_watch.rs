@@ -44,8 +44,16 @@ impl PauseWatch {
         self.active.is_some()
     }
 
-    /// Call it whenever the connection waits.
+    /// Whether `poll` has something to do. Ask whenever the connection waits.
     #[inline]
+    pub(super) fn is_due(&self, cx: &Context<'_>) -> bool {
+        match &self.active {
+            Some(active) => !active.timer.will_wake(cx),
+            None => self.written >= MIN_WINDOW,
+        }
+    }
+
+    #[cold]
     pub(super) fn poll(&mut self, cx: &mut Context<'_>, socket: &TcpStream) {
         if self.active.is_none() && self.written >= MIN_WINDOW {
             let reading = Instant::now();
@@ -111,7 +119,10 @@ mod tests {
         tokio::time::pause();
         for expected in [true, false] {
             for _ in 0..10 {
-                watch.poll(&mut Context::from_waker(Waker::noop()), &socket);
+                let cx = &mut Context::from_waker(Waker::noop());
+                if watch.is_due(cx) {
+                    watch.poll(cx, &socket);
+                }
                 tokio::time::sleep(INTERVAL * 2).await;
             }
             assert_eq!(watch.active.as_ref().map(|it| it.is_extended), expected.then_some(true));

@@ -54,7 +54,9 @@ impl<T: ClientIo> StallGuard<T> {
 
     #[inline]
     fn watch_pause(&mut self, cx: &mut Context<'_>) {
-        if let Some(socket) = self.inner.socket() {
+        if self.pause.is_due(cx)
+            && let Some(socket) = self.inner.socket()
+        {
             self.pause.poll(cx, socket);
             self.activity.set_has_backlog(self.pause.is_active());
         }

@@ -40,6 +40,13 @@ impl Timer {
         self.sleep.as_mut().reset(until);
     }
 
+    /// Whether the timer runs and will wake this task, so that polling it would change nothing.
+    #[inline]
+    pub(crate) fn will_wake(&self, cx: &Context<'_>) -> bool {
+        self.registered.as_ref().is_some_and(|it| it.will_wake(cx.waker()))
+            && !self.sleep.is_elapsed()
+    }
+
     /// Ready once the deadline has passed, which may have moved since the timer was set.
     pub(crate) fn poll_passed(
         &mut self,
@@ -62,13 +69,10 @@ impl Future for Timer {
 
     /// Polls outside the cooperative budget of the task: a busy task would never see its deadlines.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let is_registered = self.registered.as_ref().is_some_and(|it| it.will_wake(cx.waker()));
-        if is_registered && !self.sleep.is_elapsed() {
+        if self.will_wake(cx) {
             return Poll::Pending;
         }
-        if !is_registered {
-            self.registered = Some(cx.waker().clone());
-        }
+        self.registered = Some(cx.waker().clone());
         pin!(unconstrained(self.sleep.as_mut())).poll(cx)
     }
 }
