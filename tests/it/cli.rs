@@ -220,7 +220,7 @@ fn a_push_is_measured_at_a_node_and_through_the_orchestrator() {
         line.split_whitespace().filter_map(|word| word.parse().ok()).collect()
     };
     let rows: Vec<Vec<f64>> =
-        said.lines().map(figures).filter(|row| row.first() == Some(&3.0)).collect();
+        said.lines().filter(|line| line.trim_start().starts_with("3 ")).map(figures).collect();
     // Rules, p50, p99, last and when the push was answered; with a disk also what that took.
     assert_eq!(rows.iter().map(Vec::len).collect::<Vec<_>>(), [5, 6], "{said}");
     assert!(rows.iter().flatten().all(|figure| *figure > 0.0), "{said}");
