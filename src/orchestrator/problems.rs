@@ -129,9 +129,12 @@ fn of_clients(shared: &Shared, overview: &Overview, rules: &Rules, now: Moment) 
     let versions = suspects::versions(&shared.records, &shared.fleet, rules, now);
     let traffic = shared.fleet.traffic();
     let mut found = traffic_findings(overview, &traffic, rules, &versions, now);
-    for one in &mut found {
-        relay_regions(&shared.fleet.followers())
-            .suspect_lost_relays(overview, std::slice::from_mut(&mut one.problem));
+    {
+        let followers = shared.fleet.followers();
+        let regions = relay_regions(&followers);
+        for one in &mut found {
+            regions.suspect_lost_relays(overview, std::slice::from_mut(&mut one.problem));
+        }
     }
     found.extend(refusal_findings(&traffic, &versions, now));
     found

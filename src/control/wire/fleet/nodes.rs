@@ -46,14 +46,17 @@ pub(super) fn nodes(facts: &FleetFacts<'_>) -> Vec<NodeEntry> {
     listed.collect()
 }
 
-pub(super) fn regions(facts: &FleetFacts<'_>, seconds: f64) -> Vec<RegionEntry> {
+pub(super) fn regions(
+    facts: &FleetFacts<'_>,
+    abandoned: &BTreeMap<String, u64>,
+    seconds: f64,
+) -> Vec<RegionEntry> {
     let mut nodes: BTreeMap<&str, [usize; 2]> = BTreeMap::new();
     for node in &facts.nodes {
         let [all, attention] = nodes.entry(&node.region).or_default();
         *all += 1;
         *attention += usize::from(node.needs_attention);
     }
-    let abandoned = facts.traffic.recent_unanswered(facts.now).regions;
     let known = &facts.overview.regions;
     let listed = nodes.into_iter().map(|(name, [nodes, attention])| {
         let (requests, latencies) = known.get(name).cloned().unwrap_or_default();

@@ -26,10 +26,15 @@ const NAMES: usize = 20;
 /// Attempts from which on the share of a set is more than chance.
 const CANARY_REQUESTS: u64 = 50;
 
-pub(super) fn rules(facts: &FleetFacts<'_>, targets: &Targets<'_>, seconds: f64) -> Vec<RuleEntry> {
+pub(super) fn rules(
+    facts: &FleetFacts<'_>,
+    targets: &Targets<'_>,
+    abandoned: &BTreeMap<RuleId, u64>,
+    seconds: f64,
+) -> Vec<RuleEntry> {
     let sums = &facts.overview.rules;
     let refusals = &facts.overview.refusals;
-    let (abandoned, none) = (facts.traffic.recent_unanswered(facts.now).rules, Default::default());
+    let none = Default::default();
     let never: BTreeMap<&RuleId, &RuleId> =
         facts.never_matching.iter().map(|(rule, by)| (rule, by)).collect();
     let failing: BTreeSet<&RuleId> =

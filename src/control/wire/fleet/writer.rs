@@ -24,7 +24,8 @@ pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
     let targets = Targets::choose(overview);
     let seconds = overview.covered.as_secs_f64();
     let errors = problems.iter().filter(|problem| problem.severity == Severity::Error);
-    let abandoned = traffic.recent_unanswered(now).regions.values().sum();
+    let unanswered = traffic.recent_unanswered(now);
+    let abandoned = unanswered.regions.values().sum();
     let mut totals = figures(overview.requests, abandoned, &overview.latencies, seconds);
     refusals::add_share(&mut totals, Some(&overview.refusals.total));
     if traffic.nodes(now).next().is_none() {
@@ -40,13 +41,13 @@ pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
         traffic: totals,
         healthy: Some(errors.count() == 0),
         problems: problems.iter().map(|one| problem(one, &facts)).collect(),
-        regions: nodes::regions(&facts, seconds),
+        regions: nodes::regions(&facts, &unanswered.regions, seconds),
         targets: targets.listed(seconds),
         flows: flows(overview, &targets, seconds),
         distances: nodes::distances(traffic, now),
         nodes: nodes::nodes(&facts),
         nodes_total: facts.nodes.len(),
-        rules: rules::rules(&facts, &targets, seconds),
+        rules: rules::rules(&facts, &targets, &unanswered.rules, seconds),
         rules_total: facts.rules_total,
         history,
         refusals: refusals::reasons(&overview.refusals, seconds),
