@@ -20,6 +20,7 @@ pub mod pool;
 pub mod readiness;
 pub mod rule;
 pub mod target;
+pub mod target_trust;
 pub mod template;
 
 pub mod fingerprint;

@@ -1,4 +1,4 @@
-//! Builds the TLS configuration of a client. Servers are always verified.
+//! Builds the TLS configuration of a client.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use rustls::{ClientConfig, RootCertStore};
 use super::certified_key::{CertificateError, UnusableFile};
 use super::pem::Pem;
 use super::sessions::Sessions;
+use super::unverified::AnyCertificate;
 use super::verifier::PrivateCaVerifier;
 use super::x509::X509;
 
@@ -25,6 +26,8 @@ pub enum Trust {
     Private(Vec<CertificateDer<'static>>),
     /// Servers that `Public` or `Private` accepts.
     PublicAndPrivate(Vec<CertificateDer<'static>>),
+    /// Every server that has the key of its certificate.
+    Any,
     /// Members of the cluster, which all use TLS 1.3.
     Cluster(Arc<dyn ServerCertVerifier>),
 }
@@ -113,6 +116,11 @@ pub(crate) fn config_with(
         }
         Trust::PublicAndPrivate(authorities) => {
             let verifier = PrivateCaVerifier::new(public_roots(), authorities, provider)?;
+            let builder = builder.with_safe_default_protocol_versions()?;
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+        }
+        Trust::Any => {
+            let verifier = AnyCertificate(provider.signature_verification_algorithms);
             let builder = builder.with_safe_default_protocol_versions()?;
             builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
         }

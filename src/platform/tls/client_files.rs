@@ -1,5 +1,6 @@
 //! The TLS configuration of a client from files of CAs and of its certificate, reloaded on a change.
 
+use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -7,11 +8,15 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwap;
 use rustls::ClientConfig;
 use tradewind_model::lock::Locked;
+use tradewind_model::target_trust::TargetTrust;
 
 use super::certified_key::{CertificateError, CertificateFiles, UnusableFile, digest};
 use super::client::{self, KeyExchange, Trust};
 use super::file_watch::FileWatch;
 use super::files::{authority_files, certificate_files, certificate_inputs};
+
+/// Bounds the configurations for CAs that rules no longer have.
+const MAX_RULE_CONFIGS: usize = 1_024;
 
 /// A client's TLS configuration, which can be reloaded from its files.
 pub struct ClientFiles {
@@ -33,6 +38,9 @@ pub struct Configs {
     pub issuers: Arc<ClientConfig>,
     /// The digest of the files.
     content: blake3::Hash,
+    /// The configurations for rules with `targetTls`, by the arguments of `for_target`. Each has
+    /// its own sessions, because a resumed session is not verified again.
+    of_rules: Mutex<HashMap<(TargetTrust, bool), Arc<ClientConfig>>>,
 }
 
 /// The files as read.
@@ -95,6 +103,37 @@ impl ClientFiles {
         FileWatch::new(&configured, authorities.chain(identity).flatten().collect())
     }
 
+    /// The configuration for a new connection to a target, with the CAs of its rule if that has any.
+    pub fn for_target(
+        &self,
+        trust: Option<&TargetTrust>,
+        http1_only: bool,
+    ) -> Result<Arc<ClientConfig>, UnusableFile> {
+        let configs = self.current.load();
+        let usual = if http1_only { &configs.http1 } else { &configs.any };
+        let Some(trust) = trust else { return Ok(usual.clone()) };
+        let key = (trust.clone(), http1_only);
+        let mut known = configs.of_rules.locked();
+        if let Some(config) = known.get(&key) {
+            return Ok(config.clone());
+        }
+        let source = Path::new("targetTls.ca");
+        let trust = match trust {
+            TargetTrust::Any => Trust::Any,
+            TargetTrust::Authorities(pem) => {
+                Trust::from_pem(&[(source.into(), pem.as_bytes().into())])?
+            }
+        };
+        let mut config = client::config_with(trust, None, self.key_exchange)
+            .map_err(|why| CertificateError::Tls(why).at(source))?;
+        config.client_auth_cert_resolver = usual.client_auth_cert_resolver.clone();
+        config.alpn_protocols.clone_from(&usual.alpn_protocols);
+        if known.len() >= MAX_RULE_CONFIGS {
+            known.clear();
+        }
+        Ok(known.entry(key).or_insert(Arc::new(config)).clone())
+    }
+
     /// The configurations for a new connection.
     pub fn current(&self) -> Arc<Configs> {
         self.current.load_full()
@@ -127,6 +166,7 @@ impl Configs {
             http1: Arc::new(http1),
             issuers,
             content: contents.digest(),
+            of_rules: Mutex::default(),
         })
     }
 }

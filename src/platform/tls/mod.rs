@@ -18,6 +18,7 @@ mod pinned;
 pub mod server;
 mod sessions;
 pub mod store;
+mod unverified;
 pub mod upload;
 pub mod verifier;
 pub mod x509;

@@ -30,8 +30,21 @@ impl PinnedCertificate {
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Option<PinnedCertificate> {
         let parsed = X509::parse(der).ok().filter(|parsed| !parsed.has_alternative_names())?;
+        Some(PinnedCertificate::of(der, &parsed, algorithms))
+    }
+
+    pub(super) fn of(
+        der: &CertificateDer<'_>,
+        parsed: &X509<'_>,
+        algorithms: WebPkiSupportedAlgorithms,
+    ) -> PinnedCertificate {
         let key = SubjectPublicKeyInfoDer::from(parsed.public_key_info().to_vec());
-        Some(PinnedCertificate { der: der.clone(), key, validity: parsed.validity(), algorithms })
+        PinnedCertificate {
+            der: der.clone().into_owned(),
+            key,
+            validity: parsed.validity(),
+            algorithms,
+        }
     }
 
     pub(super) fn verify_validity(&self, now: UnixTime) -> Result<ServerCertVerified, Error> {

@@ -21,6 +21,7 @@ use tradewind_model::moment::{Moment, millis};
 use tradewind_model::rule::{
     ActiveHealth, Filter, HostPattern, Probe, Rule, Scheme, Target, TargetAddress,
 };
+use tradewind_model::target_trust::TargetTrust;
 use tradewind_routing::cell::TargetCell;
 use tradewind_routing::hash;
 use tradewind_routing::readiness::Usability;
@@ -81,9 +82,9 @@ pub(crate) struct Checks {
 /// Checks without a result.
 pub struct Pending(Vec<Arc<Check>>);
 
-/// Checks with the same key are shared: the address, the settings, the TLS server name, and whether
-/// the target is limited to HTTP/1.1.
-type Key = (Arc<TargetAddress>, ActiveHealth, Option<Arc<str>>, bool);
+/// Checks with the same key are shared: the address, the settings, the TLS server name, whether
+/// the target is limited to HTTP/1.1, and its trusted CAs.
+type Key = (Arc<TargetAddress>, ActiveHealth, Option<Arc<str>>, bool, Option<TargetTrust>);
 
 impl Check {
     /// Whether the target gets no requests.
@@ -221,8 +222,9 @@ impl Checks {
 
     /// Returns the existing check with these settings, or a new one.
     fn find_or_start(&mut self, endpoint: &Endpoint, health: &ActiveHealth) -> Arc<Check> {
-        let Endpoint { address, server_name, http1_only, .. } = endpoint;
-        let key = (address.clone(), health.clone(), server_name.clone(), *http1_only);
+        let Endpoint { address, server_name, http1_only, trust, .. } = endpoint;
+        let key =
+            (address.clone(), health.clone(), server_name.clone(), *http1_only, trust.clone());
         if let Some(check) = self.all.get(&key).and_then(Weak::upgrade) {
             return check;
         }
@@ -252,7 +254,7 @@ impl Checks {
     /// The initial state of a new check: that of the most similar check with the same target and
     /// probe. With another timeout the result may differ: then the first one takes effect at once,
     /// as it does without a similar check.
-    fn initial_state(&self, (address, health, name, http1_only): &Key) -> (bool, i32) {
+    fn initial_state(&self, (address, health, name, http1_only, trust): &Key) -> (bool, i32) {
         let least = ActiveHealth {
             interval: Duration::ZERO,
             timeout: Duration::ZERO,
@@ -261,10 +263,12 @@ impl Checks {
         };
         let others = self
             .all
-            .range((address.clone(), least, None, false)..)
+            .range((address.clone(), least, None, false, None)..)
             .take_while(|((of, other, ..), _)| of == address && other.probe == health.probe)
             .filter(|((_, other, ..), _)| other.host == health.host)
-            .filter(|((.., named, only), _)| named == name && only == http1_only)
+            .filter(|((.., named, only, trusted), _)| {
+                named == name && only == http1_only && trusted == trust
+            })
             .filter_map(|(_, check)| check.upgrade());
         let difference = |check: &Arc<Check>| {
             let other = &check.health;
@@ -327,7 +331,7 @@ impl Pending {
 }
 
 /// The id of the check with this key. Nodes of different releases have to compute the same one.
-fn check_id((address, health, server_name, http1_only): &Key) -> u64 {
+fn check_id((address, health, server_name, http1_only, trust): &Key) -> u64 {
     let (kind, subject) = match &health.probe {
         Probe::Http(path) => ("http", path.as_str()),
         Probe::Grpc(service) => ("grpc", service.as_str()),
@@ -343,7 +347,8 @@ fn check_id((address, health, server_name, http1_only): &Key) -> u64 {
         server_name.as_deref().unwrap_or_default(),
         if *http1_only { "http1" } else { "" },
     ];
-    hash::identity(parts.join("\n").as_bytes())
+    let text = parts.join("\n") + trust.as_ref().map_or("", TargetTrust::as_str);
+    hash::identity(text.as_bytes())
 }
 
 /// How a rule checks a target with this TLS server name.

@@ -181,5 +181,8 @@ pub(crate) fn settings_digest(route: &ActiveRoute, index: usize) -> u64 {
         millis(idle),
         route.rule.limits.max_request_body.unwrap_or(u64::MAX),
     ];
-    hash::identity(settings.map(u64::to_be_bytes).as_flattened())
+    // Without `targetTls`, the digest is that of earlier releases.
+    let trust =
+        known.endpoint.trust.as_ref().map_or(0, |it| hash::identity(it.as_str().as_bytes()));
+    hash::identity(settings.map(u64::to_be_bytes).as_flattened()) ^ trust
 }

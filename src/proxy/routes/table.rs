@@ -20,6 +20,7 @@ use tradewind_model::latency::{AddressLatency, LatencyInfoRow};
 use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::outcome_counts::Observed;
 use tradewind_model::rule::{Alternative, Rule, Target, TargetAddress};
+use tradewind_model::target_trust::TargetTrust;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_routing::cell::{Standing, TargetCell};
 use tradewind_routing::expression::RegexRefused;
@@ -78,8 +79,8 @@ pub struct RoutesState {
     cookie_key: CookieKey,
 }
 
-/// An address, the TLS server name, and whether the target is limited to HTTP/1.1.
-type TargetKey = (Arc<TargetAddress>, Option<Arc<str>>, bool);
+/// An address, the TLS server name, whether the target is limited to HTTP/1.1, and its trusted CAs.
+type TargetKey = (Arc<TargetAddress>, Option<Arc<str>>, bool, Option<TargetTrust>);
 
 impl RoutesState {
     pub fn new(metrics: Arc<RequestMetrics>) -> RoutesState {
@@ -305,7 +306,7 @@ impl RoutesState {
             let is_used = steering.as_ref().is_none_or(|it| it.placed[index].is_ok());
             let is_relayed = serves_others && target.address.via.as_ref() == Some(&self.region);
             let (known, check) = if is_used || is_relayed {
-                let known = self.known(target);
+                let known = self.known(target, TargetTrust::of(rule));
                 if !target.region.is_empty() {
                     known.cell.set_region(hash::quick(target.region.to_lowercase().as_bytes()));
                 }
@@ -314,7 +315,7 @@ impl RoutesState {
                 (known, check)
             } else {
                 // It is not among `targets`, so that nothing probes it or asks peers about it.
-                (new_state(target, Arc::new(target.address.clone())), None)
+                (new_state(target, Arc::new(target.address.clone()), None), None)
             };
             let weight = weights.as_ref().map_or(target.weight, |weights| weights[index]);
             upstreams.push(Upstream { known, check, weight, set });
@@ -330,9 +331,9 @@ impl RoutesState {
         }
     }
 
-    fn known(&mut self, target: &Target) -> Arc<TargetState> {
+    fn known(&mut self, target: &Target, trust: Option<&TargetTrust>) -> Arc<TargetState> {
         let address = Arc::new(target.address.clone());
-        let key = (address, target.server_name.clone(), target.http1_only);
+        let key = (address, target.server_name.clone(), target.http1_only, trust.cloned());
         if let Some(known) = self.targets.get(&key).and_then(Weak::upgrade) {
             known.endpoint.learned.idle_limit.state(target.idle_timeout);
             if let Some(hint) = target.latency_hint {
@@ -340,7 +341,7 @@ impl RoutesState {
             }
             return known;
         }
-        let known = new_state(target, key.0.clone());
+        let known = new_state(target, key.0.clone(), trust);
         self.targets.insert(key, Arc::downgrade(&known));
         known
     }
@@ -493,9 +494,14 @@ impl RoutesState {
 }
 
 /// The state of a target about which nothing has been learned.
-fn new_state(target: &Target, address: Arc<TargetAddress>) -> Arc<TargetState> {
+fn new_state(
+    target: &Target,
+    address: Arc<TargetAddress>,
+    trust: Option<&TargetTrust>,
+) -> Arc<TargetState> {
     let text = address.to_string();
-    let endpoint = Endpoint::new(address, target.server_name.clone(), target.http1_only);
+    let mut endpoint = Endpoint::new(address, target.server_name.clone(), target.http1_only);
+    endpoint.trust = trust.cloned();
     endpoint.learned.idle_limit.state(target.idle_timeout);
     Arc::new(TargetState {
         endpoint,

@@ -15,7 +15,8 @@ use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 use serde_json::json;
 use tokio::sync::watch;
 use tradewind_model::network::Network;
-use tradewind_model::rule::{Action, Rule, Scheme};
+use tradewind_model::rule::{Action, Filter, Rule, Scheme};
+use tradewind_model::target_trust::TargetTrust;
 use tradewind_rules::wire::document::rule_data_from_json;
 use tradewind_test_support::repository_path;
 
@@ -470,5 +471,31 @@ fn http2_is_agreed_on_with_targets() {
         assert_eq!(status(&answer), 200, "{answer}");
         let uri = seen.recv_timeout(PATIENCE).unwrap();
         assert_eq!(uri, format!("https://localhost:{}/x", address.port()), "RFC 9113 8.3.1");
+    }
+}
+
+#[test]
+fn the_trust_of_one_rule_does_not_extend_to_the_connections_of_another() {
+    let directory = tempfile::tempdir().unwrap();
+    let [own, other] = ["own.pem", "other.pem"].map(|file| {
+        write(directory.path(), file, &["shop.internal"], false);
+        directory.path().join(file)
+    });
+    let ca = |path| Some(TargetTrust::Authorities(std::fs::read_to_string(path).unwrap().into()));
+    let origin = Origin::start(serving(&own, None, &["http/1.1"]));
+    let mut bed = bed(origin.known_as("shop.internal"), &[], None);
+    for (name, trust, expected) in [
+        ("shop.internal", Some(TargetTrust::Any), 200),
+        ("shop.internal", None, 502),
+        ("shop.internal", ca(&own), 200),
+        ("shop.internal", ca(&other), 502),
+        ("blog.internal", Some(TargetTrust::Any), 200),
+        ("blog.internal", ca(&own), 502),
+    ] {
+        let mut rule = Rule { hosts: Vec::new(), ..origin.known_as(name) };
+        rule.filters.extend(trust.clone().map(|trust| Filter::Other(Arc::new(trust))));
+        bed.put("one", rule);
+        let answer = bed.raw("GET / HTTP/1.1\r\nhost: shop.internal\r\nconnection: close\r\n\r\n");
+        assert_eq!(status(&answer), expected, "{name} {trust:?}");
     }
 }

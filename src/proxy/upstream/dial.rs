@@ -230,7 +230,7 @@ impl Dialer {
             Scheme::Https => {
                 // Boxed: the state of a TLS handshake is large, and plain targets do not need it.
                 let http1_only = for_tunnel || endpoint.http1_only;
-                let handshake = self.tls.connect(stream, endpoint.name(), http1_only);
+                let handshake = self.tls.connect(stream, endpoint, http1_only);
                 let (stream, http2) =
                     Box::pin(handshake).await.map_err(|failure| match failure {
                         // The rule demands HTTP/1.1 of this target.

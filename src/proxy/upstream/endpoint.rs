@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
 use tradewind_model::rule::{Scheme, TargetAddress};
+use tradewind_model::target_trust::TargetTrust;
 
 use crate::upstream::idle_limit::IdleLimit;
 use crate::upstream::known_addresses::KnownAddresses;
@@ -18,14 +19,16 @@ use crate::upstream::seen_certificates::SeenCertificates;
 /// The destination of a connection. Connections to equal endpoints are interchangeable.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
-    /// The hash of the other fields, computed once instead of twice per request. Endpoints come
-    /// from rules, so that clients cannot cause collisions.
+    /// The hash of the arguments of `new`, computed once instead of twice per request. Endpoints
+    /// come from rules, so that clients cannot cause collisions.
     hash: u64,
     pub address: Arc<TargetAddress>,
     /// The TLS server name, if it differs from the address's host.
     pub(crate) server_name: Option<Arc<str>>,
     /// Whether TLS offers only HTTP/1.1.
     pub(crate) http1_only: bool,
+    /// None if the CAs of the node apply.
+    pub(crate) trust: Option<TargetTrust>,
     /// Whether it is a node that passes requests on to targets of its region.
     pub(crate) is_relay: bool,
     /// No part of the identity.
@@ -89,7 +92,7 @@ impl Endpoint {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         let hash = hasher.hash_one((&address, &server_name, http1_only));
         let (is_relay, learned) = (false, Arc::default());
-        Endpoint { hash, address, server_name, http1_only, is_relay, learned }
+        Endpoint { hash, address, server_name, http1_only, trust: None, is_relay, learned }
     }
 
     /// A relay of this region.
@@ -139,6 +142,7 @@ impl PartialEq for Endpoint {
             == (other.hash, other.http1_only, other.is_relay)
             && self.address == other.address
             && self.server_name == other.server_name
+            && self.trust == other.trust
     }
 }
 

@@ -1,7 +1,7 @@
 //! TLS with targets: the trusted certificate authorities and the node's client certificate.
 //!
-//! Certificates of targets are always verified: with the public root certificates, or the
-//! configured authorities instead of them. Verification cannot be disabled.
+//! Certificates of targets are verified: with the public root certificates, or the
+//! configured authorities instead of them. The filter `targetTls` replaces both for its rule.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,6 +23,7 @@ use tradewind_platform::tls::client_files::ClientFiles;
 use tradewind_platform::tls::verifier::reason;
 
 use crate::transport::failure::Failure;
+use crate::upstream::endpoint::Endpoint;
 use crate::upstream::stream::Stream;
 
 /// The TLS configuration for targets, which can be reloaded from its files.
@@ -56,26 +57,29 @@ impl TargetTls {
         self.files.current().issuers.clone()
     }
 
-    /// Performs the handshake with a target whose certificate must cover `name`; also returns
+    /// Performs the handshake with a target; also returns
     /// whether HTTP/2 was negotiated.
     pub(crate) async fn connect<T>(
         &self,
         stream: T,
-        name: &str,
+        endpoint: &Endpoint,
         http1_only: bool,
     ) -> Result<(TlsStream<T>, bool), Failure>
     where
         T: AsyncRead + AsyncWrite + Unpin,
     {
+        let name = endpoint.name();
         let server = ServerName::try_from(name.to_string()).map_err(|_| Failure::TlsCertificate)?;
-        let configs = self.files.current();
-        let config = if http1_only { &configs.http1 } else { &configs.any };
-        let handshake = TlsConnector::from(config.clone()).connect(server, stream);
+        let config = self.files.for_target(endpoint.trust.as_ref(), http1_only).map_err(|why| {
+            self.log_refusal(name, &why.to_string());
+            Failure::TlsCertificate
+        })?;
+        let handshake = TlsConnector::from(config).connect(server, stream);
         let stream = handshake.await.map_err(|error| {
             let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
             match inner {
                 Some(rustls::Error::InvalidCertificate(why)) => {
-                    self.log_refusal(name, why);
+                    self.log_refusal(name, &reason(why));
                     Failure::TlsCertificate
                 }
                 Some(rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol))
@@ -117,14 +121,14 @@ impl TargetTls {
     }
 
     /// Logs why the certificate of a target is not accepted.
-    fn log_refusal(&self, name: &str, why: &rustls::CertificateError) {
+    fn log_refusal(&self, name: &str, why: &str) {
         if self.is_news(name) {
-            let why = reason(why);
             tracing::warn!(
                 %name,
                 %why,
                 "refused the certificate of a target: name its CA, or a self-signed \
-                 certificate itself, with --target-ca; set serverName if it has another name"
+                 certificate itself, with --target-ca or the filter targetTls; set serverName if it \
+                 has another name"
             );
         }
     }

@@ -43,7 +43,7 @@ pub(crate) use self::kinds::header_edits::fixed_headers;
 pub(crate) use self::kinds::redirect::read_redirect;
 use self::kinds::{
     access, basic_auth, cache, compression, cors, errors, forward_auth, jwt, rate_limit, redirect,
-    request_headers, response_headers, rewrite,
+    request_headers, response_headers, rewrite, target_tls,
 };
 pub(crate) use self::origin::is_app_origin;
 pub use self::received_request::{ReceivedRequest, TemplateHeaders, cookie, cookie_pairs, cookies};
@@ -57,7 +57,7 @@ use crate::schema::section::Section;
 use crate::schema::tree::Tree;
 
 /// Every kind of filter, in the order in which requests pass them.
-const KINDS: [Kind; 13] = [
+const KINDS: [Kind; 14] = [
     access::KIND,
     redirect::KIND,
     cors::KIND,
@@ -68,6 +68,7 @@ const KINDS: [Kind; 13] = [
     rewrite::KIND,
     request_headers::KIND,
     cache::KIND,
+    target_tls::KIND,
     response_headers::KIND,
     errors::KIND,
     compression::KIND,
@@ -81,6 +82,7 @@ pub(crate) fn read(
 ) -> Vec<Filter> {
     let mut filters: Vec<Filter> = Vec::new();
     let mut unconditional = Vec::new();
+    let is_site = data.has("site");
     for element in data.elements("filters", FILTERS, findings) {
         let Some(mut section) = element.open(findings) else { continue };
         let kind = findings.take(&section.at, kind_of(&section));
@@ -98,7 +100,11 @@ pub(crate) fn read(
         let settings = section.section(kind.name, findings);
         let filter = settings.and_then(|mut it| (kind.read)(&mut it, reading, findings));
         let Some(filter) = filter else { continue };
-        if section.has("when") {
+        if kind.name == target_tls::KIND.name && (is_site || section.has("when")) {
+            let flaw = Flaw::new("targetTls applies to all connections of one rule");
+            let hint = "write it without `when`, in the rule that has the targets";
+            findings.add(&section.at, flaw.code(ProblemCode::Conflict).hint(hint));
+        } else if section.has("when") {
             filters.push(Filter::Conditional(Box::new(ConditionalFilter { when, filter })));
         } else if unconditional.contains(&kind.name) && !kind.repeats {
             let detail = format!("there is a {} filter already", kind.name);

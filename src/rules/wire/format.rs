@@ -75,6 +75,8 @@ const FIELDS: &[(u32, &str, &str)] = &[
     (6, "Filter", "cache"),
     (6, "Cache", "ttl staleIfError ignoreQuery parent off"),
     (7, "Cache", "sessionCookies purgeFrom staleWhileRevalidate errorTtl"),
+    (8, "Filter", "targetTls"),
+    (8, "TargetTls", "ca insecureSkipVerify"),
 ];
 
 /// The lowest format that has all fields of one version of a rule.

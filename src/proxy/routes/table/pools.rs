@@ -11,6 +11,7 @@ use tradewind_model::balance::BalanceOptions;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::pool::{Pool, PoolEntry, PoolName};
 use tradewind_model::rule::{Action, ActiveHealth, Rule, Target};
+use tradewind_model::target_trust::TargetTrust;
 use tradewind_routing::distance_hints::expect_distances;
 use tradewind_routing::pools::{PoolUsers, Pools};
 
@@ -40,6 +41,7 @@ struct ListKey {
     entries: Vec<PoolEntry>,
     balance: Option<Box<BalanceOptions>>,
     checks: [Option<ActiveHealth>; 2],
+    trust: Option<TargetTrust>,
 }
 
 impl PoolState {
@@ -183,6 +185,7 @@ impl ListKey {
             balance: rule.balance_options.clone(),
             // The Host of a probe may depend on the rule's hosts, and on the target's server name.
             checks: [None, Some("")].map(|server_name| checks::settings(rule, server_name)),
+            trust: TargetTrust::of(rule).cloned(),
         }
     }
 }

@@ -13,6 +13,7 @@ pub(super) mod redirect;
 pub(super) mod request_headers;
 pub(super) mod response_headers;
 pub mod rewrite;
+pub(super) mod target_tls;
 
 pub mod hash_cost;
 pub(super) mod header_edits;

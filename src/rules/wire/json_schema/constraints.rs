@@ -34,7 +34,7 @@ pub(super) fn of_message(message: &MessageType) -> Option<Value> {
         }),
         "Pool" => json!({ "required": ["name"] }),
         "Filter" => one_of(&filters::names().collect::<Vec<&str>>()),
-        "PathMatch" | "RateLimitKey" | "HashKey" => one_of(&message.keys()),
+        "PathMatch" | "RateLimitKey" | "HashKey" | "TargetTls" => one_of(&message.keys()),
         "ActiveHealth" => one_of(&["path", "grpc", "tcp"]),
         "Jwt" => one_of(&["keysUrl", "keysFile"]),
         "TextMatch" => with_one_of("name", &["exact", "contains", "regex", "present"]),
@@ -93,7 +93,9 @@ pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
         ("Target", "priority") => range(0, u32::from(MAX_PRIORITY)),
         ("Retry", "on") => error_status_or(&RETRY_WORDS),
         ("ErrorPage", "statuses") => error_status_or(&["4xx", "5xx"]),
-        ("HashKey", "clientIp") | ("ActiveHealth", "tcp") => json!({ "const": true }),
+        ("HashKey", "clientIp") | ("ActiveHealth", "tcp") | ("TargetTls", "insecureSkipVerify") => {
+            json!({ "const": true })
+        }
         ("Redirect", "status") => json!({ "enum": [301, 302, 303, 307, 308] }),
         ("Redirect", "port") => range(1, u32::from(u16::MAX)),
         ("Respond", "status") => range(200, 599),

@@ -1,0 +1,82 @@
+//! `targetTls`: which certificates the targets of a rule may have.
+//!
+//! It applies to connections and not to requests, so it has no `when` and no stage.
+
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use tradewind_model::rule::Filter;
+use tradewind_model::target_trust::TargetTrust;
+
+use crate::filters::kind::{Kind, Reading};
+use crate::schema::problems::{Findings, Flaw};
+use crate::schema::section::Section;
+
+pub(crate) const KIND: Kind = Kind {
+    name: "targetTls",
+    needs_targets: true,
+    repeats: false,
+    read,
+    activate: |_, _| {},
+    describe,
+};
+
+fn read(
+    settings: &mut Section<'_>,
+    _: &mut Reading<'_>,
+    findings: &mut Findings,
+) -> Option<Filter> {
+    let trust = match settings.choice(&["ca", "insecureSkipVerify"], findings)? {
+        "ca" => TargetTrust::Authorities(settings.read("ca", certificates, findings)?),
+        flag => settings.only_true(flag, findings).map(|()| TargetTrust::Any)?,
+    };
+    Some(Filter::Other(Arc::new(trust)))
+}
+
+/// No message quotes the text, because it may contain a private key.
+fn certificates(pem: &str) -> Result<Arc<str>, Flaw> {
+    let is_certificate = |block: &str| {
+        let body = block.strip_prefix("CERTIFICATE-----").and_then(|it| it.split_once("-----END "));
+        body.is_some_and(|(it, _)| {
+            STANDARD.decode(it.split_whitespace().collect::<String>()).is_ok()
+        })
+    };
+    let mut blocks = pem.split("-----BEGIN ").skip(1).peekable();
+    if blocks.peek().is_some() && blocks.all(is_certificate) && pem.trim().contains('\n') {
+        return Ok(pem.into());
+    }
+    let flaw = Flaw::new("is not a list of certificates in PEM form");
+    Err(flaw.hint("write `ca: |`, and below it the lines of the CA's file, without any key"))
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    let text = match filter.settings()? {
+        TargetTrust::Any => "accepts every certificate",
+        TargetTrust::Authorities(_) => "trusts only the rule's own CAs",
+    };
+    Some(text.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::wire::document::rules_from_yaml_or_json;
+
+    #[test]
+    fn settings_that_would_have_no_effect_or_publish_a_key_are_refused() {
+        let (route, any) = ("targets: [{ url: 'https://a' }]", "{ insecureSkipVerify: true }");
+        let key = r#"{ ca: "-----BEGIN PRIVATE KEY-----\nc2VjcmV0\n-----END PRIVATE KEY-----" }"#;
+        for (action, settings, message) in [
+            (route, "{}", "insecureSkipVerify"),
+            (route, "{ ca: ca.pem }", "PEM"),
+            (route, key, "without any key"),
+            (route, &format!("{any}, when: [{{ scheme: http }}]"), "all connections"),
+            ("site: {}", any, "all connections"),
+        ] {
+            let rule =
+                format!("id: a\ndata: {{ {action}, filters: [{{ targetTls: {settings} }}] }}");
+            let problems = rules_from_yaml_or_json(&rule).unwrap_err().to_string();
+            assert!(problems.contains(message) && !problems.contains("c2VjcmV0"), "{problems}");
+        }
+    }
+}
