@@ -47,7 +47,7 @@ impl<'a> Path<'a> {
     }
 
     /// Whether this condition holds for every path for which `other` holds.
-    fn includes(self, other: Path<'_>) -> bool {
+    pub(super) fn includes(self, other: Path<'_>) -> bool {
         match (self, other) {
             (Path::Any, _) => true,
             (Path::Prefix(prefix), Path::Prefix(path) | Path::Exact(path)) => path

@@ -15,8 +15,23 @@ pub struct Choices {
     pub ingress_classes: Vec<String>,
     /// Each as `NAMESPACE/NAME` or `NAME`.
     pub gateways: Vec<String>,
+    /// `sync` has completed both lists, so an empty one means that none is served.
+    pub are_final: bool,
+    /// The ports of the Gateway listeners that are served; empty for 80 and 443.
+    pub listener_ports: Vec<u16>,
+    /// The namespace and name of the ConfigMap with the settings of ingress-nginx.
+    pub nginx_config_map: Option<(String, String)>,
     /// How the targets behind these entrances are written.
     pub placement: Placement,
+}
+
+impl Choices {
+    /// Whether the fleet takes the clients of a Gateway's listener at its port.
+    pub fn serves_port(&self, listener: &serde_json::Value) -> bool {
+        let ports =
+            if self.listener_ports.is_empty() { &[80, 443] } else { &self.listener_ports[..] };
+        listener["port"].is_null() || ports.iter().any(|port| listener["port"] == *port)
+    }
 }
 
 /// A kind of entrance.

@@ -82,6 +82,11 @@ impl Draft {
         self.data.get("balance").is_some_and(|balance| !balance["sticky"].is_null())
     }
 
+    /// Turns the verification of the targets' certificates off.
+    pub(super) fn accept_any_certificate(&mut self) {
+        self.filters.set("targetTls", json!({ "insecureSkipVerify": true }));
+    }
+
     pub(super) fn note(&mut self, note: Note) {
         if !self.notes.contains(&note) {
             self.notes.push(note);
@@ -126,7 +131,7 @@ impl Draft {
         }
         if !self.has_targets() {
             // What only matters for targets has no effect, and is refused.
-            filters.0.retain(|one| !one.contains_key("rewrite"));
+            filters.0.retain(|one| !one.contains_key("rewrite") && !one.contains_key("targetTls"));
             let kept: &[&str] = match is_site {
                 true => &["site", "limits", "timeouts", "retry", "home"],
                 false => &["redirect", "respond", "home"],

@@ -21,6 +21,12 @@ impl Filters {
         self.0.push(Map::from_iter([(key.to_owned(), settings)]));
     }
 
+    /// Replaces the filters of a kind.
+    pub(super) fn set(&mut self, key: &str, settings: Value) {
+        self.0.retain(|one| !one.contains_key(key));
+        self.add(key, settings);
+    }
+
     /// Adds a filter for requests that match one of these alternatives.
     pub(super) fn add_when(&mut self, key: &str, settings: Value, when: Value) {
         let entry = [(key.to_owned(), settings), ("when".to_owned(), when)];

@@ -16,16 +16,29 @@ pub struct Note {
     /// It says how to set up something beside the rules, such as certificates. Requests are routed and
     /// protected as before, so the route still counts as whole.
     pub is_advice: bool,
+    /// Something that it needs does not exist or cannot be used, such as a Service.
+    pub is_fault: bool,
 }
 
 impl Note {
     pub(super) fn new(what: impl Into<String>, instead: impl Into<String>) -> Note {
-        Note { what: what.into(), instead: instead.into(), closes: false, is_advice: false }
+        Note {
+            what: what.into(),
+            instead: instead.into(),
+            closes: false,
+            is_advice: false,
+            is_fault: false,
+        }
     }
 
     /// For a setting that is a matter of the fleet's setup, and not of its rules.
     pub(super) fn advice(what: impl Into<String>, instead: impl Into<String>) -> Note {
         Note { is_advice: true, ..Note::new(what, instead) }
+    }
+
+    /// For a reference to something that does not exist or cannot be used.
+    pub fn fault(what: impl Into<String>, instead: impl Into<String>) -> Note {
+        Note { is_fault: true, ..Note::new(what, instead) }
     }
 
     /// For a setting that is neither translated nor known to be harmless.
@@ -53,7 +66,6 @@ impl Note {
 pub(super) enum Missing {
     ClientShare,
     Digest,
-    Secret,
     LoginService,
     ClientCertificate,
     ErrorService,
@@ -62,7 +74,6 @@ pub(super) enum Missing {
     GrpcWeb,
     Snippet,
     Tcp,
-    NoCertificateCheck,
 }
 
 impl Missing {
@@ -85,9 +96,6 @@ impl Missing {
                 "the filter basicAuth, with lines from: tradewind password NAME",
                 true,
             ),
-            Missing::Secret => {
-                ("names and passwords are in a Secret", "the filter basicAuth with its lines", true)
-            }
             Missing::LoginService => (
                 "the auth service needs a rule of its own",
                 "the filter forwardAuth: docs/reference/filters.md#forwardauth",
@@ -120,11 +128,6 @@ impl Missing {
                 true,
             ),
             Missing::Tcp => ("rules are for HTTP only", "keep a TCP balancer for it", false),
-            Missing::NoCertificateCheck => (
-                "the certificates of https:// targets are always checked",
-                "give the target a certificate of a known CA, or use http://",
-                false,
-            ),
         }
     }
 }

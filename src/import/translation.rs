@@ -30,6 +30,7 @@ pub struct Translation {
     pub(super) choices: Choices,
     /// Choices without which some routes are closed.
     pub(super) missing_choices: BTreeSet<MissingChoice>,
+    pub(super) is_incomplete: bool,
 }
 
 /// A rule and what could not be expressed of its source.
@@ -59,6 +60,8 @@ pub struct Import {
     pub(crate) notes: Vec<(String, Note)>,
     pub missing_choices: Vec<MissingChoice>,
     pub summary: Summary,
+    /// A part of the source could not be read, so routes or their protection may be missing.
+    pub is_incomplete: bool,
 }
 
 impl Translation {
@@ -68,6 +71,14 @@ impl Translation {
 
     pub(super) fn note(&mut self, place: &str, note: Note) {
         self.notes.insert((place.to_owned(), note));
+    }
+
+    /// Notes a part of the source that could not be read.
+    pub(super) fn note_gap(&mut self, place: &str, what: &str, instead: &str) {
+        self.is_incomplete = true;
+        let what =
+            format!("{what}, so the routes that were served keep their rules and protection");
+        self.note(place, Note::fault(what, instead));
     }
 
     /// Gives each rule its id, and checks it. Ids begin with `prefix`.
@@ -107,6 +118,7 @@ impl Translation {
             notes: self.notes.into_iter().collect(),
             missing_choices: self.missing_choices.into_iter().collect(),
             summary: Summary::default(),
+            is_incomplete: self.is_incomplete,
         };
         import.summary = Summary::of(routes.iter().map(String::as_str), import.all_notes());
         import
@@ -179,7 +191,7 @@ fn invalid(problems: &Problems) -> Note {
 
 /// An id that nobody else has. The same name gives the same id again; names that differ in nothing
 /// an id can have are told apart by a hash.
-fn id(prefix: &str, name: &str, taken: &mut BTreeSet<String>) -> String {
+pub(super) fn id(prefix: &str, name: &str, taken: &mut BTreeSet<String>) -> String {
     let fits = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-._".contains(c);
     let lower = format!("{prefix}{name}").to_ascii_lowercase();
     let text: String = lower.chars().map(|c| if fits(c) { c } else { '-' }).collect();

@@ -19,6 +19,9 @@ pub const CA_UNAVAILABLE: &str = "the certificate authority cannot be used";
 
 /// The source of the certificates that operators upload with `certificate put`.
 pub const MANUAL_SOURCE: &str = "upload";
+/// What follows the prefix of a `sync` in the source of its `--default-certificate`. No name of a
+/// Secret has an underscore.
+pub const DEFAULT_SOURCE: &str = "secret/_default";
 
 /// A record about certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]

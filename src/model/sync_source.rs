@@ -16,6 +16,8 @@ pub const MARKER: &str = "sync.";
 /// The valid values of `--heartbeat-timeout`.
 pub const HEARTBEAT_TIMEOUTS: RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(86_400);
+/// The number of warnings in one heartbeat.
+pub const MAX_WARNINGS: usize = 20;
 
 words! {
     /// What `sync` follows.
@@ -66,6 +68,15 @@ pub struct Heartbeat {
     pub source: SyncSource,
     /// None while it keeps the rules up to date.
     pub failure: Option<SyncFailure>,
+}
+
+/// A heartbeat, and what is wrong in its source although the rules are updated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SyncReport {
+    /// The state of the process.
+    pub heartbeat: Heartbeat,
+    /// Invariant: at most `MAX_WARNINGS`.
+    pub warnings: Vec<SyncFailure>,
 }
 
 /// What the marker rules of one prefix say.

@@ -25,7 +25,6 @@ use tradewind_engine::problems::refusal_problems::refusal_findings;
 use tradewind_engine::problems::refused_clients::refused_clients;
 use tradewind_engine::problems::relay_problems::relay_problems;
 use tradewind_engine::problems::releases::mixed_releases;
-use tradewind_engine::problems::sync_sources::source_problems;
 use tradewind_engine::problems::traffic_problems::traffic_findings;
 use tradewind_engine::problems::{fleet_certificates, uploads};
 use tradewind_engine::traffic::overview::{Overview, Rules};
@@ -104,7 +103,7 @@ pub(crate) fn problems_with(
 
     problems.extend(fleet_certificates(shared));
     problems.extend(uploaded_certificates(shared));
-    problems.extend(source_problems(&shared.fleet.heartbeats.statuses(&view.ledger), now));
+    problems.extend(shared.fleet.heartbeats.problems(&view.ledger));
     problems.extend(shared.records.never_matching.problems());
     problems.extend(maintenance(&shared.records));
     problems.extend(readiness(shared, overview, now));

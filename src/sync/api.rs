@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderValue, Method, Request, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
@@ -50,6 +50,8 @@ pub(super) struct Refused {
     pub(super) why: String,
     /// No request was sent, because the kubeconfig's `exec` plugin gave no credential.
     pub(super) is_of_plugin: bool,
+    /// How long the server asks clients to wait.
+    pub(super) retry_after: Option<Duration>,
 }
 
 impl Api {
@@ -75,6 +77,11 @@ impl Api {
     /// Changes a part of an object: a merge patch (RFC 7396).
     pub(super) async fn patch(&self, path: &str, change: &Value) -> Result<Value, Refused> {
         self.json(Method::PATCH, path, Some(change)).await
+    }
+
+    /// Creates an object.
+    pub(super) async fn post(&self, path: &str, object: &Value) -> Result<Value, Refused> {
+        self.json(Method::POST, path, Some(object)).await
     }
 
     async fn json(
@@ -142,12 +149,17 @@ impl Api {
         } else {
             "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
         };
+        let content_type = if method == Method::PATCH {
+            "application/merge-patch+json"
+        } else {
+            "application/json"
+        };
         let mut request = Request::builder()
             .method(method)
             .uri(format!("{}{path}", self.base))
             .header(ACCEPT, accept);
         if body.is_some() {
-            request = request.header(CONTENT_TYPE, "application/merge-patch+json");
+            request = request.header(CONTENT_TYPE, content_type);
         }
         let bytes = body.map_or_else(Bytes::new, |body| Bytes::from(body.to_string()));
         request.body(bytes).map_err(lost(path))
@@ -169,7 +181,10 @@ async fn exchange(
         return Ok(body);
     }
     // The status is reported even if the body with the message cannot be read.
-    Err(refusal(path, head.status, &read(body, MAX_ERROR_BYTES).await.unwrap_or_default()))
+    let refused =
+        refusal(path, head.status, &read(body, MAX_ERROR_BYTES).await.unwrap_or_default());
+    let seconds = head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+    Err(Refused { retry_after: seconds.map(Duration::from_secs), ..refused })
 }
 
 async fn read(body: Incoming, max_bytes: usize) -> Result<Bytes, BoxError> {
@@ -202,7 +217,12 @@ impl Token {
 
 impl Refused {
     pub(super) fn lost(why: impl Into<String>) -> Refused {
-        Refused { status: None, why: why.into(), is_of_plugin: false }
+        Refused { status: None, why: why.into(), is_of_plugin: false, retry_after: None }
+    }
+
+    /// Whether further requests are pointless for now: the server is unreachable or overloaded.
+    pub(super) fn affects_all(&self) -> bool {
+        matches!(self.status, None | Some(StatusCode::TOO_MANY_REQUESTS))
     }
 
     fn by_plugin(why: String) -> Refused {

@@ -291,25 +291,34 @@ fn with_hosts(id: &RuleId, data: &Bytes, hosts: &[HostPattern]) -> Option<Bytes>
     edited(id, data, |data| data["match"]["hosts"] = json!(hosts)).map(|rule| rule.data)
 }
 
+/// The `access` filter of a closed rule.
+pub(super) fn deny_all() -> Value {
+    json!({ "deny": [{ "path": { "prefix": "/" } }] })
+}
+
 /// A rule that takes the same requests, and refuses them.
 fn closed(id: &RuleId, data: &Bytes) -> Option<Bytes> {
     let close = |data: &mut Value| {
         if let Some(fields) = data.as_object_mut() {
             fields.retain(|key, _| key == "match" || key == "home");
         }
-        data["filters"] = json!([{ "access": { "deny": [{ "path": { "prefix": "/" } }] } }]);
+        data["filters"] = json!([{ "access": deny_all() }]);
         data["respond"] = json!({ "status": 403 });
     };
     edited(id, data, close).map(|rule| rule.data)
 }
 
-fn edited(id: &RuleId, data: &Bytes, edit: impl FnOnce(&mut Value)) -> Option<ParsedRule> {
+pub(super) fn edited(
+    id: &RuleId,
+    data: &Bytes,
+    edit: impl FnOnce(&mut Value),
+) -> Option<ParsedRule> {
     let mut data = rule_data_to_json(data).ok()?;
     edit(&mut data);
     rule_data_from_json(id.as_str(), &data).ok()
 }
 
-fn route_or_site(data: &Bytes) -> Option<Rule> {
+pub(super) fn route_or_site(data: &Bytes) -> Option<Rule> {
     if is_pool(data) { None } else { decode_rule_data(data).ok() }
 }
 

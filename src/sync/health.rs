@@ -7,13 +7,18 @@
 use std::collections::BTreeMap;
 
 use tokio::sync::watch;
-use tradewind_model::sync_source::SyncFailure;
+use tradewind_model::sync_source::{MAX_WARNINGS, SyncFailure};
 
 use crate::console::failure::Failure;
 
-/// The failures of all activities; clones share them.
+/// The failures and warnings of all activities; clones share them.
 #[derive(Clone)]
-pub(super) struct Health(watch::Sender<BTreeMap<Activity, SyncFailure>>);
+pub(super) struct Health(watch::Sender<State>);
+
+pub(super) struct State {
+    failures: BTreeMap<Activity, SyncFailure>,
+    warnings: BTreeMap<Activity, Vec<SyncFailure>>,
+}
 
 /// Something that can fail by itself. Of several failures, the first in this order is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,6 +27,10 @@ pub(super) enum Activity {
     Process,
     /// Listing the Kubernetes objects of a kind.
     Listing(&'static str),
+    /// Reading the ConfigMaps and Secrets that rules are made from.
+    Fetching,
+    /// Removing the rules of a former prefix.
+    Moving,
     /// Making the rules and writing them.
     Updating,
     /// Reading TLS Secrets and uploading their certificates.
@@ -40,28 +49,50 @@ impl Health {
     pub(super) fn starting() -> Health {
         let cause = "it has not finished reading its source since it started".to_owned();
         let failure = SyncFailure { cause, next: SEE_LOG.to_owned() };
-        Health(watch::Sender::new(BTreeMap::from([(Activity::Updating, failure)])))
+        let failures = BTreeMap::from([(Activity::Updating, failure)]);
+        Health(watch::Sender::new(State { failures, warnings: BTreeMap::new() }))
     }
 
     /// The last attempt at an activity has failed.
     pub(super) fn fails(&self, activity: Activity, failure: &Failure) {
         let next = failure.next_step().unwrap_or(SEE_LOG).to_owned();
         let failure = SyncFailure { cause: failure.summary(), next };
-        self.0.send_if_modified(|all| all.insert(activity, failure).is_none());
+        self.0.send_if_modified(|all| all.failures.insert(activity, failure).is_none());
     }
 
     /// The last attempt at an activity has succeeded.
     pub(super) fn works(&self, activity: Activity) {
-        self.0.send_if_modified(|all| all.remove(&activity).is_some());
+        self.0.send_if_modified(|all| all.failures.remove(&activity).is_some());
     }
 
     /// The failure to report, if there is one.
     pub(super) fn failure(&self) -> Option<SyncFailure> {
-        self.0.borrow().values().next().cloned()
+        self.0.borrow().failures.values().next().cloned()
     }
 
-    /// Signals each time that an activity begins to fail or works again.
-    pub(super) fn changes(&self) -> watch::Receiver<BTreeMap<Activity, SyncFailure>> {
+    /// Replaces the warnings of an activity.
+    pub(super) fn warn(&self, activity: Activity, warnings: Vec<SyncFailure>) {
+        self.0.send_if_modified(|all| {
+            all.warnings.insert(activity, warnings.clone()).unwrap_or_default() != warnings
+        });
+    }
+
+    /// The warnings to report. A kind that cannot be listed is among them, because a failure is
+    /// reported only after the heartbeat timeout.
+    pub(super) fn warnings(&self) -> Vec<SyncFailure> {
+        let state = self.0.borrow();
+        let listing = state.failures.iter().find(|(it, _)| matches!(it, Activity::Listing(_)));
+        let mut all = Vec::from_iter(listing.map(|(_, failure)| failure.clone()));
+        all.extend(state.warnings.values().flatten().cloned());
+        if all.len() > MAX_WARNINGS {
+            let cause = format!("it has {} more warnings", all.split_off(MAX_WARNINGS - 1).len());
+            all.push(SyncFailure { cause, next: SEE_LOG.to_owned() });
+        }
+        all
+    }
+
+    /// Signals each time that an activity begins to fail, works again, or has other warnings.
+    pub(super) fn changes(&self) -> watch::Receiver<State> {
         self.0.subscribe()
     }
 }

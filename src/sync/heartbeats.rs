@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use tradewind_control::wire::sync_source::marker_rule;
-use tradewind_model::sync_source::{Heartbeat, Marker};
+use tradewind_model::sync_source::{Heartbeat, Marker, SyncReport};
 
 use super::health::Activity;
 use super::prefix::{Prefix, SharedPrefix};
@@ -94,9 +94,11 @@ impl Heartbeats {
         Ok(())
     }
 
-    fn heartbeat(&self) -> Heartbeat {
+    fn heartbeat(&self) -> SyncReport {
         let SharedPrefix { text, source, health, .. } = &self.prefix;
-        Heartbeat { prefix: text.clone(), source: source.clone(), failure: health.failure() }
+        let heartbeat =
+            Heartbeat { prefix: text.clone(), source: source.clone(), failure: health.failure() };
+        SyncReport { heartbeat, warnings: health.warnings() }
     }
 
     fn log(&mut self, failure: &Failure) {

@@ -14,7 +14,13 @@ mod api;
 mod api_tls;
 mod exec_plugin;
 mod fallbacks;
+mod former_prefixes;
 mod health;
 mod held_rules;
+mod inherited;
 mod refusals;
 mod releases;
+
+#[cfg(test)]
+#[path = "tests/earlier_rules.rs"]
+mod earlier_rule_tests;

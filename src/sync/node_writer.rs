@@ -32,6 +32,9 @@ const READ_INTERVAL: Duration = Duration::from_secs(30);
 /// The pause between attempts to reach an orchestrator.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
 
+/// The data of rules in JSON form, by their ids.
+pub(super) type Documents = BTreeMap<String, Value>;
+
 /// The nodes of `--node`, and what they hold of one prefix.
 pub(crate) struct NodeWriter {
     /// The first one is used until it fails. Invariant: never empty.
@@ -51,7 +54,6 @@ pub(crate) struct NodeWriter {
 
 struct Held {
     read_at: Instant,
-    ids: Vec<String>,
     /// The data of the marker rule that names the owner of the prefix.
     mark: Option<Bytes>,
     pools: BTreeMap<RuleId, HeldPool>,
@@ -113,13 +115,13 @@ impl NodeWriter {
         (2..=VERSION_JUMP).contains(&version.saturating_sub(in_ledger)).then_some(version)
     }
 
-    /// Reads the rules of the prefix from the first node that answers, and returns their ids.
-    pub(super) async fn read(&mut self, mark: &RuleId) -> Result<Vec<String>, Failure> {
+    /// Reads the rules of the prefix from the first node that answers, and returns them.
+    pub(super) async fn read(&mut self, mark: &RuleId) -> Result<Documents, Failure> {
         let mut remaining = self.nodes.len();
         loop {
             remaining -= 1;
             match self.read_first(mark).await {
-                Ok(held) => return Ok(self.held.insert(held).ids.clone()),
+                Ok(documents) => return Ok(documents),
                 Err(failure) => {
                     self.change_node();
                     if remaining == 0 {
@@ -156,13 +158,13 @@ impl NodeWriter {
         self.held = None;
     }
 
-    async fn read_first(&mut self, mark: &RuleId) -> Result<Held, Failure> {
+    async fn read_first(&mut self, mark: &RuleId) -> Result<Documents, Failure> {
         let rules = in_time(READ_TIMEOUT, self.nodes[0].get(PATH)).await?;
-        let mut held =
-            Held { read_at: Instant::now(), ids: Vec::new(), mark: None, pools: BTreeMap::new() };
+        let mut held = Held { read_at: Instant::now(), mark: None, pools: BTreeMap::new() };
+        let mut documents = Documents::new();
         let entries = rules.as_object().into_iter().flatten();
         for (id, entry) in entries.filter(|(id, _)| id.starts_with(&self.prefix)) {
-            held.ids.push(id.clone());
+            documents.insert(id.clone(), entry["data"].clone());
             let pool = &entry["data"]["pool"];
             if pool.is_null() && id != mark.as_str() {
                 continue;
@@ -179,7 +181,8 @@ impl NodeWriter {
             }
             held.pools.insert(rule.id, HeldPool { data: rule.data, version });
         }
-        Ok(held)
+        self.held = Some(held);
+        Ok(documents)
     }
 
     async fn write_first(&mut self, import: &Import, mark: &ParsedRule) -> Result<(), Failure> {

@@ -11,18 +11,22 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::task::JoinSet;
 use tradewind_control::wire::sync_source::{fingerprint, marker_rule};
+use tradewind_import::kubernetes::Published;
 use tradewind_import::translation::{Import, Imported};
 use tradewind_model::ids::RuleId;
 use tradewind_model::readiness::is_drain_rule_id;
 use tradewind_model::sync_source::{Marker, SourceKind, SyncSource};
-use tradewind_rules::wire::document::ParsedRule;
+use tradewind_rules::wire::document::{ParsedRule, rule_data_to_json};
 use tradewind_rules::wire::pools::is_pool;
 
 use super::fallbacks::{Plan, Refusal};
+use super::former_prefixes;
 use super::health::Health;
 use super::held_rules::HeldRules;
-use super::node_writer::NodeWriter;
+use super::inherited::{Inherited, published_hosts};
+use super::node_writer::{Documents, NodeWriter};
 use super::refusals::Refusals;
 use super::releases::Releases;
 use crate::console::client::{Applied, Client, Stored, Write};
@@ -69,6 +73,9 @@ pub(crate) struct Prefix {
     nodes: Option<NodeWriter>,
     releases: Releases,
     refusals: Refusals,
+    inherited: Inherited,
+    /// Has the task that removes former prefixes, from the first commit on.
+    moving: JoinSet<()>,
     /// Only after a write that succeeded, and only with pools.
     held: Option<HeldRules>,
     /// The notes that were logged: each is logged once.
@@ -147,6 +154,8 @@ impl Prefix {
             nodes,
             releases: Releases::default(),
             refusals: Refusals::default(),
+            inherited: Inherited::default(),
+            moving: JoinSet::new(),
             held: None,
             logged_notes: BTreeSet::new(),
             _lock: lock,
@@ -215,8 +224,8 @@ impl Prefix {
 
     /// Writes all rules at the orchestrator.
     async fn commit(&mut self, import: &Import) -> Result<(), NotWritten> {
-        if import.rules.iter().any(|one| one.substitute.is_some()) {
-            self.releases.update(&self.shared).await.map_err(NotWritten::Failed)?;
+        self.releases.update(import, &self.shared).await.map_err(NotWritten::Failed)?;
+        if self.releases.has_older() {
             self.log_notes(import);
         }
         self.refusals.forget_expired();
@@ -229,6 +238,9 @@ impl Prefix {
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
             written = self.write(import, Scope::All).await;
+        }
+        if written.is_ok() && self.moving.is_empty() {
+            self.moving.spawn(former_prefixes::remove(self.shared.clone()));
         }
         match written {
             Err(NotWritten::Failed(failure)) if import.rules.iter().any(Imported::is_pool) => {
@@ -333,10 +345,12 @@ impl Prefix {
         Some((held, plan))
     }
 
-    fn plan(&self, import: &Import, held: &[Stored], scope: Scope) -> Plan {
+    fn plan(&mut self, import: &Import, held: &[Stored], scope: Scope) -> Plan {
         let is_due =
             |data: Option<&Bytes>| scope == Scope::All || data.is_some_and(|data| is_pool(data));
-        self.refusals.denied.plan(self.differences(import, held), held, is_due)
+        let mut writes = self.differences(import, held);
+        self.inherited.preserve(import, held, &mut writes);
+        self.refusals.denied.plan(writes, held, is_due)
     }
 
     /// The writes that make the held rules equal to the import.
@@ -346,14 +360,14 @@ impl Prefix {
         held.remove(self.mark.id.as_str());
         let mut writes = Vec::new();
         for one in &import.rules {
-            let substitute = one.substitute.as_ref().filter(|_| self.releases.has_older());
-            let rule = substitute.map_or(&one.rule, |substitute| &substitute.rule);
+            let rule = &one.rule;
+            let data = self.releases.data_of(one);
             let known = held.remove(rule.id.as_str());
             let version = known.and_then(|known| self.overtaking_version(&rule.id, known.version));
-            let is_same = known.is_some_and(|known| known.data.as_ref() == Some(&rule.data));
+            let is_same = known.is_some_and(|known| known.data.as_ref() == Some(&data));
             if !is_same || version.is_some() {
                 let expected = Some(known.map_or(0, |known| known.version));
-                let write = Write::new(rule.id.clone(), Some(rule.data.clone()));
+                let write = Write::new(rule.id.clone(), Some(data));
                 writes.push(Write { expected, version, ..write });
             }
         }
@@ -371,13 +385,26 @@ impl Prefix {
 
     /// The ids of the rules that the prefix has now.
     pub(crate) async fn ids(&mut self) -> Result<Vec<String>, Failure> {
+        Ok(self.documents().await?.into_keys().collect())
+    }
+
+    /// The routes that the prefix serves now.
+    pub(super) async fn published(&mut self) -> Result<Published, Failure> {
+        let documents = self.documents().await?.into_iter();
+        let rules =
+            documents.filter_map(|(id, data)| Some((id, published_hosts(&data)?))).collect();
+        Ok(Published { prefix: self.shared.text.clone(), rules })
+    }
+
+    async fn documents(&mut self) -> Result<Documents, Failure> {
         let client = &self.shared.client;
         if let Some(nodes) = &mut self.nodes
             && (nodes.is_in_outage() || !client.is_answering().await)
         {
             return nodes.read(&self.mark.id).await;
         }
-        Ok(client.list(&self.shared.text).await?.into_iter().map(|rule| rule.id).collect())
+        let document = |rule: Stored| Some((rule.id, rule_data_to_json(&rule.data?).ok()?));
+        Ok(client.list(&self.shared.text).await?.into_iter().filter_map(document).collect())
     }
 
     /// Whether all connected nodes have the newest rules in force.

@@ -173,24 +173,32 @@ change() { kubectl patch -n shop "$1" "$2" --type=json -p "[{\"op\": \"add\", \"
 change httproute web /spec/rules/- '{"matches": [{"path": {"value": "/slow"}}], "timeouts": {"request": "48h"}, "backendRefs": [{"name": "web", "port": 80}]}'
 until_ok 50 "a route with an invalid rule is partially invalid" condition PartiallyInvalid True
 change gateway edge /spec/listeners/0/allowedRoutes '{"namespaces": {"from": "Selector", "selector": {"matchLabels": {"public": "yes"}}}}'
-until_ok 50 "a selector accepts no route while namespaces cannot be listed" gone
-until_ok 50 "the route is not accepted" condition Accepted False
-until_ok 10 "the log names the missing permission" grep -q "permission to list and watch namespaces" sync.log
+warns() { { "$tradewind" check 2>&1 || true; } | grep -- "$1" >/dev/null; }
+until_ok 100 "check names the missing permission" warns "Namespace objects: the account may not list"
+rule new.example || fail "a route is deleted because namespaces cannot be listed"
 kubectl create clusterrole namespaces --verb=list,watch --resource=namespaces >/dev/null
 kubectl create clusterrolebinding namespaces --clusterrole=namespaces --user=sync >/dev/null
+until_ok 300 "a namespace that is not selected loses its rule" gone
+until_ok 50 "the route is not accepted" condition Accepted False
 kubectl label namespace shop public=yes >/dev/null
 until_ok 300 "a selected namespace gets its rule" rule new.example
 
 kubectl get gateway -n shop edge -o json | sed 's/"name": "edge"/"name": "internal"/' | kubectl create -f - >/dev/null
-until_ok 50 "a second Gateway is not served" grep -q "shop/internal is not served" sync.log
+until_ok 50 "a second Gateway is not served" warns "shop/internal: the Gateway is not served"
 objects third.example true | kubectl apply -f - >/dev/null
 until_ok 50 "the first Gateway is still served" rule third.example
 kill "$sync"
 wait "$sync" || true
 start_sync
-until_ok 100 "with two Gateways, a new sync asks for a choice" grep -q "with --gateway NAME" sync.log
-! wait "$sync" || fail "sync succeeds without a choice"
-rule third.example || fail "sync changes rules without a choice"
+objects restarted.example true | kubectl apply -f - >/dev/null
+until_ok 100 "a new sync keeps serving the first Gateway" rule restarted.example
+kill -STOP "$server"
+sleep 55
+warns "does not respond" || frozen=unnoticed
+kill -CONT "$server"
+[ -z "${frozen:-}" ] || fail "a frozen API server is not noticed within a minute"
+kill "$sync"
+wait "$sync" || true
 
 openssl req -newkey rsa:2048 -nodes -keyout client.key -out client.csr -subj /CN=sync 2>/dev/null
 openssl x509 -req -in client.csr -CA ca.crt -CAkey ca.key -out client.crt -days 2 \

@@ -19,6 +19,13 @@ pub(crate) struct KubernetesEntrances {
     /// A Gateway that this fleet serves; needed if there are several
     #[arg(long, env = "TRADEWIND_GATEWAY", value_name = "[NAMESPACE/]NAME", value_delimiter = ',')]
     gateway: Vec<String>,
+    /// A port of Gateway listeners whose routes this fleet serves (repeatable) [default: 80 and 443]
+    #[arg(long, env = "TRADEWIND_LISTENER_PORT", value_name = "PORT", value_delimiter = ',')]
+    listener_port: Vec<u16>,
+    /// The ConfigMap with the settings of ingress-nginx, for all served Ingresses [default: for
+    /// nginx classes, the one with a usual name]
+    #[arg(long, env = "TRADEWIND_NGINX_CONFIG_MAP", value_name = "NAMESPACE/NAME", value_parser = object_name)]
+    nginx_config_map: Option<(String, String)>,
 }
 
 impl TraefikEntrances {
@@ -33,7 +40,23 @@ impl KubernetesEntrances {
         Choices {
             ingress_classes: self.ingress_class.clone(),
             gateways: self.gateway.clone(),
+            listener_ports: self.listener_port.clone(),
+            nginx_config_map: self.nginx_config_map.clone(),
             ..choices
         }
+    }
+}
+
+/// Reads `NAMESPACE/NAME`.
+pub(super) fn object_name(text: &str) -> Result<(String, String), &'static str> {
+    let is_name = |part: &str| {
+        let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.');
+        !part.is_empty() && part.bytes().all(is_allowed)
+    };
+    match text.split_once('/') {
+        Some((namespace, name)) if is_name(namespace) && is_name(name) => {
+            Ok((namespace.to_owned(), name.to_owned()))
+        }
+        _ => Err("write the namespace and the name of the object, such as tradewind/nodes"),
     }
 }

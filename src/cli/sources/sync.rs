@@ -138,11 +138,12 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
                 let mut kubernetes = Kubernetes::find(kubeconfig.as_deref(), controller)?;
                 kubernetes.choices = entrances.added_to(Choices::default());
                 kubernetes.duties = ingress.duties();
+                kubernetes.allows_external_names = ingress.external_names;
                 kubernetes.choices.placement = what.pools.placement();
-                let (mut prefix, ids) = what.prefix(kubernetes.source().await?).await?;
+                let (mut prefix, _) = what.prefix(kubernetes.source().await?).await?;
                 kubernetes.duties.check(&prefix)?;
                 let heartbeats = Heartbeats::new(&prefix);
-                Err(heartbeats.send_during(kubernetes.follow(&mut prefix, &ids, now)).await)
+                Err(heartbeats.send_during(kubernetes.follow(&mut prefix, now)).await)
             }
         }
     };

@@ -2,6 +2,7 @@
 
 use clap::Args;
 
+use super::entrances::object_name;
 use crate::sync::kubernetes::{Address, Duties, Publish};
 
 #[derive(Debug, Args)]
@@ -25,31 +26,32 @@ pub(crate) struct IngressArguments {
         value_parser = address
     )]
     publish_address: Vec<Address>,
-    /// Upload the certificates of the TLS Secrets that the served Ingresses and listeners name, so
-    /// that all nodes of the fleet serve them
+    /// Read the Secrets that served objects name: certificates, which all nodes of the fleet then
+    /// serve, password hashes and CAs
     #[arg(long, env = "TRADEWIND_SECRETS")]
     secrets: bool,
+    /// The Secret with the certificate for hosts that have no other
+    #[arg(long, env = "TRADEWIND_DEFAULT_CERTIFICATE", value_name = "NAMESPACE/NAME", value_parser = object_name, requires = "secrets")]
+    default_certificate: Option<(String, String)>,
+    /// Serve ExternalName Services. Whoever can create one can then publish any host that nodes reach
+    #[arg(long, env = "TRADEWIND_EXTERNAL_NAMES")]
+    pub(super) external_names: bool,
 }
 
 impl IngressArguments {
     pub(super) fn duties(&self) -> Duties {
         let addresses = &self.publish_address;
         let listed = (!addresses.is_empty()).then(|| Publish::Addresses(addresses.clone()));
-        Duties { publish: self.publish_service.clone().or(listed), serves_secrets: self.secrets }
+        Duties {
+            publish: self.publish_service.clone().or(listed),
+            serves_secrets: self.secrets,
+            default_certificate: self.default_certificate.clone(),
+        }
     }
 }
 
 fn service(text: &str) -> Result<Publish, &'static str> {
-    let is_label = |part: &str| {
-        let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
-        !part.is_empty() && part.bytes().all(is_allowed)
-    };
-    match text.split_once('/') {
-        Some((namespace, name)) if is_label(namespace) && is_label(name) => {
-            Ok(Publish::Service { namespace: namespace.to_owned(), name: name.to_owned() })
-        }
-        _ => Err("write the namespace and the name of the Service, such as tradewind/nodes"),
-    }
+    object_name(text).map(|(namespace, name)| Publish::Service { namespace, name })
 }
 
 fn address(text: &str) -> Result<Address, &'static str> {

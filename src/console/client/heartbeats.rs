@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 use tradewind_control::wire::sync_source::heartbeat_message;
-use tradewind_model::sync_source::Heartbeat;
+use tradewind_model::sync_source::SyncReport;
 use tradewind_proto::v1::sync_service_client::SyncServiceClient;
 
 use super::Client;
@@ -40,7 +40,10 @@ impl HeartbeatClient {
     }
 
     /// Sends one heartbeat.
-    pub(crate) async fn send(&mut self, heartbeat: &Heartbeat) -> Result<Acknowledgement, Failure> {
+    pub(crate) async fn send(
+        &mut self,
+        heartbeat: &SyncReport,
+    ) -> Result<Acknowledgement, Failure> {
         let mut result = self.send_once(heartbeat).await;
         if result.as_ref().is_err_and(is_lost)
             && let Some(cluster) = &self.cluster
@@ -54,7 +57,7 @@ impl HeartbeatClient {
         result.map_err(|status| self.client.failed("a heartbeat was not delivered", &status))
     }
 
-    async fn send_once(&self, heartbeat: &Heartbeat) -> Result<Acknowledgement, Status> {
+    async fn send_once(&self, heartbeat: &SyncReport) -> Result<Acknowledgement, Status> {
         let request = self.client.request(heartbeat_message(heartbeat));
         let mut service = SyncServiceClient::new(self.client.channel());
         let response = timeout(RESPONSE_TIMEOUT, service.send_heartbeat(request)).await;

@@ -66,6 +66,7 @@ pub(crate) struct AppliedRule {
 }
 
 /// A rule in the ledger or in the history.
+#[cfg_attr(test, derive(Default))]
 pub(crate) struct Stored {
     pub(crate) id: String,
     pub(crate) data: Option<Bytes>,

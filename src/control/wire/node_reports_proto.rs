@@ -10,7 +10,7 @@ use tradewind_model::ids::NodeId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::purge_batch::PurgeUpdate;
 use tradewind_model::report_details::ReportDetails;
-use tradewind_model::sync_source::Heartbeat;
+use tradewind_model::sync_source::SyncReport;
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 
@@ -58,7 +58,7 @@ pub fn state_message(time: WallTime, trouble: String) -> proto::RelayResponse {
 }
 
 /// A heartbeat that the sender has received. Earlier releases ignore it for the same reason.
-pub fn passed_on_heartbeat(heartbeat: &Heartbeat) -> proto::RelayResponse {
+pub fn passed_on_heartbeat(heartbeat: &SyncReport) -> proto::RelayResponse {
     let heartbeat = Some(heartbeat_message(heartbeat));
     proto::RelayResponse { heartbeat, ..proto::RelayResponse::default() }
 }

@@ -11,7 +11,8 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::limits::LABEL_BYTES;
 use tradewind_model::moment::millis;
 use tradewind_model::sync_source::{
-    HEARTBEAT_TIMEOUTS, Heartbeat, Marker, Markers, SourceKind, SyncFailure, SyncSource,
+    HEARTBEAT_TIMEOUTS, Heartbeat, MAX_WARNINGS, Marker, Markers, SourceKind, SyncFailure,
+    SyncReport, SyncSource,
 };
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
@@ -24,8 +25,12 @@ const TIMEOUT_LABEL: &str = "sync/heartbeat-timeout-ms";
 const FINGERPRINT_DIGITS: usize = 32;
 
 /// A heartbeat as a message.
-pub fn heartbeat_message(heartbeat: &Heartbeat) -> proto::SendHeartbeatRequest {
-    let Heartbeat { prefix, source, failure } = heartbeat.clone();
+pub fn heartbeat_message(report: &SyncReport) -> proto::SendHeartbeatRequest {
+    let Heartbeat { prefix, source, failure } = report.heartbeat.clone();
+    let warning = |SyncFailure { cause, next }| proto::SyncWarning {
+        cause: field::reason(cause),
+        next: field::reason(next),
+    };
     let (failure, next) = failure.map(|failure| (failure.cause, failure.next)).unwrap_or_default();
     proto::SendHeartbeatRequest {
         prefix,
@@ -35,17 +40,23 @@ pub fn heartbeat_message(heartbeat: &Heartbeat) -> proto::SendHeartbeatRequest {
         timeout_ms: millis(source.timeout),
         failure: field::reason(failure),
         next: field::reason(next),
+        warnings: report.warnings.iter().cloned().map(warning).collect(),
     }
 }
 
 /// A heartbeat from its message.
-pub fn read_heartbeat(message: proto::SendHeartbeatRequest) -> Result<Heartbeat, WireError> {
+pub fn read_heartbeat(message: proto::SendHeartbeatRequest) -> Result<SyncReport, WireError> {
     Marker::Heartbeat.id(&message.prefix).ok_or(WireError::Invalid("prefix"))?;
     let source = source(&message.kind, &message.fingerprint, &message.name, message.timeout_ms)?;
-    let failure =
-        SyncFailure { cause: field::reason(message.failure), next: field::reason(message.next) };
+    let texts =
+        |cause, next| SyncFailure { cause: field::reason(cause), next: field::reason(next) };
+    let failure = texts(message.failure, message.next);
     let failure = (!failure.cause.is_empty()).then_some(failure);
-    Ok(Heartbeat { prefix: message.prefix, source, failure })
+    let warnings = message.warnings.into_iter().take(MAX_WARNINGS);
+    Ok(SyncReport {
+        heartbeat: Heartbeat { prefix: message.prefix, source, failure },
+        warnings: warnings.map(|one| texts(one.cause, one.next)).collect(),
+    })
 }
 
 /// The fingerprint of a source with this identity.
@@ -165,6 +176,8 @@ mod tests {
     fn invalid_heartbeats_are_refused_and_long_texts_are_cut() {
         let failure = Some(SyncFailure { cause: "a cause".to_owned(), next: "a step".to_owned() });
         let heartbeat = Heartbeat { prefix: "a-".to_owned(), source: daemon("own"), failure };
+        let heartbeat =
+            SyncReport { warnings: Vec::from_iter(heartbeat.failure.clone()), heartbeat };
         let changed = |change: fn(&mut proto::SendHeartbeatRequest)| {
             let mut message = heartbeat_message(&heartbeat);
             change(&mut message);
@@ -179,7 +192,9 @@ mod tests {
         assert_eq!(changed(|it| it.timeout_ms = 86_400_001), None);
         assert!(changed(|it| it.timeout_ms = 1_000).is_some());
         assert!(changed(|it| it.timeout_ms = 86_400_000).is_some());
-        let long = changed(|it| it.failure = "x".repeat(9_999)).unwrap();
+        let many = changed(|it| it.warnings = vec![it.warnings[0].clone(); 99]).unwrap();
+        assert_eq!(many.warnings.len(), MAX_WARNINGS);
+        let long = changed(|it| it.failure = "x".repeat(9_999)).unwrap().heartbeat;
         assert_eq!(long.failure.unwrap().cause.len(), tradewind_model::limits::REASON_BYTES);
     }
 }

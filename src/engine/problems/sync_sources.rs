@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_model::moment::Moment;
 use tradewind_model::sync_source::{
-    Heartbeat, Marker, Markers, SourceKind, SyncFailure, SyncSource,
+    Heartbeat, Marker, Markers, SourceKind, SyncFailure, SyncReport, SyncSource,
 };
 use tradewind_model::words;
 
@@ -30,6 +30,7 @@ struct Heard {
     /// The last heartbeat without a failure, or else the first heartbeat.
     worked: Moment,
     failure: Option<SyncFailure>,
+    warnings: Vec<SyncFailure>,
 }
 
 /// The orchestrator has no room for another source. Nothing was recorded.
@@ -82,7 +83,23 @@ impl SyncSources {
         markers: &Markers,
         now: Moment,
     ) -> Result<(), TooManySources> {
-        let Heartbeat { prefix, source, failure } = heartbeat.clone();
+        self.reported(
+            &SyncReport { heartbeat: heartbeat.clone(), warnings: Vec::new() },
+            markers,
+            now,
+        )
+    }
+
+    /// Like `heard`, for a heartbeat with warnings.
+    #[doc(hidden)]
+    pub fn reported(
+        &mut self,
+        report: &SyncReport,
+        markers: &Markers,
+        now: Moment,
+    ) -> Result<(), TooManySources> {
+        let SyncReport { heartbeat: Heartbeat { prefix, source, failure }, warnings } =
+            report.clone();
         if markers.has_other_owner(&source) {
             return Ok(());
         }
@@ -97,8 +114,22 @@ impl SyncSources {
             Some(before) if failure.is_some() && before.is_of(&source) => before.worked,
             _ => now,
         };
-        self.heard.insert(prefix, Heard { source, at: now, worked, failure });
+        self.heard.insert(prefix, Heard { source, at: now, worked, failure, warnings });
         Ok(())
+    }
+
+    /// The warnings of the live sources. Those of the others may be out of date.
+    #[doc(hidden)]
+    pub fn warnings(&self, statuses: &[SourceStatus]) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for status in statuses.iter().filter(|status| status.state == SourceState::Live) {
+            let heard = self.heard.get(&status.prefix).filter(|heard| heard.is_of(&status.source));
+            for SyncFailure { cause, next } in heard.into_iter().flat_map(|heard| &heard.warnings) {
+                let text = format!("`sync` of {}*: {cause}", status.prefix);
+                findings.push(Finding::new(Severity::Warning, "sync_warning", text, next.clone()));
+            }
+        }
+        findings
     }
 
     /// All sources, the worst first. `registered` has each prefix with a heartbeat marker, and when
@@ -237,7 +268,8 @@ pub fn source_problems(statuses: &[SourceStatus], now: Moment) -> Vec<Finding> {
     problems
 }
 
-/// The number of sources whose heartbeats are kept; each takes at most 2.5 KiB.
+/// The number of sources whose heartbeats are kept; each takes at most 2.5 KiB, and 2 KiB for each
+/// warning.
 const MAX_SOURCES: usize = 10_000;
 /// A source that has written no rule yet is refused above this number, so that heartbeats for
 /// invented prefixes cannot displace real sources.

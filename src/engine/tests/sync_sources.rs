@@ -143,3 +143,14 @@ fn invented_prefixes_are_bounded_and_leave_room_for_sources_with_rules() {
     sources.heard(&working(), &none, at(60)).unwrap();
     assert_eq!(sources.heard.len(), 2, "silent sources have made room");
 }
+
+#[test]
+fn warnings_are_reported_at_once_and_end_with_the_next_heartbeat_without_them() {
+    let markers = Markers::default();
+    let mut sources = SyncSources::new(at(0));
+    let report = SyncReport { heartbeat: working(), warnings: Vec::from_iter(failing().failure) };
+    sources.reported(&report, &markers, at(1)).unwrap();
+    assert_eq!(sources.warnings(&statuses(&sources, &markers, 1)).len(), 1);
+    sources.heard(&working(), &markers, at(2)).unwrap();
+    assert!(sources.warnings(&statuses(&sources, &markers, 2)).is_empty());
+}

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::listeners::Condition;
+use super::backend_tls::BackendTls;
+use super::listeners::{Condition, Surroundings};
 use super::objects::{Cluster, Object, list};
+use super::route_rules::rule_names;
 use crate::draft::Draft;
 use crate::missing::Note;
 use crate::placement::Placement;
@@ -17,6 +19,8 @@ use crate::weights::Set;
 #[derive(Debug)]
 pub(super) struct Backends {
     sets: Vec<Set>,
+    /// The CAs of their BackendTLSPolicies.
+    authorities: BTreeSet<String>,
     /// The first reference that leads nowhere.
     pub(super) failure: Option<Condition>,
 }
@@ -30,11 +34,19 @@ pub(super) struct Reference<'a> {
     pub(super) weight: u64,
     /// `http`, `https` or `h2c`, unless the service says something else.
     pub(super) scheme: &'a str,
+    /// The name in the certificates of its pods. Invariant: only with `https`.
+    pub(super) server_name: Option<&'a str>,
+}
+
+impl<'a> Reference<'a> {
+    pub(super) fn new(namespace: &'a str, name: &'a str, port: &'a Value, scheme: &'a str) -> Self {
+        Reference { namespace, name, port, weight: 1, scheme, server_name: None }
+    }
 }
 
 impl Backends {
     pub(super) fn new() -> Backends {
-        Backends { sets: Vec::new(), failure: None }
+        Backends { sets: Vec::new(), authorities: BTreeSet::new(), failure: None }
     }
 
     /// Adds the `backendRefs` of a rule of a route.
@@ -42,8 +54,9 @@ impl Backends {
         rule: &Value,
         scheme: &str,
         route: &Object,
-        cluster: &Cluster,
+        surroundings: &Surroundings<'_>,
     ) -> Backends {
+        let cluster = surroundings.cluster;
         let mut backends = Backends::new();
         for reference in list(&rule["backendRefs"]) {
             let name = reference["name"].as_str().unwrap_or_default();
@@ -57,11 +70,27 @@ impl Backends {
                 backends.fail("RefNotPermitted", message);
             } else {
                 let weight = reference["weight"].as_u64().unwrap_or(1);
-                let port = &reference["port"];
-                backends.add(&Reference { namespace, name, port, weight, scheme }, cluster);
+                let plain = Reference::new(namespace, name, &reference["port"], scheme);
+                backends.add_with_policy(&Reference { weight, ..plain }, surroundings);
             }
         }
         backends
+    }
+
+    fn add_with_policy(&mut self, plain: &Reference<'_>, surroundings: &Surroundings<'_>) {
+        let Surroundings { cluster, policies, .. } = surroundings;
+        let policy = policies.backend_tls(plain.namespace, plain.name, plain.port);
+        match policy.map(|policy| BackendTls::read(policy, cluster)) {
+            None => self.add(plain, cluster),
+            Some(Ok(BackendTls { hostname, authorities })) => {
+                self.authorities.extend(authorities);
+                self.add(
+                    &Reference { scheme: "https", server_name: Some(hostname), ..*plain },
+                    cluster,
+                );
+            }
+            Some(Err(why)) => self.fail("InvalidBackendTLS", why),
+        }
     }
 
     fn fail(&mut self, reason: &'static str, message: String) {
@@ -70,24 +99,28 @@ impl Backends {
 
     /// Adds the targets of a service.
     pub(super) fn add(&mut self, reference: &Reference<'_>, cluster: &Cluster) {
-        let Reference { namespace, name, port, weight, scheme } = *reference;
+        let Reference { namespace, name, port, weight, scheme, server_name } = *reference;
         let service = cluster.get("Service", namespace, name);
         if service.is_none() && cluster.is_live() {
             return self.fail("BackendNotFound", format!("there is no Service {namespace}/{name}"));
         }
         let is_external = service.is_some_and(|one| one.spec()["type"] == json!("ExternalName"));
-        if is_external && cluster.is_live() {
-            let message = format!("the Service {namespace}/{name} has no endpoints of its own");
+        if is_external && cluster.is_live() && !cluster.allows_external_names {
+            let message = format!(
+                "the Service {namespace}/{name} is an ExternalName, which needs sync --external-names"
+            );
             return self.fail("BackendNotFound", message);
         }
         let ports = service.map_or(&[][..], |service| list(&service.spec()["ports"]));
         let own = ports.iter().filter(|own| own["port"] == *port || own["name"] == *port);
         let own = own.min_by_key(|own| !is_tcp(own));
         let number = own.map_or(port, |own| &own["port"]).as_u64();
-        let Some(number) = number.filter(|_| own.is_some() || ports.is_empty()) else {
+        let Some(number) = number.filter(|_| own.is_some() || ports.is_empty() || is_external)
+        else {
             return self.fail("BackendNotFound", format!("{namespace}/{name} has no port {port}"));
         };
         let own_scheme = match own.and_then(|own| own["appProtocol"].as_str()) {
+            _ if server_name.is_some() => None,
             Some("kubernetes.io/h2c") => Some("h2c"),
             Some("https") => Some("https"),
             _ => None,
@@ -97,18 +130,20 @@ impl Backends {
         if own_scheme.is_none() && scheme != "http" {
             identity = format!("{identity}/{scheme}");
         }
+        identity.extend(server_name.map(|name| format!("/{}", segment(name))));
         let scheme = own_scheme.unwrap_or(scheme);
-        // The name of a headless Service resolves to its pods, which listen on `targetPort`.
-        let is_headless = service.is_some_and(|one| one.spec()["clusterIP"] == json!("None"));
-        let of_pods = own.filter(|_| is_headless).and_then(|own| own["targetPort"].as_u64());
-        let reached_at = of_pods.unwrap_or(number);
-        let Endpoints { ready, terminating } = if cluster.is_live() {
-            endpoints(namespace, name, own, cluster)
-        } else {
-            let address = format!("{name}.{namespace}.svc.cluster.local:{reached_at}");
-            Endpoints { ready: BTreeSet::from([address]), terminating: BTreeSet::new() }
+        let Endpoints { ready, terminating } = addresses(reference, own, number, cluster);
+        // Pods have certificates for the name of their Service, and not for their addresses.
+        let has_pods = service.is_some_and(|one| one.spec()["selector"].is_object());
+        let own_name =
+            (scheme == "https" && has_pods && cluster.is_live()).then(|| dns_name(reference));
+        let url = |address: &String| {
+            let mut target = json!({ "url": format!("{scheme}://{address}") });
+            if let Some(name) = server_name.or(own_name.as_deref()) {
+                target["serverName"] = json!(name);
+            }
+            target
         };
-        let url = |address: &String| json!({ "url": format!("{scheme}://{address}") });
         let group = format!("{name}-{number}");
         let group = group[group.len().saturating_sub(60)..].trim_start_matches('-').to_owned();
         self.sets.push(Set {
@@ -126,6 +161,7 @@ impl Backends {
         for set in &mut self.sets {
             set.weight = set.weight.saturating_mul(total.saturating_sub(weight));
         }
+        self.failure = self.failure.take().or(other.failure);
         let others = other.sets.into_iter();
         self.sets
             .extend(others.map(|set| Set { weight: set.weight.saturating_mul(weight), ..set }));
@@ -134,9 +170,14 @@ impl Backends {
     /// Writes the targets into a rule, or the error that clients get without any.
     pub(super) fn write(self, draft: &mut Draft) {
         if let Some(failure) = &self.failure {
-            let instead =
-                "the other services of the rule get its share, or clients a 500 if there is none";
-            draft.note(Note::new(format!("backendRefs: {}", failure.message), instead));
+            let instead = "correct that; until then the other Services of the rule get its share, \
+                           or clients a 500 if there is none";
+            draft.note(Note::fault(format!("backend: {}", failure.message), instead));
+        }
+        if !self.authorities.is_empty() {
+            draft
+                .filters
+                .set("targetTls", json!({ "ca": Vec::from_iter(self.authorities).join("\n") }));
         }
         let sets: Vec<Set> = self.sets.into_iter().filter(|set| set.weight > 0).collect();
         if sets.is_empty() {
@@ -154,7 +195,15 @@ pub(super) fn all_services(cluster: &Cluster) -> Vec<Set> {
         let (namespace, name) = (service.namespace(), service.name());
         for port in list(&service.spec()["ports"]).iter().filter(|port| is_tcp(port)) {
             let port = &port["port"];
-            backends.add(&Reference { namespace, name, port, weight: 1, scheme: "http" }, cluster);
+            backends.add(&Reference::new(namespace, name, port, "http"), cluster);
+            // The routes that use these pools may be hidden.
+            for scheme in ["h2c", "https"] {
+                if !cluster.unreadable.is_empty()
+                    && cluster.published.has(&format!("pool.{namespace}.{name}.{port}.{scheme}"))
+                {
+                    backends.add(&Reference::new(namespace, name, port, scheme), cluster);
+                }
+            }
         }
     }
     backends.sets
@@ -176,7 +225,8 @@ pub fn refresh_pools(
         let port = &json!(parts.next()?.parse::<u64>().ok()?);
         let scheme = parts.next().unwrap_or("http");
         let mut backends = Backends::new();
-        backends.add(&Reference { namespace, name, port, weight: 1, scheme }, cluster);
+        let reference = Reference::new(namespace, name, port, scheme);
+        backends.add(&Reference { server_name: parts.next(), ..reference }, cluster);
         backends.sets.pop()
     });
 }
@@ -191,6 +241,33 @@ struct Endpoints {
     ready: BTreeSet<String>,
     /// Terminating but still serving. Like kube-proxy, rules use them if none is ready.
     terminating: BTreeSet<String>,
+}
+
+fn dns_name(reference: &Reference<'_>) -> String {
+    format!("{}.{}.svc.cluster.local", reference.name, reference.namespace)
+}
+
+/// Where a Service is reached. `own` is its port with this `number`, if it declares that.
+fn addresses(
+    reference: &Reference<'_>,
+    own: Option<&Value>,
+    number: u64,
+    cluster: &Cluster,
+) -> Endpoints {
+    let Reference { namespace, name, .. } = *reference;
+    let spec = cluster.get("Service", namespace, name).map_or(&Value::Null, Object::spec);
+    let target_port = own.and_then(|own| own["targetPort"].as_u64()).unwrap_or(number);
+    let address = if spec["type"] == "ExternalName" {
+        format!("{}:{target_port}", spec["externalName"].as_str().unwrap_or_default())
+    } else if cluster.is_live() {
+        return endpoints(namespace, name, own, cluster);
+    } else if spec["clusterIP"] == "None" {
+        // The name of a headless Service resolves to its pods.
+        format!("{}:{target_port}", dns_name(reference))
+    } else {
+        format!("{}:{number}", dns_name(reference))
+    };
+    Endpoints { ready: BTreeSet::from([address]), terminating: BTreeSet::new() }
 }
 
 fn endpoints(namespace: &str, name: &str, port: Option<&Value>, cluster: &Cluster) -> Endpoints {
@@ -240,5 +317,8 @@ pub(super) fn is_granted(
     };
     namespace == by.namespace()
         || !cluster.is_live()
+        || cluster.unreadable.contains("ReferenceGrant")
+            && kind == "Service"
+            && cluster.published.has_any(&rule_names(by))
         || cluster.in_namespace("ReferenceGrant", namespace).any(fits)
 }

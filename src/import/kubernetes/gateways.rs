@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::objects::{Cluster, GATEWAY_GROUP, Object, list};
+use super::route_rules::rule_names;
 use crate::choices::{Choices, Entrance, MissingChoice};
 use crate::missing::Note;
 use crate::translation::Translation;
@@ -16,7 +17,7 @@ use crate::translation::Translation;
 pub struct Gateways {
     /// All Gateways for HTTP, as `NAMESPACE/NAME`.
     pub names: BTreeSet<String>,
-    chosen: Vec<String>,
+    pub choices: Choices,
 }
 
 /// The Gateway that an entry of `parentRefs` names.
@@ -41,19 +42,47 @@ impl Gateways {
                 names.extend(parents.filter(|one| one.object.is_none()).map(|one| one.full_name()));
             }
         }
-        Gateways { names, chosen: choices.gateways.clone() }
+        Gateways { names, choices: choices.clone() }
+    }
+
+    /// The fewest Gateways that explain the published routes. Of a route's several Gateways, the
+    /// others may be private, so only the oldest is taken.
+    pub fn published(cluster: &Cluster) -> BTreeSet<String> {
+        let mut parents_of_routes: Vec<Vec<&Object>> = Vec::new();
+        for route in cluster.routes().filter(|route| cluster.published.has_any(&rule_names(route)))
+        {
+            let references = list(&route.spec()["parentRefs"]).iter();
+            let parents = references.filter_map(|it| ParentGateway::of(it, route, cluster)?.object);
+            parents_of_routes.push(parents.filter(|it| cluster.has_gateway(it)).collect());
+        }
+        parents_of_routes.sort_by_key(Vec::len);
+        let mut names = BTreeSet::new();
+        for parents in parents_of_routes {
+            if !parents.iter().any(|parent| names.contains(&parent.full_name())) {
+                let oldest = parents
+                    .iter()
+                    .min_by_key(|it| it.body["metadata"]["creationTimestamp"].as_str());
+                names.extend(oldest.map(|gateway| gateway.full_name()));
+            }
+        }
+        names
     }
 
     /// Whether this fleet serves the Gateway with this `NAMESPACE/NAME`.
     pub fn serves(&self, gateway: &str) -> bool {
-        if self.chosen.is_empty() {
+        if self.is_open() {
             return !self.needs_choice();
         }
-        self.chosen.iter().any(|chosen| is_named(gateway, chosen))
+        self.choices.gateways.iter().any(|chosen| is_named(gateway, chosen))
     }
 
     pub(super) fn needs_choice(&self) -> bool {
-        self.chosen.is_empty() && self.names.len() > 1
+        self.is_open() && self.names.len() > 1
+    }
+
+    /// Whether nobody has chosen.
+    fn is_open(&self) -> bool {
+        self.choices.gateways.is_empty() && !self.choices.are_final
     }
 
     /// The note that closes every route until the user has chosen.
@@ -77,9 +106,9 @@ impl Gateways {
             let instead = format!("if it should, add --gateway {name}");
             all.note(&format!("Gateway {name}"), Note::advice(what, instead));
         }
-        for chosen in &self.chosen {
+        for chosen in &self.choices.gateways {
             if !self.names.iter().any(|name| is_named(name, chosen)) {
-                let note = Note::new("there is no such Gateway", "correct the name");
+                let note = Note::fault("there is no such Gateway", "correct the name");
                 all.note(&format!("--gateway {chosen}"), note);
             }
         }
@@ -115,11 +144,10 @@ impl<'a> ParentGateway<'a> {
 }
 
 /// Whether a listener accepts HTTPRoutes and GRPCRoutes.
-pub(super) fn is_for_http(listener: &Value) -> bool {
+pub fn is_for_http(listener: &Value) -> bool {
     matches!(listener["protocol"].as_str(), None | Some("HTTP" | "HTTPS"))
 }
 
-/// Whether a value of `--gateway` names the Gateway with this `NAMESPACE/NAME`.
 /// Whether a value of `--gateway` names the Gateway with this `NAMESPACE/NAME`.
 pub fn is_named(gateway: &str, chosen: &str) -> bool {
     gateway == chosen || gateway.split_once('/').is_some_and(|(_, name)| name == chosen)

@@ -27,13 +27,19 @@ pub(super) fn notes(gateway: &Object, listener: &Value) -> Vec<Note> {
     }
     let parameters = &spec["infrastructure"]["parametersRef"];
     let setting = format!("{place}.infrastructure.parametersRef");
-    if DEPLOYMENT_PARAMETERS.iter().any(|kind| parameters["kind"] == *kind) {
+    if has_unknown_parameters(gateway) {
+        notes.push(Note::unknown(&setting));
+    } else if !parameters.is_null() {
         let what = format!("{setting}: it configures another proxy, and is not read");
         notes.push(Note::advice(what, "set the flags of the nodes: docs/reference/cli.md"));
-    } else if !parameters.is_null() {
-        notes.push(Note::unknown(&setting));
     }
     notes
+}
+
+/// Whether the `parametersRef` of a Gateway may decide who has access.
+pub fn has_unknown_parameters(gateway: &Object) -> bool {
+    let parameters = &gateway.spec()["infrastructure"]["parametersRef"];
+    !parameters.is_null() && !DEPLOYMENT_PARAMETERS.iter().any(|kind| parameters["kind"] == *kind)
 }
 
 /// The notes about the policies of a Gateway, of its class and of its namespace.

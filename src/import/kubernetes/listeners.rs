@@ -7,6 +7,7 @@ use super::hosts::{ServedHost, intersection};
 use super::listener_settings;
 use super::objects::{Cluster, Object, list};
 use super::policies::Policies;
+use super::route_rules::rule_names;
 use super::selectors::selects_namespace;
 use crate::missing::Note;
 
@@ -19,11 +20,11 @@ pub struct Condition {
 }
 
 impl Condition {
-    pub(super) fn holds(reason: &'static str) -> Condition {
+    pub fn holds(reason: &'static str) -> Condition {
         Condition { holds: true, reason, message: String::new() }
     }
 
-    pub(super) fn fails(reason: &'static str, message: impl Into<String>) -> Condition {
+    pub fn fails(reason: &'static str, message: impl Into<String>) -> Condition {
         Condition { holds: false, reason, message: message.into() }
     }
 }
@@ -134,6 +135,7 @@ impl Attachment {
                 continue;
             }
             let mut notes = Vec::new();
+            let mut obstacle = port_obstacle(listener, object, surroundings);
             match allows(listener, gateway.namespace, route, cluster) {
                 Some(true) => {}
                 Some(false) => {
@@ -146,21 +148,26 @@ impl Attachment {
                 None if cluster.is_live() => {
                     let instead = "allow sync to list and watch namespaces: \
                                    docs/guides/kubernetes.md#permissions";
-                    let what = unknown_labels(route);
-                    refusal =
-                        Condition::fails("NotAllowedByListeners", format!("{what}; {instead}"));
-                    self.notes.push(Note::new(what, instead));
-                    continue;
+                    obstacle = Some(Note::new(unknown_labels(route), instead));
                 }
                 None => {
                     notes.push(Note::closing(unknown_labels(route), "import the Namespace too"))
                 }
             }
-            let hosts = common_hosts(route, listener_host(listener).as_deref());
+            let mut hosts = common_hosts(route, listener_host(listener).as_deref());
             if hosts.is_empty() {
                 let message = "no host of the route is one of the listener's";
                 refusal = Condition::fails("NoMatchingListenerHostname", message);
                 continue;
+            }
+            if let Some(note) = obstacle {
+                hosts.retain(|host| cluster.published.has_host(&rule_names(route), host.as_ref()));
+                if hosts.is_empty() {
+                    let message = format!("{}; {}", note.what, note.instead);
+                    refusal = Condition::fails("NotAllowedByListeners", message);
+                    self.notes.push(note);
+                    continue;
+                }
             }
             let name = listener["name"].as_str();
             notes.extend(listener_settings::notes(object, listener));
@@ -189,6 +196,22 @@ impl Attachment {
         let served = |host| ServedHost { host, is_tls, notes: notes.to_vec() };
         self.hosts.extend(hosts.into_iter().map(served));
     }
+}
+
+/// Why a listener takes no new routes: they would be served at the public ports of the nodes. In
+/// manifests, a Gateway that has only other ports is taken to be behind a port mapping.
+fn port_obstacle(
+    listener: &Value,
+    gateway: &Object,
+    surroundings: &Surroundings<'_>,
+) -> Option<Note> {
+    let is_served = |listener: &Value| surroundings.gateways.choices.serves_port(listener);
+    let is_mapped = !surroundings.cluster.is_live()
+        && !list(&gateway.spec()["listeners"]).iter().any(is_served);
+    (!is_served(listener) && !is_mapped).then(|| {
+        let what = format!("this fleet does not serve the listener at port {}", listener["port"]);
+        Note::new(what, "name each port whose routes are public with --listener-port")
+    })
 }
 
 /// The host pattern of a listener; none for all hosts.

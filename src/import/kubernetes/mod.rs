@@ -4,7 +4,9 @@
 //! The same for manifests and for what an API server has; only the latter knows endpoints and
 //! refuses references that are not allowed.
 
+mod backend_tls;
 mod backends;
+mod contents;
 mod gateways;
 mod grpc_route;
 mod hosts;
@@ -16,20 +18,27 @@ mod listeners;
 mod nginx;
 mod objects;
 mod other_controllers;
+mod own_filters;
 mod policies;
 mod precedence;
+mod published;
 mod regions;
 mod route_filters;
+mod route_rules;
 mod routes;
 mod secrets;
 mod selectors;
 mod served;
 mod traefik_objects;
+mod unreadable;
 
 pub use self::backends::refresh_pools;
-pub use self::gateways::{Gateways, is_named};
+pub use self::contents::needed_contents;
+pub use self::gateways::{Gateways, is_for_http, is_named};
+pub use self::listener_settings::has_unknown_parameters;
 pub use self::listeners::{Condition, Parent};
 pub use self::objects::{Cluster, Key, Object, list};
+pub use self::published::Published;
 pub use self::routes::RouteState;
 pub use self::served::{SecretName, Served, TlsReference};
 pub(crate) use self::traefik_objects::add_traefik_objects;
@@ -39,6 +48,7 @@ use super::translation::Translation;
 pub fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteState> {
     let states = routes::translate(cluster, all);
     ingress::translate(cluster, all);
+    unreadable::report(cluster, all);
     if all.choices.placement.has_pools() {
         all.services = backends::all_services(cluster);
     }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::policies::is_policy;
+use super::published::Published;
 use crate::fields::text_of;
 use crate::missing::{Missing, Note};
 use crate::translation::Translation;
@@ -36,6 +37,12 @@ pub struct Cluster {
     pub controller: Option<String>,
     /// Whether the input has the settings of a Traefik, which then serves Ingresses without a class.
     pub(crate) has_traefik: bool,
+    /// The kinds that the API server refuses to show. What is known of them may be incomplete.
+    pub unreadable: BTreeSet<&'static str>,
+    /// The rules that the fleet had when `sync` started.
+    pub published: Published,
+    /// Whether routes of an API server may lead to ExternalName Services.
+    pub allows_external_names: bool,
 }
 
 /// Kinds that are read.
@@ -123,7 +130,7 @@ impl Object {
     }
 
     /// For people: `HTTPRoute shop/web of a.yaml`.
-    pub(super) fn source(&self) -> String {
+    pub fn source(&self) -> String {
         let (kind, namespace, name) = &self.key;
         let file = if self.file.is_empty() { String::new() } else { format!(" of {}", self.file) };
         format!("{kind} {namespace}/{name}{file}")
@@ -246,6 +253,12 @@ impl Cluster {
     /// Whether this comes from an API server, which has everything that is referred to.
     pub(super) fn is_live(&self) -> bool {
         self.controller.is_some()
+    }
+
+    /// Whether an object may seem not to be served only because another one cannot be read.
+    pub fn hides_entrances(&self) -> bool {
+        let kinds = ["Ingress", "IngressClass", "Gateway", "GatewayClass", "ReferenceGrant"];
+        kinds.iter().any(|kind| self.unreadable.contains(kind))
     }
 
     /// Whether a gateway belongs to this controller.

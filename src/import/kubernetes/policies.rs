@@ -1,7 +1,7 @@
 //! Policies that are attached to a Gateway, a route or a Service (GEP-713).
 //!
-//! No policy is translated. Invariant: a policy closes the routes that it may apply to, unless it
-//! is known not to protect them.
+//! Only BackendTLSPolicy is translated. Invariant: any other policy closes the routes that it may
+//! apply to, unless it is known not to protect them.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +10,8 @@ use serde_json::{Value, json};
 use super::objects::{Cluster, Object, list};
 use super::selectors::selects;
 use crate::missing::Note;
+
+const BACKEND_TLS: &str = "BackendTLSPolicy";
 
 /// The kinds of targets through which a policy can affect a route.
 const TARGET_KINDS: [&str; 6] =
@@ -26,8 +28,7 @@ const GATEWAY_LABELS: [&str; 2] =
 const PLUGINS_ANNOTATION: &str = "konghq.com/plugins";
 
 /// Policies that do not decide who has access: group, kind, and the harmless fields (`*` for all).
-const HARMLESS: [(&str, &str, &str); 13] = [
-    ("gateway.networking.k8s.io", "BackendTLSPolicy", "*"),
+const HARMLESS: [(&str, &str, &str); 12] = [
     ("gateway.networking.k8s.io", "BackendLBPolicy", "*"),
     ("gateway.networking.x-k8s.io", "XBackendTrafficPolicy", "*"),
     ("gateway.nginx.org", "ClientSettingsPolicy", "*"),
@@ -96,6 +97,35 @@ impl<'a> Policies<'a> {
         policies
     }
 
+    /// The BackendTLSPolicy of a Service's port. One that names the port takes precedence, and then
+    /// the oldest. If the Service is not in the input, any port may be meant.
+    pub(super) fn backend_tls(
+        &self,
+        namespace: &str,
+        name: &str,
+        port: &Value,
+    ) -> Option<&'a Object> {
+        let service = self.cluster.get("Service", namespace, name);
+        let is_meant = |section: &Value| {
+            let has_name = |own: &Value| own["port"] == *port && own["name"] == *section;
+            section.is_null()
+                || service.is_none_or(|it| list(&it.spec()["ports"]).iter().any(has_name))
+        };
+        let named = self.named.get(&("Service".to_owned(), name.to_owned()))?;
+        let applying = named.iter().filter(|(policy, reference)| {
+            policy.key.0 == BACKEND_TLS
+                && (policy.namespace() == namespace || !policy.has_namespace())
+                && is_meant(&reference["sectionName"])
+        });
+        let first = applying.min_by_key(|(policy, reference)| {
+            (
+                reference["sectionName"].is_null(),
+                policy.body["metadata"]["creationTimestamp"].as_str(),
+            )
+        });
+        first.map(|(policy, _)| *policy)
+    }
+
     /// A note for each policy that may apply to a target.
     pub(super) fn notes(&self, target: Target<'_>) -> Vec<Note> {
         let object = self.cluster.get(target.kind, target.namespace, target.name);
@@ -126,6 +156,7 @@ impl<'a> Policies<'a> {
                 && is_selected != Some(false)
         });
         let policies = named.map(|(policy, _)| *policy).chain(selecting.map(|(policy, _)| *policy));
+        let policies = policies.filter(|policy| policy.key.0 != BACKEND_TLS);
         policies.map(note).chain(object.and_then(plugins_note)).collect()
     }
 }

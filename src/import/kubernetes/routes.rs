@@ -11,8 +11,10 @@ use super::http_route::Match;
 use super::known_fields::{GRPC_RULE, HTTP_RULE, ROUTE};
 use super::listeners::{Attachment, Condition, Parent, Surroundings, hostnames, listener_host};
 use super::objects::{Cluster, Key, Object, list};
+use super::own_filters::OwnFilters;
 use super::policies::{Policies, Target};
 use super::precedence::{self, Candidate};
+use super::route_rules::{rule_name, rules};
 use super::{grpc_route, http_route, regions, route_filters};
 use crate::draft::Draft;
 use crate::missing::Note;
@@ -96,16 +98,6 @@ fn positions_by_age(cluster: &Cluster) -> BTreeMap<&Key, usize> {
     routes.into_iter().enumerate().map(|(position, route)| (&route.key, position)).collect()
 }
 
-/// The rules of a route. An HTTPRoute has one for all paths by default.
-fn rules(route: &Object) -> &[Value] {
-    static DEFAULT: [Value; 1] = [Value::Null];
-    match &route.spec()["rules"] {
-        Value::Array(rules) => rules,
-        Value::Null if route.key.0 == "GRPCRoute" => &[],
-        _ => &DEFAULT,
-    }
-}
-
 /// Translates a rule, without hosts, and records it in the state of its route.
 fn read_rule(
     rule: &Value,
@@ -116,11 +108,8 @@ fn read_rule(
 ) -> Candidate {
     let is_grpc = route.key.0 == "GRPCRoute";
     let number = position[1] + 1;
-    let name = rule["name"].as_str().map_or(format!("{number:02}"), str::to_owned);
-    // An HTTPRoute and a GRPCRoute may have the same name, but their rules need different ids.
-    let grpc_infix = if is_grpc { "grpc." } else { "" };
     let mut draft = Draft {
-        name: format!("{}.{grpc_infix}{name}", route.id()),
+        name: rule_name(rule, number, route),
         source: format!("{}, rule {number}", route.source()),
         ..Draft::default()
     };
@@ -146,10 +135,11 @@ fn read_rule(
     notes.into_iter().for_each(|note| draft.note(note));
     regions::read(route, &mut draft);
     add_filters(rule, &mut draft);
+    OwnFilters::of(route).apply(&mut draft);
     if !draft.data.contains_key("redirect") {
         route_filters::policies(rule, &mut draft);
         let scheme = if is_grpc { "h2c" } else { "http" };
-        let backends = Backends::of_rule(rule, scheme, route, surroundings.cluster);
+        let backends = Backends::of_rule(rule, scheme, route, surroundings);
         if let Some(failure) = &backends.failure {
             state.references = failure.clone();
         }

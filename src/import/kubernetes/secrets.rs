@@ -1,11 +1,28 @@
-//! The contents of Secrets in the input, which hold the password hashes of Basic authentication.
+//! The contents of Secrets in the input, which hold password hashes and CAs.
 
 use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::objects::Cluster;
+use super::objects::{Cluster, Key, Object};
+
+/// The CAs in a ConfigMap or Secret, in PEM form.
+pub(super) fn ca(cluster: &Cluster, (kind, namespace, name): &Key) -> Option<String> {
+    if kind == "Secret" {
+        return data(cluster, namespace, name).remove("ca.crt");
+    }
+    cluster.get(kind, namespace, name)?.body["data"]["ca.crt"].as_str().map(str::to_owned)
+}
+
+/// What to do about a Secret that the translation does not have.
+pub(super) fn how_to_provide(cluster: &Cluster) -> &'static str {
+    if cluster.is_live() {
+        "create the Secret, and run sync with --secrets (sync.secrets in the chart)"
+    } else {
+        "import the Secret too"
+    }
+}
 
 /// The text values of a Secret by their keys. Empty if the input does not have the Secret.
 pub(super) fn data(cluster: &Cluster, namespace: &str, name: &str) -> BTreeMap<String, String> {
@@ -25,4 +42,10 @@ pub(super) fn data(cluster: &Cluster, namespace: &str, name: &str) -> BTreeMap<S
 pub(super) fn lines(text: &str) -> Vec<String> {
     let lines = text.lines().map(str::trim);
     lines.filter(|line| !line.is_empty() && !line.starts_with('#')).map(str::to_owned).collect()
+}
+
+/// Reads `[NAMESPACE/]NAME`.
+pub(super) fn key(text: &str, ingress: &Object) -> Key {
+    let (namespace, name) = text.split_once('/').unwrap_or((ingress.namespace(), text));
+    ("Secret".to_owned(), namespace.to_owned(), name.to_owned())
 }

@@ -11,6 +11,7 @@ use super::backends::is_granted;
 use super::gateways::Gateways;
 use super::hosts::intersection;
 use super::ingress::classes::{Admission, Classes};
+use super::ingress::spec::entries;
 use super::listeners::Condition;
 use super::objects::{Cluster, Object, list};
 use crate::choices::Choices;
@@ -35,6 +36,8 @@ pub struct TlsReference {
     pub object: String,
     /// The entries of `tls.hosts` that the Ingress has no rule for.
     pub ignored: Vec<String>,
+    /// Whether it is the default certificate.
+    pub is_default: bool,
     hosts: Hosts,
 }
 
@@ -59,6 +62,18 @@ impl<'a> Served<'a> {
         Served { cluster, ingresses, gateways }
     }
 
+    /// The ingress classes that have a published Ingress.
+    pub fn published_classes(cluster: &Cluster) -> BTreeSet<String> {
+        let classes = Classes::read(cluster, &Choices::default());
+        let is_published =
+            |ingress: &&Object| entries(ingress).iter().any(|it| cluster.published.has(&it.name));
+        cluster
+            .of_kind("Ingress")
+            .filter(is_published)
+            .map(|it| classes.of(it).to_owned())
+            .collect()
+    }
+
     /// All references to Secrets, those of the oldest objects first.
     pub fn tls_references(&self) -> Vec<TlsReference> {
         let mut objects: Vec<&Object> =
@@ -78,6 +93,7 @@ impl<'a> Served<'a> {
                     namespace: object.namespace().to_owned(),
                     object: format!("Gateway {}", object.full_name()),
                     ignored: Vec::new(),
+                    is_default: false,
                     hosts: Hosts::OfListener(hostname.clone()),
                 }));
             }
@@ -113,6 +129,18 @@ impl<'a> Served<'a> {
 }
 
 impl TlsReference {
+    /// The certificate for all its names, and for the hosts that have no other.
+    pub fn of_default(secret: SecretName) -> TlsReference {
+        TlsReference {
+            namespace: secret.0.clone(),
+            secret,
+            object: "--default-certificate".to_owned(),
+            ignored: Vec::new(),
+            is_default: true,
+            hosts: Hosts::OfListener(None),
+        }
+    }
+
     /// The hosts and wildcards for which the object expects a certificate.
     pub fn hosts(&self) -> Vec<&str> {
         match &self.hosts {
@@ -166,7 +194,7 @@ fn of_ingress(ingress: &Object, entry: &Value) -> Option<TlsReference> {
     let namespace = ingress.namespace().to_owned();
     let secret = (namespace.clone(), name.to_owned());
     let (object, hosts) = (format!("Ingress {}", ingress.full_name()), Hosts::OfIngress(hosts));
-    Some(TlsReference { secret, namespace, object, ignored, hosts })
+    Some(TlsReference { secret, namespace, object, ignored, is_default: false, hosts })
 }
 
 /// The hosts of the rules, and those for which annotations of ingress-nginx add rules.

@@ -26,7 +26,7 @@ pub(super) fn ingress(name: &str, path: &str, annotations: &[(&str, &str)]) -> V
     object
 }
 
-fn with(mut object: Value, section: &str, key: &str, value: Value) -> Value {
+pub(super) fn with(mut object: Value, section: &str, key: &str, value: Value) -> Value {
     object[section][key] = value;
     object
 }
@@ -35,16 +35,16 @@ fn of_class(name: &str, class: &str) -> Value {
     with(ingress(name, &format!("/{name}"), &[]), "spec", "ingressClassName", json!(class))
 }
 
-fn class(name: &str, controller: &str) -> Value {
+pub(super) fn class(name: &str, controller: &str) -> Value {
     let spec = json!({ "controller": controller });
     json!({ "kind": "IngressClass", "metadata": { "name": name }, "spec": spec })
 }
 
-fn config_map(data: &Value) -> Value {
+pub(super) fn config_map(data: &Value) -> Value {
     json!({ "kind": "ConfigMap", "metadata": { "name": "ingress-nginx-controller" }, "data": data })
 }
 
-fn cluster(controller: Option<&str>, objects: &[Value]) -> Cluster {
+pub(super) fn cluster(controller: Option<&str>, objects: &[Value]) -> Cluster {
     let mut cluster = Cluster::for_controller(controller.map(str::to_owned));
     for object in objects {
         cluster.add(object.clone(), "all.yaml", &mut Translation::default());
@@ -52,15 +52,16 @@ fn cluster(controller: Option<&str>, objects: &[Value]) -> Cluster {
     cluster
 }
 
-fn choose(cluster: &Cluster, classes: &[&str]) -> Translation {
+pub(super) fn choose(cluster: &Cluster, classes: &[&str]) -> Translation {
     let ingress_classes = classes.iter().map(|name| (*name).to_owned()).collect();
     let mut all = Translation::new(Choices { ingress_classes, ..Choices::default() });
     translate(cluster, &mut all);
     all
 }
 
-/// Translates manifests, and checks that all drafts that are not closed give valid rules.
-fn drafts(objects: &[Value]) -> Vec<Draft> {
+/// Translates manifests, and checks that `sync` agrees and that open drafts give valid rules.
+pub(super) fn drafts(objects: &[Value]) -> Vec<Draft> {
+    super::live::assert_alike(objects);
     let all = choose(&cluster(None, objects), &[]);
     let drafts = all.drafts.clone();
     if !drafts.iter().any(is_closed) {
@@ -70,20 +71,20 @@ fn drafts(objects: &[Value]) -> Vec<Draft> {
     drafts
 }
 
-fn named<'a>(drafts: &'a [Draft], name: &str) -> &'a Draft {
+pub(super) fn named<'a>(drafts: &'a [Draft], name: &str) -> &'a Draft {
     let name = format!("default.{name}.ingress.01");
     drafts.iter().find(|draft| draft.name == name).unwrap_or_else(|| panic!("{name}: {drafts:?}"))
 }
 
-fn one(path: &str, annotations: &[(&str, &str)]) -> Draft {
+pub(super) fn one(path: &str, annotations: &[(&str, &str)]) -> Draft {
     named(&drafts(&[ingress("web", path, annotations)]), "web").clone()
 }
 
-fn is_closed(draft: &Draft) -> bool {
+pub(super) fn is_closed(draft: &Draft) -> bool {
     draft.notes.iter().any(|note| note.closes)
 }
 
-fn filter(draft: &Draft, key: &str) -> Value {
+pub(super) fn filter(draft: &Draft, key: &str) -> Value {
     draft.filters.0.iter().find_map(|filter| filter.get(key)).cloned().unwrap_or_default()
 }
 
@@ -94,7 +95,8 @@ fn priority(drafts: &[Draft], name: &str) -> Vec<i64> {
 #[test]
 fn an_annotation_closes_its_route_only_if_it_may_protect_it() {
     for (key, value, closes, notes) in [
-        ("something-new", "false", true, 1),
+        ("something-new", "false", false, 1),
+        ("tradewind.dev/filter", "[]", true, 1),
         ("ssl-redirect", "maybe", true, 1),
         ("whitelist-source-range", ",", true, 1),
         ("configuration-snippet", "deny all;", true, 1),
@@ -192,7 +194,7 @@ fn the_config_map_applies_unless_an_annotation_overrides_it() {
 
     let web = |data| drafts(&[config_map(&data), ingress("web", "/", &[])]).remove(0);
     assert!(is_closed(&web(json!({ "server-snippet": "deny all;" }))));
-    assert!(is_closed(&web(json!({ "something-new": "1" }))));
+    assert!(!is_closed(&web(json!({ "something-new": "1" }))));
     let blocking = web(json!({ "block-cidrs": "10.0.0.0/8", "block-user-agents": "~*bot,curl" }));
     assert_eq!(filter(&blocking, "access")["deny"].as_array().unwrap().len(), 3);
 }

@@ -392,3 +392,13 @@ fn a_target_whose_certificate_was_not_verified_gets_a_note() {
         assert_eq!(imported.says("insecureSkipVerify"), has_note, "{url}");
     }
 }
+
+#[test]
+fn a_sole_entry_point_for_http_may_be_behind_a_balancer_that_ends_tls() {
+    let sole = json!({ "entryPoints": { "web": { "address": ":80" } } });
+    for (settings, over_https) in [(sole, "one"), (ports(json!({})), "404")] {
+        let imported =
+            Traefik::serving(&[], settings).router("a", json!({ "entryPoints": ["web"] })).import();
+        assert_eq!(imported.both(), ["one", over_https]);
+    }
+}

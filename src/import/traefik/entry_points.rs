@@ -150,7 +150,7 @@ impl EntryPoints {
             } else {
                 let listener = Listener {
                     scheme: Some(scheme),
-                    may_get_https: tls.is_none() && self.may_get_https(name, entry_point),
+                    may_get_https: tls.is_none() && self.may_get_https(entry_point),
                     middlewares: entry_point.middlewares.clone(),
                     tls: tls.into_iter().cloned().collect(),
                     notes: entry_point.notes.clone(),
@@ -254,12 +254,11 @@ impl EntryPoints {
         if self.are_defined && self.all.len() == 1 { None } else { Scheme::of_name(name) }
     }
 
-    fn may_get_https(&self, name: &str, entry_point: &EntryPoint) -> bool {
-        if !self.are_defined {
-            return self.scheme(name).is_none();
-        }
-        let is_https = |(other, _): (&String, _)| self.scheme(other) == Some(Scheme::Https);
-        entry_point.trusts_proxies && !self.served().any(is_https)
+    /// Whether a load balancer may end TLS in front of an entry point for HTTP. Traefik chooses
+    /// routers by the connection, whereas `scheme` goes by the balancer's `X-Forwarded-Proto`.
+    fn may_get_https(&self, entry_point: &EntryPoint) -> bool {
+        let is_https = |other: &String| self.scheme(other) == Some(Scheme::Https);
+        !self.are_defined || entry_point.trusts_proxies || !self.all.keys().any(is_https)
     }
 
     /// The redirection of an entry point. Traefik ignores one that leads to no entry point.

@@ -323,7 +323,12 @@ fn transport(settings: &Value, place: &str, targets: &mut [Value], route: &mut R
         }
     }
     if transport.flag("insecureSkipVerify") && has_tls {
-        route.draft.note(Missing::NoCertificateCheck.note(&format!("{place}, insecureSkipVerify")));
+        route.draft.accept_any_certificate();
+        let what = format!("{place}, insecureSkipVerify: the rule accepts every certificate");
+        route.draft.note(Note::advice(
+            what,
+            "name the CA of the targets in targetTls.ca if they have one",
+        ));
     }
     if transport.is_set("rootCAs") && has_tls {
         let what = format!("{place}, rootCAs: the flags of a node name the CAs of targets");

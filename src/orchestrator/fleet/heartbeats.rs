@@ -8,11 +8,14 @@ use std::sync::{Arc, Mutex};
 
 use tokio::sync::broadcast;
 use tradewind_control::wire::sync_source::read_markers;
-use tradewind_engine::problems::sync_sources::{SourceStatus, SyncSources, TooManySources};
+use tradewind_engine::fleet::problem::Finding;
+use tradewind_engine::problems::sync_sources::{
+    SourceStatus, SyncSources, TooManySources, source_problems,
+};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
-use tradewind_model::sync_source::{Heartbeat, Marker, Markers};
+use tradewind_model::sync_source::{Marker, Markers, SyncReport};
 use tradewind_platform::telemetry::clock::Clock;
 
 use crate::indexes::ledger_index::LedgerIndex;
@@ -22,7 +25,7 @@ pub(crate) struct Heartbeats {
     sources: Mutex<SyncSources>,
     /// The heartbeat markers in the ledger, and when each was written.
     markers: Mutex<LedgerIndex<WallTime>>,
-    to_others: broadcast::Sender<Arc<Heartbeat>>,
+    to_others: broadcast::Sender<Arc<SyncReport>>,
     clock: Clock,
 }
 
@@ -39,24 +42,32 @@ impl Heartbeats {
     /// Records a heartbeat, and returns the markers of its prefix.
     pub(crate) fn record(
         &self,
-        heartbeat: &Heartbeat,
+        report: &SyncReport,
         ledger: &Ledger,
     ) -> Result<Markers, TooManySources> {
-        let markers = read_markers(ledger, &heartbeat.prefix);
+        let markers = read_markers(ledger, &report.heartbeat.prefix);
         let mut sources = self.sources.locked();
-        sources.heard(heartbeat, &markers, self.clock.now())?;
+        sources.reported(report, &markers, self.clock.now())?;
         Ok(markers)
     }
 
     /// Sends a heartbeat to the other orchestrators.
-    pub(crate) fn pass_on(&self, heartbeat: Heartbeat) {
+    pub(crate) fn pass_on(&self, heartbeat: SyncReport) {
         // Fails if there is no other orchestrator.
         let _ = self.to_others.send(Arc::new(heartbeat));
     }
 
     /// The heartbeats that are passed on from now on.
-    pub(crate) fn listen(&self) -> broadcast::Receiver<Arc<Heartbeat>> {
+    pub(crate) fn listen(&self) -> broadcast::Receiver<Arc<SyncReport>> {
         self.to_others.subscribe()
+    }
+
+    /// The sources that fail or are silent, and the warnings of the others.
+    pub(crate) fn problems(&self, ledger: &Ledger) -> Vec<Finding> {
+        let statuses = self.statuses(ledger);
+        let mut problems = source_problems(&statuses, self.clock.now());
+        problems.extend(self.sources.locked().warnings(&statuses));
+        problems
     }
 
     /// All sources, the worst first.

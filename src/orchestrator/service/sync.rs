@@ -26,16 +26,16 @@ impl SyncService for SyncHeartbeats {
         request: Request<SendHeartbeatRequest>,
     ) -> Reply<SendHeartbeatResponse> {
         let rights = Rights::of(&request);
-        let heartbeat = read_heartbeat(request.into_inner()).map_err(status::malformed)?;
-        let owner = Marker::Owner.id(&heartbeat.prefix);
+        let report = read_heartbeat(request.into_inner()).map_err(status::malformed)?;
+        let owner = Marker::Owner.id(&report.heartbeat.prefix);
         let owner = owner.ok_or_else(|| Status::invalid_argument("the prefix is not valid"))?;
         let view = self.records.view();
         rights.check_access(&view.ledger, &owner)?;
-        let markers = self.fleet.heartbeats.record(&heartbeat, &view.ledger);
+        let markers = self.fleet.heartbeats.record(&report, &view.ledger);
         let markers = markers.map_err(|full| Status::resource_exhausted(full.to_string()))?;
-        let owns_prefix = markers.is_owned_by(&heartbeat.source);
+        let owns_prefix = markers.is_owned_by(&report.heartbeat.source);
         let is_registered = owns_prefix && markers.registered.is_some();
-        self.fleet.heartbeats.pass_on(heartbeat);
+        self.fleet.heartbeats.pass_on(report);
         Ok(Response::new(SendHeartbeatResponse { owns_prefix, is_registered }))
     }
 }

@@ -19,7 +19,7 @@ use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use tradewind_model::certificate::Upload;
+use tradewind_model::certificate::{DEFAULT_SOURCE, Upload};
 use tradewind_model::lock::Locked;
 
 use crate::tls::certified_key::{self, CertificateError, CertificateFiles};
@@ -381,12 +381,12 @@ impl Certificate {
         parsed.map_err(|why| Unusable(vec![why.at(name).to_string()]))
     }
 
-    /// Limits it to the name for which it was uploaded. The certificate of a Secret never becomes the
-    /// default, because a team would then have its certificate served for the hosts of others.
+    /// Limits it to the name for which it was uploaded. The certificate of a Secret becomes the default
+    /// only with `--default-certificate`, or a team would have it served for the hosts of others.
     pub fn limited_to(self, upload: &Upload) -> Certificate {
         let only_for = Some(upload.name().to_owned());
-        let (may_be_default, is_placeholder) = (upload.is_manual(), upload.is_self_signed);
-        Certificate { only_for, may_be_default, is_placeholder, ..self }
+        let may_be_default = upload.is_manual() || upload.source.ends_with(DEFAULT_SOURCE);
+        Certificate { only_for, may_be_default, is_placeholder: upload.is_self_signed, ..self }
     }
 }
 

@@ -71,7 +71,14 @@ impl Address {
 }
 
 /// The patches after which the served objects have these addresses, and no other object has them from us.
-pub(super) fn patches(cluster: &Cluster, served: &Served<'_>, addresses: &[Address]) -> Vec<Patch> {
+/// An Ingress among the `closed` objects gets no first address, because external-dns would send its
+/// clients to a 403.
+pub(super) fn patches(
+    cluster: &Cluster,
+    served: &Served<'_>,
+    closed: &BTreeSet<&str>,
+    addresses: &[Address],
+) -> Vec<Patch> {
     let served = served.ingresses.iter().chain(&served.gateways);
     let served: BTreeSet<&Key> = served.map(|object| &object.key).collect();
     let for_ingresses: Vec<Value> = addresses.iter().map(Address::for_ingress).collect();
@@ -87,6 +94,10 @@ pub(super) fn patches(cluster: &Cluster, served: &Served<'_>, addresses: &[Addre
         });
         let ours = if is_ingress { &for_ingresses } else { &for_gateways };
         let is_served = served.contains(&object.key);
+        let is_held_back = closed.contains(object.source().as_str()) && !is_written_by_sync(object);
+        if is_held_back || !is_served && cluster.hides_entrances() {
+            continue;
+        }
         let new = if is_served && !ours.is_empty() {
             (held != ours).then(|| json!(ours))
         } else {

@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use tradewind_import::kubernetes::{SecretName, TlsReference};
-use tradewind_model::certificate::chain_digest;
+use tradewind_model::certificate::{DEFAULT_SOURCE, chain_digest};
 use tradewind_model::moment::WallTime;
 use tradewind_platform::tls::certified_key::{CertificateError, CertificateFiles};
 use tradewind_platform::tls::upload::CertificatePair;
@@ -46,9 +46,13 @@ pub(super) fn content(secret: &Value) -> Content {
     })
 }
 
-/// The source under which the orchestrator stores the certificate of a Secret.
-pub(super) fn source(prefix: &str, (namespace, name): &SecretName) -> String {
-    format!("{prefix}secret/{namespace}/{name}")
+/// The source under which the orchestrator stores the certificate of a Secret. The default
+/// certificate is the last of the `references`.
+pub(super) fn source(prefix: &str, secret: &SecretName, references: &[TlsReference]) -> String {
+    if references.last().is_some_and(|last| last.is_default && last.secret == *secret) {
+        return format!("{prefix}{DEFAULT_SOURCE}");
+    }
+    format!("{prefix}secret/{}/{}", secret.0, secret.1)
 }
 
 /// Compares the Secrets that exist with the uploads that the orchestrator has. The last certificate of
@@ -74,7 +78,7 @@ pub(super) fn plan<'a>(
             Ok(pair) => reference.names(&pair.names),
             Err(why) => {
                 plan.add_fault(secret, why);
-                let rows = by_source.get(source(prefix, secret).as_str());
+                let rows = by_source.get(source(prefix, secret, references).as_str());
                 let rows = rows.filter(|_| secrets.contains_key(secret)).into_iter().flatten();
                 reference.names(&rows.map(|(name, _)| (*name).to_owned()).collect::<Vec<_>>())
             }
@@ -82,7 +86,7 @@ pub(super) fn plan<'a>(
         let kept = wanted.entry(secret).or_default();
         for name in names {
             let owner = *owners.entry(name.clone()).or_insert(&reference.namespace);
-            if owner == reference.namespace {
+            if owner == reference.namespace || reference.is_default {
                 kept.insert(name);
             } else {
                 plan.warnings.push(format!(
@@ -99,7 +103,8 @@ pub(super) fn plan<'a>(
         }
     }
     for (secret, names) in wanted {
-        let mut rows = by_source.remove(source(prefix, secret).as_str()).unwrap_or_default();
+        let mut rows =
+            by_source.remove(source(prefix, secret, references).as_str()).unwrap_or_default();
         if let Ok(pair) = usable(secrets.get(secret), now) {
             plan.add_upload(secret, pair, &names, &rows);
         }
@@ -176,7 +181,7 @@ fn unserved_hosts(
 
 fn usable(content: Option<&Content>, now: WallTime) -> Result<&CertificatePair, &str> {
     match content {
-        None => Err("it does not exist, or its type is not kubernetes.io/tls"),
+        None => Err("it does not exist"),
         Some(Err(why)) => Err(why),
         Some(Ok(pair)) if pair.ends <= now => Err("its certificate has expired"),
         Some(Ok(pair)) => Ok(pair),

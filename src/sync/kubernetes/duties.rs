@@ -3,17 +3,19 @@
 //! Each duty has a task of its own, so that it never delays rules. Invariant: neither acts before the
 //! rules were written, which shows that the prefix belongs to this cluster.
 
+use std::collections::BTreeSet;
+
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tradewind_import::choices::Choices;
-use tradewind_import::kubernetes::{Cluster, Served, TlsReference};
+use tradewind_import::kubernetes::{Cluster, SecretName, Served, TlsReference};
 use tradewind_model::moment::WallTime;
 
 use super::addresses::{self, Publish};
 use super::certificates::SecretFaults;
-use super::secrets::SecretSync;
-use super::status::Patch;
+use super::secrets::{References, SecretSync};
+use super::status::{Outcome, Patch};
 use super::status_writer::StatusWriter;
+use super::warnings::closed_objects;
 use super::watch::Change;
 use crate::console::failure::Failure;
 use crate::sync::api::Api;
@@ -24,6 +26,7 @@ use crate::sync::prefix::{Prefix, SharedPrefix};
 pub(crate) struct Duties {
     pub(crate) publish: Option<Publish>,
     pub(crate) serves_secrets: bool,
+    pub(crate) default_certificate: Option<SecretName>,
 }
 
 /// The channels to and from their tasks.
@@ -31,7 +34,7 @@ pub(super) struct RunningDuties {
     duties: Duties,
     patches: watch::Sender<Vec<Patch>>,
     /// None until the objects are known.
-    references: watch::Sender<Option<Vec<TlsReference>>>,
+    references: watch::Sender<Option<References>>,
     faults: watch::Receiver<SecretFaults>,
     /// Why there is no address, as it was last logged.
     logged: String,
@@ -68,24 +71,24 @@ impl Duties {
 }
 
 impl RunningDuties {
-    /// Passes the present objects to the tasks. With `--secrets`, it returns the unusable Secrets.
-    pub(super) fn update(&mut self, cluster: &Cluster, choices: &Choices) -> Option<SecretFaults> {
-        if self.duties.publish.is_none() && !self.duties.serves_secrets {
-            return None;
-        }
-        let served = Served::of(cluster, choices);
-        self.publish(cluster, &served);
+    /// Passes the present objects to the tasks, and records the unusable Secrets in the outcome.
+    pub(super) fn update(&mut self, cluster: &Cluster, outcome: &mut Outcome) {
+        let served = Served::of(cluster, &outcome.gateways.choices);
+        self.publish(cluster, &served, &closed_objects(outcome));
         if !self.duties.serves_secrets {
-            return None;
+            return;
         }
-        let references = Some(served.tls_references());
+        let mut all = served.tls_references();
+        all.extend(self.duties.default_certificate.clone().map(TlsReference::of_default));
+        outcome.tls_references.clone_from(&all);
+        outcome.secret_faults = Some(self.faults.borrow().clone());
+        let references = Some(References { all, are_incomplete: cluster.hides_entrances() });
         if *self.references.borrow() != references {
             self.references.send_replace(references);
         }
-        Some(self.faults.borrow().clone())
     }
 
-    fn publish(&mut self, cluster: &Cluster, served: &Served<'_>) {
+    fn publish(&mut self, cluster: &Cluster, served: &Served<'_>, closed: &BTreeSet<&str>) {
         let Some(publish) = &self.duties.publish else { return };
         let found = publish.addresses(cluster);
         let why = match &found {
@@ -99,7 +102,8 @@ impl RunningDuties {
                 tracing::warn!("--publish-service: {why}");
             }
         }
-        let patches = found.map(|addresses| addresses::patches(cluster, served, &addresses));
+        let patches =
+            found.map(|addresses| addresses::patches(cluster, served, closed, &addresses));
         self.patches.send_replace(patches.unwrap_or_default());
     }
 }

@@ -1,88 +1,103 @@
-//! Keeps a running `sync` at its sole Gateway and its sole ingress class when a further one
-//! appears.
+//! Decides which Gateways and ingress classes `sync` serves.
+//!
+//! Flags decide. Without them, or if one of them names nothing, what is published already stays in
+//! service, or else the only entrance that there is. Invariant: neither a further entrance nor the
+//! deletion of the served one publishes anything.
 
 use std::collections::BTreeSet;
 
 use tradewind_import::choices::Choices;
-use tradewind_import::kubernetes::{Cluster, Gateways, Object, is_named};
+use tradewind_import::kubernetes::{Cluster, Gateways, Object, Served, is_named};
 
-use crate::console::failure::Failure;
+use super::gateway_status::was_not_chosen;
 
 /// The entrances that this process serves.
 pub(super) struct Entrances {
-    choices: Choices,
-    sole_gateway: Option<String>,
-    sole_class: Option<String>,
+    flags: Choices,
+    gateways: Selection,
+    classes: Selection,
+}
+
+/// The choice among the entrances of one kind.
+#[derive(Default)]
+struct Selection {
+    served: BTreeSet<String>,
+    /// Those that were not served beside another one.
+    left_out: BTreeSet<String>,
 }
 
 impl Entrances {
     pub(super) fn new(flags: Choices) -> Entrances {
-        Entrances { choices: flags, sole_gateway: None, sole_class: None }
-    }
-
-    /// Checks the flags at the start, before a misspelt name can delete the rules that are served. A
-    /// Gateway gets its namespace, so that a later one of the same name is not served.
-    pub(super) fn resolve(&mut self, cluster: &Cluster) -> Result<(), Failure> {
-        let refuse = |flag: &str, name: &str, names: &BTreeSet<String>| {
-            let names: Vec<&str> = names.iter().map(String::as_str).collect();
-            Failure::usage(format!(
-                "no rule was changed, because {flag} {name} does not name exactly one"
-            ))
-            .next(format!("create it first, or choose among these: {}", names.join(", ")))
-        };
-        let gateways = Gateways::of(cluster, &self.choices).names;
-        for chosen in &mut self.choices.gateways {
-            let mut named = gateways.iter().filter(|name| is_named(name, chosen));
-            match (named.next(), named.next()) {
-                (Some(name), None) => chosen.clone_from(name),
-                _ => return Err(refuse("--gateway", chosen, &gateways)),
-            }
-        }
-        let classes = classes(cluster);
-        match self.choices.ingress_classes.iter().find(|name| !classes.contains(*name)) {
-            Some(name) => Err(refuse("--ingress-class", name, &classes)),
-            None => Ok(()),
-        }
+        Entrances { flags, gateways: Selection::default(), classes: Selection::default() }
     }
 
     /// The choices for the cluster as it is now.
-    pub(super) fn update(&mut self, cluster: &Cluster) -> &Choices {
-        let gateways = Gateways::of(cluster, &self.choices).names;
-        keep_sole(&gateways, &mut self.sole_gateway, &mut self.choices.gateways, "--gateway");
-        let classes = classes(cluster);
-        let chosen = &mut self.choices.ingress_classes;
-        keep_sole(&classes, &mut self.sole_class, chosen, "--ingress-class");
-        &self.choices
+    pub(super) fn update(&mut self, cluster: &Cluster) -> Choices {
+        let Entrances { flags, gateways, classes } = self;
+        let marked = cluster.of_kind("Gateway").filter(|gateway| was_not_chosen(gateway));
+        let marked = marked.map(Object::full_name).collect();
+        let is_ours =
+            |class: &&Object| class.spec()["controller"].as_str() == cluster.controller.as_deref();
+        let class_names =
+            cluster.of_kind("IngressClass").filter(is_ours).map(|it| it.name().to_owned());
+        Choices {
+            gateways: gateways.update(
+                &Gateways::of(cluster, flags).names,
+                &marked,
+                &flags.gateways,
+                || Gateways::published(cluster),
+            ),
+            ingress_classes: classes.update(
+                &class_names.collect(),
+                &BTreeSet::new(),
+                &flags.ingress_classes,
+                || Served::published_classes(cluster),
+            ),
+            are_final: true,
+            ..flags.clone()
+        }
+    }
+
+    /// Whether no entrance of a kind is served, although a replica may have chosen one.
+    pub(super) fn is_undecided(&self) -> bool {
+        [&self.gateways, &self.classes]
+            .iter()
+            .any(|it| it.served.is_empty() && !it.left_out.is_empty())
     }
 }
 
-/// The names of this controller's ingress classes.
-fn classes(cluster: &Cluster) -> BTreeSet<String> {
-    let is_ours =
-        |class: &&Object| class.spec()["controller"].as_str() == cluster.controller.as_deref();
-    cluster.of_kind("IngressClass").filter(is_ours).map(|class| class.name().to_owned()).collect()
-}
-
-/// Chooses the entrance that was the only one as soon as there are more. The choice is final, so
-/// that deleting that entrance does not publish the other one.
-fn keep_sole(
-    names: &BTreeSet<String>,
-    sole: &mut Option<String>,
-    chosen: &mut Vec<String>,
-    flag: &str,
-) {
-    if !chosen.is_empty() {
-        return;
-    }
-    if names.len() <= 1 {
-        *sole = names.first().cloned();
-    } else if let Some(served) = sole.take() {
-        let others: Vec<&str> =
-            names.iter().map(String::as_str).filter(|name| *name != served).collect();
-        tracing::warn!(
-            "{served} stays in service, and {} is not served; the next start needs {flag}",
-            others.join(", ")
-        );
-        chosen.push(served);
+impl Selection {
+    /// Returns the served ones of the `names`, and the flags that name none of them. Only a
+    /// flag can choose one that is `marked` as not chosen.
+    fn update(
+        &mut self,
+        names: &BTreeSet<String>,
+        marked: &BTreeSet<String>,
+        flags: &[String],
+        published: impl Fn() -> BTreeSet<String>,
+    ) -> Vec<String> {
+        let is_first = self.served.is_empty();
+        let mut unknown = Vec::new();
+        let mut is_clear = !flags.is_empty();
+        for flag in flags {
+            let named: Vec<&String> = names.iter().filter(|name| is_named(name, flag)).collect();
+            is_clear &= named.len() == 1;
+            match named[..] {
+                [] => unknown.push(flag.clone()),
+                // A flag without a namespace stays with the Gateway that it has named first.
+                [name] if !self.served.iter().any(|it| is_named(it, flag)) => {
+                    self.served.insert(name.clone());
+                }
+                _ => {}
+            }
+        }
+        if is_first && !is_clear {
+            self.served.extend(&(&published() & names) - marked);
+        }
+        if flags.is_empty() && names.len() == 1 {
+            self.served.extend(&(names - &self.left_out) - marked);
+        }
+        self.left_out = names - &self.served;
+        self.served.intersection(names).cloned().chain(unknown).collect()
     }
 }

@@ -1,22 +1,22 @@
 //! Keeps the uploaded certificates of a prefix equal to the TLS Secrets that served objects name.
 //!
-//! It watches only the metadata of TLS Secrets, and reads the content of a Secret when an object names
+//! It watches only the metadata of Secrets, and reads the content of a Secret when an object names
 //! it and its version has changed. Invariant: nothing is removed because the API server failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use http::StatusCode;
-use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
-use tradewind_import::kubernetes::{Object, SecretName, TlsReference};
+use tradewind_import::kubernetes::{SecretName, TlsReference};
 use tradewind_model::moment::WallTime;
 
 use super::access;
 use super::certificates::{Content, SecretFaults, content, plan, source};
-use super::watch::{Change, TLS_SECRETS};
+use super::contents::Contents;
+use super::resources::{Need, Resource, SECRETS};
+use super::watch::Change;
 use crate::console::failure::Failure;
 use crate::sync::api::Api;
 use crate::sync::health::Activity;
@@ -29,17 +29,23 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// How soon a failure is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The Secrets that the served objects name.
+#[derive(Clone, PartialEq)]
+pub(super) struct References {
+    pub(super) all: Vec<TlsReference>,
+    /// Objects that cannot be read may name further ones, so no certificate is removed.
+    pub(super) are_incomplete: bool,
+}
+
 /// The task of `--secrets`.
 pub(super) struct SecretSync {
     api: Api,
     prefix: SharedPrefix,
     now: fn() -> WallTime,
-    /// The `resourceVersion` of every TLS Secret; none until they were listed.
-    versions: Option<BTreeMap<SecretName, Value>>,
+    fetched: Contents,
+    is_listed: bool,
     /// The Secrets that objects name, as far as they exist.
     contents: BTreeMap<SecretName, Content>,
-    /// The version that the watch had reported when each of those was read.
-    read_at: BTreeMap<SecretName, Value>,
     faults: SecretFaults,
     /// The warnings of the last comparison: each is logged once.
     logged: BTreeSet<String>,
@@ -47,22 +53,23 @@ pub(super) struct SecretSync {
 
 impl SecretSync {
     pub(super) fn new(api: Api, prefix: SharedPrefix, now: fn() -> WallTime) -> SecretSync {
-        let (contents, read_at, faults, logged) = Default::default();
-        SecretSync { api, prefix, now, versions: None, contents, read_at, faults, logged }
+        let (contents, fetched, faults, logged) = Default::default();
+        SecretSync { api, prefix, now, fetched, is_listed: false, contents, faults, logged }
     }
 
     /// Follows the `references` until their sender is dropped. A change of the `faults` is also
     /// signalled to `wake`.
     pub(super) async fn run(
         mut self,
-        mut references: watch::Receiver<Option<Vec<TlsReference>>>,
+        mut references: watch::Receiver<Option<References>>,
         faults: watch::Sender<SecretFaults>,
         wake: mpsc::Sender<Change>,
     ) {
         let (sender, mut changes) = mpsc::channel(CHANGES);
         let mut watching = JoinSet::new();
         let health = self.prefix.health.clone();
-        watching.spawn(super::watch::watch(self.api.for_metadata(), TLS_SECRETS, sender, health));
+        let resource = Resource { need: Need::Always, ..SECRETS };
+        watching.spawn(super::watch::watch(self.api.clone(), resource, sender, health));
         let mut next_comparison = Instant::now() + RESYNC_INTERVAL;
         loop {
             tokio::select! {
@@ -76,7 +83,7 @@ impl SecretSync {
             let newest = references.borrow_and_update().clone();
             let mut pause = RESYNC_INTERVAL;
             if let Some(newest) = newest
-                && self.versions.is_some()
+                && self.is_listed
                 && !self.update(&newest).await
             {
                 pause = RETRY_INTERVAL;
@@ -91,32 +98,14 @@ impl SecretSync {
     }
 
     fn apply(&mut self, change: Change) {
-        let entry = |mut object: Object| {
-            let version = object.body["metadata"]["resourceVersion"].take();
-            ((object.key.1, object.key.2), version)
-        };
-        match change {
-            Change::Listed(_, objects) => {
-                self.versions = Some(objects.into_iter().map(entry).collect());
-            }
-            Change::Put(object) => {
-                if let Some(versions) = &mut self.versions {
-                    versions.extend([entry(object)]);
-                }
-            }
-            Change::Removed((_, namespace, name)) => {
-                if let Some(versions) = &mut self.versions {
-                    versions.remove(&(namespace, name));
-                }
-            }
-            Change::SecretsChecked => {}
-        }
+        self.is_listed = true;
+        change.apply(&mut self.fetched.index);
     }
 
     /// Makes the uploads equal to the Secrets, and reports the result. Returns whether all went well.
-    async fn update(&mut self, references: &[TlsReference]) -> bool {
+    async fn update(&mut self, references: &References) -> bool {
         let mut warnings = BTreeSet::new();
-        let unread = self.read_changed(references).await;
+        let unread = self.read_changed(&references.all).await;
         let failure = self.upload(references, &mut warnings).await.err();
         let failure = unread.or(failure);
         match &failure {
@@ -134,53 +123,42 @@ impl SecretSync {
 
     /// Reads the named Secrets that have changed, and forgets the others. Returns the first failure.
     async fn read_changed(&mut self, references: &[TlsReference]) -> Option<Failure> {
-        let versions = self.versions.as_ref()?;
-        let named = references.iter().filter_map(|it| versions.get_key_value(&it.secret));
-        let named: BTreeMap<&SecretName, &Value> = named.collect();
-        self.contents.retain(|secret, _| named.contains_key(secret));
-        self.read_at.retain(|secret, version| named.get(secret) == Some(&&*version));
-        let (mut failure, mut is_reachable) = (None, true);
-        for (secret, version) in named {
-            if self.read_at.contains_key(secret) {
-                continue;
-            }
+        let mut named: BTreeSet<&SecretName> = references.iter().map(|it| &it.secret).collect();
+        named.retain(|(namespace, name)| {
+            self.fetched.index.get("Secret", namespace, name).is_some()
+        });
+        self.contents.retain(|secret, _| named.contains(secret));
+        let mut needed = BTreeSet::new();
+        for secret in named {
             let unread = || Err("it could not be read".to_owned());
             self.contents.entry(secret.clone()).or_insert_with(unread);
-            if !is_reachable {
-                continue;
-            }
-            let (namespace, name) = secret;
-            match self.api.get(&format!("/api/v1/namespaces/{namespace}/secrets/{name}")).await {
-                Ok(object) => {
-                    self.contents.insert(secret.clone(), content(&object));
-                    self.read_at.insert(secret.clone(), version.clone());
-                }
-                // The watch is about to report that it was deleted.
-                Err(refused) if refused.status == Some(StatusCode::NOT_FOUND) => {}
-                Err(refused) => {
-                    is_reachable = refused.status.is_some();
-                    failure =
-                        failure.or(Some(access::failure("a Secret cannot be read", &refused)));
-                }
+            needed.insert(("Secret".to_owned(), secret.0.clone(), secret.1.clone()));
+        }
+        for change in self.fetched.changes(&self.api, &needed).await {
+            if let Change::Put(secret) = change {
+                self.contents.insert((secret.key.1, secret.key.2), content(&secret.body));
             }
         }
-        failure
+        Some(access::failure("a Secret cannot be read", self.fetched.failure()?))
     }
 
     /// Uploads first and removes then, so that a host whose Secret is renamed always has a certificate.
     /// A Secret that is refused does not hold up the others.
     async fn upload(
         &mut self,
-        references: &[TlsReference],
+        references: &References,
         warnings: &mut BTreeSet<String>,
     ) -> Result<(), Failure> {
         let SharedPrefix { client, text: prefix, .. } = &self.prefix;
         let held = client.certificates().await?.uploads;
-        let mut plan = plan(references, &self.contents, &held, prefix, (self.now)());
+        let mut plan = plan(&references.all, &self.contents, &held, prefix, (self.now)());
+        if references.are_incomplete {
+            plan.removals.clear();
+        }
         let mut result = Ok(());
         let mut refused_names = BTreeSet::new();
         for (secret, pair, names) in std::mem::take(&mut plan.uploads) {
-            let source = source(prefix, secret);
+            let source = source(prefix, secret, &references.all);
             match client.put_certificate(&pair.chain, &pair.key, &names, &source).await {
                 Ok(changed) if changed.is_empty() => {}
                 Ok(changed) => {

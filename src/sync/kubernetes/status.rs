@@ -4,17 +4,18 @@
 //! Invariant: a patch changes only entries of this controller, and only in the version of the
 //! object that it was computed from.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use tradewind_import::kubernetes::{
-    Cluster, Condition, Gateways, Object, Parent, RouteState, Served, list,
+    Cluster, Condition, Gateways, Object, Parent, RouteState, TlsReference, list,
 };
 use tradewind_import::translation::Import;
 
 use super::acceptance::{Acceptance, ClosedRules};
 use super::certificates::SecretFaults;
-use super::watch::status_path;
+use super::gateway_status::{self, not_chosen};
+use super::resources::object_path;
 use crate::sync::fallbacks::Refusal;
 
 /// A change of a status.
@@ -31,14 +32,12 @@ pub(super) struct Outcome {
     pub(super) gateways: Gateways,
     pub(super) routes: Vec<RouteState>,
     pub(super) import: Import,
+    pub(super) tls_references: Vec<TlsReference>,
     /// The Secrets that cannot be used; none without `--secrets`.
     pub(super) secret_faults: Option<SecretFaults>,
     /// The sources whose rules the token does not allow.
     pub(super) refused: BTreeMap<String, Refusal>,
 }
-
-/// The number of routes for each Gateway and name of a listener.
-type AttachedRoutes<'a> = BTreeMap<(&'a str, &'a str), usize>;
 
 /// The patches after which every status is right.
 pub(super) fn patches(
@@ -48,24 +47,19 @@ pub(super) fn patches(
     now: &str,
 ) -> Vec<Patch> {
     let mut patches = Vec::new();
+    // Every route would seem to have lost its Gateway.
+    if ["Gateway", "GatewayClass"].iter().any(|kind| cluster.unreadable.contains(kind)) {
+        return patches;
+    }
     let controller = cluster.controller.as_deref().unwrap_or_default();
     for class in cluster.of_kind("GatewayClass") {
         if class.spec()["controllerName"] == json!(controller) {
             let held = &class.body["status"];
-            let accepted = condition(class, held, ("Accepted", "True", "Accepted", ""), now);
-            add(class, json!({ "conditions": merged(held, &[accepted]) }), &mut patches);
+            let accepted = [("Accepted", Condition::holds("Accepted"))];
+            add(class, json!({ "conditions": merged(class, held, &accepted, now) }), &mut patches);
         }
     }
-    let attached = attached_routes(&outcome.routes);
-    for gateway in cluster.of_kind("Gateway") {
-        if cluster.has_gateway(gateway) && outcome.gateways.serves(&gateway.full_name()) {
-            let unresolved = |listener: &Value| {
-                unresolved_secret(cluster, gateway, listener, outcome.secret_faults.as_ref()?)
-            };
-            let status = gateway_status(gateway, &attached, &unresolved, is_in_force, now);
-            add(gateway, status, &mut patches);
-        }
-    }
+    gateway_status::add_patches(cluster, outcome, is_in_force, now, &mut patches);
     let closed = ClosedRules::of(&outcome.import, &outcome.refused);
     for state in &outcome.routes {
         let (kind, namespace, name) = &state.route;
@@ -87,7 +81,7 @@ pub(super) fn add(object: &Object, status: Value, patches: &mut Vec<Patch>) {
         let metadata = &object.body["metadata"];
         let version = json!({ "resourceVersion": metadata["resourceVersion"] });
         patches.push(Patch {
-            path: status_path(&object.key),
+            path: format!("{}/status", object_path(&object.key)),
             uid: metadata["uid"].as_str().unwrap_or_default().to_owned(),
             change: json!({ "metadata": version, "status": status }),
         });
@@ -105,11 +99,7 @@ fn route_parents(
 ) -> Vec<Value> {
     let entry = |parent: &Parent, held: &Value| {
         let conditions = route_conditions(parent, state, acceptance);
-        let conditions = conditions.iter().map(|(kind, one)| {
-            let holds = if one.holds { "True" } else { "False" };
-            condition(route, held, (kind, holds, one.reason, &one.message), now)
-        });
-        let mut conditions = merged(held, &conditions.collect::<Vec<_>>());
+        let mut conditions = merged(route, held, &conditions, now);
         if !parent.accepted.holds || !matches!(acceptance, Acceptance::Partial(_)) {
             conditions.retain(|one| one["type"] != "PartiallyInvalid");
         }
@@ -130,6 +120,18 @@ fn route_parents(
         }
     }
     entries.extend(missing.into_iter().map(|parent| entry(parent, &Value::Null)));
+    // A fleet that serves such a Gateway replaces the entry.
+    for reference in &state.unserved {
+        if !entries.iter().any(|known| known["parentRef"] == *reference) {
+            let parent = Parent {
+                reference: reference.clone(),
+                gateway: String::new(),
+                listeners: Vec::new(),
+                accepted: not_chosen(),
+            };
+            entries.push(entry(&parent, &Value::Null));
+        }
+    }
     entries
 }
 
@@ -157,113 +159,28 @@ fn route_conditions(
     conditions
 }
 
-/// Why a listener cannot use one of its certificates.
-fn unresolved_secret(
-    cluster: &Cluster,
-    gateway: &Object,
-    listener: &Value,
-    faults: &SecretFaults,
-) -> Option<Condition> {
-    let mut secrets = Served::secrets_of_listener(cluster, gateway, listener).into_iter();
-    secrets.find_map(|secret| match secret {
-        Err(condition) => Some(condition),
-        Ok(secret) => {
-            let message = faults.get(&secret)?.clone();
-            Some(Condition { holds: false, reason: "InvalidCertificateRef", message })
-        }
-    })
-}
-
-fn gateway_status(
-    gateway: &Object,
-    attached: &AttachedRoutes<'_>,
-    unresolved: &dyn Fn(&Value) -> Option<Condition>,
-    is_in_force: bool,
-    now: &str,
-) -> Value {
-    let held = &gateway.body["status"];
-    // A replica that sees the nodes a moment later must not take the condition back.
-    let was_programmed = list(&held["conditions"]).iter().any(|one| {
-        one["type"] == "Programmed"
-            && one["status"] == "True"
-            && one["observedGeneration"] == gateway.body["metadata"]["generation"]
-    });
-    let programmed = match is_in_force || was_programmed {
-        true => ("Programmed", "True", "Programmed", ""),
-        false => {
-            ("Programmed", "False", "Pending", "not all connected nodes have the rules in force")
-        }
-    };
-    let accepted = ("Accepted", "True", "Accepted", "");
-    let name = gateway.full_name();
-    let listeners = list(&gateway.spec()["listeners"]).iter().map(|listener| {
-        let all = list(&held["listeners"]);
-        let known =
-            all.iter().find(|known| known["name"] == listener["name"]).unwrap_or(&Value::Null);
-        let is_http = matches!(listener["protocol"].as_str(), Some("HTTP" | "HTTPS"));
-        let fault = unresolved(listener);
-        let resolved = match &fault {
-            Some(fault) => ("ResolvedRefs", "False", fault.reason, fault.message.as_str()),
-            None => ("ResolvedRefs", "True", "ResolvedRefs", ""),
-        };
-        let conditions = match is_http {
-            true => [accepted, resolved, programmed],
-            false => [
-                ("Accepted", "False", "UnsupportedProtocol", "rules are for HTTP and HTTPS"),
-                resolved,
-                ("Programmed", "False", "Invalid", "rules are for HTTP and HTTPS"),
-            ],
-        };
-        let kinds = ["HTTPRoute", "GRPCRoute"]
-            .map(|kind| json!({ "group": "gateway.networking.k8s.io", "kind": kind }));
-        let routes = attached.get(&(name.as_str(), listener["name"].as_str().unwrap_or_default()));
-        let mut status = json!({
-            "name": listener["name"],
-            "supportedKinds": if is_http { json!(kinds) } else { json!([]) },
-            "attachedRoutes": routes.copied().unwrap_or_default(),
-        });
-        let conditions = conditions.map(|one| condition(gateway, known, one, now));
-        status["conditions"] = merged(known, &conditions).into();
-        status
-    });
-    let listeners: Vec<Value> = listeners.collect();
-    let conditions = [accepted, programmed].map(|one| condition(gateway, held, one, now));
-    json!({ "conditions": merged(held, &conditions), "listeners": listeners })
-}
-
-fn attached_routes(routes: &[RouteState]) -> AttachedRoutes<'_> {
-    let mut counts = AttachedRoutes::new();
-    for route in routes {
-        let listeners = route.parents.iter().flat_map(|parent| {
-            parent.listeners.iter().map(|listener| (parent.gateway.as_str(), listener.as_str()))
-        });
-        for listener in listeners.collect::<BTreeSet<_>>() {
-            *counts.entry(listener).or_default() += 1;
-        }
-    }
-    counts
-}
-
 /// The conditions of a status, with ours in place of those of the same type. The controllers of
 /// policies add conditions of other types.
-fn merged(held: &Value, ours: &[Value]) -> Vec<Value> {
+pub(super) fn merged(
+    object: &Object,
+    held: &Value,
+    ours: &[(&str, Condition)],
+    now: &str,
+) -> Vec<Value> {
     let mut conditions = list(&held["conditions"]).to_vec();
-    for condition in ours {
+    for (kind, state) in ours {
+        let condition = condition(object, held, kind, state, now);
         match conditions.iter_mut().find(|known| known["type"] == condition["type"]) {
-            Some(known) => known.clone_from(condition),
-            None => conditions.push(condition.clone()),
+            Some(known) => *known = condition,
+            None => conditions.push(condition),
         }
     }
     conditions
 }
 
 /// A condition; it keeps its time while its state is the same.
-fn condition(
-    object: &Object,
-    held: &Value,
-    (kind, holds, reason, message): (&str, &str, &str, &str),
-    now: &str,
-) -> Value {
+fn condition(object: &Object, held: &Value, kind: &str, state: &Condition, now: &str) -> Value {
+    let holds = if state.holds { "True" } else { "False" };
     let conditions = list(&held["conditions"]);
     let known = conditions
         .iter()
@@ -272,8 +189,8 @@ fn condition(
     json!({
         "type": kind,
         "status": holds,
-        "reason": reason,
-        "message": message,
+        "reason": state.reason,
+        "message": state.message,
         "observedGeneration": object.body["metadata"]["generation"],
         "lastTransitionTime": since,
     })

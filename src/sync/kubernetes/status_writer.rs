@@ -12,6 +12,7 @@ use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
 
 use super::access;
+use super::backoff::Backoff;
 use super::status::Patch;
 use crate::sync::api::{Api, Refused};
 use crate::sync::health::{Activity, Health};
@@ -48,6 +49,7 @@ impl StatusWriter {
     /// Sends the newest patches whenever there are some, until the sender is dropped.
     pub(super) async fn run(mut self, mut newest: Receiver<Vec<Patch>>) {
         let mut logged = String::new();
+        let mut backoff = Backoff::default();
         while newest.changed().await.is_ok() {
             let patches = newest.borrow_and_update().clone();
             let written = self.write(&patches).await;
@@ -62,10 +64,12 @@ impl StatusWriter {
             if let Err(refused) = written {
                 if refused.why != logged {
                     tracing::warn!(why = refused.why, "a status cannot be written yet");
-                    logged = refused.why;
+                    logged.clone_from(&refused.why);
                 }
-                tokio::time::sleep(RETRY_INTERVAL).await;
+                tokio::time::sleep(backoff.after(&refused)).await;
                 newest.mark_changed();
+            } else {
+                backoff = Backoff::default();
             }
         }
     }
@@ -76,8 +80,7 @@ impl StatusWriter {
         let mut result = Ok(());
         for patch in patches {
             match self.write_one(patch).await {
-                // The server is unreachable, so the other patches would fail too.
-                Err(refused) if refused.status.is_none() => return Err(refused),
+                Err(refused) if refused.affects_all() => return Err(refused),
                 written => result = result.and(written),
             }
         }
@@ -129,5 +132,3 @@ fn without_times(status: &Value) -> Value {
 /// How often the same status is written to an object within `REPEAT_INTERVAL`.
 const MAX_REPEATS: u32 = 2;
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
-/// The pause before failed patches are repeated.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);

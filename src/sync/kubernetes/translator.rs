@@ -3,12 +3,12 @@
 //! Translating 1,000 routes with 20 endpoints each takes some hundred milliseconds, and nearly all
 //! changes are those of endpoints. With `--pools`, they affect only the pools of their Services.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_import::choices::Choices;
-use tradewind_import::kubernetes::{Cluster, Key, Object, refresh_pools};
+use tradewind_import::kubernetes::{Cluster, Gateways, Key, Object, refresh_pools, translate};
+use tradewind_import::translation::Translation;
 
-use super::outcome;
 use super::status::Outcome;
 use super::watch::Change;
 
@@ -36,7 +36,10 @@ impl Translator {
             }
             // A kind that is not installed is listed again and again.
             Change::Listed(kind, objects)
-                if objects.is_empty() && cluster.of_kind(kind).next().is_none() => {}
+                if objects.is_empty()
+                    && cluster.of_kind(kind).next().is_none()
+                    && !cluster.unreadable.contains(kind) => {}
+            Change::Forbidden(kind) if cluster.unreadable.contains(kind) => {}
             _ => self.latest = None,
         }
     }
@@ -56,6 +59,19 @@ impl Translator {
             latest => *latest = None,
         }
         self.latest.get_or_insert_with(|| outcome(cluster, choices, ids))
+    }
+}
+
+pub(super) fn outcome(cluster: &Cluster, choices: &Choices, ids: &str) -> Outcome {
+    let mut all = Translation::new(choices.clone());
+    let routes = translate(cluster, &mut all);
+    Outcome {
+        gateways: Gateways::of(cluster, choices),
+        routes,
+        import: all.finish(ids),
+        tls_references: Vec::new(),
+        secret_faults: None,
+        refused: BTreeMap::new(),
     }
 }
 
@@ -110,7 +126,7 @@ mod tests {
         for (step, (change, is_kept)) in changes.into_iter().enumerate() {
             translator.note(&change, &cluster);
             assert_eq!(translator.latest.is_some(), is_kept, "step {step}");
-            change.apply(&mut cluster, &mut BTreeSet::new());
+            change.apply(&mut cluster);
             let rules = translator.update(&cluster, &choices, "").import.to_yaml().unwrap();
             assert_eq!(rules, outcome(&cluster, &choices, "").import.to_yaml().unwrap());
             has_used_h2c |= rules.contains("h2c://10.1.0.2:8080");

@@ -13,6 +13,9 @@ use tradewind_model::moment::WallTime;
 
 use super::addresses::{self, Address, Publish};
 use super::certificates::{Content, content, plan, source};
+use super::events::events;
+use super::translator::outcome;
+use super::warnings::{Warnings, closed_objects};
 use crate::console::client::UploadRow;
 
 type Secrets = BTreeMap<SecretName, Content>;
@@ -60,7 +63,7 @@ fn synced(cluster: &Cluster, secrets: &Secrets, held: &mut Vec<UploadRow>) -> Ve
     for (secret, pair, names) in plan.uploads {
         for name in names {
             steps.push(format!("+{name} {}", secret.0));
-            let source = source("k-", secret);
+            let source = source("k-", secret, &references);
             held.retain(|row| row.source != source || row.name != name);
             let digest = Bytes::copy_from_slice(&chain_digest(&pair.chain));
             held.push(UploadRow {
@@ -222,7 +225,7 @@ fn an_address_is_removed_only_if_sync_has_written_it() {
         });
         put(&mut cluster, "Ingress", "shop/web", object);
         let served = Served::of(&cluster, &Choices::default());
-        let patch = addresses::patches(&cluster, &served, addresses).pop();
+        let patch = addresses::patches(&cluster, &served, &[].into(), addresses).pop();
         let new = patch.map(|patch| patch.change["status"]["loadBalancer"]["ingress"].clone());
         assert_eq!(new, *expected, "{class} {held} {manager}");
     }
@@ -245,4 +248,33 @@ fn a_load_balancer_without_an_address_does_not_publish_its_cluster_ip() {
         assert_eq!(publish.addresses(&cluster).unwrap().pop(), expected.and_then(Address::parse));
     }
     assert_eq!(Address::parse("lb.example:443"), None);
+}
+
+#[test]
+fn a_broken_ingress_has_a_warning_and_an_event_and_a_closed_one_gets_no_address() {
+    let snippet = json!({ "nginx.ingress.kubernetes.io/server-snippet": "deny all;" });
+    let unknown = json!({ "nginx.ingress.kubernetes.io/something": "on" });
+    for (service, annotations, reason, warnings, addresses) in [
+        ("web", json!({}), None, 0, 1),
+        ("web", unknown, Some("NotTranslated"), 0, 1),
+        ("gone", json!({}), Some("Unresolved"), 1, 1),
+        ("web", snippet, Some("Closed"), 1, 0),
+    ] {
+        let mut cluster = cluster();
+        put(&mut cluster, "Service", "shop/web", json!({}));
+        let backend = json!({ "service": { "name": service, "port": { "number": 80 } } });
+        let spec = json!({ "ingressClassName": "edge", "defaultBackend": backend });
+        let object = json!({ "metadata": { "annotations": annotations }, "spec": spec });
+        put(&mut cluster, "Ingress", "shop/web", object);
+        let outcome = outcome(&cluster, &Choices::default(), "");
+        let found = Warnings::of(&cluster, &outcome);
+        assert_eq!(found.for_check().len(), warnings, "{reason:?}");
+        let created = events(&cluster, &found, NOW);
+        assert_eq!(created.values().next().and_then(|event| event["reason"].as_str()), reason);
+        assert!(created.keys().eq(events(&cluster, &found, WallTime(NOW.0 + 1)).keys()));
+        let served = Served::of(&cluster, &Choices::default());
+        let ours = [Address::parse("192.0.2.1").unwrap()];
+        let patches = addresses::patches(&cluster, &served, &closed_objects(&outcome), &ours);
+        assert_eq!(patches.len(), addresses, "{reason:?}");
+    }
 }

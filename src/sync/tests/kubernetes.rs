@@ -18,9 +18,11 @@ use tradewind_import::choices::Choices;
 use tradewind_import::kubernetes::{Cluster, Object};
 use tradewind_platform::http_client::dialer::Dialer;
 
+use super::follower::{MAX_BATCH_DELAY, next_batch};
+use super::resources::RESOURCES;
 use super::status::{Patch, patches};
-use super::watch::{Change, RESOURCES, watch};
-use super::{MAX_BATCH_DELAY, next_batch, outcome};
+use super::translator::outcome;
+use super::watch::{Change, watch};
 use crate::sync::api::{Api, Token};
 use crate::sync::health::{Activity, Health};
 
@@ -114,7 +116,7 @@ async fn a_watch_survives_bookmarks_lost_connections_and_expired_versions() {
             }
             Change::Put(object) => format!("put {}", object.name()),
             Change::Removed(key) => format!("removed {}", key.2),
-            Change::SecretsChecked => unreachable!("a watch does not send this"),
+            other => panic!("{other:?}"),
         });
     }
     task.abort();
@@ -149,14 +151,37 @@ async fn a_needed_kind_that_cannot_be_listed_is_reported_until_it_can() {
 }
 
 #[tokio::test]
-async fn a_role_without_namespaces_does_not_stop_the_first_write() {
-    let (api, _) = serve(vec![(StatusCode::FORBIDDEN, "{}".to_owned())]).await;
-    let resource = *RESOURCES.iter().find(|resource| resource.kind == "Namespace").unwrap();
+async fn a_forbidden_kind_is_empty_only_if_the_cluster_does_not_have_it() {
+    let kinds =
+        |kind: &str| (StatusCode::OK, json!({ "resources": [{ "kind": kind }] }).to_string());
+    for (discovery, is_empty) in [
+        (kinds("GRPCRoute"), false),
+        (kinds("HTTPRoute"), true),
+        ((StatusCode::NOT_FOUND, String::new()), true),
+        ((StatusCode::FORBIDDEN, String::new()), false),
+    ] {
+        let (api, _) = serve(vec![(StatusCode::FORBIDDEN, "{}".to_owned()), discovery]).await;
+        let resource = *RESOURCES.iter().find(|resource| resource.kind == "GRPCRoute").unwrap();
+        let (sender, mut changes) = mpsc::channel(16);
+        let task = tokio::spawn(watch(api, resource, sender, Health::starting()));
+        let change = changes.recv().await.unwrap();
+        task.abort();
+        assert_eq!(matches!(change, Change::Listed(..)), is_empty, "{change:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_frozen_server_is_a_warning_within_a_minute() {
+    let (api, _) = serve(vec![list(&[], 1, "")]).await;
     let (sender, mut changes) = mpsc::channel(16);
-    let task = tokio::spawn(watch(api, resource, sender, Health::starting()));
-    let change = changes.recv().await.unwrap();
+    let health = Health::starting();
+    let task = tokio::spawn(watch(api, RESOURCES[0], sender, health.clone()));
+    changes.recv().await.unwrap();
+    assert_eq!(health.warnings(), []);
+    tokio::time::pause();
+    tokio::time::sleep(std::time::Duration::from_secs(20)).await;
     task.abort();
-    assert!(matches!(&change, Change::Listed("Namespace", all) if all.is_empty()), "{change:?}");
+    assert!(health.warnings()[0].cause.contains("does not respond"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,10 +6,10 @@ use tradewind_import::choices::Choices;
 use tradewind_import::kubernetes::{Cluster, Object};
 
 use super::entrances::Entrances;
-use super::outcome;
 use super::status::{Patch, patches};
 use super::status_writer::StatusWriter;
 use super::tests::{serve, state};
+use super::translator::outcome;
 
 const CONTROLLER: &str = "example.com/edge";
 
@@ -145,27 +145,87 @@ fn a_running_sync_stays_with_its_sole_gateway() {
     let mut entrances = Entrances::new(Choices::default());
     entrances.update(&cluster);
     add_gateway(&mut cluster, "internal", &Value::Null);
-    let running = outcome(&cluster, entrances.update(&cluster), "").import;
+    let running = outcome(&cluster, &entrances.update(&cluster), "").import;
     let ids: Vec<&str> = running.rules.iter().map(|one| one.rule.id.as_str()).collect();
     assert_eq!(ids, ["default.web.01"]);
     assert!(running.missing_choices.is_empty());
     assert_eq!(outcome(&cluster, &Choices::default(), "").import.missing_choices.len(), 1);
 
     cluster.remove(&("Gateway".to_owned(), "default".to_owned(), "public".to_owned()));
-    assert!(outcome(&cluster, entrances.update(&cluster), "").import.rules.is_empty());
+    assert!(outcome(&cluster, &entrances.update(&cluster), "").import.rules.is_empty());
 }
 
 #[test]
-fn a_sync_does_not_start_with_a_misspelt_entrance_and_keeps_the_namespace_of_its_gateway() {
-    let cluster = cluster();
-    let gateway = |name: &str| Choices { gateways: vec![name.to_owned()], ..Choices::default() };
-    let class = Choices { ingress_classes: vec!["absent".to_owned()], ..Choices::default() };
-    for choices in [gateway("pubic"), class] {
-        assert!(Entrances::new(choices).resolve(&cluster).is_err());
+fn what_is_published_stays_served_unless_valid_flags_say_otherwise() {
+    let mut cluster = cluster();
+    add_gateway(&mut cluster, "internal", &Value::Null);
+    put(&mut cluster, "HTTPRoute", "web", route(&["public"]));
+    put(&mut cluster, "HTTPRoute", "both", route(&["internal", "public"]));
+    let chosen = |cluster: &Cluster, flags: &[&str]| {
+        let gateways = flags.iter().map(|name| (*name).to_owned()).collect();
+        Entrances::new(Choices { gateways, ..Choices::default() }).update(cluster)
+    };
+    assert!(!rules(&cluster, &chosen(&cluster, &[])).contains("id:"));
+    cluster.published.rules =
+        ["default.web.01", "default.both.01"].map(|id| (id.into(), vec![])).into();
+    assert_eq!(chosen(&cluster, &[]).gateways, ["default/public"]);
+    assert_eq!(chosen(&cluster, &["pubic"]).gateways, ["default/public", "pubic"]);
+    assert_eq!(chosen(&cluster, &["internal"]).gateways, ["default/internal"]);
+
+    let status = gateway_status(&cluster, &chosen(&cluster, &[]), "internal");
+    assert_eq!(state(&status, "Accepted"), "False NotChosen");
+    let mut internal = cluster.get("Gateway", "default", "internal").unwrap().clone();
+    internal.body["status"] = status;
+    cluster.replace("Gateway", vec![internal]);
+    assert_eq!(chosen(&cluster, &[]).gateways, [""; 0], "deleting the other does not publish it");
+}
+
+fn gateway_status(cluster: &Cluster, choices: &Choices, name: &str) -> Value {
+    let all = patches(cluster, &outcome(cluster, choices, ""), true, "2026-01-01T00:00:00Z");
+    let patch = all.iter().find(|patch| patch.path.contains(&format!("/gateways/{name}/")));
+    patch.unwrap().change["status"].clone()
+}
+
+#[test]
+fn an_invalid_listener_has_its_reason() {
+    let mut cluster = cluster();
+    let other_kind = json!({ "kinds": [{ "kind": "OtherRoute" }, { "kind": "HTTPRoute" }] });
+    for (key, value, condition, of_listener, of_gateway) in [
+        (
+            "protocol",
+            json!("TCP"),
+            "Accepted",
+            "False UnsupportedProtocol",
+            "False ListenersNotValid",
+        ),
+        ("port", json!(8080), "Accepted", "False PortUnavailable", "False ListenersNotValid"),
+        ("allowedRoutes", other_kind, "ResolvedRefs", "False InvalidRouteKinds", "True Accepted"),
+        ("port", json!(443), "Programmed", "True Programmed", "True Accepted"),
+    ] {
+        let mut listener = json!({ "name": "a", "port": 80, "protocol": "HTTP" });
+        listener[key] = value;
+        let spec = json!({ "gatewayClassName": "edge", "listeners": [listener] });
+        put(&mut cluster, "Gateway", "public", json!({ "spec": spec }));
+        let status = gateway_status(&cluster, &Choices::default(), "public");
+        assert_eq!(state(&status["listeners"][0], condition), of_listener);
+        assert_eq!(state(&status, "Accepted"), of_gateway);
     }
-    let mut entrances = Entrances::new(gateway("public"));
-    assert!(entrances.resolve(&cluster).is_ok());
-    assert_eq!(entrances.update(&cluster).gateways, ["default/public"]);
+}
+
+#[test]
+fn a_listener_at_another_port_keeps_only_the_hosts_that_are_published() {
+    let mut cluster = cluster();
+    let spec = json!({ "gatewayClassName": "edge", "listeners": [{ "port": 8080 }] });
+    put(&mut cluster, "Gateway", "public", json!({ "spec": spec }));
+    let mut web = route(&["public"]);
+    web["spec"]["hostnames"] = json!(["old.example", "new.example"]);
+    put(&mut cluster, "HTTPRoute", "web", web);
+    assert!(!rules(&cluster, &Choices::default()).contains("id:"));
+    cluster.published.rules.insert("default.web.01".into(), vec!["old.example".into()]);
+    let kept = rules(&cluster, &Choices::default());
+    assert!(kept.contains("old.example") && !kept.contains("new.example"), "{kept}");
+    let named = Choices { listener_ports: vec![8080], ..Choices::default() };
+    assert!(rules(&cluster, &named).contains("new.example"));
 }
 
 #[test]

@@ -20,9 +20,9 @@ pub(super) fn split(
     cluster: &Cluster,
 ) -> Vec<Draft> {
     draft.regions = draft.regions.max(ingress.annotations.template.regions);
-    let scheme = main.annotations.scheme;
-    let of_main = || backends(main.object, main_entry, scheme, cluster);
-    let of_canary = || backends(ingress.object, entry, scheme, cluster);
+    let annotations = Some(&main.annotations);
+    let of_main = || backends(main.object, main_entry, annotations, cluster);
+    let of_canary = || backends(ingress.object, entry, annotations, cluster);
     let mut drafts = Vec::new();
     let count = canary.conditions.len();
     for (index, condition) in canary.conditions.iter().enumerate() {

@@ -15,10 +15,11 @@ pub(crate) struct Classes<'a> {
     /// The IngressClass objects; of an API server only those of this controller.
     declared: BTreeMap<&'a str, &'a Object>,
     default: &'a str,
-    /// The declared classes, and in manifests also those that objects name.
+    /// The declared classes and those that objects name; of an API server only chosen ones.
     names: BTreeSet<&'a str>,
     of_traefik: BTreeSet<&'a str>,
     chosen: Vec<String>,
+    is_final: bool,
     is_live: bool,
 }
 
@@ -53,9 +54,17 @@ impl<'a> Classes<'a> {
             default,
             of_traefik: BTreeSet::new(),
             chosen: choices.ingress_classes.clone(),
+            is_final: choices.are_final,
             is_live: cluster.is_live(),
         };
-        if !classes.is_live {
+        if classes.is_live {
+            // Uninstalling the former controller deletes its IngressClass.
+            let used = routed(cluster).map(|one| classes.of(one));
+            let is_chosen = |name: &&str| classes.chosen.iter().any(|chosen| chosen == name);
+            let is_absent = |name: &&str| cluster.unscoped("IngressClass", name).is_none();
+            let absent: Vec<&str> = used.filter(is_chosen).filter(is_absent).collect();
+            classes.names.extend(absent);
+        } else {
             let used: BTreeSet<&str> = routed(cluster).map(|one| classes.of(one)).collect();
             classes.names.extend(used.iter().copied().filter(|name| !name.is_empty()));
             classes.of_traefik = classes.find_those_of_traefik(used, cluster);
@@ -83,10 +92,10 @@ impl<'a> Classes<'a> {
 
     pub(crate) fn admit(&self, object: &'a Object) -> Admission {
         let class = self.of(object);
-        if self.is_live && !self.declared.contains_key(class) {
+        if self.is_live && !self.names.contains(class) {
             return Admission::LeftOut;
         }
-        if self.chosen.is_empty() {
+        if self.chosen.is_empty() && !self.is_final {
             return self.missing_choice().map_or(Admission::Served, |choice| {
                 Admission::Doubtful(Note::closing(choice.to_string(), choice.next_step()))
             });
@@ -113,7 +122,8 @@ impl<'a> Classes<'a> {
                 Admission::LeftOut if self.names.contains(class) => {
                     let what = format!("it is left out, because it has the ingress class {class}");
                     let instead = format!("add --ingress-class {class} if this fleet serves it");
-                    all.note(&object.source(), Note::advice(what, instead));
+                    let note = if self.chosen.is_empty() { Note::fault } else { Note::advice };
+                    all.note(&object.source(), note(what, instead));
                 }
                 Admission::LeftOut | Admission::Served => {}
             }
@@ -121,9 +131,17 @@ impl<'a> Classes<'a> {
         if is_needed {
             all.missing_choices.extend(self.missing_choice());
         }
-        for name in self.chosen.iter().filter(|name| !self.names.contains(name.as_str())) {
-            let note = Note::new("there is no ingress class of this name", "check its spelling");
-            all.note(&format!("--ingress-class {name}"), note);
+        for name in &self.chosen {
+            let flag = format!("--ingress-class {name}");
+            if self.is_live && self.object(name).is_none() {
+                let what = "no IngressClass of this name and of --controller was found";
+                all.note_gap(&flag, what, "create it, or correct the flags");
+            } else if !self.names.contains(name.as_str()) {
+                all.note(
+                    &flag,
+                    Note::new("there is no ingress class of this name", "check its spelling"),
+                );
+            }
         }
     }
 

@@ -9,6 +9,7 @@ use super::paths::uses_expressions;
 use super::routes::Ingress;
 use super::spec::{Entry, PathKind};
 use crate::draft::Draft;
+use crate::host_patterns::covering;
 use crate::kubernetes::objects::{Object, list};
 use crate::missing::Note;
 
@@ -21,6 +22,8 @@ pub(super) struct Host<'a> {
     pub(super) aliases: BTreeSet<&'a str>,
     /// About settings that protect all its paths.
     pub(super) notes: BTreeSet<&'a Note>,
+    /// The Ingresses that have a `server-snippet`.
+    pub(super) snippet_owners: BTreeSet<String>,
     /// nginx then reads all its paths as regular expressions.
     pub(super) has_expressions: bool,
     /// Whether all its paths redirect to HTTPS, so that a site can do it.
@@ -32,13 +35,20 @@ pub(super) struct Host<'a> {
 impl<'a> Hosts<'a> {
     pub(super) fn gather(ingresses: impl Iterator<Item = &'a Ingress<'a>>) -> Hosts<'a> {
         let mut hosts: BTreeMap<&str, Host<'a>> = BTreeMap::new();
+        // The host patterns for which a site would redirect too much.
+        let mut with_plain_http = BTreeSet::new();
         for ingress in ingresses {
+            let solved = ingress.solvers.iter().flat_map(|entry| &entry.hosts);
+            with_plain_http.extend(solved.flat_map(|name| covering(name)));
             let annotations = &ingress.annotations;
             let certified = certified_hosts(ingress.object);
             for entry in &ingress.entries {
                 for name in &entry.hosts {
                     let host = hosts.entry(name.as_str()).or_default();
                     host.notes.extend(&annotations.host_notes);
+                    if annotations.has_server_snippet {
+                        host.snippet_owners.insert(ingress.object.full_name());
+                    }
                     host.has_expressions |= uses_expressions(entry, annotations);
                     host.paths.push((ingress, entry));
                     if !name.is_empty() {
@@ -52,11 +62,14 @@ impl<'a> Hosts<'a> {
         let names: BTreeSet<&str> = hosts.keys().copied().collect();
         for (name, host) in &mut hosts {
             host.aliases.retain(|alias| !names.contains(alias));
-            host.has_redirect_site = !name.is_empty()
-                && host
-                    .paths
-                    .iter()
-                    .all(|(ingress, entry)| host.redirects_to_https(ingress, entry));
+            if !host.paths.iter().all(|(ingress, entry)| host.redirects_to_https(ingress, entry)) {
+                with_plain_http.extend(covering(name));
+            }
+        }
+        for (name, host) in &mut hosts {
+            let mut names = host.aliases.iter().chain([name]);
+            host.has_redirect_site =
+                !name.is_empty() && !names.any(|it| with_plain_http.contains(*it));
         }
         Hosts(hosts)
     }

@@ -7,5 +7,6 @@ mod canaries;
 mod hosts;
 mod paths;
 mod routes;
+mod solvers;
 
 pub(super) use routes::translate;

@@ -108,12 +108,12 @@ fn plain(
     }
     let key = if entry.kind == PathKind::Exact { "exact" } else { "prefix" };
     let mut conditions = vec![json!({ key: path })];
-    if path != "/" && is_protected(draft) {
-        if host_has_expressions {
-            conditions.push(json!({ "regex": format!("(?i){}.*", literal(path)) }));
-        } else if is_specific && !path.ends_with('/') {
-            conditions.push(json!({ "regex": format!("{}.*", literal(path)) }));
-        }
+    let is_protected = is_protected(draft);
+    if path != "/" && is_protected && host_has_expressions {
+        conditions.push(json!({ "regex": format!("(?i){}.*", literal(path)) }));
+    } else if is_specific && !path.ends_with('/') && (is_protected || annotations.is_for_nginx) {
+        // For nginx, such a path is a prefix of the text.
+        conditions.push(json!({ "regex": format!("{}.*", literal(path)) }));
     }
     conditions
 }

@@ -6,23 +6,26 @@ use serde_json::{Map, json};
 
 use super::classes::{Admission, Classes};
 use super::hosts::{Hosts, add_https_redirect, specificity};
-use super::spec::{Entry, PathKind, entries};
-use super::{canaries, paths};
+use super::spec::{Entry, PathKind, entries, is_solver};
+use super::{canaries, paths, solvers};
 use crate::draft::Draft;
 use crate::kubernetes::backends::{Backends, Reference};
 use crate::kubernetes::nginx::{Annotations, ConfigMaps};
 use crate::kubernetes::objects::{Cluster, Object, list};
 use crate::kubernetes::other_controllers::protection_of_service;
+use crate::kubernetes::own_filters::split_by_captures;
 use crate::missing::Note;
 use crate::order::Order;
 use crate::translation::Translation;
 
-const PROXY: &str = "ingress";
+pub(super) const PROXY: &str = "ingress";
 
 /// An Ingress that has been read.
 pub(super) struct Ingress<'a> {
     pub(super) object: &'a Object,
+    /// Its paths, without those of ACME solvers.
     pub(super) entries: Vec<Entry>,
+    pub(super) solvers: Vec<Entry>,
     pub(super) annotations: Annotations,
     /// The digits of its creation time. Manifests without one rank as the newest.
     created: i64,
@@ -44,7 +47,7 @@ struct Context<'a> {
 pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
     let classes = Classes::read(cluster, &all.choices);
     classes.report(cluster, all);
-    let mut config_maps = ConfigMaps::find(cluster);
+    let mut config_maps = ConfigMaps::find(cluster, &all.choices);
     let mut served = Vec::new();
     for (position, object) in cluster.of_kind("Ingress").enumerate() {
         let doubt = match classes.admit(object) {
@@ -54,7 +57,7 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
         };
         let class = classes.of(object);
         let global = config_maps.of_class(class, classes.object(class), all);
-        let annotations = Annotations::read(object, class, global, cluster);
+        let annotations = Annotations::read(object, global, cluster);
         let ingress = Ingress::new(object, annotations, position, cluster);
         match doubt {
             None => served.push(ingress),
@@ -76,24 +79,29 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
     for ingress in mains {
         all.drafts.extend(context.redirect_rules(ingress));
         for entry in &ingress.entries {
-            all.drafts.extend(context.drafts(ingress, entry));
+            all.drafts
+                .extend(context.drafts(ingress, entry).into_iter().flat_map(split_by_captures));
         }
+        all.drafts
+            .extend(ingress.solvers.iter().map(|entry| solvers::draft(ingress, entry, cluster)));
     }
     all.drafts.extend(context.hosts.redirect_sites());
 }
 
-/// The targets of a path.
+/// The targets of a path. Without `annotations`, they speak plain HTTP.
 pub(super) fn backends(
     ingress: &Object,
     entry: &Entry,
-    scheme: &str,
+    annotations: Option<&Annotations>,
     cluster: &Cluster,
 ) -> Backends {
     let mut backends = Backends::new();
     if let Some(service) = &entry.service {
-        let (name, port) = (service.name.as_str(), &service.port);
-        let namespace = ingress.namespace();
-        backends.add(&Reference { namespace, name, port, weight: 1, scheme }, cluster);
+        let scheme = annotations.map_or("http", |it| it.scheme);
+        let mut reference =
+            Reference::new(ingress.namespace(), &service.name, &service.port, scheme);
+        reference.server_name = annotations.and_then(|it| it.server_name.as_deref());
+        backends.add(&reference, cluster);
     }
     backends
 }
@@ -109,14 +117,13 @@ impl<'a> Ingress<'a> {
         let rules = list(&object.spec()["rules"]);
         for entry in &mut entries {
             // ingress-nginx limits the default backend to the hosts of the rules, if there are any.
-            if entry.kind == PathKind::DefaultBackend && !rules.is_empty() && !cluster.is_live() {
+            if entry.kind == PathKind::DefaultBackend && !rules.is_empty() {
                 let hosts = rules.iter().map(|rule| rule["host"].as_str().unwrap_or_default());
                 let hosts: BTreeSet<String> = hosts.map(str::to_ascii_lowercase).collect();
                 entry.hosts = hosts.into_iter().collect();
             }
             if let Some(backend) = &entry.service
                 && !annotations.is_for_nginx
-                && !cluster.is_live()
                 && let Some(service) = cluster.get("Service", object.namespace(), &backend.name)
             {
                 entry.notes.extend(protection_of_service(service));
@@ -125,7 +132,8 @@ impl<'a> Ingress<'a> {
         let time = object.body["metadata"]["creationTimestamp"].as_str().unwrap_or_default();
         let digits: String = time.chars().filter(char::is_ascii_digit).collect();
         let created = digits.parse().unwrap_or(i64::MAX);
-        Ingress { object, entries, annotations, created, position }
+        let solvers = entries.extract_if(.., |entry| is_solver(entry)).collect();
+        Ingress { object, entries, solvers, annotations, created, position }
     }
 
     pub(super) fn source(&self, entry: &Entry) -> String {
@@ -244,8 +252,8 @@ impl<'a> Context<'a> {
                     self.cluster,
                 ));
             } else {
-                let scheme = ingress.annotations.scheme;
-                backends(ingress.object, entry, scheme, self.cluster).write(&mut draft);
+                backends(ingress.object, entry, Some(&ingress.annotations), self.cluster)
+                    .write(&mut draft);
                 drafts.push(draft);
             }
         }
@@ -265,6 +273,10 @@ impl<'a> Context<'a> {
         let host_notes = shared.into_iter().flat_map(|host| &host.notes).copied();
         for note in entry.notes.iter().chain(host_notes) {
             draft.note(note.clone());
+        }
+        for owner in shared.into_iter().flat_map(|host| &host.snippet_owners) {
+            let snippet = format!("server-snippet of the Ingress {owner}");
+            draft.notes.extend(annotations.own_filters.snippet_note(&snippet, "this Ingress"));
         }
         if shared
             .is_some_and(|host| !host.has_redirect_site && host.redirects_to_https(ingress, entry))
@@ -305,7 +317,9 @@ impl<'a> Context<'a> {
         let hosts = ingress.entries.iter().flat_map(|entry| &entry.hosts);
         let hosts: BTreeSet<&String> = hosts.filter(|host| !host.is_empty()).collect();
         let mut rules = Vec::new();
-        if let Some(root) = &annotations.app_root {
+        if let Some(root) = &annotations.app_root
+            && !ingress.entries.is_empty()
+        {
             let mut draft = Draft {
                 name: format!("{id}.app-root"),
                 source: format!("{}, app-root", ingress.object.source()),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use tradewind_model::acme::PATH;
 
 use crate::kubernetes::objects::{Object, list};
 use crate::missing::Note;
@@ -38,7 +39,7 @@ pub(crate) struct ServicePort {
     pub(crate) port: Value,
 }
 
-/// The paths of an Ingress, followed by its default backend.
+/// The paths of an Ingress, followed by its default backend and its ACME solvers.
 pub(crate) fn entries(ingress: &Object) -> Vec<Entry> {
     let spec = ingress.spec();
     let known = ["ingressClassName", "defaultBackend", "backend", "tls", "rules"];
@@ -83,6 +84,8 @@ pub(crate) fn entries(ingress: &Object) -> Vec<Entry> {
         let entry = read_path(&json!({ "backend": default }));
         entries.push(Entry { hosts: vec![String::new()], kind: PathKind::DefaultBackend, ..entry });
     }
+    // cert-manager inserts its path at the beginning, which must not rename the other rules.
+    entries.sort_by_key(is_solver);
     for (index, entry) in entries.iter_mut().enumerate() {
         entry.name = format!("{}.ingress.{:02}", ingress.id(), index + 1);
         entry.hosts.sort();
@@ -90,6 +93,13 @@ pub(crate) fn entries(ingress: &Object) -> Vec<Entry> {
         entry.notes.extend(common.clone());
     }
     entries
+}
+
+/// Whether an entry is the path of one ACME token (RFC 8555, section 8.3).
+pub(super) fn is_solver(entry: &Entry) -> bool {
+    let token = entry.path.strip_prefix(PATH).unwrap_or_default();
+    let is_base64url = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    entry.kind != PathKind::Prefix && !token.is_empty() && token.bytes().all(is_base64url)
 }
 
 fn read_path(path: &Value) -> Entry {

@@ -6,6 +6,7 @@ use serde_json::json;
 use tradewind_rules::filters::kinds::passwords::read_line;
 use tradewind_rules::schema::quantity::show_duration;
 
+use super::config_map::Global;
 use super::settings::Settings;
 use crate::draft::Draft;
 use crate::kubernetes::objects::{Cluster, Object};
@@ -50,6 +51,7 @@ pub(super) fn networks(settings: &mut Settings, draft: &mut Draft) {
 pub(super) fn passwords(
     settings: &mut Settings,
     ingress: &Object,
+    global: &Global,
     cluster: &Cluster,
     draft: &mut Draft,
 ) {
@@ -60,8 +62,13 @@ pub(super) fn passwords(
         "digest" => return draft.note(Missing::Digest.note("auth-type")),
         _ => return settings.reject("auth-type", &kind),
     }
-    let (namespace, name) = secret.split_once('/').unwrap_or((ingress.namespace(), &secret));
-    let mut data = secrets::data(cluster, namespace, name);
+    let (_, namespace, name) = secrets::key(&secret, ingress);
+    if cluster.is_live() && namespace != ingress.namespace() && !global.shares_secrets {
+        let what = format!("auth-secret: the Secret {secret} is in another namespace");
+        let instead = "copy it, or set allow-cross-namespace-resources in the ConfigMap";
+        return draft.note(Note::closing(what, instead));
+    }
+    let mut data = secrets::data(cluster, &namespace, &name);
     let users = match settings.text("auth-secret-type").as_deref() {
         Some("auth-map") => {
             data.iter().map(|(user, hash)| format!("{user}:{}", hash.trim())).collect()
@@ -69,7 +76,8 @@ pub(super) fn passwords(
         _ => secrets::lines(&data.remove("auth").unwrap_or_default()),
     };
     if users.is_empty() {
-        return draft.note(Missing::Secret.note("auth-type"));
+        let what = format!("auth-secret: no users were found in the Secret {namespace}/{name}");
+        return draft.note(Note::closing(what, secrets::how_to_provide(cluster)));
     }
     if let Some(flaw) = users.iter().find_map(|line| read_line(line).err()) {
         let instead = "make a line for the filter basicAuth with: tradewind password NAME";

@@ -4,11 +4,12 @@ use super::canary::Canary;
 use super::config_map::Global;
 use super::external_auth::ExternalAuth;
 use super::settings::Settings;
-use super::{access, proxying, redirects, untranslated};
+use super::{access, backend_protocol, proxying, redirects, untranslated};
 use crate::draft::Draft;
-use crate::kubernetes::objects::{Cluster, Object, annotations};
+use crate::kubernetes::objects::{Cluster, Key, Object, annotations};
 use crate::kubernetes::other_controllers::{Effect, effect};
-use crate::kubernetes::regions;
+use crate::kubernetes::own_filters::OwnFilters;
+use crate::kubernetes::{regions, secrets};
 use crate::missing::Note;
 
 const PREFIX: &str = "nginx.ingress.kubernetes.io/";
@@ -19,6 +20,8 @@ pub(crate) struct Annotations {
     pub(crate) template: Draft,
     /// About settings that protect all paths of its hosts, including those of other Ingresses.
     pub(crate) host_notes: Vec<Note>,
+    pub(crate) has_server_snippet: bool,
+    pub(in crate::kubernetes) own_filters: OwnFilters,
     pub(crate) external_auth: Option<ExternalAuth>,
     pub(crate) canary: Option<Canary>,
     pub(crate) rewrite_target: Option<String>,
@@ -27,6 +30,7 @@ pub(crate) struct Annotations {
     pub(crate) force_ssl_redirect: bool,
     /// The scheme of its targets.
     pub(crate) scheme: &'static str,
+    pub(crate) server_name: Option<String>,
     pub(crate) aliases: Vec<String>,
     pub(crate) app_root: Option<String>,
     pub(crate) www_redirect: bool,
@@ -36,12 +40,7 @@ pub(crate) struct Annotations {
 }
 
 impl Annotations {
-    pub(crate) fn read(
-        ingress: &Object,
-        class: &str,
-        global: &Global,
-        cluster: &Cluster,
-    ) -> Annotations {
+    pub(crate) fn read(ingress: &Object, global: &Global, cluster: &Cluster) -> Annotations {
         let mut template = Draft::default();
         let mut settings = Settings::default();
         let mut requires_https = false;
@@ -60,7 +59,7 @@ impl Annotations {
         if !written.is_null() && !written.is_object() {
             template.note(Note::unknown("metadata.annotations"));
         }
-        let is_for_nginx = class.contains("nginx") || !settings.values.is_empty();
+        let is_for_nginx = global.is_for_nginx() || !settings.values.is_empty();
         let has_cookie_path = settings.values.contains_key("session-cookie-path");
         regions::read(ingress, &mut template);
         let canary = Canary::read(&mut settings);
@@ -68,22 +67,37 @@ impl Annotations {
             global.apply(&mut settings, &mut template);
         }
         access::networks(&mut settings, &mut template);
-        access::passwords(&mut settings, ingress, cluster, &mut template);
+        access::passwords(&mut settings, ingress, global, cluster, &mut template);
         access::cors(&mut settings, &mut template);
         access::rate_limits(&mut settings, &mut template);
         proxying::limits_and_timeouts(&mut settings, &mut template);
         proxying::balance(&mut settings, &mut template);
         proxying::headers(&mut settings, &mut template);
         redirects::fixed(&mut settings, &mut template);
+        let scheme = backend_protocol::scheme(&mut settings, &mut template);
+        let server_name = match scheme {
+            "https" => backend_protocol::tls(&mut settings, ingress, cluster, &mut template),
+            _ => None,
+        };
+        let own_filters = OwnFilters::of(ingress);
+        if settings.text("configuration-snippet").is_some() {
+            template
+                .notes
+                .extend(own_filters.snippet_note("configuration-snippet", "this Ingress"));
+        }
+        own_filters.apply(&mut template);
         let mut read = Annotations {
             host_notes: untranslated::of_host(&mut settings, ingress),
+            has_server_snippet: settings.text("server-snippet").is_some(),
+            own_filters,
             external_auth: ExternalAuth::read(&mut settings, &mut template),
             canary,
             rewrite_target: settings.text("rewrite-target"),
             use_regex: settings.flag("use-regex") == Some(true),
             ssl_redirect: settings.flag("ssl-redirect") != Some(false),
             force_ssl_redirect: settings.flag("force-ssl-redirect") == Some(true) || requires_https,
-            scheme: proxying::scheme(&mut settings, &mut template),
+            scheme,
+            server_name,
             aliases: redirects::aliases(&mut settings, &mut template),
             app_root: settings.text("app-root"),
             www_redirect: settings.flag("from-to-www-redirect") == Some(true),
@@ -94,4 +108,12 @@ impl Annotations {
         untranslated::rest(settings, &mut read.template);
         read
     }
+}
+
+/// The Secrets that the annotations of an Ingress name.
+pub(crate) fn secret_references(ingress: &Object) -> impl Iterator<Item = Key> {
+    annotations(ingress).filter_map(|(key, value)| match key.strip_prefix(PREFIX)? {
+        "auth-secret" | "proxy-ssl-secret" => Some(secrets::key(value.as_str()?.trim(), ingress)),
+        _ => None,
+    })
 }

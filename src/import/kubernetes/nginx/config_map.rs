@@ -4,17 +4,14 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use super::default_headers::DefaultHeaders;
 use super::settings::{Settings, is_listed, is_off};
-use super::untranslated::no_such_setting;
+use super::untranslated::{ignored, no_such_setting};
 use crate::draft::Draft;
-use crate::kubernetes::objects::{Cluster, Object};
+use crate::kubernetes::objects::Object;
+use crate::kubernetes::own_filters::OwnFilters;
 use crate::missing::{Missing, Note};
 use crate::translation::Translation;
-
-/// Keys that only this ConfigMap has. They identify it whatever its name is.
-const DISTINCTIVE: &str = "whitelist-source-range allowlist-source-range denylist-source-range \
-    global-auth-url block-cidrs block-user-agents block-referers force-ssl-redirect \
-    allow-snippet-annotations enable-modsecurity server-snippet location-snippet http-snippet";
 
 /// Keys that are the default of the annotation with the same name.
 const DEFAULTS: &str = "whitelist-source-range allowlist-source-range denylist-source-range \
@@ -30,12 +27,12 @@ const OF_NODES: &str = "use-forwarded-headers use-proxy-protocol enable-real-ip 
     forwarded-for-header forwarded-for-proxy-protocol-header compute-full-forwarded-for";
 
 /// Keys that change requests or responses, but protect nothing.
-const NOT_PROTECTING: &str = "add-headers hide-headers proxy-set-headers hsts hsts-* use-gzip \
+const NOT_PROTECTING: &str = "add-headers hide-headers proxy-set-headers use-gzip \
     enable-brotli no-auth-locations no-tls-redirect-locations http-redirect-code stream-snippet \
     proxy-add-original-uri-header use-geoip2 retry-non-idempotent";
 
 /// Keys that tune nginx, its logs and its telemetry, or that only refine another key.
-const HARMLESS: &str = "allow-backend-server-header allow-cross-namespace-resources \
+const HARMLESS: &str = "allow-backend-server-header \
     allow-snippet-annotations annotations-risk-level annotation-value-word-blocklist access-log-* \
     http-access-log-path stream-access-log-path enable-access-log-for-default-backend error-log-* \
     enable-auth-access-log disable-access-log disable-http-access-log disable-stream-access-log \
@@ -57,12 +54,6 @@ const HARMLESS: &str = "allow-backend-server-header allow-cross-namespace-resour
     strict-validate-path-type grpc-buffer-size-kb relative-redirects modsecurity-snippet \
     enable-owasp-modsecurity-crs";
 
-/// The ConfigMaps of ingress-nginx in the input, and what they say for each class.
-pub(crate) struct ConfigMaps<'a> {
-    objects: Vec<&'a Object>,
-    by_class: BTreeMap<String, Global>,
-}
-
 /// What a controller applies to each of its Ingresses.
 #[derive(Default)]
 pub(crate) struct Global {
@@ -72,57 +63,39 @@ pub(crate) struct Global {
     auth: BTreeMap<String, String>,
     /// Alternatives for requests that are refused.
     blocked: Vec<Value>,
-    closing_notes: Vec<Note>,
-}
-
-impl<'a> ConfigMaps<'a> {
-    pub(crate) fn find(cluster: &'a Cluster) -> ConfigMaps<'a> {
-        let objects = cluster.of_kind("ConfigMap").filter(|one| is_of_controller(one)).collect();
-        ConfigMaps { objects, by_class: BTreeMap::new() }
-    }
-
-    /// The settings for a class. `class` is its IngressClass, if the input has that.
-    pub(crate) fn of_class(
-        &mut self,
-        name: &str,
-        class: Option<&Object>,
-        all: &mut Translation,
-    ) -> &Global {
-        let objects = &self.objects;
-        self.by_class.entry(name.to_owned()).or_insert_with(|| {
-            let controller = class.and_then(|class| class.spec()["controller"].as_str());
-            // Helm gives a class and its ConfigMap the same instance label.
-            let instance = class.and_then(|class| label(class, "instance"));
-            let mut own = objects.clone();
-            own.retain(|one| instance.is_some() && label(one, "instance") == instance);
-            if own.is_empty() && controller.is_none_or(|name| name.contains("nginx")) {
-                own.clone_from(objects);
-            }
-            match own[..] {
-                [] => Global::default(),
-                [first, ..] if own.iter().all(|one| one.body["data"] == first.body["data"]) => {
-                    Global::read(first, all)
-                }
-                _ => {
-                    let what = "there are several ConfigMaps of ingress-nginx, and any may apply";
-                    let instead = "import only that of this class, or the IngressClass objects too";
-                    Global {
-                        closing_notes: vec![Note::closing(what, instead)],
-                        ..Global::default()
-                    }
-                }
-            }
-        })
-    }
+    pub(super) closing_notes: Vec<Note>,
+    /// Whether an Ingress may use the passwords of another namespace.
+    pub(super) shares_secrets: bool,
+    own_filters: OwnFilters,
+    /// None for the classes of other controllers.
+    headers: Option<DefaultHeaders>,
 }
 
 impl Global {
-    fn read(object: &Object, all: &mut Translation) -> Global {
+    /// What ingress-nginx applies if its ConfigMap is empty.
+    pub(super) fn of_nginx() -> Global {
+        Global {
+            headers: Some(DefaultHeaders::read(&mut Settings::default())),
+            ..Global::default()
+        }
+    }
+
+    pub(super) fn is_for_nginx(&self) -> bool {
+        self.headers.is_some()
+    }
+
+    pub(super) fn read(object: &Object, all: &mut Translation) -> Global {
         let mut settings = Settings::default();
         for (key, value) in object.body["data"].as_object().into_iter().flatten() {
             settings.insert(key, value);
         }
-        let mut global = Global { blocked: blocked(&mut settings), ..Global::default() };
+        let mut global = Global {
+            blocked: blocked(&mut settings),
+            shares_secrets: settings.flag("allow-cross-namespace-resources") == Some(true),
+            own_filters: OwnFilters::of(object),
+            headers: Some(DefaultHeaders::read(&mut settings)),
+            ..Global::default()
+        };
         global.closing_notes = settings.invalid;
         let source = object.source();
         for (key, value) in settings.values {
@@ -132,7 +105,11 @@ impl Global {
             } else if let Some(name) = key.strip_prefix("global-auth-") {
                 global.auth.insert(format!("auth-{name}"), value);
             } else if is_listed(&key, SNIPPETS) {
-                global.closing_notes.push(Missing::Snippet.note(&place));
+                global
+                    .closing_notes
+                    .extend(global.own_filters.snippet_note(&place, "that ConfigMap"));
+            } else if key == "plugins" {
+                global.closing_notes.push(Missing::Plugin.note(&place));
             } else if key == "bind-address" {
                 let what = format!("{place}: the controller may listen only on a private address");
                 let instead =
@@ -149,7 +126,7 @@ impl Global {
                     all.note(&source, no_such_setting(&key));
                 }
             } else if !is_listed(&key, HARMLESS) {
-                global.closing_notes.push(Note::unknown(&place));
+                all.note(&source, ignored(&key));
             }
         }
         global
@@ -170,6 +147,10 @@ impl Global {
         if !self.blocked.is_empty() {
             draft.filters.add("access", json!({ "deny": self.blocked }));
         }
+        if let Some(headers) = &self.headers {
+            headers.apply(draft);
+        }
+        self.own_filters.apply(draft);
         for note in &self.closing_notes {
             draft.note(note.clone());
         }
@@ -195,18 +176,4 @@ fn blocked(settings: &mut Settings) -> Vec<Value> {
         }
     }
     alternatives
-}
-
-fn is_of_controller(config_map: &Object) -> bool {
-    let name = config_map.name();
-    let mut keys = config_map.body["data"].as_object().into_iter().flat_map(|data| data.keys());
-    let is_nginx = name.contains("nginx") || label(config_map, "name") == Some("ingress-nginx");
-    is_nginx && name.ends_with("-controller")
-        || is_listed(name, "nginx-load-balancer-conf nginx-load-balancer-microk8s-conf")
-        || name == "nginx-configuration" && config_map.namespace().contains("ingress")
-        || keys.any(|key| is_listed(key, DISTINCTIVE))
-}
-
-fn label<'a>(object: &'a Object, name: &str) -> Option<&'a str> {
-    object.body["metadata"]["labels"][format!("app.kubernetes.io/{name}")].as_str()
 }

@@ -1,19 +1,22 @@
 //! The annotations and the ConfigMap of ingress-nginx as parts of a rule.
 //!
-//! Invariant: every key is translated, is listed in `untranslated` or `config_map`, or closes the
-//! route. So does a value that cannot be parsed.
+//! Invariant: every key that ingress-nginx knows is translated, or is listed in `untranslated` or
+//! `config_map`. Other keys had no effect there. A value that cannot be parsed closes the route.
 
 mod annotations;
 mod settings;
 
 mod access;
+mod backend_protocol;
 mod canary;
 mod config_map;
+mod config_map_search;
+mod default_headers;
 mod external_auth;
 mod proxying;
 mod redirects;
 mod untranslated;
 
-pub(super) use annotations::Annotations;
+pub(super) use annotations::{Annotations, secret_references};
 pub(super) use canary::Canary;
-pub(super) use config_map::ConfigMaps;
+pub(super) use config_map_search::ConfigMaps;

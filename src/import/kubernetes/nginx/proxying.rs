@@ -11,42 +11,6 @@ use crate::filters::HeaderEdit;
 use crate::missing::Note;
 use crate::sticky::Cookie;
 
-/// The scheme of the targets, from `backend-protocol`.
-pub(super) fn scheme(settings: &mut Settings, draft: &mut Draft) -> &'static str {
-    let protocol = settings.text("backend-protocol").unwrap_or_default().to_ascii_uppercase();
-    let has_secret = settings.text("proxy-ssl-secret").is_some();
-    let is_verified = settings.text("proxy-ssl-verify").is_some_and(|value| value == "on");
-    match protocol.as_str() {
-        "" | "HTTP" => "http",
-        "GRPC" => "h2c",
-        "HTTPS" | "GRPCS" => {
-            if has_secret {
-                let what = "proxy-ssl-secret: nodes use neither its CA nor its client certificate";
-                draft.note(Note::new(what, "start nodes with --target-ca, and set serverName"));
-            }
-            if !(has_secret && is_verified) {
-                let what = format!(
-                    "backend-protocol {protocol}: nodes verify the target's certificate, \
-                     which ingress-nginx did not"
-                );
-                let instead = "start nodes with --target-ca and set serverName, or use http://";
-                draft.note(Note::new(what, instead));
-            }
-            "https"
-        }
-        "AUTO_HTTP" => {
-            let what = "backend-protocol AUTO_HTTP: targets are always reached over plain HTTP";
-            draft.note(Note::new(what, "write https:// into the targets if they need it"));
-            "http"
-        }
-        _ => {
-            let what = format!("backend-protocol {protocol}: targets have to speak HTTP");
-            draft.note(Note::closing(what, "put a web server in front of the application"));
-            "http"
-        }
-    }
-}
-
 /// `upstream-vhost` and `x-forwarded-prefix`.
 pub(super) fn headers(settings: &mut Settings, draft: &mut Draft) {
     match settings.text("upstream-vhost").as_deref() {

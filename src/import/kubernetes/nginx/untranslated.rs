@@ -6,20 +6,16 @@ use crate::kubernetes::objects::Object;
 use crate::missing::{Missing, Note};
 
 /// Annotations that apply to the whole `server` block of a host.
-const OF_HOST: [(&str, Missing); 3] = [
-    ("auth-tls-secret", Missing::ClientCertificate),
-    ("server-snippet", Missing::Snippet),
-    ("ssl-passthrough", Missing::Tcp),
-];
+const OF_HOST: [(&str, Missing); 2] =
+    [("auth-tls-secret", Missing::ClientCertificate), ("ssl-passthrough", Missing::Tcp)];
 
 /// Annotations that need a feature that rules lack.
-const MISSING: [(&str, Missing); 10] = [
+const MISSING: [(&str, Missing); 9] = [
     ("limit-connections", Missing::ClientShare),
     ("global-rate-limit", Missing::ClientShare),
     ("custom-http-errors", Missing::ErrorService),
     ("default-backend", Missing::ErrorService),
     ("mirror-target", Missing::Mirror),
-    ("configuration-snippet", Missing::Snippet),
     ("stream-snippet", Missing::Tcp),
     ("enable-modsecurity", Missing::Plugin),
     ("modsecurity-snippet", Missing::Plugin),
@@ -32,7 +28,7 @@ const INCOMPLETE: &str = "auth-secret auth-tls-verify-client auth-tls-match-cn";
 /// Annotations that change requests or responses, but protect nothing.
 const NOT_PROTECTING: &str = "custom-headers proxy-cookie-domain proxy-cookie-path \
     proxy-redirect-from proxy-redirect-to limit-rate ssl-ciphers use-port-in-redirects \
-    proxy-ssl-name enable-opentelemetry enable-opentracing";
+    enable-opentelemetry enable-opentracing";
 
 /// Annotations that tune nginx, or that only refine another annotation.
 const HARMLESS: &str = "auth-realm auth-secret-type auth-signin auth-signin-redirect-param \
@@ -46,8 +42,7 @@ const HARMLESS: &str = "auth-realm auth-secret-type auth-signin auth-signin-redi
     proxy-max-temp-file-size proxy-request-buffering proxy-http-version \
     proxy-next-upstream-timeout client-body-buffer-size connection-proxy-header service-upstream \
     websocket-services enable-access-log enable-rewrite-log preserve-trailing-slash \
-    relative-redirects http2-push-preload proxy-ssl-server-name proxy-ssl-ciphers \
-    proxy-ssl-protocols proxy-ssl-verify-depth ssl-prefer-server-ciphers mirror-request-body \
+    relative-redirects http2-push-preload proxy-ssl-* ssl-prefer-server-ciphers mirror-request-body \
     mirror-host load-balance disable-proxy-intercept-errors fastcgi-index fastcgi-params-configmap \
     opentelemetry-operation-name opentelemetry-trust-incoming-span opentracing-trust-incoming-span";
 
@@ -88,7 +83,7 @@ pub(super) fn rest(settings: Settings, draft: &mut Draft) {
                 format!("{name}: it asks for authentication, but has no effect by itself"),
                 "add auth-type or auth-tls-secret, or remove the annotation",
             ),
-            None => Note::unknown(name),
+            None => ignored(name),
         });
     }
     for note in settings.invalid {
@@ -100,4 +95,10 @@ pub(super) fn rest(settings: Settings, draft: &mut Draft) {
 pub(super) fn no_such_setting(name: &str) -> Note {
     let instead = "docs/guides/migrating.md#terms-of-other-proxies has what comes closest";
     Note::new(format!("{name}: rules have no such setting"), instead)
+}
+
+/// The note for a setting that had no effect in ingress-nginx.
+pub(super) fn ignored(name: &str) -> Note {
+    let what = format!("{name}: it is ignored, because ingress-nginx does not know it either");
+    Note::new(what, "correct its spelling, or remove it")
 }

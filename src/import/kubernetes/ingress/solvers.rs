@@ -1,0 +1,26 @@
+//! The paths at which cert-manager's solvers answer HTTP-01 challenges.
+//!
+//! A certificate authority cannot sign in, and HTTPS needs the certificate first. Invariant: no
+//! setting of the Ingress, its host or the ConfigMap applies to a solver, and it gets only its exact
+//! path.
+
+use serde_json::{Map, json};
+
+use super::routes::{Ingress, PROXY, backends};
+use super::spec::Entry;
+use crate::draft::Draft;
+use crate::kubernetes::objects::Cluster;
+use crate::order::Order;
+
+pub(super) fn draft(ingress: &Ingress<'_>, entry: &Entry, cluster: &Cluster) -> Draft {
+    let mut draft = Draft {
+        name: entry.name.clone(),
+        source: ingress.source(entry),
+        hosts: entry.hosts.iter().filter(|host| !host.is_empty()).cloned().collect(),
+        alternatives: vec![Map::from_iter([("path".to_owned(), json!({ "exact": entry.path }))])],
+        order: Some(Order { proxy: PROXY, priority: vec![i64::MAX, i64::MAX] }),
+        ..Draft::default()
+    };
+    backends(ingress.object, entry, None, cluster).write(&mut draft);
+    draft
+}

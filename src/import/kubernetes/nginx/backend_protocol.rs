@@ -1,0 +1,80 @@
+//! `backend-protocol`, and the annotations `proxy-ssl-*` for pods that speak HTTPS.
+
+use serde_json::json;
+
+use super::settings::{Settings, is_off};
+use crate::draft::Draft;
+use crate::kubernetes::objects::{Cluster, Object};
+use crate::kubernetes::secrets;
+use crate::missing::Note;
+
+/// The scheme of the targets.
+pub(super) fn scheme(settings: &mut Settings, draft: &mut Draft) -> &'static str {
+    let protocol = settings.text("backend-protocol").unwrap_or_default().to_ascii_uppercase();
+    match protocol.as_str() {
+        "" | "HTTP" => "http",
+        "GRPC" => "h2c",
+        "HTTPS" | "GRPCS" => "https",
+        "AUTO_HTTP" => {
+            let what = "backend-protocol AUTO_HTTP: targets are always reached over plain HTTP";
+            draft.note(Note::new(what, "write https:// into the targets if they need it"));
+            "http"
+        }
+        _ => {
+            let what = format!("backend-protocol {protocol}: targets have to speak HTTP");
+            draft.note(Note::closing(what, "put a web server in front of the application"));
+            "http"
+        }
+    }
+}
+
+/// Says which certificates the pods may have, and returns their server name. Unlike ingress-nginx,
+/// nodes verify certificates unless an annotation turns that off.
+pub(super) fn tls(
+    settings: &mut Settings,
+    ingress: &Object,
+    cluster: &Cluster,
+    draft: &mut Draft,
+) -> Option<String> {
+    let verify = settings.text("proxy-ssl-verify");
+    if let Some(secret) = settings.text("proxy-ssl-secret") {
+        trust_secret(&secret, ingress, cluster, draft);
+    }
+    match verify {
+        Some(value) if is_off(&value) => draft.accept_any_certificate(),
+        Some(_) => {}
+        None => {
+            let what = "backend-protocol: nodes verify the certificates of the pods, which \
+                        ingress-nginx did not";
+            let instead = "to accept self-signed ones, add the annotation \
+                           nginx.ingress.kubernetes.io/proxy-ssl-verify: \"off\"; otherwise write \"on\"";
+            draft.note(Note::fault(what, instead));
+        }
+    }
+    let name = settings.text("proxy-ssl-name")?;
+    if name.contains('$') {
+        let what = "proxy-ssl-name: variables of nginx are not translated";
+        draft.note(Note::new(what, "write the name that the certificates of the pods have"));
+        return None;
+    }
+    Some(name.trim_end_matches('.').to_ascii_lowercase())
+}
+
+fn trust_secret(secret: &str, ingress: &Object, cluster: &Cluster, draft: &mut Draft) {
+    let (_, namespace, name) = secrets::key(secret, ingress);
+    let data = secrets::data(cluster, &namespace, &name);
+    match data.get("ca.crt") {
+        Some(ca) => draft.filters.set("targetTls", json!({ "ca": ca })),
+        None => {
+            let what = format!("proxy-ssl-secret: ca.crt of the Secret {secret} was not found");
+            draft.note(Note::fault(what, secrets::how_to_provide(cluster)));
+        }
+    }
+    if data.contains_key("tls.key") {
+        let what = "proxy-ssl-secret: nodes do not present its client certificate";
+        draft.note(Note::new(
+            what,
+            "if the pods require one, start nodes with --target-certificate",
+        ));
+    }
+}

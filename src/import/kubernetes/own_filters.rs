@@ -1,0 +1,136 @@
+//! The annotation `tradewind.dev/filters`, whose filters take the place of nginx's snippets.
+//!
+//! Invariant: they apply only to the rules of their own object, and can name no other rule, no
+//! file of a node and no cached response.
+
+use serde_json::{Map, Value};
+use tradewind_rules::wire::text::parse_text;
+
+use super::objects::{Object, annotations, list};
+use crate::alternative::{Alternative, Path, overlap};
+use crate::draft::Draft;
+use crate::missing::{Missing, Note};
+
+const ANNOTATION: &str = "tradewind.dev/filters";
+const GUIDE: &str = "docs/guides/replacing-ingress-nginx.md#snippets";
+const KINDS: [&str; 10] = [
+    "access",
+    "redirect",
+    "cors",
+    "rateLimit",
+    "rewrite",
+    "requestHeaders",
+    "targetTls",
+    "errors",
+    "responseHeaders",
+    "compression",
+];
+/// The fields of `basicAuth` that refine the authentication of other annotations.
+const BASIC_AUTH_FIELDS: [&str; 2] = ["userHeader", "forward"];
+
+type Filter = Map<String, Value>;
+
+/// The filters of an object, or why they cannot be read. None without the annotation.
+#[derive(Default)]
+pub(super) struct OwnFilters(Option<Result<Vec<Filter>, String>>);
+
+impl OwnFilters {
+    pub(super) fn of(object: &Object) -> OwnFilters {
+        // A misspelt name must not leave an `access` filter out.
+        let is_meant = |key: &str| key.to_ascii_lowercase().starts_with("tradewind.dev/filter");
+        let found = annotations(object).find(|(key, _)| is_meant(key));
+        OwnFilters(found.map(|(key, value)| match value.as_str() {
+            Some(text) if key == ANNOTATION => parse(text),
+            Some(_) => Err(format!("it is misspelt as {key}")),
+            None => Err("its value has to be a text, so write | before the list".to_owned()),
+        }))
+    }
+
+    /// The note that closes a route because of a snippet, unless filters replace that. `holder`
+    /// says where the annotation belongs.
+    pub(super) fn snippet_note(&self, snippet: &str, holder: &str) -> Option<Note> {
+        let instead = format!(
+            "write what they do in the annotation {ANNOTATION} of {holder}, or \"[]\" if they are \
+             not needed: {GUIDE}"
+        );
+        self.0.is_none().then(|| Note { instead, ..Missing::Snippet.note(snippet) })
+    }
+
+    /// Adds the filters after those that a draft has.
+    pub(super) fn apply(&self, draft: &mut Draft) {
+        let Some(filters) = self.0.clone() else { return };
+        let added = filters.and_then(|all| all.into_iter().try_for_each(|one| add(one, draft)));
+        if let Err(why) = added {
+            draft.note(invalid(&why));
+        }
+    }
+}
+
+/// Gives each filter whose `when` captures parts of the path a rule of its own, because templates
+/// see only the groups of `match`.
+pub(super) fn split_by_captures(mut draft: Draft) -> Vec<Draft> {
+    let filters = draft.filters.0.clone();
+    draft.filters.0.retain(|filter| capturing(filter).is_none());
+    let mut drafts = Vec::new();
+    for (index, filter) in filters.iter().enumerate() {
+        let Some(condition) = capturing(filter) else { continue };
+        let start = Path::of(condition).start();
+        let segments = Path::Prefix(&start[..start.rfind('/').unwrap_or(0)]);
+        let is_within = |own: &Alternative| own.len() == 1 && Path::of(own).includes(segments);
+        if draft.alternatives.iter().any(is_within) {
+            let mut own = Draft { alternatives: vec![condition.clone()], ..draft.clone() };
+            own.name = format!("{}.filter{}", draft.name, drafts.len() + 1);
+            own.filters.0.clone_from(&filters);
+            own.filters.0.retain(|other| other == filter || capturing(other).is_none());
+            if let Some(order) = &mut own.order {
+                order.priority.extend(i64::try_from(filters.len() - index));
+            }
+            drafts.push(own);
+        } else if draft.alternatives.iter().any(|own| overlap(own, condition)) {
+            draft.note(invalid(
+                "an expression with named groups has to begin with the path's prefix",
+            ));
+        }
+    }
+    drafts.push(draft);
+    drafts
+}
+
+fn capturing(filter: &Filter) -> Option<&Alternative> {
+    let [condition] = list(filter.get("when")?) else { return None };
+    if condition["path"]["regex"].as_str()?.contains("(?<") { condition.as_object() } else { None }
+}
+
+fn parse(text: &str) -> Result<Vec<Filter>, String> {
+    let documents = parse_text(text).map_err(|problems| problems.to_string())?;
+    let only = <[_; 1]>::try_from(documents).ok();
+    only.and_then(|[document]| serde_json::from_value(document.into()).ok())
+        .ok_or_else(|| "it is not a list of filters".to_owned())
+}
+
+fn add(mut filter: Filter, draft: &mut Draft) -> Result<(), String> {
+    let when = filter.remove("when");
+    let mut entries = filter.into_iter();
+    let (Some((key, Value::Object(settings))), None) = (entries.next(), entries.next()) else {
+        return Err("each entry needs exactly one filter with its settings".to_owned());
+    };
+    match (key.as_str(), when) {
+        ("basicAuth", None)
+            if settings.keys().all(|it| BASIC_AUTH_FIELDS.contains(&it.as_str())) =>
+        {
+            let known = draft.filters.0.iter_mut().find_map(|it| it.get_mut(&key)?.as_object_mut());
+            known.ok_or("basicAuth needs auth-type: basic and its Secret")?.extend(settings);
+        }
+        (key, _) if !KINDS.contains(&key) => {
+            return Err(format!("{key} is not allowed here, only {}", KINDS.join(", ")));
+        }
+        ("targetTls", None) => draft.filters.set(&key, settings.into()),
+        (key, None) => draft.filters.add(key, settings.into()),
+        (key, Some(when)) => draft.filters.add_when(key, settings.into(), when),
+    }
+    Ok(())
+}
+
+fn invalid(why: &str) -> Note {
+    Note::closing(format!("{ANNOTATION}: {why}"), format!("correct the annotation: {GUIDE}"))
+}

@@ -1,0 +1,130 @@
+//! What the Ingresses of common applications rely on: defaults, HTTPS pods, challenges and snippets.
+
+use serde_json::{Value, json};
+
+use super::ingress::{USER, config_map, drafts, filter, ingress, is_closed, named, one, with};
+
+const FILTERS: &str = "tradewind.dev/filters";
+pub(super) const CA: &str = "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n";
+
+fn of_type(mut object: Value, kind: &str) -> Value {
+    object["spec"]["rules"][0]["http"]["paths"][0]["pathType"] = json!(kind);
+    object
+}
+
+fn secret(data: &Value) -> Value {
+    json!({ "kind": "Secret", "metadata": { "name": "own" }, "stringData": data })
+}
+
+#[test]
+fn only_nginx_classes_get_its_defaults() {
+    let web = of_type(ingress("web", "/sitemap", &[]), "ImplementationSpecific");
+    let of_class = |class: &str| with(web.clone(), "spec", "ingressClassName", json!(class));
+    for (data, hsts) in [
+        (json!({}), json!("max-age=31536000; includeSubDomains")),
+        (json!({ "hsts-max-age": "60", "hsts-include-subdomains": "false" }), json!("max-age=60")),
+        (json!({ "hsts": "false" }), Value::Null),
+    ] {
+        let draft = drafts(&[config_map(&data), of_class("nginx")]).remove(0);
+        assert_eq!(filter(&draft, "responseHeaders")["set"][0]["value"], hsts);
+        assert_eq!(filter(&draft, "requestHeaders")["set"][0]["name"], "x-real-ip");
+        assert_eq!(draft.alternatives[1]["path"]["regex"], "/sitemap.*");
+    }
+    let other = drafts(&[of_class("edge")]).remove(0);
+    assert!(other.filters.0.is_empty() && other.alternatives.len() == 1, "{other:?}");
+}
+
+#[test]
+fn certificates_of_pods_are_verified_unless_an_annotation_says_otherwise() {
+    let https = ("backend-protocol", "HTTPS");
+    assert!(filter(&one("/", &[https]), "targetTls").is_null());
+    let unverified = one("/", &[https, ("proxy-ssl-verify", "off")]);
+    assert_eq!(filter(&unverified, "targetTls"), json!({ "insecureSkipVerify": true }));
+    let annotations = [
+        https,
+        ("proxy-ssl-verify", "on"),
+        ("proxy-ssl-secret", "default/own"),
+        ("proxy-ssl-name", "web.svc"),
+    ];
+    let draft =
+        drafts(&[secret(&json!({ "ca.crt": CA })), ingress("web", "/", &annotations)]).remove(0);
+    assert_eq!(filter(&draft, "targetTls"), json!({ "ca": CA }));
+    assert_eq!(draft.data["targets"][0]["serverName"], "web.svc");
+    assert_eq!(draft.notes, []);
+}
+
+#[test]
+fn only_the_exact_path_of_a_solver_is_exempt() {
+    let token = "/.well-known/acme-challenge/aB-9";
+    let annotations =
+        [("server-snippet", "deny all;"), ("permanent-redirect", "https://a.example")];
+    let mut wildcard = ingress("all", "/", &[("force-ssl-redirect", "true")]);
+    wildcard["spec"]["rules"][0]["host"] = json!("*.example");
+    for (path, kind, is_exempt) in [
+        (token, "Exact", true),
+        (token, "ImplementationSpecific", true),
+        (token, "Prefix", false),
+        ("/.well-known/acme-challenge/", "ImplementationSpecific", false),
+        ("/.well-known/acme-challenge/.*", "ImplementationSpecific", false),
+    ] {
+        let global = config_map(&json!({ "global-auth-url": "http://auth.example/" }));
+        let all = drafts(&[
+            global,
+            wildcard.clone(),
+            of_type(ingress("solver", path, &annotations), kind),
+        ]);
+        let solver = named(&all, "solver");
+        assert_eq!(is_closed(solver), !is_exempt, "{path} {kind}");
+        if is_exempt {
+            assert_eq!(json!(solver.alternatives), json!([{ "path": { "exact": path } }]));
+            assert!(solver.filters.0.is_empty() && solver.has_targets());
+            assert!(!all.iter().any(|draft| draft.is_site()), "a site would redirect it");
+            assert_eq!(filter(named(&all, "all"), "redirect")["scheme"], "https");
+        }
+    }
+}
+
+#[test]
+fn filters_replace_the_snippets_only_for_their_own_ingress() {
+    let filters = (FILTERS, "- access: { deny: [{ path: { prefix: /data } }] }");
+    let web =
+        ingress("web", "/", &[("server-snippet", "a;"), ("configuration-snippet", "b;"), filters]);
+    let all = drafts(&[web.clone(), ingress("other", "/other", &[])]);
+    assert!(!is_closed(named(&all, "web")) && filter(named(&all, "web"), "access").is_object());
+    assert!(is_closed(named(&all, "other")) && named(&all, "other").filters.0.is_empty());
+
+    let global = config_map(&json!({ "http-snippet": "a;" }));
+    assert!(is_closed(&drafts(&[global.clone(), web.clone()])[0]));
+    let replaced = with(global, "metadata", "annotations", json!({ FILTERS: "[]" }));
+    assert!(!is_closed(&drafts(&[replaced, web])[0]));
+}
+
+#[test]
+fn filters_that_are_invalid_or_reach_beyond_their_route_close_it() {
+    for text in [
+        "",
+        "[",
+        "access: {}",
+        "- requestHeaders: 1",
+        "- { cors: {}, access: {} }",
+        "- forwardAuth: { rule: other, path: / }",
+        "- basicAuth: { usersFile: staff }",
+        "- cache: {}",
+    ] {
+        assert!(is_closed(&one("/", &[(FILTERS, text)])), "{text}");
+    }
+}
+
+#[test]
+fn filters_can_pass_on_the_user_and_parts_of_the_path() {
+    let text = "- basicAuth: { userHeader: x-tenant }\n\
+                - { rewrite: { pathTemplate: '/api/{rest}' }, when: [{ path: { regex: '/v2/(?<rest>.*)' } }] }";
+    let annotations = [("auth-type", "basic"), ("auth-secret", "own"), (FILTERS, text)];
+    let of_path =
+        |path| drafts(&[secret(&json!({ "auth": USER })), ingress("web", path, &annotations)]);
+    let [rewriting, rest] = &of_path("/")[..] else { panic!() };
+    assert_eq!(rewriting.alternatives[0]["path"]["regex"], "/v2/(?<rest>.*)");
+    assert_eq!(filter(rewriting, "basicAuth")["userHeader"], "x-tenant");
+    assert!(filter(rest, "rewrite").is_null() && !is_closed(rest));
+    assert_eq!(of_path("/ui").len(), 1, "a filter adds no path to its Ingress");
+}

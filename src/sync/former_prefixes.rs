@@ -1,0 +1,115 @@
+//! Removes the rules that this source has left under another prefix.
+//!
+//! They are older and so take precedence, but nobody updates their targets. One source may also have
+//! several prefixes on purpose, such as one for each ingress class. Invariant: a prefix is removed
+//! only if it is older than this one, and if this one has all of its routes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tradewind_model::ids::RuleId;
+use tradewind_model::readiness::is_drain_rule_id;
+use tradewind_model::rule::{Action, HostPattern};
+use tradewind_model::sync_source::{Marker, SyncFailure};
+
+use super::fallbacks::route_or_site;
+use super::health::Activity;
+use super::prefix::SharedPrefix;
+use crate::console::client::{Stored, Write};
+
+/// Longer than a replica with the former prefix takes to write its rules again.
+const CHECK_INTERVAL: Duration = Duration::from_secs(40);
+
+/// An older prefix of this source that has some of the same routes.
+pub(super) struct FormerPrefix<'a> {
+    pub(super) text: &'a str,
+    pub(super) rules: Vec<&'a Stored>,
+    /// Whether this prefix has all of its routes.
+    pub(super) is_replaced: bool,
+}
+
+/// Runs until no former prefix is left.
+pub(super) async fn remove(prefix: SharedPrefix) {
+    let mut known = BTreeSet::new();
+    loop {
+        if let Ok(all) = prefix.client.list("").await {
+            let found = find(&all, &prefix.text, &known);
+            let mut warnings = Vec::new();
+            for former in &found {
+                known.insert(former.text.to_owned());
+                warnings.extend(former.delete(&prefix).await.err());
+            }
+            prefix.health.warn(Activity::Moving, warnings);
+            if found.is_empty() {
+                return;
+            }
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// The `known` prefixes were found to be older before, even if they have been written again.
+pub(super) fn find<'a>(
+    all: &'a [Stored],
+    own: &str,
+    known: &BTreeSet<String>,
+) -> Vec<FormerPrefix<'a>> {
+    let marked = |rule: &'a Stored| Some((rule.id.strip_suffix(Marker::Owner.as_str())?, rule));
+    let marks: Vec<(&str, &Stored)> = all.iter().filter_map(marked).collect();
+    let Some((_, own_mark)) = marks.iter().find(|(text, _)| *text == own) else {
+        return Vec::new();
+    };
+    // One prefix can begin with another.
+    let rules_of = |text: &str| -> Vec<&Stored> {
+        let is_inner =
+            |id: &str| marks.iter().any(|(it, _)| it.len() > text.len() && id.starts_with(it));
+        all.iter()
+            .filter(|it| it.id.starts_with(text) && !is_inner(&it.id) && !is_drain_rule_id(&it.id))
+            .collect()
+    };
+    let mut found = Vec::new();
+    for (text, mark) in &marks {
+        if mark.data != own_mark.data
+            || mark.revision >= own_mark.revision && !known.contains(*text)
+        {
+            continue;
+        }
+        let rules = rules_of(text);
+        let theirs = routes(&rules, text);
+        let ours = routes(&rules_of(own), own);
+        if !theirs.is_disjoint(&ours) {
+            found.push(FormerPrefix { text, rules, is_replaced: theirs.is_subset(&ours) });
+        }
+    }
+    found
+}
+
+/// The ids of the routes without their prefix, each with its hosts.
+fn routes<'a>(rules: &[&'a Stored], prefix: &str) -> BTreeSet<(&'a str, Vec<HostPattern>)> {
+    let route = |stored: &&'a Stored| {
+        let rule = route_or_site(stored.data.as_ref()?)?;
+        (rule.action != Action::Site).then(|| (&stored.id[prefix.len()..], rule.hosts))
+    };
+    rules.iter().filter_map(route).collect()
+}
+
+impl FormerPrefix<'_> {
+    async fn delete(&self, prefix: &SharedPrefix) -> Result<(), SyncFailure> {
+        let text = self.text;
+        let deletion = |rule: &&Stored| Some(Write::new(RuleId::parse(&rule.id)?, None));
+        let writes: Vec<Write> = self.rules.iter().filter_map(deletion).collect();
+        if self.is_replaced && prefix.client.apply(&writes, false).await.is_ok() {
+            tracing::info!("the rules of the former prefix {text} were deleted");
+            return Ok(());
+        }
+        let cause = format!(
+            "this source also has routes under the older prefix {text}, which take precedence and \
+             may lead to targets that are gone"
+        );
+        tracing::warn!("{cause}");
+        let next = format!(
+            "go back to --prefix {text}, or delete what `tradewind rule list --prefix {text}` shows"
+        );
+        Err(SyncFailure { cause, next })
+    }
+}

@@ -1,0 +1,82 @@
+//! Keeps the rules and the protection that may come from a part of the source that cannot be read.
+//!
+//! Invariant: a rule is inherited until the readable part has explained it once. From then on it is
+//! changed and deleted as usual, so a role that lacks a permission does not freeze the other routes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde_json::{Value, json};
+use tradewind_import::kubernetes::list;
+use tradewind_import::translation::Import;
+use tradewind_model::ids::RuleId;
+use tradewind_rules::wire::document::rule_data_to_json;
+use tradewind_rules::wire::pools::is_pool;
+
+use super::fallbacks::{deny_all, edited, without_addresses};
+use crate::console::client::{Stored, Write};
+
+/// The filters that the settings of a whole controller can add to a route.
+const PROTECTING: [&str; 4] = ["access", "basicAuth", "forwardAuth", "targetTls"];
+
+/// The inherited rules as they were when the source became incomplete; none while it is complete.
+#[derive(Default)]
+pub(super) struct Inherited(Option<BTreeMap<RuleId, Bytes>>);
+
+impl Inherited {
+    /// Changes the `writes` that would make the `held` rules equal to the import.
+    pub(super) fn preserve(&mut self, import: &Import, held: &[Stored], writes: &mut [Write]) {
+        if !import.is_incomplete {
+            self.0 = None;
+            return;
+        }
+        let entry = |rule: &Stored| Some((RuleId::parse(&rule.id)?, rule.data.clone()?));
+        let inherited = self.0.get_or_insert_with(|| held.iter().filter_map(entry).collect());
+        let mut unexplained = BTreeSet::new();
+        for write in writes {
+            let Some(former) = inherited.get(&write.id) else { continue };
+            let kept = match &write.data {
+                Some(new) => with_protection(&write.id, new, former),
+                None if is_pool(former) => without_addresses(&write.id, former).map(|it| it.data),
+                None => Some(former.clone()),
+            };
+            if kept.is_some() {
+                write.data = kept;
+                unexplained.insert(write.id.clone());
+            }
+        }
+        inherited.retain(|id, _| unexplained.contains(id));
+    }
+}
+
+/// The new version with the protection that only the former one has; none if there is no such
+/// protection. If both do not fit into one rule, the former version stays.
+fn with_protection(id: &RuleId, new: &Bytes, former: &Bytes) -> Option<Bytes> {
+    let filters_of = |data: &Bytes| Some(list(&rule_data_to_json(data).ok()?["filters"]).to_vec());
+    let mut filters = filters_of(new)?;
+    let count = filters.len();
+    for mut filter in filters_of(former)? {
+        let Some(kind) = PROTECTING.iter().find(|kind| !filter[**kind].is_null()) else { continue };
+        // An `access` filter of the route does not replace that of the controller.
+        let is_access = *kind == "access";
+        let replaces =
+            |own: &Value| own[kind] == filter[kind] || !is_access && !own[kind].is_null();
+        if !filters.iter().any(replaces) {
+            if is_access && filter["when"].is_null() {
+                filter["when"] = json!([{ "path": { "prefix": "/" } }]);
+            }
+            filters.push(filter);
+        }
+    }
+    (filters.len() > count).then(|| {
+        edited(id, new, |data| data["filters"] = json!(filters))
+            .map_or(former.clone(), |it| it.data)
+    })
+}
+
+/// The hosts of a rule in its JSON form; none if the rule is closed.
+pub(super) fn published_hosts(data: &Value) -> Option<Vec<String>> {
+    let is_closed = list(&data["filters"]).iter().any(|filter| filter["access"] == deny_all());
+    let hosts = list(&data["match"]["hosts"]).iter().filter_map(Value::as_str);
+    (!is_closed).then(|| hosts.map(str::to_owned).collect())
+}

@@ -1,0 +1,56 @@
+//! The pause before a request that the API server has refused is repeated.
+
+use std::time::Duration;
+
+use http::StatusCode;
+
+use crate::sync::api::Refused;
+
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(16);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(120);
+
+/// The last pause since a request has succeeded.
+#[derive(Default)]
+pub(super) struct Backoff(Duration);
+
+impl Backoff {
+    /// The pause doubles while the server is overloaded or forbids the request. It stays short
+    /// after other failures, so that pod addresses flow as soon as the server is back.
+    pub(super) fn after(&mut self, refused: &Refused) -> Duration {
+        self.0 = match refused.status {
+            Some(StatusCode::TOO_MANY_REQUESTS | StatusCode::FORBIDDEN) => {
+                (self.0 * 2).clamp(FIRST_PAUSE, MAX_PAUSE)
+            }
+            _ => FIRST_PAUSE,
+        };
+        let asked = refused.retry_after.unwrap_or_default().min(MAX_RETRY_AFTER);
+        // The watches of all kinds and replicas must not return at the same moment.
+        self.0.max(asked).mul_f64(rand::random_range(1.0..1.25))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_grow_only_while_the_server_is_overloaded() {
+        let lost = Refused::lost("");
+        let busy = Refused { status: Some(StatusCode::TOO_MANY_REQUESTS), ..lost.clone() };
+        let asking = Refused { retry_after: Some(Duration::from_secs(40)), ..busy.clone() };
+        let mut backoff = Backoff::default();
+        for (refused, seconds) in [
+            (&busy, 1),
+            (&busy, 2),
+            (&busy, 4),
+            (&asking, 40),
+            (&busy, 16),
+            (&busy, 16),
+            (&lost, 1),
+        ] {
+            let pause = backoff.after(refused).as_secs();
+            assert!((seconds..=seconds * 5 / 4).contains(&pause), "{pause} for {seconds}");
+        }
+    }
+}

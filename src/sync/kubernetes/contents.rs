@@ -1,0 +1,74 @@
+//! Fetches the ConfigMaps and Secrets that are needed, whenever their metadata shows a new version.
+//!
+//! Invariant: an object that was read is not forgotten because the API server fails.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use http::StatusCode;
+use serde_json::Value;
+use tokio::time::{Instant, timeout};
+use tradewind_import::kubernetes::{Cluster, Key, Object};
+
+use super::backoff::Backoff;
+use super::resources::object_path;
+use super::watch::Change;
+use crate::sync::api::{Api, Refused};
+
+/// Pod addresses wait for these requests.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(super) struct Contents {
+    /// The metadata of all objects, which the caller keeps up to date.
+    pub(super) index: Cluster,
+    /// The version that the index had when each object was read.
+    read_at: BTreeMap<Key, Value>,
+    /// Why an object was not read, and when the next attempt is due.
+    failure: Option<(Refused, Instant)>,
+    backoff: Backoff,
+}
+
+impl Contents {
+    pub(super) fn failure(&self) -> Option<&Refused> {
+        self.failure.as_ref().map(|(refused, _)| refused)
+    }
+
+    /// The objects that are new or have changed, and those that are gone or no longer needed.
+    pub(super) async fn changes(&mut self, api: &Api, needed: &BTreeSet<Key>) -> Vec<Change> {
+        let existing = needed
+            .iter()
+            .filter_map(|(kind, namespace, name)| self.index.get(kind, namespace, name));
+        let versions: BTreeMap<&Key, &Value> =
+            existing.map(|it| (&it.key, &it.body["metadata"]["resourceVersion"])).collect();
+        let gone = self.read_at.keys().filter(|key| !versions.contains_key(key));
+        let mut changes: Vec<Change> = gone.cloned().map(Change::Removed).collect();
+        self.read_at.retain(|key, _| versions.contains_key(key));
+        if self.failure.as_ref().is_some_and(|(_, due)| Instant::now() < *due) {
+            return changes;
+        }
+        let mut failure: Option<Refused> = None;
+        for (key, version) in versions {
+            if self.read_at.get(key) == Some(version)
+                || failure.as_ref().is_some_and(Refused::affects_all)
+            {
+                continue;
+            }
+            let read = timeout(READ_TIMEOUT, api.get(&object_path(key))).await;
+            match read.unwrap_or_else(|_| Err(Refused::lost("the API server does not respond"))) {
+                Ok(body) => {
+                    changes.extend(Object::of_kind(&key.0, body).map(Change::Put));
+                    self.read_at.insert(key.clone(), version.clone());
+                }
+                // The watch is about to report that it was deleted.
+                Err(refused) if refused.status == Some(StatusCode::NOT_FOUND) => {}
+                Err(refused) => failure = Some(refused),
+            }
+        }
+        if failure.is_none() {
+            self.backoff = Backoff::default();
+        }
+        self.failure = failure.map(|it| (it.clone(), Instant::now() + self.backoff.after(&it)));
+        changes
+    }
+}

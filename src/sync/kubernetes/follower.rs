@@ -1,0 +1,189 @@
+//! The loop of `sync kubernetes`: it reads changes, writes the rules, and reports what became of the
+//! objects.
+
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::sync::watch::{Sender, channel};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tradewind_import::kubernetes::Cluster;
+use tradewind_model::moment::WallTime;
+
+use super::duties::RunningDuties;
+use super::entrances::Entrances;
+use super::events::{self, Events};
+use super::objects::Objects;
+use super::resources::{RESOURCES, SECRETS};
+use super::status::{Outcome, Patch, patches};
+use super::status_writer::StatusWriter;
+use super::warnings::Warnings;
+use super::watch::{Change, watch};
+use super::{Kubernetes, access};
+use crate::console::failure::Failure;
+use crate::console::output::time;
+use crate::sync::api::Api;
+use crate::sync::health::Activity;
+use crate::sync::prefix::{NotWritten, Prefix};
+
+struct Follower {
+    api: Api,
+    objects: Objects,
+    entrances: Entrances,
+    knows_published: bool,
+    duties: RunningDuties,
+    statuses: Sender<Vec<Patch>>,
+    events: Sender<Events>,
+    /// Since when nodes are awaited.
+    pending: Option<WallTime>,
+    now: fn() -> WallTime,
+}
+
+impl Kubernetes {
+    /// Keeps the rules equal to the objects, until the prefix belongs to somebody else.
+    pub(crate) async fn follow(&self, prefix: &mut Prefix, now: fn() -> WallTime) -> Failure {
+        let (sender, mut changes) = mpsc::channel(CHANGES);
+        let mut tasks = JoinSet::new();
+        let mut follower = self.start(prefix, &sender, now, &mut tasks);
+        let mut next_comparison = RESYNC_INTERVAL;
+        let mut logged = String::new();
+        loop {
+            for change in next_batch(&mut changes, next_comparison).await {
+                follower.objects.apply(change);
+            }
+            if !follower.objects.are_listed() {
+                continue;
+            }
+            next_comparison = match follower.update(prefix).await {
+                Ok(pause) => pause,
+                Err(NotWritten::Refused(failure)) => return failure,
+                Err(NotWritten::Failed(failure)) => {
+                    prefix.shared().health.fails(Activity::Updating, &failure);
+                    let why = failure.summary();
+                    if why != logged {
+                        tracing::warn!(why, "rules cannot be written yet");
+                        logged = why;
+                    }
+                    RETRY_INTERVAL
+                }
+            };
+        }
+    }
+
+    fn start(
+        &self,
+        prefix: &Prefix,
+        changes: &mpsc::Sender<Change>,
+        now: fn() -> WallTime,
+        tasks: &mut JoinSet<()>,
+    ) -> Follower {
+        let mut watched = RESOURCES.to_vec();
+        watched.extend(self.duties.serves_secrets.then_some(SECRETS));
+        for resource in &watched {
+            tasks.spawn(watch(
+                self.api.clone(),
+                *resource,
+                changes.clone(),
+                prefix.shared().health.clone(),
+            ));
+        }
+        let (statuses, newest_patches) = channel(Vec::new());
+        tasks.spawn(StatusWriter::new(self.api.clone()).run(newest_patches));
+        let (events, newest_events) = channel(Events::new());
+        tasks.spawn(events::create(self.api.clone(), newest_events));
+        let mut cluster = Cluster::for_controller(Some(self.controller.clone()));
+        cluster.allows_external_names = self.allows_external_names;
+        Follower {
+            api: self.api.clone(),
+            objects: Objects::new(cluster, &watched),
+            entrances: Entrances::new(self.choices.clone()),
+            knows_published: false,
+            duties: self.duties.start(&self.api, prefix.shared(), changes, now, tasks),
+            statuses,
+            events,
+            pending: None,
+            now,
+        }
+    }
+}
+
+impl Follower {
+    /// Writes the rules and the statuses, and returns when to compare them again.
+    async fn update(&mut self, prefix: &mut Prefix) -> Result<Duration, NotWritten> {
+        let health = prefix.shared().health.clone();
+        if !self.knows_published || self.entrances.is_undecided() {
+            self.objects.set_published(prefix.published().await.map_err(NotWritten::Failed)?);
+            self.knows_published = true;
+        }
+        let choices = self.entrances.update(&self.objects.cluster);
+        let unread = self.objects.fetch(&self.api, &choices).await;
+        match &unread {
+            None => health.works(Activity::Fetching),
+            Some(refused) => health.fails(
+                Activity::Fetching,
+                &access::failure("a ConfigMap or Secret cannot be read", refused),
+            ),
+        }
+        let Some((cluster, outcome)) = self.objects.translate(&choices, &prefix.shared().text)
+        else {
+            return Ok(RETRY_INTERVAL);
+        };
+        let is_in_force = write_rules(prefix, outcome).await?;
+        self.duties.update(cluster, outcome);
+        let now = (self.now)();
+        let warnings = Warnings::of(cluster, outcome);
+        health.warn(Activity::Updating, warnings.for_check());
+        health.works(Activity::Updating);
+        self.events.send_replace(events::events(cluster, &warnings, now));
+        self.pending = if is_in_force { None } else { self.pending.or(Some(now)) };
+        // Nodes usually have the rules in a moment, and no status reports so short a delay.
+        if self.pending.is_none_or(|since| now.0.saturating_sub(since.0) > PENDING_MS) {
+            self.statuses.send_replace(patches(cluster, outcome, is_in_force, &time(now.0)));
+        }
+        Ok(match unread {
+            _ if !is_in_force => POLL_INTERVAL,
+            Some(_) => RETRY_INTERVAL,
+            None => RESYNC_INTERVAL,
+        })
+    }
+}
+
+/// Waits up to `timeout` for a change, and returns it together with those that follow it closely.
+pub(super) async fn next_batch(
+    changes: &mut mpsc::Receiver<Change>,
+    timeout: Duration,
+) -> Vec<Change> {
+    let Ok(Some(first)) = tokio::time::timeout(timeout, changes.recv()).await else {
+        return Vec::new();
+    };
+    let mut batch = vec![first];
+    let deadline = Instant::now() + MAX_BATCH_DELAY;
+    while Instant::now() < deadline
+        && let Ok(Some(next)) = tokio::time::timeout(BATCH_WINDOW, changes.recv()).await
+    {
+        batch.push(next);
+    }
+    batch
+}
+
+/// Writes the rules, and returns whether the nodes have them in force.
+async fn write_rules(prefix: &mut Prefix, outcome: &mut Outcome) -> Result<bool, NotWritten> {
+    prefix.keep(&outcome.import).await?;
+    outcome.refused = prefix.refused_sources(&outcome.import);
+    prefix.is_in_force().await.map_err(NotWritten::Failed)
+}
+
+/// Changes that wait to be read.
+const CHANGES: usize = 1_024;
+/// Changes of one `kubectl apply` come within this time of each other.
+const BATCH_WINDOW: Duration = Duration::from_millis(50);
+/// How long a change waits for further ones. A large cluster is never silent for `BATCH_WINDOW`.
+pub(super) const MAX_BATCH_DELAY: Duration = Duration::from_millis(250);
+/// How often the rules are compared without a change: somebody may have edited them.
+const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
+/// How soon nodes are asked again whether they have the rules in force.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long statuses wait for nodes that do not have the rules in force yet.
+const PENDING_MS: u64 = 2_000;
+/// How soon a failed write is repeated.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,0 +1,199 @@
+//! The conditions of Gateways and of their listeners.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+use tradewind_import::kubernetes::{
+    Cluster, Condition, Gateways, Object, RouteState, Served, has_unknown_parameters, is_for_http,
+    list,
+};
+
+use super::certificates::SecretFaults;
+use super::status::{Outcome, Patch, add, merged};
+
+const GROUP: &str = "gateway.networking.k8s.io";
+const ROUTE_KINDS: [&str; 2] = ["HTTPRoute", "GRPCRoute"];
+const NOT_CHOSEN_REASON: &str = "NotChosen";
+/// The cause and the next step for a Gateway that no fleet serves.
+pub(super) const NOT_CHOSEN: (&str, &str) = (
+    "the Gateway is not served, because it may be private",
+    "name each Gateway that the fleet serves with --gateway (sync.gateways in the chart)",
+);
+
+/// The number of routes for each Gateway and name of a listener.
+type AttachedRoutes<'a> = BTreeMap<(&'a str, &'a str), usize>;
+
+struct Context<'a> {
+    cluster: &'a Cluster,
+    outcome: &'a Outcome,
+    attached: AttachedRoutes<'a>,
+    is_in_force: bool,
+    now: &'a str,
+}
+
+pub(super) fn add_patches(
+    cluster: &Cluster,
+    outcome: &Outcome,
+    is_in_force: bool,
+    now: &str,
+    patches: &mut Vec<Patch>,
+) {
+    let Outcome { gateways, routes, .. } = outcome;
+    let context = Context { cluster, outcome, attached: attached_routes(routes), is_in_force, now };
+    for gateway in cluster.of_kind("Gateway").filter(|gateway| cluster.has_gateway(gateway)) {
+        let name = gateway.full_name();
+        // A Gateway without a listener for HTTP needs no choice.
+        if gateways.serves(&name) || !gateways.names.contains(&name) {
+            add(gateway, context.gateway_status(gateway), patches);
+        } else if is_unclaimed(gateway, gateways) {
+            let conditions = [("Accepted", not_chosen()), ("Programmed", not_chosen())];
+            let conditions = merged(gateway, &gateway.body["status"], &conditions, now);
+            add(gateway, json!({ "conditions": conditions }), patches);
+        }
+    }
+}
+
+pub(super) fn not_chosen() -> Condition {
+    Condition::fails(NOT_CHOSEN_REASON, format!("{}; {}", NOT_CHOSEN.0, NOT_CHOSEN.1))
+}
+
+/// Whether a `sync` has marked a Gateway as not chosen.
+pub(super) fn was_not_chosen(gateway: &Object) -> bool {
+    list(&gateway.body["status"]["conditions"]).iter().any(|one| one["reason"] == NOT_CHOSEN_REASON)
+}
+
+/// Whether neither this fleet nor another one serves a Gateway. A fleet that does so writes the
+/// status of its listeners.
+pub(super) fn is_unclaimed(gateway: &Object, gateways: &Gateways) -> bool {
+    let name = gateway.full_name();
+    gateways.names.contains(&name)
+        && !gateways.serves(&name)
+        && list(&gateway.body["status"]["listeners"]).is_empty()
+}
+
+impl Context<'_> {
+    fn gateway_status(&self, gateway: &Object) -> Value {
+        let listeners = list(&gateway.spec()["listeners"]);
+        let refused = listeners.iter().filter(|it| !self.acceptance(gateway, it).holds).count();
+        let accepted = if has_unknown_parameters(gateway) {
+            Condition::fails("InvalidParameters", "the kind of parametersRef is not supported")
+        } else if refused > 0 {
+            let message = "see the conditions of the listeners".to_owned();
+            Condition { holds: refused < listeners.len(), reason: "ListenersNotValid", message }
+        } else {
+            Condition::holds("Accepted")
+        };
+        let conditions = [
+            ("Accepted", accepted.clone()),
+            ("Programmed", self.programmed(gateway, &[&accepted])),
+        ];
+        let listeners = listeners.iter().map(|it| self.listener_status(gateway, it, &accepted));
+        json!({
+            "conditions": merged(gateway, &gateway.body["status"], &conditions, self.now),
+            "listeners": listeners.collect::<Vec<_>>(),
+        })
+    }
+
+    fn listener_status(&self, gateway: &Object, listener: &Value, of_gateway: &Condition) -> Value {
+        let accepted = self.acceptance(gateway, listener);
+        let faults = self.outcome.secret_faults.as_ref();
+        let secrets =
+            faults.and_then(|faults| unresolved_secret(self.cluster, gateway, listener, faults));
+        let secrets = secrets.unwrap_or_else(|| Condition::holds("ResolvedRefs"));
+        let programmed = self.programmed(gateway, &[of_gateway, &accepted, &secrets]);
+        let kinds = supported_kinds(listener);
+        let resolved = if kinds.len() < list(&listener["allowedRoutes"]["kinds"]).len() {
+            Condition::fails("InvalidRouteKinds", "only HTTPRoute and GRPCRoute are supported")
+        } else {
+            secrets
+        };
+        let mut all = list(&gateway.body["status"]["listeners"]).iter();
+        let held = all.find(|held| held["name"] == listener["name"]).unwrap_or(&Value::Null);
+        let conditions =
+            [("Accepted", accepted), ("ResolvedRefs", resolved), ("Programmed", programmed)];
+        json!({
+            "name": listener["name"],
+            "supportedKinds": kinds,
+            "attachedRoutes": self.routes(gateway, listener),
+            "conditions": merged(gateway, held, &conditions, self.now),
+        })
+    }
+
+    fn acceptance(&self, gateway: &Object, listener: &Value) -> Condition {
+        if !is_for_http(listener) {
+            return Condition::fails("UnsupportedProtocol", "rules are for HTTP and HTTPS");
+        }
+        if !self.outcome.gateways.choices.serves_port(listener)
+            && self.routes(gateway, listener) == 0
+        {
+            return Condition::fails(
+                "PortUnavailable",
+                "this port is not a --listener-port of sync",
+            );
+        }
+        Condition::holds("Accepted")
+    }
+
+    fn programmed(&self, gateway: &Object, required: &[&Condition]) -> Condition {
+        // A replica that sees the nodes a moment later must not take the condition back.
+        let was_programmed = list(&gateway.body["status"]["conditions"]).iter().any(|one| {
+            one["type"] == "Programmed"
+                && one["status"] == "True"
+                && one["observedGeneration"] == gateway.body["metadata"]["generation"]
+        });
+        match required.iter().find(|condition| !condition.holds) {
+            Some(unmet) => Condition::fails("Invalid", &unmet.message),
+            None if self.is_in_force || was_programmed => Condition::holds("Programmed"),
+            None => Condition::fails("Pending", "not all connected nodes have the rules in force"),
+        }
+    }
+
+    fn routes(&self, gateway: &Object, listener: &Value) -> usize {
+        let name = listener["name"].as_str().unwrap_or_default();
+        self.attached.get(&(gateway.full_name().as_str(), name)).copied().unwrap_or_default()
+    }
+}
+
+fn supported_kinds(listener: &Value) -> Vec<Value> {
+    let wanted = list(&listener["allowedRoutes"]["kinds"]);
+    let is_wanted = |kind: &&str| {
+        let names_it =
+            |one: &Value| one["kind"] == *kind && one["group"].as_str().unwrap_or(GROUP) == GROUP;
+        is_for_http(listener) && (wanted.is_empty() || wanted.iter().any(names_it))
+    };
+    ROUTE_KINDS
+        .into_iter()
+        .filter(is_wanted)
+        .map(|kind| json!({ "group": GROUP, "kind": kind }))
+        .collect()
+}
+
+/// Why a listener cannot use one of its certificates.
+fn unresolved_secret(
+    cluster: &Cluster,
+    gateway: &Object,
+    listener: &Value,
+    faults: &SecretFaults,
+) -> Option<Condition> {
+    let mut secrets = Served::secrets_of_listener(cluster, gateway, listener).into_iter();
+    secrets.find_map(|secret| match secret {
+        Err(condition) => Some(condition),
+        Ok(secret) => {
+            let message = faults.get(&secret)?.clone();
+            Some(Condition { holds: false, reason: "InvalidCertificateRef", message })
+        }
+    })
+}
+
+fn attached_routes(routes: &[RouteState]) -> AttachedRoutes<'_> {
+    let mut counts = AttachedRoutes::new();
+    for route in routes {
+        let listeners = route.parents.iter().flat_map(|parent| {
+            parent.listeners.iter().map(|listener| (parent.gateway.as_str(), listener.as_str()))
+        });
+        for listener in listeners.collect::<BTreeSet<_>>() {
+            *counts.entry(listener).or_default() += 1;
+        }
+    }
+    counts
+}

@@ -1,0 +1,85 @@
+//! The kinds of objects that `sync` reads, and their paths at the API server.
+
+use tradewind_import::kubernetes::Key;
+
+const CORE: &str = "/api/v1";
+const NETWORKING: &str = "/apis/networking.k8s.io/v1";
+const GATEWAY: &str = "/apis/gateway.networking.k8s.io/v1";
+const ENVOY: &str = "/apis/gateway.envoyproxy.io/v1alpha1";
+
+/// Everything that rules are made from, apart from Secrets.
+pub(super) const RESOURCES: &[Resource] = &[
+    Resource::new("Service", &[CORE], Need::Always),
+    Resource::new("EndpointSlice", &["/apis/discovery.k8s.io/v1"], Need::Always),
+    Resource::new("Ingress", &[NETWORKING], Need::IfAllowed),
+    Resource::new("IngressClass", &[NETWORKING], Need::IfAllowed),
+    Resource::new("Namespace", &[CORE], Need::IfAllowed),
+    Resource::new("ConfigMap", &[CORE], Need::IfAllowed),
+    Resource::new("GatewayClass", &[GATEWAY], Need::IfInstalled),
+    Resource::new("Gateway", &[GATEWAY], Need::IfInstalled),
+    Resource::new("HTTPRoute", &[GATEWAY], Need::IfInstalled),
+    Resource::new("GRPCRoute", &[GATEWAY], Need::IfInstalled),
+    Resource::new(
+        "ReferenceGrant",
+        &["/apis/gateway.networking.k8s.io/v1beta1", GATEWAY],
+        Need::IfInstalled,
+    ),
+    Resource::new(
+        "BackendTLSPolicy",
+        &[GATEWAY, "/apis/gateway.networking.k8s.io/v1alpha3"],
+        Need::IfInstalled,
+    ),
+    // Policies with which other controllers protect a route.
+    Resource::new("SecurityPolicy", &[ENVOY], Need::IfInstalled),
+    Resource::new("EnvoyExtensionPolicy", &[ENVOY], Need::IfInstalled),
+    Resource::new("AuthPolicy", &["/apis/kuadrant.io/v1"], Need::IfInstalled),
+];
+
+pub(super) const SECRETS: Resource = Resource::new("Secret", &[CORE], Need::IfAllowed);
+
+/// A kind of object.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Resource {
+    pub(super) kind: &'static str,
+    /// The paths of the API versions that may have it, the preferred one first.
+    pub(super) versions: &'static [&'static str],
+    pub(super) need: Need,
+}
+
+/// Whether `sync` can work without a kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Need {
+    Always,
+    /// Pod addresses are updated even if the role does not allow it.
+    IfAllowed,
+    /// The same, and a cluster may not have the kind.
+    IfInstalled,
+}
+
+impl Resource {
+    const fn new(kind: &'static str, versions: &'static [&'static str], need: Need) -> Resource {
+        Resource { kind, versions, need }
+    }
+}
+
+/// Whether only the metadata of a kind is watched, and contents are fetched when they are needed.
+pub(super) fn is_fetched(kind: &str) -> bool {
+    matches!(kind, "ConfigMap" | "Secret")
+}
+
+/// The name of a kind in paths and roles.
+pub(super) fn plural(kind: &str) -> String {
+    let name = kind.to_ascii_lowercase().replace("policy", "policie");
+    format!("{name}{}", if name.ends_with('s') { "es" } else { "s" })
+}
+
+/// The path of the API version of a kind that has a status, or whose contents are fetched.
+pub(super) fn version_path(kind: &str) -> &'static str {
+    RESOURCES.iter().find(|one| one.kind == kind).map_or(CORE, |one| one.versions[0])
+}
+
+pub(super) fn object_path((kind, namespace, name): &Key) -> String {
+    let scope =
+        if kind == "GatewayClass" { String::new() } else { format!("/namespaces/{namespace}") };
+    format!("{}{scope}/{}/{name}", version_path(kind), plural(kind))
+}

@@ -1,0 +1,74 @@
+//! What is wrong with the objects of a cluster, for `tradewind check` and for Events.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tradewind_import::kubernetes::Cluster;
+use tradewind_import::missing::Note;
+use tradewind_model::sync_source::SyncFailure;
+
+use super::gateway_status::{NOT_CHOSEN, is_unclaimed};
+use super::status::Outcome;
+
+/// A warning of `check` names this many of the objects that have the same problem.
+const MAX_NAMED: usize = 3;
+
+/// Each note with the objects or flags that it is about.
+pub(super) struct Warnings(pub(super) BTreeMap<Note, BTreeSet<String>>);
+
+impl Warnings {
+    pub(super) fn of(cluster: &Cluster, outcome: &Outcome) -> Warnings {
+        let mut warnings = Warnings(BTreeMap::new());
+        for (place, note) in outcome.import.all_notes().filter(|(_, note)| !note.is_advice) {
+            warnings.add(place, note.clone());
+        }
+        // The heartbeats report these as a failure.
+        for (place, refusal) in &outcome.refused {
+            let note =
+                Note::fault(format!("its rule was refused: {refusal}"), "see `tradewind check`");
+            warnings.add(place, Note { is_fault: false, ..note });
+        }
+        for reference in &outcome.tls_references {
+            if let Some(fault) =
+                outcome.secret_faults.as_ref().and_then(|it| it.get(&reference.secret))
+            {
+                warnings.add(&reference.object, Note::fault(fault, "create or correct the Secret"));
+            }
+        }
+        for gateway in cluster.of_kind("Gateway").filter(|it| is_unclaimed(it, &outcome.gateways)) {
+            warnings.add(&gateway.source(), Note::fault(NOT_CHOSEN.0, NOT_CHOSEN.1));
+        }
+        warnings
+    }
+
+    fn add(&mut self, place: &str, note: Note) {
+        self.0.entry(note).or_default().insert(object_of(place).to_owned());
+    }
+
+    /// Those that keep requests from being served. A route that only differs is not among them.
+    pub(super) fn for_check(&self) -> Vec<SyncFailure> {
+        let warning = |(note, objects): (&Note, &BTreeSet<String>)| {
+            let mut names = Vec::from_iter(objects.iter().take(MAX_NAMED).cloned()).join(", ");
+            if objects.len() > MAX_NAMED {
+                names = format!("{names} and {} more", objects.len() - MAX_NAMED);
+            }
+            SyncFailure { cause: format!("{names}: {}", cause(note)), next: note.instead.clone() }
+        };
+        self.0.iter().filter(|(note, _)| note.closes || note.is_fault).map(warning).collect()
+    }
+}
+
+pub(super) fn cause(note: &Note) -> String {
+    let effect = if note.closes { "closed, so clients get a 403: " } else { "" };
+    format!("{effect}{}", note.what)
+}
+
+/// The objects that have a closed or refused route, by their sources.
+pub(super) fn closed_objects(outcome: &Outcome) -> BTreeSet<&str> {
+    let closed = outcome.import.all_notes().filter(|(_, note)| note.closes).map(|(place, _)| place);
+    closed.chain(outcome.refused.keys().map(String::as_str)).map(object_of).collect()
+}
+
+/// The source of a route is that of its object, a comma, and its place in the object.
+fn object_of(place: &str) -> &str {
+    place.split_once(',').map_or(place, |(object, _)| object)
+}
