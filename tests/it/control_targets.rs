@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use crate::harness::{DEADLINE, RulesNode, eventually, http};
 
 #[test]
-fn a_name_that_leads_to_the_orchestrator_is_no_target() {
+fn a_name_or_a_pool_that_leads_to_the_orchestrator_is_no_target() {
     // It counts proxied requests; the node itself speaks HTTP/2 there.
     let orchestrator = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = orchestrator.local_addr().unwrap().port();
@@ -26,7 +26,11 @@ fn a_name_that_leads_to_the_orchestrator_is_no_target() {
     let rules = format!(
         "id: named\ndata: {{ targets: [{{ url: \"http://localhost:{port}\" }}] }}\n---\n\
          id: literal\ndata: {{ match: {{ any: [{{ path: {{ prefix: /literal }} }}] }}, \
-         targets: [{{ url: \"http://127.0.0.1:{port}\" }}] }}\n"
+         targets: [{{ url: \"http://127.0.0.1:{port}\" }}] }}\n---\n\
+         id: pool\ndata: {{ pool: {{ name: control }}, \
+         targets: [{{ url: \"http://127.0.0.1:{port}\" }}] }}\n---\n\
+         id: pooled\ndata: {{ match: {{ any: [{{ path: {{ prefix: /pooled }} }}] }}, \
+         targets: [{{ pool: control }}] }}\n"
     );
     let url = format!("http://127.0.0.1:{port}");
     let node =
@@ -36,5 +40,8 @@ fn a_name_that_leads_to_the_orchestrator_is_no_target() {
     let status = http(node.peer, "GET", "/v1/status", None).unwrap().json();
     let rejected = status["rejected"].to_string();
     assert!(rejected.contains("a control port of this fleet"), "{status}");
+    assert!(!rejected.contains("pool"), "{status}");
+    let answer = http(node.traffic, "GET", "/pooled", None).unwrap();
+    assert!([502, 503].contains(&answer.status), "{answer:?}");
     assert_eq!(proxied.load(SeqCst), 0);
 }

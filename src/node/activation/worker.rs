@@ -295,10 +295,14 @@ impl LocalNode {
         }
         let targets = rule.written_targets();
         let mut usable = targets.is_empty() || rule.pools.is_some();
+        let is_pool = matches!(rule.action, Action::Pool(_));
         let mut control_port = None;
         for address in targets.iter().map(|target| &target.address) {
             match self.refused_address(address) {
                 None => usable = true,
+                // `sync` makes a pool of every service, also of the fleet's own. If a route uses
+                // such a pool, the address policy refuses its connections.
+                Some(at) if is_pool && self.is_control_port(at) => {}
                 // The known addresses of a fleet change: the other targets must not depend on them.
                 Some(at) if self.policy.fleet.load().contains(&at) => control_port = Some(address),
                 Some(at) => {
@@ -326,6 +330,12 @@ impl LocalNode {
     pub(super) fn refused_address(&self, target: &TargetAddress) -> Option<SocketAddr> {
         let address = SocketAddr::new(target.literal()?.to_canonical(), target.port);
         (target.is_reached_from(&self.region) && !self.policy.allows(address)).then_some(address)
+    }
+
+    /// Whether an address that the policy refuses is a control port of this node or of its fleet.
+    fn is_control_port(&self, at: SocketAddr) -> bool {
+        self.policy.own.iter().any(|own| own.port() == at.port())
+            || self.policy.fleet.load().contains(&at)
     }
 
     /// Why the address policy does not allow a target at this address.
