@@ -3,6 +3,7 @@
 //! What a flag or a variable names always counts; without them, the current cluster of the user does.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
@@ -99,6 +100,29 @@ impl Destination {
         Err(failed)
     }
 
+    /// Tries until an orchestrator answers, or until the token for one of these nodes is known.
+    async fn wait_for_client(&self, nodes: &[String]) -> Result<Client, Failure> {
+        let mut logged = String::new();
+        loop {
+            let failure = match self.connect().await {
+                Err(failure) if !failure.is_usage() => failure,
+                connected => return connected,
+            };
+            let why = failure.summary();
+            for node in nodes {
+                if let Ok(token) = self.credential.at(node).await {
+                    tracing::warn!(why, "starting without an orchestrator");
+                    return Client::unconnected(&self.urls, token.as_deref());
+                }
+            }
+            if why != logged {
+                tracing::warn!(why, next = failure.next_step(), "waiting for an orchestrator");
+                logged = why;
+            }
+            tokio::time::sleep(CONNECT_INTERVAL).await;
+        }
+    }
+
     /// A node that the orchestrator knows.
     async fn node(&self, node: &NodeRow) -> Result<Http, Failure> {
         let token = self.credential.at(&node.peer_address).await?;
@@ -154,18 +178,16 @@ impl FleetArguments {
         destination.connect().await
     }
 
-    /// A client for the time when an orchestrator answers again. Meanwhile one of these nodes proves
-    /// which login is that of the cluster.
-    pub(super) async fn unconnected(&self, nodes: &[String]) -> Result<Client, Failure> {
+    /// For a command that keeps running: it waits for an orchestrator unless it can write at these
+    /// nodes meanwhile, and it reads `--token-file` again for each request.
+    pub(super) async fn connect_to_follow(&self, nodes: &[String]) -> Result<Client, Failure> {
         let destination = self.destination()?;
-        let mut failed = Failure::usage("--node: no URL is given");
-        for node in nodes {
-            match destination.credential.at(node).await {
-                Ok(token) => return Client::unconnected(&destination.urls, token.as_deref()),
-                Err(failure) => failed = failure,
-            }
+        destination.announce();
+        let client = destination.wait_for_client(nodes).await?;
+        if let Some(file) = &self.token_file {
+            client.follow_token_file(file);
         }
-        Err(failed)
+        Ok(client)
     }
 
     fn destination(&self) -> Result<Destination, Failure> {
@@ -373,6 +395,8 @@ impl Args for ClientArguments {
 
 /// The orchestrator of commands that name none, and are not logged in elsewhere.
 pub(super) const ORCHESTRATOR: &str = "http://127.0.0.1:7400";
+/// The pause between the attempts of a command that waits for an orchestrator.
+const CONNECT_INTERVAL: Duration = Duration::from_millis(500);
 /// The peer port of the node on this machine.
 const NODE: &str = "127.0.0.1:7500";
 /// The name of that orchestrator among the clusters.

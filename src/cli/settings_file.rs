@@ -268,7 +268,14 @@ mod tests {
                     let matches = command.clone().try_get_matches_from(words).unwrap();
                     matches.subcommand().unwrap().1.value_source(flag.get_id().as_str())
                 };
-                let values = ["true", "7", "'127.0.0.1:7000'", "'signed'", "'classic'"];
+                let values = [
+                    "true",
+                    "7",
+                    "'127.0.0.1:7000'",
+                    "'signed'",
+                    "'classic'",
+                    "'secret=a/b,group=c'",
+                ];
                 let is_set = |value: &&str| source(value) == Some(ValueSource::CommandLine);
                 assert!(values.iter().any(is_set), "{name} of {}", role.get_name());
                 if !flag.get_action().takes_values() {

@@ -16,6 +16,7 @@ use tradewind_platform::http_client::client::{HttpClient, Options};
 use tradewind_platform::identity::grant::Grant;
 use tradewind_platform::identity::stream::is_other_cluster;
 
+use super::bearer::Bearer;
 use super::credential::{after_refusal, connector};
 use super::failure::Failure;
 use super::output;
@@ -25,7 +26,7 @@ use super::output;
 pub(crate) struct Http {
     client: HttpClient<Connector>,
     base: String,
-    token: Option<String>,
+    token: Bearer,
 }
 
 /// A response.
@@ -41,8 +42,13 @@ impl Http {
         Http {
             client: HttpClient::new(connector(token), options),
             base: without_scheme_of_tls(base.trim_end_matches('/'), token),
-            token: token.map(str::to_string),
+            token: Bearer::new(token),
         }
+    }
+
+    /// The same with the token of another client, which may be replaced later.
+    pub(super) fn sharing(base: &str, token: &Bearer) -> Http {
+        Http { token: token.clone(), ..Http::new(base, token.current().as_deref()) }
     }
 
     /// Sends a request and returns the response, whatever its status.
@@ -102,7 +108,7 @@ impl Http {
 
     fn with_next_step(&self, failure: Failure, status: StatusCode) -> Failure {
         if status == StatusCode::UNAUTHORIZED {
-            failure.next(after_refusal(self.token.as_deref()))
+            failure.next(after_refusal(self.token.current().as_deref()))
         } else {
             failure
         }
@@ -131,7 +137,7 @@ impl Http {
     ) -> Result<Request<Bytes>, Failure> {
         check_url(&self.base, "http://HOST:7500")?;
         let mut request = Request::builder().method(method).uri(format!("{}{path}", self.base));
-        if let Some(token) = &self.token {
+        if let Some(token) = self.token.current() {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
         for (name, value) in headers {

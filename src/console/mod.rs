@@ -15,3 +15,5 @@ pub(crate) mod clusters;
 pub(crate) mod credential;
 pub(crate) mod http;
 pub(crate) mod propagation;
+
+mod bearer;

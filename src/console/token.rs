@@ -14,6 +14,13 @@ use super::output::say;
 /// Reads the token, if a file is given.
 pub(crate) fn read(path: Option<&Path>) -> Result<Option<String>, Failure> {
     let Some(path) = path else { return Ok(None) };
+    let token = read_quietly(path)?;
+    warn_if_open(path, "the token file", "control the fleet");
+    Ok(Some(token))
+}
+
+/// Reads a token without a warning about the permissions of its file.
+pub(super) fn read_quietly(path: &Path) -> Result<String, Failure> {
     let next = format!("create one: tradewind token --out {}", path.display());
     let text = read_file("the token file", path).map_err(|failure| failure.next(next))?;
     let token = text.trim();
@@ -28,8 +35,7 @@ pub(crate) fn read(path: Option<&Path>) -> Result<Option<String>, Failure> {
             .evidence("a token is one line of ASCII characters, as it is sent in a header")
             .next("remove the rest, or create another one: tradewind token --out FILE"));
     }
-    warn_if_open(path, "the token file", "control the fleet");
-    Ok(Some(token.to_string()))
+    Ok(token.to_string())
 }
 
 /// Reads a password: the first line of a file.

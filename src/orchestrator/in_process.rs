@@ -1,4 +1,4 @@
-//! What an orchestrator does for a node in its own process, which needs no credentials for it.
+//! What an orchestrator does for other parts of its own process, which need no credentials for it.
 
 use rustls::pki_types::CertificateDer;
 use tradewind_engine::commits::write::Write;
@@ -23,6 +23,12 @@ impl Orchestrator {
             .first()
             .copied()
             .unwrap_or_else(|| self.public_key())
+    }
+
+    /// Whether the ledger has this record, such as a revocation.
+    #[doc(hidden)]
+    pub fn has_record(&self, id: &RuleId) -> bool {
+        self.shared().records.view().written(id).is_some()
     }
 
     /// Issues a certificate for the node with this P-256 key. That writes nothing, so it also works while

@@ -21,7 +21,7 @@ use super::exec_plugin::{Credential, ExecPlugin};
 
 /// A server, and how to authenticate there.
 #[derive(Clone)]
-pub(super) struct Api {
+pub(crate) struct Api {
     client: HttpClient,
     /// A token, read anew for each request: Kubernetes replaces those of service accounts.
     token: Token,
@@ -44,10 +44,10 @@ pub(super) enum Token {
 
 /// A request that was not answered, or refused.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Refused {
+pub(crate) struct Refused {
     /// None where no answer came.
-    pub(super) status: Option<StatusCode>,
-    pub(super) why: String,
+    pub(crate) status: Option<StatusCode>,
+    pub(crate) why: String,
     /// No request was sent, because the kubeconfig's `exec` plugin gave no credential.
     pub(super) is_of_plugin: bool,
 }
@@ -68,12 +68,12 @@ impl Api {
     }
 
     /// GET a document.
-    pub(super) async fn get(&self, path: &str) -> Result<Value, Refused> {
+    pub(crate) async fn get(&self, path: &str) -> Result<Value, Refused> {
         self.json(Method::GET, path, None).await
     }
 
     /// Changes a part of an object: a merge patch (RFC 7396).
-    pub(super) async fn patch(&self, path: &str, change: &Value) -> Result<Value, Refused> {
+    pub(crate) async fn patch(&self, path: &str, change: &Value) -> Result<Value, Refused> {
         self.json(Method::PATCH, path, Some(change)).await
     }
 

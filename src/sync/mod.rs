@@ -3,14 +3,15 @@
 //!
 //! A client of both sides, and no part of a node: without it the rules stay as they are.
 
+pub(crate) mod api;
 pub(crate) mod disk;
 pub(crate) mod docker;
 pub(crate) mod heartbeats;
 pub(crate) mod kubernetes;
 pub(crate) mod node_writer;
+pub(crate) mod predecessors;
 pub(crate) mod prefix;
 
-mod api;
 mod api_tls;
 mod exec_plugin;
 mod fallbacks;

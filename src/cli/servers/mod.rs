@@ -8,5 +8,6 @@ pub(super) mod orchestrator;
 pub(super) mod orchestrator_arguments;
 pub(super) mod serve;
 pub(super) mod shared_store;
+pub(super) mod token_secrets;
 pub(super) mod traces;
 pub(super) mod traffic;

@@ -8,6 +8,7 @@ use tradewind_platform::net::sockets::{Inherited, all_interfaces};
 use tradewind_platform::telemetry::service;
 
 use super::orchestrator_arguments::{OrchestratorArguments, OrchestratorCommand};
+use super::token_secrets::keeper::TokenKeeper;
 use crate::cli::rules::recovery;
 use crate::console::failure::Failure;
 use crate::console::output::say;
@@ -21,6 +22,7 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {
         return run_command(command);
     }
     let token = token::read(arguments.token_file.as_deref())?;
+    let token_keeper = token_keeper(&arguments)?;
     let store = arguments.store.as_deref().filter(|store| !store.is_empty());
     let store = store.map(|store| arguments.etcd.options(store)).transpose()?;
     let acme = arguments.acme.settings()?;
@@ -66,7 +68,13 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {
         let running = running
             .map_err(|error| Failure::failed(format!("the orchestrator cannot start: {error}")))?;
         service::notify(&service::ready());
-        signals.ended().await;
+        match token_keeper {
+            Some(keeper) => tokio::select! {
+                () = signals.ended() => {}
+                never = keeper.run(&arguments.token_secrets, &running) => match never {},
+            },
+            None => signals.ended().await,
+        }
         service::notify("STOPPING=1");
         tokio::select! {
             () = running.shutdown() => {}
@@ -74,6 +82,18 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {
         }
         Ok(())
     })
+}
+
+/// None without `--token-secret`.
+fn token_keeper(arguments: &OrchestratorArguments) -> Result<Option<TokenKeeper>, Failure> {
+    if arguments.token_secrets.is_empty() {
+        return Ok(None);
+    }
+    if arguments.advertise.is_none() {
+        let cause = "--token-secret needs the address that its tokens lead to";
+        return Err(Failure::usage(cause).next("add --advertise HOST"));
+    }
+    TokenKeeper::new(&arguments.data, None).map(Some)
 }
 
 /// `tradewind orchestrator move | recover | backup | keys`.

@@ -8,6 +8,7 @@ use tradewind_orchestrator::RolloutSetting;
 
 use super::acme::AcmeArguments;
 use super::shared_store::{EtcdArguments, MoveArguments};
+use super::token_secrets::setting::TokenSecret;
 use super::traces::TraceArguments;
 use crate::cli::rules::recovery::RecoverArguments;
 use crate::cli::values::{advertised, listener};
@@ -50,6 +51,17 @@ pub(crate) struct OrchestratorArguments {
     /// Nothing is encrypted, so use it only in a network that you trust
     #[arg(long, env = "TRADEWIND_TOKEN_FILE")]
     pub(crate) token_file: Option<PathBuf>,
+    /// Keep a valid token in an existing Secret of this pod's Kubernetes cluster. For nodes:
+    /// secret=NAMESPACE/NAME,group=NAME, optionally with region= and prefix=. For sync:
+    /// secret=NAMESPACE/NAME,writer=NAME,prefix=TEXT, optionally with pool=. The token is stored
+    /// under `token`, or under key=. Separate several by ; in the variable (repeatable)
+    #[arg(
+        long = "token-secret",
+        env = "TRADEWIND_TOKEN_SECRET",
+        value_name = "FIELDS",
+        value_delimiter = ';'
+    )]
+    pub(crate) token_secrets: Vec<TokenSecret>,
     /// Keep the rules in an etcd that several orchestrators share:
     /// etcd://HOST:PORT,HOST:PORT/PREFIX, or etcds:// for TLS [default: the directory of --data]
     #[arg(long, env = "TRADEWIND_STORE", value_name = "URL")]

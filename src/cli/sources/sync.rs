@@ -22,6 +22,7 @@ use crate::sync::docker::files::TraefikFiles;
 use crate::sync::heartbeats::Heartbeats;
 use crate::sync::kubernetes::Kubernetes;
 use crate::sync::node_writer::NodeWriter;
+use crate::sync::predecessors::Predecessors;
 use crate::sync::prefix::{Claim, Prefix, Source};
 
 #[derive(Debug, Subcommand)]
@@ -71,6 +72,10 @@ pub(crate) enum SyncCommand {
         /// The controller name in the GatewayClass and IngressClass objects to follow
         #[arg(long, default_value = "tradewind.dev/controller", value_name = "NAME")]
         controller: String,
+        /// Start to write only when no pod with these labels is ready, so that the old and the new
+        /// replicas of an upgrade do not undo each other's rules
+        #[arg(long, env = "TRADEWIND_AFTER_PODS", value_name = "NAMESPACE/SELECTOR")]
+        after_pods: Option<Predecessors>,
         #[command(flatten)]
         entrances: KubernetesEntrances,
         #[command(flatten)]
@@ -134,13 +139,23 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
                 let (mut prefix, ids) = what.prefix(docker.source().await?).await?;
                 Err(Heartbeats::new(&prefix).send_during(docker.follow(&mut prefix, &ids)).await)
             }
-            SyncCommand::Kubernetes { kubeconfig, controller, entrances, ingress, what } => {
+            SyncCommand::Kubernetes {
+                kubeconfig,
+                controller,
+                after_pods,
+                entrances,
+                ingress,
+                what,
+            } => {
                 let mut kubernetes = Kubernetes::find(kubeconfig.as_deref(), controller)?;
                 kubernetes.choices = entrances.added_to(Choices::default());
                 kubernetes.duties = ingress.duties();
                 kubernetes.choices.placement = what.pools.placement();
                 let (mut prefix, ids) = what.prefix(kubernetes.source().await?).await?;
                 kubernetes.duties.check(&prefix)?;
+                if let Some(predecessors) = after_pods {
+                    predecessors.wait(&kubernetes.api).await;
+                }
                 let heartbeats = Heartbeats::new(&prefix);
                 Err(heartbeats.send_during(kubernetes.follow(&mut prefix, &ids, now)).await)
             }
@@ -157,7 +172,7 @@ impl SyncArguments {
         let ids = self.prefix.clone().unwrap_or_else(|| format!("{}-", source.kind.as_str()));
         let source = source.with_timeout(self.heartbeat_timeout);
         let name = source.description();
-        let client = self.pools.connect(&self.client).await?;
+        let client = self.client.connect_to_follow(&self.pools.node).await?;
         let note = self.note.note_or(&format!("sync with {name}"));
         let nodes = self.pools.node.iter().map(|url| client.node(url)).collect();
         let nodes = NodeWriter::new(nodes, headers(&note), &ids);

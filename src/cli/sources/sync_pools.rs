@@ -6,9 +6,6 @@ use tradewind_model::limits::LABEL_BYTES;
 use tradewind_model::pool::PoolName;
 use tradewind_rules::schema::text;
 
-use crate::cli::connection::FleetArguments;
-use crate::console::client::Client;
-use crate::console::failure::Failure;
 use crate::console::http::check_url;
 
 #[derive(Debug, Args)]
@@ -49,17 +46,6 @@ impl PoolArguments {
             pools: self.pools.clone(),
             region: self.region.clone(),
             is_relayed: self.via.is_some(),
-        }
-    }
-
-    /// Connects to an orchestrator. With `--node`, the process also starts while none answers.
-    pub(super) async fn connect(&self, fleet: &FleetArguments) -> Result<Client, Failure> {
-        match fleet.connect_to_write().await {
-            Err(failure) if !self.node.is_empty() && !failure.is_usage() => {
-                tracing::warn!(why = failure.summary(), "starting without an orchestrator");
-                fleet.unconnected(&self.node).await
-            }
-            connected => connected,
         }
     }
 }

@@ -117,9 +117,7 @@ impl Client {
 
     /// Fails unless the connection is encrypted, which it is only with a token that names the cluster.
     pub(crate) fn check_encrypted(&self) -> Result<(), Failure> {
-        let bearer = self.token.as_ref().and_then(|token| token.to_str().ok());
-        if bearer.and_then(|bearer| bearer.strip_prefix("Bearer ")).and_then(Grant::parse).is_some()
-        {
+        if self.token.current().as_deref().and_then(Grant::parse).is_some() {
             return Ok(());
         }
         let cause = "no private key was sent, because the connection to the orchestrator is not \

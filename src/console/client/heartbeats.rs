@@ -48,7 +48,7 @@ impl HeartbeatClient {
         {
             result = self.send_once(heartbeat).await;
         }
-        if result.is_ok() && self.cluster.is_none() && !self.client.others.0.is_empty() {
+        if result.is_ok() && self.cluster.is_none() && !self.client.others.is_empty() {
             self.cluster = timeout(RESPONSE_TIMEOUT, self.client.cluster()).await.ok().flatten();
         }
         result.map_err(|status| self.client.failed("a heartbeat was not delivered", &status))

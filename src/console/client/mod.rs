@@ -11,6 +11,7 @@ mod purges;
 mod rollouts;
 mod rules;
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,6 +39,7 @@ pub(crate) use self::heartbeats::{Acknowledgement, HeartbeatClient};
 pub(crate) use self::identity::TokenRequest;
 pub(crate) use self::rollouts::{Comparison, Figures, Staging, Started};
 pub(crate) use self::rules::{Applied, Changed, Earlier, RuleChange, Stored, Write};
+use crate::console::bearer::Bearer;
 use crate::console::credential::{after_refusal, connector};
 use crate::console::failure::Failure;
 use crate::console::http::{check_url, without_scheme_of_tls};
@@ -47,10 +49,10 @@ use crate::console::output;
 #[derive(Clone)]
 pub(crate) struct Client {
     connection: Arc<ArcSwap<Connection>>,
-    token: Option<MetadataValue<Ascii>>,
+    token: Bearer,
     note: CommitNote,
-    /// All orchestrators if there are several, and the token as text.
-    others: Arc<(Vec<String>, Option<String>)>,
+    /// All orchestrators if there are several.
+    others: Arc<[String]>,
 }
 
 struct Connection {
@@ -79,16 +81,14 @@ impl Client {
     }
 
     fn on_channel(channel: Channel, url: String, token: Option<&str>) -> Result<Client, Failure> {
-        let token = token
-            .map(|token| MetadataValue::try_from(format!("Bearer {token}")))
-            .transpose()
-            .map_err(|_| {
-                Failure::usage("the token contains characters that are not allowed in a header")
-            })?;
+        if token.is_some_and(|token| authorization(token).is_none()) {
+            let cause = "the token contains characters that are not allowed in a header";
+            return Err(Failure::usage(cause));
+        }
         let connection = Connection { channel, url };
         Ok(Client {
             connection: Arc::new(ArcSwap::from_pointee(connection)),
-            token,
+            token: Bearer::new(token),
             note: CommitNote::default(),
             others: Arc::default(),
         })
@@ -108,10 +108,7 @@ impl Client {
         let mut failures = Vec::new();
         for url in urls {
             match Client::connect_answering(url, token).await {
-                Ok(client) => {
-                    let others = Arc::new((urls.to_vec(), token.map(str::to_owned)));
-                    return Ok(Client { others, ..client });
-                }
+                Ok(client) => return Ok(Client { others: urls.into(), ..client }),
                 Err(failure) if failure.is_usage() => return Err(failure),
                 Err(failure) => failures.push(format!("  {url}: {}", failure.reason())),
             }
@@ -138,16 +135,17 @@ impl Client {
         self.connection.load().channel.clone()
     }
 
-    fn token_text(&self) -> Option<&str> {
-        self.token.as_ref()?.to_str().ok()?.strip_prefix("Bearer ")
+    /// Makes this client, its clones and its clients of nodes use the newest token in a file.
+    pub(crate) fn follow_token_file(&self, file: &Path) {
+        self.token.follow(file);
     }
 
     /// Goes to another orchestrator of this cluster, if there is one that answers.
     async fn move_on(&self, cluster: &[u8]) -> bool {
-        let (urls, token) = &*self.others;
+        let token = self.token.current();
         let current = self.connection.load().url.clone();
-        for url in urls.iter().filter(|url| without_scheme_of_tls(url, token.as_deref()) != current)
-        {
+        let is_other = |url: &&String| without_scheme_of_tls(url, token.as_deref()) != current;
+        for url in self.others.iter().filter(is_other) {
             let Ok(other) = Client::connect_answering(url, token.as_deref()).await else {
                 continue;
             };
@@ -166,8 +164,8 @@ impl Client {
 
     fn request<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
-        if let Some(token) = &self.token {
-            request.metadata_mut().insert("authorization", token.clone());
+        if let Some(value) = self.token.current().as_deref().and_then(authorization) {
+            request.metadata_mut().insert("authorization", value);
         }
         request.set_timeout(ANSWER);
         request
@@ -219,7 +217,7 @@ impl Client {
             _ if info.is_some_and(|info| info.reason == "NODES_TOO_OLD") => Failure::usage(cause),
             tonic::Code::InvalidArgument => Failure::configuration(cause),
             tonic::Code::Unauthenticated => {
-                Failure::failed(cause).next(after_refusal(self.token_text()))
+                Failure::failed(cause).next(after_refusal(self.token.current().as_deref()))
             }
             tonic::Code::PermissionDenied => Failure::denied(cause).next(
                 "ask an operator for a token with another role, prefix or host: tradewind token NAME",
@@ -242,6 +240,10 @@ impl Client {
         };
         if lines.is_empty() { failure } else { failure.evidence(output::lines(lines)) }
     }
+}
+
+fn authorization(token: &str) -> Option<MetadataValue<Ascii>> {
+    MetadataValue::try_from(format!("Bearer {token}")).ok()
 }
 
 fn endpoint(url: &str) -> Result<Endpoint, Failure> {

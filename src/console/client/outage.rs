@@ -1,6 +1,5 @@
 //! Lets a process that keeps running notice that its orchestrator is gone, and find one again.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tonic_health::pb::HealthCheckRequest;
@@ -24,7 +23,7 @@ impl Client {
         let channel = endpoint(&url)?.connect_with_connector_lazy(connector(token));
         let mut client = Client::on_channel(channel, url, token)?;
         if urls.len() > 1 {
-            client.others = Arc::new((urls.to_vec(), token.map(str::to_owned)));
+            client.others = urls.into();
         }
         Ok(client)
     }
@@ -40,9 +39,10 @@ impl Client {
     /// Returns whether there is one.
     pub(crate) async fn reconnect(&self) -> bool {
         let only = [self.connection.load().url.clone()];
-        let urls = if self.others.0.is_empty() { &only[..] } else { &self.others.0[..] };
+        let urls = if self.others.is_empty() { &only[..] } else { &self.others[..] };
+        let token = self.token.current();
         for url in urls {
-            if let Ok(other) = Client::connect_answering(url, self.token_text()).await {
+            if let Ok(other) = Client::connect_answering(url, token.as_deref()).await {
                 self.connection.store(other.connection.load_full());
                 return true;
             }
@@ -52,6 +52,6 @@ impl Client {
 
     /// A client of a node's peer port, with the same token.
     pub(crate) fn node(&self, url: &str) -> Http {
-        Http::new(url, self.token_text())
+        Http::sharing(url, &self.token)
     }
 }

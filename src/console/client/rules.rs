@@ -139,7 +139,7 @@ impl Client {
     where
         F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     {
-        let cluster = if self.others.0.is_empty() { None } else { self.cluster().await };
+        let cluster = if self.others.is_empty() { None } else { self.cluster().await };
         let failed = match send().await {
             Ok(answer) => return Ok(answer.into_inner()),
             Err(status) => FailedWrite::first(status),

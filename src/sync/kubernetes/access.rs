@@ -14,7 +14,7 @@ use crate::sync::api_tls;
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// The server of a kubeconfig; without one that of the cluster around this process, or of the user.
-pub(super) fn find(kubeconfig: Option<&Path>) -> Result<Api, Failure> {
+pub(crate) fn find(kubeconfig: Option<&Path>) -> Result<Api, Failure> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     if let Some(path) = kubeconfig {
         return kubeconfig::api(path);

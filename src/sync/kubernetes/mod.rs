@@ -2,7 +2,7 @@
 //! services.
 
 mod acceptance;
-mod access;
+pub(crate) mod access;
 mod addresses;
 mod certificates;
 mod duties;
@@ -42,7 +42,7 @@ use crate::console::output::time;
 
 /// An API server, and the controller whose gateways and ingresses are followed.
 pub(crate) struct Kubernetes {
-    api: Api,
+    pub(crate) api: Api,
     controller: String,
     pub(crate) choices: Choices,
     pub(crate) duties: Duties,

@@ -1,4 +1,4 @@
-//! A rule that the token of `sync` does not allow stops no other rule.
+//! The token of `sync`: a rule that it does not allow stops no other rule, and it can be replaced.
 
 use serde_json::{Value, json};
 
@@ -37,6 +37,34 @@ fn a_foreign_host_or_pool_stops_no_other_route() {
     eventually(TIMEOUT, "a later route is written", || rule("a-new"));
     let listed = cluster.ok(&["rule", "list"]);
     assert!(!listed.contains("a-web") && !listed.contains("a-pool.web"), "{listed}");
+}
+
+#[test]
+fn sync_waits_for_its_orchestrator_and_reads_a_new_token_of_the_same_cluster() {
+    let mut cluster = Cluster::start();
+    let token = cluster.file("token", &cluster.ok(&["token", "first", "--role", "writer"]));
+    cluster.stop_orchestrator();
+    let daemon = MockDocker::start(&[]);
+    let socket = daemon.directory.path().join(SOCKET).display().to_string();
+    let command = ["sync", "docker", "--socket", &socket, "--token-file", &token];
+    let sync = Process::of(cluster.command(&command));
+    let wait_for_log = |text| eventually(TIMEOUT, text, || sync.log().contains(text).then_some(()));
+    wait_for_log("waiting for an orchestrator");
+    cluster.start_orchestrator();
+    let publish = |name: &str| {
+        daemon.set_containers(&[name]);
+        let get = ["rule", "get", &format!("docker-{name}")];
+        eventually(TIMEOUT, name, || cluster.run(&get).status.success().then_some(()));
+    };
+    publish("web");
+
+    cluster.file("token", &Cluster::start().ok(&["token", "foreign", "--role", "writer"]));
+    publish("api");
+    wait_for_log("the previous token stays in use");
+
+    cluster.file("token", &cluster.ok(&["token", "second", "--role", "writer"]));
+    cluster.ok(&["revoke", "first"]);
+    publish("shop");
 }
 
 fn with_rule(name: &str, rule: &str) -> Value {

@@ -1,0 +1,180 @@
+//! Reads the Secrets of `--token-secret`, issues the tokens that they lack, and writes them.
+//!
+//! Tokens are issued with `operator.token`, like those of any command on this machine. Invariant: a
+//! name that was ever revoked gets no token.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use http::StatusCode;
+use serde_json::{Value, json};
+use tradewind_model::moment::WallTime;
+use tradewind_orchestrator::Orchestrator;
+use tradewind_platform::identity::grant::Grant;
+use tradewind_platform::identity::name::Role;
+use tradewind_platform::telemetry::clock::Clock;
+
+use super::plan::{StoredToken, TOKEN_LIFETIME, plan};
+use super::setting::{Holder, Rights, TokenSecret};
+use crate::console::client::{Client, GroupTokenRequest, TokenRequest};
+use crate::console::credential::OPERATOR_TOKEN;
+use crate::console::failure::Failure;
+use crate::console::token;
+use crate::sync::api::{Api, Refused};
+use crate::sync::kubernetes::access;
+
+/// How often each Secret is read. New pods cannot start while it is empty.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Keeps the tokens in some Secrets valid.
+pub(crate) struct TokenKeeper {
+    api: Api,
+    operator_token: PathBuf,
+}
+
+impl TokenKeeper {
+    /// For the orchestrator with this data directory. Without a kubeconfig, it uses the pod's account.
+    pub(crate) fn new(data: &Path, kubeconfig: Option<&Path>) -> Result<TokenKeeper, Failure> {
+        let api = access::find(kubeconfig).map_err(|failure| {
+            failure.next("--token-secret needs a pod with the token of a service account")
+        })?;
+        Ok(TokenKeeper { api, operator_token: data.join(OPERATOR_TOKEN) })
+    }
+
+    /// Updates the Secrets periodically, and logs each failure once.
+    pub(crate) async fn run(
+        &self,
+        settings: &[TokenSecret],
+        orchestrator: &Orchestrator,
+    ) -> Infallible {
+        let mut logged = vec![String::new(); settings.len()];
+        loop {
+            for (setting, logged) in settings.iter().zip(&mut logged) {
+                match self.update(setting, orchestrator, Clock::new().wall()).await {
+                    Ok(()) => logged.clear(),
+                    Err(failure) if failure.summary() == *logged => {}
+                    Err(failure) => {
+                        *logged = failure.summary();
+                        tracing::warn!(
+                            secret = setting.name,
+                            why = logged.as_str(),
+                            next = failure.next_step(),
+                            "a Secret gets no new token"
+                        );
+                    }
+                }
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Writes a new token into one Secret, if it needs one.
+    pub(super) async fn update(
+        &self,
+        setting: &TokenSecret,
+        orchestrator: &Orchestrator,
+        now: WallTime,
+    ) -> Result<(), Failure> {
+        let TokenSecret { namespace, name, key, rights } = setting;
+        check_not_revoked(&rights.holder, orchestrator)?;
+        let path = format!("/api/v1/namespaces/{namespace}/secrets/{name}");
+        let secret = self.api.get(&path).await.map_err(inaccessible)?;
+        let stored = stored_tokens(&secret);
+        // After the loss of its volume, an orchestrator must not take `sync` from the running nodes.
+        if stored.values().any(|token| token.cluster != orchestrator.cluster()) {
+            return Err(Failure::failed("it has the token of another fleet").next(
+                "restore the orchestrator's data; for a new fleet, remove the data of the Secret \
+                 and restart the pods that use it",
+            ));
+        }
+        let Some(plan) = plan(setting, stored, orchestrator.public_key(), now) else {
+            return Ok(());
+        };
+        let token = self.issue(plan.rights).await?;
+        // A revocation just before the token was issued would not apply to it.
+        check_not_revoked(&rights.holder, orchestrator)?;
+        let mut change = json!({
+            "metadata": { "resourceVersion": secret["metadata"]["resourceVersion"] },
+            "data": { key: STANDARD.encode(token) },
+        });
+        for removed in plan.removed_keys {
+            change["data"][removed] = Value::Null;
+        }
+        match self.api.patch(&path, &change).await {
+            Ok(_) => tracing::info!(secret = name, key, "wrote a new token into a Secret"),
+            // Another orchestrator was faster.
+            Err(refused) if refused.status == Some(StatusCode::CONFLICT) => {}
+            Err(refused) => return Err(inaccessible(refused)),
+        }
+        Ok(())
+    }
+
+    /// A client of the own orchestrator.
+    pub(super) async fn client(&self) -> Result<Client, Failure> {
+        let token = token::read(Some(&self.operator_token))?;
+        let grant = token.as_deref().and_then(Grant::parse);
+        let grant = grant.ok_or_else(|| Failure::failed(format!("{OPERATOR_TOKEN} is damaged")))?;
+        Client::connect(&format!("http://{}", grant.address), token.as_deref()).await
+    }
+
+    async fn issue(&self, rights: Rights) -> Result<String, Failure> {
+        let client = self.client().await?;
+        let (token, _) = match rights.holder {
+            Holder::Group { name, region } => {
+                let request = GroupTokenRequest {
+                    group: name.to_string(),
+                    region,
+                    from: Vec::new(),
+                    write: rights.prefixes,
+                    valid: TOKEN_LIFETIME,
+                };
+                client.create_group_token(request).await?
+            }
+            Holder::Writer { name } => {
+                let request = TokenRequest {
+                    name,
+                    role: Role::Writer.as_str().to_owned(),
+                    region: String::new(),
+                    write: rights.prefixes,
+                    hosts: vec!["*".to_owned()],
+                    pools: rights.pools,
+                    valid: TOKEN_LIFETIME,
+                    replace: false,
+                };
+                client.create_token(request).await?
+            }
+        };
+        Ok(token)
+    }
+}
+
+fn check_not_revoked(holder: &Holder, orchestrator: &Orchestrator) -> Result<(), Failure> {
+    if let Some(why) = orchestrator.fenced() {
+        return Err(Failure::failed("the revocations are not known").evidence(why));
+    }
+    if holder.revocations().iter().any(|id| orchestrator.has_record(id)) {
+        return Err(Failure::failed(format!("the name {} was revoked", holder.name())).next(
+            "choose another name in --token-secret; with Helm, set nodes.group or sync.tokenName",
+        ));
+    }
+    Ok(())
+}
+
+/// The tokens in a Secret by their keys. Other data is ignored.
+pub(super) fn stored_tokens(secret: &Value) -> BTreeMap<String, StoredToken> {
+    let parse = |(key, value): (&String, &Value)| {
+        let text = String::from_utf8(STANDARD.decode(value.as_str()?).ok()?).ok()?;
+        Some((key.clone(), StoredToken::parse(&text)?))
+    };
+    secret["data"].as_object().into_iter().flatten().filter_map(parse).collect()
+}
+
+fn inaccessible(refused: Refused) -> Failure {
+    Failure::failed("the request to Kubernetes failed")
+        .evidence(refused.why)
+        .next("check that the Secret exists, and that the pod's account may get and patch it")
+}

@@ -1,0 +1,8 @@
+//! `orchestrator --token-secret`: keeps the tokens of nodes and of `sync` in Kubernetes Secrets.
+
+pub(super) mod keeper;
+pub(super) mod setting;
+
+mod plan;
+#[cfg(test)]
+mod tests;

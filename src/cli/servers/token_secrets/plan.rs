@@ -1,0 +1,106 @@
+//! Decides from the content of a Secret whether it needs a new token. Does no IO.
+//!
+//! The Helm chart gives each combination of settings its own key, so that a new pod waits for the
+//! token of its settings. A Secret can therefore also hold the tokens of former settings.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tradewind_model::ids::ClusterId;
+use tradewind_model::key::PublicKey;
+use tradewind_model::limits::WRITE_PREFIXES;
+use tradewind_model::moment::{WallTime, millis};
+use tradewind_platform::identity::grant::Grant;
+use tradewind_platform::identity::group_token::GroupToken;
+use tradewind_platform::identity::name::Role;
+
+use super::setting::{Holder, Rights, TokenSecret};
+
+pub(super) const TOKEN_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
+/// A token is renewed when less than this remains, so it outlasts an outage of this length.
+const RENEWAL_MARGIN: Duration = Duration::from_secs(60 * 86_400);
+/// No orchestrator renews a token of which less than this remains, so its key can be removed.
+const REMOVAL_MARGIN: Duration = Duration::from_secs(59 * 86_400);
+
+/// What a token in a Secret says.
+pub(super) struct StoredToken {
+    pub(super) rights: Rights,
+    pub(super) cluster: ClusterId,
+    signed_by: PublicKey,
+    expires: WallTime,
+}
+
+/// A change of a Secret.
+pub(super) struct Plan {
+    /// The rights of the new token.
+    pub(super) rights: Rights,
+    pub(super) removed_keys: Vec<String>,
+}
+
+impl StoredToken {
+    /// None unless the text is the token of a group or of a writer.
+    pub(super) fn parse(text: &str) -> Option<StoredToken> {
+        if let Some(GroupToken { cluster, group, region, writes, .. }) = GroupToken::parse(text) {
+            let holder = Holder::Group { name: group.name, region };
+            // The token of a group stores `*` as an empty prefix.
+            let spelt = |prefix: String| if prefix.is_empty() { "*".to_owned() } else { prefix };
+            let prefixes = writes.into_iter().map(spelt).collect();
+            return Some(StoredToken {
+                rights: Rights { holder, prefixes, pools: Vec::new() },
+                cluster,
+                signed_by: group.token_key,
+                expires: group.token_expires,
+            });
+        }
+        let Grant { identity, key, expires, .. } =
+            Grant::parse(text).filter(|grant| grant.identity.role == Role::Writer)?;
+        let pools = identity.pools().map(str::to_owned).collect();
+        let holder = Holder::Writer { name: identity.name };
+        let rights = Rights { holder, prefixes: identity.writes, pools };
+        Some(StoredToken { rights, cluster: identity.cluster, signed_by: key, expires })
+    }
+
+    fn lasts(&self, margin: Duration, now: WallTime) -> bool {
+        self.expires.0.saturating_sub(now.0) >= millis(margin)
+    }
+}
+
+/// The change that a Secret with these tokens needs, if any.
+pub(super) fn plan(
+    setting: &TokenSecret,
+    mut stored: BTreeMap<String, StoredToken>,
+    cluster_key: PublicKey,
+    now: WallTime,
+) -> Option<Plan> {
+    let current = stored.remove(&setting.key);
+    let mut plan = Plan { rights: setting.rights.clone(), removed_keys: Vec::new() };
+    let is_writer = matches!(setting.rights.holder, Holder::Writer { .. });
+    for (key, former) in stored {
+        if former.rights.holder.name() != setting.rights.holder.name() {
+            continue;
+        }
+        if !former.lasts(REMOVAL_MARGIN, now) {
+            plan.removed_keys.push(key);
+        } else if former.signed_by == cluster_key && is_writer {
+            inherit(&mut plan.rights.prefixes, &former.rights.prefixes);
+            inherit(&mut plan.rights.pools, &former.rights.pools);
+        }
+    }
+    let is_current = current.is_some_and(|token| {
+        token.rights == plan.rights
+            && token.signed_by == cluster_key
+            && token.lasts(RENEWAL_MARGIN, now)
+    });
+    (!is_current).then_some(plan)
+}
+
+/// `sync` needs its former prefix and pools to remove its former rules. The first entry of a token is
+/// the one that was configured.
+fn inherit(rights: &mut Vec<String>, former: &[String]) {
+    if let Some(configured) = former.first()
+        && !rights.contains(configured)
+        && rights.len() < WRITE_PREFIXES
+    {
+        rights.push(configured.clone());
+    }
+}

@@ -1,0 +1,110 @@
+//! One value of `--token-secret`: where a token is stored, and what it allows.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use tradewind_model::group::GroupName;
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::marks::revocation_of_person;
+use tradewind_platform::identity::pools::is_pool_pattern;
+
+const FORM: &str = "give secret=NAMESPACE/NAME, and either group=NAME with an optional region= and \
+    prefix=, or writer=NAME,prefix=TEXT with an optional pool=";
+
+/// A token that the orchestrator keeps valid.
+#[derive(Clone, Debug)]
+pub(crate) struct TokenSecret {
+    pub(super) namespace: String,
+    pub(super) name: String,
+    /// The key in the data of the Secret.
+    pub(super) key: String,
+    pub(super) rights: Rights,
+}
+
+/// Who holds a token, and what they may write.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Rights {
+    pub(super) holder: Holder,
+    /// Invariant: a writer has at least one, because none would allow every rule.
+    pub(super) prefixes: Vec<String>,
+    pub(super) pools: Vec<String>,
+}
+
+/// Neither kind of holder can issue tokens.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Holder {
+    Group { name: GroupName, region: String },
+    Writer { name: String },
+}
+
+impl Holder {
+    pub(super) fn name(&self) -> &str {
+        match self {
+            Holder::Group { name, .. } => name.as_str(),
+            Holder::Writer { name } => name,
+        }
+    }
+
+    /// The ids of the records that would revoke its tokens.
+    pub(super) fn revocations(&self) -> Vec<RuleId> {
+        match self {
+            Holder::Group { name, .. } => {
+                name.revocation().into_iter().chain(name.revocation_of_tokens()).collect()
+            }
+            Holder::Writer { name } => revocation_of_person(name).into_iter().collect(),
+        }
+    }
+}
+
+impl FromStr for TokenSecret {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<TokenSecret, String> {
+        let mut fields = BTreeMap::new();
+        for field in text.split(',') {
+            let (name, value) = field.trim().split_once('=').ok_or(FORM)?;
+            if value.is_empty() || fields.insert(name, value).is_some() {
+                return Err(format!("give {name}= once, with a value"));
+            }
+        }
+        let secret = fields.remove("secret").ok_or(FORM)?;
+        let (namespace, name) = secret.split_once('/').ok_or(FORM)?;
+        let setting = TokenSecret {
+            namespace: kubernetes_name(namespace)?,
+            name: kubernetes_name(name)?,
+            key: kubernetes_name(fields.remove("key").unwrap_or("token"))?,
+            rights: take_rights(&mut fields)?,
+        };
+        match fields.keys().next() {
+            Some(field) => Err(format!("{field}= is not expected here: {FORM}")),
+            None => Ok(setting),
+        }
+    }
+}
+
+fn take_rights(fields: &mut BTreeMap<&str, &str>) -> Result<Rights, String> {
+    let prefixes = Vec::from_iter(fields.remove("prefix").map(str::to_owned));
+    if let Some(group) = fields.remove("group") {
+        let name = GroupName::parse(group).ok_or("group= takes 1 to 52 of a-z, 0-9 and -")?;
+        let region = fields.remove("region").unwrap_or_default().to_owned();
+        return Ok(Rights { holder: Holder::Group { name, region }, prefixes, pools: Vec::new() });
+    }
+    let writer = fields.remove("writer").ok_or(FORM)?;
+    let name = NodeId::parse(writer).ok_or("writer= takes 1 to 63 of a-z, 0-9 and -")?.to_string();
+    if prefixes.is_empty() {
+        return Err("writer= needs prefix=, the prefix of its rules".to_owned());
+    }
+    let pools = Vec::from_iter(fields.remove("pool").map(str::to_owned));
+    if !pools.iter().all(|pool| is_pool_pattern(pool)) {
+        return Err("pool= takes the name of a pool, or a pattern such as prod/*".to_owned());
+    }
+    Ok(Rights { holder: Holder::Writer { name }, prefixes, pools })
+}
+
+fn kubernetes_name(name: &str) -> Result<String, String> {
+    let is_valid = |it: char| it.is_ascii_alphanumeric() || "-_.".contains(it);
+    if name.is_empty() || !name.chars().all(is_valid) {
+        return Err(format!("{name:?} is not a name in Kubernetes: use letters, digits and -_."));
+    }
+    Ok(name.to_owned())
+}

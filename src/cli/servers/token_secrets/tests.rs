@@ -1,0 +1,178 @@
+//! The keeper with a real orchestrator, and an API server that has one Secret.
+
+use std::sync::{Arc, Mutex};
+
+use axum::extract::State;
+use axum::routing::get;
+use serde_json::{Value, json};
+use tradewind_model::key::PrivateKey;
+use tradewind_model::moment::WallTime;
+use tradewind_orchestrator::{Orchestrator, OrchestratorOptions};
+use tradewind_platform::telemetry::clock::Clock;
+
+use super::keeper::{TokenKeeper, stored_tokens};
+use super::plan::plan;
+use super::setting::{Rights, TokenSecret};
+
+const GROUP: &str = "group=edge,region=fra,prefix=a-";
+const WRITER: &str = "writer=sync,prefix=a-,pool=prod/*";
+
+type Secret = Arc<Mutex<Value>>;
+
+struct Fixture {
+    orchestrator: Orchestrator,
+    keeper: TokenKeeper,
+    secret: Secret,
+    _directory: tempfile::TempDir,
+}
+
+impl Fixture {
+    async fn start() -> Fixture {
+        let directory = tempfile::tempdir().unwrap();
+        let secret = Secret::default();
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let server = format!("http://{}", listener.local_addr().unwrap());
+        let router = axum::Router::new()
+            .route("/api/v1/namespaces/edge/secrets/tokens", get(read).patch(merge))
+            .with_state(secret.clone());
+        tokio::spawn(async { axum::serve(listener, router).await });
+        let config = json!({
+            "current-context": "c",
+            "contexts": [{ "name": "c", "context": { "cluster": "c", "user": "u" } }],
+            "clusters": [{ "name": "c", "cluster": { "server": server } }],
+            "users": [{ "name": "u", "user": { "token": "t" } }],
+        });
+        let kubeconfig = directory.path().join("config");
+        std::fs::write(&kubeconfig, config.to_string()).unwrap();
+        let data = directory.path().join("data");
+        let advertise = Some("127.0.0.1".to_owned());
+        let options = OrchestratorOptions { advertise, ..OrchestratorOptions::local(&data) };
+        let orchestrator = Orchestrator::start(options).await.unwrap();
+        let keeper = TokenKeeper::new(&data, Some(&kubeconfig)).unwrap();
+        Fixture { orchestrator, keeper, secret, _directory: directory }
+    }
+
+    /// Updates the Secret so many days from now, and returns whether it has changed.
+    async fn update(&self, fields: &str, days: u64) -> Result<bool, String> {
+        let before = self.secret();
+        let now = WallTime(Clock::new().wall().0 + days * 86_400_000);
+        let updated = self.keeper.update(&setting(fields), &self.orchestrator, now).await;
+        updated.map(|()| self.secret() != before).map_err(|failure| failure.summary())
+    }
+
+    fn secret(&self) -> Value {
+        self.secret.lock().unwrap().clone()
+    }
+
+    fn rights(&self, key: &str) -> Option<Rights> {
+        stored_tokens(&self.secret()).remove(key).map(|token| token.rights)
+    }
+}
+
+async fn read(State(secret): State<Secret>) -> String {
+    secret.lock().unwrap().to_string()
+}
+
+async fn merge(State(secret): State<Secret>, body: String) -> String {
+    let change: Value = serde_json::from_str(&body).unwrap();
+    let mut secret = secret.lock().unwrap();
+    let version = &mut secret["metadata"]["resourceVersion"];
+    assert_eq!(change["metadata"]["resourceVersion"], *version);
+    *version = json!(version.as_u64().unwrap_or(0) + 1);
+    for (key, value) in change["data"].as_object().unwrap() {
+        secret["data"][key] = value.clone();
+    }
+    secret.to_string()
+}
+
+fn setting(fields: &str) -> TokenSecret {
+    format!("secret=edge/tokens,{fields}").parse().unwrap()
+}
+
+#[tokio::test]
+async fn a_token_is_issued_for_each_setting_and_renewed_after_thirty_days() {
+    let fixture = Fixture::start().await;
+    let other_region = "group=edge,region=iad,prefix=a-";
+    for fields in [GROUP, other_region, "group=edge,prefix=*", WRITER, "writer=sync,prefix=b-"] {
+        assert_eq!(fixture.update(fields, 0).await, Ok(true), "{fields}");
+        assert_eq!(fixture.rights("token"), Some(setting(fields).rights));
+        assert_eq!(fixture.update(fields, 29).await, Ok(false), "{fields}");
+        assert_eq!(fixture.update(fields, 31).await, Ok(true), "{fields}");
+    }
+}
+
+#[tokio::test]
+async fn a_writer_keeps_its_former_rights_until_their_token_is_removed() {
+    let fixture = Fixture::start().await;
+    let changed = "key=new,writer=sync,prefix=b-,pool=test/*";
+    for fields in [WRITER, "key=other,writer=other,prefix=c-", changed] {
+        fixture.update(fields, 0).await.unwrap();
+    }
+    let rights = fixture.rights("new").unwrap();
+    assert_eq!(rights.prefixes, ["b-", "a-"]);
+    assert_eq!(rights.pools, ["test/*", "prod/*"]);
+
+    // An orchestrator with the former settings still runs, or the change is rolled back.
+    fixture.update(WRITER, 0).await.unwrap();
+    assert_eq!(fixture.rights("token").unwrap().prefixes, ["a-", "b-"]);
+    assert_eq!(fixture.update(changed, 0).await, Ok(false));
+
+    fixture.update(changed, 32).await.unwrap();
+    assert_eq!(fixture.rights("new"), Some(setting(changed).rights));
+    assert!(fixture.rights("token").is_none() && fixture.rights("other").is_some());
+}
+
+#[tokio::test]
+async fn a_token_of_another_cluster_key_is_replaced_and_passes_on_no_rights() {
+    let fixture = Fixture::start().await;
+    fixture.update(WRITER, 0).await.unwrap();
+    let key = PrivateKey::from_seed([1; 32]).public();
+    for wanted in [WRITER, "key=new,writer=sync,prefix=b-"].map(setting) {
+        let planned = plan(&wanted, stored_tokens(&fixture.secret()), key, Clock::new().wall());
+        assert_eq!(planned.unwrap().rights, wanted.rights);
+    }
+}
+
+#[tokio::test]
+async fn a_revoked_name_gets_no_token_but_another_name_does() {
+    let fixture = Fixture::start().await;
+    let client = fixture.keeper.client().await.unwrap();
+    client.revoke("sync").await.unwrap();
+    client.revoke_group("edge", false).await.unwrap();
+    client.revoke_group("retired", true).await.unwrap();
+    for fields in [WRITER, GROUP, "group=retired"] {
+        assert!(fixture.update(fields, 0).await.unwrap_err().contains("was revoked"), "{fields}");
+    }
+    assert_eq!(fixture.secret(), Value::Null);
+    assert_eq!(fixture.update("group=edge-2", 0).await, Ok(true));
+}
+
+#[tokio::test]
+async fn the_token_of_another_fleet_stays_and_a_damaged_one_is_replaced() {
+    let first = Fixture::start().await;
+    first.update(GROUP, 0).await.unwrap();
+    let second = Fixture::start().await;
+    *second.secret.lock().unwrap() = first.secret();
+    assert!(second.update(GROUP, 31).await.unwrap_err().contains("another fleet"));
+    assert_eq!(second.secret(), first.secret());
+    second.secret.lock().unwrap()["data"]["token"] = json!("eA==");
+    assert_eq!(second.update(GROUP, 0).await, Ok(true));
+}
+
+#[test]
+fn an_invalid_setting_is_refused_with_its_cause() {
+    for (text, cause) in [
+        ("tokens", "secret=NAMESPACE/NAME"),
+        ("secret=a/b", "either group=NAME"),
+        ("secret=a/b/c,group=edge", "not a name in Kubernetes"),
+        ("secret=a/b,group=Edge", "group= takes"),
+        ("secret=a/b,group=edge,writer=sync", "writer= is not expected"),
+        ("secret=a/b,writer=sync", "needs prefix="),
+        ("secret=a/b,writer=sync,prefix=", "with a value"),
+        ("secret=a/b,writer=sync,prefix=a-,prefix=b-", "once"),
+        ("secret=a/b,writer=sync,prefix=a-,pool=Prod", "pool= takes"),
+    ] {
+        let error = text.parse::<TokenSecret>().unwrap_err();
+        assert!(error.contains(cause), "{text}: {error}");
+    }
+}

@@ -1,0 +1,89 @@
+//! The token that a client sends with each request. A long-running command reads its file again.
+//!
+//! Invariant: a token is only replaced by one of the same kind and cluster, because the connection
+//! was verified, or left unencrypted, for the first one.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use tradewind_model::lock::Locked;
+use tradewind_platform::identity::grant::{Grant, PREFIX};
+
+use super::failure::Failure;
+use super::token;
+
+/// A token or none; clones share it.
+#[derive(Clone)]
+pub(super) struct Bearer(Arc<Mutex<State>>);
+
+struct State {
+    token: Option<String>,
+    file: Option<PathBuf>,
+    /// Whether the log already says that the file is unusable.
+    has_warned: bool,
+}
+
+impl Bearer {
+    pub(super) fn new(token: Option<&str>) -> Bearer {
+        let state = State { token: token.map(str::to_owned), file: None, has_warned: false };
+        Bearer(Arc::new(Mutex::new(state)))
+    }
+
+    /// Takes the token from this file from now on, unless it is a pipe, which can be read only once.
+    pub(super) fn follow(&self, file: &Path) {
+        self.0.locked().file = file.is_file().then(|| file.to_owned());
+    }
+
+    /// The token for the next request: the last usable one.
+    pub(super) fn current(&self) -> Option<String> {
+        let mut state = self.0.locked();
+        if let (Some(file), Some(last)) = (&state.file, &state.token) {
+            match read_successor(file, last) {
+                Ok(token) => {
+                    state.token = Some(token);
+                    state.has_warned = false;
+                }
+                Err(_) if state.has_warned => {}
+                Err(failure) => {
+                    tracing::warn!(why = failure.summary(), "the previous token stays in use");
+                    state.has_warned = true;
+                }
+            }
+        }
+        state.token.clone()
+    }
+}
+
+fn read_successor(file: &Path, last: &str) -> Result<String, Failure> {
+    let token = token::read_quietly(file)?;
+    if token == last {
+        return Ok(token);
+    }
+    let cluster = |token: &str| Grant::parse(token).map(|grant| grant.identity.cluster);
+    if token.starts_with(PREFIX) != last.starts_with(PREFIX) || cluster(&token) != cluster(last) {
+        return Err(Failure::configuration(format!(
+            "the token in {} is damaged, or is for another cluster and needs a restart",
+            file.display()
+        )));
+    }
+    tracing::info!("the token file has a new token");
+    Ok(token)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_usable_token_of_the_same_kind_replaces_the_last_one() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let bearer = Bearer::new(Some("the first shared token"));
+        bearer.clone().follow(file.path());
+        for content in ["the second shared token\n", "", "tw1-never-sent-in-clear-text"] {
+            std::fs::write(file.path(), content).unwrap();
+            assert_eq!(bearer.current().unwrap(), "the second shared token");
+        }
+        file.close().unwrap();
+        assert_eq!(bearer.current().unwrap(), "the second shared token");
+    }
+}

@@ -1,0 +1,93 @@
+//! `--after-pods`: a new replica waits until the replicas that it replaces have ended.
+//!
+//! Two releases, or two sets of flags, translate the same objects differently, and would undo each
+//! other's rules. The old replicas keep the rules current until Kubernetes ends them.
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+use tradewind_import::kubernetes::list;
+use tradewind_model::ids::NodeId;
+
+use super::api::Api;
+
+/// Nobody updates the rules for up to this long after the last old replica has ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The pods of one namespace that match a label selector.
+#[derive(Clone, Debug)]
+pub(crate) struct Predecessors {
+    path: String,
+}
+
+impl Predecessors {
+    /// Returns when none of the pods is ready. It also returns if they cannot be listed, because
+    /// rules that alternate for a moment are better than rules that nobody updates.
+    pub(crate) async fn wait(&self, api: &Api) {
+        let mut has_logged = false;
+        loop {
+            match api.get(&self.path).await {
+                Ok(pods) if list(&pods["items"]).iter().any(is_ready) => {}
+                Ok(_) => return,
+                Err(refused) => {
+                    tracing::warn!(why = refused.why, "--after-pods is ignored");
+                    return;
+                }
+            }
+            if !std::mem::replace(&mut has_logged, true) {
+                tracing::info!("waiting until the pods of --after-pods have ended");
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+impl FromStr for Predecessors {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Predecessors, &'static str> {
+        let (namespace, selector) = text.split_once('/').unwrap_or_default();
+        // Namespaces have the same syntax as the names of nodes.
+        if NodeId::parse(namespace).is_none() || selector.is_empty() {
+            return Err("give a namespace and a label selector, such as edge/app=sync,version!=2");
+        }
+        let selector = utf8_percent_encode(selector, NON_ALPHANUMERIC);
+        let path = format!("/api/v1/namespaces/{namespace}/pods?labelSelector={selector}");
+        Ok(Predecessors { path })
+    }
+}
+
+/// A pod that crashes, or whose machine has failed, is not ready.
+fn is_ready(pod: &Value) -> bool {
+    let conditions = list(&pod["status"]["conditions"]);
+    conditions.iter().any(|it| it["type"] == "Ready" && it["status"] == "True")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_selector_is_encoded_and_needs_a_namespace() {
+        let parsed: Predecessors = "edge/a/b!=c".parse().unwrap();
+        assert_eq!(parsed.path, "/api/v1/namespaces/edge/pods?labelSelector=a%2Fb%21%3Dc");
+        for invalid in ["edge", "edge/", "app.kubernetes.io/name=sync"] {
+            assert!(invalid.parse::<Predecessors>().is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn only_a_ready_pod_is_awaited() {
+        let pod = |kind, status| {
+            let condition = json!({ "type": kind, "status": status });
+            json!({ "status": { "conditions": [condition] } })
+        };
+        assert!(is_ready(&pod("Ready", "True")));
+        assert!(!is_ready(&pod("Ready", "False")));
+        assert!(!is_ready(&pod("PodScheduled", "True")));
+    }
+}
