@@ -9,7 +9,8 @@ image:
   # Names of Secrets.
   pullSecrets: []
 
-# URLs of orchestrators for nodes and sync, as http://HOST:7400. By default they use those in their tokens.
+# URLs of orchestrators for nodes and sync, as http://HOST:7400. By default they use those of this
+# release or, with `tokenSecret`, those in their tokens.
 orchestrators: []
 
 nodes:
@@ -17,8 +18,14 @@ nodes:
   # Deployment or DaemonSet.
   kind: Deployment
   replicas: 2
-  # Required: a Secret whose key `token` has the output of `tradewind join-token --group`.
+  # Your own Secret, whose key `token` has the output of `tradewind join-token --group`. Without it, the
+  # orchestrator of this release issues and renews the token.
   tokenSecret: ""
+  # The group in that issued token. The default is the name of the Deployment. Change it after a revocation.
+  group: ""
+  # Listen on the machine's own addresses, at service.httpPort and service.httpsPort. For a port below 1024
+  # the pods run as root, with no other capability than NET_BIND_SERVICE.
+  hostNetwork: false
   # Threads that serve clients. Without this flag, a pod would start one for each core of its machine.
   trafficThreads: 2
   # After SIGTERM, a node takes new connections for so long, while load balancers remove it.
@@ -31,10 +38,26 @@ nodes:
     type: LoadBalancer
     # Local keeps the addresses of clients.
     externalTrafficPolicy: Local
-    loadBalancerClass: ""
-    annotations: {}
     httpPort: 80
     httpsPort: 443
+    # With 0, Kubernetes chooses the port. The other Services of this chart take `nodePort`.
+    httpNodePort: 0
+    httpsNodePort: 0
+    # The other Services take the following values, too.
+    annotations: {}
+    loadBalancerClass: ""
+    loadBalancerIP: ""
+    loadBalancerSourceRanges: []
+    externalIPs: []
+    ipFamilyPolicy: ""
+    ipFamilies: []
+  # Lets pools cross clusters while no orchestrator runs.
+  gossip:
+    # The Service of the peer port, 7500. LoadBalancer or NodePort exposes it to the other clusters.
+    service:
+      type: ClusterIP
+    # The URLs of that Service in the other clusters, as http://HOST:7500.
+    seeds: []
   # Forward the requests of other regions to the pods of this cluster (sync.via).
   relay:
     enabled: false
@@ -68,8 +91,11 @@ nodes:
 sync:
   enabled: true
   replicas: 2
-  # Required: a Secret whose key `token` has the output of `tradewind token NAME --role writer`.
+  # Your own Secret, whose key `token` has the output of `tradewind token NAME --role writer`. Without it, the
+  # orchestrator of this release issues and renews the token.
   tokenSecret: ""
+  # The name in that issued token. The default is the name of the Deployment. Change it after a revocation.
+  tokenName: ""
   # Each Kubernetes cluster of a fleet needs its own. All other rules with this prefix are deleted.
   prefix: kubernetes-
   controller: tradewind.dev/controller
@@ -94,11 +120,19 @@ sync:
     addresses: []
   # Serve the TLS Secrets that Ingresses and Gateways name. The role can then read every Secret.
   secrets: false
-  # One service in several clusters: the flags --pools, --region, --via and --node.
+  # NAMESPACE/NAME of the TLS Secret for hosts that have no other certificate. Needs `secrets`.
+  defaultCertificate: ""
+  # NAMESPACE/NAME of the ConfigMap of ingress-nginx, if it has none of the usual names.
+  nginxConfigMap: ""
+  # Serve Services of the type ExternalName.
+  externalNames: false
+  # The flags --pools and --node, which keep the addresses of pods current without an orchestrator. If the
+  # orchestrator issues both tokens, the defaults are `kubernetes` and the nodes of this release.
   pools: ""
+  nodes: []
+  # For several clusters: the flags --region and --via. Nodes with an issued token get this region, too.
   region: ""
   via: ""
-  nodes: []
   rbac:
     create: true
   serviceAccount:

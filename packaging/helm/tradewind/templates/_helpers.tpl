@@ -42,14 +42,14 @@ annotations:
 {{- end }}
 {{- end -}}
 
-{{/* The fields that all pods have. They pass the level `restricted` of Pod Security. */}}
+{{/* The fields that all pods have. Without `asRoot`, they pass the level `restricted` of Pod Security. */}}
 {{- define "tradewind.pod" -}}
 {{- $values := index .root.Values .part -}}
 # The variables of a Service named tradewind-... would look like settings of the program.
 enableServiceLinks: false
 securityContext:
-  runAsNonRoot: true
-  runAsUser: 65532
+  runAsNonRoot: {{ not .asRoot }}
+  runAsUser: {{ if .asRoot }}0{{ else }}65532{{ end }}
   runAsGroup: 65532
   fsGroup: 65532
   fsGroupChangePolicy: OnRootMismatch
@@ -77,7 +77,7 @@ topologySpreadConstraints:
 {{- end }}
 {{- end -}}
 
-{{/* The fields that all containers have. */}}
+{{/* The fields that all containers have. The last one is `env`, to which the caller may add. */}}
 {{- define "tradewind.container" -}}
 {{- $values := index .root.Values .part -}}
 {{- $image := .root.Values.image -}}
@@ -88,7 +88,7 @@ terminationMessagePolicy: FallbackToLogsOnError
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
-  capabilities: { drop: [ALL] }
+  capabilities: { drop: [ALL]{{ if .asRoot }}, add: [NET_BIND_SERVICE]{{ end }} }
 resources:
   {{- toYaml ($values.resources | default dict) | nindent 2 }}
 env:
@@ -115,12 +115,33 @@ readinessProbe:
   timeoutSeconds: 2
 {{- end -}}
 
-{{/* The type of a Service. The argument is its `service` in the values. */}}
+{{/* The type and the addresses of a Service. The argument is its `service` in the values. */}}
 {{- define "tradewind.serviceType" -}}
-type: {{ .type }}
-{{- if and .loadBalancerClass (eq .type "LoadBalancer") }}
-loadBalancerClass: {{ .loadBalancerClass | quote }}
+type: {{ .type | default "ClusterIP" }}
+{{- $keys := list "ipFamilyPolicy" "ipFamilies" "externalIPs" }}
+{{- if eq (toString .type) "LoadBalancer" }}
+{{- $keys = concat $keys (list "loadBalancerClass" "loadBalancerIP" "loadBalancerSourceRanges") }}
 {{- end }}
+{{- range $key := $keys }}
+{{- with index $ $key }}
+{{ $key }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* Continues a port of a Service. The argument is a list: its `service` in the values, and a key of that. */}}
+{{- define "tradewind.nodePort" -}}
+{{- $service := first . -}}
+{{- if has $service.type (list "NodePort" "LoadBalancer") -}}
+{{- with index $service (last .) }}, nodePort: {{ . }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The value of the orchestrator's --advertise. */}}
+{{- define "tradewind.advertise" -}}
+{{- $values := .Values.orchestrator -}}
+{{- $values.advertise | default (printf "$(POD_NAME).%s-orchestrator.%s.svc" (include "tradewind.name" .) .Release.Namespace) -}}
+{{- if and $values.service.enabled (not (regexMatch ":[0-9]+$" $values.advertise)) }}:{{ $values.service.port }}{{ end -}}
 {{- end -}}
 
 {{- define "tradewind.serviceAccount" -}}

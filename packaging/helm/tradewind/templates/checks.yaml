@@ -11,8 +11,8 @@
 {{- end }}
 
 {{- if $nodes.enabled }}
-{{- if not $nodes.tokenSecret }}
-{{- $wrong = append $wrong "nodes.tokenSecret is missing: name the Secret that has, or will have, the output of `tradewind join-token --group NAME --region REGION` under the key `token`" }}
+{{- if not (or $nodes.tokenSecret $orchestrator.enabled) }}
+{{- $wrong = append $wrong "nodes.tokenSecret is missing: without an orchestrator in this release, name the Secret that has, or will have, the output of `tradewind join-token --group NAME --region REGION` under the key `token`" }}
 {{- end }}
 {{- if and $nodes.relay.advertise (not $nodes.relay.enabled) }}
 {{- $wrong = append $wrong "nodes.relay.advertise needs nodes.relay.enabled" }}
@@ -20,8 +20,8 @@
 {{- end }}
 
 {{- if $sync.enabled }}
-{{- if not $sync.tokenSecret }}
-{{- $wrong = append $wrong "sync.tokenSecret is missing: name the Secret that has, or will have, the output of `tradewind token NAME --role writer` under the key `token`" }}
+{{- if not (or $sync.tokenSecret $orchestrator.enabled) }}
+{{- $wrong = append $wrong "sync.tokenSecret is missing: without an orchestrator in this release, name the Secret that has, or will have, the output of `tradewind token NAME --role writer` under the key `token`" }}
 {{- end }}
 {{- if and $sync.publish.service $sync.publish.addresses }}
 {{- $wrong = append $wrong "sync.publish.service and sync.publish.addresses exclude each other: remove one" }}
@@ -32,13 +32,16 @@
 {{- if and $sync.ingressClass.create (not $sync.ingressClass.name) }}
 {{- $wrong = append $wrong "sync.ingressClass.name is missing: name the class, or set sync.ingressClass.create=false" }}
 {{- end }}
+{{- if and $sync.defaultCertificate (not $sync.secrets) }}
+{{- $wrong = append $wrong "sync.defaultCertificate needs sync.secrets=true, because the certificate is in a Secret" }}
+{{- end }}
 {{- if and $sync.via (not $sync.region) }}
 {{- $wrong = append $wrong "sync.via needs sync.region, the region in the token of this cluster's nodes" }}
 {{- end }}
 {{- if and $sync.via $nodes.enabled (not $nodes.relay.enabled) }}
 {{- $wrong = append $wrong "sync.via needs nodes.relay.enabled, or other regions cannot reach the pods of this cluster" }}
 {{- end }}
-{{- if and $sync.nodes (not $sync.pools) }}
+{{- if and $sync.nodes (not (include "tradewind.pools" .)) }}
 {{- $wrong = append $wrong "sync.nodes needs sync.pools, because only pools are written at nodes" }}
 {{- end }}
 {{- if not (or $sync.serviceAccount.create $sync.serviceAccount.name) }}

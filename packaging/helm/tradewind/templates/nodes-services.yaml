@@ -14,10 +14,10 @@ spec:
   selector:
     {{- include "tradewind.selector" $part | nindent 4 }}
   ports:
-    - { name: http, port: {{ $values.service.httpPort }}, targetPort: http }
-    - { name: https, port: {{ $values.service.httpsPort }}, targetPort: https }
+    - { name: http, port: {{ $values.service.httpPort }}, targetPort: http{{ include "tradewind.nodePort" (list $values.service "httpNodePort") }} }
+    - { name: https, port: {{ $values.service.httpsPort }}, targetPort: https{{ include "tradewind.nodePort" (list $values.service "httpsNodePort") }} }
     {{- if $values.http3 }}
-    - { name: http3, port: {{ $values.service.httpsPort }}, targetPort: http3, protocol: UDP }
+    - { name: http3, port: {{ $values.service.httpsPort }}, targetPort: http3, protocol: UDP{{ include "tradewind.nodePort" (list $values.service "httpsNodePort") }} }
     {{- end }}
 ---
 # The name under which a new node finds the others.
@@ -33,6 +33,19 @@ spec:
     {{- include "tradewind.selector" $part | nindent 4 }}
   ports:
     - { name: peer, port: 7500, targetPort: peer }
+---
+{{- $gossip := ($values.gossip).service | default dict }}
+# The peer port of any ready node: for the writes of sync, and for the nodes of other clusters.
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "tradewind.metadata" (dict "root" . "part" "nodes" "name" "gossip" "annotations" $gossip.annotations) | nindent 2 }}
+spec:
+  {{- include "tradewind.serviceType" $gossip | nindent 2 }}
+  selector:
+    {{- include "tradewind.selector" $part | nindent 4 }}
+  ports:
+    - { name: peer, port: 7500, targetPort: peer{{ include "tradewind.nodePort" (list $gossip "nodePort") }} }
 {{- if $values.relay.advertise }}
 ---
 # For the nodes of other regions.
@@ -45,6 +58,6 @@ spec:
   selector:
     {{- include "tradewind.selector" $part | nindent 4 }}
   ports:
-    - { name: relay, port: {{ $values.relay.service.port }}, targetPort: relay }
+    - { name: relay, port: {{ $values.relay.service.port }}, targetPort: relay{{ include "tradewind.nodePort" (list $values.relay.service "nodePort") }} }
 {{- end }}
 {{- end }}

@@ -1,6 +1,10 @@
 {{- if .Values.nodes.enabled }}
 {{- $values := .Values.nodes }}
-{{- $part := dict "root" . "part" "nodes" }}
+{{- $onHost := $values.hostNetwork | default false }}
+{{- $http := ternary $values.service.httpPort 8080 $onHost | int }}
+{{- $https := ternary $values.service.httpsPort 8443 $onHost | int }}
+{{- /* Kubernetes gives the capability for ports below 1024 to no other user than root. */}}
+{{- $part := dict "root" . "part" "nodes" "asRoot" (lt (min $http $https) 1024) }}
 apiVersion: apps/v1
 kind: {{ $values.kind }}
 metadata:
@@ -15,7 +19,12 @@ spec:
   updateStrategy:
   {{- end }}
     type: RollingUpdate
+    {{- if $onHost }}
+    # A second pod on a machine could not open the same ports.
+    rollingUpdate: { maxUnavailable: 1, maxSurge: 0 }
+    {{- else }}
     rollingUpdate: { maxUnavailable: 0, maxSurge: "25%" }
+    {{- end }}
   selector:
     matchLabels:
       {{- include "tradewind.selector" $part | nindent 6 }}
@@ -25,6 +34,10 @@ spec:
     spec:
       {{- include "tradewind.pod" $part | nindent 6 }}
       automountServiceAccountToken: false
+      {{- if $onHost }}
+      hostNetwork: true
+      dnsPolicy: ClusterFirstWithHostNet
+      {{- end }}
       terminationGracePeriodSeconds: {{ add $values.drainDelaySeconds $values.drainTimeoutSeconds 5 }}
       containers:
         - {{ include "tradewind.container" $part | nindent 10 | trim }}
@@ -34,14 +47,17 @@ spec:
             - --join=/run/tradewind/token/token
             - --seed=http://{{ include "tradewind.name" . }}-peers.{{ .Release.Namespace }}.svc:7500
             - --label=host=$(POD_NAME)
-            - --listen=:8080
-            - --listen-tls=:8443
+            - --listen=:{{ $http }}
+            - --listen-tls=:{{ $https }}
             - --peer-listen=:7500
             - --traffic-threads={{ $values.trafficThreads }}
             # The image has no shell for a preStop hook.
             - --drain-delay={{ $values.drainDelaySeconds }}s
             - --drain-timeout={{ $values.drainTimeoutSeconds }}s
-            {{- range .Values.orchestrators }}
+            {{- range ($values.gossip).seeds }}
+            - {{ printf "--seed=%s" . | quote }}
+            {{- end }}
+            {{- with include "tradewind.orchestrators" $part }}
             - {{ printf "--orchestrator=%s" . | quote }}
             {{- end }}
             {{- if $values.http3 }}
@@ -57,10 +73,10 @@ spec:
             - {{ . | quote }}
             {{- end }}
           ports:
-            - { name: http, containerPort: 8080 }
-            - { name: https, containerPort: 8443 }
+            - { name: http, containerPort: {{ $http }} }
+            - { name: https, containerPort: {{ $https }} }
             {{- if $values.http3 }}
-            - { name: http3, containerPort: 8443, protocol: UDP }
+            - { name: http3, containerPort: {{ $https }}, protocol: UDP }
             {{- end }}
             - { name: peer, containerPort: 7500 }
             {{- if $values.relay.enabled }}
@@ -75,12 +91,7 @@ spec:
             {{- end }}
       volumes:
         - { name: data, emptyDir: {} }
-        - name: token
-          secret:
-            secretName: {{ $values.tokenSecret | quote }}
-            items: [{ key: token, path: token }]
-            # 0440: only the group of the pod can read it.
-            defaultMode: 288
+        {{- include "tradewind.tokenVolume" $part | nindent 8 }}
         {{- with $values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}

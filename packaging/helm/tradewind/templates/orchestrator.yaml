@@ -2,10 +2,7 @@
 {{- $values := .Values.orchestrator }}
 {{- $part := dict "root" . "part" "orchestrator" }}
 {{- $name := printf "%s-orchestrator" (include "tradewind.name" .) }}
-{{- $advertise := $values.advertise | default (printf "$(POD_NAME).%s.%s.svc" $name .Release.Namespace) }}
-{{- if and $values.service.enabled (not (regexMatch ":[0-9]+$" $advertise)) }}
-{{- $advertise = printf "%s:%d" $advertise (int $values.service.port) }}
-{{- end }}
+{{- $issued := include "tradewind.issuedParts" . | fromJsonArray }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -23,13 +20,16 @@ spec:
       {{- include "tradewind.podMetadata" $part | nindent 6 }}
     spec:
       {{- include "tradewind.pod" $part | nindent 6 }}
-      automountServiceAccountToken: false
+      automountServiceAccountToken: {{ not (empty $issued) }}
+      {{- if $issued }}
+      serviceAccountName: {{ $name }}
+      {{- end }}
       containers:
         - {{ include "tradewind.container" $part | nindent 10 | trim }}
           args:
             - orchestrator
             - --data=/data
-            - {{ printf "--advertise=%s" $advertise | quote }}
+            - {{ printf "--advertise=%s" (include "tradewind.advertise" .) | quote }}
             - --grpc-listen=:7400
             - --http-listen=:7401
             {{- if $values.keysSecret }}
@@ -37,6 +37,11 @@ spec:
             {{- end }}
             {{- with $values.store }}
             - {{ printf "--store=%s" . | quote }}
+            {{- end }}
+            {{- range $issued }}
+            {{- $holder := dict "root" $ "part" . }}
+            {{- $secret := printf "%s/%s" $.Release.Namespace (include "tradewind.tokenSecret" $holder) }}
+            - {{ printf "--token-secret=secret=%s,key=%s,%s" $secret (include "tradewind.tokenKey" $holder) (include "tradewind.tokenRights" $holder) | quote }}
             {{- end }}
             {{- range $values.extraArgs }}
             - {{ . | quote }}
@@ -110,6 +115,6 @@ spec:
   selector:
     {{- include "tradewind.selector" $part | nindent 4 }}
   ports:
-    - { name: grpc, port: {{ $values.service.port }}, targetPort: grpc }
+    - { name: grpc, port: {{ $values.service.port }}, targetPort: grpc{{ include "tradewind.nodePort" (list $values.service "nodePort") }} }
 {{- end }}
 {{- end }}

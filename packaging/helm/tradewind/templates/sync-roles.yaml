@@ -21,14 +21,16 @@ metadata:
     {{- include "tradewind.labels" $part | nindent 4 }}
 rules:
   - apiGroups: [gateway.networking.k8s.io]
-    resources: [gatewayclasses, gateways, httproutes, grpcroutes, referencegrants]
+    resources: [gatewayclasses, gateways, httproutes, grpcroutes, referencegrants, backendtlspolicies]
     verbs: [list, watch]
   - apiGroups: [gateway.networking.k8s.io]
-    resources: [gatewayclasses/status, gateways/status, httproutes/status, grpcroutes/status]
+    resources: [gatewayclasses/status, gateways/status, httproutes/status, grpcroutes/status, backendtlspolicies/status]
     verbs: [patch]
   - { apiGroups: [networking.k8s.io], resources: [ingresses, ingressclasses], verbs: [list, watch] }
   - { apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch] }
   - { apiGroups: [""], resources: [services, namespaces], verbs: [list, watch] }
+  - { apiGroups: [""], resources: [configmaps], verbs: [get, list, watch] }
+  - { apiGroups: [""], resources: [events], verbs: [create] }
   # Policies of other controllers close the routes that they protect.
   - apiGroups: [gateway.envoyproxy.io, kuadrant.io]
     resources: [securitypolicies, envoyextensionpolicies, authpolicies]
@@ -49,6 +51,24 @@ metadata:
   labels:
     {{- include "tradewind.labels" $part | nindent 4 }}
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $role }} }
+subjects:
+  - kind: ServiceAccount
+    name: {{ include "tradewind.serviceAccount" . | quote }}
+    namespace: {{ .Release.Namespace | quote }}
+---
+# New replicas wait until the old ones have ended.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  {{- include "tradewind.metadata" $part | nindent 2 }}
+rules:
+  - { apiGroups: [""], resources: [pods], verbs: [list] }
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  {{- include "tradewind.metadata" $part | nindent 2 }}
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ include "tradewind.name" . }}-sync }
 subjects:
   - kind: ServiceAccount
     name: {{ include "tradewind.serviceAccount" . | quote }}

@@ -20,6 +20,11 @@ spec:
       serviceAccountName: {{ include "tradewind.serviceAccount" . | quote }}
       containers:
         - {{ include "tradewind.container" $part | nindent 10 | trim }}
+            - name: POD_TEMPLATE_HASH
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['pod-template-hash']" } }
+            # An image of an earlier release ignores this variable, but would refuse the flag.
+            - name: TRADEWIND_AFTER_PODS
+              value: {{ .Release.Namespace }}/{{ range $label, $value := include "tradewind.selector" $part | fromYaml }}{{ $label }}={{ $value }},{{ end }}pod-template-hash!=$(POD_TEMPLATE_HASH)
           args:
             - sync
             - kubernetes
@@ -27,8 +32,8 @@ spec:
             - --token-file=/run/tradewind/token/token
             - {{ printf "--prefix=%s" $values.prefix | quote }}
             - {{ printf "--controller=%s" $values.controller | quote }}
-            {{- with .Values.orchestrators }}
-            - {{ printf "--orchestrator=%s" (join "," .) | quote }}
+            {{- with include "tradewind.orchestrators" $part }}
+            - {{ printf "--orchestrator=%s" . | quote }}
             {{- end }}
             {{- with $values.ingressClass.name }}
             - {{ printf "--ingress-class=%s" . | quote }}
@@ -44,13 +49,30 @@ spec:
             {{- if $values.secrets }}
             - --secrets
             {{- end }}
-            {{- range $flag := list "pools" "region" "via" }}
-            {{- with index $values $flag }}
-            - {{ printf "--%s=%s" $flag . | quote }}
+            {{- if $values.externalNames }}
+            - --external-names
+            {{- end }}
+            {{- $ports := list (int .Values.nodes.service.httpPort) (int .Values.nodes.service.httpsPort) }}
+            {{- if not (deepEqual $ports (list 80 443)) }}
+            {{- range $ports }}
+            - --listener-port={{ . }}
+            {{- end }}
+            {{- end }}
+            {{- with include "tradewind.pools" . }}
+            - {{ printf "--pools=%s" . | quote }}
+            {{- end }}
+            {{- range $key := list "region" "via" "defaultCertificate" "nginxConfigMap" }}
+            {{- with index $values $key }}
+            - {{ printf "--%s=%s" (kebabcase $key) . | quote }}
             {{- end }}
             {{- end }}
             {{- range $values.nodes }}
             - {{ printf "--node=%s" . | quote }}
+            {{- end }}
+            {{- if and (not $values.nodes) (include "tradewind.issuesBoth" .) }}
+            - --node=http://{{ include "tradewind.name" . }}-gossip.{{ .Release.Namespace }}.svc:7500
+            # The nodes of a drained region are not ready, and have only this name.
+            - --node=http://{{ include "tradewind.name" . }}-peers.{{ .Release.Namespace }}.svc:7500
             {{- end }}
             {{- range $values.extraArgs }}
             - {{ . | quote }}
@@ -61,12 +83,7 @@ spec:
             {{- toYaml . | nindent 12 }}
             {{- end }}
       volumes:
-        - name: token
-          secret:
-            secretName: {{ $values.tokenSecret | quote }}
-            items: [{ key: token, path: token }]
-            # 0440: only the group of the pod can read it.
-            defaultMode: 288
+        {{- include "tradewind.tokenVolume" $part | nindent 8 }}
         {{- with $values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
