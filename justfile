@@ -64,7 +64,7 @@ reflection: release
 kubernetes: release
     tests/system/kubernetes.sh {{ binary }}
 
-# The Helm chart with a real API server (needs root, helm and the tools of `kubernetes`)
+# The Helm chart with a real kubelet (needs root and the tools that tests/system/helm_cluster.py lists)
 [group('system tests')]
 helm: release
     tests/system/helm.py {{ binary }}

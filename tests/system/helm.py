@@ -1,11 +1,9 @@
 #!/usr/bin/env python3
-"""The Helm chart at a real API server, with its rendered arguments run as processes.
+"""The values of the Helm chart, and the duties of an ingress controller: addresses and TLS Secrets.
 
     tests/system/helm.py target/release/tradewind
 
-Needs root, helm, kubectl, kube-apiserver, etcd, openssl and iproute2. No kubelet runs: `helm_cluster.py`
-starts the pods, and the test writes endpoints and the address of the load balancer. All traffic stays in
-network namespaces of the test.
+Needs what `helm_cluster.py` needs. `kubelet.py` tests the life cycle of an installation.
 """
 
 import base64
@@ -17,29 +15,36 @@ import pathlib
 import socket
 import ssl
 import sys
-import tempfile
 import threading
 import time
 
 from helm_cluster import (
-    ETCD,
+    CHART,
     HOST,
+    IMAGE,
     Cluster,
     apply,
     attempt,
     certificate,
     get,
+    in_orchestrator,
+    isolated,
     make,
+    pods,
     require,
     run,
+    spawn,
+    tradewind,
     wait_for,
+    wait_for_rollout,
 )
 
-CHART = pathlib.Path(__file__).resolve().parents[2] / "packaging/helm/tradewind"
-REQUIRED = "image.repository=tradewind,nodes.tokenSecret=node-token,sync.tokenSecret=sync-token"
+OWN_SECRETS = "nodes.tokenSecret=node-token,sync.tokenSecret=sync-token"
 VARIANTS = [
     "sync.secrets=true,sync.gatewayClass.create=true,sync.ingressClass.default=true,nodes.http3=true",
-    "nodes.kind=DaemonSet,nodes.service.type=ClusterIP,orchestrator.enabled=false,orchestrators={http://a:7400}",
+    "nodes.kind=DaemonSet,nodes.service.type=ClusterIP,nodes.service.httpNodePort=30080",
+    OWN_SECRETS + ",orchestrator.enabled=false,orchestrators={http://a:7400}",
+    "nodes.http3=true,nodes.service.httpsNodePort=30443,nodes.service.loadBalancerSourceRanges={192.0.2.0/24}",
     "nodes.enabled=false,sync.publish.addresses={192.0.2.1,lb.example},sync.ingressClass.create=false",
     "orchestrator.service.enabled=true,orchestrator.advertise=o.example",
     "sync.enabled=false,orchestrator.replicas=3,orchestrator.store=etcd://etcd:2379,orchestrator.keysSecret=keys",
@@ -49,13 +54,21 @@ ARGUMENTS = {
     "orchestrator.service.enabled=true,orchestrator.service.port=443,orchestrator.advertise=o": '"--advertise=o:443"',
     "orchestrator.service.enabled=true,orchestrator.advertise=o:30400": '"--advertise=o:30400"',
     "sync.ingressClass.create=false,sync.ingressClass.name=edge": '"--ingress-class=edge"',
+    "nodes.service.httpNodePort=30080": "targetPort: http, nodePort: 30080",
+    "nodes.gossip.service.type=NodePort,nodes.gossip.service.nodePort=30500": "targetPort: peer, nodePort: 30500",
+    "nodes.service.ipFamilyPolicy=PreferDualStack": 'ipFamilyPolicy: "PreferDualStack"',
+    "nodes.service.httpsPort=8443": "--listener-port=8443",
+    "sync.externalNames=true": "--external-names",
+    "sync.secrets=true,sync.defaultCertificate=a/b": "--default-certificate=a/b",
+    "sync.nginxConfigMap=a/b": "--nginx-config-map=a/b",
 }
 MISTAKES = {
     "orchestrator.service.enabled=true": "needs orchestrator.advertise",
     "sync.ingressClass.name=": "sync.ingressClass.name is missing",
     "sync.pools=Prod": "pools",
     "image.repository=": "image.repository is missing",
-    "nodes.tokenSecret=": "nodes.tokenSecret is missing",
+    "sync.defaultCertificate=a/b": "needs sync.secrets",
+    "orchestrator.enabled=false": "nodes.tokenSecret is missing",
     "nodes.replica=3": "replica",
     "nodes.enabled=false": "no address to publish",
     "orchestrator.replicas=2": "need orchestrator.store",
@@ -63,6 +76,7 @@ MISTAKES = {
     "nodes.relay.enabled=true,nodes.relay.advertise=lb.example:7600": "advertise",
 }
 BALANCER = "192.0.2.1"
+RELAYS = "10.78.1.2"
 GATEWAY = "gateway.networking.k8s.io/v1"
 NGINX = "nginx.ingress.kubernetes.io"
 SHOP = "shop.example.com"
@@ -85,24 +99,36 @@ def namespace(name):
 
 def check_rendering():
     namespace("dry")
-    run("helm", "lint", "--strict", CHART, "--set", REQUIRED)
+    run("helm", "lint", "--strict", CHART, "--set", IMAGE)
     dry_run = ["kubectl", "apply", "--dry-run=server", "--warnings-as-errors", "-f", "-"]
     for values in VARIANTS:
-        rendered = run("helm", "template", "edge", CHART, "-n", "dry", "--set", f"{REQUIRED},{values}")
+        rendered = run("helm", "template", "edge", CHART, "-n", "dry", "--set", f"{IMAGE},{values}")
         run(*dry_run, stdin=rendered)
     unrestricted = attempt(*dry_run, stdin=rendered.replace("runAsNonRoot: true", "runAsNonRoot: false"))
     require(unrestricted.returncode != 0 and "PodSecurity" in unrestricted.stderr, "Pod Security is not checked")
     for values, argument in ARGUMENTS.items():
-        rendered = run("helm", "template", "edge", CHART, "--set", f"{REQUIRED},{values}")
+        rendered = run("helm", "template", "edge", CHART, "--set", f"{IMAGE},{values}")
         require(argument in rendered, f"{values}: {argument} is missing")
+    rendered = run("helm", "template", "edge", CHART, "--set", f"{IMAGE},{OWN_SECRETS}")
+    for text in ["--pools", "--node=", "--token-secret", "--listener-port", "kind: Secret"]:
+        require(text not in rendered, f"an installation with its own Secrets has {text}")
     for values, message in MISTAKES.items():
-        refused = attempt("helm", "template", "edge", CHART, "--set", f"{REQUIRED},{values}")
+        refused = attempt("helm", "template", "edge", CHART, "--set", f"{IMAGE},{values}")
         require(refused.returncode != 0 and message in refused.stderr, f"{values}: {refused.stderr}")
     print("ok: the chart renders, passes the level `restricted`, and names wrong values")
 
 
-def store_token(name, token):
-    run("kubectl", "-n", "tradewind", "create", "secret", "generic", name, "--from-file=token=/dev/stdin", stdin=token)
+def sync_log():
+    return run("kubectl", "logs", "deployment/tradewind-sync", "-n", "tradewind")
+
+
+def restart_syncs():
+    run("kubectl", "delete", "pods", "-n", "tradewind", "-l", "app.kubernetes.io/component=sync")
+    wait_for_rollout("sync")
+
+
+def revision():
+    return json.loads(tradewind("status", "-o", "json"))["revision"]
 
 
 def put_secret(name, hosts, days=30):
@@ -137,7 +163,7 @@ def served(node, host):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
-    with socket.create_connection((node.address, node.port("https")), timeout=5) as plain:
+    with socket.create_connection((node, 8443), timeout=5) as plain:
         try:
             with context.wrap_socket(plain, server_hostname=host) as connection:
                 return connection.getpeercert(binary_form=True)
@@ -146,7 +172,7 @@ def served(node, host):
 
 
 def status(node, host, path="/"):
-    connection = http.client.HTTPConnection(node.address, node.port("http"), timeout=5)
+    connection = http.client.HTTPConnection(node, 8080, timeout=5)
     try:
         connection.request("GET", path, headers={"host": host})
         return connection.getresponse().status
@@ -161,22 +187,15 @@ class Release:
         self.cluster = cluster
         namespace("tradewind")
         values = (
-            f"{REQUIRED},sync.secrets=true,sync.gatewayClass.create=true,sync.pools=prod,sync.region=fra,"
-            "sync.via=region,sync.nodes={http://tradewind-peers.tradewind.svc:7500},"
-            f"nodes.relay.enabled=true,nodes.relay.advertise={HOST}:7600"
+            f"{IMAGE},sync.secrets=true,sync.gatewayClass.create=true,sync.pools=prod,sync.region=fra,"
+            f"sync.via=region,nodes.relay.enabled=true,nodes.relay.advertise={RELAYS}:7600,"
+            f"nodes.relay.service.loadBalancerIP={RELAYS},nodes.service.loadBalancerClass=test/manual,"
+            "sync.extraArgs={--heartbeat-timeout=5s}"
         )
         run("helm", "install", "tradewind", CHART, "-n", "tradewind", "--set", values)
-        [self.orchestrator] = cluster.start_pods("statefulset", "tradewind/tradewind-orchestrator")
-        wait_for("the orchestrator is ready", lambda: self.orchestrator.passes("readinessProbe"))
-        self.tradewind = self.orchestrator.exec
-        group = "--group edge-fra --region fra --write kubernetes-"
-        store_token("node-token", self.tradewind("join-token", *group.split()))
-        rights = "--role writer --prefix kubernetes- --host * --pool prod/*"
-        store_token("sync-token", self.tradewind("token", "kubernetes-sync", *rights.split()))
-        self.nodes = cluster.start_pods("deployment", "tradewind/tradewind-nodes")
-        self.syncs = cluster.start_pods("deployment", "tradewind/tradewind-sync")
-        probes = [(node, probe) for node in self.nodes for probe in ["livenessProbe", "readinessProbe"]]
-        wait_for("the nodes pass their probes", lambda: all(node.passes(probe) for node, probe in probes))
+        wait_for_rollout("nodes")
+        wait_for_rollout("sync")
+        self.nodes = [pod["status"]["podIP"] for pod in pods("nodes")]
         for team in ["shop", "blog"]:
             namespace(team)
             slice_fields = {
@@ -193,9 +212,6 @@ class Release:
 
     def all_respond(self, what, host, path, expected):
         wait_for(what, lambda: all(status(node, host, path) == expected for node in self.nodes))
-
-    def revision(self):
-        return json.loads(self.tradewind("status", "-o", "json"))["revision"]
 
     def check_addresses(self):
         apply(ingress("shop/first", "first.example.com"), ingress("shop/foreign", "a.example", ingress_class="other"))
@@ -234,30 +250,28 @@ class Release:
         time.sleep(1)
         put_secret("blog/tls", [SHOP], days=900)
         apply(ingress("blog/web", SHOP, "tls"))
-        wait_for("a younger Ingress does not take the host", lambda: "an older object" in self.syncs[0].log())
+        wait_for("a younger Ingress does not take the host", lambda: "an older object" in sync_log())
         self.all_serve("the first team keeps its certificate", SHOP, renewed)
         run("kubectl", "delete", "ingress", "web", "-n", "blog")
 
         apply(make("v1", "Secret", "shop/tls", type="kubernetes.io/tls", data={"tls.crt": "eA==", "tls.key": "eA=="}))
-        wait_for("a broken Secret is reported", lambda: "tls.crt contains no certificate" in self.syncs[0].log())
+        wait_for("a broken Secret is reported", lambda: "tls.crt contains no certificate" in sync_log())
         self.all_serve("its last certificate stays", SHOP, renewed)
         self.all_serve("it is repaired", SHOP, put_secret("shop/tls", [SHOP]))
         self.check_quiet()
         apply(ingress("shop/web", SHOP))
         self.all_serve("a Secret that is no longer named is removed", SHOP, None)
-        read = [json.loads(line) for line in pathlib.Path("audit.jsonl").read_text().splitlines()]
+        read = [json.loads(line) for line in (self.cluster.directory / "audit.jsonl").read_text().splitlines()]
         read = {event["objectRef"]["name"] for event in read if event["user"]["username"].endswith("tradewind-sync")}
         require(read == {"tls"}, f"sync has read the Secrets {read}")
 
     def check_quiet(self):
         """Neither a restart nor a new label on a Secret commits a certificate."""
-        # A process that has run for a minute commits its marker for heartbeats, so these begin anew.
-        self.restart_syncs()
-        before = self.revision()
-        self.restart_syncs()
+        before = revision()
+        restart_syncs()
         run("kubectl", "label", "secret", "tls", "-n", "shop", "a=b")
         time.sleep(3)
-        require(self.revision() == before, "there are commits although nothing has changed")
+        require(revision() == before, "there are commits although nothing has changed")
         print("ok: no commit without a change")
 
     def check_gateway(self):
@@ -289,85 +303,55 @@ class Release:
         apply(ingress("shop/web", SHOP, "tls"))
         last = put_secret("shop/tls", [SHOP])
         self.all_serve("it is served again", SHOP, last)
-        upgrade = ["helm", "upgrade", "tradewind", CHART, "-n", "tradewind", "--reuse-values", "--set"]
-        run(*upgrade, "sync.secrets=false")
-        # Both pods have this list.
-        self.syncs[0].container["args"].append("--heartbeat-timeout=2s")
-        self.restart_syncs()
-        check = self.orchestrator.command("check")
+        role = json.loads(run("kubectl", "get", "clusterrole", "tradewind-sync.tradewind", "-o", "json"))
+        role["metadata"] = {"name": role["metadata"]["name"]}
+        apply({**role, "rules": [rule for rule in role["rules"] if "secrets" not in rule["resources"]]})
+        restart_syncs()
+        check = in_orchestrator("check")
         wait_for("check names the missing permission", lambda: "Secret cannot be listed" in attempt(*check).stderr)
         self.all_serve("the certificate stays", SHOP, last)
-        run(*upgrade, "sync.secrets=true")
+        apply(role)
         wait_for("check is well once the role is back", lambda: attempt(*check).returncode == 0)
 
-    def restart_syncs(self):
-        for sync in self.syncs:
-            sync.process.terminate()
-            require(sync.process.wait() == 0, "sync does not end normally")
-            sync.start()
 
-    def check_shutdown(self):
-        require(f"{HOST}:7600" in self.tradewind("status", "--all"), "the relays do not advertise their balancer")
-        print(self.tradewind("check"), end="")
-        node = self.nodes[0]
-        node.process.terminate()
-        wait_for("a terminating node is not ready", lambda: not node.passes("readinessProbe"))
-        require(status(node, "first.example.com") == 200, "it takes no requests during its drain delay")
-        require(node.process.wait(node.spec["terminationGracePeriodSeconds"]) == 0, "it does not end normally")
-        print("ok: it ends within its grace period")
-
-
-def check_keys_and_etcd(cluster):
+def check_keys_and_etcd(program):
     """Two orchestrators with keys from a Secret and a store in etcd."""
     flags = "--data keys --advertise localhost --grpc-listen 127.0.0.1:7400 --http-listen 127.0.0.1:7401"
-    maker = cluster.spawn("keys", os.path.abspath(cluster.program), "orchestrator", *flags.split())
+    maker = spawn("keys", program, "orchestrator", *flags.split())
     wait_for("there are keys", pathlib.Path("keys/operator.token").exists)
     maker.terminate()
     files = ["--from-file=keys/cluster.key", "--from-file=keys/authority.key"]
     run("kubectl", "-n", "dry", "create", "secret", "generic", "keys", *files)
+    url = f"http://{HOST}:2379"
+    etcd = spawn("etcd", "etcd", "--data-dir=etcd", f"--listen-client-urls={url}", f"--advertise-client-urls={url}")
     values = (
-        "image.repository=tradewind,nodes.enabled=false,sync.enabled=false,orchestrator.replicas=2,"
-        f"orchestrator.keysSecret=keys,orchestrator.store=etcd://{ETCD}/tradewind"
+        f"{IMAGE},nodes.replicas=1,sync.enabled=false,orchestrator.replicas=2,"
+        f"orchestrator.keysSecret=keys,orchestrator.store=etcd://{HOST}:2379/tradewind"
     )
     run("helm", "install", "ha", CHART, "-n", "dry", "--set", values)
-    pods = cluster.start_pods("statefulset", "dry/ha-tradewind-orchestrator")
-    wait_for("both orchestrators live", lambda: all(pod.passes("livenessProbe") for pod in pods))
-    recover = pods[0].command("orchestrator", "recover", "--new-fleet")
+    log = ["kubectl", "logs", "ha-tradewind-orchestrator-0", "-n", "dry"]
+    wait_for("no token is issued before a recovery", lambda: "revocations are not known" in attempt(*log).stdout)
+    recover = in_orchestrator("orchestrator", "recover", "--new-fleet", pod="dry/ha-tradewind-orchestrator-0")
     wait_for("a new fleet begins", lambda: attempt(*recover).returncode == 0)
-    wait_for("both are ready", lambda: all(pod.passes("readinessProbe") for pod in pods))
-    require(pods[1].exec("join-token", "--id", "a"), "the second one makes no token")
+    run("kubectl", "wait", "pods", "--all", "-n", "dry", "--for=condition=Ready", "--timeout=3m")
+    run(*in_orchestrator("join-token", "--id", "a", pod="dry/ha-tradewind-orchestrator-1"))
+    print("ok: both orchestrators and their node are ready")
+    etcd.kill()
 
 
 def main():
-    require(len(sys.argv) > 1, __doc__)
+    require(len(sys.argv) == 2, __doc__)
     program = os.path.abspath(sys.argv[1])
-    if sys.argv[2:] != ["--isolated"]:
-        os.execvp("unshare", ["unshare", "--net", sys.executable, __file__, program, "--isolated"])
-    os.umask(0o022)
-    for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
-        del os.environ[name]
-    with tempfile.TemporaryDirectory() as scratch:
-        os.chdir(scratch)
-        os.environ["HOME"] = scratch
-        cluster = Cluster(program)
-        try:
-            cluster.start()
-            backend = http.server.ThreadingHTTPServer((HOST, 8000), Backend)
-            threading.Thread(target=backend.serve_forever, daemon=True).start()
-            check_rendering()
-            release = Release(cluster)
-            release.check_addresses()
-            release.check_secrets()
-            release.check_gateway()
-            release.check_missing_permission()
-            release.check_shutdown()
-            check_keys_and_etcd(cluster)
-        except BaseException:
-            for log in sorted(pathlib.Path().glob("*.log")):
-                print(f"--- {log}", *log.read_text().splitlines()[-8:], sep="\n", file=sys.stderr)
-            raise
-        finally:
-            cluster.stop()
+    with isolated(new=program), Cluster() as cluster:
+        backend = http.server.ThreadingHTTPServer((HOST, 8000), Backend)
+        threading.Thread(target=backend.serve_forever, daemon=True).start()
+        check_rendering()
+        release = Release(cluster)
+        release.check_addresses()
+        release.check_secrets()
+        release.check_gateway()
+        release.check_missing_permission()
+        check_keys_and_etcd(program)
     print("passed")
 
 

@@ -1,24 +1,32 @@
-"""A Kubernetes API server, and as much of a kubelet as `helm.py` needs.
+#!/usr/bin/env python3
+"""Kubernetes clusters with a real kubelet, for `helm.py`, for `kubelet.py`, and for trials by hand:
 
-The caller runs as root in a network namespace of its own. Each pod gets a further one on a bridge, and
-a root directory that has only the program, its libraries and the pod's volumes.
+    tests/system/helm_cluster.py target/release/tradewind [COMMAND…]
+
+This runs COMMAND, or a shell, beside a cluster that ends with it. The cluster has the images
+local.test/tradewind:new and local.test/busybox:1. All traffic stays in network namespaces of the test.
+
+Needs root, helm, kubectl, the servers and the kubelet of Kubernetes, etcd, containerd, runc, the CNI plugins
+(in /usr/lib/cni or CNI_PATH), iptables, dnsmasq, a static busybox, openssl and iproute2.
 """
 
-import base64
+import contextlib
 import json
 import os
 import pathlib
-import re
-import shutil
 import subprocess
 import sys
+import tempfile
 import time
-import urllib.request
 
-# The address of the bridge, at which pods reach the API server, etcd and the test's own servers.
-HOST = "10.77.0.1"
-ETCD = f"{HOST}:2379"
-HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+from machine import images
+
+REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
+CHART = REPOSITORY / "packaging/helm/tradewind"
+IMAGE = "image.repository=local.test/tradewind,image.tag=new,image.pullPolicy=Never"
+# The address at which pods reach the test's own servers.
+HOST = "10.77.0.254"
+UNSHARE = ["unshare", "--net", "--uts", "--ipc", "--pid", "--fork", "--mount-proc", "--kill-child"]
 GATEWAY_KINDS = [
     ("GatewayClass", "gatewayclasses", "Cluster", "v1"),
     ("Gateway", "gateways", "Namespaced", "v1"),
@@ -32,12 +40,12 @@ def require(condition, message):
         sys.exit(f"FAILED: {message}")
 
 
-def wait_for(what, claim, timeout=60):
+def wait_for(what, claim, timeout=60, interval=0.2):
     """Returns how many seconds it took."""
     start = time.monotonic()
     while not claim():
         require(time.monotonic() < start + timeout, f"after {timeout} s still not: {what}")
-        time.sleep(0.05)
+        time.sleep(interval)
     took = time.monotonic() - start
     print(f"ok: {what} ({took:.2f} s)", flush=True)
     return took
@@ -98,171 +106,146 @@ def custom_resource(kind, plural, scope, version):
     return make("apiextensions.k8s.io/v1", "CustomResourceDefinition", name, metadata=metadata, spec=spec)
 
 
+def spawn(log, *command, cwd=None):
+    with open(f"{log}.log", "a") as file:
+        return subprocess.Popen([str(part) for part in command], stdout=file, stderr=file, cwd=cwd)
+
+
+def pods(part, namespace="tradewind"):
+    selector = f"app.kubernetes.io/component={part}"
+    return json.loads(run("kubectl", "get", "pods", "-n", namespace, "-l", selector, "-o", "json"))["items"]
+
+
+def wait_for_rollout(part, namespace="tradewind"):
+    """Waits until the new pods of a Deployment are available, and the old ones are gone."""
+    selector = f"app.kubernetes.io/component={part}"
+    run("kubectl", "rollout", "status", "deployment", "-n", namespace, "-l", selector, "--timeout=5m")
+
+    def are_gone():
+        return not any("deletionTimestamp" in pod["metadata"] for pod in pods(part, namespace))
+
+    wait_for(f"{part} has only its newest pods", are_gone, interval=1)
+
+
+def in_orchestrator(*arguments, pod="tradewind/tradewind-orchestrator-0"):
+    """The command that runs the program in the pod of an orchestrator."""
+    namespace, name = pod.split("/")
+    return ["kubectl", "exec", "-n", namespace, name, "--", "tradewind", *arguments]
+
+
+def tradewind(*arguments):
+    return run(*in_orchestrator(*arguments))
+
+
+@contextlib.contextmanager
+def isolated(**programs):
+    """Restarts the script in namespaces whose processes end with it, and enters an empty directory.
+
+    The arguments are the programs for the tags of the image.
+    """
+    if os.getpid() != 1:
+        os.execvp("unshare", [*UNSHARE, sys.executable, *sys.argv])
+    require(run("ip", "route") == "", "the test has no network namespace of its own")
+    os.umask(0o022)
+    for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
+        del os.environ[name]
+    for line in ["link set lo up", "link add switch type bridge", f"address add {HOST}/24 dev switch"]:
+        run("ip", *line.split())
+    # Without a fixed address, a bridge takes that of a port that is added later.
+    run("ip", "link", "set", "switch", "address", "02:00:00:00:00:fe", "up")
+    run("ip", "route", "add", "10.244.0.0/24", "via", "10.77.0.1")
+    pathlib.Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
+    programs = {tag: os.path.abspath(program) for tag, program in programs.items()}
+    with tempfile.TemporaryDirectory() as scratch:
+        os.chdir(scratch)
+        os.environ["HOME"] = scratch
+        images.write_busybox()
+        for tag, program in programs.items():
+            images.write_tradewind(tag, program)
+        yield
+
+
 class Cluster:
-    """Everything is stored in the current directory."""
+    """Runs during a `with` statement, at 10.77.0.NUMBER. The test reaches the pods of cluster 1."""
 
-    def __init__(self, program):
-        self.program = shutil.copy(program, "tradewind")
-        self.processes = []
-        self.pods = []
-        self.hosts = pathlib.Path("hosts")
-        self.hosts.write_text("127.0.0.1 localhost\n")
+    def __init__(self, number=1):
+        self.number = number
+        self.address = f"10.77.0.{number}"
+        self.directory = pathlib.Path(f"cluster{number}").absolute()
 
-    def spawn(self, log, *command, env=None):
-        with open(f"{log}.log", "a") as file:
-            command = [str(part) for part in command]
-            self.processes.append(subprocess.Popen(command, stdout=file, stderr=file, env=env))
-        return self.processes[-1]
+    def __enter__(self):
+        self.directory.mkdir()
+        self.write_credentials()
+        self.select()
+        script = REPOSITORY / "tests/system/machine/start.sh"
+        self.process = spawn(self.directory / "start", *UNSHARE, script, self.number, cwd=self.directory)
+        with contextlib.ExitStack() as on_failure:
+            on_failure.push(self)
+            self.connect()
+            wait_for("the kubelet is ready", self.is_ready, 300, interval=2)
+            apply(*map(self.volume, range(3)), *[custom_resource(*kind) for kind in GATEWAY_KINDS])
+            on_failure.pop_all()
+        return self
 
-    def stop(self):
-        for process in reversed(self.processes):
-            process.kill()
-            process.wait()
+    def __exit__(self, failure, *_):
+        if failure:
+            for log in sorted([*self.directory.glob("*.log"), *self.directory.glob("root/var/log/pods/*/*/*.log")]):
+                print(f"--- {log}", *log.read_text().splitlines()[-12:], sep="\n", file=sys.stderr)
+        # The first process takes all others with it, and `unshare` ends once they are gone.
+        attempt("kill", "-KILL", *self.children())
+        self.process.wait()
 
-    def start(self):
-        for line in ["link set lo up", "link add pods type bridge", f"address add {HOST}/24 dev pods", "link set pods up"]:
-            run("ip", *line.split())
-        urls = f"http://{ETCD}"
-        self.spawn("etcd", "etcd", "--data-dir=etcd", f"--listen-client-urls={urls}", f"--advertise-client-urls={urls}")
-        certificate("api", [f"IP:{HOST}"])
-        pathlib.Path("tokens.csv").write_text("admin-token,admin,1,system:masters\n")
-        policy = {"level": "Metadata", "verbs": ["get"], "resources": [{"resources": ["secrets"]}]}
-        policy = {"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "rules": [policy]}
-        pathlib.Path("audit.json").write_text(json.dumps(policy))
-        flags = (
-            f"--etcd-servers={urls} --bind-address={HOST} --advertise-address={HOST} --secure-port=6443 "
-            "--tls-cert-file=api.crt --tls-private-key-file=api.key --authorization-mode=RBAC "
-            "--token-auth-file=tokens.csv --service-account-issuer=https://localhost "
-            "--service-account-key-file=api.crt --service-account-signing-key-file=api.key "
-            "--service-cluster-ip-range=10.99.0.0/24 --endpoint-reconciler-type=none "
-            "--audit-policy-file=audit.json --audit-log-path=audit.jsonl"
-        )
-        server = self.spawn("api", "kube-apiserver", *flags.split())
+    def select(self):
+        """Makes helm and kubectl use this cluster."""
+        os.environ["KUBECONFIG"] = str(self.directory / "admin.conf")
+
+    def write_credentials(self):
+        certificate(self.directory / "api", [f"IP:{self.address}", "IP:10.99.0.1"])
+        server = {"server": f"https://{self.address}:6443", "certificate-authority": "api.crt"}
         config = {
             "current-context": "test",
             "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
-            "clusters": [{"name": "test", "cluster": {"server": f"https://{HOST}:6443", "certificate-authority": "api.crt"}}],
+            "clusters": [{"name": "test", "cluster": server}],
             "users": [{"name": "test", "user": {"token": "admin-token"}}],
         }
-        pathlib.Path("admin.conf").write_text(json.dumps(config))
-        os.chmod("admin.conf", 0o600)
-        os.environ["KUBECONFIG"] = os.path.abspath("admin.conf")
+        (self.directory / "admin.conf").write_text(json.dumps(config))
+        (self.directory / "admin.conf").chmod(0o600)
 
-        def is_ready():
-            require(server.poll() is None, "the API server has ended")
-            time.sleep(1)
-            return attempt("kubectl", "get", "--raw", "/readyz").returncode == 0
+    def children(self):
+        return pathlib.Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text().split()
 
-        wait_for("an API server", is_ready, 120)
-        apply(*[custom_resource(*kind) for kind in GATEWAY_KINDS])
-        run("kubectl", "wait", "--for=condition=Established", "crd", "--all")
+    def connect(self):
+        wait_for("the machine has its namespaces", self.children)
+        link = f"machine{self.number}"
+        run("ip", "link", "add", link, "type", "veth", "peer", "name", "lan", "netns", self.process.pid)
+        run("ip", "link", "set", link, "master", "switch", "up")
+        run("ip", "route", "add", f"10.78.{self.number}.0/24", "via", self.address)
 
-    def start_pods(self, kind, name):
-        """Starts the pods of a workload as the API server has it."""
-        workload = get(kind, name)
-        namespace, name = name.split("/")
-        names = [f"{name}-{number}" for number in range(workload["spec"].get("replicas", 1))]
-        pods = [Pod(self, namespace, name, workload["spec"]) for name in names]
-        for pod in pods:
-            pod.start()
-        return pods
+    def is_ready(self):
+        require(self.children(), "start.sh has ended")
+        return " Ready " in attempt("kubectl", "get", "nodes").stdout
+
+    def volume(self, number):
+        path = self.directory / f"volume{number}"
+        path.mkdir()
+        anywhere = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}
+        spec = {
+            "capacity": {"storage": "2Gi"},
+            "accessModes": ["ReadWriteOnce"],
+            "local": {"path": str(path)},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [anywhere]}},
+        }
+        return make("v1", "PersistentVolume", path.name, spec=spec)
 
 
-class Pod:
-    def __init__(self, cluster, namespace, name, workload):
-        self.cluster, self.namespace, self.name = cluster, namespace, name
-        self.spec = workload["template"]["spec"]
-        [self.container] = self.spec["containers"]
-        self.user = self.spec["securityContext"]["runAsUser"]
-        self.root = pathlib.Path("pods", name).absolute()
-        self.process = None
-        cluster.pods.append(self)
-        self.address = f"10.77.0.{10 + len(cluster.pods)}"
-        self.sandbox = self.connect(f"pod{len(cluster.pods)}")
-        self.add_names(workload["template"]["metadata"]["labels"])
-        self.add_image()
-        self.add_volumes(workload.get("volumeClaimTemplates", []))
+def main():
+    require(len(sys.argv) > 1, __doc__)
+    directory = os.getcwd()
+    with isolated(new=sys.argv[1]), Cluster():
+        print(f"KUBECONFIG={os.environ['KUBECONFIG']}")
+        print(f"helm install tradewind {CHART} -n tradewind --create-namespace --wait --set {IMAGE}", flush=True)
+        return subprocess.call(sys.argv[2:] or ["bash"], cwd=directory)
 
-    def connect(self, link):
-        """Makes the network namespace, and returns the id of the process that holds it."""
-        holder = self.cluster.spawn("sandbox", "unshare", "--net", "sleep", "infinity").pid
-        while os.readlink(f"/proc/{holder}/ns/net") == os.readlink("/proc/self/ns/net"):
-            time.sleep(0.01)
-        run("ip", "link", "add", link, "type", "veth", "peer", "name", "eth0", "netns", holder)
-        run("ip", "link", "set", link, "master", "pods", "up")
-        for line in ["link set lo up", f"address add {self.address}/24 dev eth0", "link set eth0 up"]:
-            run("nsenter", "--target", holder, "--net", "ip", *line.split())
-        return holder
 
-    def add_names(self, labels):
-        """Does what DNS does for the headless Services that select the pod."""
-        services = json.loads(run("kubectl", "get", "services", "-n", self.namespace, "-o", "json"))["items"]
-        with self.cluster.hosts.open("a") as hosts:
-            for service in services:
-                if service["spec"]["clusterIP"] == "None" and service["spec"]["selector"].items() <= labels.items():
-                    name = f"{service['metadata']['name']}.{self.namespace}.svc"
-                    print(self.address, name, f"{self.name}.{name}", file=hosts)
-
-    def add_image(self):
-        for directory in ["etc", "proc"]:
-            (self.root / directory).mkdir(parents=True)
-        os.link(self.cluster.program, self.root / "tradewind")
-        os.link(self.cluster.hosts, self.root / "etc/hosts")
-        self.write("/etc/host.conf", b"multi on\n")
-        for library in re.findall(r"(/\S+) \(0x", attempt("ldd", self.cluster.program).stdout):
-            self.write(library, pathlib.Path(library).read_bytes(), 0o555)
-
-    def add_volumes(self, claims):
-        volumes = {volume["name"]: volume for volume in self.spec.get("volumes", [])}
-        volumes.update({claim["metadata"]["name"]: {} for claim in claims})
-        for mount in self.container["volumeMounts"]:
-            if secret := volumes[mount["name"]].get("secret"):
-                data = get("secret", f"{self.namespace}/{secret['secretName']}")["data"]
-                for item in secret["items"]:
-                    content = base64.b64decode(data[item["key"]])
-                    self.write(f"{mount['mountPath']}/{item['path']}", content, secret["defaultMode"])
-            else:
-                directory = self.root / mount["mountPath"].lstrip("/")
-                directory.mkdir()
-                os.chown(directory, 0, self.spec["securityContext"]["fsGroup"])
-                directory.chmod(0o2775)
-        if self.spec.get("automountServiceAccountToken", True):
-            token = run("kubectl", "create", "token", self.spec["serviceAccountName"], "-n", self.namespace)
-            account = "/var/run/secrets/kubernetes.io/serviceaccount"
-            self.write(f"{account}/token", token.encode())
-            self.write(f"{account}/ca.crt", pathlib.Path("api.crt").read_bytes())
-
-    def write(self, path, content, mode=0o440):
-        file = self.root / path.lstrip("/")
-        file.parent.mkdir(parents=True, exist_ok=True)
-        file.write_bytes(content)
-        os.chown(file, 0, self.spec["securityContext"]["fsGroup"])
-        file.chmod(mode)
-
-    def command(self, *arguments):
-        """The command that runs the program in this pod, with the variables of the image and of a kubelet."""
-        variables = ["PATH=/", "TRADEWIND_DATA=/data", f"KUBERNETES_SERVICE_HOST={HOST}", "KUBERNETES_SERVICE_PORT=6443"]
-        enter = ["nsenter", "--target", self.sandbox, "--net", "env", "-i", *variables, shutil.which("unshare")]
-        confine = [f"--root={self.root}", "--mount-proc", f"--setuid={self.user}", f"--setgid={self.user}"]
-        return [*enter, *confine, "/tradewind", *arguments]
-
-    def start(self):
-        arguments = [argument.replace("$(POD_NAME)", self.name) for argument in self.container["args"]]
-        self.process = self.cluster.spawn(self.name, *self.command(*arguments))
-
-    def exec(self, *arguments):
-        return run(*self.command(*arguments))
-
-    def log(self):
-        return pathlib.Path(f"{self.name}.log").read_text()
-
-    def port(self, name):
-        return next(port["containerPort"] for port in self.container["ports"] if port["name"] == name)
-
-    def passes(self, probe):
-        request = self.container[probe]["httpGet"]
-        try:
-            with HTTP.open(f"http://{self.address}:{self.port(request['port'])}{request['path']}", timeout=2):
-                return True
-        except OSError:
-            return False
+if __name__ == "__main__":
+    sys.exit(main())
