@@ -2,7 +2,7 @@
 //! services.
 
 mod acceptance;
-mod access;
+pub(crate) mod access;
 mod addresses;
 mod backoff;
 mod certificates;
@@ -35,7 +35,7 @@ use crate::console::failure::Failure;
 
 /// An API server, and the controller whose gateways and ingresses are followed.
 pub(crate) struct Kubernetes {
-    api: Api,
+    pub(crate) api: Api,
     controller: String,
     pub(crate) choices: Choices,
     pub(crate) duties: Duties,
