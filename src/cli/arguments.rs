@@ -4,10 +4,11 @@ use clap::{Parser, Subcommand};
 
 use super::access::certificate::CertificateCommand;
 use super::access::clusters::{ClusterCommand, LoginArguments};
-use super::access::identity::{JoinTokenArguments, RevokeArguments, TokenArguments};
+use super::access::identity::{JoinTokenArguments, TokenArguments};
 use super::access::keys::KeysArguments;
+use super::access::revoke::RevokeArguments;
 use super::completion;
-use super::connection::{ClientArguments, FleetOnlyArguments};
+use super::connection::{ClientArguments, FleetArguments, FleetOnlyArguments};
 use super::fleet::drain_arguments::{DrainArguments, SubjectArguments};
 use super::fleet::nodes::ForgetArguments;
 use super::fleet::purge::PurgeArguments;
@@ -118,6 +119,8 @@ pub(crate) enum Command {
     Bench(BenchCommand),
     /// Make a token for a person or a program, or the cluster token; --show prints yours
     Token(TokenArguments),
+    /// List the tokens that were made, with their holders, limits and issuers
+    Tokens(FleetArguments),
     /// Make a token with which a node or a group joins the cluster: `tradewind node --join TOKEN`
     JoinToken(JoinTokenArguments),
     /// Log in to a cluster with a token from `tradewind token`, and make it the current cluster

@@ -53,7 +53,7 @@ pub(super) const COMMANDS: [(&str, &str); 7] = [
     ("Take rules from other systems", "import sync"),
     ("Observe and diagnose", "status check top tap explain latency neighbours propagation"),
     ("Operate the fleet", "purge certificate drain undrain forget healthcheck"),
-    ("Manage access", "login logout cluster token join-token revoke keys password"),
+    ("Manage access", "login logout cluster token tokens join-token revoke keys password"),
     ("Other", "bench completion version"),
 ];
 

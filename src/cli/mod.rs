@@ -24,7 +24,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches};
 
-use self::access::{certificate, clusters, identity, keys, password};
+use self::access::{certificate, clusters, identity, keys, password, revoke, tokens};
 use self::arguments::{Arguments, Command};
 use self::fleet::{drain, inspect, nodes, purge, status, tap, top};
 use self::rules::{apply, differences, explain, maintenance, rollback, rollout, rule, schema};
@@ -97,13 +97,14 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Forget(arguments) => wait_for(nodes::forget(&arguments)),
         Command::Bench(command) => bench::command::run(command),
         Command::Token(arguments) => wait_for(identity::token(arguments)),
+        Command::Tokens(client) => wait_for(tokens::list(&client)),
         Command::JoinToken(arguments) => wait_for(identity::join_token(arguments)),
         Command::Login(arguments) => wait_for(clusters::log_in(arguments)),
         Command::Logout { name } => clusters::log_out(name),
         Command::Cluster(command) => clusters::run(command),
         Command::Keys(arguments) => wait_for(keys::run(arguments)),
         Command::Password { name } => password::run(&name),
-        Command::Revoke(arguments) => wait_for(identity::revoke(arguments)),
+        Command::Revoke(arguments) => wait_for(revoke::run(&arguments)),
         Command::Healthcheck { node, orchestrator } => {
             wait_for(inspect::healthcheck(node.as_deref(), orchestrator.as_deref()))
         }

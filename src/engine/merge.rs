@@ -16,6 +16,7 @@ use tradewind_model::ledger::{Change, Ledger};
 use tradewind_model::limits;
 use tradewind_model::moment::WallTime;
 use tradewind_model::record::{Body, Record};
+use tradewind_model::record_kind::RecordKind;
 
 /// What two ledgers come to: one of them, and what changes in it.
 #[derive(Clone, Debug)]
@@ -94,7 +95,13 @@ struct Judge<'a> {
 impl Judge<'_> {
     /// The higher version wins; at equal ones the later revision, then the greater hash.
     fn both(&self, mine: &Arc<Record>, theirs: &Arc<Record>, merge: &mut Merge) {
-        if mine.version != theirs.version {
+        let (earlier, later) =
+            if mine.created < theirs.created { (mine, theirs) } else { (theirs, mine) };
+        let is_dated = matches!(mine.id.kind(), RecordKind::Revocation | RecordKind::Join);
+        if is_dated && earlier.created < later.created && earlier.version >= later.version {
+            // Such a record refuses what was issued before its time, so the later time has to stay.
+            merge.take(later, earlier.version.next().unwrap_or(earlier.version));
+        } else if mine.version != theirs.version {
             let mine_wins = mine.version > theirs.version;
             let (winner, loser) = if mine_wins { (mine, theirs) } else { (theirs, mine) };
             if !mine_wins {

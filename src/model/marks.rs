@@ -11,7 +11,7 @@ use super::key::PublicKey;
 use super::moment::{WallTime, millis};
 use super::record::Record;
 pub use super::record_kind::{CERTIFICATE, JOINED, REVOKED};
-use super::record_kind::{RETIRED_KEY, RecordKind};
+use super::record_kind::{RETIRED_KEY, RecordKind, TOKEN};
 use crate::hex::hex;
 
 /// The longest lifetime of a credential, and some days more.
@@ -37,6 +37,21 @@ pub fn revocation_of_person(name: &str) -> Option<RuleId> {
 /// The id of the record that revokes what was issued to a node before it was written.
 pub fn revocation_of_node(name: &str) -> Option<RuleId> {
     RuleId::parse(&format!("{REVOKED}node.{name}"))
+}
+
+/// The id of the record that voids the rules which one token has signed at nodes with this key.
+pub fn revocation_of_writer(key: &PublicKey) -> Option<RuleId> {
+    RuleId::parse(&format!("{REVOKED}writer.{}", hex(&key.0[..16])))
+}
+
+/// The id of the record that makes the nodes which a revocation refuses report that they are not ready.
+pub fn drain_with(revocation: &RuleId) -> Option<RuleId> {
+    RuleId::parse(&format!("{revocation}.drain"))
+}
+
+/// The id of the record of the token with this serial number.
+pub fn record_of_token(serial: u64) -> RuleId {
+    RuleId::parse(&format!("{TOKEN}{serial:016x}")).expect("the prefix and digits are an id")
 }
 
 /// The id of the record that refuses what a former cluster key signed.
@@ -70,6 +85,7 @@ mod tests {
             (id("tradewind.certificate.shop"), RecordKind::Rule),
             (id(&format!("{CERTIFICATE}{}", "0".repeat(33))), RecordKind::Rule),
             (id(&format!("{CERTIFICATE}{}", "0f".repeat(16))), RecordKind::Certificate),
+            (Some(record_of_token(7)), RecordKind::Certificate),
             (id("tradewind.joined.fra1"), RecordKind::Join),
             (revocation_of_node("fra1"), RecordKind::Revocation),
             (revocation_of_person("key"), RecordKind::Revocation),

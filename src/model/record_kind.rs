@@ -9,6 +9,9 @@ pub const REVOKED: &str = "tradewind.revoked.";
 pub const JOINED: &str = "tradewind.joined.";
 /// What the ids of records about certificates begin with; 32 hexadecimal digits follow.
 pub const CERTIFICATE: &str = "tradewind.certificate.";
+/// What the ids of the records of tokens begin with; 16 hexadecimal digits follow. They are among those
+/// of certificates, because earlier releases take every other record with contents for a rule.
+pub const TOKEN: &str = "tradewind.certificate.0000000000000000";
 /// What the ids of the records of retired cluster keys begin with.
 pub(super) const RETIRED_KEY: &str = "tradewind.revoked.key.";
 
@@ -23,7 +26,7 @@ pub enum RecordKind {
     RetiredKey,
     /// Records when a node joined.
     Join,
-    /// A certificate of the fleet, the state of its name, or the ACME account.
+    /// A certificate of the fleet, the state of its name, the ACME account, or the record of a token.
     Certificate,
 }
 

@@ -6,7 +6,7 @@
 use super::ids::{ClusterId, RuleId};
 use super::key::{Domain, PrivateKey, PublicKey, Signature};
 use super::ledger::Ledger;
-use super::marks::{retirement_of_key, revocation_of_person};
+use super::marks::{retirement_of_key, revocation_of_person, revocation_of_writer};
 use super::moment::WallTime;
 use super::overrides::Override;
 use super::record::hash_bytes;
@@ -123,7 +123,8 @@ impl WriterCertificate {
         let record = |id: RuleId| ledger?.record(&id).map(|record| record.created);
         let revoked = revocation_of_person(&self.name).and_then(record);
         let retired = retirement_of_key(&self.issuer).and_then(record);
-        retired.is_some() || revoked.is_some_and(|at| at >= self.issued)
+        let with_issuer = revocation_of_writer(&self.key).and_then(record);
+        retired.is_some() || with_issuer.is_some() || revoked.is_some_and(|at| at >= self.issued)
     }
 }
 

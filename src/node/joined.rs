@@ -24,7 +24,7 @@ use tradewind_platform::storage::deferred;
 use super::disk::MEMBERSHIP;
 use super::join_token::{SignedToken, TokenSource};
 use super::machine;
-use super::view::View;
+use super::view::{Revocation, View};
 
 /// A certificate, and that of its CA.
 pub(crate) type Chain = Vec<CertificateDer<'static>>;
@@ -89,6 +89,9 @@ struct Stored {
     /// An orchestrator has refused the certificate as revoked.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     revoked: bool,
+    /// That revocation came with `--drain`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    drained: bool,
 }
 
 impl Joined {
@@ -228,14 +231,20 @@ impl Joined {
 
     /// Whether an orchestrator has refused the certificate as revoked. The ledger of a revoked node
     /// ends before its revocation, so the node has to remember this by itself.
-    pub(crate) fn is_revoked(&self) -> bool {
-        self.current().stored.revoked
+    pub(crate) fn revocation(&self) -> Option<Revocation> {
+        let stored = &self.current().stored;
+        stored.revoked.then_some(if stored.drained {
+            Revocation::Drained
+        } else {
+            Revocation::Serving
+        })
     }
 
     /// Stores what an orchestrator has said about the certificate.
-    pub(crate) fn note_revoked(&self, is_revoked: bool) -> Result<(), String> {
+    pub(crate) fn note_revocation(&self, revocation: Option<Revocation>) -> Result<(), String> {
         // It applies to this process also if the disk fails.
-        self.current().stored.revoked = is_revoked;
+        self.current().stored.drained = revocation == Some(Revocation::Drained);
+        self.current().stored.revoked = revocation.is_some();
         self.save()
     }
 

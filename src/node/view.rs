@@ -25,8 +25,8 @@ pub(crate) struct View {
     pub(crate) not_following: Option<Arc<str>>,
     /// Whether the node has no certificate yet, and gets its rules from a seed.
     pub(crate) is_provisional: bool,
-    /// Whether an orchestrator has refused the certificate as revoked, and none has accepted it since.
-    pub(crate) is_revoked: bool,
+    /// Set if an orchestrator has refused the certificate as revoked, and none has accepted it since.
+    pub(crate) revocation: Option<Revocation>,
     /// The beginning of an outage of the orchestrators that has ended lately.
     pub(crate) outage_began: Option<WallTime>,
     /// Whether the node stays drained after a restart.
@@ -35,6 +35,15 @@ pub(crate) struct View {
     pub(crate) rules_missing: Option<Arc<str>>,
     /// From one traffic summary to the next, as the orchestrator wants them.
     pub(crate) summary_interval: Duration,
+}
+
+/// What a node does whose certificate was revoked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Revocation {
+    /// It serves with its last rules.
+    Serving,
+    /// It also reports that it is not ready.
+    Drained,
 }
 
 impl View {
@@ -51,7 +60,7 @@ impl View {
             orchestrator: None,
             not_following: None,
             is_provisional: engine.is_provisional(),
-            is_revoked: false,
+            revocation: None,
             outage_began: None,
             keeps_drain: false,
             rules_missing: None,

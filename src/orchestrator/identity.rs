@@ -100,7 +100,7 @@ fn own(
 
 fn identity(cluster: ClusterId, role: Role, name: &str, issued: WallTime) -> Identity {
     let (name, region, writes) = (name.to_owned(), String::new(), Vec::new());
-    Identity { cluster, role, name, region, writes, hosts: Vec::new(), issued }
+    Identity { cluster, role, name, region, writes, hosts: Vec::new(), issued, issuers: Vec::new() }
 }
 
 /// The keys of the cluster, and what the ledger says about credentials that they signed.

@@ -44,6 +44,7 @@ impl Orchestrator {
             writes: Vec::new(),
             hosts: Vec::new(),
             issued: shared.cluster.issue_time(),
+            issuers: Vec::new(),
         };
         authority.certify(&identity, key, &[], NODE_CERTIFICATE).map_err(|error| error.to_string())
     }

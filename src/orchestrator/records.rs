@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tradewind_engine::commits::write::{Answer, Write};
 use tradewind_engine::problems::readiness::DrainedRegion;
 use tradewind_model::lock::Locked;
@@ -39,6 +39,8 @@ pub(crate) struct Records {
     pub(crate) sites: SitesIndex,
     /// Why the store takes no writes now, although nothing is wrong with the rules.
     pub(crate) trouble: Mutex<Option<String>>,
+    /// Whether writes wait for nodes to report: after a start, and while their ledgers are merged.
+    pub(crate) awaits_nodes: watch::Sender<bool>,
     pub(crate) clock: Clock,
 }
 

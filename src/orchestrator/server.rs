@@ -348,6 +348,7 @@ fn share(
     let records = Records {
         published,
         store: Arc::new(store),
+        awaits_nodes: watch::Sender::new(true),
         commands,
         changes,
         rollouts: Rollouts::new(options.rollouts.clone()),

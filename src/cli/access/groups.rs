@@ -1,12 +1,11 @@
-//! Groups of nodes in the commands: their table in `status`, `forget --group` and `revoke --group`.
+//! Groups of nodes in the commands: their table in `status`, and `forget --group`.
 
 use serde_json::json;
 use tradewind_control::wire::groups_proto::GroupRow;
 use tradewind_model::plural::plural;
 
-use super::uploads::exposure_warning;
 use crate::cli::connection::FleetArguments;
-use crate::console::client::{Client, ForgottenGroup, RevokedGroup};
+use crate::console::client::{Client, ForgottenGroup};
 use crate::console::failure::Failure;
 use crate::console::output;
 
@@ -57,74 +56,4 @@ pub(super) async fn warn_of_other_region(client: &Client, group: &str, region: &
             known.region
         );
     }
-}
-
-/// Refuses a name that may be misspelt: its revocation would leave a leaked token valid.
-fn check_known(group: &str, known: &[GroupRow]) -> Result<(), Failure> {
-    let names: Vec<&str> = known.iter().map(|known| known.name.as_str()).collect();
-    if names.contains(&group) {
-        return Ok(());
-    }
-    let evidence = if names.is_empty() {
-        "no group has a known node".to_owned()
-    } else {
-        format!("known groups: {}", names.join(", "))
-    };
-    let cause = format!("the orchestrator knows no node of group {group}; nothing was revoked");
-    Err(Failure::failed(cause)
-        .evidence(evidence)
-        .next("correct the name, or add --force if the group has a token but no nodes"))
-}
-
-/// `tradewind revoke --group NAME`.
-pub(super) async fn revoke(
-    group: &str,
-    tokens_only: bool,
-    force: bool,
-    client: &FleetArguments,
-) -> Result<(), Failure> {
-    let connected = client.connect_to_write().await?;
-    if !force {
-        check_known(group, &connected.nodes().await?.groups)?;
-    }
-    let RevokedGroup { nodes, certificates, uploads } =
-        connected.revoke_group(group, tokens_only).await?;
-    let value = json!({
-        "group": group, "tokensOnly": tokens_only, "nodes": nodes, "certificates": certificates,
-        "uploads": uploads,
-    });
-    output::print(client.output, &value, || {
-        let running = plural(nodes, "running node");
-        let mut lines = vec![match (nodes, tokens_only) {
-            (0, _) => {
-                format!("revoked the tokens of group {group}; none of its nodes is connected")
-            }
-            (_, true) => format!(
-                "revoked the tokens of group {group}; without a new one, the certificates of its \
-                 {running} expire within seven days"
-            ),
-            (_, false) => {
-                format!(
-                    "revoked the tokens of group {group}, and the certificates of its {running}"
-                )
-            }
-        }];
-        if certificates > 0 {
-            lines.push(format!(
-                "replacing {} of the fleet, because the token gave access to the keys; see \
-                 `tradewind certificate list`",
-                plural(certificates, "certificate")
-            ));
-        }
-        lines.extend(exposure_warning(&uploads));
-        if nodes > 0 && !tokens_only {
-            let revoked =
-                if certificates > 0 { ", and serve certificates that the CA revokes" } else { "" };
-            lines.push(format!(
-                "the revoked nodes still take clients, but they get no more rules or drains, lose \
-                 their relays{revoked}; unless their region was drained before, replace them at once"
-            ));
-        }
-        output::lines(lines)
-    })
 }

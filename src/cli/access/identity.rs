@@ -1,4 +1,4 @@
-//! `join-token`, `token NAME`, `revoke`: who may do what in a cluster with an authority.
+//! `join-token` and `token NAME`: who may do what in a cluster with an authority.
 
 use std::io::IsTerminal;
 use std::net::SocketAddr;
@@ -6,9 +6,6 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::json;
-use tradewind_model::group::GroupName;
-use tradewind_model::ids::NodeId;
-use tradewind_model::plural::plural;
 use tradewind_model::readiness::DRAIN_PREFIX;
 use tradewind_platform::identity::grant::Grant;
 use tradewind_platform::identity::group_token::JoinToken;
@@ -16,12 +13,11 @@ use tradewind_platform::storage::private_file;
 use tradewind_rules::schema::quantity::parse_duration;
 
 use super::groups;
-use super::uploads::exposure_warning;
 use crate::cli::connection::FleetArguments;
 use crate::console::client::{GroupTokenRequest, TokenRequest};
 use crate::console::credential::GET_A_TOKEN;
 use crate::console::failure::Failure;
-use crate::console::output::{self, say};
+use crate::console::output;
 use crate::console::token;
 
 #[derive(Debug, Args)]
@@ -82,26 +78,6 @@ pub(crate) struct TokenArguments {
     /// Print the token that commands use here, for curl, grpcurl or the dashboard
     #[arg(long, conflicts_with_all = ["name", "out", "role", "prefix", "host", "pool", "valid"])]
     show: bool,
-    #[command(flatten)]
-    client: FleetArguments,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct RevokeArguments {
-    /// The node, person or program
-    #[arg(required_unless_present = "group")]
-    name: Option<String>,
-    /// Revoke the tokens and certificates of this group of nodes, and order the certificates of the
-    /// fleet anew
-    #[arg(long, value_name = "NAME", conflicts_with = "name")]
-    group: Option<String>,
-    /// Revoke only the tokens of the group: no node joins or renews with them, and running nodes go
-    /// on until their certificates expire
-    #[arg(long, conflicts_with = "name")]
-    tokens_only: bool,
-    /// Revoke the group even if the orchestrator knows none of its nodes
-    #[arg(long, conflicts_with = "name")]
-    force: bool,
     #[command(flatten)]
     client: FleetArguments,
 }
@@ -177,7 +153,12 @@ async fn create(
     client: &FleetArguments,
     out: Option<&Path>,
 ) -> Result<(), Failure> {
+    let valid = request.valid;
     let (token, expires) = client.connect_to_write().await?.create_token(request).await?;
+    let is_shortened = |grant: Grant| !grant.identity.issuers.is_empty() && grant.valid < valid;
+    if Grant::parse(&token).is_some_and(is_shortened) {
+        eprintln!("note: this token expires with yours, at {}", output::time(expires));
+    }
     hand_out(token, expires, client, out)
 }
 
@@ -215,41 +196,6 @@ fn warn_of_loopback(token: &str) {
              machines, restart the orchestrator or `tradewind serve` with --advertise HOST first"
         );
     }
-}
-
-/// `tradewind revoke`.
-pub(crate) async fn revoke(arguments: RevokeArguments) -> Result<(), Failure> {
-    let RevokeArguments { name, group, tokens_only, force, client } = arguments;
-    if let Some(group) = group {
-        return groups::revoke(&group, tokens_only, force, &client).await;
-    }
-    let name = name.unwrap_or_default();
-    let revoked = client.connect_to_write().await?.revoke(&name).await?;
-    if revoked.is_node {
-        say!("revoked the certificate of node {name}");
-    } else {
-        say!("revoked the tokens of {name}; there is no node of this name");
-    }
-    if revoked.certificates > 0 {
-        say!(
-            "replacing {} of the fleet, because the node had the keys; see `tradewind \
-             certificate list`",
-            plural(revoked.certificates, "certificate")
-        );
-    }
-    for line in exposure_warning(&revoked.uploads) {
-        say!("{line}");
-    }
-    if let Some(group) = NodeId::parse(&name).as_ref().and_then(GroupName::suggested_by) {
-        say!(
-            "if it joined with the token of a group, that token is still valid: tradewind revoke \
-             --group {group}"
-        );
-    }
-    if name == "local" {
-        say!("each orchestrator writes a new operator.token for the commands on its machine");
-    }
-    Ok(())
 }
 
 fn duration(text: &str) -> Result<std::time::Duration, Failure> {

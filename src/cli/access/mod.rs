@@ -6,4 +6,6 @@ pub(super) mod groups;
 pub(super) mod identity;
 pub(super) mod keys;
 pub(super) mod password;
+pub(super) mod revoke;
+pub(super) mod tokens;
 pub(super) mod uploads;

@@ -28,6 +28,8 @@ pub(crate) struct RevokedGroup {
     pub(crate) certificates: u32,
     /// Uploaded certificates, which the fleet cannot replace.
     pub(crate) uploads: Vec<String>,
+    /// Its connected nodes that follow `--drain`.
+    pub(crate) drained: u32,
 }
 
 /// How many nodes of a group were forgotten, and how many stay.
@@ -56,13 +58,14 @@ impl Client {
         &self,
         group: &str,
         tokens_only: bool,
+        drain: bool,
     ) -> Result<RevokedGroup, Failure> {
-        let request = proto::RevokeGroupRequest { group: group.to_owned(), tokens_only };
+        let request = proto::RevokeGroupRequest { group: group.to_owned(), tokens_only, drain };
         let mut client = IdentityServiceClient::new(self.channel());
         let answer = client.revoke_group(self.request(request)).await;
         let answer = self.about_group(&format!("group {group} was not revoked"), answer)?;
-        let proto::RevokeGroupResponse { nodes, certificates, uploads } = answer;
-        Ok(RevokedGroup { nodes, certificates, uploads })
+        let proto::RevokeGroupResponse { nodes, certificates, uploads, drained } = answer;
+        Ok(RevokedGroup { nodes, certificates, uploads, drained })
     }
 
     /// Removes the nodes of a group that are not connected from the fleet table.

@@ -6,7 +6,7 @@ use tradewind_platform::identity::grant::Grant;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
 
-use super::Client;
+use super::{Client, all_pages};
 use crate::console::failure::Failure;
 
 /// A token to be made.
@@ -20,6 +20,11 @@ pub(crate) struct TokenRequest {
     pub(crate) valid: Duration,
     pub(crate) replace: bool,
 }
+
+/// What is known of a token.
+pub(crate) type TokenRow = proto::IssuedToken;
+/// What a revocation has achieved.
+pub(crate) type Revoked = proto::RevokeResponse;
 
 impl Client {
     /// A new token, and when it expires, in milliseconds since 1970.
@@ -51,6 +56,17 @@ impl Client {
         Ok((answer.token, answer.expires_ms))
     }
 
+    /// The tokens that have not expired.
+    pub(crate) async fn tokens(&self) -> Result<Vec<TokenRow>, Failure> {
+        all_pages(async |page_token| {
+            let mut client = IdentityServiceClient::new(self.channel());
+            let page = client.list_tokens(self.request(proto::ListTokensRequest { page_token }));
+            let page = self.ask("the tokens cannot be listed", page).await?;
+            Ok((page.tokens, page.next_page_token))
+        })
+        .await
+    }
+
     /// The cluster keys, and who uses what former ones have certified.
     pub(crate) async fn list_keys(&self) -> Result<proto::ListKeysResponse, Failure> {
         let mut client = IdentityServiceClient::new(self.channel());
@@ -66,9 +82,11 @@ impl Client {
     }
 
     /// Refuses what was issued to a name until now.
-    pub(crate) async fn revoke(&self, name: &str) -> Result<proto::RevokeResponse, Failure> {
-        let request = proto::RevokeRequest { name: name.to_owned() };
-        let mut client = IdentityServiceClient::new(self.channel());
+    pub(crate) async fn revoke(&self, name: &str, drain: bool) -> Result<Revoked, Failure> {
+        let request = proto::RevokeRequest { name: name.to_owned(), drain };
+        // The response lists every token that the holder has made.
+        let mut client =
+            IdentityServiceClient::new(self.channel()).max_decoding_message_size(usize::MAX);
         let done = client.revoke(self.request(request));
         self.ask(&format!("{name} was not revoked"), done).await
     }

@@ -35,7 +35,7 @@ pub(crate) use self::fleet::Unreachable;
 pub(crate) use self::fleet::{Fleet, NodeRow, Problem, Propagation, Rejection};
 pub(crate) use self::groups::{ForgottenGroup, GroupTokenRequest, RevokedGroup};
 pub(crate) use self::heartbeats::{Acknowledgement, HeartbeatClient};
-pub(crate) use self::identity::TokenRequest;
+pub(crate) use self::identity::{Revoked, TokenRequest, TokenRow};
 pub(crate) use self::rollouts::{Comparison, Figures, Staging, Started};
 pub(crate) use self::rules::{Applied, Changed, Earlier, RuleChange, Stored, Write};
 use crate::console::credential::{after_refusal, connector};

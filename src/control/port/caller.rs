@@ -292,6 +292,7 @@ const GRPC: &[Endpoint] = &[
     ("POST", "/tradewind.v1.IdentityService/CreateToken", Right::OperateOwn),
     ("POST", "/tradewind.v1.IdentityService/Join", Right::Open),
     ("POST", "/tradewind.v1.IdentityService/ListKeys", Right::Read),
+    ("POST", "/tradewind.v1.IdentityService/ListTokens", Right::OperateOwn),
     ("POST", "/tradewind.v1.IdentityService/Renew", Right::Renew),
     ("POST", "/tradewind.v1.IdentityService/RetireKeys", Right::Operate),
     ("POST", "/tradewind.v1.IdentityService/Revoke", Right::Operate),
@@ -332,7 +333,16 @@ mod tests {
         let (name, region) = ("a".to_owned(), String::new());
         let (cluster, issued) = (ClusterId([0; 32]), WallTime(0));
         let hosts = Vec::new();
-        Caller::Known(Identity { cluster, role, name, region, writes, hosts, issued })
+        Caller::Known(Identity {
+            cluster,
+            role,
+            name,
+            region,
+            writes,
+            hosts,
+            issued,
+            issuers: Vec::new(),
+        })
     }
 
     fn known(role: Role) -> Caller {

@@ -151,6 +151,7 @@ mod tests {
             writes: vec!["shop-".to_owned()],
             hosts: hosts.iter().map(ToString::to_string).collect(),
             issued: WallTime(0),
+            issuers: Vec::new(),
         };
         let rules = [
             rule("bank", &for_host("bank.example")),

@@ -58,6 +58,7 @@ mod tests {
             writes: vec!["shop-".to_owned()],
             hosts: own_hosts.iter().map(ToString::to_string).collect(),
             issued: WallTime(0),
+            issuers: Vec::new(),
         });
         let mut purges = [Purge {
             hosts: hosts.iter().map(|host| host_pattern(host).unwrap()).collect(),

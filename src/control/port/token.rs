@@ -11,7 +11,7 @@ use tradewind_model::expiry::Expiry;
 use tradewind_model::ids::{ClusterId, RuleId};
 use tradewind_model::key::PublicKey;
 use tradewind_model::lock::Locked;
-use tradewind_model::marks::retirement_of_key;
+use tradewind_model::marks::{drain_with, retirement_of_key};
 use tradewind_model::moment::WallTime;
 use tradewind_platform::identity::grant::{BadToken, Grant, REVOKED_CERTIFICATE};
 use tradewind_platform::identity::name::Identity;
@@ -103,6 +103,11 @@ impl Token {
     /// Whether what was issued to this holder counts no more.
     pub(crate) fn is_revoked(&self, identity: &Identity) -> bool {
         identity.is_revoked(|id| self.cluster.as_ref()?.written(id))
+    }
+
+    /// Whether a node was revoked with `--drain`.
+    pub fn is_drained(&self, node: &Identity) -> bool {
+        node.is_revoked(|id| self.cluster.as_ref()?.written(&drain_with(id)?))
     }
 
     /// Whether a certificate was revoked, or the cluster key that certified its CA was retired. A TLS
@@ -335,6 +340,7 @@ mod tests {
             writes: Vec::new(),
             hosts: Vec::new(),
             issued: WallTime(5),
+            issuers: Vec::new(),
         };
         let fresh = Peer { identity, expires: WallTime(60), expired: None, key: key.public() };
         let old = Peer { expired: Some(fresh.expires), ..fresh.clone() };

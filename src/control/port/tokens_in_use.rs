@@ -1,7 +1,7 @@
 //! Tokens that are in use and that somebody should replace: they end soon or have expired, are of an earlier
 //! release, or were signed by a former cluster key.
 //!
-//! Tokens are not stored, so only those are known that somebody has sent since the start.
+//! Only the tokens that somebody has sent since the start are known here.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};

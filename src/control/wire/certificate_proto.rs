@@ -34,19 +34,29 @@ pub fn encode(record: &CertificateRecord) -> Bytes {
             Kind::UploadKey(proto::UploadKey { generation: *generation })
         }
     };
+    encode_kind(kind)
+}
+
+/// The data of a record with this content.
+pub(super) fn encode_kind(kind: Kind) -> Bytes {
     let message = proto::CertificateRecord { kind: Some(kind) };
     let mut data = vec![NO_RULE];
     message.encode_raw(&mut data);
     Bytes::from(data)
 }
 
-/// What the data of a record says; none for a kind of a later release.
-pub fn decode(data: &[u8]) -> Result<Option<CertificateRecord>, WireError> {
+/// The content of a record; none for a kind of a later release.
+pub(super) fn decode_kind(data: &[u8]) -> Result<Option<Kind>, WireError> {
     let undecodable = WireError::Undecodable("certificate record");
     let data = data.strip_prefix(&[NO_RULE]).ok_or(undecodable)?;
     let message = proto::CertificateRecord::decode(data).map_err(|_| undecodable)?;
-    Ok(match message.kind {
-        None => None,
+    Ok(message.kind)
+}
+
+/// What the data of a record says; none for a token, and for a kind of a later release.
+pub fn decode(data: &[u8]) -> Result<Option<CertificateRecord>, WireError> {
+    Ok(match decode_kind(data)? {
+        None | Some(Kind::Token(_)) => None,
         Some(Kind::Account(account)) => Some(CertificateRecord::Account(read_account(account)?)),
         Some(Kind::Name(name)) => Some(CertificateRecord::Name(read_name(name)?)),
         Some(Kind::Certificate(certificate)) => {

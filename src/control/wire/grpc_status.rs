@@ -6,6 +6,8 @@ use tonic::{ConnectError, Status};
 
 /// The reason in the `ErrorInfo` of a status that refuses a revoked certificate.
 pub const REASON_REVOKED: &str = "CERTIFICATE_REVOKED";
+/// A key in the metadata of that reason: `true` if the node is to report that it is not ready.
+pub const METADATA_DRAIN: &str = "drain";
 
 /// Whether the request was not sent, because there was no connection.
 pub fn was_not_sent(status: &Status) -> bool {

@@ -17,6 +17,7 @@ pub mod log_proto;
 pub mod node_reports_proto;
 pub mod problem_document;
 pub mod sync_source;
+pub mod token_proto;
 
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;

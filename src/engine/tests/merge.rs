@@ -193,3 +193,17 @@ fn a_rule_of_one_side_survives_above_the_other_sides_floor_and_is_archived_below
     assert!(committed(&merge).record(&id("mine")).is_some_and(|r| r.body == live("kept")));
     assert_eq!(merge.archived.iter().map(|r| &r.id).collect::<Vec<_>>(), [&id("theirs")]);
 }
+
+#[test]
+fn of_two_revocations_of_a_name_the_later_one_stays_whatever_their_versions() {
+    const ANNA: &str = "tradewind.revoked.person.anna";
+    let revoke = |ledger: &Ledger, at| put(ledger, ANNA, Body::Retired, at);
+    let restored = revoke(&genesis(), 50);
+    let once = revoke(&genesis(), 10);
+    for fleet in [revoke(&once, 20), once] {
+        let fleet = write(&fleet, "shop", "a", 60);
+        let merged = committed(&merge(&restored, &fleet));
+        assert_eq!(merged.record(&id(ANNA)).unwrap().created, WallTime(NOW.0 + 50));
+        assert!(merge(&merged, &fleet).is_settled() && merge(&merged, &restored).is_settled());
+    }
+}

@@ -18,6 +18,7 @@ use super::follow_report::FollowReport;
 use crate::message::{End, Message};
 use crate::subscriber;
 use crate::subscriber::failure::FollowFailure;
+use crate::view::Revocation;
 
 /// The open stream, and the failures since the last one that worked.
 #[derive(Default)]
@@ -26,8 +27,8 @@ pub(crate) struct Follow {
     report: FollowReport,
     /// The last orchestrator that the node followed.
     last: Option<Arc<str>>,
-    /// See `View::is_revoked`.
-    pub(super) is_revoked: bool,
+    /// See `View::revocation`.
+    pub(super) revocation: Option<Revocation>,
 }
 
 struct Stream {
@@ -112,7 +113,7 @@ impl Follow {
             tracing::info!(orchestrator = %url, "following another orchestrator");
         }
         self.last = Some(url);
-        self.is_revoked = false;
+        self.revocation = None;
     }
 
     /// The orchestrator that the node follows.
@@ -210,7 +211,7 @@ impl Follow {
     }
 
     fn failed(&mut self, url: &Arc<str>, failure: FollowFailure, now: Moment) {
-        self.is_revoked |= failure == FollowFailure::revoked();
+        self.revocation = self.revocation.max(failure.revocation);
         if self.report.failed(url, failure, now) {
             let why = self.report.text().unwrap_or_default();
             tracing::warn!(%why, "cannot follow an orchestrator; the last known rules stay active");

@@ -222,7 +222,7 @@ impl Driver {
         };
         view.keeps_drain = self.kept_drain.is_set();
         view.outage_began = view.beacon.and_then(|beacon| self.last_outage.observe(beacon.tick));
-        view.is_revoked = self.follow.is_revoked;
+        view.revocation = self.follow.revocation;
         view.orchestrator = self.follow.followed();
         let known = view.status.orchestrators.iter().map(|(url, _)| url);
         self.clients.orchestrators.know(known);

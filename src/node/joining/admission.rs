@@ -131,7 +131,7 @@ impl JoinFlags {
                 return Ok(self.candidate(token.clone())?.into());
             }
             Ok(token) if !token.has_expired() && is_alternative(token, &member) => {
-                if member.is_revoked() {
+                if member.revocation().is_some() {
                     return Ok(self.candidate(token.clone())?.into());
                 }
                 if let Some(joined) = self.replace_if_unusable(&member, token).await {

@@ -92,10 +92,12 @@ impl Renewal {
                 schedule.next = Instant::now();
             }
         }
-        let has_verdict = view.is_revoked || view.orchestrator.is_some();
-        if has_verdict
-            && view.is_revoked != joined.is_revoked()
-            && let Err(why) = joined.note_revoked(view.is_revoked)
+        // Only an orchestrator that accepts the node ends a revocation.
+        let stored = joined.revocation();
+        let revocation =
+            if view.orchestrator.is_some() { None } else { view.revocation.max(stored) };
+        if revocation != stored
+            && let Err(why) = joined.note_revocation(revocation)
         {
             tracing::warn!(%why, "cannot store whether the certificate of this node is revoked");
         }

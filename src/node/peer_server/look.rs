@@ -24,7 +24,7 @@ use tradewind_model::release::VERSION;
 use tradewind_platform::telemetry::metric_text::{own_expiry, samples, value};
 
 use super::super::message::Message;
-use super::super::view::View;
+use super::super::view::{Revocation, View};
 use super::event_stream::event_stream;
 use super::state::PeerState;
 use crate::peers::client::{PROTOBUF, SUMMARY_HEADER};
@@ -74,7 +74,7 @@ pub(super) async fn status(State(server): State<Arc<PeerState>>) -> Response {
         "rulesFile": *server.rules_file.load_full(),
         "neighbours": view.neighbours.len(),
         "unresolved": *server.unresolved.load_full(),
-        "draining": status.draining,
+        "draining": status.draining || is_drained_by_revocation(&server, &view),
         "drainKept": view.keeps_drain,
         "diskFailing": disk.is_some(),
         "diskTrouble": disk.as_deref(),
@@ -195,12 +195,22 @@ fn readiness_checks<'v>(server: &PeerState, view: &'v View) -> [(&'static str, b
     let loaded = !waits && (status.active.is_some() || status.rule_set.ledger.is_none());
     let has_rules = loaded && missing.is_none();
     let has_sources = !has_rules || server.auth_sources.has_started();
+    let service = if is_drained_by_revocation(server, view) {
+        ("service", false, "this node was revoked with --drain, and has to join again")
+    } else {
+        ("service", !status.draining && !server.ended.load(Relaxed), "not draining")
+    };
     [
         ("rules", has_rules, missing.unwrap_or("a first rule set is active")),
         ("authentication", has_sources, "the first load of password files and keys has ended"),
-        ("service", !status.draining && !server.ended.load(Relaxed), "not draining"),
+        service,
         ("control", !stalled, "the engine processes its inputs"),
     ]
+}
+
+fn is_drained_by_revocation(server: &PeerState, view: &View) -> bool {
+    let stored = server.joined.as_ref().and_then(|joined| joined.revocation());
+    view.revocation.max(stored) == Some(Revocation::Drained)
 }
 
 /// Why `/readyz` fails, if it does.

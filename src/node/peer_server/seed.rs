@@ -63,7 +63,7 @@ pub(super) fn check(server: &PeerState, request: &Request) -> Result<(), Box<Pro
         });
     }
     // In each of these cases the token may be revoked without this node knowing it.
-    let why = if view.is_revoked || joined.is_revoked() {
+    let why = if view.revocation.or(joined.revocation()).is_some() {
         "the certificate of this seed was revoked, so it no longer learns of revocations"
     } else if view.is_provisional {
         "this node is provisional itself"

@@ -5,8 +5,10 @@ use std::io;
 
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
-use tradewind_control::wire::grpc_status::REASON_REVOKED;
+use tradewind_control::wire::grpc_status::{METADATA_DRAIN, REASON_REVOKED};
 use tradewind_platform::identity::grant::REVOKED_CERTIFICATE;
+
+use crate::view::Revocation;
 
 /// Why a follow stream could not be opened, or ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,17 +17,19 @@ pub(crate) struct FollowFailure {
     pub(crate) text: String,
     /// Whether it may resolve itself: an orchestrator that still starts, or restarts.
     pub(crate) is_transient: bool,
+    /// What the orchestrator has said about the certificate.
+    pub(crate) revocation: Option<Revocation>,
 }
 
 impl FollowFailure {
     /// A failure that needs a change by an operator.
     pub(crate) fn lasting(text: impl Into<String>) -> FollowFailure {
-        FollowFailure { text: text.into(), is_transient: false }
+        FollowFailure { text: text.into(), is_transient: false, revocation: None }
     }
 
     /// A failure that may resolve itself.
     pub(crate) fn transient(text: impl Into<String>) -> FollowFailure {
-        FollowFailure { text: text.into(), is_transient: true }
+        FollowFailure { text: text.into(), is_transient: true, revocation: None }
     }
 
     /// The connection could not be established.
@@ -48,7 +52,7 @@ impl FollowFailure {
         let message = status.message();
         match status.code() {
             _ if is_not_grpc(status) => FollowFailure::lasting(NOT_GRPC),
-            Code::Unauthenticated if is_revoked(status) => FollowFailure::revoked(),
+            Code::Unauthenticated if is_revoked(status) => FollowFailure::of_revocation(status),
             Code::Unauthenticated if has_token => FollowFailure::lasting(
                 "the orchestrator rejected this node's token: --token-file must contain the \
                  orchestrator's token",
@@ -68,18 +72,29 @@ impl FollowFailure {
 
     /// The orchestrator no longer accepts this node's certificate.
     pub(crate) fn revoked() -> FollowFailure {
-        FollowFailure::lasting(
+        let failure = FollowFailure::lasting(
             "an operator revoked the certificate of this node, or retired its cluster key. To let it \
              in again, make a token with `tradewind join-token --replace` or `--group`, and restart the \
              node with --join TOKEN; `tradewind serve` only needs a restart",
-        )
+        );
+        FollowFailure { revocation: Some(Revocation::Serving), ..failure }
+    }
+
+    fn of_revocation(status: &Status) -> FollowFailure {
+        let mut failure = FollowFailure::revoked();
+        let metadata =
+            status.get_details_error_info().map(|info| info.metadata).unwrap_or_default();
+        if metadata.get(METADATA_DRAIN).is_some_and(|drain| drain == "true") {
+            failure.revocation = Some(Revocation::Drained);
+        }
+        failure
     }
 
     /// The stream ended with this status.
     pub(super) fn of_stream(status: &Status) -> FollowFailure {
         let message = status.message();
         match status.code() {
-            Code::Unauthenticated if is_revoked(status) => FollowFailure::revoked(),
+            Code::Unauthenticated if is_revoked(status) => FollowFailure::of_revocation(status),
             Code::FailedPrecondition => FollowFailure::lasting(format!(
                 "the orchestrator refused this node: {message}. Correct --orchestrator, or give \
                  the node an empty --data directory"

@@ -97,6 +97,7 @@ impl Driver {
 impl Loop {
     fn run(mut self, mut commands: mpsc::Receiver<Command>) {
         self.show(None);
+        self.publish_waiting();
         let mut is_ending = false;
         while let Some(first) = commands.blocking_recv() {
             let was_ending = is_ending;
@@ -109,6 +110,7 @@ impl Loop {
             }
             if !was_ending {
                 self.turn();
+                self.publish_waiting();
             }
             // Commands that wait for the shared log get their results. Nothing else is begun.
             if is_ending && !self.sharing.as_ref().is_some_and(Sharing::is_writing) {
@@ -239,6 +241,12 @@ impl Loop {
             None => self.gate.is_some(),
             Some(fence) => fence.awaits_merge() && now < self.merge_until,
         }
+    }
+
+    /// Publishes whether writes wait, for the calls that need the fleet's revocations.
+    fn publish_waiting(&mut self) {
+        let writes_wait = self.writes_wait();
+        self.shared.records.awaits_nodes.send_replace(writes_wait);
     }
 
     fn decide(&self, commands: Vec<Command>, newest: Newest) -> Decided {

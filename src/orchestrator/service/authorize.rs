@@ -73,7 +73,9 @@ impl<S> Authorized<S> {
             Err(why) => {
                 self.token.log_refusal(info.and_then(|info| info.tcp.remote_addr()));
                 Err(match why {
-                    BadCredential::RevokedCertificate => status::revoked(),
+                    BadCredential::RevokedCertificate => {
+                        status::revoked(peer.is_some_and(|it| self.token.is_drained(&it.identity)))
+                    }
                     _ => Status::unauthenticated(why.as_str()),
                 })
             }

@@ -1,23 +1,21 @@
-//! The part of the identity service that is about groups: their tokens, joining, renewal, revocation.
+//! The part of the identity service that is about groups: their tokens, joining and renewal.
 //!
-//! Only a revocation writes a record, so nodes join and renew also while the store takes no writes.
+//! Joining and renewing write no record, so they also work while the store takes no writes.
 
 use std::net::IpAddr;
 
-use tonic::Status;
-use tradewind_engine::commits::fence::Fence;
+use tonic::{Request, Status};
 use tradewind_model::group::{GROUP_PREFIX, GroupMembership, GroupName, MAX_NAME_LENGTH};
 use tradewind_model::limits;
 use tradewind_model::moment::WallTime;
 use tradewind_model::network::Network;
 use tradewind_platform::identity::group_token::GroupToken;
 use tradewind_platform::identity::name::Identity;
-use tradewind_proto::v1::{
-    CreateGroupTokenRequest, CreateTokenResponse, RevokeGroupRequest, RevokeGroupResponse,
-};
+use tradewind_platform::identity::token_record::TokenRecord;
+use tradewind_proto::v1::{CreateGroupTokenRequest, CreateTokenResponse};
 
-use super::identity::{Identities, check_key, check_lengths, lifetime};
-use crate::certificates::replacement::{Exposed, replace_all};
+use super::identity::{Identities, author, check_key};
+use super::token_limits::{check_lengths, lifetime};
 
 /// Networks that one token names.
 const MAX_NETWORKS: usize = 64;
@@ -52,7 +50,6 @@ impl Identities {
         token: &str,
         caller: IpAddr,
     ) -> Result<Identity, Status> {
-        let issued = self.cluster.issue_time();
         let token = GroupToken::parse(token);
         let Some(token) = token.filter(|token| token.group.name == *group) else {
             return Err(self.refuse_group_token(&format!(
@@ -68,20 +65,15 @@ impl Identities {
                 token.region, node.region
             )));
         }
+        // A revoked node joins anew with a token that is newer than its certificate.
+        let issued = node.issued.max(token.group.token_issued);
         Ok(Identity { name: node.name.clone(), ..token.identity(&[], issued) })
     }
 
     fn check_group_token(&self, token: &GroupToken, caller: IpAddr) -> Result<(), Status> {
         let (keys, now) = (self.cluster.valid_keys(), self.records.clock.wall());
         let checked = token.check((self.cluster.id, &keys), |id| self.written(id), caller, now);
-        checked.map_err(|why| self.refuse_group_token(&why.to_string()))?;
-        match &self.records.view().fence {
-            None | Some(Fence::StoreFailed(_)) => Ok(()),
-            // The ledger here may lack a revocation. The caller is not trusted with the details.
-            Some(_) => Err(Status::unavailable(
-                "this orchestrator does not have the fleet's current rules: see `tradewind check`",
-            )),
-        }
+        checked.map_err(|why| self.refuse_group_token(&why.to_string()))
     }
 
     /// Earlier releases answer every token of a group with UNAUTHENTICATED. Another code lets a node
@@ -91,12 +83,15 @@ impl Identities {
         Status::permission_denied(why)
     }
 
-    pub(super) fn issue_group_token(
+    pub(super) async fn issue_group_token(
         &self,
-        request: CreateGroupTokenRequest,
+        request: &Request<CreateGroupTokenRequest>,
     ) -> Result<CreateTokenResponse, Status> {
         self.authority()?;
-        let CreateGroupTokenRequest { group, region, from, write, valid_ms } = request;
+        let caller = request.extensions().get();
+        self.await_revocations(caller).await?;
+        let CreateGroupTokenRequest { group, region, from, write, valid_ms } =
+            request.get_ref().clone();
         check_lengths(&region, &write)?;
         let expires = WallTime(self.records.clock.wall().0.saturating_add(valid_ms));
         let token = GroupToken {
@@ -113,43 +108,14 @@ impl Identities {
             writes: write_prefixes(write)?,
             addresses: self.addresses(),
         };
+        let record = TokenRecord::of_group(&token, rand::random(), &author(request));
         let token = token.sign(&self.cluster.keys.key);
         if token.len() > MAX_TOKEN_BYTES {
             let detail = "the token would be too long: name fewer networks and prefixes";
             return Err(Status::invalid_argument(detail));
         }
+        self.record_token(&record, caller).await?;
         Ok(CreateTokenResponse { token, expires_ms: expires.0 })
-    }
-
-    pub(super) async fn revoke_whole_group(
-        &self,
-        request: &RevokeGroupRequest,
-        author: &str,
-    ) -> Result<RevokeGroupResponse, Status> {
-        self.authority()?;
-        let group = group_name(&request.group)?;
-        let nodes = {
-            let followers = self.fleet.followers();
-            let running = followers.iter().filter(|node| node.stream.is_some());
-            running.filter(|node| node.hello.is_in(&group)).count()
-        };
-        let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
-        if request.tokens_only {
-            let record = group.revocation_of_tokens().into_iter().collect();
-            self.mark(record, &format!("revoked the tokens of group {group}"), author).await?;
-            return Ok(RevokeGroupResponse { nodes, ..RevokeGroupResponse::default() });
-        }
-        let record = group.revocation().into_iter().collect();
-        self.mark(record, &format!("revoked group {group}"), author).await?;
-        // Also when no node is known: a token that has leaked gives the keys without a trace.
-        let replaced = replace_all(&self.records, &self.cluster, author, "a revoked group").await;
-        let Exposed { replaced, uploads } = replaced.map_err(|error| {
-            Status::unavailable(format!(
-                "group {group} is revoked, but the certificates of the fleet stay in use: {error}"
-            ))
-        })?;
-        let certificates = u32::try_from(replaced).unwrap_or(u32::MAX);
-        Ok(RevokeGroupResponse { nodes, certificates, uploads })
     }
 }
 

@@ -18,10 +18,13 @@ mod certificates;
 mod handed_in;
 mod node_reports;
 mod purges;
+mod revocation;
 mod session;
 mod status;
 mod strict;
 mod sync;
+mod token_limits;
+mod tokens;
 mod uploads;
 mod write_trace;
 

@@ -159,7 +159,7 @@ async fn end_of_certificate(shared: &Shared, certificate: Option<&Peer>) -> Stat
     let mut changed = shared.records.published.subscribe();
     loop {
         if shared.cluster.token.is_certificate_revoked(identity, key) {
-            return status::revoked();
+            return status::revoked(shared.cluster.token.is_drained(identity));
         }
         if is_in_group && shared.clock.wall() > *expires {
             return Status::aborted(

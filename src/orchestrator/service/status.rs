@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, FieldViolation, StatusExt};
-use tradewind_control::wire::grpc_status::REASON_REVOKED;
+use tradewind_control::wire::grpc_status::{METADATA_DRAIN, REASON_REVOKED};
 use tradewind_engine::commits::recovery::RecoverError;
 use tradewind_engine::commits::write_error::{Fault, FaultKind, Faults, WriteError};
 use tradewind_model::ids::{NodeId, RuleId};
@@ -77,8 +77,9 @@ fn shown(violations: impl Iterator<Item = FieldViolation>) -> Vec<FieldViolation
 }
 
 /// The certificate of the caller was revoked.
-pub(super) fn revoked() -> Status {
-    with_reason(Code::Unauthenticated, REASON_REVOKED, &REVOKED_CERTIFICATE, [])
+pub(super) fn revoked(is_drained: bool) -> Status {
+    let metadata = [(METADATA_DRAIN, is_drained.to_string())];
+    with_reason(Code::Unauthenticated, REASON_REVOKED, &REVOKED_CERTIFICATE, metadata)
 }
 
 /// A field that is not what it should be.

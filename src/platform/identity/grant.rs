@@ -1,8 +1,10 @@
 //! Tokens: what somebody may do, signed by the cluster key.
 //!
-//! A token is verified, not looked up, so none is stored. A revocation names the holder, and ends
-//! all tokens that were issued to that holder before it. Invariant: `Debug` never shows a token. A
-//! token names its orchestrator and the cluster key, so that it is only sent to its own cluster.
+//! A token is verified, not looked up, so only its record is stored (`token_record`). A revocation
+//! names the holder, and ends all tokens that were issued to that holder before it.
+//!
+//! Invariant: `Debug` never shows a token. A token names its orchestrator and the cluster key, so
+//! that it is only sent to its own cluster.
 
 use std::time::Duration;
 
@@ -15,7 +17,7 @@ use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::writer::{WriterCertificate, WriterKey};
 
 use super::group_token::GroupMessage;
-use super::name::{Identity, Role};
+use super::name::{Identity, Issuer, Role};
 
 /// What a token says.
 #[derive(Clone, PartialEq, Eq)]
@@ -71,6 +73,18 @@ pub(super) struct GrantMessage {
     /// Makes it the token of a group, of which only `key` counts besides.
     #[prost(message, optional, tag = "10")]
     pub(super) group: Option<GroupMessage>,
+    /// Not part of `identity`, in which earlier releases refuse what they do not know.
+    #[prost(message, repeated, tag = "11")]
+    pub(super) issuers: Vec<IssuerMessage>,
+}
+
+/// An `Issuer` in the signed bytes.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct IssuerMessage {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(uint64, tag = "2")]
+    issued_ms: u64,
 }
 
 /// What somebody is told whose certificate was revoked. Older releases recognise this sentence, so
@@ -132,9 +146,12 @@ impl Grant {
     /// The token as people copy it.
     pub fn sign(&self, key: &PrivateKey) -> String {
         let signing = self.signing.as_ref();
+        let mut identity = self.identity.clone();
+        let issuers = std::mem::take(&mut identity.issuers).into_iter();
+        let issuers = issuers.map(|it| IssuerMessage { name: it.name, issued_ms: it.issued.0 });
         let message = GrantMessage {
             serial: self.serial,
-            identity: self.identity.uri(),
+            identity: identity.uri(),
             expires_ms: self.expires.0,
             address: self.address.clone(),
             key: self.key.0.to_vec(),
@@ -143,6 +160,7 @@ impl Grant {
             signing_certified: signing.map_or_else(Vec::new, |one| one.certified.0.to_vec()),
             other_addresses: self.other_addresses.clone(),
             group: None,
+            issuers: issuers.collect(),
         };
         message.sign(key)
     }
@@ -161,9 +179,14 @@ impl Grant {
         let seed = message.signing_seed.try_into().ok();
         let certified = message.signing_certified.try_into().ok().map(Signature);
         let signing = seed.zip(certified).map(|(seed, certified)| SigningKey { seed, certified });
+        let issuers = message.issuers.into_iter();
+        let issuers = issuers.map(|it| Issuer { name: it.name, issued: WallTime(it.issued_ms) });
         Some(Grant {
             serial: message.serial,
-            identity: Identity::parse(&message.identity)?,
+            identity: Identity {
+                issuers: issuers.collect(),
+                ..Identity::parse(&message.identity)?
+            },
             expires: WallTime(message.expires_ms),
             valid: Duration::from_millis(message.valid_ms),
             address: message.address,
@@ -271,6 +294,7 @@ mod tests {
             writes: vec!["shop-".to_owned()],
             hosts: Vec::new(),
             issued: WallTime(1),
+            issuers: vec![Issuer { name: "lead".to_owned(), issued: WallTime(1) }],
         };
         let (serial, expires) = (9, WallTime(1_000));
         let address = "orch.example:7400".to_owned();
@@ -290,6 +314,8 @@ mod tests {
         let writer = grant.writer().unwrap();
         assert!(writer.certificate.holds() && writer.certificate.name == "anna");
         let token = grant.sign(&key);
+        let (message, _) = GrantMessage::open(&token).unwrap();
+        assert!(!message.identity.contains("lead"), "earlier releases would refuse the token");
         let check =
             |token: &str, now| Grant::check(token, (cluster, &[key.public()]), WallTime(now));
         assert_eq!(check(&token, 999), Ok(grant.clone()));

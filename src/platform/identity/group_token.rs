@@ -157,6 +157,7 @@ impl GroupToken {
             writes: writes.collect(),
             hosts: Vec::new(),
             issued,
+            issuers: Vec::new(),
         }
     }
 }
@@ -218,6 +219,7 @@ fn holder_for_earlier_releases() -> Identity {
         writes: Vec::new(),
         hosts: Vec::new(),
         issued: WallTime(0),
+        issuers: Vec::new(),
     }
 }
 

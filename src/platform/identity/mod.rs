@@ -16,3 +16,4 @@ pub mod pools;
 pub mod sealing;
 pub mod stream;
 pub mod tls;
+pub mod token_record;

@@ -26,6 +26,18 @@ pub struct Identity {
     /// After which record of the ledger the certificate or token was made: a time just above that of
     /// the record, so that clocks decide nothing. A revocation is such a record.
     pub issued: WallTime,
+    /// The limited operators from whose tokens this one derives, the earliest first. Revoking one of
+    /// them revokes this, too. The token carries them, because a restored store may lack its record.
+    pub issuers: Vec<Issuer>,
+}
+
+/// The token of a limited operator that has made another token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Issuer {
+    /// Its holder.
+    pub name: String,
+    /// Its `Identity::issued`.
+    pub issued: WallTime,
 }
 
 /// What the holder may do. A writer may do what a purger and a reader may, and an operator what a
@@ -78,12 +90,24 @@ impl Identity {
         if self.role == Role::Node { GroupMembership::among(&self.writes) } else { None }
     }
 
-    /// Whether this was revoked, by the name of its holder or with the holder's group. `written` gives
-    /// the time of a record of the ledger.
+    /// Whether this was revoked, by the name of its holder, with the holder's group, or with an issuer.
+    /// `written` gives the time of a record of the ledger.
     pub fn is_revoked(&self, written: impl Fn(&RuleId) -> Option<WallTime>) -> bool {
-        let revoked = self.revocation().and_then(|id| written(&id));
-        revoked.is_some_and(|at| at >= self.issued)
+        let ends = |revocation: Option<RuleId>, issued: WallTime| {
+            revocation.and_then(|id| written(&id)).is_some_and(|at| at >= issued)
+        };
+        ends(self.revocation(), self.issued)
+            || self.issuers.iter().any(|it| ends(revocation_of_person(&it.name), it.issued))
             || self.group().is_some_and(|group| group.is_revoked(&written))
+    }
+
+    /// Its issuers and then its holder, each name once. The first one stands for the whole team.
+    pub fn chain(&self) -> Vec<Issuer> {
+        let mut chain = self.issuers.clone();
+        if chain.iter().all(|issuer| issuer.name != self.name) {
+            chain.push(Issuer { name: self.name.clone(), issued: self.issued });
+        }
+        chain
     }
 
     /// The id of the record that says when a node of this name joined last.
@@ -102,7 +126,7 @@ impl Identity {
     }
 
     pub fn uri(&self) -> String {
-        let Identity { cluster, role, name, region, writes, hosts, issued } = self;
+        let Identity { cluster, role, name, region, writes, hosts, issued, issuers } = self;
         let (role, name) = (role.as_str(), encoded(name));
         let mut uri = format!("{SCHEME}{cluster}/{role}/{name}?issued={}", issued.0);
         let pairs = Some(("region", region)).filter(|(_, region)| !region.is_empty());
@@ -110,6 +134,9 @@ impl Identity {
         let pairs = pairs.chain(hosts.iter().map(|host| ("host", host)));
         for (key, value) in pairs {
             uri.push_str(&format!("&{key}={}", encoded(value)));
+        }
+        for Issuer { name, issued } in issuers {
+            uri.push_str(&format!("&issuer={}:{}", issued.0, encoded(name)));
         }
         uri
     }
@@ -123,13 +150,19 @@ impl Identity {
         let (role, name) = (Role::parse(role)?, decoded(name)?);
         let (region, issued) = (String::new(), WallTime(0));
         let (writes, hosts) = (Vec::new(), Vec::new());
-        let mut identity = Identity { cluster, role, name, region, writes, hosts, issued };
+        let mut identity =
+            Identity { cluster, role, name, region, writes, hosts, issued, issuers: Vec::new() };
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             match pair.split_once('=')? {
                 ("issued", value) => identity.issued = WallTime(value.parse().ok()?),
                 ("region", value) => identity.region = decoded(value)?,
                 ("write", value) => identity.writes.push(decoded(value)?),
                 ("host", value) => identity.hosts.push(decoded(value)?),
+                ("issuer", value) => {
+                    let (issued, name) = value.split_once(':')?;
+                    let issued = WallTime(issued.parse().ok()?);
+                    identity.issuers.push(Issuer { name: decoded(name)?, issued });
+                }
                 // Restrictions of a later release: it would be wrong to ignore them.
                 _ => return None,
             }
@@ -142,7 +175,7 @@ impl From<&WriterCertificate> for Identity {
     fn from(certificate: &WriterCertificate) -> Identity {
         let WriterCertificate { cluster, name, writes, hosts, issued, .. } = certificate.clone();
         let (role, region) = (Role::Writer, String::new());
-        Identity { cluster, role, name, region, writes, hosts, issued }
+        Identity { cluster, role, name, region, writes, hosts, issued, issuers: Vec::new() }
     }
 }
 
@@ -201,6 +234,7 @@ mod tests {
             writes: writes.iter().map(ToString::to_string).collect(),
             hosts: vec!["*.shop.example".to_owned()],
             issued: WallTime(7),
+            issuers: vec![Issuer { name: "lead".to_owned(), issued: WallTime(3) }],
         };
         for one in [identity("anna", "", &[]), identity("a/b?c=d&é", "eu west", &["shop-", "a=b&"])]
         {

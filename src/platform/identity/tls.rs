@@ -352,6 +352,7 @@ mod tests {
             writes: Vec::new(),
             hosts: Vec::new(),
             issued: WallTime(5),
+            issuers: Vec::new(),
         }
     }
 

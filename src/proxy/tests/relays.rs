@@ -92,6 +92,7 @@ pub(super) fn credentials(region: &str) -> Credentials {
         writes: Vec::new(),
         hosts: Vec::new(),
         issued: WallTime(5),
+        issuers: Vec::new(),
     };
     let authority = Authority::open(home.path(), voucher).unwrap();
     authority.credentials(&identity, &[], Duration::from_secs(600)).unwrap()

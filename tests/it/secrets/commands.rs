@@ -64,6 +64,7 @@ const COMMANDS: &[&str] = &[
     "undrain absent",
     "forget absent",
     "revoke absent",
+    "tokens",
     "keys",
     "keys retire --yes",
 ];

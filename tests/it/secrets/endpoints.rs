@@ -87,7 +87,7 @@ fn question(method: &str, path: &str) -> Question {
         | (_, "DiscardArchived" | "RestoreArchived" | "Recover" | "ForgetNode" | "SetDraining")
         | (_, "Follow" | "CreateToken" | "Join" | "Renew" | "RetireKeys" | "Revoke")
         | (_, "ControlRollout" | "StageRules" | "ApplyRules" | "DeleteRule" | "PutRule")
-        | (_, "CreateGroupToken" | "ForgetGroup" | "RevokeGroup")
+        | (_, "CreateGroupToken" | "ForgetGroup" | "RevokeGroup" | "ListTokens")
         | (_, "Purge" | "ListPurges")
         | (_, "ValidateRules" | "SendHeartbeat") => EMPTY_MESSAGE,
         _ => panic!("say here how {method} {path} is asked, so that it shows what it has"),

@@ -1,0 +1,224 @@
+//! `tradewind revoke`: revokes a name or a group, and says what still has access.
+
+use clap::Args;
+use serde_json::json;
+use tradewind_control::wire::groups_proto::GroupRow;
+use tradewind_model::group::GroupName;
+use tradewind_model::ids::NodeId;
+use tradewind_model::plural::plural;
+use tradewind_platform::identity::token_record::TokenState;
+
+use super::tokens;
+use super::uploads::exposure_warning;
+use crate::cli::connection::FleetArguments;
+use crate::console::client::{Revoked, RevokedGroup, TokenRow};
+use crate::console::failure::Failure;
+use crate::console::output;
+
+/// The next step for nodes that may not have followed `--drain`.
+const DRAIN_BY_ADDRESS: &str = "a node learns of --drain only when it reaches an orchestrator, and \
+    earlier releases ignore it; to be sure: tradewind drain NODE --node http://HOST:7500";
+
+#[derive(Debug, Args)]
+pub(crate) struct RevokeArguments {
+    /// The node, person or program
+    #[arg(required_unless_present = "group")]
+    name: Option<String>,
+    /// Revoke the tokens and certificates of this group of nodes, and order the certificates of the
+    /// fleet anew
+    #[arg(long, value_name = "NAME", conflicts_with = "name")]
+    group: Option<String>,
+    /// Revoke only the tokens of the group: no node joins or renews with them, and running nodes go
+    /// on until their certificates expire
+    #[arg(long, conflicts_with = "name")]
+    tokens_only: bool,
+    /// Revoke the group even if the orchestrator knows none of its nodes
+    #[arg(long, conflicts_with = "name")]
+    force: bool,
+    /// Also make the node, or the nodes of the group, report that they are not ready, until they join
+    /// again
+    #[arg(long, conflicts_with = "tokens_only")]
+    drain: bool,
+    #[command(flatten)]
+    client: FleetArguments,
+}
+
+/// `tradewind revoke`.
+pub(crate) async fn run(arguments: &RevokeArguments) -> Result<(), Failure> {
+    let RevokeArguments { name, group, drain, client, .. } = arguments;
+    if let Some(group) = group {
+        return revoke_group(group, arguments).await;
+    }
+    let name = name.as_deref().unwrap_or_default();
+    let revoked = client.connect_to_write().await?.revoke(name, *drain).await?;
+    let value = json!({
+        "name": name, "node": revoked.is_node, "unknown": revoked.is_unknown,
+        "similar": revoked.similar_names, "drained": revoked.drained,
+        "certificates": revoked.certificates, "uploads": revoked.uploads,
+        "tokens": tokens::json(&revoked.made),
+    });
+    output::print(client.output, &value, || {
+        output::lines(summary(name, &revoked)) + &made_tokens(name, &revoked.made)
+    })?;
+    for warning in warnings(name, &revoked, *drain) {
+        eprintln!("warning: {warning}");
+    }
+    Ok(())
+}
+
+fn summary(name: &str, revoked: &Revoked) -> Vec<String> {
+    let mut lines = vec![if revoked.is_node {
+        format!("revoked the certificate of node {name}")
+    } else if revoked.is_unknown {
+        format!("revoked the name {name}")
+    } else {
+        format!("revoked the tokens of {name}; there is no node of this name")
+    }];
+    if revoked.drained > 0 {
+        lines.push("the node reports that it is not ready, until it joins again".to_owned());
+    }
+    lines.extend(exposure(revoked.certificates, &revoked.uploads, "the node had"));
+    if let Some(group) = NodeId::parse(name).as_ref().and_then(GroupName::suggested_by) {
+        lines.push(format!(
+            "if it joined with the token of a group, that token is still valid: tradewind revoke \
+             --group {group}"
+        ));
+    }
+    if name == "local" {
+        let line = "each orchestrator writes a new operator.token for the commands on its machine";
+        lines.push(line.to_owned());
+    }
+    lines
+}
+
+/// The lines about certificates whose private keys are exposed.
+fn exposure(replaced: u32, uploads: &[String], cause: &str) -> Vec<String> {
+    let mut lines = Vec::new();
+    if replaced > 0 {
+        lines.push(format!(
+            "replacing {} of the fleet, because {cause} the keys; see `tradewind certificate list`",
+            plural(replaced, "certificate")
+        ));
+    }
+    lines.extend(exposure_warning(uploads));
+    lines
+}
+
+/// The tables of the tokens that a revoked holder has made, each after an empty line.
+fn made_tokens(name: &str, made: &[TokenRow]) -> String {
+    let (ended, left): (Vec<_>, Vec<_>) =
+        made.iter().cloned().partition(|token| token.state == TokenState::Revoked.as_str());
+    let mut text = String::new();
+    if !ended.is_empty() {
+        let table = tokens::table(ended);
+        text +=
+            &format!("\n\nthese tokens derive from those of {name}, and are revoked too:\n{table}");
+    }
+    if !left.is_empty() {
+        let table = tokens::table(left);
+        text += &format!(
+            "\n\n{name} made these tokens, which are NOT revoked; revoke each holder whose token \
+             {name} may have kept:\n{table}"
+        );
+    }
+    text
+}
+
+fn warnings(name: &str, revoked: &Revoked, drain: bool) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if revoked.is_unknown {
+        let mut warning = if revoked.is_node {
+            format!("{name} is not in its group now: either it has left, or the name is misspelt")
+        } else {
+            format!(
+                "no node and no token is known under the name {name}: either its tokens have \
+                 expired or are of an earlier release, or the name is misspelt (see `tradewind tokens`)"
+            )
+        };
+        let mut similar = revoked.similar_names.clone();
+        similar.extend(revoked.similar_groups.iter().map(|group| format!("--group {group}")));
+        if !similar.is_empty() {
+            warning += &format!("; similar names: {}", similar.join(", "));
+        }
+        warnings.push(warning);
+    }
+    if !revoked.older_nodes.is_empty() {
+        warnings.push(format!(
+            "nodes of an earlier release ({}) still accept the tokens that {name} made: upgrade \
+             them, or revoke each holder by name",
+            revoked.older_nodes.join(", ")
+        ));
+    }
+    if drain && !revoked.is_node {
+        warnings.push(format!("--drain is for nodes, and no node {name} is known"));
+    } else if drain && revoked.drained == 0 {
+        warnings.push(format!("{name} may still report that it is ready: {DRAIN_BY_ADDRESS}"));
+    }
+    warnings
+}
+
+/// Refuses a name that may be misspelt: its revocation would leave a leaked token valid.
+fn check_known(group: &str, known: &[GroupRow]) -> Result<(), Failure> {
+    let names: Vec<&str> = known.iter().map(|known| known.name.as_str()).collect();
+    if names.contains(&group) {
+        return Ok(());
+    }
+    let evidence = if names.is_empty() {
+        "no group has a known node".to_owned()
+    } else {
+        format!("known groups: {}", names.join(", "))
+    };
+    let cause = format!("the orchestrator knows no node of group {group}; nothing was revoked");
+    Err(Failure::failed(cause)
+        .evidence(evidence)
+        .next("correct the name, or add --force if the group has a token but no nodes"))
+}
+
+/// `tradewind revoke --group NAME`.
+async fn revoke_group(group: &str, arguments: &RevokeArguments) -> Result<(), Failure> {
+    let RevokeArguments { tokens_only, force, drain, ref client, .. } = *arguments;
+    let connected = client.connect_to_write().await?;
+    if !force {
+        check_known(group, &connected.nodes().await?.groups)?;
+    }
+    let RevokedGroup { nodes, certificates, uploads, drained } =
+        connected.revoke_group(group, tokens_only, drain).await?;
+    if drain && drained < nodes {
+        let others = plural(nodes - drained, "node");
+        eprintln!("warning: {others} may still report being ready: {DRAIN_BY_ADDRESS}");
+    }
+    let value = json!({
+        "group": group, "tokensOnly": tokens_only, "nodes": nodes, "certificates": certificates,
+        "uploads": uploads, "drained": drained,
+    });
+    output::print(client.output, &value, || {
+        let running = plural(nodes, "running node");
+        let mut lines = vec![match (nodes, tokens_only) {
+            (0, _) => {
+                format!("revoked the tokens of group {group}; none of its nodes is connected")
+            }
+            (_, true) => format!(
+                "revoked the tokens of group {group}; without a new one, the certificates of its \
+                 {running} expire within seven days"
+            ),
+            (_, false) => {
+                format!(
+                    "revoked the tokens of group {group}, and the certificates of its {running}"
+                )
+            }
+        }];
+        lines.extend(exposure(certificates, &uploads, "the token gave access to"));
+        if drained > 0 {
+            lines.push(format!("drained {}, until they join again", plural(drained, "node")));
+        } else if nodes > 0 && !tokens_only {
+            let revoked =
+                if certificates > 0 { ", and serve certificates that the CA revokes" } else { "" };
+            lines.push(format!(
+                "the revoked nodes still take clients, but they get no more rules or drains, lose \
+                 their relays{revoked}; unless their region was drained before, repeat this with --drain or \
+                 replace them at once"
+            ));
+        }
+        output::lines(lines)
+    })
+}

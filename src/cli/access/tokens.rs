@@ -1,0 +1,59 @@
+//! `tradewind tokens`: which tokens exist. The orchestrator knows none of their secrets.
+
+use serde_json::{Value, json};
+
+use crate::cli::connection::FleetArguments;
+use crate::cli::json::or_dash;
+use crate::console::client::TokenRow;
+use crate::console::failure::Failure;
+use crate::console::output;
+
+/// `tradewind tokens`.
+pub(crate) async fn list(client: &FleetArguments) -> Result<(), Failure> {
+    let tokens = client.connect().await?.tokens().await?;
+    output::print(client.output, &json(&tokens), || {
+        if tokens.is_empty() {
+            return "no tokens are recorded; operator.token and tokens of earlier releases have no \
+                    record".to_owned();
+        }
+        table(tokens)
+    })
+}
+
+/// A line for each token, by holder.
+pub(super) fn table(mut tokens: Vec<TokenRow>) -> String {
+    tokens.sort_by_key(|token| (token.holder.clone(), token.expires_ms));
+    let row = |token: TokenRow| {
+        let limits = or_dash(Some(&limits(&token)));
+        let issuer = or_dash(Some(&token.issuer));
+        vec![token.holder, token.role, limits, issuer, output::time(token.expires_ms), token.state]
+    };
+    let heading = ["HOLDER", "ROLE", "LIMITS", "ISSUER", "EXPIRES", "STATE"];
+    output::table(&heading, tokens.into_iter().map(row).collect())
+}
+
+/// The same for programs.
+pub(super) fn json(tokens: &[TokenRow]) -> Value {
+    let value = |token: &TokenRow| {
+        json!({
+            "serial": token.serial, "holder": token.holder, "role": token.role,
+            "region": token.region, "prefixes": token.prefixes, "hosts": token.hosts,
+            "pools": token.pools, "networks": token.networks, "issuer": token.issuer,
+            "expires": output::time(token.expires_ms), "state": token.state,
+        })
+    };
+    tokens.iter().map(value).collect()
+}
+
+/// Such as `prefix shop-; pool prod/*`.
+fn limits(token: &TokenRow) -> String {
+    let limits = [
+        ("region", token.region.clone()),
+        ("prefix", token.prefixes.join(", ")),
+        ("host", token.hosts.join(", ")),
+        ("pool", token.pools.join(", ")),
+        ("from", token.networks.join(", ")),
+    ];
+    let given = limits.iter().filter(|(_, values)| !values.is_empty());
+    given.map(|(name, values)| format!("{name} {values}")).collect::<Vec<_>>().join("; ")
+}

@@ -1,0 +1,180 @@
+//! The part of the identity service that revokes names and groups, and reports what that has achieved.
+
+use std::collections::BTreeSet;
+
+use tonic::Status;
+use tradewind_control::wire::token_proto::token_message;
+use tradewind_model::follow::Hello;
+use tradewind_model::group::GroupName;
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::marks::{
+    JOINED, drain_with, revocation_of_node, revocation_of_person, revocation_of_writer,
+};
+use tradewind_platform::identity::token_record::{TokenRecord, TokenState};
+use tradewind_proto::v1::{RevokeGroupRequest, RevokeGroupResponse, RevokeRequest, RevokeResponse};
+use tradewind_rules::schema::problems::closest;
+
+use super::group_identity::group_name;
+use super::identity::Identities;
+use super::token_limits::holder_name;
+use crate::certificates::replacement::{Exposed, replace_all};
+use crate::identity::LOCAL;
+
+/// The rule format of the first release whose nodes know the issuers of tokens, and `revoke --drain`.
+const REVOCATION_FORMAT: u32 = 7;
+/// The names that are proposed for an unknown one.
+const MAX_SIMILAR_NAMES: usize = 10;
+
+/// The names that the fleet has a trace of.
+#[derive(Default)]
+struct KnownNames {
+    /// Also those that were shut down or forgotten.
+    nodes: BTreeSet<String>,
+    /// Those that have or have made a token, and the nodes.
+    holders: BTreeSet<String>,
+    groups: BTreeSet<String>,
+}
+
+impl Identities {
+    /// Revokes the node, the person and the program of a name, even if the name is not known.
+    pub(super) async fn revoke_name(
+        &self,
+        request: &RevokeRequest,
+        author: &str,
+    ) -> Result<RevokeResponse, Status> {
+        let node = holder_name(&request.name)?;
+        let name = node.as_str();
+        let mut tokens = self.tokens();
+        let mut response = self.known_names(&tokens).look_up(&node);
+        tokens.retain(|it| matches!(self.token_state(it), TokenState::Valid | TokenState::Used));
+        let derives = |token: &TokenRecord| token.identity.issuers.iter().any(|it| it.name == name);
+
+        let mut marks = with_drain(revocation_of_node(name), request.drain);
+        marks.extend(revocation_of_person(name));
+        // The signature on a rule that was written at a node does not name the issuers of its token.
+        let writer_keys = tokens.iter().filter(|it| derives(it)).filter_map(|it| it.writer_key);
+        marks.extend(writer_keys.filter_map(|key| revocation_of_writer(&key)));
+        if request.drain {
+            response.drained = self.connected(|it| it.node == node && is_current(it));
+        }
+        self.mark(marks, &format!("revoked {name}"), author).await?;
+
+        tokens.retain(|token| token.issuer == name || derives(token));
+        tokens.retain(|token| token.identity.name != name || token.is_of_group());
+        response.made = tokens.iter().map(|it| token_message(it, self.token_state(it))).collect();
+        if tokens.iter().any(derives) {
+            let followers = self.fleet.followers();
+            let older = followers.iter().map(|node| &node.hello).filter(|it| !is_current(it));
+            response.older_nodes = older.map(|hello| hello.node.to_string()).collect();
+        }
+        if response.is_node {
+            (response.certificates, response.uploads) =
+                self.expose_keys(name, "a revoked node", author).await?;
+        }
+        Ok(response)
+    }
+
+    /// Revokes the tokens of a group, and the certificates of its nodes unless the request spares them.
+    pub(super) async fn revoke_whole_group(
+        &self,
+        request: &RevokeGroupRequest,
+        author: &str,
+    ) -> Result<RevokeGroupResponse, Status> {
+        self.authority()?;
+        let group = group_name(&request.group)?;
+        let nodes = self.connected(|node| node.is_in(&group));
+        if request.tokens_only {
+            let record = group.revocation_of_tokens().into_iter().collect();
+            self.mark(record, &format!("revoked the tokens of group {group}"), author).await?;
+            return Ok(RevokeGroupResponse { nodes, ..RevokeGroupResponse::default() });
+        }
+        let drained =
+            self.connected(|node| request.drain && node.is_in(&group) && is_current(node));
+        let marks = with_drain(group.revocation(), request.drain);
+        self.mark(marks, &format!("revoked group {group}"), author).await?;
+        // Also when no node is known: a token that has leaked gives the keys without a trace.
+        let (certificates, uploads) =
+            self.expose_keys(&format!("group {group}"), "a revoked group", author).await?;
+        Ok(RevokeGroupResponse { nodes, certificates, uploads, drained })
+    }
+
+    /// Returns how many certificates are ordered anew, and the uploaded ones that are marked.
+    async fn expose_keys(
+        &self,
+        revoked: &str,
+        who: &str,
+        author: &str,
+    ) -> Result<(u32, Vec<String>), Status> {
+        let replaced = replace_all(&self.records, &self.cluster, author, who).await;
+        let Exposed { replaced, uploads } = replaced.map_err(|error| {
+            Status::unavailable(format!(
+                "{revoked} is revoked, but the certificates of the fleet stay in use: {error}"
+            ))
+        })?;
+        Ok((u32::try_from(replaced).unwrap_or(u32::MAX), uploads))
+    }
+
+    /// How many of the connected nodes meet a condition.
+    fn connected(&self, is_meant: impl Fn(&Hello) -> bool) -> u32 {
+        let followers = self.fleet.followers();
+        let meant = followers.iter().filter(|node| node.stream.is_some() && is_meant(&node.hello));
+        u32::try_from(meant.count()).unwrap_or(u32::MAX)
+    }
+
+    fn known_names(&self, tokens: &[TokenRecord]) -> KnownNames {
+        let mut known = KnownNames::default();
+        for record in self.records.view().ledger.records_from("", JOINED) {
+            known.nodes.extend(record.id.as_str().strip_prefix(JOINED).map(str::to_owned));
+        }
+        for node in self.fleet.followers().iter() {
+            known.nodes.insert(node.hello.node.to_string());
+            known.groups.extend(node.hello.group().map(|group| group.name.to_string()));
+        }
+        known.holders.clone_from(&known.nodes);
+        known.holders.insert(LOCAL.to_owned());
+        for token in tokens {
+            let names = if token.is_of_group() { &mut known.groups } else { &mut known.holders };
+            names.insert(token.identity.name.clone());
+            if !token.issuer.is_empty() {
+                known.holders.insert(token.issuer.clone());
+            }
+        }
+        known
+    }
+}
+
+impl KnownNames {
+    /// The part of a response that says what a name stands for.
+    fn look_up(&self, node: &NodeId) -> RevokeResponse {
+        let name = node.as_str();
+        if self.holders.contains(name) {
+            let is_node = self.nodes.contains(name);
+            return RevokeResponse { is_node, ..RevokeResponse::default() };
+        }
+        let similar = |names: &BTreeSet<String>| {
+            let similar = names
+                .iter()
+                .filter(|known| known.contains(name) || closest(name, &[known.as_str()]).is_some());
+            similar.take(MAX_SIMILAR_NAMES).cloned().collect()
+        };
+        // A node that has left its group leaves no trace, but its name has a fixed form.
+        let group = GroupName::suggested_by(node);
+        RevokeResponse {
+            is_node: group.is_some_and(|group| self.groups.contains(group.as_str())),
+            is_unknown: true,
+            similar_names: similar(&self.holders),
+            similar_groups: similar(&self.groups),
+            ..RevokeResponse::default()
+        }
+    }
+}
+
+/// The records of a revocation of nodes.
+fn with_drain(revocation: Option<RuleId>, drain: bool) -> Vec<RuleId> {
+    let drain = if drain { revocation.as_ref().and_then(drain_with) } else { None };
+    revocation.into_iter().chain(drain).collect()
+}
+
+fn is_current(node: &Hello) -> bool {
+    node.rule_format >= REVOCATION_FORMAT
+}

@@ -1,0 +1,201 @@
+//! Decides what a new token may say, from the request and the token of its issuer.
+//!
+//! Invariant: no token gives more rights than its issuer has.
+
+use std::time::Duration;
+
+use tonic::Status;
+use tradewind_control::port::caller::{Caller, Right};
+use tradewind_model::group::GROUP_PREFIX;
+use tradewind_model::ids::NodeId;
+use tradewind_model::limits;
+use tradewind_model::rule::HostPattern;
+use tradewind_platform::identity::hosts::{UNCLAIMED, covers};
+use tradewind_platform::identity::name::{Identity, Issuer, Role};
+use tradewind_platform::identity::pools::{is_pool_pattern, with_pools};
+use tradewind_proto::v1::CreateTokenRequest;
+use tradewind_rules::schema::problems::quoted;
+use tradewind_rules::schema::section::Normal;
+use tradewind_rules::schema::text;
+
+use crate::identity::{ClusterIdentity, LOCAL};
+
+/// The longest life of a token.
+const MAX_TOKEN_LIFETIME: Duration = Duration::from_secs(366 * 86_400);
+/// The issuers that one token names, so that it fits into a cookie.
+const MAX_ISSUERS: usize = 8;
+
+/// The holder of a token that is issued now, with its limits.
+pub(super) fn holder(
+    caller: Option<&Caller>,
+    request: &CreateTokenRequest,
+    cluster: &ClusterIdentity,
+) -> Result<Identity, Status> {
+    if request.write.len().max(request.hosts.len()) > limits::WRITE_PREFIXES {
+        let most = limits::WRITE_PREFIXES;
+        let detail = format!("a token names at most {most} prefixes and {most} hosts");
+        return Err(Status::invalid_argument(detail));
+    }
+    check_lengths(&request.region, &request.write)?;
+    check_prefixes(caller, &request.write)?;
+    let hosts = with_pools(hosts(caller, request)?, &pools(caller, request)?);
+    check_holder(caller, request)?;
+    let role = Role::parse(&request.role).filter(|role| *role != Role::Orchestrator);
+    let role = role.ok_or_else(|| {
+        Status::invalid_argument("the role is purger, reader, writer, operator or node")
+    })?;
+    Ok(Identity {
+        cluster: cluster.id,
+        role,
+        name: holder_name(&request.name)?.to_string(),
+        region: request.region.clone(),
+        writes: request.write.clone(),
+        hosts,
+        issued: cluster.issue_time(),
+        issuers: issuers(caller)?,
+    })
+}
+
+/// Reads the name of a person, a program or a node in a request.
+pub(super) fn holder_name(text: &str) -> Result<NodeId, Status> {
+    NodeId::parse(text).ok_or_else(|| Status::invalid_argument("the name is not [a-z0-9-]{1,63}"))
+}
+
+/// The lifetime of a token that is asked for.
+pub(super) fn lifetime(valid_ms: u64) -> Result<Duration, Status> {
+    let valid = Duration::from_millis(valid_ms);
+    if valid.is_zero() || valid > MAX_TOKEN_LIFETIME {
+        return Err(Status::invalid_argument("a token is valid for 1 ms to a year"));
+    }
+    Ok(valid)
+}
+
+/// Refuses a region or a prefix that the table of nodes could store, but not read again.
+pub(super) fn check_lengths(region: &str, prefixes: &[String]) -> Result<(), Status> {
+    let most = limits::WORD_BYTES;
+    if region.len() > most || prefixes.iter().any(|prefix| prefix.len() > most) {
+        let detail = format!("a region and a prefix have at most {most} bytes");
+        return Err(Status::invalid_argument(detail));
+    }
+    Ok(())
+}
+
+/// The tokens with which a new token of this caller is revoked; none for an operator without limits.
+fn issuers(caller: Option<&Caller>) -> Result<Vec<Issuer>, Status> {
+    let issuers =
+        caller.and_then(Caller::limited_to_hosts).map(Identity::chain).unwrap_or_default();
+    if issuers.len() > MAX_ISSUERS {
+        return Err(Status::permission_denied(format!(
+            "a token derives from at most {MAX_ISSUERS} others: ask {} for it",
+            issuers[0].name
+        )));
+    }
+    Ok(issuers)
+}
+
+/// Refuses a token for a holder whom the caller may not admit, or who could not be revoked alone.
+fn check_holder(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<(), Status> {
+    let is_node = request.role == Role::Node.as_str();
+    // A node has all password hashes and private keys, and serves all hosts.
+    if is_node
+        && let Some(caller) = caller
+        && !caller.has(Right::Operate)
+    {
+        return Err(Status::permission_denied(caller.refusal(Right::Operate)));
+    }
+    if !is_node && request.name == LOCAL {
+        return Err(Status::invalid_argument(format!(
+            "the name {LOCAL} belongs to operator.token on the machines of orchestrators, and a \
+             token of that name could not be revoked without it: choose another name"
+        )));
+    }
+    Ok(())
+}
+
+/// Refuses to grant more than the caller has. An empty prefix would stand for every rule, and is mostly
+/// a variable that is not set.
+fn check_prefixes(caller: Option<&Caller>, wanted: &[String]) -> Result<(), Status> {
+    if wanted.iter().any(String::is_empty) {
+        let detail = "a prefix is empty: leave it out to allow every rule";
+        return Err(Status::invalid_argument(detail));
+    }
+    if wanted.iter().any(|prefix| prefix.starts_with(GROUP_PREFIX)) {
+        return Err(Status::invalid_argument(format!("no rule id begins with {GROUP_PREFIX}")));
+    }
+    let Some(Caller::Known(identity)) = caller else { return Ok(()) };
+    let own = &identity.writes;
+    let covers = |wanted: &String| own.iter().any(|own| wanted.starts_with(own));
+    if own.is_empty() || !wanted.is_empty() && wanted.iter().all(covers) {
+        return Ok(());
+    }
+    let detail = format!("{identity} can grant only rules that begin with {}", own.join(", "));
+    Err(Status::permission_denied(detail))
+}
+
+/// The hosts of a new token: those that are asked for, if the caller has them. `*` stands for all.
+fn hosts(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<String>, Status> {
+    let CreateTokenRequest { hosts, write, role, .. } = request;
+    if role == Role::Purger.as_str() && hosts.is_empty() {
+        let detail = "a purger needs --host: name its hosts, or give '*' for every host";
+        return Err(Status::invalid_argument(detail));
+    }
+    let (mut wanted, mut all) = (Vec::new(), false);
+    for host in hosts {
+        if host == "*" {
+            all = true;
+            continue;
+        }
+        let pattern = text::host_pattern(host);
+        wanted.push(pattern.map_err(|flaw| Status::invalid_argument(flaw.detail))?);
+    }
+    let limited = match caller {
+        Some(Caller::Known(identity)) => identity.own_hosts(),
+        _ => Vec::new(),
+    };
+    let own: Vec<HostPattern> =
+        limited.iter().filter_map(|host| text::host_pattern(host).ok()).collect();
+    let covered = |host: &HostPattern| own.iter().any(|own| covers(own, host));
+    if !limited.is_empty() && (all || !wanted.iter().all(covered)) {
+        let detail = format!("you can grant only these hosts: {}", limited.join(", "));
+        return Err(Status::permission_denied(detail));
+    }
+    Ok(if all {
+        Vec::new()
+    } else if !wanted.is_empty() {
+        wanted.iter().map(|host| host.normal().into_owned()).collect()
+    } else if !limited.is_empty() {
+        limited
+    } else if !write.is_empty() && role != Role::Node.as_str() {
+        vec![UNCLAIMED.to_owned()]
+    } else {
+        Vec::new()
+    })
+}
+
+/// The pools of a new token: those that are asked for if the caller has them, or else the caller's own.
+fn pools(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<String>, Status> {
+    let wanted = &request.pools;
+    if wanted.len() > limits::WRITE_PREFIXES {
+        let detail = format!("a token names at most {} pools", limits::WRITE_PREFIXES);
+        return Err(Status::invalid_argument(detail));
+    }
+    if !wanted.is_empty() && request.role == Role::Node.as_str() {
+        return Err(Status::invalid_argument("a node serves all pools, so its token names none"));
+    }
+    if let Some(invalid) = wanted.iter().find(|pattern| !is_pool_pattern(pattern)) {
+        return Err(Status::invalid_argument(format!(
+            "{} is neither the name of a pool nor a pattern such as 'prod/*'",
+            quoted(invalid)
+        )));
+    }
+    let Some(Caller::Known(identity)) = caller else { return Ok(wanted.clone()) };
+    if let Some(foreign) = wanted.iter().find(|pattern| !identity.has_pool(pattern)) {
+        let detail = format!("{identity} cannot grant the pool {foreign}, which it does not have");
+        return Err(Status::permission_denied(detail));
+    }
+    Ok(if wanted.is_empty() {
+        identity.pools().map(str::to_owned).collect()
+    } else {
+        wanted.clone()
+    })
+}

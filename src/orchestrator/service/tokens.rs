@@ -1,0 +1,196 @@
+//! The part of the identity service that issues tokens and lists them.
+//!
+//! Invariant: a token is handed out only after its record is stored.
+
+use std::time::Duration;
+
+use tonic::{Request, Status};
+use tradewind_control::port::caller::Caller;
+use tradewind_control::wire::token_proto::{encode, token_message, token_records};
+use tradewind_engine::commits::write::{Intent, Write};
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::moment::{WallTime, millis};
+use tradewind_model::record::Body;
+use tradewind_platform::identity::grant::Grant;
+use tradewind_platform::identity::name::{Identity, Role};
+use tradewind_platform::identity::token_record::{TokenRecord, TokenState};
+use tradewind_proto::v1::{
+    CreateTokenRequest, CreateTokenResponse, ListTokensRequest, ListTokensResponse,
+};
+
+use super::identity::{Identities, author};
+use super::status;
+use super::token_limits::{holder, lifetime};
+
+/// The valid tokens that derive from one limited operator, so that no team fills the ledger.
+const MAX_TEAM_TOKENS: usize = 1_000;
+/// How long the record of a group's token stays after its expiry. Its nodes may run for a week more,
+/// and `revoke` recognises their names by it.
+const GROUP_RECORD_RETENTION: Duration = Duration::from_secs(30 * 86_400);
+/// The expired records that one issue removes.
+const MAX_REMOVALS: usize = 100;
+/// Tokens in one response. With all limits used, they stay below the 4 MiB that gRPC clients accept.
+const PAGE_TOKENS: usize = 75;
+
+impl Identities {
+    /// Makes the token of a person, a program or one node.
+    pub(super) async fn issue_token(
+        &self,
+        request: &Request<CreateTokenRequest>,
+    ) -> Result<CreateTokenResponse, Status> {
+        self.authority()?;
+        let caller = request.extensions().get::<Caller>();
+        self.await_revocations(caller).await?;
+        let mut identity = holder(caller, request.get_ref(), &self.cluster)?;
+        let now = self.records.clock.wall();
+        let mut valid = lifetime(request.get_ref().valid_ms)?;
+        if let Some(team) = identity.issuers.first() {
+            self.check_team_quota(&team.name)?;
+            let remaining_ms = expiry_of_caller(request)?.0.saturating_sub(now.0);
+            valid = valid.min(Duration::from_millis(remaining_ms));
+        }
+        let mut other_addresses = Vec::new();
+        if identity.role == Role::Node {
+            self.free_node_name(&identity, request).await?;
+            identity.issued = self.cluster.issue_time();
+            other_addresses = self.addresses().split_off(1);
+        }
+        let key = &self.cluster.keys.key;
+        let grant = Grant {
+            serial: rand::random(),
+            identity,
+            expires: WallTime(now.0.saturating_add(millis(valid))),
+            valid,
+            address: self.cluster.advertised.clone().unwrap_or_default(),
+            other_addresses,
+            key: key.public(),
+            signing: None,
+        };
+        let grant = grant.with_signing_key(rand::random(), key);
+        self.record_token(&TokenRecord::of(&grant, &author(request)), caller).await?;
+        Ok(CreateTokenResponse { token: grant.sign(key), expires_ms: grant.expires.0 })
+    }
+
+    /// Stores and logs the record of a new token.
+    pub(super) async fn record_token(
+        &self,
+        record: &TokenRecord,
+        caller: Option<&Caller>,
+    ) -> Result<(), Status> {
+        let token = token_message(record, TokenState::Valid);
+        let message = format!("issued a token for {} {}", token.role, token.holder);
+        let note = CommitNote::new(&record.issuer, &message);
+        let intents = vec![intent(record, Body::Live(encode(record)))];
+        let written = self.records.write(Write { intents, note, ..Write::default() }).await;
+        written.map_err(|error| status::failed(&error))?;
+        self.check_caller(caller)?;
+        tracing::info!(
+            holder = token.holder, role = token.role, issuer = token.issuer, serial = token.serial,
+            prefixes = ?token.prefixes, hosts = ?token.hosts, pools = ?token.pools,
+            expires_ms = token.expires_ms, "issued a token"
+        );
+        self.remove_expired_records().await;
+        Ok(())
+    }
+
+    /// One page of the tokens that the caller may see.
+    pub(super) fn token_page(
+        &self,
+        request: &Request<ListTokensRequest>,
+    ) -> Result<ListTokensResponse, Status> {
+        self.authority()?;
+        let names = |identity: &Identity| -> Vec<String> {
+            identity.chain().into_iter().map(|issuer| issuer.name).collect()
+        };
+        let limited = request.extensions().get::<Caller>().and_then(Caller::limited_to_hosts);
+        let is_visible = |holder: &Identity| {
+            limited.is_none_or(|own| {
+                holder.role != Role::Node && names(holder).starts_with(&names(own))
+            })
+        };
+        let view = self.records.view();
+        let mut page = ListTokensResponse::default();
+        for record in token_records(&view.ledger, &request.get_ref().page_token) {
+            let state = self.token_state(&record);
+            if state != TokenState::Expired && is_visible(&record.identity) {
+                page.tokens.push(token_message(&record, state));
+            }
+            if page.tokens.len() == PAGE_TOKENS {
+                page.next_page_token = record.id().to_string();
+                break;
+            }
+        }
+        Ok(page)
+    }
+
+    /// The records of all tokens.
+    pub(super) fn tokens(&self) -> Vec<TokenRecord> {
+        token_records(&self.records.view().ledger, "").collect()
+    }
+
+    /// The state of a token after the newest commit.
+    pub(super) fn token_state(&self, record: &TokenRecord) -> TokenState {
+        record.state(|id| self.written(id), self.records.clock.wall())
+    }
+
+    /// Revokes the certificate of a node with this name, if the request allows that.
+    async fn free_node_name(
+        &self,
+        node: &Identity,
+        request: &Request<CreateTokenRequest>,
+    ) -> Result<(), Status> {
+        let joined = node.joining().and_then(|id| self.written(&id));
+        let revoked = node.revocation().and_then(|id| self.written(&id));
+        if joined <= revoked {
+            return Ok(());
+        }
+        if !request.get_ref().replace {
+            let detail = format!("there is a {node} already: --replace revokes its certificate");
+            return Err(Status::already_exists(detail));
+        }
+        let marks = node.revocation().into_iter().collect();
+        self.mark(marks, &format!("replaced {node}"), &author(request)).await
+    }
+
+    fn check_team_quota(&self, team: &str) -> Result<(), Status> {
+        let mut tokens = self.tokens();
+        tokens.retain(|token| token.identity.issuers.first().is_some_and(|it| it.name == team));
+        tokens.retain(|token| self.token_state(token) == TokenState::Valid);
+        if tokens.len() < MAX_TEAM_TOKENS {
+            return Ok(());
+        }
+        Err(Status::resource_exhausted(format!(
+            "{MAX_TEAM_TOKENS} valid tokens derive from that of {team}, which is the limit: wait \
+             until some expire, and use a shorter --valid"
+        )))
+    }
+
+    async fn remove_expired_records(&self) {
+        let now = self.records.clock.wall();
+        let expired = self.tokens().into_iter().filter(|token| {
+            let retention = if token.is_of_group() { millis(GROUP_RECORD_RETENTION) } else { 0 };
+            token.expires.0.saturating_add(retention) <= now.0
+        });
+        let intents: Vec<Intent> =
+            expired.take(MAX_REMOVALS).map(|token| intent(&token, Body::Retired)).collect();
+        if intents.is_empty() {
+            return;
+        }
+        let note = CommitNote::new("", "removes the records of expired tokens");
+        // Another call may have been faster. What is left is removed with the next token.
+        if let Err(error) = self.records.write(Write { intents, note, ..Write::default() }).await {
+            tracing::debug!(%error, "the records of expired tokens were not removed");
+        }
+    }
+}
+
+fn intent(record: &TokenRecord, body: Body) -> Intent {
+    Intent { id: record.id(), body, expected: None, version: None }
+}
+
+/// When the token expires with which a call was admitted.
+fn expiry_of_caller<T>(request: &Request<T>) -> Result<WallTime, Status> {
+    let authorization = request.metadata().get("authorization").and_then(|it| it.to_str().ok());
+    let grant = authorization.and_then(|value| Grant::parse(value.split_once(' ')?.1));
+    grant.map(|grant| grant.expires).ok_or_else(|| Status::internal("the call has no token"))
+}
