@@ -158,3 +158,17 @@ fn a_wrong_file_is_refused_with_its_cause() {
     }
     assert!(cluster.ok(&["certificate", "put", &good]).contains("unchanged"));
 }
+
+#[test]
+fn further_uploads_do_not_change_the_default_certificate() {
+    let cluster = Cluster::start();
+    let (_node, tls) = node(&cluster, "a");
+    // It is not uploaded for its second name, so a client gets it for that one only as the default.
+    let first = valid(&cluster, "first", &[NAME, "unknown.example"]);
+    cluster.ok(&["certificate", "put", &first, "--name", NAME]);
+    let names: Vec<String> = (0..40).map(|number| format!("team{number}.example")).collect();
+    let later = valid(&cluster, "later", &names.iter().map(String::as_str).collect::<Vec<_>>());
+    cluster.ok(&["certificate", "put", &later]);
+    wait_until_served(tls, &names[0], &later);
+    assert!(connect(tls, "unknown.example", first.as_ref()).is_ok());
+}

@@ -65,7 +65,8 @@ pub(crate) struct TokenArguments {
     #[arg(long, value_name = "HOST")]
     host: Vec<String>,
     /// The token can add to and use only these pools, such as prod/shop or 'prod/*' (repeatable).
-    /// With --prefix or --host and without this flag, the token has no pools
+    /// With this flag alone, it writes only the rules that add to them. With --prefix or --host and
+    /// without this flag, the token has no pools
     #[arg(long, value_name = "POOL")]
     pool: Vec<String>,
     /// How long the token is valid, up to a year

@@ -31,6 +31,7 @@ impl Client {
     pub(crate) async fn create_token(&self, token: TokenRequest) -> Result<(String, u64), Failure> {
         let TokenRequest { name, role, region, write, hosts, pools, valid, replace } = token;
         let has_pools = !pools.is_empty();
+        let has_only_pools = has_pools && write.is_empty() && hosts.is_empty();
         let valid_ms = u64::try_from(valid.as_millis()).unwrap_or(u64::MAX);
         let request = proto::CreateTokenRequest {
             name,
@@ -52,6 +53,12 @@ impl Client {
             return Err(
                 Failure::failed(cause).next("update the orchestrators, or leave out --pool")
             );
+        }
+        if has_only_pools
+            && Grant::parse(&answer.token).is_some_and(|it| it.identity.has_all_hosts())
+        {
+            let cause = "no token was made: the orchestrator's release would give it every host";
+            return Err(Failure::failed(cause).next("update the orchestrators, or add --prefix"));
         }
         Ok((answer.token, answer.expires_ms))
     }

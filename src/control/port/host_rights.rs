@@ -43,6 +43,13 @@ pub fn refuse_changes(
     }
     let mut hosts = Vec::new();
     for data in written.filter(|data| !is_pool(&newest(data))) {
+        if identity.has_only_pools() {
+            return Some(format!(
+                "{identity} may write only rules that add to {}: a token with --host or --prefix \
+                 also writes routes",
+                scope(identity)
+            ));
+        }
         // The old version of a rollout is in force already.
         let newest = NamedHosts::of_versions(data).pop().unwrap_or_default();
         if newest.patterns.is_empty() || newest.takes_precedence {
@@ -58,10 +65,10 @@ pub fn refuse_changes(
         let foreign =
             rules.find(|(id, data)| changed.contains(id) && !has_hosts_of(identity, data));
         if let Some((id, _)) = foreign {
-            let own = identity.own_hosts().join(", ");
+            let own = scope(identity);
             return Some(format!(
-                "{identity} may not change rule {id}, which is for another pool or other hosts than {own}: use \
-                 another id, or a token with its hosts"
+                "{identity} may not change rule {id}, which is for another pool or other hosts: the \
+                 token is for {own}; use another id, or a token with its hosts"
             ));
         }
     }
@@ -82,10 +89,7 @@ pub fn refuse_hosts(
         return None;
     }
     if !identity.has_unclaimed_hosts() {
-        return Some(format!(
-            "{identity} may {action} for {} only",
-            identity.own_hosts().join(", ")
-        ));
+        return Some(format!("{identity} may {action} for {} only", scope(identity)));
     }
     let (own, foreign): (Vec<_>, Vec<_>) =
         rules.partition(|(id, _)| identity.may_write(id.as_str()));
@@ -93,7 +97,7 @@ pub fn refuse_hosts(
     let own: Vec<HostPattern> = own.flat_map(|named| named.patterns).collect();
     let mut new = unlisted.clone();
     new.retain(|host| !own.iter().any(|own| covers(own, host)));
-    let (id, _) = foreign.iter().find(|(_, data)| names_any(data, &unlisted, &new))?;
+    let (id, _) = foreign.iter().find(|(_, data)| names_any(data, &unlisted, &own, &new))?;
     Some(format!("{identity} may not {action} for hosts of {id}: a token with --host allows that"))
 }
 
@@ -113,11 +117,38 @@ pub(super) fn has_hosts_of(identity: &Identity, data: &Bytes) -> bool {
 
 /// Whether a rule names one of these hosts in `hosts`, or one of the `new` ones by `hostRegex`. An
 /// expression such as `www[.].+` is often for the whole fleet, and takes no host from those who have it.
-fn names_any(data: &Bytes, hosts: &[HostPattern], new: &[HostPattern]) -> bool {
-    NamedHosts::of_versions(data).iter().any(|NamedHosts { patterns, expressions, .. }| {
-        patterns.iter().any(|named| hosts.iter().any(|host| overlap(named, host)))
-            || !new.is_empty() && expressions.iter().any(|expression| matches_any(expression, new))
+fn names_any(
+    data: &Bytes,
+    hosts: &[HostPattern],
+    own: &[HostPattern],
+    new: &[HostPattern],
+) -> bool {
+    NamedHosts::of_versions(data).iter().any(|rule| {
+        let is_route = !rule.is_site && !rule.takes_precedence;
+        let claims = |named: &HostPattern, host: &HostPattern| {
+            overlap(named, host) && !own.iter().any(|own| keeps(own, host, named, is_route))
+        };
+        rule.patterns.iter().any(|named| hosts.iter().any(|host| claims(named, host)))
+            || !new.is_empty()
+                && rule.expressions.iter().any(|expression| matches_any(expression, new))
     })
+}
+
+/// Whether a token that has a rule for `own` keeps `host`, although a rule of others has `named`. A wider
+/// wildcard takes no host from those who have it, and neither does a site or a maintenance page.
+fn keeps(own: &HostPattern, host: &HostPattern, named: &HostPattern, is_route: bool) -> bool {
+    if !covers(own, host) {
+        return false;
+    }
+    if is_route { covers(named, own) && named != own } else { covers(named, own) || own == host }
+}
+
+/// The hosts that a token lists, or its pools if it has nothing else; for messages.
+fn scope(identity: &Identity) -> String {
+    if identity.has_only_pools() {
+        return format!("the pools {}", identity.pools().collect::<Vec<_>>().join(", "));
+    }
+    identity.own_hosts().join(", ")
 }
 
 #[cfg(test)]
@@ -143,6 +174,16 @@ mod tests {
 
     /// Whether a token for the prefix `shop-` and these hosts may not write or delete a rule.
     fn is_refused(hosts: &[&str], id: &str, data: Option<&str>) -> bool {
+        is_refused_beside(&[], hosts, id, data)
+    }
+
+    /// The same in a fleet that has further rules.
+    fn is_refused_beside(
+        further: &[(RuleId, Bytes)],
+        hosts: &[&str],
+        id: &str,
+        data: Option<&str>,
+    ) -> bool {
         let identity = Identity {
             cluster: ClusterId([0; 32]),
             role: Role::Writer,
@@ -164,7 +205,7 @@ mod tests {
             rule("shop-pool", "pool: { name: bank/web }"),
         ];
         let change = (RuleId::parse(id).unwrap(), data.map(|data| rule(id, data).1));
-        refuse_changes(&identity, &[change], rules.into_iter()).is_some()
+        refuse_changes(&identity, &[change], rules.iter().chain(further).cloned()).is_some()
     }
 
     #[test]
@@ -236,6 +277,43 @@ mod tests {
         ] {
             assert_eq!(is_refused(hosts, id, Some(&own)), expected, "{hosts:?} replaces {id}");
             assert_eq!(is_refused(hosts, id, None), expected, "{hosts:?} deletes {id}");
+        }
+    }
+
+    #[test]
+    fn a_token_with_only_pools_writes_only_the_rules_of_these_pools() {
+        let using = "match: { hosts: [shop.example] }, targets: [{ pool: prod/shop }]";
+        let adding = "pool: { name: prod/shop }";
+        assert!(!is_refused(&["pool:prod/*"], "shop-a", Some(adding)));
+        assert!(is_refused(&["pool:prod/*"], "shop-a", Some(using)));
+        for foreign in ["shop-eu", "shop-all", "shop-pool"] {
+            assert!(is_refused(&["pool:prod/*"], foreign, Some(adding)), "{foreign}");
+            assert!(is_refused(&["pool:prod/*"], foreign, None), "{foreign}");
+        }
+        assert!(!is_refused(&["pool:bank/*"], "shop-pool", None));
+    }
+
+    #[test]
+    fn wildcards_sites_and_maintenance_of_others_leave_a_team_the_hosts_that_it_has() {
+        for (action, named, written, expected) in [
+            ("site", "*.example", "eu.shop.example", false),
+            ("site", "eu.shop.example", "eu.shop.example", false),
+            ("maintenance", "eu.shop.example", "eu.shop.example", false),
+            ("maintenance", "a.wide.org", "*.wide.org", false),
+            ("respond", "*.example", "eu.shop.example", false),
+            ("site", "*.org", "a.wide.org", false),
+            ("respond", "eu.shop.example", "eu.shop.example", true),
+            ("respond", "*.example", "us.shop.example", true),
+            ("site", "*.example", "us.shop.example", true),
+            ("respond", "*.bank.wide.org", "a.bank.wide.org", true),
+        ] {
+            let further = [
+                rule("owner", &format!("match: {{ hosts: ['{named}'] }}, {action}: {{}}")),
+                rule("shop-wide", &for_host("*.wide.org")),
+            ];
+            let refused =
+                is_refused_beside(&further, &[UNCLAIMED], "shop-eu", Some(&for_host(written)));
+            assert_eq!(refused, expected, "{written} beside {action} for {named}");
         }
     }
 }

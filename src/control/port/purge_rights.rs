@@ -18,6 +18,9 @@ pub fn limit_purges(caller: &Caller, purges: &mut [Purge]) -> Result<(), String>
     if identity.role >= Role::Node {
         return Ok(());
     }
+    if identity.has_only_pools() {
+        return Err(format!("{identity} has only pools, and no host to purge; nothing was purged"));
+    }
     // A token with unclaimed hosts has prefixes, and those limit its purges.
     let lists_hosts = !identity.has_all_hosts() && !identity.has_unclaimed_hosts();
     for purge in purges {
@@ -84,6 +87,7 @@ mod tests {
         let purge = limited(Role::Writer, &[UNCLAIMED], &["bank.example"]).unwrap();
         assert!(!purge.covers_rule("bank-web"));
         assert!(limited(Role::Writer, &["*", "pool:prod/*"], &["bank.example"]).is_ok());
+        assert!(limited(Role::Writer, &["pool:prod/*"], &[]).is_err());
         assert_eq!(limited(Role::Node, &[], &[]).unwrap().rule_prefixes, ["bank-"]);
     }
 }

@@ -24,17 +24,28 @@ pub fn encode(record: &CertificateRecord) -> Bytes {
         CertificateRecord::Certificate(certificate) => {
             Kind::Certificate(certificate_message(certificate))
         }
-        CertificateRecord::Upload(upload) => Kind::Upload(proto::UploadedCertificate {
-            certificate: Some(certificate_message(&upload.certificate)),
-            source: upload.source.clone(),
-            generation: upload.generation,
-            self_signed: upload.is_self_signed,
-        }),
+        CertificateRecord::Upload(upload) => return encode_upload(upload, ""),
         CertificateRecord::UploadKey(generation) => {
             Kind::UploadKey(proto::UploadKey { generation: *generation })
         }
     };
     encode_kind(kind)
+}
+
+/// The data of the record of an upload. `team` is empty unless a limited token has made it.
+pub fn encode_upload(upload: &Upload, team: &str) -> Bytes {
+    encode_kind(Kind::Upload(proto::UploadedCertificate {
+        certificate: Some(certificate_message(&upload.certificate)),
+        source: upload.source.clone(),
+        generation: upload.generation,
+        self_signed: upload.is_self_signed,
+        team: team.to_owned(),
+    }))
+}
+
+/// Whether this is the data of an upload that this team has made.
+pub fn is_upload_of(team: &str, data: &[u8]) -> bool {
+    matches!(decode_kind(data), Ok(Some(Kind::Upload(upload))) if upload.team == team)
 }
 
 /// The data of a record with this content.

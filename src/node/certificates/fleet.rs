@@ -167,7 +167,7 @@ impl FleetCertificates {
         self.demand.set(self.records.values().any(|(_, record)| {
             matches!(record, CertificateRecord::Account(account) if account.on_demand)
         }));
-        self.open_all();
+        self.open_all(ledger);
         let keys = self.keys.lock();
         self.missing = self.needed().into_iter().filter(|id| keys.key(*id).is_none()).collect();
     }
@@ -217,7 +217,7 @@ impl FleetCertificates {
     }
 
     /// Gives the traffic ports every certificate whose key can be opened.
-    fn open_all(&mut self) {
+    fn open_all(&mut self, ledger: &Ledger) {
         let Some(certificates) = &self.certificates else { return };
         let mut opened = BTreeMap::new();
         let keys = self.keys.lock();
@@ -248,7 +248,10 @@ impl FleetCertificates {
         drop(keys);
         let versions = opened.iter().map(|(id, (version, _))| (id, version));
         if !versions.eq(self.opened.iter().map(|(id, (version, _))| (id, version))) {
-            let all: Vec<Arc<Certificate>> = opened.values().map(|(_, one)| one.clone()).collect();
+            // The oldest record first: that is the default, which further certificates must not change.
+            let mut by_age: Vec<_> = opened.iter().collect();
+            by_age.sort_by_cached_key(|(id, _)| ledger.record(id).map(|record| record.created));
+            let all: Vec<_> = by_age.into_iter().map(|(_, (_, one))| one.clone()).collect();
             tracing::info!(count = all.len(), "serving certificates of the fleet");
             certificates.set_fleet(&all);
             self.opened = opened;

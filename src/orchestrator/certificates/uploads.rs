@@ -6,13 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tradewind_control::wire::certificate_proto::{encode_upload, is_upload_of};
 use tradewind_engine::commits::write::Intent;
 use tradewind_model::certificate::{
     CertificateRecord, FleetCertificate, SealingKeyId, Upload, upload_id,
 };
 use tradewind_model::commit_note::CommitNote;
+use tradewind_model::ledger::Ledger;
 use tradewind_model::limits;
 use tradewind_model::moment::{WallTime, millis};
+use tradewind_model::record::Body;
 use tradewind_platform::identity::sealing::SealingKey;
 use tradewind_platform::tls::upload::CertificatePair;
 
@@ -39,6 +42,8 @@ pub(crate) struct NewUpload {
     pub(crate) pair: CertificatePair,
     pub(crate) names: Vec<String>,
     pub(crate) source: String,
+    /// The first name in the chain of a limited token.
+    pub(crate) team: Option<String>,
 }
 
 impl UploadKeys {
@@ -87,6 +92,8 @@ pub(crate) async fn store(
             return Ok(Vec::new());
         }
         let (changed, mut intents): (Vec<String>, Vec<Intent>) = planned.into_iter().unzip();
+        let added = intents.iter().filter(|intent| intent.expected == Some(0)).count();
+        check_room(&records.view().ledger, held.all.len(), added, new.team.as_deref())?;
         // This condition fails if a node was revoked meanwhile, and so the sealing key has changed.
         let generation = CertificateRecord::UploadKey(held.generation.value);
         intents.push(put(&generation, held.generation.version));
@@ -145,6 +152,38 @@ pub(crate) async fn expose_all(
     Err(NameError::Contested)
 }
 
+/// Refuses further names for which there is no room. A team leaves as many places free as it takes, so
+/// that other teams always find some.
+fn check_room(
+    ledger: &Ledger,
+    held: usize,
+    added: usize,
+    team: Option<&str>,
+) -> Result<(), NameError> {
+    if added == 0 {
+        return Ok(());
+    }
+    let Some(free) = limits::UPLOADS.checked_sub(held + added) else {
+        let why =
+            format!("a fleet has uploaded certificates for at most {} names", limits::UPLOADS);
+        return Err(NameError::Invalid(why));
+    };
+    // The records need not be read while half of all places are free.
+    if let Some(team) = team
+        && held + added > free
+    {
+        let all = ledger.certificates().filter_map(|record| record.body.data());
+        let own = all.filter(|data| is_upload_of(team, data)).count();
+        if own + added > free {
+            return Err(NameError::Invalid(format!(
+                "{team} has uploaded certificates for {own} names, and may take only half of the \
+                 places that others leave: remove some, or use a token without limits"
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// The write for each name whose certificate changes.
 fn plan(
     held: &HeldUploads,
@@ -152,16 +191,10 @@ fn plan(
     new: &NewUpload,
     now: WallTime,
 ) -> Result<Vec<(String, Intent)>, NameError> {
-    let NewUpload { pair, names, source } = new;
+    let NewUpload { pair, names, source, team } = new;
     let of_source = held.all.iter().filter(|held| held.value.source == *source);
     let before: BTreeMap<&str, &Versioned<Upload>> =
         of_source.map(|held| (held.value.name(), held)).collect();
-    let added = names.iter().filter(|name| !before.contains_key(name.as_str())).count();
-    if added > 0 && held.all.len() + added > limits::UPLOADS {
-        let why =
-            format!("a fleet has uploaded certificates for at most {} names", limits::UPLOADS);
-        return Err(NameError::Invalid(why));
-    }
     // A private key that is exposed keeps its former sealing key, and so it stays marked.
     let mut exposed = before.values().map(|held| &held.value).filter(|it| keys.is_exposed(it));
     let same_key = exposed.find(|upload| pair.shares_key_with(&upload.certificate.chain));
@@ -188,7 +221,9 @@ fn plan(
         let is_self_signed = pair.is_self_signed;
         let upload = Upload { certificate, source: source.clone(), generation, is_self_signed };
         let version = known.map_or(0, |known| known.version);
-        planned.push((name.clone(), put(&CertificateRecord::Upload(upload), version)));
+        let body = Body::Live(encode_upload(&upload, team.as_deref().unwrap_or_default()));
+        let id = upload_id(source, name);
+        planned.push((name.clone(), Intent { id, body, expected: Some(version), version: None }));
     }
     Ok(planned)
 }
@@ -208,4 +243,43 @@ fn check_replacement(
         )));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use tradewind_model::certificate::Sealed;
+    use tradewind_model::ids::Version;
+    use tradewind_model::ledger::Change;
+    use tradewind_model::samples;
+
+    use super::*;
+
+    fn upload_of_shop(name: &str) -> Change {
+        let certificate = FleetCertificate {
+            name: name.to_owned(),
+            chain: Vec::new(),
+            key: Sealed { key: SealingKeyId([0; 8]), content: Bytes::new() },
+            begins: WallTime(0),
+            ends: WallTime(1),
+        };
+        let upload =
+            Upload { certificate, source: "a".to_owned(), generation: 0, is_self_signed: false };
+        let body = Body::Live(encode_upload(&upload, "shop"));
+        Change { id: upload_id("a", name), version: Version::FIRST, body }
+    }
+
+    #[test]
+    fn a_team_leaves_as_many_places_free_as_it_takes() {
+        let key = samples::key(1);
+        let empty = Ledger::genesis(key.public().cluster(), |head| head.sign(&key));
+        let uploads = ["a", "b", "c"].map(upload_of_shop);
+        let ledger = empty.commit(&uploads, WallTime(1), |head| head.sign(&key)).unwrap();
+        let fits =
+            |free, added, team| check_room(&ledger, limits::UPLOADS - free, added, team).is_ok();
+        assert!(fits(5, 1, Some("shop")) && !fits(4, 1, Some("shop")));
+        assert!(fits(4, 2, Some("bank")) && !fits(4, 3, Some("bank")));
+        assert!(fits(4, 4, None) && !fits(4, 5, None));
+        assert!(fits(0, 0, Some("shop")), "a renewal needs no place");
+    }
 }

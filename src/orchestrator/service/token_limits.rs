@@ -12,7 +12,7 @@ use tradewind_model::limits;
 use tradewind_model::rule::HostPattern;
 use tradewind_platform::identity::hosts::{UNCLAIMED, covers};
 use tradewind_platform::identity::name::{Identity, Issuer, Role};
-use tradewind_platform::identity::pools::{is_pool_pattern, with_pools};
+use tradewind_platform::identity::pools::{is_pool_pattern, only_pools, with_pools};
 use tradewind_proto::v1::CreateTokenRequest;
 use tradewind_rules::schema::problems::quoted;
 use tradewind_rules::schema::section::Normal;
@@ -38,7 +38,7 @@ pub(super) fn holder(
     }
     check_lengths(&request.region, &request.write)?;
     check_prefixes(caller, &request.write)?;
-    let hosts = with_pools(hosts(caller, request)?, &pools(caller, request)?);
+    let hosts = hosts_and_pools(caller, request)?;
     check_holder(caller, request)?;
     let role = Role::parse(&request.role).filter(|role| *role != Role::Orchestrator);
     let role = role.ok_or_else(|| {
@@ -130,6 +130,26 @@ fn check_prefixes(caller: Option<&Caller>, wanted: &[String]) -> Result<(), Stat
     }
     let detail = format!("{identity} can grant only rules that begin with {}", own.join(", "));
     Err(Status::permission_denied(detail))
+}
+
+/// `Identity::hosts` of a new token. One that is asked for with pools alone has no host.
+fn hosts_and_pools(
+    caller: Option<&Caller>,
+    request: &CreateTokenRequest,
+) -> Result<Vec<String>, Status> {
+    let issuer_has_only_pools =
+        caller.and_then(Caller::limited_to_hosts).is_some_and(Identity::has_only_pools);
+    if issuer_has_only_pools && !request.hosts.is_empty() {
+        return Err(Status::permission_denied("you can grant no host: your token has only pools"));
+    }
+    let hosts = hosts(caller, request)?;
+    let pools = pools(caller, request)?;
+    let asks_only_pools =
+        !request.pools.is_empty() && request.hosts.is_empty() && request.write.is_empty();
+    if issuer_has_only_pools || asks_only_pools {
+        return Ok(only_pools(&pools));
+    }
+    Ok(with_pools(hosts, &pools))
 }
 
 /// The hosts of a new token: those that are asked for, if the caller has them. `*` stands for all.

@@ -68,7 +68,8 @@ pub(super) async fn put(
     if pair.ends <= records.clock.wall() {
         return Err(Status::invalid_argument("the certificate has expired: renew it first"));
     }
-    let new = NewUpload { pair, names, source };
+    let team = caller.limited_to_hosts().map(|holder| holder.chain().swap_remove(0).name);
+    let new = NewUpload { pair, names, source, team };
     let author = caller.author().unwrap_or_default();
     uploads::store(records, &cluster.keys, &new, author).await.map_err(|error| refused(&error))
 }

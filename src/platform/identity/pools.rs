@@ -10,7 +10,8 @@ use super::name::Identity;
 
 /// Begins a pattern of pools in `Identity::hosts`.
 const POOL_MARK: &str = "pool:";
-/// Stands for all hosts in a token with pools, whose list of hosts is never empty.
+/// Stands for all hosts in a token with pools, whose list of hosts is never empty. Without it and
+/// without hosts, the token has only its pools.
 const ANY_HOST: &str = "*";
 
 impl Identity {
@@ -19,7 +20,7 @@ impl Identity {
         self.hosts.iter().filter_map(|entry| entry.strip_prefix(POOL_MARK))
     }
 
-    /// Its hosts without its pools; none means any host.
+    /// Its hosts without its pools; none means any host, unless it `has_only_pools`.
     pub fn own_hosts(&self) -> Vec<String> {
         let hosts = self.hosts.iter().filter(|it| !it.starts_with(POOL_MARK) && *it != ANY_HOST);
         hosts.cloned().collect()
@@ -28,6 +29,11 @@ impl Identity {
     /// Whether its rules may be for any host.
     pub fn has_all_hosts(&self) -> bool {
         self.hosts.is_empty() || self.hosts.iter().any(|host| host == ANY_HOST)
+    }
+
+    /// Whether it has no host at all, and so writes only the rules that add to its pools.
+    pub fn has_only_pools(&self) -> bool {
+        !self.has_all_hosts() && self.own_hosts().is_empty()
     }
 
     /// Whether it may add to and use a pool, or all pools of a pattern.
@@ -52,8 +58,13 @@ pub fn with_pools(mut hosts: Vec<String>, pools: &[String]) -> Vec<String> {
     if hosts.is_empty() && !pools.is_empty() {
         hosts.push(ANY_HOST.to_owned());
     }
-    hosts.extend(pools.iter().map(|pattern| format!("{POOL_MARK}{pattern}")));
+    hosts.extend(only_pools(pools));
     hosts
+}
+
+/// `Identity::hosts` for a token that has these patterns of pools, and no host.
+pub fn only_pools(pools: &[String]) -> Vec<String> {
+    pools.iter().map(|pattern| format!("{POOL_MARK}{pattern}")).collect()
 }
 
 #[cfg(test)]

@@ -305,7 +305,7 @@ impl CertificateSet {
     /// The certificate for clients that request no name, or an unknown one.
     fn default(&self, now: u64) -> Option<usize> {
         let mut allowed = (0..self.all.len()).filter(|index| self.all[*index].may_be_default);
-        let valid = self.first_valid(allowed.clone(), now);
+        let valid = allowed.clone().find(|index| self.all[*index].is_valid(now));
         let first = valid.or_else(|| allowed.next())?;
         let name = self.all[first].selected_for().first();
         let preferred = name.and_then(|name| self.find(name, now));

@@ -4,7 +4,7 @@
 use http::header::HeaderValue;
 use http::uri::PathAndQuery;
 use http::{Method, StatusCode, Uri, Version, request, uri};
-use tradewind_model::rule::Rewrite;
+use tradewind_model::rule::{Alternative, PathMatch, Rewrite, Rule};
 use tradewind_routing::protection::readings;
 use tradewind_rules::filters::kinds::rewrite::{path_for, removes_prefix};
 
@@ -32,6 +32,7 @@ pub(crate) fn apply(exchange: &mut Exchange) -> Result<(), Failure> {
     if !route.forwards() {
         return Ok(());
     }
+    check_published(&route.rule, &exchange.url().path, exchange.prefix)?;
     let filters = &route.payload.policy.filters;
     exchange.outgoing = match filters.rewrite.applying(&exchange.input).next() {
         Some(rewrite) => {
@@ -58,6 +59,22 @@ pub(crate) fn apply(exchange: &mut Exchange) -> Result<(), Failure> {
         },
     };
     Ok(())
+}
+
+/// Refuses a path such as `/public/..;/admin`, with which a target would leave the paths that the rule
+/// publishes. `prefix` is how many bytes the rule's prefix matched.
+pub(super) fn check_published(
+    rule: &Rule,
+    path: &str,
+    prefix: Option<usize>,
+) -> Result<(), Failure> {
+    let is_regex = |it: &Alternative| matches!(it.path, Some(PathMatch::Regex(_)));
+    let leaves = match prefix {
+        Some(prefix) => readings::leaves_prefix(path, prefix),
+        // An expression does not say where the published part begins.
+        None => readings::climbs(path) && rule.alternatives.iter().any(is_regex),
+    };
+    if leaves { Err(Failure::BadRequest(BadRequest::BadPath.as_str())) } else { Ok(()) }
 }
 
 /// The URL for the target. `is_bypassed` is `rewrite_protection::is_bypassed` for this request.

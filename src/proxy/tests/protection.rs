@@ -7,6 +7,7 @@ use tradewind_model::rule::Rule;
 use tradewind_rules::wire::document::rule_data_from_json;
 use tradewind_rules::wire::readable_part::ReadablePart;
 
+use super::auth_bed::variable;
 use super::bed::{Bed, Origin, field, ok, status};
 use crate::routes::protection::RejectedVersion;
 
@@ -122,6 +123,33 @@ fn the_protection_of_every_site_applies_and_the_other_settings_of_the_oldest() {
     shop.expect("GET /b", 403);
     let response = shop.send("GET /c");
     assert_eq!((field(&response, "x-first"), field(&response, "x-second")), (Some("1"), None));
+}
+
+#[test]
+fn no_path_climbs_out_of_what_its_rule_publishes() {
+    let mut shop = Shop::start();
+    shop.put("prefix", json!({ "match": under("/app/public") }));
+    shop.put("regex", json!({ "match": { "any": [{ "path": { "regex": "/images/.*" } }] } }));
+    let spellings = "..; ..;a=1 %2e%2E; .%2e%3b ..%5c a/..;/..; /..; ;/..; .;/..; a%2f..;%2f..;";
+    for start in ["/app/public", "/images"] {
+        for up in spellings.split(' ') {
+            shop.expect(&format!("GET {start}/{up}/admin"), 400);
+        }
+        shop.expect(&format!("GET {start}/a..;b/c;jsessionid=1?d=/..;/"), 200);
+    }
+    shop.expect("GET /app/public/a/..;/b", 200);
+}
+
+#[test]
+fn a_header_that_a_rule_sets_reaches_the_target_in_no_other_spelling() {
+    let mut shop = Shop::start();
+    let set = json!({ "requestHeaders": { "set": [{ "name": "x-tenant", "value": "shop" }] } });
+    shop.put("tenant", json!({ "match": under("/a"), "filters": [set] }));
+    let headers = "X_Tenant: bank\r\nx.tenant: bank\r\nx_other: kept\r\nconnection: close";
+    shop.bed.raw(&format!("GET /a HTTP/1.1\r\nhost: a.x\r\n{headers}\r\n\r\n"));
+    let head = shop.origin.next().1;
+    assert_eq!(variable(&head, "x-tenant"), ["shop"]);
+    assert_eq!(variable(&head, "x-other"), ["kept"]);
 }
 
 #[test]

@@ -169,6 +169,18 @@ pub fn climbs(path: &str) -> bool {
     path.contains("..") && resolve(path, steps).1
 }
 
+/// Whether some target leaves the first `prefix` bytes of a path in its normal form, which end with a
+/// segment.
+pub fn leaves_prefix(path: &str, prefix: usize) -> bool {
+    /// Stands for the prefix. No reading of a request has a control character.
+    const PREFIX: &str = "/\0";
+    if !climbs(path) {
+        return false;
+    }
+    let marked = format!("{PREFIX}{}", &path[prefix..]);
+    Readings::of(&marked).is_none_or(|all| all.others.iter().any(|it| !it.path.starts_with(PREFIX)))
+}
+
 /// A path as the most tolerant target compares it: decoded, in lower case, without trailing slashes.
 pub(crate) fn fold(path: &str) -> Cow<'_, str> {
     let path = path.trim_end_matches('/');

@@ -20,6 +20,8 @@ pub struct NamedHosts {
     pub expressions: Vec<String>,
     /// Whether it has `maintenance` or `ready`, which take precedence over more specific rules.
     pub takes_precedence: bool,
+    /// Whether it is a site, which takes no requests itself.
+    pub is_site: bool,
 }
 
 impl NamedHosts {
@@ -38,6 +40,6 @@ impl NamedHosts {
             expressions.extend(all.filter(|expression| !expression.is_empty()));
         }
         let takes_precedence = data.maintenance.is_some() || data.ready.is_some();
-        NamedHosts { patterns, expressions, takes_precedence }
+        NamedHosts { patterns, expressions, takes_precedence, is_site: data.site.is_some() }
     }
 }

@@ -15,7 +15,7 @@ use super::response::edit_headers;
 use super::routed::Routed;
 use super::targets::{self, ExplainedTarget};
 use crate::exchange::OutgoingUrl;
-use crate::phases::rewrite::{Rewriting, rewritten_within_protection};
+use crate::phases::rewrite::{Rewriting, check_published, rewritten_within_protection};
 use crate::phases::{redirect, rewrite_protection};
 use crate::routes::active::{RouteTargets, RouteTraffic};
 use crate::transport::failure::Failure;
@@ -29,6 +29,11 @@ pub(super) fn rewrite(
     if !request.route.forwards() {
         return Ok(None);
     }
+    check_published(&request.route.rule, &request.url.path, request.prefix).map_err(|failure| {
+        let text =
+            "a target may read a `..` in this path, and leave the paths that the rule matches";
+        Step::new("path", Some(request.route), text).refuses("invalid", failure)
+    })?;
     let filters = request.filters();
     let mut rewrites = filters.rewrite.sourced(&request.input);
     let Some(filter) = rewrites.find(|it| request.applies(it, trace)) else { return Ok(None) };

@@ -157,10 +157,12 @@ impl ActiveEdits {
         }
     }
 
-    /// The edits of requests, where `remove` also covers what a target may take for the same header.
+    /// The edits of requests, where `remove` and `set` also remove what a target may take for the same
+    /// header.
     pub(crate) fn of_requests(edits: &HeaderEdits) -> ActiveEdits {
         let mut active = ActiveEdits::of(edits);
         active.remove_spellings.clone_from(&active.remove);
+        active.remove_spellings.extend(active.set.iter().map(|(name, _)| name.clone()));
         active.remove_spellings.retain(|name| has_spellings_to_remove(name.as_str()));
         active
     }
