@@ -9,6 +9,8 @@ use tradewind_engine::problems::readiness::DrainedRegion;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_platform::telemetry::clock::Clock;
+use tradewind_rules::schema::read_state::ReadState;
+use tradewind_rules::wire::rollout_proto::versions;
 
 use super::command::{Command, DriverError};
 use super::indexes::certificate_records::{CertificateRecords, HeldCertificates, HeldUploads};
@@ -48,6 +50,15 @@ impl Records {
     /// The newest commit.
     pub(crate) fn view(&self) -> Arc<View> {
         self.published.load()
+    }
+
+    /// The state for reading a write to the rules of the newest commit.
+    pub(crate) fn read_state(&self) -> ReadState {
+        let view = self.view();
+        ReadState::of_write(Arc::new(move |id, data| {
+            let held = view.ledger.record(id).and_then(|record| record.body.data());
+            held.is_some_and(|held| versions(held).contains(data))
+        }))
     }
 
     /// Sends a command to the driver, and waits for the answer.

@@ -500,3 +500,20 @@ fn until_closed(solo: &Solo, served: &AtomicU64) {
 
 /// Between two requests of a client: other tests share the machine.
 const PACE: Duration = Duration::from_millis(2);
+
+#[test]
+fn a_node_with_protection_hands_over_only_to_a_program_that_can_enforce_it() {
+    let solo = Solo::new();
+    let rules = "id: one\ndata: { respond: { body: here }, filters: [{ access: { deny: [{ path: \
+                 { prefix: /admin } }] } }] }\n";
+    std::fs::write(solo.directory.path().join("rules.yaml"), rules).unwrap();
+    let mut running = solo.start(1);
+    solo.is_up();
+    let mut earlier_release = UnixStream::connect(solo.socket()).unwrap();
+    earlier_release.write_all(b"tradewind hand-over 1\n").unwrap();
+    assert_eq!(earlier_release.read(&mut [0]).unwrap(), 0, "it gets no socket");
+    running.logs("cannot enforce the protection of rule one");
+    assert!(solo.answers());
+    let _same_release = solo.start(1);
+    assert_eq!(running.ended(DEADLINE), Some(0));
+}

@@ -38,7 +38,7 @@ pub(crate) fn validate(paths: &RulePaths) -> Result<(), Failure> {
 
 /// `tradewind apply PATH…`.
 pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
-    let rules = read(&arguments.what.paths.all()?)?;
+    let rules = arguments.what.rules().await?;
     if rules.is_empty() {
         return Err(Failure::usage("the input contains no rule"));
     }

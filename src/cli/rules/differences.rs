@@ -1,6 +1,7 @@
 //! What rules from files would change: `diff`, and what `apply` shows before it writes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use clap::Args;
@@ -9,6 +10,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::plural::plural;
 use tradewind_model::readiness::is_drain_rule_id;
+use tradewind_rules::schema::read_state::IsStored;
 use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json, rule_data_to_json};
 use tradewind_rules::wire::secrets::{hide_json, is_hidden};
 use tradewind_rules::wire::yaml::to_yaml;
@@ -39,7 +41,7 @@ pub(crate) struct DiffArguments {
 }
 
 /// Which rules are deleted because no file has them.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct PruneArguments {
     /// Delete the rules that are not in the files, too
     #[arg(long)]
@@ -63,7 +65,7 @@ struct HeldRule {
 /// `tradewind diff PATH…`.
 pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
     let paths = arguments.what.paths.all()?;
-    let rules = rule_files::read(&paths)?;
+    let rules = arguments.what.rules().await?;
     let held = HeldRules::read(&arguments.what.client, &arguments.prune).await?;
     let gone = held.surplus(&rules, &arguments.prune);
     let left = held.0.iter().filter(|(id, _)| gone.iter().all(|write| write.id != **id));
@@ -91,6 +93,19 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
     let all = plural(rules.len() + gone.len(), "rule");
     Err(Failure::not_met(format!("differences in {} of {all}", differences.len()))
         .next(format!("tradewind apply -f {}{prune}", paths.join(" -f "))))
+}
+
+impl FileArguments {
+    /// The rules of the files, for a write to the orchestrator or the node.
+    pub(super) async fn rules(&self) -> Result<Vec<ParsedRule>, Failure> {
+        let stored = async {
+            let HeldRules(held) = HeldRules::read(&self.client, &PruneArguments::default()).await?;
+            let is_stored: IsStored =
+                Arc::new(move |id, data| held.get(id).is_some_and(|held| held.data == *data));
+            Ok(is_stored)
+        };
+        rule_files::read_for_write(&self.paths.all()?, stored).await
+    }
 }
 
 impl HeldRules {

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::Args;
 use tradewind_engine::protection::auth_services::auth_service_warning;
@@ -13,7 +14,8 @@ use tradewind_model::file_text;
 use tradewind_model::ids::RuleId;
 use tradewind_model::outline::OutlineReader;
 use tradewind_model::rule::Action;
-use tradewind_rules::wire::document::{ParsedRule, rules_from_file};
+use tradewind_rules::schema::read_state::{IsStored, ReadState};
+use tradewind_rules::wire::document::{ParsedRule, read_file};
 use tradewind_rules::wire::lines::problems_of_file;
 use tradewind_rules::wire::other_proxies::OtherProxy;
 use tradewind_rules::wire::protection::StoredRules;
@@ -57,8 +59,39 @@ struct Source {
     folder: PathBuf,
 }
 
+/// Valid rules, and the problems that are tolerated in the unchanged ones.
+struct Parsed {
+    rules: Vec<ParsedRule>,
+    warnings: Vec<String>,
+}
+
 /// All rules of these files, directories or standard input (`-`).
 pub(super) fn read(paths: &[String]) -> Result<Vec<ParsedRule>, Failure> {
+    parse(&all_sources(paths)?, None).map(Parsed::warned)
+}
+
+/// The same for a write, in which a rule that equals the stored one need not pass the checks of a later
+/// release. `stored` is awaited only if the result depends on it.
+pub(super) async fn read_for_write(
+    paths: &[String],
+    stored: impl Future<Output = Result<IsStored, Failure>>,
+) -> Result<Vec<ParsedRule>, Failure> {
+    let sources = all_sources(paths)?;
+    let all_stored: IsStored = Arc::new(|_, _| true);
+    let is_stored = match parse(&sources, Some(&all_stored)) {
+        Ok(parsed) if parsed.warnings.is_empty() => return Ok(parsed.rules),
+        Ok(_) => stored
+            .await
+            .inspect_err(|failure| {
+                eprintln!("note: all rules are checked as new ones: {}", failure.summary());
+            })
+            .ok(),
+        Err(_) => None,
+    };
+    parse(&sources, is_stored.as_ref()).map(Parsed::warned)
+}
+
+fn all_sources(paths: &[String]) -> Result<Vec<Source>, Failure> {
     let mut all = Vec::new();
     for path in paths {
         all.extend(sources(path)?);
@@ -67,15 +100,16 @@ pub(super) fn read(paths: &[String]) -> Result<Vec<ParsedRule>, Failure> {
     if paths.len() > 1 {
         all.retain(|source| !source.is_blank());
     }
-    parse(&all)
+    Ok(all)
 }
 
 /// The rules of a file whose content was read already.
 pub(crate) fn read_content(
     path: &Path,
     content: std::io::Result<Vec<u8>>,
+    is_stored: &IsStored,
 ) -> Result<Vec<ParsedRule>, Failure> {
-    parse(&[Source::of_file(path, content)?])
+    parse(&[Source::of_file(path, content)?], Some(is_stored)).map(Parsed::warned)
 }
 
 /// Prints warnings about settings without effect to standard error.
@@ -121,7 +155,8 @@ fn sources(file: &str) -> Result<Vec<Source>, Failure> {
     Ok(sources.into_iter().filter(|source| !source.is_blank()).collect())
 }
 
-fn parse(sources: &[Source]) -> Result<Vec<ParsedRule>, Failure> {
+fn parse(sources: &[Source], is_stored: Option<&IsStored>) -> Result<Parsed, Failure> {
+    let mut warnings = Vec::new();
     let mut rules: Vec<ParsedRule> = Vec::new();
     let mut places: BTreeMap<RuleId, &str> = BTreeMap::new();
     let mut wrong = Vec::new();
@@ -130,7 +165,9 @@ fn parse(sources: &[Source]) -> Result<Vec<ParsedRule>, Failure> {
             let bytes = std::fs::read(folder.join(path)).map_err(|error| error.to_string());
             bytes.and_then(file_text::decode)
         };
-        match rules_from_file(text, &beside) {
+        let mut state =
+            is_stored.cloned().map_or_else(ReadState::of_new_rules, ReadState::of_write);
+        match read_file(text, &beside, &mut state) {
             Ok(parsed) => {
                 for rule in parsed {
                     if let Some(other) = places.insert(rule.id.clone(), name) {
@@ -144,9 +181,14 @@ fn parse(sources: &[Source]) -> Result<Vec<ParsedRule>, Failure> {
                 None => wrong.extend(problems_of_file(name, text, &problems)),
             },
         }
+        for (id, problems) in &state.tolerated {
+            warnings.extend(problems.list().iter().map(|problem| {
+                format!("{id}: it is unchanged, but its next change has to correct {problem}")
+            }));
+        }
     }
     if wrong.is_empty() {
-        return Ok(rules);
+        return Ok(Parsed { rules, warnings });
     }
     let count = wrong.len();
     let noun = if count == 1 { "problem" } else { "problems" };
@@ -168,6 +210,16 @@ pub(crate) fn of_other_proxy(name: &str, proxy: OtherProxy) -> Failure {
         ),
     };
     Failure::configuration(cause).next(next)
+}
+
+impl Parsed {
+    /// Prints the warnings to standard error, and returns the rules.
+    fn warned(self) -> Vec<ParsedRule> {
+        for warning in &self.warnings {
+            eprintln!("warning: {}", one_line(warning));
+        }
+        self.rules
+    }
 }
 
 impl Source {

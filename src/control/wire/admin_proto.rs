@@ -23,7 +23,10 @@ use tradewind_rules::wire::rollout_proto;
 use tradewind_rules::wire::warnings::warnings;
 
 /// A write of one rule, and the rule.
-pub fn write_from_put(request: proto::PutRuleRequest) -> Result<Write, Problems> {
+pub fn write_from_put(
+    request: proto::PutRuleRequest,
+    mut state: ReadState,
+) -> Result<Write, Problems> {
     let mut findings = Findings::default();
     let write = proto::RuleWrite {
         kind: request.rule.map(proto::rule_write::Kind::Put),
@@ -31,7 +34,7 @@ pub fn write_from_put(request: proto::PutRuleRequest) -> Result<Write, Problems>
         version: request.version,
         renamed_from: String::new(),
     };
-    let intent = read_intent(write, "", "/rule", &mut ReadState::of_new_rules(), &mut findings);
+    let intent = read_intent(write, "", "/rule", &mut state, &mut findings);
     let write_id = read_write_id(&request.write_id, &mut findings);
     let dry_run = request.dry_run;
     findings.finish(intent.map(|intent| Write {
@@ -43,7 +46,10 @@ pub fn write_from_put(request: proto::PutRuleRequest) -> Result<Write, Problems>
 }
 
 /// A write of several rules.
-pub fn write_from_apply(request: proto::ApplyRulesRequest) -> Result<Write, Problems> {
+pub fn write_from_apply(
+    request: proto::ApplyRulesRequest,
+    mut state: ReadState,
+) -> Result<Write, Problems> {
     let mut findings = Findings::default();
     if request.writes.len() > limits::COMMIT_RULES {
         let detail = format!("one commit has at most {} rules", limits::COMMIT_RULES);
@@ -56,7 +62,6 @@ pub fn write_from_apply(request: proto::ApplyRulesRequest) -> Result<Write, Prob
     let mut intents = Vec::with_capacity(request.writes.len());
     let mut ids = std::collections::BTreeSet::new();
     let mut renamed = BTreeMap::new();
-    let mut state = ReadState::of_new_rules();
     for (index, write) in request.writes.into_iter().enumerate() {
         let at = format!("/writes/{index}");
         let former = (!write.renamed_from.is_empty()).then(|| read_id(&write.renamed_from));
@@ -91,9 +96,11 @@ pub fn write_from_delete(request: proto::DeleteRuleRequest) -> Result<Write, Pro
 }
 
 /// Reads rules without writing; every problem, and every warning, with the id of its rule.
-pub fn validate(request: proto::ValidateRulesRequest) -> proto::ValidateRulesResponse {
+pub fn validate(
+    request: proto::ValidateRulesRequest,
+    mut state: ReadState,
+) -> proto::ValidateRulesResponse {
     let mut response = proto::ValidateRulesResponse::default();
-    let mut state = ReadState::of_new_rules();
     for (index, rule) in request.rules.into_iter().enumerate() {
         let (id, at) = (rule.id.clone(), format!("/rules/{index}"));
         let message = |problem: &Problem| proto::RuleProblem {
@@ -105,7 +112,11 @@ pub fn validate(request: proto::ValidateRulesRequest) -> proto::ValidateRulesRes
         let (list, found) = match next_rule_from_proto(rule, &mut state) {
             Ok(valid) => {
                 let place = |it: Problem| Problem { pointer: format!("{at}{}", it.pointer), ..it };
-                (&mut response.warnings, warnings(&valid.data).into_iter().map(place).collect())
+                let tolerated = state.tolerated.drain(..).flat_map(|(_, all)| all.list().to_vec());
+                (
+                    &mut response.warnings,
+                    tolerated.chain(warnings(&valid.data)).map(place).collect(),
+                )
             }
             Err(found) => (&mut response.problems, found.under(&at).list().to_vec()),
         };
@@ -341,7 +352,7 @@ mod tests {
             write_id: "with space".into(),
             dry_run: false,
         };
-        let problems = write_from_apply(request).unwrap_err();
+        let problems = write_from_apply(request, ReadState::of_new_rules()).unwrap_err();
         let pointers: Vec<&str> = problems.list().iter().map(|p| p.pointer.as_str()).collect();
         for pointer in [
             "/writes/0/put/id",

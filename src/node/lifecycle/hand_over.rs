@@ -11,6 +11,9 @@
 //! The sockets of HTTP/3 are sent only to a process that asks for them with another greeting. With them come a
 //! secret and a bridge: connections of HTTP/3 stay with the old process, whose sockets the new one reads.
 //!
+//! The greeting carries one end of a socket pair, which earlier releases discard. On it the new process
+//! states its rule format, and the old one says why it refuses the hand-over.
+//!
 //! All calls block, each step with a deadline. Each side accepts only a process of the same user or
 //! of root.
 
@@ -30,6 +33,7 @@ use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
     SendAncillaryMessage, SendFlags,
 };
+use tradewind_model::rule::RULE_FORMAT;
 use tradewind_platform::net::sockets::{BRIDGE_STATE, Datagrams, Inherited};
 
 /// The old process, which still serves.
@@ -38,6 +42,15 @@ pub struct OldProcess {
     path: PathBuf,
     /// It has confirmed that it stops.
     has_left: AtomicBool,
+}
+
+/// A process that has asked for the sockets.
+pub(crate) struct NewProcess {
+    pub(crate) stream: UnixStream,
+    pub(crate) serves_http3: bool,
+    /// None for a release up to 0.2.0, which does not state it.
+    pub(crate) rule_format: Option<u32>,
+    side_channel: Option<UnixStream>,
 }
 
 /// No sockets were taken over. The old process keeps serving.
@@ -92,10 +105,14 @@ fn request(
     path: &Path,
     greeting: &[u8],
 ) -> io::Result<(OldProcess, Inherited)> {
-    stream.write_all(greeting)?;
+    let (mut side_channel, other_end) = UnixStream::pair()?;
+    side_channel.write_all(&RULE_FORMAT.to_be_bytes())?;
+    send(&stream, &[other_end], greeting[0])?;
+    stream.write_all(&greeting[1..])?;
     let (mut listeners, mut datagrams) = (Vec::new(), Datagrams::default());
     loop {
-        let (marker, mut handles) = receive(&stream)?;
+        let (marker, mut handles) =
+            receive(&stream).map_err(|error| refusal(&side_channel).unwrap_or(error))?;
         match marker {
             MORE => listeners.extend(handles.into_iter().map(TcpListener::from)),
             DATAGRAMS => datagrams.sockets.extend(handles.into_iter().map(UdpSocket::from)),
@@ -111,6 +128,12 @@ fn request(
     inherited.datagrams = datagrams;
     let has_left = AtomicBool::new(false);
     Ok((OldProcess { stream, path: path.to_owned(), has_left }, inherited))
+}
+
+/// The reason that the old process has given before it closed the connection, if any.
+fn refusal(side_channel: &UnixStream) -> Option<io::Error> {
+    side_channel.set_read_timeout(Some(PROBE)).ok()?;
+    io::read_to_string(side_channel).ok().filter(|why| !why.is_empty()).map(io::Error::other)
 }
 
 impl OldProcess {
@@ -223,15 +246,37 @@ impl Drop for HandoverSocket {
     }
 }
 
-/// Checks the user of a new process and reads its greeting; returns whether that serves HTTP/3.
-pub(crate) fn accept(stream: tokio::net::UnixStream) -> io::Result<(UnixStream, bool)> {
-    let mut stream = trusted(stream)?;
-    let mut greeting = [0; GREETING.len()];
-    stream.read_exact(&mut greeting)?;
-    match &greeting {
-        GREETING => Ok((stream, false)),
-        GREETING_HTTP3 => Ok((stream, true)),
-        _ => Err(io::ErrorKind::InvalidData.into()),
+impl NewProcess {
+    /// Checks the user of a new process and reads its greeting.
+    pub(crate) fn accept(stream: tokio::net::UnixStream) -> io::Result<NewProcess> {
+        let mut stream = trusted(stream)?;
+        let (first, mut handles) = receive(&stream)?;
+        let mut greeting = [first; GREETING.len()];
+        stream.read_exact(&mut greeting[1..])?;
+        let serves_http3 = match &greeting {
+            GREETING => false,
+            GREETING_HTTP3 => true,
+            _ => return Err(io::ErrorKind::InvalidData.into()),
+        };
+        let mut side_channel = handles.pop().map(UnixStream::from);
+        let mut rule_format = None;
+        if let Some(channel) = &mut side_channel {
+            // The format was written before the greeting.
+            channel.set_nonblocking(true)?;
+            let mut bytes = [0; size_of::<u32>()];
+            channel.read_exact(&mut bytes)?;
+            rule_format = Some(u32::from_be_bytes(bytes));
+        }
+        Ok(NewProcess { stream, serves_http3, rule_format, side_channel })
+    }
+
+    /// Ends the hand-over before any socket is sent, and returns the reason as an error.
+    pub(crate) fn refuse(self, why: String) -> io::Error {
+        if let Some(mut channel) = self.side_channel {
+            // The new process may be gone.
+            let _ = channel.write_all(why.as_bytes());
+        }
+        io::Error::other(why)
     }
 }
 
@@ -425,5 +470,18 @@ mod tests {
         let (_handover, accepted, old) = connected(directory.path());
         drop(accepted);
         old.replaced().unwrap_err();
+    }
+
+    #[tokio::test]
+    async fn a_new_process_states_its_rule_format_and_learns_why_it_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("handover");
+        let handover = tokio::net::UnixListener::bind(&path).unwrap();
+        let taken = std::thread::spawn(move || take(&path, true, || Ok(())));
+        let new = NewProcess::accept(handover.accept().await.unwrap().0).unwrap();
+        assert_eq!((new.rule_format, new.serves_http3), (Some(RULE_FORMAT), true));
+        new.refuse("it is too old".to_owned());
+        let Err(TakeError::Io(error)) = taken.join().unwrap() else { panic!("it is refused") };
+        assert_eq!(error.to_string(), "it is too old");
     }
 }

@@ -1,5 +1,6 @@
 //! How a node starts, ends, and hands its sockets over to another process.
 
+mod downgrade;
 pub mod hand_over;
 mod ports;
 mod serving;

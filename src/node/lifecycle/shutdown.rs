@@ -2,11 +2,10 @@
 
 use std::io;
 use std::net::TcpListener;
+use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
@@ -15,12 +14,13 @@ use tradewind_model::lock::Locked;
 use tradewind_platform::net::sockets::Datagrams;
 use tradewind_proxy::listener::quic::sockets::RunningSockets;
 use tradewind_proxy::listener::threads::{DrainCause, ProxyHandle};
-use tradewind_proxy::routes::sites::Routes;
 
-use super::hand_over;
+use super::downgrade;
+use super::hand_over::{self, NewProcess};
 use crate::Node;
 use crate::disk::Disk;
 use crate::message::{End, Message};
+use crate::peer_server::PeerState;
 use crate::traffic::levels_file::LevelsFile;
 
 /// The times of a graceful end.
@@ -49,8 +49,7 @@ impl Node {
         let Node { peer_socket, messages, ended, server, disk, proxy, .. } = self;
         let proxy = Mutex::new(Some(proxy));
         let levels = &*server.shared_limits.file;
-        let rules = server.published.clone();
-        let resources = HandedOver { disk, levels, peer_socket, proxy: &proxy, rules };
+        let resources = HandedOver { disk, levels, peer_socket, proxy: &proxy, server: &server };
         let replaced = async {
             match handover {
                 Some(handover) => resources.hand_over(handover).await,
@@ -121,7 +120,7 @@ struct HandedOver<'a> {
     peer_socket: TcpListener,
     /// None after this node has closed its traffic sockets; the successor then opens its own.
     proxy: &'a Mutex<Option<ProxyHandle>>,
-    rules: Arc<ArcSwap<Routes>>,
+    server: &'a PeerState,
 }
 
 impl HandedOver<'_> {
@@ -146,12 +145,16 @@ impl HandedOver<'_> {
     }
 
     async fn give(&self, stream: UnixStream) -> io::Result<()> {
-        let blocking = tokio::task::spawn_blocking(|| hand_over::accept(stream));
-        let (stream, serves_http3) = blocking.await??;
+        let pid = stream.peer_cred()?.pid();
+        let new = tokio::task::spawn_blocking(|| NewProcess::accept(stream)).await??;
+        if let Some(why) = downgrade::refusal(self.server, new.rule_format, pid).await {
+            return Err(new.refuse(why));
+        }
+        let NewProcess { stream, serves_http3, .. } = new;
         self.levels.close().await;
         // If the disk hangs, the successor finds the directory in use and gives up.
         let _ = tokio::time::timeout(LEND_DEADLINE, self.disk.lend()).await;
-        let (sockets, has_rules) = (self.sockets()?, !self.rules.load().is_empty());
+        let (sockets, has_rules) = (self.sockets()?, !self.server.published.load().is_empty());
         let http3 = if serves_http3 { self.http3()? } else { None };
         let sending = move || hand_over::send_sockets(stream, &sockets, http3.as_ref(), has_rules);
         tokio::task::spawn_blocking(sending).await?

@@ -33,9 +33,10 @@ use tradewind_model::rule_set::RuleSet;
 use tradewind_model::writer::WriterKey;
 use tradewind_platform::identity::grant::Grant;
 use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_rules::schema::read_state::ReadState;
 use tradewind_rules::wire::by_id::{ReadError, read_rule, read_rules};
 use tradewind_rules::wire::document::ParsedRule;
-use tradewind_rules::wire::rollout_proto::rollout_of;
+use tradewind_rules::wire::rollout_proto::{rollout_of, versions};
 
 use super::super::activation::RuleState;
 use super::super::blocking::run_blocking;
@@ -81,7 +82,7 @@ pub(super) async fn many(
     options: Options,
     body: Bytes,
 ) -> Response {
-    match read(&body, |text| read_rules(text, override_write)) {
+    match read(&body, |text| read_rules(text, &mut read_state(&server), override_write)) {
         Ok(writes) => respond(&server, writes, options).await,
         Err(document) => problem::answer(&document),
     }
@@ -95,7 +96,7 @@ pub(super) async fn one(
     body: Bytes,
 ) -> Response {
     let read_one = |text: &str| {
-        let rules = read_rule(&rule, text)?;
+        let rules = read_rule(&rule, text, &mut read_state(&server))?;
         Ok(rules.into_iter().map(override_write).collect())
     };
     match read(&body, read_one) {
@@ -192,6 +193,14 @@ impl Options {
         let (_, token) = self.authorization.as_ref()?.to_str().ok()?.split_once(' ')?;
         Grant::parse(token).filter(|grant| grant.identity == *identity)?.writer()
     }
+}
+
+/// The state for reading a write to the rules of this node.
+fn read_state(server: &PeerState) -> ReadState {
+    let view = server.view.load_full();
+    ReadState::of_write(Arc::new(move |id, data| {
+        view.status.rule_set.serving(id).is_some_and(|held| versions(&held.data).contains(data))
+    }))
 }
 
 /// Reads a body as rules, on another thread where that takes long.

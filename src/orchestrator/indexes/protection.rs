@@ -10,7 +10,7 @@ use tradewind_control::wire::rules::scope;
 use tradewind_engine::commits::write::Intent;
 use tradewind_engine::fleet::followers::Followers;
 use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::{Finding, Next, Problem};
+use tradewind_engine::fleet::problem::{Finding, Next, Problem, named};
 use tradewind_engine::protection::auth_services::{
     REMEDY, auth_service_warning, protected_auth_service,
 };
@@ -28,7 +28,9 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::outline::{Outline, OutlineReader, RuleChange};
 use tradewind_model::record::Record;
 use tradewind_model::record_kind::RecordKind;
-use tradewind_rules::wire::protection::{StoredRules, has_cache, is_site, newest};
+use tradewind_rules::wire::protection::{
+    StoredRules, has_cache, is_site, newest, remembers_by_url,
+};
 use tradewind_rules::wire::rollout_proto;
 use tradewind_rules::wire::rollout_proto::StagedData;
 
@@ -49,6 +51,8 @@ struct Entry {
     next: Option<Held>,
     /// Whether `next` has protection that `settled` lacks.
     is_tightened: bool,
+    /// Whether its newest version has `forwardAuth.remember` without `rememberBy`.
+    remembers_by_url: bool,
 }
 
 /// The changes of a write that involve protection, sites or the cache.
@@ -90,6 +94,7 @@ impl Protection {
         let versions = self.0.iter().flat_map(|entry| entry.settled.iter().chain(&entry.next));
         let mut problems = open_hosts(&versions.collect::<Vec<_>>(), followers);
         problems.extend(refused_tokens(self.0.iter().filter_map(|it| it.newest()), followers));
+        problems.extend(self.approvals_by_url());
         // Many rules have the same selector, and a fleet may have thousands of nodes.
         let mut used = BTreeSet::new();
         let newest = self.0.iter().filter_map(|entry| entry.newest());
@@ -108,6 +113,22 @@ impl Protection {
             Some(problem.with_rule(id.clone()))
         });
         problems.into_iter().map(Finding::from).chain(unused.take(NAMED)).collect()
+    }
+
+    /// A notice about `remember`, which applied to all paths in releases before 0.2.0.
+    fn approvals_by_url(&self) -> Option<Problem> {
+        let rules = self.0.iter().filter(|entry| entry.remembers_by_url);
+        let ids: Vec<&str> = rules.filter_map(|entry| Some(entry.newest()?.id.as_str())).collect();
+        if ids.is_empty() {
+            return None;
+        }
+        let text = format!(
+            "forwardAuth.remember of {} reuses an approval only for the same URL, so the auth \
+             service is asked for each file of a page",
+            named(&ids, "rules")
+        );
+        let next = "if a user has the same rights on all paths, add rememberBy".to_owned();
+        Some(Problem::new(Severity::Notice, "approvals_by_url", text, next))
     }
 
     /// Sites that protect the sign-in page of their own auth service.
@@ -256,6 +277,7 @@ impl Entry {
         let held = |outline| Held { id: record.id.clone(), created: record.created, outline };
         Some(Entry {
             is_tightened: change.tightened().is_some(),
+            remembers_by_url: remembers_by_url(&newest(data)),
             settled: change.before.map(held),
             next: change.after.map(held),
         })

@@ -46,9 +46,10 @@ impl RolloutService for Rollouts {
     async fn stage_rules(&self, request: Request<StageRulesRequest>) -> Reply<StageRulesResponse> {
         let rules = &self.rules;
         let mut writer = rules.writer(&request);
+        let state = self.records.read_state();
         let read = |request: StageRulesRequest| {
             let wanted = read_request(&request);
-            (wanted, words::write_from_apply(request.apply.unwrap_or_default()))
+            (wanted, words::write_from_apply(request.apply.unwrap_or_default(), state))
         };
         let (wanted, write) = read_large(request, read).await?;
         let wanted = wanted?;

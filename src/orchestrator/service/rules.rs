@@ -118,7 +118,7 @@ fn visible_rule(record: &Record, reader: &Rights) -> proto::StoredRule {
 impl RuleService for Rules {
     async fn put_rule(&self, request: Request<PutRuleRequest>) -> Reply<PutRuleResponse> {
         let writer = self.writer(&request);
-        let write = words::write_from_put(request.into_inner());
+        let write = words::write_from_put(request.into_inner(), self.records.read_state());
         let ApplyRulesResponse { mut results, position } =
             self.write(write, writer, WriteMethod::Put).await?;
         Ok(Response::new(PutRuleResponse { result: results.pop(), position }))
@@ -126,8 +126,9 @@ impl RuleService for Rules {
 
     async fn apply_rules(&self, request: Request<ApplyRulesRequest>) -> Reply<ApplyRulesResponse> {
         let writer = self.writer(&request);
+        let state = self.records.read_state();
         // A whole configuration takes seconds to read: not on a thread that serves streams.
-        let write = read_large(request, words::write_from_apply).await?;
+        let write = read_large(request, |request| words::write_from_apply(request, state)).await?;
         self.write(write, writer, WriteMethod::Apply).await.map(Response::new)
     }
 
@@ -209,7 +210,8 @@ impl RuleService for Rules {
         &self,
         request: Request<ValidateRulesRequest>,
     ) -> Reply<ValidateRulesResponse> {
-        read_large(request, words::validate).await.map(Response::new)
+        let state = self.records.read_state();
+        read_large(request, |request| words::validate(request, state)).await.map(Response::new)
     }
 
     async fn find_never_matching(

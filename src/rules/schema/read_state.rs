@@ -4,18 +4,27 @@
 //! Only counts; `routing::expression` says what an expression takes. Once a limit is exceeded,
 //! nothing more is compiled: a document within every other limit could otherwise take hours.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tradewind_model::ids::RuleId;
 use tradewind_model::limits::{REGEX_LEDGER_BYTES, REGEX_RULE_BYTES};
 
-use crate::schema::problems::{Flaw, ProblemCode};
+use crate::schema::problems::{Flaw, ProblemCode, Problems};
 
 /// How many bytes of rules are read again to check the hints of one document. An ordinary rule
 /// takes 1 KiB for each guess; the limit keeps a hostile document from costing more than a large
 /// valid one.
 const TRIAL_BYTES_MAX: usize = 16 << 20;
 
+/// Whether the rule with this id is stored with exactly this data.
+pub type IsStored = Arc<dyn Fn(&RuleId, &Bytes) -> bool + Send + Sync>;
+
 /// Kept from one rule of a document to the next.
-#[derive(Debug)]
 pub struct ReadState {
+    pub(crate) is_stored: Option<IsStored>,
+    /// The stored rules that would be refused if they were new, and why.
+    pub tolerated: Vec<(RuleId, Problems)>,
     is_new: bool,
     allows_hidden_passwords: bool,
     regex_bytes_in_rule: usize,
@@ -27,12 +36,20 @@ impl ReadState {
     /// For new rules.
     pub fn of_new_rules() -> ReadState {
         ReadState {
+            is_stored: None,
+            tolerated: Vec::new(),
             is_new: true,
             allows_hidden_passwords: false,
             regex_bytes_in_rule: 0,
             regex_bytes: 0,
             trial_bytes: 0,
         }
+    }
+
+    /// For the rules of a write. The checks that a later release has added do not refuse a rule that
+    /// equals the stored one, so that an upgrade blocks no deployment.
+    pub fn of_write(is_stored: IsStored) -> ReadState {
+        ReadState { is_stored: Some(is_stored), ..ReadState::of_new_rules() }
     }
 
     /// For a rule that was accepted before, maybe by another release. It stays in force although
@@ -68,6 +85,19 @@ impl ReadState {
         // A byte of a compiled expression takes less time than a byte of a rule.
         self.trial_bytes += state.regex_bytes / 8;
         Some(read)
+    }
+
+    /// Runs `read` for the last rule once more, as for one that was accepted before. Its expressions
+    /// count once.
+    pub(crate) fn again_as_accepted<T>(
+        &mut self,
+        read: impl FnOnce(&mut ReadState) -> Option<T>,
+    ) -> Option<T> {
+        let regex_bytes = self.regex_bytes - self.regex_bytes_in_rule;
+        let mut state = ReadState { regex_bytes, ..ReadState::of_accepted_file() };
+        let read = read(&mut state);
+        self.regex_bytes = self.regex_bytes.max(state.regex_bytes);
+        read
     }
 
     /// No further trial is run for this document.

@@ -15,11 +15,15 @@ use crate::schema::read_state::ReadState;
 use crate::schema::section::place;
 pub use crate::wire::counted::ReadError;
 use crate::wire::counted::{RULE_VALUES, count_json};
-use crate::wire::document::{ParsedRule, next_rules_under, rules_from_yaml_or_json, rules_under};
+use crate::wire::document::{ParsedRule, read_text, rules_under};
 
 /// Reads all rules of a JSON object: by their ids, or a lone one that has its id in it. `keep`
 /// says what stays of each.
-pub fn read_rules<T>(text: &str, keep: impl Fn(ParsedRule) -> T) -> Result<Vec<T>, ReadError> {
+pub fn read_rules<T>(
+    text: &str,
+    state: &mut ReadState,
+    keep: impl Fn(ParsedRule) -> T,
+) -> Result<Vec<T>, ReadError> {
     let values = count_json(text)?;
     if !text.trim_start().starts_with('{') {
         return Err(ReadError::NotAnObject);
@@ -32,13 +36,12 @@ pub fn read_rules<T>(text: &str, keep: impl Fn(ParsedRule) -> T) -> Result<Vec<T
         if values > 2 * RULE_VALUES {
             return Err(too_large(format!("a rule has at most {RULE_VALUES} values")));
         }
-        let rules = rules_from_yaml_or_json(text).map_err(ReadError::Rules)?;
+        let rules = read_text(text, state).map_err(ReadError::Rules)?;
         return Ok(rules.into_iter().map(keep).collect());
     }
     let (mut findings, mut ids, mut kept) = (Findings::default(), BTreeSet::new(), Vec::new());
-    let mut state = ReadState::of_new_rules();
     for (id, rule) in entries {
-        match next_rules_under(&id, rule.get(), &mut state) {
+        match rules_under(&id, rule.get(), state) {
             Ok(rules) => kept.extend(rules.into_iter().map(&keep)),
             Err(problems) => findings.absorb(problems),
         }
@@ -51,12 +54,16 @@ pub fn read_rules<T>(text: &str, keep: impl Fn(ParsedRule) -> T) -> Result<Vec<T
 }
 
 /// Reads one rule, as it stands under its id.
-pub fn read_rule(id: &str, text: &str) -> Result<Vec<ParsedRule>, ReadError> {
+pub fn read_rule(
+    id: &str,
+    text: &str,
+    state: &mut ReadState,
+) -> Result<Vec<ParsedRule>, ReadError> {
     let values = count_json(text)?;
     if values > 2 * RULE_VALUES {
         return Err(too_large(format!("a rule has at most {RULE_VALUES} values")));
     }
-    rules_under(id, text).map_err(ReadError::Rules)
+    rules_under(id, text, state).map_err(ReadError::Rules)
 }
 
 fn too_large(detail: String) -> ReadError {
@@ -104,9 +111,10 @@ impl<'de: 'a, 'a> Deserialize<'de> for Entries<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::document::rules_from_yaml_or_json;
 
     fn ids(text: &str) -> Result<Vec<String>, ReadError> {
-        read_rules(text, |rule| rule.id.to_string())
+        read_rules(text, &mut ReadState::of_new_rules(), |rule| rule.id.to_string())
     }
 
     fn problems(text: &str) -> String {

@@ -44,7 +44,12 @@ pub struct ParsedRule {
 /// Reads every rule of a text: one document, several, a list, or what `GET /v1/configuration` and
 /// the commands that show rules print.
 pub fn rules_from_yaml_or_json(text: &str) -> Result<Vec<ParsedRule>, Problems> {
-    read_entries(places(&mut parse_text(text)?), &mut ReadState::of_new_rules())
+    read_text(text, &mut ReadState::of_new_rules())
+}
+
+/// The same with a given state.
+pub(crate) fn read_text(text: &str, state: &mut ReadState) -> Result<Vec<ParsedRule>, Problems> {
+    read_entries(places(&mut parse_text(text)?), state)
 }
 
 /// Reads every rule of a file's text, which may include other files beside it.
@@ -60,7 +65,8 @@ pub fn accepted_rules_from_file(
     read_file(text, files, &mut ReadState::of_accepted_file())
 }
 
-fn read_file(
+/// Reads every rule of a file's text with a given state.
+pub fn read_file(
     text: &str,
     files: FileReader<'_>,
     state: &mut ReadState,
@@ -79,12 +85,7 @@ fn read_file(
 }
 
 /// Reads what stands under this id in what `GET /v1/configuration` answers.
-pub(crate) fn rules_under(id: &str, text: &str) -> Result<Vec<ParsedRule>, Problems> {
-    next_rules_under(id, text, &mut ReadState::of_new_rules())
-}
-
-/// Reads one of several texts that arrive together and share the memory for expressions.
-pub(crate) fn next_rules_under(
+pub(crate) fn rules_under(
     id: &str,
     text: &str,
     state: &mut ReadState,
@@ -342,8 +343,34 @@ fn read_rule(id: &str, mut data: Tree, state: &mut ReadState) -> Result<ParsedRu
     findings.finish(parsed)
 }
 
-/// Reads the data of a rule whose id was read before.
+/// Reads the data of a rule whose id was read before. If the rule equals the stored one, the problems
+/// that only new rules have are tolerated.
 fn read_parts(
+    id: Option<RuleId>,
+    data: &mut Tree,
+    at: String,
+    state: &mut ReadState,
+    findings: &mut Findings,
+) -> Option<ParsedRule> {
+    let Some(is_stored) = state.is_stored.clone() else {
+        return parse_parts(id, data, at, state, findings);
+    };
+    let mut found = Findings::default();
+    let parsed = parse_parts(id.clone(), data, at.clone(), state, &mut found);
+    let Err(problems) = found.finish(Some(())) else { return parsed };
+    let unchanged = state.again_as_accepted(|state| {
+        let mut found = Findings::default();
+        let parsed = parse_parts(id, data, at, state, &mut found);
+        found.finish(parsed).ok().filter(|rule| is_stored(&rule.id, &rule.data))
+    });
+    match &unchanged {
+        Some(rule) => state.tolerated.push((rule.id.clone(), problems)),
+        None => findings.absorb(problems),
+    }
+    unchanged.or(parsed)
+}
+
+fn parse_parts(
     id: Option<RuleId>,
     data: &mut Tree,
     at: String,

@@ -12,6 +12,7 @@ use tradewind_proto::v1 as proto;
 use super::format::needed_format;
 use super::rollout_proto::{rollout_of, shown};
 use crate::schema::descriptor::{Content, Field, MessageType, rule_data};
+use crate::schema::quantity::parse_duration;
 use crate::schema::text;
 
 /// Reads rules as they are stored. Of a rule in a rollout it reads the old version, if there is one.
@@ -75,6 +76,14 @@ pub fn is_site(data: &[u8]) -> bool {
 /// Whether one version of a rule has a `cache` filter.
 pub fn has_cache(data: &[u8]) -> bool {
     Encoded::rule(&shown(data)).all("filters").any(|filter| filter.has("cache"))
+}
+
+/// Whether one version of a rule has `forwardAuth.remember` without `rememberBy`.
+pub fn remembers_by_url(data: &[u8]) -> bool {
+    let filters = proto::RuleData::decode(&*shown(data)).unwrap_or_default().filters;
+    filters.iter().flat_map(|filter| &filter.forward_auth).any(|auth| {
+        auth.remember_by.is_none() && parse_duration(&auth.remember).is_ok_and(|it| !it.is_zero())
+    })
 }
 
 /// The newest version of a rule: in a rollout the one that takes over.

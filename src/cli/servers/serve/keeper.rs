@@ -41,7 +41,7 @@ impl Keeper<'_> {
                 [(!is_loaded).then_some(NOT_LOADED), (!is_in_force).then_some(NOT_WRITTEN)];
             alarm(problems.into_iter().flatten().next().map(str::to_owned)).await;
             let changed = tokio::select! {
-                changed = self.source.next() => Some(changed),
+                changed = self.source.next(self.writer.is_stored()) => Some(changed),
                 () = tokio::time::sleep(RETRY_INTERVAL), if !is_in_force => None,
             };
             match changed {

@@ -42,7 +42,7 @@ pub(crate) fn run(arguments: ServeArguments) -> Result<(), Failure> {
     // One thread for the node, and one for the orchestrator.
     run_to_end(2, node, async move |node| {
         let signals = Signals::new()?;
-        let rules = source.first().await?;
+        let rules = source.first(writer.is_stored()).await?;
         if is_advertised {
             warn_of_loopback_targets(&rules);
         }

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use tradewind_model::rule::{HostPattern, Rule};
 use tradewind_node::rules_file::WatchedFile;
 use tradewind_orchestrator::{AcmeSettings, certifiable_name};
+use tradewind_rules::schema::read_state::IsStored;
 use tradewind_rules::schema::section::Normal;
 use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json};
 
@@ -48,14 +49,14 @@ impl RuleSource {
     }
 
     /// The rules at the start.
-    pub(super) async fn first(&mut self) -> Result<Vec<ParsedRule>, Failure> {
-        if self.file.is_some() { self.next().await } else { self.with_flags(Vec::new()) }
+    pub(super) async fn first(&mut self, is_stored: IsStored) -> Result<Vec<ParsedRule>, Failure> {
+        if self.file.is_some() { self.next(is_stored).await } else { self.with_flags(Vec::new()) }
     }
 
     /// The rules after the next change of the file. Without a file this never returns.
-    pub(super) async fn next(&mut self) -> Result<Vec<ParsedRule>, Failure> {
+    pub(super) async fn next(&mut self, is_stored: IsStored) -> Result<Vec<ParsedRule>, Failure> {
         let Some((path, file)) = &mut self.file else { return std::future::pending().await };
-        let rules = rule_files::read_content(path, file.next_content().await)?;
+        let rules = rule_files::read_content(path, file.next_content().await, &is_stored)?;
         self.with_flags(rules)
     }
 

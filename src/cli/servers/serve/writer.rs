@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use tradewind_model::commit_note::CommitNote;
@@ -15,6 +16,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_platform::identity::grant::Grant;
 use tradewind_platform::storage::deferred;
 use tradewind_proxy::upstream::resolve::LocalTargets;
+use tradewind_rules::schema::read_state::IsStored;
 use tradewind_rules::wire::document::{ParsedRule, decode_rule_data};
 
 use super::source::loopback_targets;
@@ -92,6 +94,12 @@ impl RuleWriter {
         let mut allowed = (**self.local_targets.load()).clone();
         allowed.extend(targets);
         self.local_targets.store(allowed.into());
+    }
+
+    /// Recognises the rules that the command line had before.
+    pub(super) fn is_stored(&self) -> IsStored {
+        let written = self.written();
+        Arc::new(move |id, data| written.get(id) == Some(&blake3::hash(data)))
     }
 
     /// Without the file, every rule is written and none is deleted.

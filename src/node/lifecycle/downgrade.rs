@@ -1,0 +1,81 @@
+//! Decides whether the program that asks for a hand-over can enforce the protection of this node.
+//!
+//! A program that does not understand a protecting rule either serves its hosts unprotected or answers
+//! 503, depending on its release.
+
+use std::time::Duration;
+
+use tokio::process::Command;
+use tradewind_model::ids::RuleId;
+use tradewind_model::outline::OutlineReader;
+use tradewind_model::rule::RULE_FORMAT;
+use tradewind_rules::wire::protection::StoredRules;
+use tradewind_rules::wire::rollout_proto::versions;
+
+use crate::activation::RuleState;
+use crate::blocking::run_blocking;
+use crate::peer_server::PeerState;
+
+/// The rule format of 0.2.0, the last release that does not state its own.
+const FORMAT_OF_0_2: u32 = 6;
+/// How long a program may take to print its version.
+const VERSION_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Why a process with this rule format, if it has stated one, and this id must not take over.
+pub(super) async fn refusal(
+    server: &PeerState,
+    stated: Option<u32>,
+    pid: Option<i32>,
+) -> Option<String> {
+    if stated >= Some(RULE_FORMAT) {
+        return None;
+    }
+    let (needed, rule) = run_blocking(|| newest_protection(server))?;
+    let format = match stated {
+        Some(format) => format,
+        None => format_of_release(&version_of(pid).await.unwrap_or_default()),
+    };
+    (format < needed).then(|| {
+        format!(
+            "the new program is of an earlier release, which cannot enforce the protection of rule \
+             {rule}: start a newer one, or change that rule first"
+        )
+    })
+}
+
+/// The highest format that a protecting rule for this node needs, and that rule.
+fn newest_protection(server: &PeerState) -> Option<(u32, RuleId)> {
+    let view = server.view.load_full();
+    let set = &view.status.rule_set;
+    let needed = |id: RuleId| {
+        let mut protecting = versions(&set.serving(&id)?.data);
+        protecting.retain(|data| StoredRules.protects(data));
+        let outlines = protecting.iter().filter_map(|data| StoredRules.outline(data));
+        Some((outlines.map(|outline| outline.format).max()?, id))
+    };
+    let rules = set.ids().into_iter().filter_map(needed);
+    rules.filter(|(_, id)| !matches!(server.activator.rule_state(id), RuleState::NotHere)).max()
+}
+
+/// What the program of a process prints as its version. The process belongs to this user or to root.
+async fn version_of(pid: Option<i32>) -> Option<String> {
+    let mut command = Command::new(format!("/proc/{}/exe", pid?));
+    let output = command.arg("--version").kill_on_drop(true).output();
+    String::from_utf8(tokio::time::timeout(VERSION_TIMEOUT, output).await.ok()?.ok()?.stdout).ok()
+}
+
+/// Releases before 0.2.0 enforce no protection reliably, and neither may an unknown program.
+fn format_of_release(version: &str) -> u32 {
+    if version.starts_with("tradewind 0.2.") { FORMAT_OF_0_2 } else { 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_the_releases_that_state_no_format_only_the_last_one_enforces_protection() {
+        let versions = ["tradewind 0.2.0+71deb7d0\n", "tradewind 0.1.0\n", ""];
+        assert_eq!(versions.map(format_of_release), [6, 0, 0]);
+    }
+}
