@@ -93,7 +93,13 @@ pub(crate) enum Command {
         client: FleetOnlyArguments,
     },
     /// Show a node's latency estimates for its targets
-    Latency(ClientArguments),
+    Latency {
+        /// The name of the node; or use --node
+        #[arg(add = completion::nodes())]
+        name: Option<String>,
+        #[command(flatten)]
+        client: ClientArguments,
+    },
     /// Show a node's neighbours
     Neighbours {
         /// The name of the node; or use --node

@@ -272,6 +272,22 @@ impl ClientArguments {
         self.fleet.connect().await
     }
 
+    /// The same for a write that any node takes, too.
+    pub(crate) async fn connect_to_write(&self) -> Result<Client, Failure> {
+        let destination = self.fleet.destination()?;
+        destination.announce();
+        destination.connect().await.map_err(|failure| match failure.next_step() {
+            Some(other) if !failure.is_usage() => {
+                let next = format!(
+                    "during an outage of the orchestrator, write at any node: add --node \
+                     http://HOST:7500. Otherwise: {other}"
+                );
+                failure.next(next)
+            }
+            _ => failure,
+        })
+    }
+
     /// The same for a command that any node can answer, too.
     pub(crate) async fn connect_or_name_nodes(&self, command: &str) -> Result<Client, Failure> {
         self.connect().await.map_err(|failure| match failure.is_usage() {

@@ -6,6 +6,7 @@ mod arguments;
 mod author;
 mod completion;
 mod connection;
+mod habits;
 mod help;
 mod json;
 #[cfg(test)]
@@ -56,6 +57,7 @@ fn parse(
     variable: &dyn Fn(&str) -> Option<OsString>,
 ) -> Result<Arguments, Failure> {
     let command = values::ignore_empty_variables(help::grouped(Arguments::command()), variable);
+    let words = habits::rewrite(words, &command)?;
     let words = settings_file::expand(words, &command, variable)?;
     let mut matches = command.get_matches_from(words);
     Ok(Arguments::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.exit()))
@@ -85,7 +87,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Propagation { rule, client } => {
             wait_for(status::propagation(rule.as_deref(), client.fleet()))
         }
-        Command::Latency(client) => wait_for(inspect::latency(&client)),
+        Command::Latency { name, client } => wait_for(inspect::latency(name.as_deref(), &client)),
         Command::Neighbours { name, client } => {
             wait_for(inspect::neighbours(name.as_deref(), &client))
         }
@@ -132,7 +134,7 @@ mod tests {
         for (text, expected) in [("--wait", "all"), ("--wait=90%", "90%")] {
             let parsed = Arguments::parse_from(["tradewind", "apply", "-f", "x", text]);
             let Command::Apply(arguments) = parsed.command else { panic!("not apply") };
-            assert_eq!(arguments.wait.as_deref(), Some(expected));
+            assert_eq!(arguments.wait.wait.as_deref(), Some(expected));
         }
     }
 }

@@ -19,6 +19,7 @@ mod explain;
 mod fleet;
 mod following;
 mod groups;
+mod habits;
 mod harness;
 mod health;
 mod identity;

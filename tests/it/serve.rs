@@ -286,3 +286,15 @@ fn a_restart_lets_the_node_in_after_a_revocation_a_rotation_and_a_lost_store() {
     eventually(WAIT, "the rule is written again", || (machine.status("/") == 200).then_some(()));
     is_well();
 }
+
+#[test]
+fn https_is_served_with_uploaded_certificates_alone() {
+    let machine = Machine::new();
+    let https = machine.https.to_string();
+    let _serve = machine.serve(&["--to", &machine.application, "--listen-tls", &https]);
+    let made = rcgen::generate_simple_self_signed([HOST.to_owned()]).unwrap();
+    let file = machine.file("shop.pem", &(made.cert.pem() + &made.signing_key.serialize_pem()));
+    let output = machine.user.command(&["certificate", "put", &file]).output().unwrap();
+    assert!(output.status.success(), "{}", all(&output));
+    assert_eq!(machine.certificate(file.as_ref()), made.cert.der().to_vec());
+}

@@ -53,9 +53,10 @@ pub(crate) struct JoinTokenArguments {
 pub(crate) struct TokenArguments {
     /// The person or the program: [a-z0-9-]{1,63}
     name: Option<String>,
-    /// reader, writer, operator, or purger, which can only purge the cache and needs --host
-    #[arg(long, default_value = "reader")]
-    role: String,
+    /// reader, writer, operator, or purger, which can only purge the cache and needs --host [default:
+    /// reader]
+    #[arg(long)]
+    role: Option<String>,
     /// The token can write only rules whose ids start with this (repeatable)
     #[arg(long, value_name = "PREFIX")]
     prefix: Vec<String>,
@@ -123,6 +124,19 @@ pub(crate) async fn token(arguments: TokenArguments) -> Result<(), Failure> {
         let token = client.token()?.ok_or_else(missing)?;
         return output::print(client.output, &json!({ "token": token }), || token);
     }
+    if let Some(word @ ("list" | "ls" | "show" | "help")) = name.as_deref()
+        && role.is_none()
+    {
+        let next = match word {
+            "list" | "ls" => "tradewind tokens".to_owned(),
+            flag => format!("tradewind token --{flag}"),
+        };
+        let cause = format!(
+            "this would make a token for a holder named {word}; add --role if you mean that"
+        );
+        return Err(Failure::usage(cause).next(next));
+    }
+    let role = role.unwrap_or_else(|| "reader".to_owned());
     match (name, out) {
         (None, Some(out)) => token::create(&out),
         (Some(_), _) if role == "node" => {
@@ -200,8 +214,6 @@ fn warn_of_loopback(token: &str) {
 }
 
 fn duration(text: &str) -> Result<std::time::Duration, Failure> {
-    let days = text.strip_suffix('d').and_then(|days| days.parse::<u64>().ok());
-    let days = days.map(|days| std::time::Duration::from_secs(days.saturating_mul(86_400)));
-    days.or_else(|| parse_duration(text).ok())
-        .ok_or_else(|| Failure::usage(format!("{text} is not a duration such as 1h or 90d")))
+    parse_duration(text)
+        .map_err(|_| Failure::usage(format!("{text} is not a duration such as 1h or 90d")))
 }

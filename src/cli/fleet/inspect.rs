@@ -11,9 +11,9 @@ use crate::console::http::Http;
 use crate::console::output::{self, say};
 use crate::console::propagation::span;
 
-/// `tradewind latency --node URL`.
-pub(crate) async fn latency(client: &ClientArguments) -> Result<(), Failure> {
-    let value = client.any_node().await?.get("/v1/latency-info").await?;
+/// `tradewind latency NODE`.
+pub(crate) async fn latency(name: Option<&str>, client: &ClientArguments) -> Result<(), Failure> {
+    let value = node(name, client).await?.get("/v1/latency-info").await?;
     output::print(client.fleet.output, &value, || {
         let ms = |of: &Value, name: &str| {
             of[name].as_f64().map_or("-".to_string(), |ms| format!("{ms:.1} ms"))
@@ -52,11 +52,7 @@ pub(crate) async fn neighbours(
     name: Option<&str>,
     client: &ClientArguments,
 ) -> Result<(), Failure> {
-    let node = match name {
-        None => client.any_node().await?,
-        Some(name) => client.fleet.node_at(name).await?,
-    };
-    let value = node.get("/v1/neighbours").await?;
+    let value = node(name, client).await?.get("/v1/neighbours").await?;
     output::print(client.fleet.output, &value, || {
         let rows = list(&value).iter().map(|one| {
             let rtt = one["rttMs"].as_f64().map_or("-".to_string(), |ms| format!("{ms:.1} ms"));
@@ -66,6 +62,14 @@ pub(crate) async fn neighbours(
         });
         output::table(&["NODE", "REGION", "KIND", "RTT", "ADDRESS"], rows.collect())
     })
+}
+
+/// The node with this name, or else any.
+async fn node(name: Option<&str>, client: &ClientArguments) -> Result<Http, Failure> {
+    match name {
+        None => client.any_node().await,
+        Some(name) => client.fleet.node_at(name).await,
+    }
 }
 
 /// `tradewind healthcheck`: a node's readiness by default, or an orchestrator's.

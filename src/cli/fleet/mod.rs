@@ -8,3 +8,5 @@ pub(super) mod purge;
 pub(super) mod status;
 pub(super) mod tap;
 pub(super) mod top;
+
+mod node_status;

@@ -18,8 +18,8 @@ const AT_A_NODE: &str = "purge at any node instead: add --node http://HOST:7500"
 
 #[derive(Debug, Args)]
 pub(crate) struct PurgeArguments {
-    /// Purge these URLs, for all schemes, ports and variants. A URL without a query covers all its
-    /// queries
+    /// Purge these URLs, or HOST/PATH, for all schemes, ports and variants. A URL without a query
+    /// covers all its queries
     #[arg(value_name = "URL")]
     urls: Vec<String>,
     /// The host for --prefix, --tag and --all, such as shop.example.com or '*.example.com'. '*' is
@@ -98,7 +98,7 @@ impl PurgeArguments {
         // 0 stands for the default.
         let timeout_ms = timeout.map_or(0, |timeout| timeout.as_millis().max(1));
         Ok(PurgeFields {
-            urls: self.urls.clone(),
+            urls: self.urls.iter().map(|url| with_scheme(url)).collect(),
             hosts: self.host.clone(),
             prefixes: self.prefix.clone(),
             tags: self.tag.clone(),
@@ -108,6 +108,14 @@ impl PurgeArguments {
             timeout_ms: u32::try_from(timeout_ms).unwrap_or(u32::MAX),
             author: self.author.clone().unwrap_or_else(login),
         })
+    }
+}
+
+/// Completes `HOST/PATH`. A host alone stays invalid: it may mean one page or the whole host.
+fn with_scheme(url: &str) -> String {
+    match url.split_once('/') {
+        Some((host, _)) if !host.is_empty() && !host.ends_with(':') => format!("http://{url}"),
+        _ => url.to_owned(),
     }
 }
 

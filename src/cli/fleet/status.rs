@@ -3,8 +3,8 @@
 use clap::Args;
 use serde_json::json;
 use tradewind_model::plural::plural;
-use tradewind_rules::wire::yaml::to_yaml;
 
+use super::node_status::NodeStatus;
 use crate::cli::access::groups;
 use crate::cli::connection::{ClientArguments, FleetArguments};
 use crate::console::client::{Fleet, NodeRow, Problem};
@@ -28,15 +28,15 @@ pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), Failure> {
     let StatusArguments { all, client } = arguments;
     if let Some(node) = client.node().await? {
         let value = node.node_status().await?;
+        let status: NodeStatus = read(&value)?;
         let known = match value["notFollowing"].is_null() && value["feed"] != "lost" {
             true => None,
             false => node.get("/v1/fleet").await.and_then(|json| read(&json)).ok(),
         };
         return output::print(client.fleet.output, &value, || {
-            let text = to_yaml(&value).unwrap_or_else(|_| value.to_string());
             // Nobody else tells of the others.
             let known = known.map(|known| fleet_text(&Fleet::of_node(known), *all) + "\n\n");
-            known.unwrap_or_default() + &text
+            known.unwrap_or_default() + &status.text()
         });
     }
     let orchestrator = client.connect_or_name_nodes("status").await?;

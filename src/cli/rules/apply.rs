@@ -6,11 +6,10 @@ use serde_json::{Map, Value, json};
 use tradewind_control::wire::rules::readiness::check_health_checks;
 use tradewind_model::plural::plural;
 use tradewind_model::rule::Action;
-use tradewind_rules::schema::quantity::parse_duration;
 use tradewind_rules::wire::document::{ParsedRule, rule_data_to_json};
 
 use super::arguments::ApplyArguments;
-use super::commit::{Options, Wait, commit};
+use super::commit::{Options, commit};
 use super::differences::{HeldRules, NOT_IN_FILES, print_difference};
 use super::never_matching;
 use super::rule_files::{RulePaths, read, warn, warn_of_protected_auth_services};
@@ -46,24 +45,17 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
         return Err(Failure::usage("--if-version goes with exactly one rule"));
     }
     warn(&rules);
-    let share = arguments.wait.as_deref().map(read_share).transpose()?;
-    let patience = arguments.timeout.as_deref().map(parse_duration).transpose();
-    let patience =
-        patience.map_err(|_| Failure::usage("--timeout is not a duration such as 30s"))?;
+    let wait = arguments.wait.read()?;
     let staging = arguments.rollout.staging()?;
     if let Some(node) = arguments.what.client.node_to_write().await? {
         if staging.as_ref().is_some_and(|staging| !staging.by_prefix) {
             let cause = "--rollout needs an orchestrator: a node cannot compare itself with others";
             return Err(Failure::usage(cause).next("leave out --node or --rollout"));
         }
-        if share.is_some() {
-            let cause = "--wait needs an orchestrator: a node knows of its own rules only";
-            return Err(Failure::usage(cause).next("leave out --node or --wait"));
-        }
+        arguments.wait.refuse_at_node()?;
         return apply_at(&node, &rules, arguments).await;
     }
-    let client =
-        arguments.what.client.fleet.connect_to_write().await?.with_note(arguments.note.note());
+    let client = arguments.what.client.connect_to_write().await?.with_note(arguments.note.note());
     let format = arguments.what.client.fleet.output;
     let shows_changes = arguments.dry_run && format == Format::Table;
     let put = |rule: &ParsedRule| Write {
@@ -85,16 +77,11 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
     // Before the commit, which may wait for a rollout.
     effects.warn();
     effects.print(format);
-    let wait = share.map(|share| Wait { share, time: patience });
     commit(&client, &writes, Options { format, dry_run: arguments.dry_run, wait, staging }).await?;
     if !arguments.dry_run {
         never_matching::check_after(&client, &rules).await?;
     }
-    if shows_changes {
-        // New rules are named above.
-        let changed = differences.iter().filter(|difference| !difference["before"].is_null());
-        changed.for_each(|difference| print_difference(difference, NOT_IN_FILES));
-    }
+    differences.iter().for_each(|difference| print_difference(difference, NOT_IN_FILES));
     Ok(())
 }
 
@@ -183,30 +170,5 @@ pub(crate) fn condition(version: u64) -> (HeaderName, String) {
     }
 }
 
-fn read_share(text: &str) -> Result<f64, Failure> {
-    let wrong = || Failure::usage(format!("--wait={text} is neither all nor a share such as 90%"));
-    match text {
-        "all" => Ok(1.0),
-        share => {
-            let number = share.strip_suffix('%').ok_or_else(wrong)?;
-            let number: f64 = number.parse().map_err(|_| wrong())?;
-            if (0.0..=100.0).contains(&number) { Ok(number / 100.0) } else { Err(wrong()) }
-        }
-    }
-}
-
 /// Rules that are named before they are deleted.
 const DELETIONS: usize = 100;
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn shares_are_all_or_a_percentage() {
-        assert_eq!(read_share("all").ok(), Some(1.0));
-        assert_eq!(read_share("90%").ok(), Some(0.9));
-        for bad in ["", "90", "101%", "x%"] {
-            assert!(read_share(bad).is_err(), "{bad}");
-        }
-    }
-}

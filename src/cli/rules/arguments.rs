@@ -2,9 +2,11 @@
 
 use clap::{Args, Subcommand};
 
+use super::commit::WaitArguments;
+use super::delete::DeleteArguments;
 use super::differences::{FileArguments, PruneArguments};
 use super::staging::StagingArguments;
-use crate::cli::author::{NoteArguments, WriteArguments};
+use crate::cli::author::WriteArguments;
 use crate::cli::completion;
 use crate::cli::connection::{ClientArguments, FleetArguments, FleetOnlyArguments};
 
@@ -20,13 +22,8 @@ pub(crate) struct ApplyArguments {
     /// Show what would change, without writing
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Wait until the rules are in force at all connected nodes, or at this share of them
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "all",
-          value_name = "all|90%")]
-    pub(crate) wait: Option<String>,
-    /// How long to wait [default: 30s; for a rollout until it ends]
-    #[arg(long)]
-    pub(crate) timeout: Option<String>,
+    #[command(flatten)]
+    pub(crate) wait: WaitArguments,
     #[command(flatten)]
     pub(crate) rollout: StagingArguments,
     /// Write only if this is the current version (one rule; 0: it must not exist)
@@ -70,16 +67,8 @@ pub(crate) enum RuleCommand {
         #[command(flatten)]
         client: ClientArguments,
     },
-    /// Delete a rule
-    Delete {
-        #[command(flatten)]
-        rule: RuleArguments,
-        /// Delete only if this is the current version
-        #[arg(long)]
-        if_version: Option<u64>,
-        #[command(flatten)]
-        note: NoteArguments,
-    },
+    /// Delete rules, as one commit
+    Delete(DeleteArguments),
     /// Give a rule another id; it keeps its precedence
     Rename {
         /// The rule
@@ -111,6 +100,8 @@ pub(crate) enum RuleCommand {
         /// Write the edit again that has lost in a conflict after a partition
         #[arg(long, conflicts_with = "to")]
         conflict: bool,
+        #[command(flatten)]
+        wait: WaitArguments,
         #[command(flatten)]
         note: WriteArguments,
         #[command(flatten)]

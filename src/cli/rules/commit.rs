@@ -3,14 +3,27 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use clap::Args;
 use serde_json::{Value, json};
 use tradewind_model::plural::plural;
+use tradewind_rules::schema::quantity::parse_duration;
 
 use super::rollout_progress;
 use crate::console::client::{Applied, Client, Propagation, Staging, Started, Write};
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
 use crate::console::propagation::propagation_text;
+
+#[derive(Debug, Args)]
+pub(crate) struct WaitArguments {
+    /// Wait until the rules are in force at all connected nodes, or at this share of them
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "all",
+          value_name = "all|90%")]
+    pub(crate) wait: Option<String>,
+    /// How long to wait [default: 30s; for a rollout until it ends]
+    #[arg(long)]
+    pub(crate) timeout: Option<String>,
+}
 
 /// How a commit is made and shown.
 pub(crate) struct Options {
@@ -124,6 +137,43 @@ fn applied_json(applied: &Applied, dry_run: bool) -> Value {
     })
 }
 
+impl Options {
+    /// For a commit that takes effect at all nodes at once.
+    pub(super) fn immediate(format: Format, wait: Option<Wait>) -> Options {
+        Options { format, dry_run: false, wait, staging: None }
+    }
+}
+
+impl WaitArguments {
+    /// None without `--wait`.
+    pub(super) fn read(&self) -> Result<Option<Wait>, Failure> {
+        let share = self.wait.as_deref().map(read_share).transpose()?;
+        let time = self.timeout.as_deref().map(parse_duration).transpose();
+        let time = time.map_err(|_| Failure::usage("--timeout is not a duration such as 30s"))?;
+        Ok(share.map(|share| Wait { share, time }))
+    }
+
+    pub(super) fn refuse_at_node(&self) -> Result<(), Failure> {
+        if self.wait.is_none() {
+            return Ok(());
+        }
+        let cause = "--wait needs an orchestrator: a node knows of its own rules only";
+        Err(Failure::usage(cause).next("leave out --node or --wait"))
+    }
+}
+
+fn read_share(text: &str) -> Result<f64, Failure> {
+    let wrong = || Failure::usage(format!("--wait={text} is neither all nor a share such as 90%"));
+    match text {
+        "all" => Ok(1.0),
+        share => {
+            let number = share.strip_suffix('%').ok_or_else(wrong)?;
+            let number: f64 = number.parse().map_err(|_| wrong())?;
+            if (0.0..=100.0).contains(&number) { Ok(number / 100.0) } else { Err(wrong()) }
+        }
+    }
+}
+
 impl Wait {
     /// Polls until enough nodes have the commit in force or the time is over; returns the last state.
     async fn reached(&self, client: &Client, revision: u64) -> Result<Propagation, Failure> {
@@ -199,5 +249,14 @@ mod tests {
         assert!(wait(0.6).enough(&state).is_ok());
         let nobody = Propagation { connected: 0, ..Propagation::default() };
         assert!(wait(1.0).enough(&nobody).is_err());
+    }
+
+    #[test]
+    fn shares_are_all_or_a_percentage() {
+        assert_eq!(read_share("all").ok(), Some(1.0));
+        assert_eq!(read_share("90%").ok(), Some(0.9));
+        for bad in ["", "90", "101%", "x%"] {
+            assert!(read_share(bad).is_err(), "{bad}");
+        }
     }
 }

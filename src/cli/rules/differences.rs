@@ -118,7 +118,7 @@ impl HeldRules {
             prune.refuse_at_node()?;
             return HeldRules::of_node(&node).await;
         }
-        HeldRules::of_orchestrator(&client.connect().await?).await
+        HeldRules::of_orchestrator(&client.connect_or_name_nodes("diff PATH").await?).await
     }
 
     pub(crate) async fn of_orchestrator(client: &Client) -> Result<HeldRules, Failure> {
@@ -227,8 +227,14 @@ impl PruneArguments {
 /// A heading, and the lines that only one of the two versions has. `gone` says why a rule is deleted.
 pub(super) fn print_difference(difference: &Value, gone: &str) {
     let id = difference["id"].as_str().unwrap_or_default();
+    let lines = |value: &Value| -> Vec<String> {
+        to_yaml(value).unwrap_or_default().lines().map(str::to_string).collect()
+    };
     let Some(version) = difference["version"].as_u64() else {
         say!("+ {id} (new)");
+        for line in lines(&difference["after"]) {
+            say!("  + {line}");
+        }
         return;
     };
     if difference["after"].is_null() {
@@ -236,9 +242,6 @@ pub(super) fn print_difference(difference: &Value, gone: &str) {
         return;
     }
     say!("~ {id} (v{version})");
-    let lines = |value: &Value| -> Vec<String> {
-        to_yaml(value).unwrap_or_default().lines().map(str::to_string).collect()
-    };
     let (old, new) = (lines(&difference["before"]), lines(&difference["after"]));
     for line in old.iter().filter(|line| !new.contains(line)) {
         say!("  - {line}");

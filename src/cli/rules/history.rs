@@ -7,7 +7,7 @@ use tradewind_rules::wire::document::rule_data_to_json;
 use tradewind_rules::wire::protection::is_site;
 use tradewind_rules::wire::rollout_proto::rollout_json;
 
-use super::commit::print_applied;
+use super::commit::{Options, Wait, commit};
 use super::differences::HeldRules;
 use crate::cli::author::WriteArguments;
 use crate::cli::connection::FleetArguments;
@@ -94,6 +94,7 @@ pub(super) async fn roll_back(
     id: &str,
     to: Option<u64>,
     to_conflict: bool,
+    wait: Option<Wait>,
     note: &WriteArguments,
     arguments: &FleetArguments,
 ) -> Result<(), Failure> {
@@ -125,8 +126,7 @@ pub(super) async fn roll_back(
         effects.warn();
         effects.print(arguments.output);
     }
-    let applied = client.apply(&writes, false).await?;
-    print_applied(&applied, arguments.output)
+    commit(&client, &writes, Options::immediate(arguments.output, wait)).await
 }
 
 /// The current version of a rule that has not changed since it was created.

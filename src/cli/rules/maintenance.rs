@@ -7,10 +7,16 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use tradewind_platform::identity::host_expression::matches_any;
+use tradewind_platform::identity::hosts::overlap;
+use tradewind_rules::schema::problems::did_you_mean;
 use tradewind_rules::schema::quantity::parse_duration;
+use tradewind_rules::schema::section::Normal;
+use tradewind_rules::schema::text::host_pattern;
 use tradewind_rules::wire::document::{
     rule_data_from_json, rule_data_to_json, rules_from_yaml_or_json,
 };
+use tradewind_rules::wire::named_hosts::NamedHosts;
 
 use super::commit::{Options, Wait, commit};
 use crate::cli::author::NoteArguments;
@@ -95,7 +101,35 @@ async fn on(arguments: &OnArguments) -> Result<(), Failure> {
         writes.extend(rules.into_iter().map(|rule| Write::new(rule.id, Some(rule.data))));
     }
     let client = arguments.client.connect_to_write().await?.with_note(arguments.note.note());
+    warn_of_unknown_hosts(&arguments.hosts, &client.list("").await?);
     commit(&client, &writes, everywhere(arguments.client.output)).await
+}
+
+/// Warns of hosts that no route names: the host that was meant would keep serving.
+fn warn_of_unknown_hosts(hosts: &[String], rules: &[Stored]) {
+    let named =
+        rules.iter().filter_map(|rule| rule.data.as_ref()).flat_map(NamedHosts::of_versions);
+    let routes: Vec<NamedHosts> = named.filter(|it| !it.is_site && !it.takes_precedence).collect();
+    let known: Vec<_> = routes.iter().flat_map(|it| &it.patterns).map(Normal::normal).collect();
+    let known: Vec<&str> = known.iter().map(|host| &**host).collect();
+    for host in hosts {
+        let Ok(pattern) = host_pattern(host) else { continue };
+        let is_named = routes.iter().any(|route| {
+            route.patterns.iter().any(|named| overlap(named, &pattern))
+                || route
+                    .expressions
+                    .iter()
+                    .any(|it| matches_any(it, std::slice::from_ref(&pattern)))
+        });
+        if !is_named {
+            let hint =
+                did_you_mean(host, &known).map(|hint| format!(" ({hint})")).unwrap_or_default();
+            eprintln!(
+                "warning: no rule names the host {host}{hint}; to undo this: tradewind maintenance \
+                 off '{host}'"
+            );
+        }
+    }
 }
 
 /// The response as a rule has it.
@@ -232,7 +266,7 @@ async fn rules(client: &Client) -> Result<Vec<MaintenanceRule>, Failure> {
 /// Waits until all nodes have it in force, and names those that do not.
 fn everywhere(format: Format) -> Options {
     let wait = Some(Wait { share: 1.0, time: Some(PATIENCE) });
-    Options { format, dry_run: false, wait, staging: None }
+    Options::immediate(format, wait)
 }
 
 const EVERY_HOST: &str = "*";

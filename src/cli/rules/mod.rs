@@ -3,6 +3,7 @@
 pub(super) mod apply;
 pub(super) mod arguments;
 pub(super) mod commit;
+mod delete;
 pub(super) mod differences;
 pub(super) mod explain;
 pub(super) mod history;

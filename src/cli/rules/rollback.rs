@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tradewind_model::readiness::is_drain_rule_id;
 use tradewind_rules::wire::pools::is_pool;
 
-use super::commit::print_applied;
+use super::commit::{Options, WaitArguments, commit};
 use super::differences::{difference, print_difference};
 use super::history::settled;
 use crate::cli::author::WriteArguments;
@@ -25,7 +25,7 @@ use crate::console::output::{self, Format, say};
 #[derive(Debug, Args)]
 pub(crate) struct RollbackArguments {
     /// Undo what this revision changed; `rule history` lists them
-    #[arg(required_unless_present = "to", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(required_unless_present = "to", value_parser = read_revision)]
     revision: Option<u64>,
     /// Return all rules except pools to what they were after this revision
     #[arg(long, value_name = "REVISION", conflicts_with = "revision")]
@@ -40,13 +40,26 @@ pub(crate) struct RollbackArguments {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
+    wait: WaitArguments,
+    #[command(flatten)]
     note: WriteArguments,
     #[command(flatten)]
     client: FleetArguments,
 }
 
+fn read_revision(text: &str) -> Result<u64, String> {
+    match text.parse() {
+        Ok(0) => Err("revisions begin with 1".to_owned()),
+        Ok(revision) => Ok(revision),
+        Err(_) => {
+            Err(format!("a revision is a number; for a rule: tradewind rule rollback {text}"))
+        }
+    }
+}
+
 pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), Failure> {
     let RollbackArguments { revision, to, prefix, .. } = arguments;
+    let wait = arguments.wait.read()?;
     let message = match (revision, to) {
         (Some(revision), _) => format!("undo revision {revision}"),
         (None, to) => format!("return to revision {}", to.unwrap_or(0)),
@@ -90,8 +103,8 @@ pub(crate) async fn run(arguments: &RollbackArguments) -> Result<(), Failure> {
                 let noun = if count == 1 { "rule" } else { "rules" };
                 confirm(&format!("Write {count} {noun}?"), "--yes")?;
             }
-            let applied = client.apply(&writes, false).await?;
-            return print_applied(&applied, arguments.client.output);
+            return commit(&client, &writes, Options::immediate(arguments.client.output, wait))
+                .await;
         }
     }
     if is_text {

@@ -1,9 +1,8 @@
-//! `rule get | list | delete | rename | conflicts | watch`.
+//! `rule get | list | rename | conflicts | watch`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use http::Method;
 use serde_json::{Value, json};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
@@ -13,12 +12,11 @@ use tradewind_rules::wire::document::{decode_rule_data, rule_data_to_json, rule_
 use tradewind_rules::wire::pools::is_same_route;
 use tradewind_rules::wire::yaml::to_yaml;
 
-use super::apply::{condition, print_written};
-use super::arguments::{GetArguments, RuleArguments, RuleCommand};
+use super::arguments::{GetArguments, RuleCommand};
 use super::commit::print_applied;
 use super::history::{self, shown};
-use super::{pools, recovery, sites};
-use crate::cli::author::{NoteArguments, WriteArguments};
+use super::{delete, pools, recovery, sites};
+use crate::cli::author::WriteArguments;
 use crate::cli::connection::FleetArguments;
 use crate::cli::json::list;
 use crate::cli::values::rule_id;
@@ -60,7 +58,7 @@ pub(crate) async fn run(command: &RuleCommand) -> Result<(), Failure> {
             })
         }
         RuleCommand::Watch { prefix, client } => watch(prefix, client.fleet()).await,
-        RuleCommand::Delete { rule, if_version, note } => delete(rule, *if_version, note).await,
+        RuleCommand::Delete(arguments) => delete::run(arguments).await,
         RuleCommand::Rename { old, new, note, client } => rename((old, new), note, client).await,
         RuleCommand::History { id: Some(id), client } => history::show(id, client.fleet()).await,
         RuleCommand::History { id: None, client } => history::show_recent(client.fleet()).await,
@@ -69,8 +67,8 @@ pub(crate) async fn run(command: &RuleCommand) -> Result<(), Failure> {
             recovery::restore(id, *number, note, client).await
         }
         RuleCommand::Discard { id, number, client } => recovery::discard(id, *number, client).await,
-        RuleCommand::Rollback { id, to, conflict, note, client } => {
-            history::roll_back(id, *to, *conflict, note, client).await
+        RuleCommand::Rollback { id, to, conflict, wait, note, client } => {
+            history::roll_back(id, *to, *conflict, wait.read()?, note, client).await
         }
     }
 }
@@ -88,7 +86,8 @@ pub(crate) async fn get(arguments: &GetArguments) -> Result<(), Failure> {
             let cause = "--effective needs an orchestrator";
             return Err(Failure::usage(cause).next("leave out --node, or: tradewind explain URL"));
         }
-        let mut entry = node.get(&format!("/v1/configuration/{}", arguments.id)).await?;
+        let entry = node.get(&format!("/v1/configuration/{}", arguments.id)).await;
+        let mut entry = entry.map_err(suggest_list)?;
         entry["id"] = Value::from(arguments.id.clone());
         return output::print(format, &entry, || {
             to_yaml(&entry).unwrap_or_else(|_| entry.to_string())
@@ -100,7 +99,7 @@ pub(crate) async fn get(arguments: &GetArguments) -> Result<(), Failure> {
     }
     let rule = match version {
         Some(version) => history::version(&client, &arguments.id, version).await?,
-        None => client.get(&arguments.id).await?,
+        None => client.get(&arguments.id).await.map_err(suggest_list)?,
     };
     output::print(format, &shown(&rule), || {
         // A document that can be saved, edited and applied.
@@ -111,6 +110,10 @@ pub(crate) async fn get(arguments: &GetArguments) -> Result<(), Failure> {
         let rollout = rollout.unwrap_or_default();
         format!("# v{}, revision {}\n{rollout}{text}", rule.version, rule.revision)
     })
+}
+
+fn suggest_list(failure: Failure) -> Failure {
+    failure.or_next("tradewind rule list")
 }
 
 /// The rollout of a rule above its old version. Comments: what is printed can be applied.
@@ -168,25 +171,6 @@ fn summary(data: &Value) -> (String, String) {
         (None, None) => format!("{}{}", first(hosts), path.unwrap_or_default()),
     };
     (requests, own.map_or_else(|| first(targets.collect()), status))
-}
-
-async fn delete(
-    arguments: &RuleArguments,
-    if_version: Option<u64>,
-    note: &NoteArguments,
-) -> Result<(), Failure> {
-    let id = rule_id(&arguments.id)?;
-    let format = arguments.client.fleet.output;
-    if let Some(node) = arguments.client.node_to_write().await? {
-        let path = format!("/v1/configuration/{id}");
-        let headers = if_version.map(condition).into_iter().chain(note.headers()).collect();
-        let answer = node.json_with(Method::DELETE, &path, None, headers).await?;
-        return print_written(&answer, format);
-    }
-    let write = Write { expected: if_version, ..Write::new(id, None) };
-    let client = arguments.client.fleet.connect_to_write().await?.with_note(note.note());
-    let applied = client.apply(&[write], false).await?;
-    print_applied(&applied, format)
 }
 
 /// `tradewind rule rename OLD NEW`: one commit, so that no request finds neither rule.

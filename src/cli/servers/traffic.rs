@@ -143,19 +143,15 @@ pub(crate) struct TrafficArguments {
 }
 
 impl TrafficArguments {
-    /// Whether there are files with certificates.
-    pub(super) fn has_certificates(&self) -> bool {
-        !self.certificates.is_empty()
+    /// Whether files with certificates or addresses for HTTPS are given.
+    pub(super) fn asks_for_https(&self) -> bool {
+        !self.certificates.is_empty() || !self.listen_tls.is_empty()
     }
 
     /// The first flag that is given and that has no effect without HTTPS.
     pub(super) fn flag_for_https(&self) -> Option<&'static str> {
         let redirects = self.redirect_https.is_some_and(|how| how != HttpsRedirect::Off);
-        let flags = [
-            (!self.listen_tls.is_empty(), "--listen-tls"),
-            (self.http3, "--http3"),
-            (redirects, "--redirect-https"),
-        ];
+        let flags = [(self.http3, "--http3"), (redirects, "--redirect-https")];
         flags.into_iter().find(|(is_given, _)| *is_given).map(|(_, flag)| flag)
     }
 

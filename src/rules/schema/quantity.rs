@@ -34,6 +34,7 @@ impl Normal for Size {
 }
 
 /// Reads a GEP-2257 duration: one to four numbers of at most five digits, each with its unit.
+/// It also takes `d` for 24 hours. That unit is never printed, because earlier releases do not read it.
 pub fn parse_duration(text: &str) -> Result<Duration, Flaw> {
     parse_duration_for(text, |_| true)
 }
@@ -60,7 +61,8 @@ fn read_duration(text: &str) -> Option<Duration> {
         rest = &rest[unit.len()..];
         millis += amount * factor;
         if rest.is_empty() {
-            return Some(Duration::from_millis(millis));
+            let is_printable = millis / 3_600_000 <= MAX_HOURS || !text.contains('d');
+            return is_printable.then_some(Duration::from_millis(millis));
         }
     }
     None
@@ -191,8 +193,11 @@ fn size_flaw(text: &str, amount: &str, unit: &str) -> Flaw {
     }
 }
 
+/// The most hours that five digits can state.
+const MAX_HOURS: u64 = 99_999;
 // "ms" stands before "m", which it begins with.
-const DURATION_UNITS: [(&str, u64); 4] = [("ms", 1), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)];
+const DURATION_UNITS: [(&str, u64); 5] =
+    [("ms", 1), ("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)];
 const SIZE_UNITS: [(&str, u32); 5] = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10), ("B", 0)];
 
 #[cfg(test)]
@@ -206,6 +211,7 @@ mod tests {
             ("1m30s", 90_000, "1m30s"),
             ("250ms", 250, "250ms"),
             ("90s", 90_000, "1m30s"),
+            ("1d12h", 129_600_000, "36h"),
             ("0s", 0, "0s"),
             ("1h0m5s7ms", 3_605_007, "1h5s7ms"),
             ("30s1h", 3_630_000, "1h30s"),
@@ -225,7 +231,8 @@ mod tests {
             assert_eq!(flaw.detail, detail);
             assert!(flaw.hint.unwrap().starts_with(hint), "{text}");
         }
-        for bad in ["", "5", "s", "1.5s", "-1s", "5 s", "1d", "100000s", "1s1s1s1s1s", "5S", "5us"]
+        for bad in
+            ["", "5", "s", "1.5s", "-1s", "5 s", "5000d", "100000s", "1s1s1s1s1s", "5S", "5us"]
         {
             assert!(parse_duration(bad).is_err(), "{bad}");
         }

@@ -122,15 +122,17 @@ impl ServeArguments {
         Ok(Settings { orchestrator, node, is_named, is_advertised, source, drain })
     }
 
-    /// HTTPS is served if there is a source of certificates.
+    /// HTTPS is served if there is a source of certificates, or a port for uploaded ones.
     fn choose_https(&mut self, has_acme: bool) -> Result<(), Failure> {
         let traffic = &mut self.node.traffic;
-        if has_acme || traffic.has_certificates() {
+        if has_acme || traffic.asks_for_https() {
             let addresses = self.listen.iter().map(|plain| SocketAddr::new(plain.ip(), 443));
             traffic.default_to_https(addresses.collect());
         } else if let Some(flag) = traffic.flag_for_https() {
-            return Err(Failure::configuration(format!("{flag} needs certificates"))
-                .next("order them with --acme letsencrypt, or name files with --certificate"));
+            return Err(Failure::configuration(format!("{flag} needs certificates")).next(
+                "order them with --acme letsencrypt, name files with --certificate, or add \
+                 --listen-tls and upload them",
+            ));
         }
         Ok(())
     }
@@ -199,7 +201,7 @@ mod tests {
 
     #[test]
     fn flags_for_https_need_certificates() {
-        for flag in ["--listen-tls :8443", "--http3", "--redirect-https"] {
+        for flag in ["--http3", "--redirect-https"] {
             let why = settings(flag).err().unwrap();
             assert!(why.contains("needs certificates") && why.contains("--acme"), "{why}");
         }

@@ -12,7 +12,7 @@ use crate::filters;
 use crate::schema::descriptor::{Field, MessageType};
 use crate::wire::schema::{ACTIONS, Policy, RETRY_WORDS};
 
-const DURATION: &str = "^([0-9]{1,5}(ms|s|m|h)){1,4}$";
+const DURATION: &str = "^([0-9]{1,5}(ms|s|m|h|d)){1,4}$";
 const SIZE: &str = "^[0-9]+(B|KiB|MiB|GiB|TiB)$";
 const PERCENTAGE: &str = r"^[0-9]{1,3}(\.[0-9]{1,2})?%$";
 const RATE: &str = r"^\s*\+?[0-9]+\s*/\s*(s|min|h|day)\s*$";

@@ -1,0 +1,80 @@
+//! What people type because other programs take it: rewritten to our form, or answered with a pointer.
+
+use std::ffi::OsString;
+use std::path::Path;
+
+use clap::Command;
+
+use crate::console::failure::Failure;
+
+/// Words for a command of `rule`, besides its own name.
+const RULE_SYNONYMS: [(&str, &str); 4] =
+    [("ls", "list"), ("rules", "list"), ("rm", "delete"), ("remove", "delete")];
+
+/// The command line as the parser takes it. The first word is the program.
+pub(super) fn rewrite(mut words: Vec<OsString>, root: &Command) -> Result<Vec<OsString>, Failure> {
+    rewrite_help(&mut words, root);
+    join_share(&mut words);
+    let typed = words.get(1).and_then(|word| word.to_str()).unwrap_or_default();
+    let synonym = RULE_SYNONYMS.iter().find(|(synonym, _)| *synonym == typed);
+    let meant = synonym.map_or(typed, |(_, name)| name);
+    let of_rules = root.find_subcommand("rule").and_then(|rule| rule.find_subcommand(meant));
+    if root.find_subcommand(typed).is_some() || of_rules.is_none() {
+        return Ok(words);
+    }
+    let rest = words[2..].iter().map(|word| word.to_string_lossy());
+    let rest = rest.skip_while(|word| ["rule", "rules", meant].contains(&&**word));
+    let next = rest.fold(format!("tradewind rule {meant}"), |line, word| format!("{line} {word}"));
+    Err(Failure::usage(format!("there is no command `{typed}`")).next(next))
+}
+
+/// `help apply` and `rule help list` become `--help`. Elsewhere `help` may be the name of a rule.
+fn rewrite_help(words: &mut Vec<OsString>, root: &Command) {
+    let mut command = root;
+    let mut position = 1;
+    while let Some(below) = words.get(position).and_then(|word| command.find_subcommand(word)) {
+        command = below;
+        position += 1;
+    }
+    if command.has_subcommands() && words.get(position).is_some_and(|word| word == "help") {
+        words.remove(position);
+        words.push("--help".into());
+    }
+}
+
+/// `--wait all` becomes `--wait=all`. The parser requires the `=`, because `--wait` may also stand
+/// before a path.
+fn join_share(words: &mut Vec<OsString>) {
+    let Some(flag) = words.iter().position(|word| word == "--wait") else { return };
+    let Some(share) = words.get(flag + 1).and_then(|word| word.to_str()) else { return };
+    let is_path = words[1] == "apply" && Path::new(share).exists();
+    if (share == "all" || share.ends_with('%')) && !is_path {
+        words[flag] = format!("--wait={share}").into();
+        words.remove(flag + 1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+    use crate::cli::arguments::Arguments;
+
+    #[test]
+    fn only_words_in_the_place_of_a_command_or_a_share_are_rewritten() {
+        let words = |line: &str| -> Vec<OsString> {
+            format!("tradewind {line}").split_whitespace().map(OsString::from).collect()
+        };
+        for (typed, expected) in [
+            ("", ""),
+            ("help rule list", "rule list --help"),
+            ("rule help list", "rule list --help"),
+            ("rule get help", "rule get help"),
+            ("apply --wait 90% f", "apply --wait=90% f"),
+            ("apply --wait f", "apply --wait f"),
+        ] {
+            assert_eq!(rewrite(words(typed), &Arguments::command()).unwrap(), words(expected));
+        }
+    }
+}

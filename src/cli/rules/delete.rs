@@ -1,0 +1,94 @@
+//! `tradewind rule delete`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::Args;
+use http::Method;
+use serde_json::{Map, Value};
+use tradewind_model::ids::RuleId;
+use tradewind_model::outline::OutlineReader;
+use tradewind_rules::wire::protection::{StoredRules, is_site};
+
+use super::apply::{condition, print_written};
+use super::commit::{Options, WaitArguments, commit};
+use super::differences::HeldRules;
+use crate::cli::author::NoteArguments;
+use crate::cli::completion;
+use crate::cli::connection::ClientArguments;
+use crate::cli::values::rule_id;
+use crate::console::client::Write;
+use crate::console::failure::Failure;
+use crate::console::http::Http;
+
+#[derive(Debug, Args)]
+pub(crate) struct DeleteArguments {
+    /// The rules. With --node, they are deleted one after another
+    #[arg(required = true, value_name = "ID", add = completion::rules())]
+    ids: Vec<String>,
+    #[command(flatten)]
+    client: ClientArguments,
+    /// Delete only if this is the current version (one rule)
+    #[arg(long)]
+    if_version: Option<u64>,
+    #[command(flatten)]
+    wait: WaitArguments,
+    #[command(flatten)]
+    note: NoteArguments,
+}
+
+pub(super) async fn run(arguments: &DeleteArguments) -> Result<(), Failure> {
+    let DeleteArguments { ids, client, if_version, wait, note } = arguments;
+    let ids = ids.iter().map(|id| rule_id(id)).collect::<Result<BTreeSet<_>, _>>()?;
+    if if_version.is_some() && ids.len() != 1 {
+        return Err(Failure::usage("--if-version goes with exactly one rule"));
+    }
+    let options = Options::immediate(client.fleet.output, wait.read()?);
+    if let Some(node) = client.node_to_write().await? {
+        wait.refuse_at_node()?;
+        return delete_at(&node, Vec::from_iter(ids), arguments).await;
+    }
+    let deletion = |id| Write { expected: *if_version, ..Write::new(id, None) };
+    let writes: Vec<Write> = ids.into_iter().map(deletion).collect();
+    commit(&client.connect_to_write().await?.with_note(note.note()), &writes, options).await
+}
+
+/// A node deletes one rule per request. What was deleted is printed even if a later request fails.
+async fn delete_at(
+    node: &Http,
+    mut ids: Vec<RuleId>,
+    arguments: &DeleteArguments,
+) -> Result<(), Failure> {
+    if ids.len() > 1 {
+        put_protection_last(&mut ids, &HeldRules::of_node(node).await?)?;
+    }
+    let mut results = Map::new();
+    let mut answer = Value::Null;
+    let deleting = async {
+        for id in ids {
+            let path = format!("/v1/configuration/{id}");
+            let condition = arguments.if_version.map(condition).into_iter();
+            let headers = condition.chain(arguments.note.headers()).collect();
+            answer = node.json_with(Method::DELETE, &path, None, headers).await?;
+            results.extend(answer["results"].as_object().cloned().unwrap_or_default());
+        }
+        Ok(())
+    };
+    let outcome = deleting.await;
+    if answer.is_object() {
+        answer["results"] = results.into();
+        print_written(&answer, arguments.client.fleet.output)?;
+    }
+    outcome
+}
+
+/// Orders deletions so that no rule serves without its protection meanwhile. Fails for an unknown id.
+fn put_protection_last(ids: &mut [RuleId], held: &HeldRules) -> Result<(), Failure> {
+    let held: BTreeMap<_, _> = held.iter().collect();
+    if let Some(unknown) = ids.iter().find(|id| !held.contains_key(id)) {
+        return Err(Failure::failed(format!(
+            "the node has no rule {unknown}; nothing was deleted"
+        )));
+    }
+    ids.sort_by_key(|id| (is_site(held[id]), StoredRules.protects(held[id])));
+    Ok(())
+}
