@@ -355,3 +355,20 @@ fn differences_are_json_for_programs() {
         serde_json::json!([])
     );
 }
+
+#[test]
+fn a_later_check_only_warns_about_a_rule_that_equals_the_stored_one() {
+    let api = "id: api\ndata: { match: { any: [{ path: { prefix: '/api/*' } }] }, respond: { body: one } }\n";
+    // A rules file keeps what an earlier release has accepted.
+    let node = RulesNode::serving("solo", api, DEADLINE);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let url = format!("http://{}", node.peer);
+    let apply = |api: &str| {
+        std::fs::write(&file, format!("{api}---\n{}", rule("other"))).unwrap();
+        run(&["apply", file.path().to_str().unwrap(), "--node", &url, "--dry-run"])
+    };
+    let output = apply(api);
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && said.contains("warning: api: it is unchanged"), "{said}");
+    assert_eq!(apply(&api.replace("one", "two")).status.code(), Some(78));
+}

@@ -249,3 +249,20 @@ fn a_rollout_goes_on_at_another_node_when_its_first_one_is_scaled_away() {
     assert_eq!(in_stage(&nodes), None, "the stage had one node");
     eventually(TIMEOUT, "the other node takes its place", || in_stage(&nodes));
 }
+
+#[test]
+fn a_node_that_has_left_is_revoked_as_a_node_and_a_group_is_drained_with_its_revocation() {
+    let cluster = Cluster::start();
+    let token = group_token(&cluster, &[]);
+    let Member { name, process, .. } = start(&cluster, "gone", &token);
+    process.terminate();
+    eventually(TIMEOUT, "it is forgotten", || known(&cluster).is_empty().then_some(()));
+    assert!(cluster.ok(&["revoke", &name]).contains("the certificate of node"));
+    assert!(!cluster.ok(&["revoke", "ci-production"]).contains("the certificate of node"));
+
+    let running = start(&cluster, "running", &token);
+    let readiness = || http(running.peer, "GET", "/readyz", None).unwrap().status;
+    eventually(TIMEOUT, "it is ready", || (readiness() == 200).then_some(()));
+    assert!(cluster.ok(&["revoke", "--group", "edge", "--drain"]).contains("drained 1 node"));
+    eventually(TIMEOUT, "it is not ready", || (readiness() == 503).then_some(()));
+}

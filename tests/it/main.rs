@@ -48,6 +48,7 @@ mod relay_discovery;
 mod relay_problems;
 mod relays;
 mod released;
+mod revocation;
 mod rights;
 mod rollouts;
 mod rule_changes;

@@ -1,6 +1,7 @@
 //! Claims about an orchestrator over real sockets: each starts its own, at free ports.
 
 mod bed;
+mod cluster;
 
 mod crashing;
 mod crowds;
@@ -13,4 +14,5 @@ mod ports;
 mod protection;
 mod rollouts;
 mod sharing;
+mod tokens;
 mod writing;

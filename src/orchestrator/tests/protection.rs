@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use tonic::{Code, Request, Status};
+use tradewind_engine::commits::write::{Intent, Write};
 use tradewind_model::ids::RuleId;
+use tradewind_model::record::Body;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::rollout_service_client::RolloutServiceClient;
 use tradewind_proto::v1::rule_write;
@@ -263,5 +265,37 @@ async fn rules_of_a_host_that_overwrite_each_others_sticky_cookie_are_warned_of(
     ] {
         let warnings = apply(&orchestrator, json!({ "b": other })).await.unwrap();
         assert_eq!(warnings.contains("rule a sets the sticky cookie at"), is_warned_of, "{other}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn users_of_remember_learn_of_remember_by_until_they_use_it() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let mut auth = json!({ "rule": "login", "path": "/", "remember": "30s" });
+    let shop =
+        |auth: &Value| json!({ "shop": { "respond": {}, "filters": [{ "forwardAuth": auth }] } });
+    apply(&orchestrator, shop(&auth)).await.unwrap();
+    assert!(problems_by_kind(&orchestrator)["approvals_by_url"].contains("shop"));
+    auth["rememberBy"] = json!({ "cookies": ["session"], "identityHeader": "remote-user" });
+    apply(&orchestrator, shop(&auth)).await.unwrap();
+    assert_eq!(problems_by_kind(&orchestrator).get("approvals_by_url"), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_later_check_refuses_a_rule_only_if_it_is_new_or_changed() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let api = |body| json!({ "match": { "any": [{ "path": { "prefix": "/api/*" } }] }, "respond": { "body": body } });
+    let stored = rule_data_from_json("api", &api("one")).unwrap();
+    let intent =
+        Intent { id: stored.id, body: Body::Live(stored.data), expected: None, version: None };
+    let write = Write { intents: vec![intent], ..Write::default() };
+    orchestrator.shared().records.write(write).await.unwrap();
+    apply(&orchestrator, json!({ "api": api("one"), "shop": app("shop.example", "a") }))
+        .await
+        .unwrap();
+    for refused in [json!({ "api": api("two") }), json!({ "copy": api("one") })] {
+        assert_eq!(apply(&orchestrator, refused).await.unwrap_err().code(), Code::InvalidArgument);
     }
 }

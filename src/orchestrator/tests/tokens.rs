@@ -1,0 +1,243 @@
+//! Claims about tokens: their records, and random sequences of issuing, revoking and restoring.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use tonic::{Code, Status};
+use tradewind_control::port::caller::{Caller, Right};
+use tradewind_control::port::host_rights::refuse_changes;
+use tradewind_control::wire::token_proto::token_records;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::marks::revocation_of_writer;
+use tradewind_platform::identity::grant::Grant;
+use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
+use tradewind_proto::v1::{CreateTokenRequest, ListTokensRequest, RevokeRequest};
+use tradewind_rules::wire::document::rules_from_yaml_or_json;
+use tradewind_test_support::seeds;
+
+use super::cluster::{Cluster, with_token};
+
+const NAMES: [&str; 5] = ["anna", "bert", "cleo", "dora", "emil"];
+const HOUR_MS: u64 = 3_600_000;
+/// Writes that tell the limits of `random_request` apart. The first rule exists.
+const PROBES: &str = "
+- { id: bank, data: { match: { hosts: [bank.test] }, respond: {} } }
+- { id: shop-bank, data: { match: { hosts: [bank.test] }, respond: {} } }
+- { id: shop-eu-web, data: { match: { hosts: [eu.shop.test] }, respond: {} } }
+- { id: shop-us-web, data: { match: { hosts: [us.shop.test] }, respond: {} } }
+- { id: shop-eu-all, data: { respond: {} } }
+- { id: shop-eu-pool, data: { pool: { name: shop/eu } } }
+- { id: shop-us-pool, data: { pool: { name: shop/us } } }
+";
+
+/// A token, and what the test knows about it.
+struct Token {
+    text: String,
+    grant: Grant,
+    /// Its own index, and those of the limited tokens from which it derives.
+    lineage: Vec<usize>,
+}
+
+/// What has to be true, kept apart from the orchestrator.
+struct Model {
+    tokens: Vec<Token>,
+    /// The ledger that the nodes hold, and the tokens that it revokes by name.
+    at_nodes: (Ledger, BTreeSet<usize>),
+    /// The store of the last backup, and the same.
+    backup: (Vec<u8>, BTreeSet<usize>),
+    /// The tokens that the orchestrator's store revokes by name.
+    revoked: BTreeSet<usize>,
+    ever_revoked: BTreeSet<String>,
+}
+
+async fn issue(cluster: &Cluster, by: &str, request: CreateTokenRequest) -> Result<String, Status> {
+    let mut client = IdentityServiceClient::new(cluster.channel(None).await);
+    Ok(client.create_token(with_token(by, request)).await?.into_inner().token)
+}
+
+async fn revoke(cluster: &Cluster, name: &str) -> bool {
+    let request = RevokeRequest { name: name.to_owned(), drain: false };
+    let mut client = IdentityServiceClient::new(cluster.channel(None).await);
+    client.revoke(with_token(&cluster.operator, request)).await.is_ok()
+}
+
+fn operator(name: &str, valid_ms: u64) -> CreateTokenRequest {
+    CreateTokenRequest {
+        name: name.to_owned(),
+        role: "operator".to_owned(),
+        valid_ms,
+        ..Default::default()
+    }
+}
+
+fn random_request(rng: &mut ChaCha8Rng) -> CreateTokenRequest {
+    let request = operator(NAMES.choose(rng).unwrap(), rng.random_range(1..100) * HOUR_MS);
+    let mut perhaps = |values: &[&str]| -> Vec<String> {
+        values
+            .get(rng.random_range(0..2 * values.len()))
+            .map(ToString::to_string)
+            .into_iter()
+            .collect()
+    };
+    CreateTokenRequest {
+        write: perhaps(&["shop-", "shop-eu-"]),
+        hosts: perhaps(&["*", "*.shop.test", "eu.shop.test"]),
+        pools: perhaps(&["shop/*", "shop/eu"]),
+        ..request
+    }
+}
+
+/// The probes that a token may write, and `operate` if it may change the whole fleet.
+fn rights(grant: &Grant) -> BTreeSet<String> {
+    let caller = Caller::Known(grant.identity.clone());
+    let probes = rules_from_yaml_or_json(PROBES).unwrap();
+    let allowed = probes.iter().filter(|rule| {
+        let existing = [(probes[0].id.clone(), probes[0].data.clone())].into_iter();
+        let change = [(rule.id.clone(), Some(rule.data.clone()))];
+        caller.may_write(rule.id.as_str())
+            && refuse_changes(&grant.identity, &change, existing).is_none()
+    });
+    let operates = caller.has(Right::Operate).then(|| "operate".to_owned());
+    allowed.map(|rule| rule.id.to_string()).chain(operates).collect()
+}
+
+impl Model {
+    async fn step(&mut self, cluster: Cluster, rng: &mut ChaCha8Rng) -> Cluster {
+        match rng.random_range(0..50) {
+            0 => {
+                let back_up = |store: &Path| {
+                    self.backup = (std::fs::read(store).unwrap(), self.revoked.clone())
+                };
+                return cluster.restart(back_up).await;
+            }
+            1 | 2 => {
+                let (bytes, revoked) = self.backup.clone();
+                self.revoked = revoked;
+                return cluster.restart(|store| std::fs::write(store, bytes).unwrap()).await;
+            }
+            3 => {
+                self.revoked.clear();
+                return cluster.restart(|store| std::fs::remove_file(store).unwrap()).await;
+            }
+            4..10 => {
+                cluster.merge(self.at_nodes.0.clone()).await;
+                self.revoked.extend(&self.at_nodes.1);
+                self.at_nodes = (cluster.ledger(), self.revoked.clone());
+            }
+            10..13 => {
+                let name = *NAMES.choose(rng).unwrap();
+                if revoke(&cluster, name).await {
+                    let all = 0..self.tokens.len();
+                    self.revoked
+                        .extend(all.filter(|it| self.tokens[*it].grant.identity.name == name));
+                    self.ever_revoked.insert(name.to_owned());
+                }
+            }
+            _ => self.issue(&cluster, rng).await,
+        }
+        cluster
+    }
+
+    /// The owner or the holder of any token, also a revoked one, asks for a token.
+    async fn issue(&mut self, cluster: &Cluster, rng: &mut ChaCha8Rng) {
+        let issuer = if rng.random_bool(0.15) { None } else { self.tokens.choose(rng) };
+        let by = issuer.map_or(&cluster.operator, |token| &token.text);
+        let Ok(text) = issue(cluster, by, random_request(rng)).await else { return };
+        assert_eq!(cluster.orchestrator.fenced(), None, "a token was made during a recovery");
+        let grant = Grant::parse(&text).unwrap();
+        let mut lineage = vec![self.tokens.len()];
+        if let Some(issuer) = issuer.filter(|token| token.grant.identity.is_limited()) {
+            let both = (&grant.identity, &issuer.grant.identity);
+            assert!(rights(&grant).is_subset(&rights(&issuer.grant)), "{both:?}");
+            assert!(grant.expires <= issuer.grant.expires, "{both:?}");
+            lineage.extend(&issuer.lineage);
+        }
+        self.tokens.push(Token { text, grant, lineage });
+    }
+
+    /// Checks which tokens are admitted. Returns how many are refused only because of an issuer.
+    fn check(&self, cluster: &Cluster) -> usize {
+        let verifier = &cluster.orchestrator.shared().cluster.token;
+        let mut ended_with_issuer = 0;
+        for Token { text, grant, lineage } in &self.tokens {
+            let bearer = format!("Bearer {text}");
+            let is_admitted = verifier.caller(Some(bearer.as_bytes()), None, false).is_ok();
+            let mut names = lineage.iter().map(|index| &self.tokens[*index].grant.identity.name);
+            if lineage.iter().any(|index| self.revoked.contains(index)) {
+                assert!(!is_admitted, "{:?} is revoked", grant.identity);
+                ended_with_issuer += usize::from(!self.ever_revoked.contains(&grant.identity.name));
+            } else if names.all(|name| !self.ever_revoked.contains(name)) {
+                assert!(is_admitted, "{:?} was never revoked", grant.identity);
+            }
+        }
+        ended_with_issuer
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_token_exceeds_its_issuer_or_survives_a_limited_one_whatever_is_restored() {
+    let mut ended_with_issuer = 0;
+    for seed in seeds(4, 60) {
+        println!("TEST_SEED={seed} replays this sequence");
+        let rng = &mut ChaCha8Rng::seed_from_u64(seed);
+        let mut empty = Vec::new();
+        let mut cluster =
+            Cluster::start().await.restart(|store| empty = std::fs::read(store).unwrap()).await;
+        let mut model = Model {
+            tokens: Vec::new(),
+            at_nodes: (cluster.ledger(), BTreeSet::new()),
+            backup: (empty, BTreeSet::new()),
+            revoked: BTreeSet::new(),
+            ever_revoked: BTreeSet::new(),
+        };
+        for _ in 0..100 {
+            cluster = model.step(cluster, rng).await;
+            ended_with_issuer += model.check(&cluster);
+        }
+        cluster.orchestrator.shutdown().await;
+    }
+    assert!(ended_with_issuer > 0);
+}
+
+#[tokio::test]
+async fn all_pages_list_each_token_once_and_expired_records_are_removed() {
+    let cluster = Cluster::start().await;
+    for valid_ms in [1].into_iter().chain([HOUR_MS; 80]) {
+        issue(&cluster, &cluster.operator, operator("ci", valid_ms)).await.unwrap();
+    }
+    assert_eq!(token_records(&cluster.ledger(), "").count(), 80);
+    assert_eq!(cluster.ledger().live_count(), 0, "they are no rules");
+    let mut client = IdentityServiceClient::new(cluster.channel(None).await);
+    let mut page = async |page_token| {
+        let request = with_token(&cluster.operator, ListTokensRequest { page_token });
+        client.list_tokens(request).await.unwrap().into_inner()
+    };
+    let first = page(String::new()).await;
+    let last = page(first.next_page_token).await;
+    let serials: Vec<_> = first.tokens.iter().chain(&last.tokens).map(|it| &it.serial).collect();
+    assert!(serials.is_sorted_by(|one, next| one < next) && last.next_page_token.is_empty());
+    assert_eq!(serials.len(), 80);
+}
+
+#[tokio::test]
+async fn a_chain_of_tokens_is_bounded_and_its_signatures_at_nodes_end_with_its_first_holder() {
+    let cluster = Cluster::start().await;
+    let limited = |name: &str| CreateTokenRequest {
+        write: vec!["shop-".to_owned()],
+        ..operator(name, HOUR_MS)
+    };
+    let mut token = cluster.operator.clone();
+    for name in "a a a b c d e f g h i".split(' ') {
+        token = issue(&cluster, &token, limited(name)).await.unwrap();
+    }
+    assert_eq!(
+        issue(&cluster, &token, limited("j")).await.unwrap_err().code(),
+        Code::PermissionDenied
+    );
+    assert!(revoke(&cluster, "a").await);
+    let key = Grant::parse(&token).unwrap().writer().unwrap().certificate.key;
+    assert!(cluster.ledger().record(&revocation_of_writer(&key).unwrap()).is_some());
+}
