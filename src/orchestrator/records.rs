@@ -3,12 +3,14 @@
 
 use std::sync::{Arc, Mutex};
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tradewind_engine::commits::write::{Answer, Write};
 use tradewind_engine::problems::readiness::DrainedRegion;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_platform::telemetry::clock::Clock;
+use tradewind_rules::schema::read_state::ReadState;
+use tradewind_rules::wire::rollout_proto::versions;
 
 use super::command::{Command, DriverError};
 use super::indexes::certificate_records::{CertificateRecords, HeldCertificates, HeldUploads};
@@ -39,6 +41,8 @@ pub(crate) struct Records {
     pub(crate) sites: SitesIndex,
     /// Why the store takes no writes now, although nothing is wrong with the rules.
     pub(crate) trouble: Mutex<Option<String>>,
+    /// Whether writes wait for nodes to report: after a start, and while their ledgers are merged.
+    pub(crate) awaits_nodes: watch::Sender<bool>,
     pub(crate) clock: Clock,
 }
 
@@ -46,6 +50,15 @@ impl Records {
     /// The newest commit.
     pub(crate) fn view(&self) -> Arc<View> {
         self.published.load()
+    }
+
+    /// The state for reading a write to the rules of the newest commit.
+    pub(crate) fn read_state(&self) -> ReadState {
+        let view = self.view();
+        ReadState::of_write(Arc::new(move |id, data| {
+            let held = view.ledger.record(id).and_then(|record| record.body.data());
+            held.is_some_and(|held| versions(held).contains(data))
+        }))
     }
 
     /// Sends a command to the driver, and waits for the answer.

@@ -1,6 +1,7 @@
 //! What rules from files would change: `diff`, and what `apply` shows before it writes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use clap::Args;
@@ -9,6 +10,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::plural::plural;
 use tradewind_model::readiness::is_drain_rule_id;
+use tradewind_rules::schema::read_state::IsStored;
 use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json, rule_data_to_json};
 use tradewind_rules::wire::secrets::{hide_json, is_hidden};
 use tradewind_rules::wire::yaml::to_yaml;
@@ -39,7 +41,7 @@ pub(crate) struct DiffArguments {
 }
 
 /// Which rules are deleted because no file has them.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct PruneArguments {
     /// Delete the rules that are not in the files, too
     #[arg(long)]
@@ -63,7 +65,7 @@ struct HeldRule {
 /// `tradewind diff PATH…`.
 pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
     let paths = arguments.what.paths.all()?;
-    let rules = rule_files::read(&paths)?;
+    let rules = arguments.what.rules().await?;
     let held = HeldRules::read(&arguments.what.client, &arguments.prune).await?;
     let gone = held.surplus(&rules, &arguments.prune);
     let left = held.0.iter().filter(|(id, _)| gone.iter().all(|write| write.id != **id));
@@ -93,6 +95,19 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
         .next(format!("tradewind apply -f {}{prune}", paths.join(" -f "))))
 }
 
+impl FileArguments {
+    /// The rules of the files, for a write to the orchestrator or the node.
+    pub(super) async fn rules(&self) -> Result<Vec<ParsedRule>, Failure> {
+        let stored = async {
+            let HeldRules(held) = HeldRules::read(&self.client, &PruneArguments::default()).await?;
+            let is_stored: IsStored =
+                Arc::new(move |id, data| held.get(id).is_some_and(|held| held.data == *data));
+            Ok(is_stored)
+        };
+        rule_files::read_for_write(&self.paths.all()?, stored).await
+    }
+}
+
 impl HeldRules {
     /// Those of the node that is given, or else of the orchestrator.
     pub(super) async fn read(
@@ -103,7 +118,7 @@ impl HeldRules {
             prune.refuse_at_node()?;
             return HeldRules::of_node(&node).await;
         }
-        HeldRules::of_orchestrator(&client.connect().await?).await
+        HeldRules::of_orchestrator(&client.connect_or_name_nodes("diff PATH").await?).await
     }
 
     pub(crate) async fn of_orchestrator(client: &Client) -> Result<HeldRules, Failure> {
@@ -212,8 +227,14 @@ impl PruneArguments {
 /// A heading, and the lines that only one of the two versions has. `gone` says why a rule is deleted.
 pub(super) fn print_difference(difference: &Value, gone: &str) {
     let id = difference["id"].as_str().unwrap_or_default();
+    let lines = |value: &Value| -> Vec<String> {
+        to_yaml(value).unwrap_or_default().lines().map(str::to_string).collect()
+    };
     let Some(version) = difference["version"].as_u64() else {
         say!("+ {id} (new)");
+        for line in lines(&difference["after"]) {
+            say!("  + {line}");
+        }
         return;
     };
     if difference["after"].is_null() {
@@ -221,9 +242,6 @@ pub(super) fn print_difference(difference: &Value, gone: &str) {
         return;
     }
     say!("~ {id} (v{version})");
-    let lines = |value: &Value| -> Vec<String> {
-        to_yaml(value).unwrap_or_default().lines().map(str::to_string).collect()
-    };
     let (old, new) = (lines(&difference["before"]), lines(&difference["after"]));
     for line in old.iter().filter(|line| !new.contains(line)) {
         say!("  - {line}");

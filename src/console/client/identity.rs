@@ -6,7 +6,7 @@ use tradewind_platform::identity::grant::Grant;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
 
-use super::Client;
+use super::{Client, all_pages};
 use crate::console::failure::Failure;
 
 /// A token to be made.
@@ -21,11 +21,17 @@ pub(crate) struct TokenRequest {
     pub(crate) replace: bool,
 }
 
+/// What is known of a token.
+pub(crate) type TokenRow = proto::IssuedToken;
+/// What a revocation has achieved.
+pub(crate) type Revoked = proto::RevokeResponse;
+
 impl Client {
     /// A new token, and when it expires, in milliseconds since 1970.
     pub(crate) async fn create_token(&self, token: TokenRequest) -> Result<(String, u64), Failure> {
         let TokenRequest { name, role, region, write, hosts, pools, valid, replace } = token;
         let has_pools = !pools.is_empty();
+        let has_only_pools = has_pools && write.is_empty() && hosts.is_empty();
         let valid_ms = u64::try_from(valid.as_millis()).unwrap_or(u64::MAX);
         let request = proto::CreateTokenRequest {
             name,
@@ -48,7 +54,24 @@ impl Client {
                 Failure::failed(cause).next("update the orchestrators, or leave out --pool")
             );
         }
+        if has_only_pools
+            && Grant::parse(&answer.token).is_some_and(|it| it.identity.has_all_hosts())
+        {
+            let cause = "no token was made: the orchestrator's release would give it every host";
+            return Err(Failure::failed(cause).next("update the orchestrators, or add --prefix"));
+        }
         Ok((answer.token, answer.expires_ms))
+    }
+
+    /// The tokens that have not expired.
+    pub(crate) async fn tokens(&self) -> Result<Vec<TokenRow>, Failure> {
+        all_pages(async |page_token| {
+            let mut client = IdentityServiceClient::new(self.channel());
+            let page = client.list_tokens(self.request(proto::ListTokensRequest { page_token }));
+            let page = self.ask("the tokens cannot be listed", page).await?;
+            Ok((page.tokens, page.next_page_token))
+        })
+        .await
     }
 
     /// The cluster keys, and who uses what former ones have certified.
@@ -66,9 +89,11 @@ impl Client {
     }
 
     /// Refuses what was issued to a name until now.
-    pub(crate) async fn revoke(&self, name: &str) -> Result<proto::RevokeResponse, Failure> {
-        let request = proto::RevokeRequest { name: name.to_owned() };
-        let mut client = IdentityServiceClient::new(self.channel());
+    pub(crate) async fn revoke(&self, name: &str, drain: bool) -> Result<Revoked, Failure> {
+        let request = proto::RevokeRequest { name: name.to_owned(), drain };
+        // The response lists every token that the holder has made.
+        let mut client =
+            IdentityServiceClient::new(self.channel()).max_decoding_message_size(usize::MAX);
         let done = client.revoke(self.request(request));
         self.ask(&format!("{name} was not revoked"), done).await
     }
