@@ -137,9 +137,9 @@ async fn a_token_of_another_cluster_key_is_replaced_and_passes_on_no_rights() {
 async fn a_revoked_name_gets_no_token_but_another_name_does() {
     let fixture = Fixture::start().await;
     let client = fixture.keeper.client().await.unwrap();
-    client.revoke("sync").await.unwrap();
-    client.revoke_group("edge", false).await.unwrap();
-    client.revoke_group("retired", true).await.unwrap();
+    client.revoke("sync", false).await.unwrap();
+    client.revoke_group("edge", false, false).await.unwrap();
+    client.revoke_group("retired", true, false).await.unwrap();
     for fields in [WRITER, GROUP, "group=retired"] {
         assert!(fixture.update(fields, 0).await.unwrap_err().contains("was revoked"), "{fields}");
     }
