@@ -11,7 +11,9 @@ pub(super) struct Filters(pub(super) Vec<Map<String, Value>>);
 impl Filters {
     /// Adds a filter for every request. Settings of several rewrites come together.
     pub(super) fn add(&mut self, key: &str, settings: Value) {
-        let known = self.0.iter_mut().filter(|_| key == "rewrite").find_map(|one| one.get_mut(key));
+        let mut general =
+            self.0.iter_mut().filter(|one| key == "rewrite" && !one.contains_key("when"));
+        let known = general.find_map(|one| one.get_mut(key));
         if let (Some(Value::Object(known)), Value::Object(further)) = (known, &settings) {
             return known.extend(further.clone());
         }

@@ -21,7 +21,7 @@ pub struct Note {
 }
 
 impl Note {
-    pub(super) fn new(what: impl Into<String>, instead: impl Into<String>) -> Note {
+    pub fn new(what: impl Into<String>, instead: impl Into<String>) -> Note {
         Note {
             what: what.into(),
             instead: instead.into(),

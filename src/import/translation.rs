@@ -31,6 +31,7 @@ pub struct Translation {
     /// Choices without which some routes are closed.
     pub(super) missing_choices: BTreeSet<MissingChoice>,
     pub(super) is_incomplete: bool,
+    pub(super) has_nginx_class: bool,
 }
 
 /// A rule and what could not be expressed of its source.
@@ -62,6 +63,8 @@ pub struct Import {
     pub summary: Summary,
     /// A part of the source could not be read, so routes or their protection may be missing.
     pub is_incomplete: bool,
+    /// Whether an Ingress relies on the defaults of ingress-nginx.
+    pub has_nginx_class: bool,
 }
 
 impl Translation {
@@ -77,7 +80,7 @@ impl Translation {
     pub(super) fn note_gap(&mut self, place: &str, what: &str, instead: &str) {
         self.is_incomplete = true;
         let what =
-            format!("{what}, so the routes that were served keep their rules and protection");
+            format!("{what}; served routes keep their protection, but new paths may lack it");
         self.note(place, Note::fault(what, instead));
     }
 
@@ -119,6 +122,7 @@ impl Translation {
             missing_choices: self.missing_choices.into_iter().collect(),
             summary: Summary::default(),
             is_incomplete: self.is_incomplete,
+            has_nginx_class: self.has_nginx_class,
         };
         import.summary = Summary::of(routes.iter().map(String::as_str), import.all_notes());
         import

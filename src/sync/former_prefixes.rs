@@ -16,6 +16,7 @@ use super::fallbacks::route_or_site;
 use super::health::Activity;
 use super::prefix::SharedPrefix;
 use crate::console::client::{Stored, Write};
+use crate::console::failure::Failure;
 
 /// Longer than a replica with the former prefix takes to write its rules again.
 const CHECK_INTERVAL: Duration = Duration::from_secs(40);
@@ -41,11 +42,34 @@ pub(super) async fn remove(prefix: SharedPrefix) {
             }
             prefix.health.warn(Activity::Moving, warnings);
             if found.is_empty() {
+                for former in &known {
+                    if let Err(failure) = remove_uploads(former, &prefix).await {
+                        tracing::warn!(
+                            why = failure.summary(),
+                            "the certificates of the prefix {former} stay"
+                        );
+                    }
+                }
                 return;
             }
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
+}
+
+/// Removes the certificates of a former prefix for the names that this one has, too. They would
+/// displace a renewed certificate that does not last as long.
+async fn remove_uploads(former: &str, prefix: &SharedPrefix) -> Result<(), Failure> {
+    let held = prefix.client.certificates().await?.uploads;
+    let of = |text: &str| {
+        let start = format!("{text}secret/");
+        held.iter().filter(move |row| row.source.starts_with(&start))
+    };
+    let own: BTreeSet<&String> = of(&prefix.text).map(|row| &row.name).collect();
+    for row in of(former).filter(|row| own.contains(&row.name)) {
+        prefix.client.remove_uploads(&row.source, std::slice::from_ref(&row.name)).await?;
+    }
+    Ok(())
 }
 
 /// The `known` prefixes were found to be older before, even if they have been written again.

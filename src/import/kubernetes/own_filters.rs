@@ -32,7 +32,7 @@ type Filter = Map<String, Value>;
 
 /// The filters of an object, or why they cannot be read. None without the annotation.
 #[derive(Default)]
-pub(super) struct OwnFilters(Option<Result<Vec<Filter>, String>>);
+pub(crate) struct OwnFilters(Option<Result<Vec<Filter>, String>>);
 
 impl OwnFilters {
     pub(super) fn of(object: &Object) -> OwnFilters {
@@ -124,11 +124,25 @@ fn add(mut filter: Filter, draft: &mut Draft) -> Result<(), String> {
         (key, _) if !KINDS.contains(&key) => {
             return Err(format!("{key} is not allowed here, only {}", KINDS.join(", ")));
         }
+        ("rewrite", Some(when)) => add_rewrite(settings, when, draft),
         ("targetTls", None) => draft.filters.set(&key, settings.into()),
         (key, None) => draft.filters.add(key, settings.into()),
         (key, Some(when)) => draft.filters.add_when(key, settings.into(), when),
     }
     Ok(())
+}
+
+/// Only the first matching `rewrite` applies, so this one precedes the general one, and gets its host.
+fn add_rewrite(mut settings: Filter, when: Value, draft: &mut Draft) {
+    let is_general = |one: &mut Filter| one.contains_key("rewrite") && !one.contains_key("when");
+    let general = draft.filters.0.extract_if(.., is_general).next();
+    if let Some(host) = general.as_ref().and_then(|one| one["rewrite"].get("host"))
+        && !settings.contains_key("hostTemplate")
+    {
+        settings.entry("host").or_insert_with(|| host.clone());
+    }
+    draft.filters.add_when("rewrite", settings.into(), when);
+    draft.filters.0.extend(general);
 }
 
 fn invalid(why: &str) -> Note {

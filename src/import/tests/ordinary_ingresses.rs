@@ -128,3 +128,27 @@ fn filters_can_pass_on_the_user_and_parts_of_the_path() {
     assert!(filter(rest, "rewrite").is_null() && !is_closed(rest));
     assert_eq!(of_path("/ui").len(), 1, "a filter adds no path to its Ingress");
 }
+
+#[test]
+fn a_rewrite_of_some_paths_combines_with_those_of_other_annotations() {
+    let filters = (FILTERS, "- { rewrite: { path: /new }, when: [{ path: { exact: /old } }] }");
+    let draft = one("/", &[("upstream-vhost", "in.example"), ("rewrite-target", "/all"), filters]);
+    let rewrites = Vec::from_iter(draft.filters.0.iter().map(|one| one["rewrite"].clone()));
+    assert_eq!(
+        rewrites,
+        ["/new", "/all"].map(|path| json!({ "host": "in.example", "path": path }))
+    );
+}
+
+#[test]
+fn an_ingress_without_hosts_gets_no_request_for_the_hosts_of_an_nginx_class() {
+    let mut any = ingress("any", "/", &[]);
+    any["spec"]["rules"][0]["host"] = Value::Null;
+    for (class, path, expected) in [("nginx", "/api", 1), ("nginx", "/", 0), ("edge", "/api", 0)] {
+        let objects = [any.clone(), ingress("web", path, &[])];
+        let all = drafts(&objects.map(|one| with(one, "spec", "ingressClassName", json!(class))));
+        let not_found =
+            all.iter().filter(|it| it.data.contains_key("respond") && it.hosts == ["shop.example"]);
+        assert_eq!(not_found.count(), expected, "{class} {path}");
+    }
+}

@@ -82,7 +82,10 @@ impl RunningDuties {
         all.extend(self.duties.default_certificate.clone().map(TlsReference::of_default));
         outcome.tls_references.clone_from(&all);
         outcome.secret_faults = Some(self.faults.borrow().clone());
-        let references = Some(References { all, are_incomplete: cluster.hides_entrances() });
+        let wants_placeholder =
+            outcome.import.has_nginx_class && self.duties.default_certificate.is_none();
+        let references =
+            Some(References { all, wants_placeholder, are_incomplete: cluster.hides_entrances() });
         if *self.references.borrow() != references {
             self.references.send_replace(references);
         }

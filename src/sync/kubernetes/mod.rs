@@ -14,6 +14,7 @@ mod follower;
 mod gateway_status;
 mod kubeconfig;
 mod objects;
+mod placeholder;
 mod resources;
 mod secrets;
 mod status;

@@ -12,11 +12,11 @@ use tokio::time::{Instant, sleep_until};
 use tradewind_import::kubernetes::{SecretName, TlsReference};
 use tradewind_model::moment::WallTime;
 
-use super::access;
 use super::certificates::{Content, SecretFaults, content, plan, source};
 use super::contents::Contents;
 use super::resources::{Need, Resource, SECRETS};
 use super::watch::Change;
+use super::{access, placeholder};
 use crate::console::failure::Failure;
 use crate::sync::api::Api;
 use crate::sync::health::Activity;
@@ -35,6 +35,8 @@ pub(super) struct References {
     pub(super) all: Vec<TlsReference>,
     /// Objects that cannot be read may name further ones, so no certificate is removed.
     pub(super) are_incomplete: bool,
+    /// Whether hosts without a certificate get a self-signed one.
+    pub(super) wants_placeholder: bool,
 }
 
 /// The task of `--secrets`.
@@ -150,7 +152,13 @@ impl SecretSync {
         warnings: &mut BTreeSet<String>,
     ) -> Result<(), Failure> {
         let SharedPrefix { client, text: prefix, .. } = &self.prefix;
-        let held = client.certificates().await?.uploads;
+        let mut held = client.certificates().await?.uploads;
+        if references.wants_placeholder
+            && let Err(failure) = placeholder::keep(&self.prefix, &mut held).await
+        {
+            warnings
+                .insert(format!("hosts without a certificate refuse HTTPS: {}", failure.summary()));
+        }
         let mut plan = plan(&references.all, &self.contents, &held, prefix, (self.now)());
         if references.are_incomplete {
             plan.removals.clear();

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tradewind_import::kubernetes::Cluster;
+use tradewind_import::kubernetes::{Cluster, Object};
 use tradewind_import::missing::Note;
 use tradewind_model::sync_source::SyncFailure;
 
@@ -18,14 +18,19 @@ pub(super) struct Warnings(pub(super) BTreeMap<Note, BTreeSet<String>>);
 impl Warnings {
     pub(super) fn of(cluster: &Cluster, outcome: &Outcome) -> Warnings {
         let mut warnings = Warnings(BTreeMap::new());
-        for (place, note) in outcome.import.all_notes().filter(|(_, note)| !note.is_advice) {
+        // Other advice is about objects that another fleet may serve.
+        let config_maps: Vec<String> = cluster.of_kind("ConfigMap").map(Object::source).collect();
+        let is_shown = |(place, note): &(&str, &Note)| {
+            !note.is_advice || config_maps.iter().any(|it| it == place)
+        };
+        for (place, note) in outcome.import.all_notes().filter(is_shown) {
             warnings.add(place, note.clone());
         }
         // The heartbeats report these as a failure.
         for (place, refusal) in &outcome.refused {
             let note =
-                Note::fault(format!("its rule was refused: {refusal}"), "see `tradewind check`");
-            warnings.add(place, Note { is_fault: false, ..note });
+                Note::new(format!("its rule was refused: {refusal}"), "see `tradewind check`");
+            warnings.add(place, note);
         }
         for reference in &outcome.tls_references {
             if let Some(fault) =
@@ -62,10 +67,16 @@ pub(super) fn cause(note: &Note) -> String {
     format!("{effect}{}", note.what)
 }
 
-/// The objects that have a closed or refused route, by their sources.
+/// The objects that have a closed or refused route, or share a host with one, by their sources.
 pub(super) fn closed_objects(outcome: &Outcome) -> BTreeSet<&str> {
     let closed = outcome.import.all_notes().filter(|(_, note)| note.closes).map(|(place, _)| place);
-    closed.chain(outcome.refused.keys().map(String::as_str)).map(object_of).collect()
+    let closed: BTreeSet<&str> = closed.chain(outcome.refused.keys().map(String::as_str)).collect();
+    let rules =
+        || outcome.import.rules.iter().map(|one| (one.source.as_str(), &one.rule.rule.hosts));
+    let hosts: BTreeSet<_> =
+        rules().filter(|(place, _)| closed.contains(place)).flat_map(|(_, hosts)| hosts).collect();
+    let beside = rules().filter(|(_, own)| own.iter().any(|host| hosts.contains(host)));
+    beside.map(|(place, _)| place).chain(closed).map(object_of).collect()
 }
 
 /// The source of a route is that of its object, a comma, and its place in the object.

@@ -92,6 +92,30 @@ impl<'a> Hosts<'a> {
         is_usable.then_some((ingress, entry))
     }
 
+    /// nginx gives the unmatched paths of a host a 404, whereas rules would pass them to the Ingress
+    /// of a wildcard, or to one without hosts.
+    pub(super) fn not_found_rules(&self) -> Vec<Draft> {
+        let mut drafts = Vec::new();
+        for (name, host) in self.0.iter().filter(|(name, _)| !name.is_empty()) {
+            let has_wider = covering(name).iter().skip(1).any(|wider| self.get(wider).is_some());
+            let leaves_paths = host.paths.iter().all(|(ingress, entry)| {
+                ingress.annotations.has_nginx_class
+                    && (entry.path != "/" || entry.kind == PathKind::Exact)
+            });
+            if has_wider && leaves_paths {
+                let mut draft = Draft {
+                    name: format!("{name}-not-found"),
+                    source: format!("other paths of {name}"),
+                    hosts: vec![(*name).to_owned()],
+                    ..Draft::default()
+                };
+                draft.set("respond", json!({ "status": 404 }));
+                drafts.push(draft);
+            }
+        }
+        drafts
+    }
+
     /// A site for each host that is served only over HTTPS.
     pub(super) fn redirect_sites(&self) -> Vec<Draft> {
         let redirected = self.0.iter().filter(|(_, host)| host.has_redirect_site);

@@ -85,6 +85,8 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
         all.drafts
             .extend(ingress.solvers.iter().map(|entry| solvers::draft(ingress, entry, cluster)));
     }
+    all.drafts.extend(context.hosts.not_found_rules());
+    all.has_nginx_class = served.iter().any(|ingress| ingress.annotations.has_nginx_class);
     all.drafts.extend(context.hosts.redirect_sites());
 }
 

@@ -21,7 +21,7 @@ pub(crate) struct Annotations {
     /// About settings that protect all paths of its hosts, including those of other Ingresses.
     pub(crate) host_notes: Vec<Note>,
     pub(crate) has_server_snippet: bool,
-    pub(in crate::kubernetes) own_filters: OwnFilters,
+    pub(crate) own_filters: OwnFilters,
     pub(crate) external_auth: Option<ExternalAuth>,
     pub(crate) canary: Option<Canary>,
     pub(crate) rewrite_target: Option<String>,
@@ -37,6 +37,8 @@ pub(crate) struct Annotations {
     pub(crate) has_cookie_path: bool,
     /// Whether its class or its annotations show that it is written for ingress-nginx.
     pub(crate) is_for_nginx: bool,
+    /// Whether its class shows that, so that the defaults of ingress-nginx apply.
+    pub(crate) has_nginx_class: bool,
 }
 
 impl Annotations {
@@ -52,6 +54,9 @@ impl Annotations {
             match effect(key, value) {
                 Effect::Nothing => {}
                 Effect::RequiresHttps => requires_https = true,
+                Effect::Untranslated(note) if global.is_for_nginx() && !note.closes => {
+                    template.note(untranslated::ignored(key));
+                }
                 Effect::Untranslated(note) => template.note(note),
             }
         }
@@ -80,11 +85,7 @@ impl Annotations {
             _ => None,
         };
         let own_filters = OwnFilters::of(ingress);
-        if settings.text("configuration-snippet").is_some() {
-            template
-                .notes
-                .extend(own_filters.snippet_note("configuration-snippet", "this Ingress"));
-        }
+        template.notes.extend(snippet_note(&mut settings, &own_filters));
         own_filters.apply(&mut template);
         let mut read = Annotations {
             host_notes: untranslated::of_host(&mut settings, ingress),
@@ -103,11 +104,22 @@ impl Annotations {
             www_redirect: settings.flag("from-to-www-redirect") == Some(true),
             has_cookie_path,
             is_for_nginx,
+            has_nginx_class: global.is_for_nginx(),
             template,
         };
         untranslated::rest(settings, &mut read.template);
         read
     }
+}
+
+fn snippet_note(settings: &mut Settings, own_filters: &OwnFilters) -> Option<Note> {
+    let snippet = settings.text("configuration-snippet")?;
+    let mut note = own_filters.snippet_note("configuration-snippet", "this Ingress")?;
+    // Without a replacement, clients could send that header themselves.
+    if snippet.contains("$remote_user") {
+        note.instead += "; a header with $remote_user needs `- basicAuth: { userHeader: NAME }`";
+    }
+    Some(note)
 }
 
 /// The Secrets that the annotations of an Ingress name.

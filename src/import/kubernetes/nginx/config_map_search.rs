@@ -110,8 +110,11 @@ impl<'a> ConfigMaps<'a> {
         if self.cluster.unreadable.contains("ConfigMap") {
             return all.note_gap(&place, "the ConfigMap of ingress-nginx cannot be read", ALLOW);
         }
-        let instead = "name it, or an empty one, with --nginx-config-map NAMESPACE/NAME";
-        all.note_gap(&place, "the ConfigMap of ingress-nginx was not found", instead);
+        let instead = match &all.choices.nginx_config_map {
+            Some((namespace, name)) => format!("create the ConfigMap {namespace}/{name}"),
+            None => "name it, or an empty one, with --nginx-config-map NAMESPACE/NAME".to_owned(),
+        };
+        all.note_gap(&place, "the ConfigMap of ingress-nginx was not found", &instead);
     }
 }
 

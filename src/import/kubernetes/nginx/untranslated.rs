@@ -100,5 +100,5 @@ pub(super) fn no_such_setting(name: &str) -> Note {
 /// The note for a setting that had no effect in ingress-nginx.
 pub(super) fn ignored(name: &str) -> Note {
     let what = format!("{name}: it is ignored, because ingress-nginx does not know it either");
-    Note::new(what, "correct its spelling, or remove it")
+    Note::new(what, "nothing, unless it is misspelt")
 }

@@ -1,0 +1,27 @@
+//! The self-signed certificate for hosts that have no other, like that of ingress-nginx.
+//!
+//! CDNs and load balancers that encrypt without verifying depend on it.
+
+use bytes::Bytes;
+use tradewind_model::certificate::DEFAULT_SOURCE;
+
+use crate::console::client::UploadRow;
+use crate::console::failure::Failure;
+use crate::sync::prefix::SharedPrefix;
+
+const NAME: &str = "default.tradewind.invalid";
+
+/// Uploads it unless it is among the `held` uploads, and takes it out of those, so that it stays.
+pub(super) async fn keep(prefix: &SharedPrefix, held: &mut Vec<UploadRow>) -> Result<(), Failure> {
+    let source = format!("{}{DEFAULT_SOURCE}", prefix.text);
+    let known = held.extract_if(.., |row| row.source == source && row.name == NAME).next();
+    if known.is_some_and(|row| !row.is_exposed) {
+        return Ok(());
+    }
+    let names = [NAME.to_owned()];
+    let made = rcgen::generate_simple_self_signed(names.clone())
+        .map_err(|error| Failure::failed(error.to_string()))?;
+    let chain = [Bytes::copy_from_slice(made.cert.der())];
+    let key = Bytes::from(made.signing_key.serialize_der());
+    prefix.client.put_certificate(&chain, &key, &names, &source).await.map(drop)
+}
