@@ -60,7 +60,7 @@ pub(crate) enum Command {
     Import(ImportArguments),
     /// Keep rules in sync with running containers, or with the routes of a Kubernetes cluster
     #[command(subcommand)]
-    Sync(SyncCommand),
+    Sync(Box<SyncCommand>),
     /// Show which rule and which target a request gets, and why
     Explain(ExplainArguments),
     /// Show and change rules

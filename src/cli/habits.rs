@@ -24,7 +24,13 @@ pub(super) fn rewrite(mut words: Vec<OsString>, root: &Command) -> Result<Vec<Os
     }
     let rest = words[2..].iter().map(|word| word.to_string_lossy());
     let rest = rest.skip_while(|word| ["rule", "rules", meant].contains(&&**word));
-    let next = rest.fold(format!("tradewind rule {meant}"), |line, word| format!("{line} {word}"));
+    let next = match (meant, words.get(2).and_then(|word| word.to_str())) {
+        ("delete", Some("node" | "nodes")) => "tradewind forget NODE".to_owned(),
+        ("delete", Some("token" | "tokens")) => "tradewind revoke NAME".to_owned(),
+        ("list", Some("nodes")) => "tradewind status".to_owned(),
+        ("list", Some("tokens")) => "tradewind tokens".to_owned(),
+        _ => rest.fold(format!("tradewind rule {meant}"), |line, word| format!("{line} {word}")),
+    };
     Err(Failure::usage(format!("there is no command `{typed}`")).next(next))
 }
 
@@ -48,7 +54,10 @@ fn join_share(words: &mut Vec<OsString>) {
     let Some(flag) = words.iter().position(|word| word == "--wait") else { return };
     let Some(share) = words.get(flag + 1).and_then(|word| word.to_str()) else { return };
     let is_path = words[1] == "apply" && Path::new(share).exists();
-    if (share == "all" || share.ends_with('%')) && !is_path {
+    if share == "all" && words[1] == "purge" {
+        // A purge always waits for all nodes.
+        words.remove(flag + 1);
+    } else if (share == "all" || share.ends_with('%')) && !is_path {
         words[flag] = format!("--wait={share}").into();
         words.remove(flag + 1);
     }
@@ -72,6 +81,7 @@ mod tests {
             ("rule help list", "rule list --help"),
             ("rule get help", "rule get help"),
             ("apply --wait 90% f", "apply --wait=90% f"),
+            ("purge a/b --wait all", "purge a/b --wait"),
             ("apply --wait f", "apply --wait f"),
         ] {
             assert_eq!(rewrite(words(typed), &Arguments::command()).unwrap(), words(expected));

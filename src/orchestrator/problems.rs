@@ -6,6 +6,7 @@
 use std::net::IpAddr;
 
 use tradewind_control::wire::rules::readiness::required_rule;
+use tradewind_control::wire::token_proto::token_records;
 use tradewind_engine::commits::fence::Fence;
 use tradewind_engine::commits::filed::Filed;
 use tradewind_engine::fleet::node_problems::node_problems;
@@ -30,6 +31,7 @@ use tradewind_engine::problems::{fleet_certificates, uploads};
 use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::moment::Moment;
+use tradewind_platform::identity::token_record::TokenState;
 
 use super::certificates::uploads::UploadKeys;
 use super::dependencies::Dependencies;
@@ -101,6 +103,7 @@ pub(crate) fn problems_with(
         problems.extend(old_token_problems(&shared.cluster.token.users_of_old_tokens()));
     }
 
+    problems.extend(tokens_of_revoked_issuers(shared));
     problems.extend(fleet_certificates(shared));
     problems.extend(uploaded_certificates(shared));
     problems.extend(shared.fleet.heartbeats.problems(&view.ledger));
@@ -148,6 +151,29 @@ fn limited(mut problems: Vec<Finding>) -> Vec<Finding> {
         problems.push(Finding::new(Severity::Notice, "more", text, next));
     }
     problems
+}
+
+/// The tokens that were made with a revoked one, between a restore and the merge that followed it.
+pub(crate) fn tokens_of_revoked_issuers(shared: &Shared) -> Vec<Finding> {
+    let view = shared.records.view();
+    let mut findings = Vec::new();
+    for token in
+        token_records(&view.ledger, "").filter(|it| it.is_of_revoked_issuer(|id| view.written(id)))
+    {
+        if let TokenState::Valid | TokenState::Used =
+            token.state(|id| view.written(id), shared.clock.wall())
+        {
+            let holder = &token.identity.name;
+            let text = format!(
+                "{} made a token for {holder} after being revoked, while the store was being restored",
+                token.issuer
+            );
+            let flag = if token.is_of_group() { "--force --group " } else { "" };
+            let next = Next::run(format!("tradewind revoke {flag}{holder}"));
+            findings.push(Finding::new(Severity::Error, "token_of_revoked_issuer", text, next));
+        }
+    }
+    findings
 }
 
 /// What is wrong with the certificates that are ordered for the fleet.

@@ -124,11 +124,12 @@ pub(crate) async fn token(arguments: TokenArguments) -> Result<(), Failure> {
         let token = client.token()?.ok_or_else(missing)?;
         return output::print(client.output, &json!({ "token": token }), || token);
     }
-    if let Some(word @ ("list" | "ls" | "show" | "help")) = name.as_deref()
+    if let Some(word @ ("list" | "ls" | "revoke" | "show" | "help")) = name.as_deref()
         && role.is_none()
     {
         let next = match word {
             "list" | "ls" => "tradewind tokens".to_owned(),
+            "revoke" => "tradewind revoke NAME".to_owned(),
             flag => format!("tradewind token --{flag}"),
         };
         let cause = format!(

@@ -113,6 +113,7 @@ fn made_tokens(name: &str, made: &[TokenRow]) -> String {
         let table = tokens::table(ended);
         text +=
             &format!("\n\nthese tokens derive from those of {name}, and are revoked too:\n{table}");
+        text += "\nreleases up to 0.2.0 know no issuers: revoke tokens that they made by name";
     }
     if !left.is_empty() {
         let table = tokens::table(left);

@@ -12,12 +12,10 @@ use crate::console::output;
 pub(crate) async fn list(client: &FleetArguments) -> Result<(), Failure> {
     let tokens = client.connect().await?.tokens().await?;
     output::print(client.output, &json(&tokens), || {
-        if tokens.is_empty() {
-            return "no tokens are recorded; operator.token and tokens of earlier releases have no \
-                    record".to_owned();
-        }
-        table(tokens)
-    })
+        if tokens.is_empty() { "no tokens are recorded".to_owned() } else { table(tokens) }
+    })?;
+    eprintln!("note: operator.token and the tokens that releases up to 0.2.0 made have no record");
+    Ok(())
 }
 
 /// A line for each token, by holder.

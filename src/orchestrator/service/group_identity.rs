@@ -14,7 +14,7 @@ use tradewind_platform::identity::name::Identity;
 use tradewind_platform::identity::token_record::TokenRecord;
 use tradewind_proto::v1::{CreateGroupTokenRequest, CreateTokenResponse};
 
-use super::identity::{Identities, author, check_key};
+use super::identity::{Identities, check_key};
 use super::token_limits::{check_lengths, lifetime};
 
 /// Networks that one token names.
@@ -89,7 +89,7 @@ impl Identities {
     ) -> Result<CreateTokenResponse, Status> {
         self.authority()?;
         let caller = request.extensions().get();
-        self.await_revocations(caller).await?;
+        let issuer = self.admit_issuer(caller).await?;
         let CreateGroupTokenRequest { group, region, from, write, valid_ms } =
             request.get_ref().clone();
         check_lengths(&region, &write)?;
@@ -108,7 +108,7 @@ impl Identities {
             writes: write_prefixes(write)?,
             addresses: self.addresses(),
         };
-        let record = TokenRecord::of_group(&token, rand::random(), &author(request));
+        let record = TokenRecord::of_group(&token, rand::random(), issuer);
         let token = token.sign(&self.cluster.keys.key);
         if token.len() > MAX_TOKEN_BYTES {
             let detail = "the token would be too long: name fewer networks and prefixes";

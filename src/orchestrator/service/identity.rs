@@ -265,6 +265,7 @@ impl IdentityService for Identities {
     }
 
     async fn list_tokens(&self, request: Request<ListTokensRequest>) -> Reply<ListTokensResponse> {
+        self.await_revocations(request.extensions().get()).await?;
         self.token_page(&request).map(Response::new)
     }
 

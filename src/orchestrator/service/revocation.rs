@@ -46,8 +46,10 @@ impl Identities {
         let name = node.as_str();
         let mut tokens = self.tokens();
         let mut response = self.known_names(&tokens).look_up(&node);
-        tokens.retain(|it| matches!(self.token_state(it), TokenState::Valid | TokenState::Used));
         let derives = |token: &TokenRecord| token.identity.issuers.iter().any(|it| it.name == name);
+        let has_delegated =
+            tokens.iter().any(|it| derives(it) && self.token_state(it) != TokenState::Expired);
+        tokens.retain(|it| matches!(self.token_state(it), TokenState::Valid | TokenState::Used));
 
         let mut marks = with_drain(revocation_of_node(name), request.drain);
         marks.extend(revocation_of_person(name));
@@ -62,7 +64,7 @@ impl Identities {
         tokens.retain(|token| token.issuer == name || derives(token));
         tokens.retain(|token| token.identity.name != name || token.is_of_group());
         response.made = tokens.iter().map(|it| token_message(it, self.token_state(it))).collect();
-        if tokens.iter().any(derives) {
+        if has_delegated {
             let followers = self.fleet.followers();
             let older = followers.iter().map(|node| &node.hello).filter(|it| !is_current(it));
             response.older_nodes = older.map(|hello| hello.node.to_string()).collect();

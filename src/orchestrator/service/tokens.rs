@@ -21,6 +21,7 @@ use tradewind_proto::v1::{
 use super::identity::{Identities, author};
 use super::status;
 use super::token_limits::{holder, lifetime};
+use crate::identity::LOCAL;
 
 /// The valid tokens that derive from one limited operator, so that no team fills the ledger.
 const MAX_TEAM_TOKENS: usize = 1_000;
@@ -40,7 +41,7 @@ impl Identities {
     ) -> Result<CreateTokenResponse, Status> {
         self.authority()?;
         let caller = request.extensions().get::<Caller>();
-        self.await_revocations(caller).await?;
+        let issuer = self.admit_issuer(caller).await?;
         let mut identity = holder(caller, request.get_ref(), &self.cluster)?;
         let now = self.records.clock.wall();
         let mut valid = lifetime(request.get_ref().valid_ms)?;
@@ -67,8 +68,28 @@ impl Identities {
             signing: None,
         };
         let grant = grant.with_signing_key(rand::random(), key);
-        self.record_token(&TokenRecord::of(&grant, &author(request)), caller).await?;
+        self.record_token(&TokenRecord::of(&grant, issuer), caller).await?;
         Ok(CreateTokenResponse { token: grant.sign(key), expires_ms: grant.expires.0 })
+    }
+
+    /// The caller, once it may make a token. A restored store looks like any other until a node
+    /// reports, so until then only `operator.token` makes tokens.
+    pub(super) async fn admit_issuer<'a>(
+        &self,
+        caller: Option<&'a Caller>,
+    ) -> Result<Option<&'a Identity>, Status> {
+        self.await_revocations(caller).await?;
+        let Some(Caller::Known(issuer)) = caller else { return Ok(None) };
+        let followers = self.fleet.followers();
+        let has_report =
+            followers.iter().any(|node| node.stream.is_some() || node.last_seen.is_some());
+        if issuer.name != LOCAL && !has_report && followers.iter().any(|node| !node.shut_down) {
+            return Err(Status::unavailable(
+                "no node has connected since this orchestrator started, so it may lack revocations: \
+                 wait for a node, or make the token on the orchestrator's machine",
+            ));
+        }
+        Ok(Some(issuer))
     }
 
     /// Stores and logs the record of a new token.

@@ -19,6 +19,7 @@ use tradewind_rules::wire::document::rules_from_yaml_or_json;
 use tradewind_test_support::seeds;
 
 use super::cluster::{Cluster, with_token};
+use crate::problems::tokens_of_revoked_issuers;
 
 const NAMES: [&str; 5] = ["anna", "bert", "cleo", "dora", "emil"];
 const HOUR_MS: u64 = 3_600_000;
@@ -244,4 +245,22 @@ async fn a_chain_of_tokens_is_bounded_and_its_signatures_at_nodes_end_with_its_f
     assert!(revoke(&cluster, "a").await);
     let key = Grant::parse(&token).unwrap().writer().unwrap().certificate.key;
     assert!(cluster.ledger().record(&revocation_of_writer(&key).unwrap()).is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_that_a_revoked_operator_made_at_a_restored_store_is_an_error() {
+    let cluster = Cluster::start().await;
+    let anna = issue(&cluster, &cluster.operator, operator("anna", HOUR_MS)).await.unwrap();
+    issue(&cluster, &anna, operator("bert", HOUR_MS)).await.unwrap();
+    let mut backup = Vec::new();
+    let cluster = cluster.restart(|store| backup = std::fs::read(store).unwrap()).await;
+    assert!(revoke(&cluster, "anna").await);
+    let at_nodes = cluster.ledger();
+    let cluster = cluster.restart(|store| std::fs::write(store, backup).unwrap()).await;
+    issue(&cluster, &anna, operator("cleo", HOUR_MS)).await.unwrap();
+    cluster.merge(at_nodes).await;
+    let found = || tokens_of_revoked_issuers(cluster.orchestrator.shared());
+    let [finding] = &found()[..] else { panic!("{:?}", found()) };
+    assert!(finding.problem.text.contains("for cleo"), "{finding:?}");
+    assert!(revoke(&cluster, "cleo").await && found().is_empty());
 }

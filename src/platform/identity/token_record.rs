@@ -4,7 +4,7 @@
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::key::PublicKey;
-use tradewind_model::marks::{record_of_token, retirement_of_key};
+use tradewind_model::marks::{record_of_token, retirement_of_key, revocation_of_person};
 use tradewind_model::moment::WallTime;
 use tradewind_model::words;
 
@@ -23,6 +23,8 @@ pub struct TokenRecord {
     pub networks: Vec<String>,
     /// Who made it; empty for somebody with the cluster's shared token.
     pub issuer: String,
+    /// `Identity::issued` of the token with which it was made.
+    pub issuer_issued: WallTime,
     pub expires: WallTime,
     /// The cluster key that signed it.
     pub cluster_key: PublicKey,
@@ -46,12 +48,13 @@ words! {
 
 impl TokenRecord {
     /// The record of the token of a person, a program or one node.
-    pub fn of(grant: &Grant, issuer: &str) -> TokenRecord {
+    pub fn of(grant: &Grant, issuer: Option<&Identity>) -> TokenRecord {
         TokenRecord {
             serial: grant.serial,
             identity: grant.identity.clone(),
             networks: Vec::new(),
-            issuer: issuer.to_owned(),
+            issuer: issuer.map(|it| it.name.clone()).unwrap_or_default(),
+            issuer_issued: issuer.map_or(WallTime(0), |it| it.issued),
             expires: grant.expires,
             cluster_key: grant.key,
             writer_key: grant.writer().map(|writer| writer.certificate.key),
@@ -59,14 +62,15 @@ impl TokenRecord {
     }
 
     /// The record of the token of a group, which has no serial number of its own.
-    pub fn of_group(token: &GroupToken, serial: u64, issuer: &str) -> TokenRecord {
+    pub fn of_group(token: &GroupToken, serial: u64, issuer: Option<&Identity>) -> TokenRecord {
         let group = &token.group;
         let name = group.name.to_string();
         TokenRecord {
             serial,
             identity: Identity { name, ..token.identity(&[], group.token_issued) },
             networks: token.from.iter().map(ToString::to_string).collect(),
-            issuer: issuer.to_owned(),
+            issuer: issuer.map(|it| it.name.clone()).unwrap_or_default(),
+            issuer_issued: issuer.map_or(WallTime(0), |it| it.issued),
             expires: group.token_expires,
             cluster_key: group.token_key,
             writer_key: None,
@@ -81,6 +85,15 @@ impl TokenRecord {
     /// Whether the token is for a group of nodes.
     pub fn is_of_group(&self) -> bool {
         self.identity.group().is_some()
+    }
+
+    /// Whether it was made with a token that had been revoked before. Only a restored store that
+    /// lacks the revocation allows that.
+    pub fn is_of_revoked_issuer(&self, written: impl Fn(&RuleId) -> Option<WallTime>) -> bool {
+        let revoked = revocation_of_person(&self.issuer).and_then(|id| written(&id));
+        revoked
+            .zip(written(&self.id()))
+            .is_some_and(|(at, made)| (self.issuer_issued..made).contains(&at))
     }
 
     /// The state of the token. `written` gives the time of a record of the ledger.

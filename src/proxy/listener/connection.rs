@@ -232,6 +232,14 @@ async fn handshake(
         certificates.wait_for(name.as_deref()).await;
     }
     let Some(identity) = certificates.and_then(|all| all.choose(name.as_deref())) else {
+        static LOGGED: std::sync::Once = std::sync::Once::new();
+        LOGGED.call_once(|| {
+            tracing::warn!(
+                name,
+                "refused a client of HTTPS, because there is no certificate: upload one with \
+                 `tradewind certificate put`, or order them with --acme"
+            )
+        });
         hello.into_stream(refusal().map_err(io::Error::other)?).await?;
         return Err(io::ErrorKind::NotFound.into());
     };
