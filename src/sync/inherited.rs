@@ -50,12 +50,20 @@ impl Inherited {
 }
 
 /// The new version with the protection that only the former one has; none if there is no such
-/// protection. If both do not fit into one rule, the former version stays.
+/// protection. If both do not fit into one rule, or the new one has lost TLS to its targets, the
+/// former version stays.
 fn with_protection(id: &RuleId, new: &Bytes, former: &Bytes) -> Option<Bytes> {
-    let filters_of = |data: &Bytes| Some(list(&rule_data_to_json(data).ok()?["filters"]).to_vec());
-    let mut filters = filters_of(new)?;
+    let (after, before) = (rule_data_to_json(new).ok()?, rule_data_to_json(former).ok()?);
+    if uses_tls(&before) && !uses_tls(&after) {
+        return Some(former.clone());
+    }
+    let mut filters = list(&after["filters"]).to_vec();
+    // The route was closed for lack of the passwords, which the former version has.
+    if has_passwords(&before) && !has_passwords(&after) {
+        filters.retain(|filter| filter["access"] != deny_all());
+    }
     let count = filters.len();
-    for mut filter in filters_of(former)? {
+    for mut filter in list(&before["filters"]).iter().cloned() {
         let Some(kind) = PROTECTING.iter().find(|kind| !filter[**kind].is_null()) else { continue };
         // An `access` filter of the route does not replace that of the controller.
         let is_access = *kind == "access";
@@ -72,6 +80,19 @@ fn with_protection(id: &RuleId, new: &Bytes, former: &Bytes) -> Option<Bytes> {
         edited(id, new, |data| data["filters"] = json!(filters))
             .map_or(former.clone(), |it| it.data)
     })
+}
+
+fn has_passwords(data: &Value) -> bool {
+    list(&data["filters"]).iter().any(|filter| filter["basicAuth"].is_object())
+}
+
+/// Whether a route reaches a Service over TLS. The name of such a pool has the scheme as a segment.
+fn uses_tls(data: &Value) -> bool {
+    let has_tls = |target: &Value| {
+        target["url"].as_str().is_some_and(|url| url.starts_with("https:"))
+            || target["pool"].as_str().is_some_and(|pool| pool.split('/').any(|it| it == "https"))
+    };
+    data["pool"].is_null() && list(&data["targets"]).iter().any(has_tls)
 }
 
 /// The hosts of a rule in its JSON form; none if the rule is closed.

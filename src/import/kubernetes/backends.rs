@@ -196,13 +196,15 @@ pub(super) fn all_services(cluster: &Cluster) -> Vec<Set> {
         for port in list(&service.spec()["ports"]).iter().filter(|port| is_tcp(port)) {
             let port = &port["port"];
             backends.add(&Reference::new(namespace, name, port, "http"), cluster);
-            // The routes that use these pools may be hidden.
-            for scheme in ["h2c", "https"] {
-                if !cluster.unreadable.is_empty()
-                    && cluster.published.has(&format!("pool.{namespace}.{name}.{port}.{scheme}"))
-                {
-                    backends.add(&Reference::new(namespace, name, port, scheme), cluster);
-                }
+            if cluster.unreadable.is_empty() {
+                continue;
+            }
+            // The routes or policies that chose another scheme may be hidden.
+            for suffix in cluster.published.suffixes(&format!("pool.{namespace}.{name}.{port}")) {
+                let mut parts = suffix.splitn(2, '.');
+                let reference =
+                    Reference::new(namespace, name, port, parts.next().unwrap_or(suffix));
+                backends.add(&Reference { server_name: parts.next(), ..reference }, cluster);
             }
         }
     }

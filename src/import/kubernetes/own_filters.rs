@@ -56,6 +56,18 @@ impl OwnFilters {
         self.0.is_none().then(|| Note { instead, ..Missing::Snippet.note(snippet) })
     }
 
+    /// Whether a `rewrite` can lead to a path with this prefix.
+    pub(super) fn may_rewrite_to(&self, prefix: &str) -> bool {
+        let rewrites = self.0.iter().flatten().flatten().filter_map(|filter| filter.get("rewrite"));
+        let mut paths = rewrites
+            .flat_map(|it| ["path", "pathTemplate", "prefix"].map(|key| it[key].as_str()))
+            .flatten();
+        paths.any(|path| {
+            let start = path.split('{').next().unwrap_or(path);
+            start.starts_with(prefix) || prefix.starts_with(start)
+        })
+    }
+
     /// Adds the filters after those that a draft has.
     pub(super) fn apply(&self, draft: &mut Draft) {
         let Some(filters) = self.0.clone() else { return };

@@ -32,6 +32,12 @@ impl Published {
         names.iter().any(|name| self.hosts_of(name).any(fits))
     }
 
+    /// What follows this name and a dot in the ids of rules.
+    pub(super) fn suffixes(&self, name: &str) -> impl Iterator<Item = &str> {
+        let start = format!("{}{name}.", self.prefix);
+        self.rules.range(start.clone()..).map_while(move |(id, _)| id.strip_prefix(&start))
+    }
+
     /// A draft may have become several rules, whose ids have suffixes.
     fn hosts_of(&self, name: &str) -> impl Iterator<Item = &Vec<String>> {
         let first = id(&self.prefix, name, &mut BTreeSet::new());

@@ -17,7 +17,9 @@ pub(super) fn ca(cluster: &Cluster, (kind, namespace, name): &Key) -> Option<Str
 
 /// What to do about a Secret that the translation does not have.
 pub(super) fn how_to_provide(cluster: &Cluster) -> &'static str {
-    if cluster.is_live() {
+    if cluster.unreadable.contains("Secret") {
+        "allow sync to read Secrets; until then, routes that were served keep their former contents"
+    } else if cluster.is_live() {
         "create the Secret, and run sync with --secrets (sync.secrets in the chart)"
     } else {
         "import the Secret too"

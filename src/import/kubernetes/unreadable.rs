@@ -9,8 +9,8 @@ pub(super) fn report(cluster: &Cluster, all: &mut Translation) {
     let gateways = || cluster.of_kind("Gateway").filter(|gateway| cluster.has_gateway(gateway));
     for kind in &cluster.unreadable {
         let matters = match *kind {
-            // The routes and classes that need one report it.
-            "ConfigMap" => false,
+            // An ingress class that needs one reports that itself.
+            "ConfigMap" => cluster.of_kind("BackendTLSPolicy").next().is_some(),
             "Secret" | "Ingress" | "IngressClass" | "Gateway" | "GatewayClass" => true,
             "Namespace" => gateways()
                 .flat_map(|gateway| list(&gateway.spec()["listeners"]))

@@ -152,3 +152,13 @@ fn an_ingress_without_hosts_gets_no_request_for_the_hosts_of_an_nginx_class() {
         assert_eq!(not_found.count(), expected, "{class} {path}");
     }
 }
+
+#[test]
+fn a_rewrite_does_not_lead_around_the_protection_of_another_ingress() {
+    let web = ingress("web", "/", &[(FILTERS, "- rewrite: { pathTemplate: '/api/v1{path}' }")]);
+    for (path, closes) in [("/api/v1/private", true), ("/api", true), ("/admin", false)] {
+        let private = ingress("web", path, &[("whitelist-source-range", "192.0.2.0/24")]);
+        let all = drafts(&[web.clone(), with(private, "metadata", "name", json!("private"))]);
+        assert_eq!(is_closed(named(&all, "web")), closes, "{path}");
+    }
+}

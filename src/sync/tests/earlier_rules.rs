@@ -7,6 +7,7 @@ use tradewind_import::translation::Import;
 use tradewind_model::ids::RuleId;
 use tradewind_rules::wire::document::{rule_data_from_json, rule_data_to_json};
 
+use super::fallbacks::deny_all;
 use super::former_prefixes::find;
 use super::inherited::Inherited;
 use crate::console::client::{Stored, Write};
@@ -64,5 +65,25 @@ fn only_an_older_prefix_with_the_same_source_and_routes_is_replaced() {
         all.extend(rules("k-", source, revision, routes));
         let found = find(&all, "k-fra-", &BTreeSet::new()).pop();
         assert_eq!(found.map(|it| (it.is_replaced, it.rules.len())), expected, "{routes:?}");
+    }
+}
+
+#[test]
+fn an_unreadable_secret_closes_no_route_and_an_unreadable_policy_sends_no_clear_text() {
+    let passwords =
+        [json!({ "basicAuth": { "users": ["anna:$apr1$k7Zq2mPx$cK0/xSoEJjE9sGyaZusti1"] } })];
+    let closed = [json!({ "access": deny_all() })];
+    let pool = |name: &str| json!({ "targets": [{ "pool": name }] });
+    for (former, new, expected) in [
+        (route("old", &passwords), route("new", &closed), route("new", &passwords)),
+        (route("old", &[]), route("new", &closed), route("new", &closed)),
+        (pool("k/a/b/443/https/b.internal"), pool("k/a/b/443"), pool("k/a/b/443/https/b.internal")),
+        (pool("k/a/b/80"), pool("k/a/b/443"), pool("k/a/b/443")),
+    ] {
+        let mut import = Import::default();
+        import.is_incomplete = true;
+        let mut writes = [Write::new(RuleId::parse("a").unwrap(), stored("a", &new).data)];
+        Inherited::default().preserve(&import, &[stored("a", &former)], &mut writes);
+        assert_eq!(writes[0].data, stored("a", &expected).data, "{former} {new}");
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use super::paths::uses_expressions;
+use super::paths::{is_protected, uses_expressions};
 use super::routes::Ingress;
 use super::spec::{Entry, PathKind};
 use crate::draft::Draft;
@@ -136,6 +136,29 @@ impl<'a> Hosts<'a> {
 }
 
 impl Host<'_> {
+    /// After the `rewrite` of a snippet, nginx applies the protection of the new path. Rules do not,
+    /// so this closes a path whose filters could bypass another Ingress for the same Service.
+    pub(super) fn bypass_note(&self, ingress: &Ingress<'_>, entry: &Entry) -> Option<Note> {
+        let service = |of: &Entry| of.service.as_ref().map(|service| service.name.clone());
+        let (other, protected) = self.paths.iter().find(|(other, protected)| {
+            ingress.annotations.own_filters.may_rewrite_to(&protected.path)
+                && other.object.namespace() == ingress.object.namespace()
+                && other.object.name() != ingress.object.name()
+                && service(protected) == service(entry)
+                && (is_protected(&other.annotations.template)
+                    || other.annotations.external_auth.is_some())
+        })?;
+        let what = format!(
+            "rewrite: it can lead to {}, which {} protects",
+            protected.path,
+            other.object.source()
+        );
+        Some(Note::closing(
+            what,
+            "use rewrite-target in an Ingress that has the protection it needs",
+        ))
+    }
+
     /// ingress-nginx redirects the paths of a host with a certificate, unless their Ingress opts
     /// out. The paths of ACME challenges are exempt, because HTTPS needs their certificate first.
     pub(super) fn redirects_to_https(&self, ingress: &Ingress<'_>, entry: &Entry) -> bool {
