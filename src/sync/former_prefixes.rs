@@ -18,6 +18,8 @@ use super::prefix::SharedPrefix;
 use crate::console::client::{Stored, Write};
 use crate::console::failure::Failure;
 
+/// Long enough for this prefix to upload its certificates, in most clusters.
+const FIRST_PAUSE: Duration = Duration::from_secs(3);
 /// Longer than a replica with the former prefix takes to write its rules again.
 const CHECK_INTERVAL: Duration = Duration::from_secs(40);
 
@@ -32,7 +34,7 @@ pub(super) struct FormerPrefix<'a> {
 /// Runs until no former prefix is left.
 pub(super) async fn remove(prefix: SharedPrefix) {
     let mut known = BTreeSet::new();
-    loop {
+    for round in 0_u64.. {
         if let Ok(all) = prefix.client.list("").await {
             let found = find(&all, &prefix.text, &known);
             let mut warnings = Vec::new();
@@ -40,20 +42,21 @@ pub(super) async fn remove(prefix: SharedPrefix) {
                 known.insert(former.text.to_owned());
                 warnings.extend(former.delete(&prefix).await.err());
             }
-            prefix.health.warn(Activity::Moving, warnings);
-            if found.is_empty() {
-                for former in &known {
-                    if let Err(failure) = remove_uploads(former, &prefix).await {
-                        tracing::warn!(
-                            why = failure.summary(),
-                            "the certificates of the prefix {former} stay"
-                        );
-                    }
+            // The first attempt fails if a replica is faster.
+            if round > 0 {
+                warnings.iter().for_each(|warning| tracing::warn!("{}", warning.cause));
+                prefix.health.warn(Activity::Moving, warnings);
+            }
+            for former in known.iter().filter(|text| found.iter().all(|it| it.text != *text)) {
+                if let Err(failure) = remove_uploads(former, &prefix).await {
+                    tracing::warn!(why = failure.summary(), "the certificates of {former} stay");
                 }
+            }
+            if found.is_empty() && (known.is_empty() || round > 1) {
                 return;
             }
         }
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        tokio::time::sleep(if round == 0 { FIRST_PAUSE } else { CHECK_INTERVAL }).await;
     }
 }
 
@@ -130,7 +133,6 @@ impl FormerPrefix<'_> {
             "this source also has routes under the older prefix {text}, which take precedence and \
              may lead to targets that are gone"
         );
-        tracing::warn!("{cause}");
         let next = format!(
             "go back to --prefix {text}, or delete what `tradewind rule list --prefix {text}` shows"
         );

@@ -137,14 +137,12 @@ impl<'a> Hosts<'a> {
 
 impl Host<'_> {
     /// After the `rewrite` of a snippet, nginx applies the protection of the new path. Rules do not,
-    /// so this closes a path whose filters could bypass another Ingress for the same Service.
-    pub(super) fn bypass_note(&self, ingress: &Ingress<'_>, entry: &Entry) -> Option<Note> {
-        let service = |of: &Entry| of.service.as_ref().map(|service| service.name.clone());
+    /// so this closes an Ingress whose filters could bypass another one of its namespace.
+    pub(super) fn bypass_note(&self, ingress: &Ingress<'_>) -> Option<Note> {
         let (other, protected) = self.paths.iter().find(|(other, protected)| {
             ingress.annotations.own_filters.may_rewrite_to(&protected.path)
                 && other.object.namespace() == ingress.object.namespace()
                 && other.object.name() != ingress.object.name()
-                && service(protected) == service(entry)
                 && (is_protected(&other.annotations.template)
                     || other.annotations.external_auth.is_some())
         })?;

@@ -276,7 +276,7 @@ impl<'a> Context<'a> {
         for note in entry.notes.iter().chain(host_notes) {
             draft.note(note.clone());
         }
-        draft.notes.extend(shared.and_then(|host| host.bypass_note(ingress, entry)));
+        draft.notes.extend(shared.and_then(|host| host.bypass_note(ingress)));
         for owner in shared.into_iter().flat_map(|host| &host.snippet_owners) {
             let snippet = format!("server-snippet of the Ingress {owner}");
             draft.notes.extend(annotations.own_filters.snippet_note(&snippet, "this Ingress"));
