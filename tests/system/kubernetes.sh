@@ -194,7 +194,7 @@ objects restarted.example true | kubectl apply -f - >/dev/null
 until_ok 100 "a new sync keeps serving the first Gateway" rule restarted.example
 kill -STOP "$server"
 sleep 55
-warns "does not respond" || frozen=unnoticed
+warns "cannot be listed" || frozen=unnoticed
 kill -CONT "$server"
 [ -z "${frozen:-}" ] || fail "a frozen API server is not noticed within a minute"
 kill "$sync"

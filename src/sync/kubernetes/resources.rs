@@ -35,6 +35,7 @@ pub(super) const RESOURCES: &[Resource] = &[
     Resource::new("AuthPolicy", &["/apis/kuadrant.io/v1"], Need::IfInstalled),
 ];
 
+/// Without them, pod addresses are still updated, but certificates are not renewed.
 pub(super) const SECRETS: Resource = Resource::new("Secret", &[CORE], Need::IfAllowed);
 
 /// A kind of object.

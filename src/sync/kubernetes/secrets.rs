@@ -14,7 +14,7 @@ use tradewind_model::moment::WallTime;
 
 use super::certificates::{Content, SecretFaults, content, plan, source};
 use super::contents::Contents;
-use super::resources::{Need, Resource, SECRETS};
+use super::resources::SECRETS;
 use super::watch::Change;
 use super::{access, placeholder};
 use crate::console::failure::Failure;
@@ -70,8 +70,7 @@ impl SecretSync {
         let (sender, mut changes) = mpsc::channel(CHANGES);
         let mut watching = JoinSet::new();
         let health = self.prefix.health.clone();
-        let resource = Resource { need: Need::Always, ..SECRETS };
-        watching.spawn(super::watch::watch(self.api.clone(), resource, sender, health));
+        watching.spawn(super::watch::watch(self.api.clone(), SECRETS, sender, health));
         let mut next_comparison = Instant::now() + RESYNC_INTERVAL;
         loop {
             tokio::select! {
@@ -100,7 +99,7 @@ impl SecretSync {
     }
 
     fn apply(&mut self, change: Change) {
-        self.is_listed = true;
+        self.is_listed |= matches!(change, Change::Listed(..));
         change.apply(&mut self.fetched.index);
     }
 

@@ -12,7 +12,7 @@ use tradewind_import::kubernetes::{Cluster, Key, Object, list};
 
 use super::access;
 use super::backoff::Backoff;
-use super::resources::{Need, Resource, is_fetched, plural};
+use super::resources::{Need, Resource, SECRETS, is_fetched, plural};
 use crate::sync::api::{Api, Lines, Refused};
 use crate::sync::docker::encoded;
 use crate::sync::health::{Activity, Health};
@@ -78,8 +78,12 @@ pub(super) async fn watch(api: Api, resource: Resource, changes: Sender<Change>,
             sleep(MISSING_KIND_INTERVAL).await;
             continue;
         }
-        if need != Need::Always && refused.status == Some(StatusCode::FORBIDDEN) {
-            watcher.send(Change::Forbidden(kind)).await;
+        let goes_on = need != Need::Always && refused.status == Some(StatusCode::FORBIDDEN);
+        if goes_on {
+            let _ = watcher.changes.send(Change::Forbidden(kind)).await;
+        }
+        if goes_on && kind != SECRETS.kind {
+            watcher.health.works(Activity::Listing(kind));
         } else {
             let what = format!("objects of the kind {kind} cannot be listed");
             watcher.health.fails(Activity::Listing(kind), &access::failure(&what, &refused));

@@ -19,7 +19,7 @@ use tradewind_import::kubernetes::{Cluster, Object};
 use tradewind_platform::http_client::dialer::Dialer;
 
 use super::follower::{MAX_BATCH_DELAY, next_batch};
-use super::resources::RESOURCES;
+use super::resources::{RESOURCES, SECRETS};
 use super::status::{Patch, patches};
 use super::translator::outcome;
 use super::watch::{Change, watch};
@@ -129,10 +129,11 @@ async fn a_watch_survives_bookmarks_lost_connections_and_expired_versions() {
 
 #[tokio::test]
 async fn a_needed_kind_that_cannot_be_listed_is_reported_until_it_can() {
-    for (kind, is_needed) in [("Service", true), ("Namespace", false)] {
+    for (kind, is_needed) in [("Service", true), ("Secret", true), ("Namespace", false)] {
         let (api, _) =
             serve(vec![(StatusCode::FORBIDDEN, "{}".to_owned()), list(&[], 1, "")]).await;
-        let resource = *RESOURCES.iter().find(|resource| resource.kind == kind).unwrap();
+        let resource =
+            *RESOURCES.iter().chain([&SECRETS]).find(|resource| resource.kind == kind).unwrap();
         let ((sender, mut changes), health) = (mpsc::channel(16), Health::starting());
         health.works(Activity::Updating);
         let mut health_changes = health.changes();
@@ -140,7 +141,7 @@ async fn a_needed_kind_that_cannot_be_listed_is_reported_until_it_can() {
         if is_needed {
             health_changes.changed().await.unwrap();
             let failure = health.failure().unwrap();
-            assert!(failure.cause.contains("Service cannot be listed"), "{failure:?}");
+            assert!(failure.cause.contains(&format!("{kind} cannot be listed")), "{failure:?}");
             assert!(failure.next.contains("#permissions"), "{failure:?}");
             health_changes.changed().await.unwrap();
         }
