@@ -64,8 +64,13 @@ impl Filters {
 
     /// Refuses every request.
     pub(super) fn close(&mut self) {
-        self.add("access", json!({ "deny": [{ "path": { "prefix": "/" } }] }));
+        self.add("access", deny_all());
     }
+}
+
+/// The `access` filter of a closed rule.
+pub fn deny_all() -> Value {
+    json!({ "deny": [{ "path": { "prefix": "/" } }] })
 }
 
 /// What becomes of a header.

@@ -36,5 +36,7 @@ mod template;
 mod unset;
 mod weights;
 
+pub use self::filters::deny_all;
+
 #[cfg(test)]
 mod tests;

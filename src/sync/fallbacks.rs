@@ -10,6 +10,7 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
+use tradewind_import::deny_all;
 use tradewind_model::ids::RuleId;
 use tradewind_model::network::without_brackets;
 use tradewind_model::pool::PoolName;
@@ -289,11 +290,6 @@ pub(super) fn without_addresses(id: &RuleId, pool: &Bytes) -> Option<ParsedRule>
 fn with_hosts(id: &RuleId, data: &Bytes, hosts: &[HostPattern]) -> Option<Bytes> {
     let hosts: Vec<String> = hosts.iter().map(|host| host.normal().into_owned()).collect();
     edited(id, data, |data| data["match"]["hosts"] = json!(hosts)).map(|rule| rule.data)
-}
-
-/// The `access` filter of a closed rule.
-pub(super) fn deny_all() -> Value {
-    json!({ "deny": [{ "path": { "prefix": "/" } }] })
 }
 
 /// A rule that takes the same requests, and refuses them.

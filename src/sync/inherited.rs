@@ -7,13 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde_json::{Value, json};
+use tradewind_import::deny_all;
 use tradewind_import::kubernetes::list;
 use tradewind_import::translation::Import;
 use tradewind_model::ids::RuleId;
 use tradewind_rules::wire::document::rule_data_to_json;
 use tradewind_rules::wire::pools::is_pool;
 
-use super::fallbacks::{deny_all, edited, without_addresses};
+use super::fallbacks::{edited, without_addresses};
 use crate::console::client::{Stored, Write};
 
 /// The filters that the settings of a whole controller can add to a route.

@@ -9,11 +9,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use tokio::time::Instant;
+use tradewind_import::deny_all;
 use tradewind_import::translation::{Import, Imported};
 use tradewind_model::sync_source::MARKER;
 use tradewind_model::target_trust::TargetTrust;
 
-use super::fallbacks::{deny_all, edited};
+use super::fallbacks::edited;
 use super::prefix::SharedPrefix;
 use crate::console::client::Write;
 use crate::console::failure::Failure;

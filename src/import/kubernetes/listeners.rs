@@ -161,7 +161,8 @@ impl Attachment {
                 continue;
             }
             if let Some(note) = obstacle {
-                hosts.retain(|host| cluster.published.has_host(&rule_names(route), host.as_ref()));
+                let rules = rule_names(route);
+                hosts.retain(|host| cluster.published.has_host(&rules, host.as_ref()));
                 if hosts.is_empty() {
                     let message = format!("{}; {}", note.what, note.instead);
                     refusal = Condition::fails("NotAllowedByListeners", message);

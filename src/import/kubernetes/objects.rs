@@ -10,7 +10,7 @@ use crate::fields::text_of;
 use crate::missing::{Missing, Note};
 use crate::translation::Translation;
 
-pub(super) const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
+pub const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
 
 /// Kind, namespace and name of an object.
 pub type Key = (String, String, String);

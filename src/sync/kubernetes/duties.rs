@@ -3,8 +3,6 @@
 //! Each duty has a task of its own, so that it never delays rules. Invariant: neither acts before the
 //! rules were written, which shows that the prefix belongs to this cluster.
 
-use std::collections::BTreeSet;
-
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tradewind_import::kubernetes::{Cluster, SecretName, Served, TlsReference};
@@ -73,8 +71,11 @@ impl Duties {
 impl RunningDuties {
     /// Passes the present objects to the tasks, and records the unusable Secrets in the outcome.
     pub(super) fn update(&mut self, cluster: &Cluster, outcome: &mut Outcome) {
+        if self.duties.publish.is_none() && !self.duties.serves_secrets {
+            return;
+        }
         let served = Served::of(cluster, &outcome.gateways.choices);
-        self.publish(cluster, &served, &closed_objects(outcome));
+        self.publish(cluster, &served, outcome);
         if !self.duties.serves_secrets {
             return;
         }
@@ -91,7 +92,7 @@ impl RunningDuties {
         }
     }
 
-    fn publish(&mut self, cluster: &Cluster, served: &Served<'_>, closed: &BTreeSet<&str>) {
+    fn publish(&mut self, cluster: &Cluster, served: &Served<'_>, outcome: &Outcome) {
         let Some(publish) = &self.duties.publish else { return };
         let found = publish.addresses(cluster);
         let why = match &found {
@@ -105,8 +106,9 @@ impl RunningDuties {
                 tracing::warn!("--publish-service: {why}");
             }
         }
+        let closed = closed_objects(outcome);
         let patches =
-            found.map(|addresses| addresses::patches(cluster, served, closed, &addresses));
+            found.map(|addresses| addresses::patches(cluster, served, &closed, &addresses));
         self.patches.send_replace(patches.unwrap_or_default());
     }
 }

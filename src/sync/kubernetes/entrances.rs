@@ -91,7 +91,7 @@ impl Selection {
                 _ => {}
             }
         }
-        if is_first && !is_clear {
+        if is_first && !is_clear && !names.is_empty() {
             self.served.extend(&(&published() & names) - marked);
         }
         if flags.is_empty() && names.len() == 1 {

@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use tradewind_import::kubernetes::{
-    Cluster, Condition, Gateways, Object, RouteState, Served, has_unknown_parameters, is_for_http,
-    list,
+    Cluster, Condition, GATEWAY_GROUP, Gateways, Object, RouteState, Served,
+    has_unknown_parameters, is_for_http, list,
 };
 
 use super::certificates::SecretFaults;
 use super::status::{Outcome, Patch, add, merged};
 
-const GROUP: &str = "gateway.networking.k8s.io";
 const ROUTE_KINDS: [&str; 2] = ["HTTPRoute", "GRPCRoute"];
 const NOT_CHOSEN_REASON: &str = "NotChosen";
 /// The cause and the next step for a Gateway that no fleet serves.
@@ -157,14 +156,15 @@ impl Context<'_> {
 fn supported_kinds(listener: &Value) -> Vec<Value> {
     let wanted = list(&listener["allowedRoutes"]["kinds"]);
     let is_wanted = |kind: &&str| {
-        let names_it =
-            |one: &Value| one["kind"] == *kind && one["group"].as_str().unwrap_or(GROUP) == GROUP;
+        let names_it = |one: &Value| {
+            one["kind"] == *kind && one["group"].as_str().unwrap_or(GATEWAY_GROUP) == GATEWAY_GROUP
+        };
         is_for_http(listener) && (wanted.is_empty() || wanted.iter().any(names_it))
     };
     ROUTE_KINDS
         .into_iter()
         .filter(is_wanted)
-        .map(|kind| json!({ "group": GROUP, "kind": kind }))
+        .map(|kind| json!({ "group": GATEWAY_GROUP, "kind": kind }))
         .collect()
 }
 
@@ -180,7 +180,7 @@ fn unresolved_secret(
         Err(condition) => Some(condition),
         Ok(secret) => {
             let message = faults.get(&secret)?.clone();
-            Some(Condition { holds: false, reason: "InvalidCertificateRef", message })
+            Some(Condition::fails("InvalidCertificateRef", message))
         }
     })
 }

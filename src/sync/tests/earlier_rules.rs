@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
+use tradewind_import::deny_all;
 use tradewind_import::translation::Import;
 use tradewind_model::ids::RuleId;
 use tradewind_rules::wire::document::{rule_data_from_json, rule_data_to_json};
 
-use super::fallbacks::deny_all;
 use super::former_prefixes::find;
 use super::inherited::Inherited;
 use crate::console::client::{Stored, Write};
