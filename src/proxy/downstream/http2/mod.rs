@@ -58,9 +58,9 @@ pub(crate) async fn serve<T>(
     let mut closing = false;
     let flow_control = if is_node { FlowControl::new() } else { FlowControl::of_client() };
     stream.set_shuts_down(true);
-    let transport = Corkable::new(FrameGuard::new(stream, bounds.head_transfer));
-    let stream = FlowControlled::from_client(transport.clone(), flow_control.clone());
-    let handshake = builder(&service.client, &flow_control).handshake(stream);
+    let stream = FrameGuard::new(stream, bounds.head_transfer);
+    let transport = Corkable::new(FlowControlled::from_client(stream, flow_control.clone()));
+    let handshake = builder(&service.client, &flow_control).handshake(transport.clone());
     let mut handshake = pin!(timeout(bounds.head, handshake));
     let connection = loop {
         tokio::select! {
@@ -110,9 +110,9 @@ pub(crate) async fn serve<T>(
             () = idle.as_mut() => break serving.close_idle(CLOSE_TIMEOUT.min(bounds.head)).await,
         }
     };
-    if let End::Graceful = end {
-        drop(serving.connection);
-        linger_http2(serving.transport, bounds.lingering).await;
+    drop(serving.connection);
+    if let (End::Graceful, Some(stream)) = (end, serving.transport.into_inner()) {
+        linger_http2(stream, bounds.lingering).await;
     }
 }
 
@@ -151,7 +151,7 @@ type Transport<T> = Corkable<FrameGuard<ClientStream<T>>>;
 
 /// A connection after its handshake.
 struct Serving<T> {
-    connection: Connection<FlowControlled<Transport<T>>, Bytes>,
+    connection: Connection<Transport<T>, Bytes>,
     /// What `connection` reads and writes.
     transport: Transport<T>,
     service: ConnectionService,

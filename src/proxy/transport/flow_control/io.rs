@@ -1,7 +1,8 @@
 //! The connection below h2, which reports its frames to `FlowControl` and sends its increments.
 //!
 //! Written bytes are copied once and sent when h2 flushes, which it does in every turn of its task.
-//! Large payloads of DATA frames are written at once instead, without a copy.
+//! Large payloads of DATA frames are written at once instead, without a copy. While the connection is
+//! corked, all frames wait for as long as they fit into one write.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -20,6 +21,9 @@ const IGNORED_KIND: u8 = 0xff;
 const KIND_BEFORE_END: usize = 6;
 /// Buffered bytes from which on a write waits for the connection.
 const MAX_BUFFERED: usize = 16 << 10;
+/// The same while the connection is corked. With one more frame, they fit into the 64 KiB that rustls
+/// buffers.
+pub(crate) const MAX_CORKED: usize = 47 << 10;
 /// Bytes of a payload from which on it is not copied.
 const MIN_UNCOPIED: usize = 4 << 10;
 
@@ -30,23 +34,58 @@ pub(crate) struct FlowControlled<T> {
     flow_control: Rc<FlowControl>,
     received: FrameScanner,
     output: Output,
+    is_corked: bool,
 }
 
 impl<T> FlowControlled<T> {
     /// Wraps a new connection to a server.
     pub(crate) fn to_server(inner: T, flow_control: Rc<FlowControl>) -> FlowControlled<T> {
         let output = Output::new(PREFACE as usize);
-        FlowControlled { inner, flow_control, received: FrameScanner::of_server(), output }
+        let received = FrameScanner::of_server();
+        FlowControlled { inner, flow_control, received, output, is_corked: false }
     }
 
     /// Wraps a new connection from a client.
     pub(crate) fn from_client(inner: T, flow_control: Rc<FlowControl>) -> FlowControlled<T> {
         let output = Output::new(0);
-        FlowControlled { inner, flow_control, received: FrameScanner::of_client(), output }
+        let received = FrameScanner::of_client();
+        FlowControlled { inner, flow_control, received, output, is_corked: false }
+    }
+
+    /// Returns the connection.
+    pub(crate) fn into_inner(self) -> T {
+        self.inner
+    }
+
+    /// From now on, a flush leaves the frames in the output.
+    pub(crate) fn cork(&mut self) {
+        self.is_corked = true;
+    }
+
+    fn is_full(&self) -> bool {
+        self.output.writable().len() >= if self.is_corked { MAX_CORKED } else { MAX_BUFFERED }
+    }
+
+    /// Whether the next bytes of h2 are a payload that is written at once instead of being copied.
+    fn skips_copy(&self, length: usize) -> bool {
+        let is_worth_a_write = if self.is_corked {
+            self.output.writable().len() + length > MAX_CORKED
+        } else {
+            length >= MIN_UNCOPIED
+        };
+        is_worth_a_write && (1..=self.output.unexamined()).contains(&length)
     }
 }
 
 impl<T: AsyncWrite + Unpin> FlowControlled<T> {
+    /// Sends everything that was written, and keeps no memory for it.
+    pub(crate) fn poll_uncork(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.is_corked = false;
+        ready!(self.poll_write_output(cx))?;
+        self.output.release();
+        Pin::new(&mut self.inner).poll_flush(cx)
+    }
+
     fn poll_write_output(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.output.writable().is_empty() {
             match ready!(Pin::new(&mut self.inner).poll_write(cx, self.output.writable()))? {
@@ -122,13 +161,15 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for FlowControlled<T> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        if this.output.writable().len() >= MAX_BUFFERED {
+        if this.is_full() {
             ready!(this.poll_write_output(cx))?;
+        }
+        if this.is_corked {
+            this.output.allocate(MAX_CORKED);
         }
         let mut copied = 0;
         for slice in slices {
-            let is_large_payload = (MIN_UNCOPIED..=this.output.unexamined()).contains(&slice.len());
-            if is_large_payload && this.inner.is_write_vectored() {
+            if this.skips_copy(slice.len()) && this.inner.is_write_vectored() {
                 return match this.poll_write_payload(cx, slice)? {
                     Poll::Ready(written) => Poll::Ready(Ok(copied + written)),
                     Poll::Pending if copied > 0 => Poll::Ready(Ok(copied)),
@@ -149,10 +190,13 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for FlowControlled<T> {
         let this = self.get_mut();
         this.flow_control.set_writer(cx.waker());
         // While the peer reads nothing, the increments are summed up instead of buffered as frames.
-        if this.output.writable().len() >= MAX_BUFFERED {
+        if this.is_full() {
             ready!(this.poll_write_output(cx))?;
         }
         this.output.push_updates(&this.flow_control);
+        if this.is_corked {
+            return Poll::Ready(Ok(()));
+        }
         ready!(this.poll_write_output(cx))?;
         Pin::new(&mut this.inner).poll_flush(cx)
     }

@@ -78,6 +78,20 @@ impl Output {
         self.complete = self.bytes.len();
     }
 
+    /// Makes room for so many bytes at once, if the output has no memory.
+    pub(super) fn allocate(&mut self, bytes: usize) {
+        if self.bytes.capacity() == 0 {
+            self.bytes = BytesMut::with_capacity(bytes);
+        }
+    }
+
+    /// Frees the memory of an empty output.
+    pub(super) fn release(&mut self) {
+        if self.bytes.is_empty() {
+            self.bytes = BytesMut::new();
+        }
+    }
+
     /// The bytes that can be written.
     pub(super) fn writable(&self) -> &[u8] {
         &self.bytes[..self.complete.min(self.bytes.len())]
@@ -90,7 +104,11 @@ impl Output {
 
     /// Removes so many of the writable bytes, and of the unexamined ones that follow them.
     pub(super) fn advance(&mut self, written: usize) {
-        self.bytes.advance(written.min(self.bytes.len()));
+        if written < self.bytes.len() {
+            self.bytes.advance(written);
+        } else {
+            self.bytes.clear();
+        }
         self.complete -= written;
     }
 }
