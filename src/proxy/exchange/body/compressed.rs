@@ -110,6 +110,11 @@ impl CompressedBody {
                     return Poll::Pending;
                 }
                 Poll::Ready(Some(Ok(frame))) => match frame.into_data() {
+                    Ok(data) if self.body.is_end_stream() && encoder.takes_whole(data.len()) => {
+                        let Some(encoder) = self.encoder.take() else { continue };
+                        let whole = encoder.whole(&data).map_err(|_| BodyError::Withheld);
+                        return Poll::Ready(Some(whole.map(|bytes| Frame::data(bytes.into()))));
+                    }
                     Ok(data) => self.waiting = data,
                     Err(trailers) => self.trailers = Some(trailers),
                 },

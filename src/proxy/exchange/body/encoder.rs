@@ -169,8 +169,17 @@ impl Encoder {
         }
     }
 
+    /// Whether `whole` compresses so many bytes where they are, in a step that `finish` would take anyway.
+    pub(super) fn takes_whole(&self, length: usize) -> bool {
+        matches!(&self.writer, Writer::GzipCollected(input) if input.is_empty())
+            && length <= MAX_COLLECTED_BYTES
+    }
+
     /// Compresses a complete body.
     pub(crate) fn whole(mut self, bytes: &[u8]) -> io::Result<Vec<u8>> {
+        if self.takes_whole(bytes.len()) {
+            return spare_tables::gzip_complete(bytes);
+        }
         self.write(bytes)?;
         self.finish()
     }
@@ -342,6 +351,17 @@ mod tests {
                 assert!(read == body, "{length} bytes, announced as {announced:?}");
             }
         }
+    }
+
+    #[test]
+    fn gzip_skips_the_copy_only_for_a_small_body_in_one_piece() {
+        let mut encoder = Encoder::new(Coding::Gzip, None, None).unwrap();
+        assert!(encoder.takes_whole(MAX_COLLECTED_BYTES));
+        assert!(!encoder.takes_whole(MAX_COLLECTED_BYTES + 1));
+        encoder.write(b"first").unwrap();
+        assert!(!encoder.takes_whole(1));
+        encoder.flush().unwrap();
+        assert!(!encoder.takes_whole(1));
     }
 
     #[test]
