@@ -31,6 +31,7 @@ use tradewind_rules::filters::cookies;
 
 use crate::routes::checks::Check;
 use crate::routes::policy::RulePolicy;
+use crate::routes::relay_routes::TlsDigests;
 use crate::routes::steering::{RuleSteering, StickyCookie};
 use crate::upstream::endpoint::Endpoint;
 
@@ -93,6 +94,8 @@ pub struct TargetState {
     /// The address as the access log shows it.
     pub text: Box<str>,
     pub(crate) identity: u64,
+    /// Computed for the first relayed request.
+    pub(super) tls_digests: OnceLock<TlsDigests>,
     pub cell: TargetCell,
 }
 

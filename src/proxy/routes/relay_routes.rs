@@ -21,6 +21,7 @@ use tradewind_routing::hash;
 
 use crate::routes::active::{ActiveRoute, Upstream};
 use crate::routes::health_report::FailingChecks;
+use crate::upstream::endpoint::Endpoint;
 
 /// How long a relay serves a version after it was replaced or deleted. A change reaches the other
 /// nodes within seconds, also without an orchestrator.
@@ -167,14 +168,32 @@ impl Versions {
     }
 }
 
+/// The digests of the texts in a target's TLS settings, or 0 for those that it does not have.
+#[derive(Debug)]
+pub(super) struct TlsDigests {
+    server_name: u64,
+    trust: u64,
+}
+
+impl TlsDigests {
+    fn of(endpoint: &Endpoint) -> TlsDigests {
+        let digest = |text: &str| hash::identity(text.as_bytes());
+        TlsDigests {
+            server_name: endpoint.server_name.as_deref().map_or(0, digest),
+            trust: endpoint.trust.as_ref().map_or(0, |trust| digest(trust.as_str())),
+        }
+    }
+}
+
 /// A digest of the settings that a relay applies to requests for a target. Nodes that use the same
 /// version of the rule compute the same digest.
 pub(crate) fn settings_digest(route: &ActiveRoute, index: usize) -> u64 {
     let Upstream { known, check, .. } = &route.payload.upstreams[index];
     let Timeouts { connect, per_try, idle, .. } = route.rule.timeouts;
+    let tls = known.tls_digests.get_or_init(|| TlsDigests::of(&known.endpoint));
     let settings = [
         check.as_ref().map_or(0, |check| check.id),
-        known.endpoint.server_name.as_ref().map_or(0, |name| hash::identity(name.as_bytes())),
+        tls.server_name,
         u64::from(known.endpoint.http1_only),
         millis(connect),
         millis(per_try),
@@ -182,7 +201,5 @@ pub(crate) fn settings_digest(route: &ActiveRoute, index: usize) -> u64 {
         route.rule.limits.max_request_body.unwrap_or(u64::MAX),
     ];
     // Without `targetTls`, the digest is that of earlier releases.
-    let trust =
-        known.endpoint.trust.as_ref().map_or(0, |it| hash::identity(it.as_str().as_bytes()));
-    hash::identity(settings.map(u64::to_be_bytes).as_flattened()) ^ trust
+    hash::identity(settings.map(u64::to_be_bytes).as_flattened()) ^ tls.trust
 }

@@ -507,6 +507,7 @@ fn new_state(
         endpoint,
         identity: hash::identity(text.as_bytes()),
         text: text.into_boxed_str(),
+        tls_digests: Default::default(),
         cell: TargetCell::new(target.latency_hint),
     })
 }
