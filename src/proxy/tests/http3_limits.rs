@@ -42,6 +42,18 @@ fn a_head_that_is_too_large_is_refused() {
 }
 
 #[test]
+fn a_client_may_send_four_mebibytes_of_a_request_in_the_first_round_trip() {
+    let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
+    let bed = bed(&origin, &wardrobe, 1);
+    run(async {
+        let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+        let (mut to, _from) = client.connection.open_bi().await.unwrap();
+        // A single write takes as much as the stream's window allows.
+        assert_eq!(to.write(&vec![0; 8 << 20]).await.unwrap(), 4 << 20);
+    });
+}
+
+#[test]
 fn who_violates_the_protocol_loses_the_connection() {
     let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
     let bed = bed(&origin, &wardrobe, 1);

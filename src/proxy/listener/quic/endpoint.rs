@@ -206,8 +206,9 @@ const STREAMS: u32 = 128;
 /// Streams of a client in one direction: three are needed, and some clients open others to see whether
 /// they are ignored.
 const CLIENT_STREAMS: u32 = 8;
-/// What a client may send of one body before the target reads it: 80 Mbit/s at 100 ms.
-const STREAM_WINDOW: u32 = 1 << 20;
+/// What a client may send of one body before the target reads it: 40 MiB/s at 100 ms. It takes eight
+/// stalled uploads to use up the window of their connection.
+const STREAM_WINDOW: u32 = 4 << 20;
 /// The same for all bodies of a connection, as in HTTP/2.
 const CONNECTION_WINDOW: u32 = 32 << 20;
 /// Handshakes of one endpoint at once before clients have to prove their address.
