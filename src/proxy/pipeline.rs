@@ -118,7 +118,7 @@ impl Pipeline {
     /// The phases of every response: a target's, one that this node made, or an error.
     fn after_target(
         &self,
-        exchange: &Exchange,
+        exchange: &mut Exchange,
         result: Result<Response<ProxyBody>, Failure>,
     ) -> Response<ProxyBody> {
         let failure = result.as_ref().err().copied();

@@ -120,9 +120,9 @@ impl HeadScan {
     /// Whether this part of the request line has a byte in its target that hyper's URI type may
     /// refuse.
     fn has_unusual_target(&mut self, line: &[u8]) -> bool {
-        // Without a branch per byte, so that the compiler can vectorise it.
-        let has_unusual =
-            |bytes: &[u8]| bytes.iter().fold(false, |any, byte| any | is_unusual(*byte));
+        let has_unusual = |bytes: &[u8]| {
+            bytes.iter().fold(false, |any, byte| any | IS_UNUSUAL[usize::from(*byte)])
+        };
         if self.line_ended && !has_unusual(line) {
             return false;
         }
@@ -140,10 +140,17 @@ impl HeadScan {
     }
 }
 
-/// Whether hyper's URI type may refuse a target with this byte.
-fn is_unusual(byte: u8) -> bool {
-    matches!(byte, b'"' | b'<' | b'>' | b'`' | 0x80..)
-}
+/// For each byte, whether hyper's URI type may refuse a target with it. Most request lines are too
+/// short for vectorised comparisons to beat a table.
+static IS_UNUSUAL: [bool; 256] = {
+    let mut table = [false; 256];
+    let mut byte = 0;
+    while byte < table.len() {
+        table[byte] = matches!(byte as u8, b'"' | b'<' | b'>' | b'`' | 0x80..);
+        byte += 1;
+    }
+    table
+};
 
 /// Counts the lines before the empty one that ends a head, if that is there; a body may follow it.
 /// `in_field`: the first line is the rest of a field that the last read began.

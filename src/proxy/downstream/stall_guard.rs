@@ -141,6 +141,10 @@ impl<T: ClientIo> AsyncWrite for StallGuard<T> {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        // A small response is a single TLS record, and `send` is cheaper than `writev`.
+        if let [only] = slices {
+            return self.poll_write(cx, only);
+        }
         let written = Pin::new(&mut self.inner).poll_write_vectored(cx, slices);
         self.check_write(cx, written)
     }

@@ -158,15 +158,18 @@ impl Client {
 fn address_text(address: IpAddr) -> HeaderValue {
     let text = match address.to_canonical() {
         IpAddr::V4(address) => {
-            let mut text = Vec::with_capacity("255.255.255.255.".len());
+            let mut text = [b'.'; "255.255.255.255.".len()];
+            let mut length = 0;
             for octet in address.octets() {
-                let digits = [octet / 100, octet / 10 % 10, octet % 10].map(|digit| b'0' + digit);
-                let zeros = usize::from(octet < 100) + usize::from(octet < 10);
-                text.extend(digits.into_iter().skip(zeros));
-                text.push(b'.');
+                for unit in [100, 10, 1] {
+                    if octet >= unit || unit == 1 {
+                        text[length] = b'0' + octet / unit % 10;
+                        length += 1;
+                    }
+                }
+                length += ".".len();
             }
-            text.pop();
-            HeaderValue::from_bytes(&text)
+            HeaderValue::from_bytes(&text[..length - 1])
         }
         IpAddr::V6(address) => HeaderValue::try_from(address.to_string()),
     };

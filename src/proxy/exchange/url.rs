@@ -93,13 +93,18 @@ impl StoredUrl {
         }
     }
 
+    /// The normal path alone, which is cheaper than `view`.
+    pub(crate) fn path<'r>(&'r self, uri: &'r Uri) -> &'r str {
+        self.path.as_deref().unwrap_or_else(|| uri.path())
+    }
+
     /// The URL, given the URI that it was parsed from.
     pub(crate) fn view<'r>(&'r self, scheme: &'static str, uri: &'r Uri) -> RequestUrl<'r> {
         let field = self.authority.as_ref();
         let whole = field.and_then(|field| str::from_utf8(field.as_bytes()).ok()).unwrap_or("");
         let host = self.host.as_deref().or(whole.get(..self.host_length)).unwrap_or("");
         let authority = Authority { whole, host: Cow::Borrowed(host), field };
-        let path = Cow::Borrowed(self.path.as_deref().unwrap_or_else(|| uri.path()));
+        let path = Cow::Borrowed(self.path(uri));
         RequestUrl { scheme, authority, path, uri }
     }
 }

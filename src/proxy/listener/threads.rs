@@ -381,7 +381,8 @@ async fn accept(
                 let (port, pipeline) = (acceptor.port.clone(), pipeline.clone());
                 let phase = phase.clone();
                 let serving = connection::serve(permit, stream, peer, port, pipeline, phase);
-                tokio::task::spawn_local(serving);
+                // Boxed, because Tokio copies a task's future several times.
+                tokio::task::spawn_local(Box::pin(serving));
             }
             Err(error) => {
                 tracing::warn!(%error, "accepting a connection failed; the node tries again");

@@ -30,10 +30,11 @@ pub(super) fn begin_trace(exchange: &mut Exchange) {
 }
 
 /// Counts a body that this node made, and returns the request id unless the target set its own.
-pub(crate) fn finish(exchange: &Exchange, response: &mut Response<ProxyBody>) {
+pub(crate) fn finish(exchange: &mut Exchange, response: &mut Response<ProxyBody>) {
     exchange.recorder.sent(response.body().own_length());
-    if let Some(id) = exchange.request_id() {
-        response.headers_mut().entry(REQUEST_ID).or_insert_with(|| id.clone());
+    // A generated id is moved, because its first clone would allocate.
+    if let Some(id) = exchange.generated_id.take().or_else(|| exchange.request_id().cloned()) {
+        response.headers_mut().entry(REQUEST_ID).or_insert(id);
     }
 }
 

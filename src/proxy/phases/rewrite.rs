@@ -32,7 +32,7 @@ pub(crate) fn apply(exchange: &mut Exchange) -> Result<(), Failure> {
     if !route.forwards() {
         return Ok(());
     }
-    check_published(&route.rule, &exchange.url().path, exchange.prefix)?;
+    check_published(&route.rule, exchange.stored_url.path(&exchange.parts.uri), exchange.prefix)?;
     let filters = &route.payload.policy.filters;
     exchange.outgoing = match filters.rewrite.applying(&exchange.input).next() {
         Some(rewrite) => {

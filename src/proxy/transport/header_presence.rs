@@ -9,7 +9,6 @@ use http::header::{
 use http::{Version, request};
 
 use crate::transport::headers;
-use crate::transport::headers::{CDN_LOOP, REQUEST_ID};
 
 /// Which header fields are present.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -69,10 +68,12 @@ impl HeaderPresence {
                 }
                 TE => (presence.te, presence.hop_by_hop) = (true, true),
                 UPGRADE => (presence.upgrade, presence.hop_by_hop) = (true, true),
-                _ if *name == CDN_LOOP => presence.cdn_loop = true,
-                _ if *name == REQUEST_ID => presence.request_id = true,
-                _ if name.as_str() == "if" => presence.entity_tags = true,
-                _ => presence.hop_by_hop |= headers::is_hop_by_hop(name),
+                _ => match name.as_str() {
+                    "cdn-loop" => presence.cdn_loop = true,
+                    "x-request-id" => presence.request_id = true,
+                    "if" => presence.entity_tags = true,
+                    _ => presence.hop_by_hop |= headers::is_hop_by_hop(name),
+                },
             }
         }
         presence

@@ -6,6 +6,7 @@
 
 use std::cell::RefCell;
 use std::future::poll_fn;
+use std::io::ErrorKind;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::{Duration, Instant};
@@ -109,6 +110,10 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
             return false;
         }
         let mut space = [0; 1];
+        if let Some(socket) = self.stream.socket() {
+            // Unlike a poll, this takes no lock to register a waker.
+            return socket.try_read(&mut space).is_err_and(|it| it.kind() == ErrorKind::WouldBlock);
+        }
         let mut buffer = ReadBuf::new(&mut space);
         let read = poll_fn(|cx| Pin::new(&mut self.stream).poll_read(cx, &mut buffer));
         // Without the cooperative budget of this task, which would also make the read pending.
