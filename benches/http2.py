@@ -3,21 +3,26 @@
 
     benches/http2.py target/dist/tradewind      needs h2load, nghttpd and nginx, and two cores
 
-Both proxies have one worker on the same core, and are loaded in turn from the other one, over kept
-connections in clear text. Requests go to an HTTP/1.1 origin, calls to an HTTP/2 one that ends its
-responses with trailers. Prints the median of the rounds, and the least and the greatest ratio.
+The proxies have one worker each on the same core, and are loaded in turn from the other one, over
+kept connections in clear text. HAProxy and Envoy take part if they are installed. Requests go to an
+HTTP/1.1 origin, calls to an HTTP/2 one that ends its responses with trailers. Prints the median of the
+rounds, and the least and the greatest ratio.
 """
 
+import argparse
+import json
 import pathlib
+import shutil
 import socket
-import statistics
 import subprocess
 import sys
 import tempfile
 import time
 
-ROUNDS, REQUESTS, CLIENTS, STREAMS = 15, 20_000, 8, 16
-TICKS = 100  # a second, in /proc/PID/stat
+import cpu_time
+import envoy_config
+
+ROUNDS, REQUESTS, CLIENTS, STREAMS = 15, 10_000, 8, 16
 QUIET = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
 
 
@@ -36,13 +41,6 @@ def wait_for(port):
     sys.exit(f"nothing listens on port {port}")
 
 
-def cpu(pid):
-    """Seconds that a process and its children have used."""
-    tasks = pathlib.Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-    fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return sum(map(int, fields[11:13])) / TICKS + sum(map(cpu, tasks))
-
-
 def load(port, grpc, folder):
     """Sends the requests, and fails unless all succeed."""
     command = ["taskset", "-c", "1", "h2load", f"-n{REQUESTS}", f"-c{CLIENTS}", f"-m{STREAMS}"]
@@ -53,6 +51,37 @@ def load(port, grpc, folder):
     said = subprocess.run(command, capture_output=True, text=True, check=True).stdout
     if f"{REQUESTS} succeeded" not in said:
         sys.exit(f"requests failed:\n{said}")
+
+
+def haproxy(folder, port, origin, calls):
+    """Writes the configuration, and returns the command."""
+    (folder / "haproxy.cfg").write_text(f"""
+global
+  nbthread 1
+  maxconn 1024
+defaults
+  mode http
+  timeout connect 3s
+  timeout client 60s
+  timeout server 30s
+  http-reuse always
+frontend in
+  bind 127.0.0.1:{port} proto h2
+  use_backend calls if {{ path_beg /Call }}
+  default_backend origin
+backend origin
+  server origin 127.0.0.1:{origin}
+backend calls
+  server calls 127.0.0.1:{calls} proto h2
+""")
+    return ["haproxy", "-db", "-f", folder / "haproxy.cfg"]
+
+
+def envoy(folder, port, origin, calls):
+    """Writes the configuration, and returns the command."""
+    listener = envoy_config.http2_listener(port, {"/Call": "calls", "/": "origin"})
+    clusters = [envoy_config.cluster("origin", origin), envoy_config.cluster("calls", calls, http2=True)]
+    return envoy_config.command(folder, listener, clusters)
 
 
 def main(binary):
@@ -98,24 +127,22 @@ http {{
                       "--traffic-threads", "1"],
         "nginx": ["taskset", "-c", "0", "nginx", "-p", folder, "-c", folder / "nginx.conf"],
     }
+    for name, prepare in (("haproxy", haproxy), ("envoy", envoy)):
+        if shutil.which(name):
+            listen[name] = free_port()
+            programs[name] = ["taskset", "-c", "0", *prepare(folder, listen[name], origin, calls)]
     running = {name: subprocess.Popen(command, **QUIET) for name, command in programs.items()}
     try:
         for port in (origin, calls, *listen.values()):
             wait_for(port)
-        for what, grpc in (("HTTP/2 request", False), ("gRPC call", True)):
-            ports = {"tradewind": listen["tradewind"],
-                     "nginx": listen["nginx calls" if grpc else "nginx"]}
-            used = {name: [] for name in ports}
-            for number in range(ROUNDS + 1):
-                for name, port in ports.items():
-                    before = cpu(running[name].pid)
-                    load(port, grpc, folder)
-                    if number > 0:  # The first round fills caches.
-                        used[name].append(1e6 * (cpu(running[name].pid) - before) / REQUESTS)
-            ours, theirs = used["tradewind"], used["nginx"]
-            ratios = sorted(a / b for a, b in zip(ours, theirs))
-            print(f"{what}: {statistics.median(ours):.1f} µs, nginx {statistics.median(theirs):.1f}"
-                  f" µs, ratio {statistics.median(ratios):.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})")
+        pids = {name: process.pid for name, process in running.items() if name in listen}
+        for_calls = {**listen, "nginx": listen["nginx calls"]}
+        return [
+            cpu_time.compare("http2", 1024, pids, lambda name: load(listen[name], False, folder),
+                             REQUESTS, ROUNDS),
+            cpu_time.compare("grpc", 64, pids, lambda name: load(for_calls[name], True, folder),
+                             REQUESTS, ROUNDS),
+        ]
     finally:
         for process in running.values():
             process.terminate()
@@ -123,6 +150,11 @@ http {{
 
 
 if __name__ == "__main__":
-    if len(sys.argv) != 2:
-        sys.exit(__doc__)
-    main(str(pathlib.Path(sys.argv[1]).resolve()))
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binary", type=pathlib.Path)
+    parser.add_argument("--json", type=pathlib.Path, metavar="FILE", help="also write the results")
+    arguments = parser.parse_args()
+    measured = main(str(arguments.binary.resolve()))
+    if arguments.json:
+        arguments.json.write_text(json.dumps(measured))

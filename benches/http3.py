@@ -5,22 +5,25 @@
     benches/http3.py target/release/tradewind      needs h2load, openssl, and two cores
 
 The node has one traffic thread on a core of its own, and is loaded in turn over both protocols from the other
-one. So is Caddy over HTTP/3, where it is installed. Prints the median of the rounds, and the least and the
-greatest ratio.
+one. So are Envoy and Caddy over HTTP/3, where they are installed. Prints the median of the rounds, and the
+least and the greatest ratio.
 """
 
+import argparse
+import json
 import os
 import pathlib
 import shutil
-import statistics
 import subprocess
 import sys
 import tempfile
 
-from http2 import QUIET, cpu, free_port, wait_for
+import cpu_time
+import envoy_config
+from http2 import QUIET, free_port, wait_for
 
 ROUNDS, CLIENTS, STREAMS = 9, 8, 16
-SIZES = {"1 KiB": (1024, 10_000), "100 KiB": (102_400, 2_000)}
+REQUESTS_BY_SIZE = {1024: 10_000, 102_400: 1_000}
 
 
 def load(command, requests):
@@ -59,9 +62,16 @@ https://localhost:{port} {{
     return process, port
 
 
-def main(binary):
+def envoy_beside(folder, chain, key, origin):
+    """Envoy on the same core; the process and its port. The client repeats its first packet until it listens."""
+    port = free_port()
+    listener = envoy_config.http3_listener(port, {"/": "origin"}, chain, key)
+    command = envoy_config.command(folder, listener, [envoy_config.cluster("origin", origin)])
+    return subprocess.Popen(["taskset", "-c", "0", *command], **QUIET), port
+
+
+def main(binary, client):
     folder = pathlib.Path(tempfile.mkdtemp())
-    client = pathlib.Path(binary).parent / "examples" / "http3_load"
     key, chain, both = folder / "key.pem", folder / "chain.pem", folder / "certificate.pem"
     subprocess.run(
         ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
@@ -78,42 +88,42 @@ def main(binary):
          "--certificate", both, "--peer-listen", f"127.0.0.1:{peer}", "--rules",
          folder / "rules.yaml", "--allow-target", "127.0.0.0/8", "--access-log", "off",
          "--traffic-threads", "1"], **QUIET)
-    caddy = caddy_beside(folder, chain, key, origin) if shutil.which("caddy") else None
+    peers = {name: start(folder, chain, key, origin)
+             for name, start in (("envoy", envoy_beside), ("caddy", caddy_beside)) if shutil.which(name)}
     target = subprocess.Popen(
         ["taskset", "-c", "1", binary, "bench", "origin", "--listen", f"127.0.0.1:{origin}"], **QUIET)
     try:
         for each in (origin, port):
             wait_for(each)
-        for what, (size, requests) in SIZES.items():
+        results = []
+        for size, requests in REQUESTS_BY_SIZE.items():
             path = f"/?bytes={size}"
             commands = {
-                "HTTP/3": [client, f"127.0.0.1:{port}", chain, requests, CLIENTS, STREAMS, path],
-                "HTTP/2": ["h2load", f"-n{requests}", f"-c{CLIENTS}", f"-m{STREAMS}",
-                           f"https://localhost:{port}{path}"],
+                "tradewind": [client, f"127.0.0.1:{port}", chain, requests, CLIENTS, STREAMS, path],
+                "tradewind, HTTP/2": ["h2load", f"-n{requests}", f"-c{CLIENTS}", f"-m{STREAMS}",
+                                      f"https://localhost:{port}{path}"],
             }
             pids = {name: node.pid for name in commands}
-            if caddy:
-                process, at = caddy
-                commands["Caddy, HTTP/3"] = [client, f"127.0.0.1:{at}", *commands["HTTP/3"][2:]]
-                pids["Caddy, HTTP/3"] = process.pid
-            used = {name: [] for name in commands}
-            for number in range(ROUNDS + 1):
-                for name, command in commands.items():
-                    before = cpu(pids[name])
-                    load(command, requests)
-                    if number > 0:  # The first round fills caches.
-                        used[name].append(1e6 * (cpu(pids[name]) - before) / requests)
-            ratios = sorted(a / b for a, b in zip(used["HTTP/3"], used["HTTP/2"]))
-            medians = ", ".join(f"{name} {statistics.median(of):.1f} µs" for name, of in used.items())
-            print(f"{what}: {medians}, ratio {statistics.median(ratios):.2f} "
-                  f"({ratios[0]:.2f} to {ratios[-1]:.2f})", flush=True)
+            for name, (process, at) in peers.items():
+                commands[name] = [client, f"127.0.0.1:{at}", *commands["tradewind"][2:]]
+                pids[name] = process.pid
+            results.append(cpu_time.compare(
+                "http3", size, pids, lambda name: load(commands[name], requests), requests, ROUNDS))
+        return results
     finally:
-        for process in (node, target, *(caddy or ())[:1]):
+        for process in (node, target, *(process for process, _ in peers.values())):
             process.terminate()
             process.wait()
 
 
 if __name__ == "__main__":
-    if len(sys.argv) != 2:
-        sys.exit(__doc__)
-    main(str(pathlib.Path(sys.argv[1]).resolve()))
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binary", type=pathlib.Path)
+    parser.add_argument("--json", type=pathlib.Path, metavar="FILE", help="also write the results")
+    parser.add_argument("--client", metavar="FILE", help="default: examples/http3_load beside the binary")
+    arguments = parser.parse_args()
+    program = arguments.binary.resolve()
+    measured = main(str(program), arguments.client or program.parent / "examples" / "http3_load")
+    if arguments.json:
+        arguments.json.write_text(json.dumps(measured))

@@ -3,6 +3,7 @@
 
     benches/instructions.py BINARY [ANOTHER…]     compare binaries of the same build profile
     benches/instructions.py --nginx BINARY        nginx first, set up as for `tradewind bench`
+    benches/instructions.py --connect BINARY      with a new connection for each request
     benches/instructions.py --filters BINARY      what each filter of a rule adds
     benches/instructions.py --keep DIR BINARY     keeps the profiles, for callgrind_annotate
     benches/instructions.py --check BINARY        fails at 3 % over benches/instructions.toml
@@ -73,9 +74,13 @@ class Origin:
         return waiting
 
 
-def send_at_once(proxy, streams, data):
+def stop(proxy):
     proxy.send_signal(signal.SIGSTOP)
     os.waitid(os.P_PID, proxy.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+
+
+def send_at_once(proxy, streams, data):
+    stop(proxy)
     for stream in streams:
         stream.sendall(data)
     proxy.send_signal(signal.SIGCONT)
@@ -95,6 +100,21 @@ def ask(proxy, clients, origin, request, rounds):
             if sticky := re.search(rb"set-cookie: ([^;]+)", answer):
                 request = REQUEST.replace(b"Cookie: ", b"Cookie: " + sticky[1] + b"; ")
     return request
+
+
+def ask_over_new_connections(proxy, port, origin, rounds):
+    for _ in range(rounds):
+        with contextlib.ExitStack() as stack:
+            # The proxy continues once the requests have been sent.
+            stop(proxy)
+            ask(proxy, connect(port, stack), origin, REQUEST, 1)
+            stop(proxy)
+    proxy.send_signal(signal.SIGCONT)
+
+
+def connect(port, stack):
+    return [stack.enter_context(socket.create_connection(("127.0.0.1", port), TIMEOUT_SECONDS))
+            for _ in range(CONNECTIONS)]
 
 
 def node(binary, more=""):
@@ -150,7 +170,7 @@ def total(profile):
     return int(re.search(rb"^totals: (\d+)", profile, re.M)[1])
 
 
-def each_request(prepare, name, keep):
+def each_request(prepare, name, keep, reconnects=False):
     """Counts one proxy. Its profile, of the counted rounds only, is copied to the folder `keep`."""
     origin, port = Origin(), free_port()
     with tempfile.TemporaryDirectory() as temporary, contextlib.ExitStack() as stack:
@@ -168,12 +188,13 @@ def each_request(prepare, name, keep):
 
         try:
             wait_until(ready, proxy)
-            clients = [
-                stack.enter_context(socket.create_connection(("127.0.0.1", port), TIMEOUT_SECONDS))
-                for _ in range(CONNECTIONS)]
+            clients = connect(port, stack)
             request = ask(proxy, clients, origin, REQUEST, WARM_UP_ROUNDS)
             callgrind("instrumentation on")
-            ask(proxy, clients, origin, request, COUNTED_ROUNDS)
+            if reconnects:
+                ask_over_new_connections(proxy, port, origin, COUNTED_ROUNDS)
+            else:
+                ask(proxy, clients, origin, request, COUNTED_ROUNDS)
             callgrind("dump")
         except Exception:
             print((folder / "log").read_text(), file=sys.stderr)
@@ -198,10 +219,10 @@ def filters(binary, only, keep):
             print(f"{name}: {added:+,.0f}, {100 * added / bare:+.1f} %", flush=True)
 
 
-def compare(proxies, keep):
+def compare(proxies, keep, reconnects):
     first = None
     for name, prepare in proxies:
-        each = each_request(prepare, name, keep)
+        each = each_request(prepare, name, keep, reconnects)
         first = first or each
         print(f"{name}: {each:,.0f} instructions a request, {each / first:.3f}", flush=True)
 
@@ -229,19 +250,23 @@ def main():
     parser.add_argument("binaries", nargs="*", metavar="BINARY")
     parser.add_argument("--keep", type=pathlib.Path, metavar="DIR")
     parser.add_argument("--only", default="", metavar="REGEX", help="selects among --filters")
+    parser.add_argument("--connect", action="store_true")
     mode = parser.add_mutually_exclusive_group()
     for flag in ("--nginx", "--filters", "--check"):
         mode.add_argument(flag, action="store_true")
     arguments = parser.parse_args()
     if (arguments.filters or arguments.check) and len(arguments.binaries) != 1:
         parser.error("--filters and --check take one binary")
+    if (arguments.filters or arguments.check) and arguments.connect:
+        parser.error("--filters and --check use kept connections; leave out --connect")
     if arguments.filters:
         filters(arguments.binaries[0], arguments.only, arguments.keep)
     elif arguments.check:
         check(arguments.binaries[0], arguments.keep)
     elif arguments.binaries or arguments.nginx:
         peers = [("nginx", nginx)] if arguments.nginx else []
-        compare(peers + [(binary, node(binary)) for binary in arguments.binaries], arguments.keep)
+        compare(peers + [(binary, node(binary)) for binary in arguments.binaries], arguments.keep,
+                arguments.connect)
     else:
         parser.error("name a binary")
 

@@ -226,6 +226,23 @@ fn a_push_is_measured_at_a_node_and_through_the_orchestrator() {
     assert!(rows.iter().flatten().all(|figure| *figure > 0.0), "{said}");
 }
 
+#[test]
+fn the_cpu_time_of_each_round_is_written_as_json() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let command =
+        "bench proxy --work keepalive,large --requests 8 --rounds 2 --peer pingora --json";
+    let command: Vec<&str> = command.split(' ').collect();
+    ok(&[&command[..], &[file.path().to_str().unwrap()]].concat());
+    let works: serde_json::Value = serde_json::from_reader(&file).unwrap();
+    assert_eq!(works[0]["work"], "keepalive");
+    assert_eq!(works[1]["bytes"], 102_400);
+    assert_eq!(works[1]["proxies"][0]["errors"], 0);
+    assert_eq!(works[1]["proxies"][0]["cpuUs"].as_array().unwrap().len(), 2);
+
+    let refused = run(&[&command[..], &[file.path().join("x").to_str().unwrap()]].concat());
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("--json: cannot write"));
+}
+
 /// Measures the site at this program, and at a copy of its description with one text replaced.
 fn measure_site_beside_copy(text: &str, replacement: &str) -> std::process::Output {
     let shown = ok(&["bench", "proxy", "--show-config"]);

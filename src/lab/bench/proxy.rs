@@ -8,6 +8,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
 use super::contenders::{self, Contender, Setup, Work};
@@ -32,8 +33,13 @@ pub(super) async fn run(arguments: &ProxyArguments, directory: &Path) -> Result<
     if works.iter().any(|work| work.compares_proxies()) {
         proxies = Description::installed(arguments.proxies()?);
     }
+    let mut results = Vec::new();
+    // A file that cannot be written is reported before anything is measured.
+    write_json(arguments, &results)?;
     for (number, work) in works.iter().enumerate() {
-        measure(*work, arguments, &proxies, &directory.join(number.to_string())).await?;
+        let own = directory.join(number.to_string());
+        results.extend(measure(*work, arguments, &proxies, &own).await?);
+        write_json(arguments, &results)?;
     }
     say!("\nload {} at the end", load());
     Ok(())
@@ -47,12 +53,19 @@ pub(super) fn show_config(arguments: &ProxyArguments) -> Result<(), AnyError> {
     Ok(())
 }
 
+fn write_json(arguments: &ProxyArguments, results: &[Value]) -> Result<(), AnyError> {
+    let Some(file) = &arguments.json else { return Ok(()) };
+    std::fs::write(file, serde_json::to_vec(results)?)
+        .map_err(|error| format!("--json: cannot write {}: {error}", file.display()).into())
+}
+
+/// Prints the results of a work, and returns them if they are CPU times.
 async fn measure(
     work: Work,
     arguments: &ProxyArguments,
     proxies: &[Description],
     directory: &Path,
-) -> Result<(), AnyError> {
+) -> Result<Option<Value>, AnyError> {
     let &ProxyArguments { connections, size, rounds, rate, .. } = arguments;
     let size = if work == Work::Large { LARGE } else { size };
     let clients = thread_on_the_last()?;
@@ -95,7 +108,7 @@ async fn measure(
         rounds::run(&contenders, &plan, &mut all).await?;
     }
     if work == Work::Idle {
-        return Ok(());
+        return Ok(None);
     }
     let Load { arrivals, connections, requests, .. } = plan.load;
     let (word, starts, after) = (format!("{work:?}").to_lowercase(), arguments.starts, load());
@@ -112,7 +125,8 @@ async fn measure(
     if work == Work::Site {
         print_transfers(&all, &transfers);
     }
-    Ok(())
+    let proxies: Vec<Value> = all.iter().map(Series::to_json).collect();
+    Ok(Some(json!({ "work": word, "bytes": size, "proxies": proxies })))
 }
 
 fn print_tables(work: Work, all: &[Series]) {

@@ -59,10 +59,13 @@ pub(crate) struct ProxyArguments {
     /// same name (repeatable)
     #[arg(long, value_name = "FILE")]
     peer_file: Vec<PathBuf>,
+    /// Also write the CPU time of each round to this file, as JSON
+    #[arg(long, value_name = "FILE")]
+    pub(super) json: Option<PathBuf>,
     /// Print the configurations of the proxies in the format of --peer-file, and measure nothing
     #[arg(long, conflicts_with_all = [
         "work", "connections", "requests", "rounds", "starts", "size", "idle", "rules", "rate",
-        "program",
+        "program", "json",
     ])]
     pub(super) show_config: bool,
 }
@@ -88,10 +91,11 @@ impl ProxyArguments {
     /// A warning for each flag that has no effect on any of the selected works.
     pub(super) fn ignored_flags(&self) -> Vec<String> {
         type AppliesTo = fn(Work) -> bool;
-        let flags: [(&str, bool, AppliesTo); 10] = [
+        let flags: [(&str, bool, AppliesTo); 11] = [
             ("connections", self.connections != CONNECTIONS, |work| work != Work::Idle),
             ("requests", self.requests != REQUESTS, |work| work != Work::Idle),
             ("rounds", self.rounds != ROUNDS, |work| work != Work::Idle),
+            ("json", self.json.is_some(), |work| work != Work::Idle),
             ("size", self.size != SIZE, |work| !matches!(work, Work::Large | Work::Site)),
             ("idle", self.idle != IDLE, |work| work == Work::Idle),
             ("rules", self.rules != RULES, |work| work == Work::Rules),
@@ -206,6 +210,7 @@ mod tests {
             ("--connections 1", "idle", "tls"),
             ("--requests 1", "idle", "rules"),
             ("--rounds 1", "idle", "site"),
+            ("--json x", "idle", "log"),
             ("--size 1", "large,site", "connect"),
             ("--idle 1", "keepalive", "idle"),
             ("--rules 1", "log", "rules"),

@@ -7,6 +7,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
 use super::contenders::Contender;
@@ -145,7 +146,7 @@ pub(super) fn print(all: &[Series], base: &str, upload: usize) {
             quantile(0.5),
             quantile(0.99),
             quantile(0.999),
-            series.rounds.iter().map(|round| round.errors).sum::<usize>(),
+            series.errors(),
         );
     }
     for series in all {
@@ -156,6 +157,16 @@ pub(super) fn print(all: &[Series], base: &str, upload: usize) {
 }
 
 impl Series {
+    /// Its entry in the file of `--json`, which `benches/charts.py` reads.
+    pub(super) fn to_json(&self) -> Value {
+        let cpu_us: Vec<f64> = self.rounds.iter().map(|round| round.cpu_us).collect();
+        json!({ "name": self.name, "cpuUs": cpu_us, "errors": self.errors() })
+    }
+
+    fn errors(&self) -> usize {
+        self.rounds.iter().map(|round| round.errors).sum()
+    }
+
     /// How the CPU of each round stands to that of another in the same round, in the middle.
     fn cpu_to(&self, base: &Series) -> f64 {
         let pairs = self.rounds.iter().zip(&base.rounds);

@@ -1,0 +1,71 @@
+"""Envoy for http2.py and http3.py. src/lab/bench/peers/envoy.toml has the reasons for the settings."""
+
+import json
+from pathlib import Path
+
+Settings = dict[str, object]
+
+
+def command(folder: Path, listener: Settings, clusters: list[Settings]) -> list[str]:
+    """Writes the configuration, and returns the command that runs it with one worker."""
+    file = folder / "envoy.json"
+    file.write_text(json.dumps({"static_resources": {"listeners": [listener], "clusters": clusters}}))
+    return ["envoy", "-c", str(file), "--concurrency", "1", "--log-level", "error", "--disable-hot-restart"]
+
+
+def http2_listener(port: int, routes: dict[str, str]) -> Settings:
+    """Serves clear text. `routes` has the cluster for each path prefix."""
+    return {"address": address(port), "filter_chains": [{"filters": [connection_manager("HTTP2", routes)]}]}
+
+
+def http3_listener(port: int, routes: dict[str, str], chain: Path, key: Path) -> Settings:
+    certificate = {"certificate_chain": {"filename": str(chain)}, "private_key": {"filename": str(key)}}
+    quic = extension(
+        "transport_sockets.quic.v3.QuicDownstreamTransport",
+        downstream_tls_context={"common_tls_context": {"tls_certificates": [certificate]}},
+    )
+    transport = {"name": "envoy.transport_sockets.quic", "typed_config": quic}
+    return {
+        "address": address(port, "UDP"),
+        # Envoy then receives several datagrams with one system call, as Tradewind does.
+        "udp_listener_config": {"quic_options": {}, "downstream_socket_config": {"prefer_gro": True}},
+        "filter_chains": [{"filters": [connection_manager("HTTP3", routes)], "transport_socket": transport}],
+    }
+
+
+def cluster(name: str, port: int, http2: bool = False) -> Settings:
+    limits = dict.fromkeys(["max_connections", "max_pending_requests", "max_requests"], 1_000_000)
+    endpoints = [{"lb_endpoints": [{"endpoint": {"address": address(port)}}]}]
+    kind = "upstreams.http.v3.HttpProtocolOptions"
+    protocol = "http2_protocol_options" if http2 else "http_protocol_options"
+    return {
+        "name": name,
+        "circuit_breakers": {"thresholds": [limits]},
+        "load_assignment": {"cluster_name": name, "endpoints": endpoints},
+        "typed_extension_protocol_options": {
+            f"envoy.extensions.{kind}": extension(kind, explicit_http_config={protocol: {}})
+        },
+    }
+
+
+def connection_manager(codec: str, routes: dict[str, str]) -> Settings:
+    matches = [{"match": {"prefix": prefix}, "route": {"cluster": name}} for prefix, name in routes.items()]
+    router = extension("filters.http.router.v3.Router", dynamic_stats=False)
+    manager = extension(
+        "filters.network.http_connection_manager.v3.HttpConnectionManager",
+        stat_prefix="in",
+        codec_type=codec,
+        generate_request_id=False,
+        use_remote_address=True,
+        route_config={"virtual_hosts": [{"name": "all", "domains": ["*"], "routes": matches}]},
+        http_filters=[{"name": "envoy.filters.http.router", "typed_config": router}],
+    )
+    return {"name": "envoy.filters.network.http_connection_manager", "typed_config": manager}
+
+
+def extension(kind: str, **settings: object) -> Settings:
+    return {"@type": f"type.googleapis.com/envoy.extensions.{kind}", **settings}
+
+
+def address(port: int, protocol: str = "TCP") -> Settings:
+    return {"socket_address": {"protocol": protocol, "address": "127.0.0.1", "port_value": port}}
