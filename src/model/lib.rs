@@ -10,6 +10,7 @@ pub mod certificate;
 pub mod commit_note;
 pub mod condition;
 pub mod given;
+pub mod hedge;
 pub mod ids;
 pub mod limits;
 pub mod login;

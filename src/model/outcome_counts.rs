@@ -6,6 +6,7 @@ use std::ops::{Index, IndexMut};
 use std::time::Duration;
 
 use crate::cache_traffic::RuleCookies;
+use crate::hedge::HedgeCounts;
 use crate::ids::RuleId;
 use crate::traffic::{Figures, Requests, TrafficSummary};
 use crate::words;
@@ -63,6 +64,8 @@ pub struct RuleOutcomes {
     pub rejected_with: u16,
     /// The rejections since the last summary by the place of their target, if the rule has several.
     pub rejected_at: Vec<(u32, u64)>,
+    /// Its late requests, if it has `retry.hedge`.
+    pub hedges: HedgeCounts,
 }
 
 /// Everything that a node says about its traffic at one time.

@@ -46,6 +46,9 @@ pub struct Attempt {
     is_measured: bool,
     /// Whether it belongs to a stall that its rule avoids.
     is_exceptional: bool,
+    /// Whether another attempt has answered its request. Its time then says something about its
+    /// target, but not about what is usual for the rule.
+    has_lost: bool,
     /// Whether its errors concern only its rule.
     is_of_rule: bool,
     /// Whether another address of the target serves requests, so that a failure of this one does not
@@ -76,6 +79,7 @@ impl Attempt {
             witness: None,
             is_measured,
             is_exceptional: false,
+            has_lost: false,
             is_of_rule: true,
             spared: false,
         }
@@ -122,6 +126,12 @@ impl Attempt {
     #[doc(hidden)]
     pub fn leave_body(&mut self) {
         self.is_measured = false;
+    }
+
+    /// Another attempt has answered the request.
+    #[doc(hidden)]
+    pub fn lose(&mut self) {
+        self.has_lost = true;
     }
 
     /// Whether its age counts as load, and its silence as a hang.
@@ -293,7 +303,7 @@ impl TargetCell {
         if let Some(place) = &place {
             cell.learn_from_head(attempt, place, selector, now);
         }
-        if attempt.is_measured && !attempt.is_exceptional {
+        if attempt.is_measured && !attempt.is_exceptional && !attempt.has_lost {
             selector.sample(service_ms, now);
         }
         for health in cell.healths() {

@@ -27,6 +27,7 @@ pub mod estimate;
 pub mod explain;
 pub mod handicap;
 pub mod hash;
+pub mod hedge;
 mod level_choice;
 pub mod levels;
 pub mod outcome;

@@ -5,7 +5,7 @@
 
 use std::num::NonZeroU16;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU32};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, Guard};
@@ -46,6 +46,7 @@ struct History {
     /// When the distances of the targets were checked last.
     surveyed: SharedMoment,
     cells: SharedRuleCells,
+    hedge: HedgeState,
     /// Allocated with the first choice by latency.
     by_latency: OnceLock<Box<ByLatency>>,
 }
@@ -58,6 +59,16 @@ struct ByLatency {
     /// The service times to the end of the response.
     durations: Durations,
     profile: SharedProfile,
+}
+
+/// What `hedge` keeps for a rule.
+#[derive(Debug, Default)]
+pub(super) struct HedgeState {
+    pub(super) balance_us: AtomicI64,
+    /// A bit for each of the last 16 responses: whether it took longer than the median.
+    pub(super) slow: AtomicU16,
+    /// Counted up to `MIN_RESPONSES`.
+    pub(super) responses: AtomicU16,
 }
 
 /// The number of a set of targets within its rule.
@@ -221,6 +232,10 @@ impl Selector {
         if !self.profile().is_known() {
             self.profile.store(Profile::guessed(svc));
         }
+    }
+
+    pub(super) fn hedge_state(&self) -> &HedgeState {
+        &self.history().hedge
     }
 
     fn history(&self) -> &History {

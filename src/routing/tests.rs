@@ -21,6 +21,7 @@ use crate::samples::{FAILURE, SUCCESS, exchange, ms};
 mod by_rule;
 mod ejection;
 mod evidence;
+mod hedge;
 mod long_lists;
 mod returning;
 mod sets;

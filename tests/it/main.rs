@@ -22,6 +22,7 @@ mod groups;
 mod habits;
 mod harness;
 mod health;
+mod hedging;
 mod identity;
 mod incident;
 mod joining;

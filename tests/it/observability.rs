@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::harness::{Fleet, eventually, free_ports, http, ok};
 
 /// Documented metrics that have samples only after an event that does not happen here.
-const RARE: [&str; 8] = [
+const RARE: [&str; 9] = [
     // A peer or an orchestrator sends something that is not believed.
     "tradewind_verification_failures_total",
     // There are no certificates, no tokens, no groups and no etcd here.
@@ -24,6 +24,8 @@ const RARE: [&str; 8] = [
     "tradewind_relays",
     "tradewind_relay_cut_off_nodes",
     "tradewind_sync_up",
+    // No request is late; `hedging` has this one.
+    "tradewind_hedged_requests_total",
 ];
 
 #[test]

@@ -273,6 +273,7 @@ impl World {
                     outcomes,
                     rejected_with: 404,
                     rejected_at: (0..).zip(one.rejected).collect(),
+                    hedges: Default::default(),
                 });
                 let target = |(place, attempts)| TargetTraffic {
                     place,

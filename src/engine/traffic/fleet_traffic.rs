@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tradewind_model::cache_traffic::CacheSize;
 use tradewind_model::expiry::{Expiry, FileCertificates};
+use tradewind_model::hedge::HedgeCounts;
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::latencies::Latencies;
 use tradewind_model::login::AuthProblem;
@@ -349,6 +350,12 @@ impl FleetTraffic {
         let all = self.outcomes.rules.iter();
         all.filter(move |(_, watch)| watch.incidents(seconds(now)).next().is_some())
             .map(|(id, _)| id)
+    }
+
+    /// The late requests of a rule in the last minute, if there were any.
+    #[doc(hidden)]
+    pub fn recent_hedges(&self, rule: &RuleId, now: Moment) -> Option<HedgeCounts> {
+        self.outcomes.rules.get(rule)?.hedges(seconds(now))
     }
 
     /// The requests without a response in the time that `recent` covers.

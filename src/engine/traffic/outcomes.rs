@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
+use tradewind_model::hedge::HedgeCounts;
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::outcome_counts::{OutcomeSummary, Outcomes, Symptom};
 use tradewind_model::refusal::RefusalCause;
@@ -36,6 +37,8 @@ pub(crate) struct RuleWatch {
     /// The statuses of the last failure and of the last rejection; 0 if they had none.
     pub(crate) failed_with: u16,
     pub(crate) rejected_with: u16,
+    /// The late requests in each of the recent seconds that had any.
+    hedges: BTreeMap<u64, HedgeCounts>,
 }
 
 #[derive(Clone, Debug)]
@@ -79,9 +82,14 @@ impl FleetOutcomes {
         self.prune(second);
         self.add_node(node, summary, outcomes, second);
         for rule in outcomes.iter().flat_map(|all| &all.rules) {
-            let watch = self.add_rule(&rule.rule, &rule.outcomes, second);
-            if let Some(watch) = watch.filter(|_| rule.outcomes[Symptom::Rejected] > 0) {
-                watch.rejected_with = rule.rejected_with;
+            if let Some(watch) = self.add_rule(&rule.rule, &rule.outcomes, second) {
+                if rule.outcomes[Symptom::Rejected] > 0 {
+                    watch.rejected_with = rule.rejected_with;
+                }
+                if rule.hedges != HedgeCounts::default() {
+                    watch.hedges.retain(|at, _| at + RECENT_SECONDS > second);
+                    watch.hedges.entry(second).or_default().add(rule.hedges);
+                }
             }
             if let Some(attempts) = summary.rules.iter().find(|it| it.rule == rule.rule) {
                 self.add_targets(attempts, &rule.rejected_at, second);
@@ -132,8 +140,10 @@ impl FleetOutcomes {
         let room = if outcomes[Symptom::Failed] > 0 { 2 * MAX_RULES } else { MAX_RULES };
         if self.rules.len() < room && !self.rules.contains_key(id) {
             let detectors = WATCHED.map(|(_, norm)| Detector::new(norm));
-            self.rules
-                .insert(id.clone(), RuleWatch { detectors, failed_with: 0, rejected_with: 0 });
+            self.rules.insert(
+                id.clone(),
+                RuleWatch { detectors, failed_with: 0, rejected_with: 0, hedges: BTreeMap::new() },
+            );
         }
         let watch = self.rules.get_mut(id)?;
         for ((symptom, _), detector) in WATCHED.iter().zip(&mut watch.detectors) {
@@ -232,6 +242,14 @@ impl Rejections {
 }
 
 impl RuleWatch {
+    /// The late requests of the minute up to this second, if there were any.
+    pub(super) fn hedges(&self, second: u64) -> Option<HedgeCounts> {
+        let mut sums = HedgeCounts::default();
+        let recent = self.hedges.iter().filter(|(at, _)| *at + RECENT_SECONDS > second);
+        recent.for_each(|(_, counts)| sums.add(*counts));
+        (sums != HedgeCounts::default()).then_some(sums)
+    }
+
     /// What is going on in this second.
     pub(crate) fn incidents(&self, second: u64) -> impl Iterator<Item = (Symptom, Incident)> {
         let all = WATCHED.iter().zip(&self.detectors);

@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use tradewind_model::hedge::HedgeCounts;
 use tradewind_model::ids::RuleId;
 use tradewind_model::outcome_counts::{MAX_LISTED, Outcomes, RuleOutcomes, Symptom};
 use tradewind_proxy::routes::active::{ActiveRoute, RouteTargets};
@@ -18,6 +19,7 @@ impl PendingOutcomes {
     /// Adds the requests of a rule since the last report.
     pub(super) fn add(&mut self, route: &ActiveRoute, new: &Outcomes) {
         let Some(pending) = self.count(&route.id, new) else { return };
+        pending.hedges.add(route.payload.stats.counters.take_hedges());
         if new[Symptom::Rejected] > 0 {
             let (status, mut by_index) = route.payload.stats.counters.symptoms().take_rejections();
             by_index.retain(|index, _| *index < route.payload.upstreams.len());
@@ -40,6 +42,7 @@ impl PendingOutcomes {
             outcomes: Outcomes::default(),
             rejected_with: 0,
             rejected_at: Vec::new(),
+            hedges: HedgeCounts::default(),
         };
         let (_, pending) = self.0.entry(id.clone()).or_insert_with(|| (0, first()));
         pending.outcomes.add(new);

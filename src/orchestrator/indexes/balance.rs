@@ -1,4 +1,4 @@
-//! Checks a write of rules with levels or sticky cookies against the fleet and against other rules.
+//! Checks a write of rules with levels, hedging or sticky cookies against the fleet and against other rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,10 +13,10 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::outline::OutlineReader;
 use tradewind_model::record_kind::RecordKind;
-use tradewind_rules::wire::balance_use::{BALANCE_FORMAT, StickyUse, balance_field, sticky_use};
+use tradewind_rules::wire::balance_use::{HEDGE_FORMAT, StickyUse, balance_field, sticky_use};
 use tradewind_rules::wire::protection::{StoredRules, newest};
 
-/// A rule has a field for levels or sticky cookies, which some nodes do not know. Nothing was written.
+/// A rule has a field for the choice of targets, which some nodes do not know. Nothing was written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "rule {rule} has `{field}`, and cannot be put in force at {nodes}, whose release is too old for \
@@ -29,24 +29,25 @@ pub(crate) struct BalanceUnknown {
     nodes: String,
 }
 
-/// Checks that the nodes of each changed rule understand its levels and its sticky cookie.
+/// Checks that the nodes of each changed rule understand its levels, hedging and its sticky cookie.
 pub(crate) fn check_formats(
     ledger: &Ledger,
     intents: &[Intent],
     followers: &Followers,
 ) -> Result<(), BalanceUnknown> {
     let nodes = followers.iter().map(|follower| &follower.hello);
-    let older: Vec<&Hello> = nodes.filter(|node| node.rule_format < BALANCE_FORMAT).collect();
+    let older: Vec<&Hello> = nodes.filter(|node| node.rule_format < HEDGE_FORMAT).collect();
     if older.is_empty() {
         return Ok(());
     }
     for (id, data) in changed(ledger, intents) {
-        let Some(field) = balance_field(data) else { continue };
+        let Some((field, format)) = balance_field(data) else { continue };
         // A node that rejects the new version keeps the previous one, whichever nodes the new one is for.
         let versions = held(ledger, id).into_iter().chain([data]);
         let versions: Vec<_> = versions.filter_map(|it| StoredRules.outline(&newest(it))).collect();
         let affected = older.iter().filter(|node| {
-            versions.iter().any(|version| version.nodes.selects(&node.region, &node.labels))
+            node.rule_format < format
+                && versions.iter().any(|version| version.nodes.selects(&node.region, &node.labels))
         });
         let affected: Vec<&str> = affected.map(|node| node.node.as_str()).collect();
         if !affected.is_empty() {

@@ -223,7 +223,7 @@ async fn protection_is_not_removed_ahead_of_a_rule_that_is_rolled_out_with_it() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn levels_and_sticky_cookies_are_refused_while_a_node_does_not_know_them() {
+async fn levels_hedging_and_sticky_cookies_are_refused_while_a_node_does_not_know_them() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;
     let rule = |mut target: Value, balance: Value| {
@@ -245,6 +245,10 @@ async fn levels_and_sticky_cookies_are_refused_while_a_node_does_not_know_them()
         let parts = [field, "at old,", "--force"];
         assert!(parts.iter().all(|part| refused.message().contains(part)), "{refused}");
     }
+    let hedged = json!({ "b": { "site": {}, "retry": { "hedge": true } } });
+    let refused = apply(&orchestrator, hedged).await.unwrap_err();
+    let parts = ["retry.hedge", "at current"];
+    assert!(parts.iter().all(|part| refused.message().contains(part)), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -185,7 +185,7 @@ pub(super) fn write(
     });
 }
 
-/// What authentication, the cache and the sticky cookie did, where the rule has them.
+/// What authentication, the cache, hedging and the sticky cookie did, where the rule has them.
 #[inline]
 fn write_results(record: &RequestRecord, line: &mut Vec<u8>) {
     if let Some(reason) = record.auth_failure {
@@ -199,6 +199,10 @@ fn write_results(record: &RequestRecord, line: &mut Vec<u8>) {
             line.extend_from_slice(b",\"cache_detail\":");
             string(Some(reason.as_bytes()), line);
         }
+    }
+    if let Some(hedge) = record.hedge {
+        line.extend_from_slice(b",\"hedge\":");
+        string(Some(hedge.as_str().as_bytes()), line);
     }
     if let Some(sticky) = record.sticky {
         line.extend_from_slice(b",\"sticky\":");

@@ -21,7 +21,7 @@ use crate::telemetry::metric_text::{self, declare};
 use crate::telemetry::refusals::{NodeRefusals, ThreadRefusals};
 use crate::telemetry::request_record::StickyResult;
 pub use crate::telemetry::rule_metrics::{AttemptEnd, Counted, CountedAt, RuleCounters};
-use crate::telemetry::rule_metrics::{Sums, write_attempts, write_requests};
+use crate::telemetry::rule_metrics::{Sums, write_attempts, write_hedges, write_requests};
 use crate::telemetry::symptom_counters;
 
 /// The metrics of one node.
@@ -244,6 +244,12 @@ impl RequestMetrics {
         }
         write_attempts(name, "_other", "_other", other.attempts, out);
         write_exchanges(&own, out);
+        let name = "tradewind_hedged_requests_total";
+        declare(name, "counter", "Late requests, by what became of their copy.", out);
+        for (id, rule) in &own {
+            write_hedges(name, id.as_str(), &rule.counters().sums(), out);
+        }
+        write_hedges(name, "_other", &other, out);
         let name = "tradewind_cache_requests_total";
         declare(name, "counter", "Requests of rules with a cache, by what the cache did.", out);
         for (id, rule) in &own {

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use http::Version;
+use tradewind_model::hedge::HedgeResult;
 use tradewind_model::ids;
 use tradewind_model::moment::Moment;
 use tradewind_model::outcome_counts::Symptom;
@@ -47,6 +48,8 @@ pub struct RequestRecord {
     pub cache: Option<CacheUse>,
     /// Present if a target of a rule with a sticky cookie has responded.
     pub sticky: Option<StickyResult>,
+    /// Present if the request was late under a rule with `retry.hedge`.
+    pub hedge: Option<HedgeResult>,
 }
 
 /// How a request ended.
@@ -111,6 +114,7 @@ impl RequestRecord {
             refusal: None,
             cache: None,
             sticky: None,
+            hedge: None,
         }
     }
 

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use http::Version;
 use tradewind_model::cache_traffic::CacheResult;
 use tradewind_model::clients::ClientSample;
+use tradewind_model::hedge::{HedgeCounts, HedgeResult};
 use tradewind_model::latencies::Latencies;
 use tradewind_model::lock::Locked;
 use tradewind_model::outcome_counts::{Outcomes, Symptom};
@@ -58,6 +59,9 @@ struct Others {
     exchanges: OnceLock<Arc<Exchanges>>,
     site: SiteCounters,
     symptoms: SymptomCounters,
+    /// Late requests since the start, and since the last summary.
+    hedges: [AtomicU64; HedgeResult::ALL.len()],
+    new_hedges: [AtomicU64; HedgeResult::ALL.len()],
     limited: OnceLock<Box<LimitedClients>>,
     cache: OnceLock<Box<CacheCounters>>,
 }
@@ -112,6 +116,7 @@ pub(super) struct Sums {
     requests: [[[u64; CLASSES]; METHODS.len()]; PROTOCOLS.len()],
     pub(super) attempts: [u64; OUTCOMES.len()],
     pub(super) cache: [u64; CacheResult::ALL.len()],
+    hedges: [u64; HedgeResult::ALL.len()],
     pub(super) symptoms: [u64; Symptom::ALL.len()],
 }
 
@@ -188,6 +193,18 @@ impl RuleCounters {
         let answered = total - self.summarized.swap(total, Relaxed);
         let wrong = self.others.get().map(|others| others.symptoms.take()).unwrap_or_default();
         Outcomes { requests: wrong.requests + answered, ..wrong }
+    }
+
+    /// Counts a late request.
+    pub fn hedged(&self, result: HedgeResult) {
+        self.others().hedges[result as usize].fetch_add(1, Relaxed);
+        self.others().new_hedges[result as usize].fetch_add(1, Relaxed);
+    }
+
+    /// The late requests since the last call.
+    pub fn take_hedges(&self) -> HedgeCounts {
+        let Some(others) = self.others.get() else { return HedgeCounts::default() };
+        HedgeCounts(others.new_hedges.each_ref().map(|count| count.swap(0, Relaxed)))
     }
 
     /// Where a site counts the requests that it applies to.
@@ -341,6 +358,7 @@ impl RuleCounters {
             let http3 = others.http3.get().map(|rows| load(rows));
             let [http1, http2] = others.requests.each_ref().map(load);
             sums.symptoms = others.symptoms.read().symptoms;
+            sums.hedges = others.hedges.each_ref().map(|count| count.load(Relaxed));
             sums.requests = [http1, http2, http3.unwrap_or_default()];
             sums.attempts = others.attempts.each_ref().map(|count| count.load(Relaxed));
         }
@@ -379,8 +397,14 @@ impl Sums {
             .iter_mut()
             .chain(&mut self.attempts)
             .chain(&mut self.cache)
-            .chain(&mut self.symptoms);
-        let theirs = theirs.iter().chain(&by.attempts).chain(&by.cache).chain(&by.symptoms);
+            .chain(&mut self.symptoms)
+            .chain(&mut self.hedges);
+        let theirs = theirs
+            .iter()
+            .chain(&by.attempts)
+            .chain(&by.cache)
+            .chain(&by.symptoms)
+            .chain(&by.hedges);
         all.zip(theirs).for_each(|(mine, by)| *mine = how(*mine, *by));
     }
 }
@@ -399,6 +423,13 @@ pub(super) fn write_requests(name: &str, rule: &str, sums: &Sums, out: &mut Stri
                 let _ = writeln!(out, "{name}{{{of},protocol=\"{protocol}\"}} {count}");
             }
         }
+    }
+}
+
+pub(super) fn write_hedges(name: &str, rule: &str, sums: &Sums, out: &mut String) {
+    for (result, count) in HedgeResult::ALL.iter().zip(sums.hedges).filter(|(_, count)| *count > 0)
+    {
+        let _ = writeln!(out, "{name}{{rule=\"{rule}\",result=\"{}\"}} {count}", result.as_str());
     }
 }
 

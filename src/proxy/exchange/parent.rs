@@ -7,6 +7,7 @@ use tradewind_routing::cache::settings::ParentChoice;
 use crate::transport::parent_headers::ParentResult;
 
 /// Makes the attempts of a fetch go to a parent first.
+#[derive(Clone)]
 pub(crate) struct ParentRequest {
     pub(crate) choice: ParentChoice,
     /// Selects the parent within its region; the same at all nodes.

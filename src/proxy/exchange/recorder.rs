@@ -15,6 +15,7 @@ use http::{Method, StatusCode, Version, request};
 use tokio::time::Instant;
 use tradewind_model::cache_traffic::CacheResult;
 use tradewind_model::clients::ClientSet;
+use tradewind_model::hedge::HedgeResult;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::outcome::RequestOutcome;
@@ -77,6 +78,8 @@ enum Role {
     Fetch,
     /// Only the client's request: a fetch of the cache has counted the exchange with the target.
     Client,
+    /// Neither: it only collects what happens to one attempt of a hedged request.
+    Attempt,
 }
 
 impl RequestRecorder {
@@ -89,7 +92,16 @@ impl RequestRecorder {
     ) -> Rc<RequestRecorder> {
         worker.metrics.in_flight.fetch_add(1, Relaxed);
         activity.begins(bodiless);
-        let begun = Instant::now();
+        RequestRecorder::new(worker, activity, parts, Instant::now())
+    }
+
+    #[inline(always)]
+    fn new(
+        worker: &Rc<Worker>,
+        activity: &Rc<Activity>,
+        parts: &request::Parts,
+        begun: Instant,
+    ) -> Rc<RequestRecorder> {
         let record = RequestRecord::new(worker.clock.at(begun.into_std()), parts.version);
         Rc::new(RequestRecorder {
             worker: worker.clone(),
@@ -125,10 +137,42 @@ impl RequestRecorder {
         fetch
     }
 
+    /// The recorder of an attempt that may outlive this request.
+    pub(crate) fn for_attempt(&self, parts: &request::Parts) -> Rc<RequestRecorder> {
+        let attempt = RequestRecorder::new(&self.worker, &self.activity, parts, self.begun);
+        attempt.role.set(Role::Attempt);
+        if let Some(route) = self.route.get() {
+            attempt.matched(route.clone());
+        }
+        attempt
+    }
+
+    /// The request goes on with the result of that attempt, at this target.
+    pub(crate) fn adopt_attempt(&self, attempt: &RequestRecorder, target: usize) {
+        self.target.set(target);
+        self.relay.set(attempt.relay.take());
+    }
+
+    /// The attempts since the last call.
+    pub(crate) fn take_attempts(&self) -> u32 {
+        std::mem::take(&mut self.record.borrow_mut().attempts)
+    }
+
+    /// The request was late, with this result so far.
+    pub(crate) fn hedged(&self, result: HedgeResult) {
+        self.record.borrow_mut().hedge = Some(result);
+    }
+
+    /// Whether this records an attempt of which a copy was sent.
+    pub(crate) fn has_copy(&self) -> bool {
+        self.role.get() == Role::Attempt && self.record.borrow().hedge.is_some()
+    }
+
     /// Shows the attempts of a fetch as those of this request, which has waited for it.
     pub(crate) fn adopt(&self, fetch: &RequestRecorder) {
         let (mut record, fetched) = (self.record.borrow_mut(), fetch.record.borrow());
         record.attempts += fetched.attempts;
+        record.hedge = fetched.hedge.or(record.hedge);
         record.overhead = fetched.overhead;
         record.responded = fetched.responded;
         self.target.set(fetch.target.get());
@@ -251,7 +295,7 @@ impl RequestRecorder {
     /// The current attempt has ended: with the head of a response, or without.
     pub(crate) fn attempt_ended(&self, result: Result<u16, Failure>) {
         if let Some(trace) = self.trace.get() {
-            trace.attempt_ended(result);
+            trace.attempt_ended(self.target.get(), result);
         }
     }
 
@@ -457,9 +501,12 @@ impl RequestRecorder {
 
 impl Drop for RequestRecorder {
     fn drop(&mut self) {
+        self.leave_limit();
+        if self.role.get() == Role::Attempt {
+            return;
+        }
         let now = Instant::now();
         self.worker.metrics.in_flight.fetch_sub(1, Relaxed);
-        self.leave_limit();
         self.activity.ends(now);
         if std::thread::panicking() && self.record.get_mut().status == 0 {
             // The connection sends this response in place of the phase that panicked.

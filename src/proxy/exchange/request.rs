@@ -190,11 +190,18 @@ impl Exchange {
     /// A copy of a request without a body that has passed all phases, which the cache sends to a
     /// target. It may outlive the request, and its timeout for the response head begins now.
     pub(crate) fn for_fetch(&self) -> Exchange {
+        Exchange { is_fetch: true, ..self.duplicate(self.recorder.for_fetch(&self.parts)) }
+    }
+
+    /// The same for one attempt of a hedged request. It has the deadlines of the request.
+    pub(crate) fn for_attempt(&self) -> Exchange {
+        self.duplicate(self.recorder.for_attempt(&self.parts))
+    }
+
+    fn duplicate(&self, recorder: Rc<RequestRecorder>) -> Exchange {
         let (worker, client) = (self.worker.clone(), self.client.clone());
-        let recorder = self.recorder.for_fetch(&self.parts);
         Exchange {
             trusted: self.trusted.clone(),
-            is_fetch: true,
             generated_id: self.generated_id.clone(),
             trace: self.trace.clone(),
             stored_url: self.stored_url.clone(),

@@ -68,8 +68,9 @@ impl RequestTrace {
         self.attempts.borrow_mut().push(AttemptSpan { target, begun, ended: None });
     }
 
-    pub(crate) fn attempt_ended(&self, result: Result<u16, Failure>) {
-        if let Some(attempt) = self.attempts.borrow_mut().last_mut() {
+    pub(crate) fn attempt_ended(&self, target: usize, result: Result<u16, Failure>) {
+        if let Some(attempt) = self.attempts.borrow_mut().iter_mut().rfind(|it| it.target == target)
+        {
             attempt.ended = Some((self.tracer.clock().now(), result));
         }
     }
@@ -117,7 +118,12 @@ impl RequestTrace {
             error,
         }];
         for (number, attempt) in (1..).zip(self.attempts.borrow().iter()) {
-            spans.push(self.attempt_span(number, attempt, method, route, ended));
+            let mut span = self.attempt_span(number, attempt, method, route, ended);
+            if record.hedge.is_some() && attempt.ended.is_none() && !is_failed {
+                // Losing against another attempt is no error.
+                span.error = None;
+            }
+            spans.push(span);
         }
         self.tracer.export(spans);
     }

@@ -56,6 +56,18 @@ pub(crate) struct TargetAttempt<'r> {
     pub(crate) parent_result: Option<ParentResult>,
 }
 
+/// A `TargetAttempt` while it moves to another owner, which has to resume it at once.
+pub(super) struct SuspendedAttempt {
+    index: usize,
+    observation: Option<Observation>,
+    is_counted: bool,
+    longest: Duration,
+    cut_short: bool,
+    way: Way,
+    spares_target: bool,
+    parent_result: Option<ParentResult>,
+}
+
 /// The head of a response, and the connection that its body comes over.
 pub(crate) struct TargetResponse {
     pub(crate) head: Response<HeaderPresence>,
@@ -95,6 +107,61 @@ impl<'r> TargetAttempt<'r> {
             is_repeatable: false,
             has_asked_parents: false,
             parent_result: None,
+        }
+    }
+
+    /// Takes the state out of this attempt, which then counts nothing when it is dropped.
+    pub(super) fn suspend(&mut self) -> SuspendedAttempt {
+        let TargetAttempt {
+            index,
+            is_counted,
+            longest,
+            cut_short,
+            spares_target,
+            parent_result,
+            ..
+        } = *self;
+        let observation = self.observation.take();
+        let way = std::mem::replace(&mut self.way, Way::Direct);
+        SuspendedAttempt {
+            index,
+            observation,
+            is_counted,
+            longest,
+            cut_short,
+            way,
+            spares_target,
+            parent_result,
+        }
+    }
+
+    pub(super) fn resume(
+        worker: &'r Worker,
+        route: &'r Arc<ActiveRoute>,
+        progress: &'r Rc<Progress>,
+        state: SuspendedAttempt,
+    ) -> TargetAttempt<'r> {
+        TargetAttempt {
+            worker,
+            route,
+            index: state.index,
+            observation: state.observation,
+            is_counted: state.is_counted,
+            progress,
+            longest: state.longest,
+            cut_short: state.cut_short,
+            way: state.way,
+            spares_target: state.spares_target,
+            is_repeatable: false,
+            has_asked_parents: false,
+            parent_result: state.parent_result,
+        }
+    }
+
+    /// Another attempt has answered the request.
+    pub(super) fn lose(&mut self) {
+        if let Some(observation) = &mut self.observation {
+            observation.attempt.lose();
         }
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use http::{Response, StatusCode, Version};
 use http_body::Body;
 use tokio::time::Instant;
+use tradewind_model::moment::Moment;
 
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
@@ -45,19 +46,22 @@ pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBod
     };
     let (mut waited, mut refused) = (Duration::ZERO, RefusedResponse(None));
     loop {
-        recorder.attempt(target);
         let mut attempt = TargetAttempt::begin(worker, route, target, &progress, now);
-        if retries.allows_timeout(now) {
-            attempt.limit_trial(now);
-        }
-        match attempt.run(exchange, &mut retries, body, &mut waited).await {
+        prepare(&mut attempt, exchange, &retries, now);
+        let result = if route.payload.policy.hedge == Some(true) {
+            // Boxed, as most rules do not hedge.
+            Box::pin(attempt.run_hedged(exchange, &mut retries, body, &mut waited)).await
+        } else {
+            attempt.run(exchange, &mut retries, body, &mut waited).await
+        };
+        match result {
             Ok(response) => {
                 let status = response.head.status();
                 recorder.attempt_ended(Ok(status.as_u16()));
                 let mut next = None;
                 if retries.allows_status(status) || attempt.may_improve_on_stale(&retries) {
                     attempt.respond(exchange, &response.head, worker.clock.now());
-                    let last = LastAttempt { target, status, may_return: true };
+                    let last = LastAttempt { target: attempt.index, status, may_return: true };
                     next = next_target(exchange, &mut retries, last, &mut waited).await;
                 }
                 let Some(next) = next else {
@@ -72,9 +76,7 @@ pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBod
                 (target, body) = (next, again.unwrap_or_else(|| RequestBody::empty(&progress)));
             }
             Err(failed) => {
-                let failure = failed.failure;
-                recorder.attempt_ended(Err(failure));
-                attempt.fail(failure);
+                attempt.fail(failed.failure);
                 let next =
                     after_failure(&attempt, &failed, exchange, &mut retries, &mut waited).await;
                 if next.is_none()
@@ -86,14 +88,28 @@ pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBod
                     return response::for_client(attempt, response, exchange);
                 }
                 let unsent = failed.body.or_else(|| retries.body_again(&progress));
-                let Some(unsent) = unsent else { return Err(failure) };
+                let Some(unsent) = unsent else { return Err(failed.failure) };
                 let Some(next) = next else {
-                    return Err(read_unsent_body(unsent, exchange, failure).await);
+                    return Err(read_unsent_body(unsent, exchange, failed.failure).await);
                 };
                 (target, body) = (next, unsent);
             }
         }
         now = worker.clock.now();
+    }
+}
+
+/// Records an attempt, and limits its time if it is a trial that a retry can follow.
+#[inline(always)]
+fn prepare(
+    attempt: &mut TargetAttempt<'_>,
+    exchange: &Exchange,
+    retries: &Retries<'_>,
+    now: Moment,
+) {
+    exchange.recorder.attempt(attempt.index);
+    if retries.allows_timeout(now) {
+        attempt.limit_trial(now);
     }
 }
 
@@ -133,6 +149,7 @@ async fn after_failure(
     retries: &mut Retries<'_>,
     waited: &mut Duration,
 ) -> Option<usize> {
+    exchange.recorder.attempt_ended(Err(failed.failure));
     let mut next = replace_down_target(attempt, failed, exchange, retries);
     let is_named = retries.allows(failed);
     // A connection that is not accepted adds no load, so it is no timeout for the budget.

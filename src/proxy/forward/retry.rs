@@ -136,6 +136,16 @@ impl<'r> Retries<'r> {
         granted
     }
 
+    /// Whether the rule allows another attempt.
+    pub(crate) fn has_attempt(&self) -> bool {
+        self.left > 0
+    }
+
+    /// Counts an attempt that has been paid for elsewhere.
+    pub(crate) fn count_attempt(&mut self) {
+        self.left = self.left.saturating_sub(1);
+    }
+
     /// The last attempt of the request has ended with this status.
     #[inline]
     pub(crate) fn end(&self, status: StatusCode, now: Moment) {
@@ -176,7 +186,8 @@ impl<'r> Retries<'r> {
         longest.mul_f64(rng.random_range(0.0..1.0))
     }
 
-    fn names(&self, status: StatusCode) -> bool {
+    /// Whether `retry.on` has this status.
+    pub(crate) fn names(&self, status: StatusCode) -> bool {
         self.route.payload.policy.retry.on.contains(&RetryOn::Status(status.as_u16()))
     }
 }

@@ -6,6 +6,7 @@
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::Balance;
 use tradewind_routing::cell::Standing;
+use tradewind_routing::hedge::Hedging;
 use tradewind_routing::pick;
 use tradewind_routing::pick::{Candidate, Criteria, Picked, Steering};
 use tradewind_routing::sets::SetNumber;
@@ -106,6 +107,15 @@ pub(super) fn pick_target(
         Picked::Target(index) => Some(index),
         Picked::NoneReady(_) => None,
     }
+}
+
+/// The target for the copy of a request that is late at the `first` one.
+pub(super) fn second_target(rule: &ActiveRule, exchange: &Exchange, first: usize) -> Option<usize> {
+    let levels = rule.upstreams.steering().and_then(|steering| steering.levels.as_ref());
+    let (now, rng) = (exchange.worker.clock.now(), &mut *exchange.worker.rng.borrow_mut());
+    with_candidates(rule, |candidates| {
+        Hedging(&rule.stats.selector).second_target(candidates, levels, first, now, rng)
+    })
 }
 
 /// Whether a target is a standby that a request would not go to now.

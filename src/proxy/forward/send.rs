@@ -138,7 +138,8 @@ impl TargetAttempt<'_> {
             return true;
         }
         let now = self.worker.clock.now();
-        let granted = retries.spend(StatusCode::BAD_GATEWAY, now);
+        // A copy has taken the place of this retry.
+        let granted = !exchange.recorder.has_copy() && retries.spend(StatusCode::BAD_GATEWAY, now);
         if granted {
             self.begin_again(now);
             exchange.recorder.attempt(self.index);

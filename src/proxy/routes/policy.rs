@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
 use tradewind_model::given::Given;
+use tradewind_model::hedge::HedgeSetting;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::{Balance, Buffering, Filter, Limits, Outlier, Retry, Rule, Timeouts};
 use tradewind_rules::filters;
@@ -24,6 +25,8 @@ pub struct RulePolicy {
     pub(crate) retry: Retry,
     /// Whether neither the rule nor one of its sites has `retry.on`.
     pub(crate) has_default_retry_on: bool,
+    /// `retry.hedge`, if the rule or one of its sites has it.
+    pub(crate) hedge: Option<bool>,
     pub(crate) outlier: Outlier,
     pub(crate) limits: Limits,
     pub(crate) buffering: Buffering,
@@ -71,6 +74,7 @@ impl RulePolicy {
             timeouts: rule.timeouts.clone(),
             retry: rule.retry.clone(),
             has_default_retry_on: rule.given.as_ref().is_none_or(|given| given.retry.on.is_empty()),
+            hedge: HedgeSetting::of(rule),
             outlier: rule.health.outlier.clone(),
             limits: rule.limits.clone(),
             buffering: rule.buffering.clone(),
@@ -138,6 +142,7 @@ impl RulePolicy {
             timeouts: given.timeouts.complete(),
             retry: given.retry.complete(),
             has_default_retry_on: given.retry.on.is_empty(),
+            hedge: levels.iter().find_map(|level| level.hedge),
             outlier: first.outlier.clone(),
             limits: Limits {
                 max_in_flight: own.and_then(|own| own.limits.max_in_flight),

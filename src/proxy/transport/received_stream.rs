@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use http::header::{EXPECT, HeaderMap};
+use http::header::{EXPECT, HeaderMap, SET_COOKIE};
 use http::{Response, StatusCode};
 use http_body::{Frame, SizeHint};
 
@@ -38,6 +38,14 @@ impl Interim {
         *response.status_mut() = status;
         *response.headers_mut() = fields;
         self.0.borrow_mut().push_back(response);
+    }
+
+    /// Takes over the responses to an attempt that may still lose, and so must not set cookies.
+    pub(crate) fn take_from(&self, attempt: &Interim) {
+        for mut response in attempt.0.take() {
+            response.headers_mut().remove(SET_COOKIE);
+            self.0.borrow_mut().push_back(response);
+        }
     }
 
     /// Whether there is none to send.

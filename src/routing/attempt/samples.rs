@@ -60,7 +60,7 @@ impl TargetCell {
         let earlier = attempt.others.saturating_sub(ended.wrapping_sub(attempt.ended_before));
         place.queueing.overtook(f64::from(earlier) * at_target);
         place.sample(attempt.others, service_ms, selector.moments(), attempt.is_exceptional, now);
-        if !attempt.is_exceptional {
+        if !attempt.is_exceptional && !attempt.has_lost {
             selector.sample_whole(service_ms, now);
         }
     }
@@ -77,7 +77,7 @@ impl TargetCell {
             }
         } else if attempt.is_measured && self.health().quick.load() > attempt.begun {
             // The target has answered later requests, so the rule has requests that take this long.
-            if !self.health().is_lost(attempt.begun) {
+            if !self.health().is_lost(attempt.begun) && !attempt.has_lost {
                 at.selector.sample(service_ms, at.now);
             }
         }

@@ -1,4 +1,4 @@
-//! Reads from the bytes of a rule what it says about levels and sticky cookies, without compiling it.
+//! Reads from the bytes of a rule what it says about levels, hedging and sticky cookies, without compiling it.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,9 @@ use crate::schema::descriptor::rule_data;
 use crate::schema::message::has_text;
 
 /// The rule format that introduced priorities, regions and sticky cookies.
-pub const BALANCE_FORMAT: u32 = 6;
+const BALANCE_FORMAT: u32 = 6;
+/// The one that introduced `retry.hedge`.
+pub const HEDGE_FORMAT: u32 = 9;
 
 /// The sticky cookie of a rule.
 #[derive(Debug)]
@@ -23,9 +25,12 @@ pub struct StickyUse {
     pub targets: BTreeSet<String>,
 }
 
-/// One field for levels or sticky cookies that the newest version of a rule has.
-pub fn balance_field(data: &Bytes) -> Option<&'static str> {
+/// The newest field for levels, hedging or sticky cookies that a rule has, with its format.
+pub fn balance_field(data: &Bytes) -> Option<(&'static str, u32)> {
     let data = proto::RuleData::decode(newest(data)).ok()?;
+    if data.retry.is_some_and(|retry| retry.hedge.is_some()) {
+        return Some(("retry.hedge", HEDGE_FORMAT));
+    }
     let balance = data.balance.unwrap_or_default();
     let fields = [
         ("balance.regions", !balance.regions.is_empty()),
@@ -34,7 +39,7 @@ pub fn balance_field(data: &Bytes) -> Option<&'static str> {
         ("targets[].priority", data.targets.iter().any(|target| target.priority.is_some())),
         ("targets[].leaving", data.targets.iter().any(|target| target.leaving)),
     ];
-    fields.into_iter().find_map(|(name, is_given)| is_given.then_some(name))
+    fields.into_iter().find_map(|(name, is_given)| is_given.then_some((name, BALANCE_FORMAT)))
 }
 
 /// The sticky cookie of the newest version of a rule. It allocates nothing for most rules without one.

@@ -110,7 +110,7 @@ fn without(edits: &mut Value, names: &[String]) -> bool {
 }
 
 /// Settings of which the most specific one counts.
-const FIRST_COUNTS: [&str; 11] = [
+const FIRST_COUNTS: [&str; 12] = [
     "timeouts.connect",
     "timeouts.perTry",
     "timeouts.request",
@@ -118,6 +118,7 @@ const FIRST_COUNTS: [&str; 11] = [
     "timeouts.total",
     "retry.attempts",
     "retry.on",
+    "retry.hedge",
     "retry.budget.percent",
     "retry.budget.minPerSecond",
     "retry.budget.window",

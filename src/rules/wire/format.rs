@@ -77,6 +77,7 @@ const FIELDS: &[(u32, &str, &str)] = &[
     (7, "Cache", "sessionCookies purgeFrom staleWhileRevalidate errorTtl"),
     (8, "Filter", "targetTls"),
     (8, "TargetTls", "ca insecureSkipVerify"),
+    (9, "Retry", "hedge"),
 ];
 
 /// The lowest format that has all fields of one version of a rule.
@@ -171,6 +172,7 @@ mod tests {
             ("{ site: {}, filters: [{ rateLimit: { rate: 9/h } }] }", 1),
             ("{ site: {}, filters: [{ rateLimit: { rate: 9/day } }] }", 4),
             ("{ site: {}, filters: [{ cache: { sessionCookies: [none] } }] }", 7),
+            ("{ site: {}, retry: { hedge: false } }", 9),
             ("{ ready: {}, match: { any: [{ path: { exact: /ready } }] } }", 5),
             (
                 "{ site: {}, filters: [{ rateLimit: { rate: 1/s, key: { template: '{header.a}' } } }] }",

@@ -23,6 +23,7 @@ pub fn warnings(data: &[u8]) -> Vec<Problem> {
     let mut warnings = variables::warnings(data);
     let Ok(data) = proto::RuleData::decode(data) else { return Vec::new() };
     balance::check(&data, &mut warnings);
+    unused_hedge(&data, &mut warnings);
     let timeouts = data.timeouts.unwrap_or_default();
     let retry = data.retry.unwrap_or_default();
     unreachable_limits(&timeouts, &mut warnings);
@@ -95,6 +96,25 @@ fn unrepeated_tries(timeouts: &proto::Timeouts, retry: &proto::Retry, warnings: 
     }
 }
 
+/// `retry.hedge` in a rule that can never send a copy.
+fn unused_hedge(data: &proto::RuleData, warnings: &mut Vec<Problem>) {
+    let Some(retry) = data.retry.as_ref().filter(|retry| retry.hedge == Some(true)) else { return };
+    let policy = data.balance.as_ref().map(|balance| balance.policy.as_str());
+    let (detail, hint) = if retry.attempts == Some(1) {
+        ("a copy is an attempt, and retry.attempts is 1", "allow 2 attempts")
+    } else if matches!(policy, Some("first" | "hash")) {
+        (
+            "balance.policy binds each request to one target",
+            "use another policy, or leave hedge out",
+        )
+    } else if matches!(&data.targets[..], [only] if only.pool.is_empty()) {
+        ("there is no second target for a copy", "list each server as a target of its own")
+    } else {
+        return;
+    };
+    warnings.push(warning("retry/hedge", detail, Some(hint)));
+}
+
 /// A limit that was given; `0s` is none.
 fn limit(text: &str) -> Option<Duration> {
     parse_duration(text).ok().filter(|limit| !limit.is_zero())
@@ -122,6 +142,19 @@ mod tests {
 
     fn timeouts(given: &str) -> Timeouts {
         rule(&format!("timeouts: {{ {given} }}")).rule.timeouts
+    }
+
+    #[test]
+    fn hedging_that_can_send_no_copy_is_reported() {
+        for (given, cause) in [
+            ("retry: { hedge: true, attempts: 1 }", "attempts"),
+            ("retry: { hedge: true }, balance: { policy: first }", "policy"),
+            ("retry: { hedge: true }", "second target"),
+        ] {
+            assert!(warnings(&rule(given).data)[0].detail.contains(cause), "{given}");
+        }
+        let pooled = "{ id: a, data: { targets: [{ pool: web }], retry: { hedge: true } } }";
+        assert!(warnings(&rules_from_yaml_or_json(pooled).unwrap()[0].data).is_empty());
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_engine::traffic::overview::Overview;
+use tradewind_model::hedge::{HedgeCounts, HedgeSetting};
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::rule::{
     Action, Alternative, HostPattern, PathMatch, PathRewrite, Redirect, Rule, Target, TargetAddress,
@@ -12,7 +13,7 @@ use tradewind_model::traffic::share;
 use tradewind_routing::sets;
 use tradewind_rules::filters;
 
-use super::document::rules::{Label, RedirectEntry, RuleEntry};
+use super::document::rules::{Hedges, Label, RedirectEntry, RuleEntry};
 use super::document::traffic::Figures;
 use super::facts::FleetFacts;
 use super::figures::{figures, rounded};
@@ -88,6 +89,7 @@ pub(super) fn rules(
             targets: used.take(NAMES).collect(),
             labels,
             figures,
+            hedges: hedges(id, rule, facts),
             ..RuleEntry::default()
         };
         pools::add_to_row(&mut row, rule);
@@ -98,6 +100,13 @@ pub(super) fn rules(
         row
     });
     listed.collect()
+}
+
+/// Present for a rule that has had late requests, or has `retry.hedge` itself.
+fn hedges(id: &RuleId, rule: &Rule, facts: &FleetFacts<'_>) -> Option<Hedges> {
+    let is_on = HedgeSetting::of(rule) == Some(true) && rule.action != Action::Site;
+    let counts = facts.traffic.recent_hedges(id, facts.now).or(is_on.then(HedgeCounts::default));
+    counts.map(|HedgeCounts([won, lost, withheld])| Hedges { won, lost, withheld })
 }
 
 /// The smallest set of a rule that divides its traffic: the share that it should have, and has.

@@ -2,6 +2,7 @@
 
 use prost::Message;
 use tradewind_model::cache_traffic::RuleCookies;
+use tradewind_model::hedge::HedgeCounts;
 use tradewind_model::outcome_counts::{MAX_LISTED, OutcomeSummary, Outcomes, RuleOutcomes};
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
@@ -12,6 +13,7 @@ pub(super) fn message(summary: &OutcomeSummary) -> proto::OutcomeSummary {
         counts: counts(&rule.outcomes),
         rejected_with: rule.rejected_with.into(),
         rejected_at: rule.rejected_at.iter().copied().collect(),
+        hedges: without_last_zeros(rule.hedges.0.to_vec()),
     });
     let rollouts = summary.rollouts.iter().map(|(rule, [now, before])| proto::RolloutOutcomes {
         rule: rule.to_string(),
@@ -45,6 +47,9 @@ pub(super) fn read(message: &proto::OutcomeSummary) -> Result<OutcomeSummary, Wi
             outcomes: read_counts(&rule.counts)?,
             rejected_with: u16::try_from(rule.rejected_with).unwrap_or(0),
             rejected_at: rule.rejected_at.clone().into_iter().collect(),
+            hedges: HedgeCounts(std::array::from_fn(|at| {
+                rule.hedges.get(at).copied().unwrap_or(0)
+            })),
         })
     });
     let rollouts = message.rollouts.iter().map(|one| {
@@ -72,9 +77,11 @@ pub(super) fn read(message: &proto::OutcomeSummary) -> Result<OutcomeSummary, Wi
     })
 }
 
-/// Without the zeros at the end.
 fn counts(outcomes: &Outcomes) -> Vec<u64> {
-    let mut counts: Vec<u64> = outcomes.counts().collect();
+    without_last_zeros(outcomes.counts().collect())
+}
+
+fn without_last_zeros(mut counts: Vec<u64>) -> Vec<u64> {
     while counts.pop_if(|count| *count == 0).is_some() {}
     counts
 }

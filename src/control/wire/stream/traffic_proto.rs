@@ -487,7 +487,8 @@ mod tests {
                     rule,
                     outcomes: counts,
                     rejected_with: 404,
-                    rejected_at: vec![(3, 2)]
+                    rejected_at: vec![(3, 2)],
+                    hedges: tradewind_model::hedge::HedgeCounts([4, 1, 0]),
                 };
                 30
             ],

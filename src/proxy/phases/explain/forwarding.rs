@@ -3,11 +3,13 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use http::StatusCode;
+use http::header::{TRANSFER_ENCODING, UPGRADE};
 use tradewind_model::moment::Moment;
 use tradewind_model::plural::plural;
 use tradewind_model::pool::PoolName;
 use tradewind_model::readiness::NotReady;
 use tradewind_model::rule::{Action, Balance, Respond};
+use tradewind_routing::hedge::{Hedging, MIN_RESPONSES};
 use tradewind_rules::schema::quantity::show_size;
 
 use super::explanation::{Flow, Step, TARGETS, Trace, Verdict};
@@ -15,6 +17,7 @@ use super::response::edit_headers;
 use super::routed::Routed;
 use super::targets::{self, ExplainedTarget};
 use crate::exchange::OutgoingUrl;
+use crate::forward::hedge;
 use crate::phases::rewrite::{Rewriting, check_published, rewritten_within_protection};
 use crate::phases::{redirect, rewrite_protection};
 use crate::routes::active::{RouteTargets, RouteTraffic};
@@ -186,6 +189,28 @@ pub(super) fn choose_target(request: &Routed<'_>, known: &[ExplainedTarget]) -> 
         text.push_str(", from the first level that has an available one");
     }
     step(with_sticky_cookie(request, text)).decides(TARGETS)
+}
+
+/// What `retry.hedge` does, if it is on.
+pub(super) fn hedging(request: &Routed<'_>) -> Option<Step> {
+    let (rule, fields) = (&request.route.payload, &request.parts.headers);
+    if rule.policy.hedge != Some(true) {
+        return None;
+    }
+    let source = request.levels.iter().find(|level| level.payload.policy.hedge.is_some())?;
+    let sends_data = headers::content_length(fields).is_some_and(|length| length > 0)
+        || fields.contains_key(TRANSFER_ENCODING)
+        || fields.contains_key(UPGRADE);
+    let visit = rule.visit(fields, request.node.map_or(Moment::START, |node| node.clock.now()));
+    let hedging = Hedging(&rule.stats.selector);
+    let delay = rule.upstreams.iter().filter_map(|it| hedging.delay(&it.known.cell)).min();
+    let copies = "sends a copy to a second target if the response is late";
+    let text = match (hedge::exclusion(rule, request.parts, sends_data, visit), delay) {
+        (Some(reason), _) => format!("sends no copy, because {reason}"),
+        (None, Some(delay)) => format!("{copies}, at present after {} ms", delay.as_millis()),
+        (None, None) => format!("{copies}, once the node has seen {MIN_RESPONSES} responses"),
+    };
+    Some(Step::new("hedge", Some(source), text))
 }
 
 /// What the sticky cookie of a rule changes about the choice that `by_policy` describes.

@@ -15,7 +15,7 @@ use tradewind_routing::protection::evidence::Evidence;
 use tradewind_routing::rejected::{is_for_host, rejected};
 use tradewind_rules::filters::condition_text;
 
-use super::explanation::{Explanation, Flow, Step, StepResult, Trace, Verdict};
+use super::explanation::{Explanation, Flow, Step, StepResult, TARGETS, Trace, Verdict};
 use super::request::{match_input, url_of};
 use super::routed::{NodeState, Routed};
 use super::targets::{self, ExplainedTarget};
@@ -188,6 +188,9 @@ fn decide(request: &Routed<'_>, targets: &[ExplainedTarget], trace: &mut Trace) 
         Err(verdict) => verdict,
     };
     trace.steps.push(verdict.step.clone());
+    if verdict.status.is_none() && verdict.action == TARGETS {
+        trace.steps.extend(forwarding::hedging(request));
+    }
     response::edit_response(request, &verdict, trace);
     *verdict
 }

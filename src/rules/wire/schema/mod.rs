@@ -47,7 +47,7 @@ pub(crate) fn read_data(
     let known_problems = findings.count();
     let matching = matching::read(&mut data, state, findings);
     let mut reading = Reading { matching: &matching.for_filters, state };
-    let filters = filters::read(&mut data, &mut reading, findings);
+    let mut filters = filters::read(&mut data, &mut reading, findings);
     let mut entries = Vec::new();
     let action = action::read(&mut data, &matching.for_filters, &mut entries, findings);
     if let Some(action) = &action {
@@ -59,7 +59,7 @@ pub(crate) fn read_data(
     let (balance, balance_options) = balance::read(&mut data, findings);
     let given = Given {
         timeouts: policies::timeouts(&mut data, findings),
-        retry: policies::retry(&mut data, findings),
+        retry: policies::retry(&mut data, &mut filters, findings),
     };
     let health = policies::health(&mut data, findings);
     let limits = policies::limits(&mut data, findings);

@@ -3,14 +3,16 @@
 //! Reads only; what is not given keeps the default of its model type.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tradewind_model::given::{GivenRetry, GivenTimeouts};
+use tradewind_model::hedge::HedgeSetting;
 use tradewind_model::limits::{
     BUFFER_BYTES, CONDITIONS, LABEL_BYTES, RETRY_ATTEMPTS, SELECTORS, TIMEOUT_SECONDS,
 };
 use tradewind_model::rule::{
-    ActiveHealth, Buffering, Health, Limits, NodeSelector, Outlier, Probe, RetryOn,
+    ActiveHealth, Buffering, Filter, Health, Limits, NodeSelector, Outlier, Probe, RetryOn,
 };
 
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
@@ -29,14 +31,21 @@ pub(super) fn timeouts(data: &mut Section<'_>, findings: &mut Findings) -> Given
     GivenTimeouts { connect, per_try, request, idle, total }
 }
 
-/// Reads `retry`.
-pub(super) fn retry(data: &mut Section<'_>, findings: &mut Findings) -> GivenRetry {
+/// Reads `retry`, and appends its `hedge` to the rule's filters.
+pub(super) fn retry(
+    data: &mut Section<'_>,
+    filters: &mut Vec<Filter>,
+    findings: &mut Findings,
+) -> GivenRetry {
     let Some(mut section) = data.section("retry", findings) else { return GivenRetry::default() };
     let attempts = section.whole("attempts", 1..=RETRY_ATTEMPTS, findings);
     let on = section.read_words("on", CONDITIONS, retry_on, findings);
     if section.has_empty_list("on") {
         let flaw = Flaw::new("names no failure").hint("attempts: 1 says that nothing is repeated");
         findings.add(&section.place("on"), flaw);
+    }
+    if let Some(is_on) = section.flag("hedge", findings) {
+        filters.push(Filter::Other(Arc::new(HedgeSetting(is_on))));
     }
     let Some(mut budget) = section.section("budget", findings) else {
         return GivenRetry { attempts, on, ..GivenRetry::default() };

@@ -34,6 +34,17 @@ pub struct RuleEntry {
     /// The pools that the rule uses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pools: Option<Vec<PoolEntry>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hedges: Option<Hedges>,
+}
+
+/// The late requests of the last minute, by what became of their copy.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Hedges {
+    pub won: u64,
+    pub lost: u64,
+    pub withheld: u64,
 }
 
 /// A remark on a rule. Its `kind` decides which other fields it has.

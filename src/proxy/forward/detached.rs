@@ -1,0 +1,127 @@
+//! An attempt that borrows nothing from its request, so that it can go on after it has lost.
+//!
+//! Most applications finish a cancelled request. So a loser stays open until its response head, and
+//! target selection keeps seeing the load.
+
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use http::StatusCode;
+use tokio::time::{Instant, timeout};
+use tradewind_model::outcome::RequestOutcome;
+use tradewind_routing::hedge::{Advance, Hedging};
+
+use crate::exchange::recorder::RequestRecorder;
+use crate::exchange::{Exchange, outcome};
+use crate::forward::attempt::{FailedAttempt, SuspendedAttempt, TargetAttempt, TargetResponse};
+use crate::forward::retry::{self, Retries};
+use crate::routes::active::ActiveRoute;
+use crate::transport::body::RequestBody;
+use crate::transport::headers;
+
+pub(super) type AttemptResult = Result<TargetResponse, FailedAttempt>;
+
+/// A running attempt for a request without a body. Dropping it cancels the attempt.
+pub(super) struct DetachedAttempt {
+    pub(super) exchange: Rc<Exchange>,
+    running: Pin<Box<dyn Future<Output = (SuspendedAttempt, AttemptResult)>>>,
+    begun: Instant,
+}
+
+/// An attempt that has its response head, or has failed.
+pub(super) struct EndedAttempt<'r> {
+    pub(super) attempt: TargetAttempt<'r>,
+    pub(super) result: AttemptResult,
+    pub(super) recorder: Rc<RequestRecorder>,
+    pub(super) took: Duration,
+}
+
+/// Charges the duration of a copy to its rule's budget, however the copy ends.
+struct Charge<'r> {
+    route: &'r ActiveRoute,
+    target: usize,
+    advance: Advance,
+    begun: Instant,
+}
+
+impl DetachedAttempt {
+    /// Takes over an attempt that has not sent anything yet. A copy has paid an `advance`. The caller
+    /// has to poll the result before it may drop it.
+    pub(super) fn start(
+        attempt: &mut TargetAttempt<'_>,
+        exchange: Exchange,
+        advance: Option<Advance>,
+    ) -> DetachedAttempt {
+        let (route, progress) = (attempt.route.clone(), attempt.progress.clone());
+        let (state, begun) = (attempt.suspend(), Instant::now());
+        let exchange = Rc::new(exchange);
+        let own = exchange.clone();
+        let running = Box::pin(async move {
+            let mut attempt = TargetAttempt::resume(&own.worker, &route, &progress, state);
+            let target = attempt.index;
+            let charge = advance.map(|advance| Charge { route: &route, target, advance, begun });
+            let body = RequestBody::empty(&progress);
+            let (mut retries, mut waited) = match charge {
+                Some(_) => (Retries::none(&route), begun - own.begun()),
+                None => (Retries::begin(&route, &own.parts.method, &body), Duration::ZERO),
+            };
+            let result = attempt.run(&own, &mut retries, body, &mut waited).await;
+            (attempt.suspend(), result)
+        });
+        DetachedAttempt { exchange, running, begun }
+    }
+
+    /// Polls for the end, and then returns the attempt to the request of `home`.
+    pub(super) fn poll<'r>(
+        &mut self,
+        home: &TargetAttempt<'r>,
+        cx: &mut Context<'_>,
+    ) -> Poll<EndedAttempt<'r>> {
+        let (state, result) = ready!(self.running.as_mut().poll(cx));
+        let attempt = TargetAttempt::resume(home.worker, home.route, home.progress, state);
+        let recorder = self.exchange.recorder.clone();
+        Poll::Ready(EndedAttempt { attempt, result, recorder, took: self.begun.elapsed() })
+    }
+
+    /// Lets the attempt run to its end in the background, and discards its response.
+    pub(super) fn lose(self, winner: &EndedAttempt<'_>) {
+        let (route, progress) = (winner.attempt.route.clone(), winner.attempt.progress.clone());
+        let winners_recorder = winner.recorder.clone();
+        let DetachedAttempt { exchange, running, .. } = self;
+        tokio::task::spawn_local(async move {
+            // If the copy has won, the loser takes over its place in `maxInFlight`.
+            let _place = winners_recorder;
+            let Ok((state, result)) = timeout(LOSER_TIMEOUT, running).await else { return };
+            let mut attempt = TargetAttempt::resume(&exchange.worker, &route, &progress, state);
+            attempt.lose();
+            match result {
+                Ok(response) if is_good(&response) => {
+                    attempt.finish(RequestOutcome::Good, response.at);
+                    retry::discard(response.lease);
+                }
+                Ok(response) => attempt.respond(&exchange, &response.head, response.at),
+                Err(failed) => attempt.fail(failed.failure),
+            }
+        });
+    }
+}
+
+impl Drop for Charge<'_> {
+    fn drop(&mut self) {
+        let rule = &self.route.payload;
+        let cell = &rule.upstreams[self.target].known.cell;
+        Hedging(&rule.stats.selector).settle(self.advance, cell, self.begun.elapsed());
+    }
+}
+
+/// Whether a response is no error, and can be passed on.
+pub(super) fn is_good(TargetResponse { head, .. }: &TargetResponse) -> bool {
+    outcome::of_head(head.status(), head.headers(), false) == RequestOutcome::Good
+        && head.status() != StatusCode::SWITCHING_PROTOCOLS
+        && headers::framing(head.status(), head.headers(), *head.body()).is_some()
+}
+
+/// No client ends a loser by leaving, so it needs a limit even if its rule has none.
+const LOSER_TIMEOUT: Duration = Duration::from_secs(60);

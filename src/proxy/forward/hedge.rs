@@ -1,0 +1,225 @@
+//! `retry.hedge`: sends a copy of a late request to a second target, and takes the first good response.
+//!
+//! `routing/hedge.rs` decides when and where. The caller sees a single attempt, that of the winner, so
+//! neither the client nor the cache gets anything from the loser.
+
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::task::Poll;
+use std::time::Duration;
+
+use http::{Method, request};
+use http_body::Body;
+use tokio::time::{Instant, timeout};
+use tradewind_model::hedge::HedgeResult;
+use tradewind_model::rule::Balance;
+use tradewind_routing::hedge::Hedging;
+use tradewind_routing::sticky::Visit;
+
+use crate::exchange::Exchange;
+use crate::forward::attempt::TargetAttempt;
+use crate::forward::detached::{AttemptResult, DetachedAttempt, EndedAttempt, is_good};
+use crate::forward::retry::Retries;
+use crate::forward::selection::second_target;
+use crate::routes::active::ActiveRule;
+use crate::transport::body::RequestBody;
+use crate::upstream::connection_auth;
+
+/// Records a late request when it is dropped, so also if the client leaves during the race.
+struct LateRequest<'e> {
+    exchange: &'e Exchange,
+    rule: &'e ActiveRule,
+    result: HedgeResult,
+}
+
+/// Why a request never gets a copy, in words for `explain`. `sends_data`: it has a body or is an upgrade.
+pub(crate) fn exclusion(
+    rule: &ActiveRule,
+    parts: &request::Parts,
+    sends_data: bool,
+    visit: Visit,
+) -> Option<&'static str> {
+    if !matches!(parts.method, Method::GET | Method::HEAD) {
+        Some("the method is neither GET nor HEAD")
+    } else if sends_data {
+        Some("the request has a body or asks for an upgrade")
+    } else if rule.policy.retry.attempts < 2 {
+        Some("retry.attempts is 1")
+    } else if rule.upstreams.len() < 2 {
+        Some("there is no second target")
+    } else if matches!(rule.policy.balance, Balance::First | Balance::Hash(_))
+        || visit.target.is_some()
+        || connection_auth::is_used(&parts.headers)
+    {
+        Some("the request is bound to its target")
+    } else {
+        None
+    }
+}
+
+impl<'r> TargetAttempt<'r> {
+    /// Like `run`, but this may afterwards be the attempt of a copy, at another target.
+    pub(super) async fn run_hedged(
+        &mut self,
+        exchange: &Exchange,
+        retries: &mut Retries<'_>,
+        body: RequestBody,
+        waited: &mut Duration,
+    ) -> AttemptResult {
+        let rule = &self.route.payload;
+        let sends_data = !body.is_end_stream() || exchange.upgrade.is_tunnel();
+        let may_copy = exclusion(rule, &exchange.parts, sends_data, exchange.sticky).is_none()
+            && retries.tried().is_empty()
+            && exchange.preferred_target.is_none()
+            && exchange.client.known_bound_connections().is_none();
+        if !may_copy {
+            return self.run(exchange, retries, body, waited).await;
+        }
+        let (hedging, begun) = (Hedging(&rule.stats.selector), Instant::now());
+        let (result, took) = match hedging.delay(&self.target().cell) {
+            None => (self.run(exchange, retries, body, waited).await, begun.elapsed()),
+            Some(delay) => {
+                let ended = self.run_with_copy_after(delay, exchange, retries).await;
+                exchange.recorder.adopt_attempt(&ended.recorder, ended.attempt.index);
+                *waited += begun.elapsed();
+                *self = ended.attempt;
+                (ended.result, ended.took)
+            }
+        };
+        if result.as_ref().is_ok_and(is_good) && !self.is_from_parents_cache() {
+            hedging.earn(&self.target().cell, took);
+        }
+        result
+    }
+
+    async fn run_with_copy_after(
+        &mut self,
+        delay: Duration,
+        exchange: &Exchange,
+        retries: &mut Retries<'_>,
+    ) -> EndedAttempt<'r> {
+        let interim = exchange.interim.as_ref().map(|_| Rc::default());
+        let own = Exchange { interim, parent: exchange.parent.clone(), ..exchange.for_attempt() };
+        let mut first = DetachedAttempt::start(self, own, None);
+        if let Ok(ended) = timeout(delay, self.wait_alone(&mut first, exchange, retries)).await {
+            return ended;
+        }
+        let rule = &self.route.payload;
+        let mut late = LateRequest { exchange, rule, result: HedgeResult::Withheld };
+        let Some(copy) = self.start_copy(exchange, retries) else {
+            drop(late);
+            return self.wait_alone(&mut first, exchange, retries).await;
+        };
+        late.result = HedgeResult::Lost;
+        first.exchange.recorder.hedged(late.result);
+        let ended = self.race(first, copy, exchange, retries).await;
+        if ended.attempt.index != self.index {
+            late.result = HedgeResult::Won;
+        }
+        ended
+    }
+
+    /// Waits for the first attempt while it has no copy. Passes on its early hints, and counts its
+    /// retries after a closed connection.
+    async fn wait_alone(
+        &self,
+        first: &mut DetachedAttempt,
+        exchange: &Exchange,
+        retries: &mut Retries<'_>,
+    ) -> EndedAttempt<'r> {
+        poll_fn(|cx| {
+            let polled = first.poll(self, cx);
+            if let (Some(client), Some(hints)) = (&exchange.interim, &first.exchange.interim) {
+                client.take_from(hints);
+            }
+            for _ in 0..first.exchange.recorder.take_attempts() {
+                retries.count_attempt();
+                exchange.recorder.attempt(self.index);
+            }
+            polled
+        })
+        .await
+    }
+
+    /// The copy, unless it is withheld. It asks no parent, where it would only join the late fetch.
+    fn start_copy(
+        &self,
+        exchange: &Exchange,
+        retries: &mut Retries<'_>,
+    ) -> Option<DetachedAttempt> {
+        if !retries.has_attempt() {
+            return None;
+        }
+        let TargetAttempt { worker, route, progress, .. } = *self;
+        let target = second_target(&route.payload, exchange, self.index)?;
+        let own = exchange.for_attempt();
+        own.recorder.enter_limit().ok()?;
+        let advance = Hedging(&route.payload.stats.selector).spend()?;
+        retries.count_attempt();
+        exchange.recorder.attempt(target);
+        let mut copy = TargetAttempt::begin(worker, route, target, progress, worker.clock.now());
+        Some(DetachedAttempt::start(&mut copy, own, Some(advance)))
+    }
+
+    /// The attempt whose result counts. If neither wins, that is the first one, as without hedging.
+    async fn race(
+        &self,
+        mut first: DetachedAttempt,
+        mut copy: DetachedAttempt,
+        exchange: &Exchange,
+        retries: &mut Retries<'_>,
+    ) -> EndedAttempt<'r> {
+        let mut earlier = poll_fn(|cx| match copy.poll(self, cx) {
+            Poll::Pending => first.poll(self, cx),
+            ended @ Poll::Ready(_) => ended,
+        })
+        .await;
+        let mut other = if earlier.attempt.index == self.index { copy } else { first };
+        if self.is_won_by(&earlier, retries) {
+            other.lose(&earlier);
+            return earlier;
+        }
+        record_error(&mut earlier, exchange, retries);
+        let mut later = poll_fn(|cx| other.poll(self, cx)).await;
+        if later.attempt.index == self.index || self.is_won_by(&later, retries) {
+            return later;
+        }
+        record_error(&mut later, exchange, retries);
+        earlier
+    }
+
+    /// A status 4xx is final for the first attempt, so that hedging never delays it. That of a copy may
+    /// come from a target that refuses everything at once.
+    fn is_won_by(&self, ended: &EndedAttempt<'_>, retries: &Retries<'_>) -> bool {
+        let Ok(response) = &ended.result else { return false };
+        let status = response.head.status();
+        is_good(response)
+            || ended.attempt.index == self.index
+                && status.is_client_error()
+                && !retries.names(status)
+    }
+}
+
+fn record_error(ended: &mut EndedAttempt<'_>, exchange: &Exchange, retries: &mut Retries<'_>) {
+    retries.failed_at(ended.attempt.index);
+    let result = match &ended.result {
+        Ok(response) => {
+            ended.attempt.respond(exchange, &response.head, response.at);
+            Ok(response.head.status().as_u16())
+        }
+        Err(failed) => {
+            ended.attempt.fail(failed.failure);
+            Err(failed.failure)
+        }
+    };
+    if let Some(trace) = &exchange.trace {
+        trace.attempt_ended(ended.attempt.index, result);
+    }
+}
+
+impl Drop for LateRequest<'_> {
+    fn drop(&mut self) {
+        self.exchange.recorder.hedged(self.result);
+        self.rule.stats.counters.hedged(self.result);
+    }
+}

@@ -1,0 +1,81 @@
+//! When a request is late, and how much work its copies may add.
+
+use super::*;
+use crate::hedge::Hedging;
+
+/// A rule after so many responses of 100 ms.
+fn warm(responses: usize) -> (TargetCell, Selector, Moment) {
+    warm_at(0.1, responses)
+}
+
+fn warm_at(round_trip_ms: f64, responses: usize) -> (TargetCell, Selector, Moment) {
+    let (cell, selector, mut now) = trained(&[]);
+    cell.observe_connect(ms(round_trip_ms), now);
+    for _ in 0..responses {
+        exchange(&cell, &selector, &mut now, 100.0, SUCCESS);
+        Hedging(&selector).earn(&cell, ms(100.0));
+    }
+    (cell, selector, now)
+}
+
+#[test]
+fn a_request_is_late_after_two_medians_and_losers_do_not_change_that() {
+    let (cell, selector, _) = warm(49);
+    assert_eq!(Hedging(&selector).delay(&cell), None);
+    for (has_lost, expected_ms) in [(true, 180..220), (false, 2_000..3_500)] {
+        let (cell, selector, mut now) = warm(50);
+        for _ in 0..10 {
+            let mut attempt = cell.begin_for(&selector, now);
+            if has_lost {
+                attempt.lose();
+            }
+            now = now + ms(2_000.0);
+            cell.finish(attempt, now, SUCCESS, &selector, &Outlier::default(), 0.5);
+        }
+        let delay = Hedging(&selector).delay(&cell).unwrap();
+        assert!(expected_ms.contains(&delay.as_millis()), "{delay:?}");
+    }
+}
+
+#[test]
+fn copies_add_a_twentieth_of_the_work_however_long_they_take() {
+    for (copy_ms, expected) in [(1.0, 480..520), (100.0, 480..520), (4_000.0, 12..14)] {
+        let (cell, selector, _) = warm(50);
+        let (hedging, mut copies) = (Hedging(&selector), 0);
+        for _ in 0..10_000 {
+            hedging.earn(&cell, ms(100.0));
+            if let Some(advance) = hedging.spend() {
+                hedging.settle(advance, &cell, ms(copy_ms));
+                copies += 1;
+            }
+        }
+        assert!(expected.contains(&copies), "{copies} copies of {copy_ms} ms");
+    }
+}
+
+#[test]
+fn savings_are_limited_and_stay_unused_while_all_responses_are_slow() {
+    let (cell, selector, _) = warm(2_000);
+    let hedging = Hedging(&selector);
+    (0..13).for_each(|_| hedging.earn(&cell, ms(400.0)));
+    assert!(hedging.spend().is_none());
+    (0..4).for_each(|_| hedging.earn(&cell, ms(100.0)));
+    assert!((30..=31).contains(&std::iter::from_fn(|| hedging.spend()).count()));
+}
+
+#[test]
+fn a_copy_goes_to_the_least_loaded_healthy_target_nearby() {
+    let (_, selector, now) = warm(50);
+    let cells = [0.1, 0.1, 0.1, 60.0, 0.1].map(|round_trip_ms| warm_at(round_trip_ms, 50).0);
+    let (busy, idle, down) = (1, 2, 4);
+    cells[busy].begin_for(&selector, now);
+    let candidate = |cell| Candidate { cell, weight: 1, set: None, identity: 0, down: false };
+    let mut all = cells.each_ref().map(candidate);
+    all[down].down = true;
+    let rng = &mut ChaCha8Rng::seed_from_u64(1);
+    for expected in [idle, busy] {
+        assert_eq!(Hedging(&selector).second_target(&all, None, 0, now, rng), Some(expected));
+        all[expected].weight = 0;
+    }
+    assert_eq!(Hedging(&selector).second_target(&all, None, 0, now, rng), None);
+}
