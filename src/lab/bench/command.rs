@@ -32,7 +32,7 @@ pub(crate) enum BenchCommand {
         #[arg(long, default_value_t = 20)]
         rounds: usize,
     },
-    /// Target selection among near, far and faulty targets; compared with nginx and HAProxy
+    /// Latency with far, faulty and busy targets; compared with nginx, HAProxy and Envoy
     Latency(LatencyArguments),
     /// Requests through a node; compared with other proxies that are installed
     Proxy(ProxyArguments),

@@ -3,8 +3,8 @@
 //! A description is a TOML file: a name, a command, files and variables, in which `{listen}`,
 //! `{tls_listen}`, `{control}` and `{origin}`, their `_host` and `_port`, `{certificate}` and `{key}`
 //! in PEM, `{both}` of them in one file, `{access_log}` and `{dir}` stand for what the run decides.
-//! A line of a file that names `{target}` stands once for each origin, with its `{number}`. Those of
-//! the well-known proxies are part of the program.
+//! A line of a file that names `{target}` or `{target_port}` stands once for each origin, with its
+//! `{number}`. Those of the well-known proxies are part of the program.
 //!
 //! `{site.KEY}` stands for an entry of the table `site` in `--work site`. In other works it stands
 //! for the entry of `without_site`, or for nothing.
@@ -183,9 +183,14 @@ fn check_name(name: &str) -> Result<(), String> {
 /// Each line that names a target, once for each of them.
 fn for_each(text: &str, targets: &[SocketAddr]) -> String {
     let lines = text.split_inclusive('\n').flat_map(|line| {
-        let times = if line.contains("{target}") { targets.len() } else { 1 };
+        let times = if line.contains("{target}") || line.contains("{target_port}") {
+            targets.len()
+        } else {
+            1
+        };
         (0..times).map(move |number| {
             let line = line.replace("{target}", &targets[number].to_string());
+            let line = line.replace("{target_port}", &targets[number].port().to_string());
             line.replace("{number}", &number.to_string())
         })
     });

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use tradewind_control::port::background;
 
+use super::proxies::OwnNode;
 use super::scenario::{Plan, WARM_UP, load, requests};
 use super::targets::Target;
 use crate::console::http::Http;
@@ -49,7 +50,7 @@ pub(super) async fn run(plan: &Plan, directory: &Path) -> Result<Vec<Cold>, AnyE
     let mut worlds = Vec::new();
     for (number, (plan, targets)) in opened.into_iter().enumerate() {
         let directory = directory.join(number.to_string());
-        let first = plan.ours.start(&directory.join("first"), &targets, "latency", None);
+        let first = plan.ours.start(&directory.join("first"), &targets, OwnNode::DEFAULT, None);
         let (first, control) = first?;
         first.process.answers(&Clients::new(first.at, &requests())).await?;
         worlds.push(World { plan, directory, targets, first, control });
@@ -82,7 +83,7 @@ async fn one(world: World, with_peer: bool) -> Result<(Cold, [Peer; 2]), AnyErro
         tokio::time::sleep_until((begun + WARM_UP).into()).await;
         let seed = with_peer.then_some(control);
         let (second, control) =
-            plan.ours.start(&directory.join("second"), &targets, "latency", seed)?;
+            plan.ours.start(&directory.join("second"), &targets, OwnNode::DEFAULT, seed)?;
         let node = Http::new(&format!("http://{control}"), None);
         tokio::time::sleep_until((begun + joined).into()).await;
         // Else the comparison would be of nothing. A slow machine needs longer than `JOINING`.

@@ -4,10 +4,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use serde_json::{Value, json};
 
 use super::proxies::{Contender, Distance, NodeSetup};
 use super::scenario::{self, Plan, Run, Scenario, WARM_UP};
-use super::{cold, report, targets};
+use super::workload::{self, Workload};
+use super::{cold, pods, report, targets};
 use crate::console::failure::Failure;
 use crate::console::output::say;
 use crate::lab::bench::machine::load;
@@ -15,16 +17,16 @@ use crate::lab::load::AnyError;
 
 #[derive(Debug, Args)]
 pub(crate) struct LatencyArguments {
-    /// What happens to one of the nearest targets (repeatable) [default: all scenarios]
+    /// What happens to one of the nearest targets, or to the pods of a region (repeatable) [default: all scenarios]
     #[arg(long, value_enum, value_delimiter = ',')]
     scenario: Vec<Scenario>,
     /// Runs of each
     #[arg(long, default_value_t = 5)]
     runs: usize,
-    /// Seconds that each run is measured
+    /// Seconds that each run is measured; three times as many with pods
     #[arg(long, default_value_t = 25)]
     seconds: u64,
-    /// Requests a second to each proxy, on average
+    /// Requests a second to each proxy, on average; scenarios with pods have their own rates
     #[arg(long, default_value_t = 400.0)]
     rate: f64,
     /// The seed for the arrival times and the service times of requests
@@ -39,6 +41,9 @@ pub(crate) struct LatencyArguments {
     /// Another build of this program for the nodes
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
+    /// Also write the results to this file as JSON, except those of the scenario cold
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
 }
 
 /// Runs and prints everything.
@@ -52,12 +57,75 @@ pub(crate) async fn run(arguments: LatencyArguments, directory: &Path) -> Result
     if arguments.references && scenarios.iter().all(|scenario| *scenario == Scenario::Cold) {
         eprintln!("warning: --references has no effect on --scenario cold");
     }
-    let contenders = Contender::all(arguments.references)?;
     let ours = NodeSetup { program: arguments.program, distance };
+    let contenders = Contender::all(arguments.references, &ours)?;
     let plan = Plan { ours, rate, lasting: Duration::from_secs(seconds), seed };
+    let save = |results: &[Value]| {
+        let Some(path) = &arguments.json else { return Ok(()) };
+        let all = json!({ "runs": runs, "seconds": seconds, "rate": rate, "seed": seed, "scenarios": results });
+        std::fs::write(path, format!("{all:#}\n"))
+            .map_err(|error| format!("cannot write {}: {error}", path.display()))
+    };
+    // A wrong path is reported before the measurements.
+    let mut results = Vec::new();
+    save(&results)?;
+    let workloads: Vec<_> = scenarios.iter().copied().filter_map(Workload::of).collect();
+    if !workloads.is_empty() {
+        results.extend(with_pods(&workloads, &contenders, &plan, runs, directory).await?);
+        save(&results)?;
+    }
+    let others: Vec<_> =
+        scenarios.iter().copied().filter(|it| Workload::of(*it).is_none()).collect();
+    if !others.is_empty() {
+        results.extend(at_distances(&others, &contenders, &plan, runs, directory).await?);
+    }
+    Ok(save(&results)?)
+}
+
+async fn with_pods(
+    workloads: &[Workload],
+    contenders: &[Contender],
+    plan: &Plan,
+    runs: usize,
+    directory: &Path,
+) -> Result<Vec<Value>, AnyError> {
+    say!(
+        "pods       {} for each proxy, pages of {:?} ms, seed {}\n\
+         a run      {} s of warming up, {} s that count; all scenarios with pods at the same time",
+        pods::PODS,
+        pods::PAGE_MS,
+        plan.seed,
+        workload::WARM_UP.as_secs(),
+        (plan.lasting * workload::DURATION_FACTOR).as_secs()
+    );
+    let (before, mut results) = (load(), Vec::new());
+    let mut all = vec![Vec::new(); workloads.len() * contenders.len()];
+    for number in 0..runs {
+        let own = directory.join(format!("pods-{number}"));
+        let plan = Plan { seed: plan.seed + number as u64, ..plan.clone() };
+        let ended = workload::run(workloads, contenders, &plan, &own).await?;
+        all.iter_mut().zip(ended).for_each(|(runs, run)| runs.push(run));
+    }
+    for (Workload { scenario, .. }, all) in workloads.iter().zip(all.chunks(contenders.len())) {
+        heading(*scenario, runs, &before);
+        report::scenario(*scenario, contenders, all);
+        results.push(report::json(*scenario, contenders, all));
+    }
+    Ok(results)
+}
+
+async fn at_distances(
+    scenarios: &[Scenario],
+    contenders: &[Contender],
+    plan: &Plan,
+    runs: usize,
+    directory: &Path,
+) -> Result<Vec<Value>, AnyError> {
+    let Plan { rate, seed, .. } = *plan;
+    let seconds = plan.lasting.as_secs();
     let (from, to) = plan.trouble();
     say!(
-        "targets    {:?} ms away and back, {} requests at a time each, served in {} ms (median)\n\
+        "\ntargets    {:?} ms away and back, {} requests at a time each, served in {} ms (median)\n\
          requests   {rate} a second to each proxy ({:.0} % of what its targets do), seed {seed}\n\
          a run      {} s of warming up, {seconds} s that count; trouble from {} s to {} s of them",
         targets::ROUND_TRIPS_MS,
@@ -68,6 +136,7 @@ pub(crate) async fn run(arguments: LatencyArguments, directory: &Path) -> Result
         (from - WARM_UP).as_secs_f64(),
         (to - WARM_UP).as_secs_f64()
     );
+    let mut results = Vec::new();
     for scenario in scenarios {
         let (before, mut starts) = (load(), Vec::new());
         let mut all: Vec<Vec<Run>> = contenders.iter().map(|_| Vec::new()).collect();
@@ -78,15 +147,21 @@ pub(crate) async fn run(arguments: LatencyArguments, directory: &Path) -> Result
                 starts.extend(cold::run(&plan, &own).await?);
                 continue;
             }
-            let ended = scenario::run(*scenario, &contenders, &plan, &own).await?;
+            let ended = scenario::run(*scenario, contenders, &plan, &own).await?;
             all.iter_mut().zip(ended).for_each(|(runs, run)| runs.push(run));
         }
-        let word = format!("{scenario:?}").to_lowercase();
-        say!("\n{word}: {runs} runs, median (least..most), load {before} to {}", load());
-        match scenario {
-            Scenario::Cold => report::cold(&starts),
-            _ => report::scenario(*scenario, &contenders, &all),
+        heading(*scenario, runs, &before);
+        if *scenario == Scenario::Cold {
+            report::cold(&starts);
+        } else {
+            report::scenario(*scenario, contenders, &all);
+            results.push(report::json(*scenario, contenders, &all));
         }
     }
-    Ok(())
+    Ok(results)
+}
+
+fn heading(scenario: Scenario, runs: usize, load_before: &str) {
+    let name = scenario.name();
+    say!("\n{name}: {runs} runs, median (least..most), load {load_before} to {}", load());
 }

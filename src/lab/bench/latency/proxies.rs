@@ -5,6 +5,7 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use clap::ValueEnum;
 
@@ -23,10 +24,20 @@ pub(super) enum Distance {
 
 /// A proxy that takes part.
 pub(super) enum Contender {
-    /// This program, with a policy.
-    OwnNode(&'static str),
-    /// Another one, described for targets in any number.
-    Other(Description),
+    OwnNode(OwnNode),
+    /// Another one, with the text of its description.
+    Other {
+        name: String,
+        text: &'static str,
+    },
+}
+
+/// This program, with the settings that are compared.
+#[derive(Clone, Copy)]
+pub(super) struct OwnNode {
+    name: &'static str,
+    policy: &'static str,
+    hedges: bool,
 }
 
 /// How nodes of ours are started.
@@ -38,23 +49,28 @@ pub(super) struct NodeSetup {
 
 impl Contender {
     /// Our node first, and the installed ones of the other proxies.
-    pub(super) fn all(references: bool) -> Result<Vec<Contender>, AnyError> {
-        let parse = |text| Description::parse(text, "a description of our own");
-        let others =
-            OTHERS.into_iter().map(parse).collect::<Result<Vec<Description>, AnyError>>()?;
-        let mut all = vec![Contender::OwnNode("latency")];
-        all.extend(Description::installed(others).into_iter().map(Contender::Other));
+    pub(super) fn all(references: bool, ours: &NodeSetup) -> Result<Vec<Contender>, AnyError> {
+        let hedged = OwnNode { name: "tradewind-hedged", hedges: true, ..OwnNode::DEFAULT };
+        let mut all = vec![Contender::OwnNode(OwnNode::DEFAULT)];
+        if ours.knows_hedging() {
+            all.push(Contender::OwnNode(hedged));
+        }
+        for text in OTHERS {
+            let installed = Description::installed(vec![describe(text, PER_TRY)?]).pop();
+            all.extend(installed.map(|it| Contender::Other { name: it.name, text }));
+        }
         if references {
-            all.extend(["least_requests", "round_robin"].map(Contender::OwnNode));
+            for policy in ["least_requests", "round_robin"] {
+                all.push(Contender::OwnNode(OwnNode { name: policy, policy, hedges: false }));
+            }
         }
         Ok(all)
     }
 
     pub(super) fn name(&self) -> &str {
         match self {
-            Contender::OwnNode("latency") => "tradewind",
-            Contender::OwnNode(policy) => policy,
-            Contender::Other(description) => &description.name,
+            Contender::OwnNode(node) => node.name,
+            Contender::Other { name, .. } => name,
         }
     }
 
@@ -66,50 +82,88 @@ impl Contender {
         ours: &NodeSetup,
     ) -> Result<Peer, AnyError> {
         match self {
-            Contender::OwnNode(policy) => ours
-                .start(&directory.join(self.name()), targets, policy, None)
-                .map(|(node, _)| node),
-            Contender::Other(description) => {
+            Contender::OwnNode(node) => {
+                ours.start(&directory.join(self.name()), targets, *node, None).map(|(node, _)| node)
+            }
+            Contender::Other { text, .. } => {
                 let far: Vec<SocketAddr> = targets.iter().map(|target| target.far).collect();
-                description.start(directory, &far)
+                describe(text, PER_TRY)?.start(directory, &far)
+            }
+        }
+    }
+
+    /// The same for pods.
+    pub(super) fn start_for_pods(
+        &self,
+        directory: &Path,
+        pods: &[SocketAddr],
+        ours: &NodeSetup,
+    ) -> Result<Peer, AnyError> {
+        match self {
+            Contender::OwnNode(node) => {
+                let (own, rule) = (directory.join(node.name), node.rule(pods, PER_TRY_OF_PODS));
+                Ok(Peer::node(ours.program.as_deref(), &own, &rule, &NODE_FLAGS)?.0)
+            }
+            Contender::Other { text, .. } => {
+                describe(text, PER_TRY_OF_PODS)?.start(directory, pods)
             }
         }
     }
 }
 
+impl OwnNode {
+    pub(super) const DEFAULT: OwnNode =
+        OwnNode { name: "tradewind", policy: "latency", hedges: false };
+
+    /// Its defaults, but for what all proxies have in common.
+    fn rule(self, targets: &[SocketAddr], per_try: &str) -> String {
+        let hedge = if self.hedges { ", hedge: true" } else { "" };
+        let settings = format!(
+            "balance: {{ policy: {} }}, timeouts: {{ connect: 1s, perTry: {per_try}, request: 10s }}, \
+             retry: {{ attempts: 2, on: [connect_failure, '502', '503', '504']{hedge} }}, targets",
+            self.policy
+        );
+        rule("bench", "", targets).replace("targets", &settings)
+    }
+}
+
 impl NodeSetup {
+    /// Another build may be older than `retry.hedge`, and would not start with it.
+    fn knows_hedging(&self) -> bool {
+        self.program.as_ref().is_none_or(|program| {
+            let schema = Command::new(program).arg("schema").output();
+            schema.is_ok_and(|it| String::from_utf8_lossy(&it.stdout).contains("\"hedge\""))
+        })
+    }
+
     /// A node in front of these targets; it, and where its operators reach it. `seed` is the peer
     /// port of another one.
     pub(super) fn start(
         &self,
         directory: &Path,
         targets: &[Target],
-        policy: &str,
+        node: OwnNode,
         seed: Option<SocketAddr>,
     ) -> Result<(Peer, SocketAddr), AnyError> {
         let at_node = self.distance == Distance::Node;
         let address = |target: &Target| if at_node { target.near } else { target.far };
         let addresses: Vec<SocketAddr> = targets.iter().map(address).collect();
-        // Its defaults, but for what all proxies have in common.
-        let rule = rule("bench", "", &addresses).replace(
-            "targets",
-            &format!(
-                "balance: {{ policy: {policy} }}, timeouts: {{ connect: 1s, perTry: 2s, request: \
-                 10s }}, retry: {{ attempts: 2, on: [connect_failure, '502', '503', '504'] }}, \
-                 targets"
-            ),
-        );
+        let rule = node.rule(&addresses, PER_TRY);
         std::fs::create_dir_all(directory)?;
         let file = directory.join("distances.toml");
         std::fs::write(&file, distances(&addresses))?;
         let (file, seed) = (file.display().to_string(), seed.map(|seed| format!("http://{seed}")));
-        let mut settings = vec!["--access-log", "off", "--drain-delay", "1ms", "--region", "here"];
+        let mut settings = NODE_FLAGS.to_vec();
         if at_node {
             settings.extend(["--simulate", &file]);
         }
         settings.extend(seed.iter().flat_map(|seed| ["--seed", seed]));
         Peer::node(self.program.as_deref(), directory, &rule, &settings)
     }
+}
+
+fn describe(text: &str, per_try: &str) -> Result<Description, AnyError> {
+    Description::parse(&text.replace("{per_try}", per_try), "a description of our own")
 }
 
 /// A node of ours is as far from its targets as they are from the other proxies.
@@ -122,4 +176,9 @@ fn distances(targets: &[SocketAddr]) -> String {
     rtt + &regions
 }
 
-const OTHERS: [&str; 2] = [include_str!("nginx.toml"), include_str!("haproxy.toml")];
+const OTHERS: [&str; 3] =
+    [include_str!("nginx.toml"), include_str!("haproxy.toml"), include_str!("envoy.toml")];
+const NODE_FLAGS: [&str; 6] = ["--access-log", "off", "--drain-delay", "1ms", "--region", "here"];
+/// The timeout of an attempt. With pods it is that of the request, because reports and queues take seconds.
+const PER_TRY: &str = "2s";
+const PER_TRY_OF_PODS: &str = "10s";

@@ -1,5 +1,8 @@
 //! What is printed: a table for each scenario, medians with the range of the runs.
 
+use clap::ValueEnum;
+use serde_json::{Value, json};
+
 use super::cold::{Cold, FIRST, SHARE};
 use super::proxies::Contender;
 use super::scenario::{LEFT, Run, Scenario};
@@ -10,8 +13,14 @@ use crate::lab::bench::statistics::{Spread, mean, standard_error};
 /// One scenario's runs, those of ours first.
 pub(super) fn scenario(scenario: Scenario, contenders: &[Contender], all: &[Vec<Run>]) {
     let troubled = scenario.fault() != Fault::None;
-    let mut heading =
-        vec!["PROXY", "MEAN MS", "P99 MS", "ERRORS OF ALL", "RUNS IN WHICH OURS IS BELOW"];
+    let mut heading = vec![
+        "PROXY",
+        "MEAN MS",
+        "P99 MS",
+        "ERRORS OF ALL",
+        "EXTRA REQUESTS %",
+        "RUNS IN WHICH OURS IS BELOW",
+    ];
     if scenario == Scenario::Mixed {
         heading.push("MEDIAN MS");
     }
@@ -30,6 +39,7 @@ pub(super) fn scenario(scenario: Scenario, contenders: &[Contender], all: &[Vec<
             of(|run| run.mean),
             of(|run| run.p99),
             format!("{} of {}", sum(|run| run.errors), sum(|run| run.requests)),
+            of(|run| run.extra_share() * 100.0),
             format!("mean {}, p99 {}", below(|run| run.mean), below(|run| run.p99)),
         ];
         if scenario == Scenario::Mixed {
@@ -45,6 +55,25 @@ pub(super) fn scenario(scenario: Scenario, contenders: &[Contender], all: &[Vec<
         let left = LEFT * 100.0;
         say!("SHARE: before the trouble; LEFT: below {left} %; BACK: half of SHARE; inf: never");
     }
+}
+
+/// The same for programs: medians of the times and shares, and sums of the counts.
+pub(super) fn json(scenario: Scenario, contenders: &[Contender], all: &[Vec<Run>]) -> Value {
+    let proxies = contenders.iter().zip(all).map(|(contender, runs)| {
+        let median = |figure: fn(&Run) -> f64| Spread::of(runs.iter().map(figure)).middle;
+        json!({
+            "name": contender.name(),
+            "meanMs": median(|run| run.mean),
+            "p50Ms": median(|run| run.median),
+            "p99Ms": median(|run| run.p99),
+            "p99MsOfRuns": runs.iter().map(|run| run.p99).collect::<Vec<_>>(),
+            "extraRequestShare": median(Run::extra_share),
+            "requests": runs.iter().map(|run| run.requests).sum::<usize>(),
+            "failures": runs.iter().map(|run| run.errors).sum::<usize>(),
+        })
+    });
+    let description = scenario.to_possible_value().and_then(|it| Some(it.get_help()?.to_string()));
+    json!({ "name": scenario.name(), "description": description, "proxies": proxies.collect::<Vec<_>>() })
 }
 
 /// The cold starts.

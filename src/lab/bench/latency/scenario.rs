@@ -12,9 +12,9 @@ use super::shares::Shares;
 use super::targets::{self, Fault, Target};
 use crate::lab::bench::certificate::NAME;
 use crate::lab::bench::statistics::{mean, quantile};
-use crate::lab::load::{AnyError, Arrivals, Clients, Load, Requests};
+use crate::lab::load::{AnyError, Arrivals, Clients, Load, Outcome, Requests};
 
-/// What happens to one of the nearest targets.
+/// What happens to one of the nearest targets, or to the pods of one region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Scenario {
     /// Nothing
@@ -31,6 +31,20 @@ pub(super) enum Scenario {
     Mixed,
     /// Nothing; a second node starts, with and without a peer that knows the targets
     Cold,
+    /// Pods: each pauses for 1.2 s every 20 s, behind three instances of the proxy
+    Pauses,
+    /// Pods: 2 % of the attempts take 2 s more
+    Stragglers,
+    /// Pods: one worker each at 60 % load; 3 % of the requests take 4 s, and are not timed
+    Reports,
+    /// Pods: all become four times slower, which makes the load 73 %
+    Slowdown,
+    /// Pods: one worker each at 90 % load
+    Saturated,
+    /// Pods: one answers 404 at once
+    Errors,
+    /// Pods: one worker each at 75 % load; the head comes at once, and the body after the work
+    Streams,
 }
 
 /// How runs are made.
@@ -45,7 +59,7 @@ pub(super) struct Plan {
 }
 
 /// What came of one run of one proxy.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Run {
     /// Of good answers, in milliseconds.
     pub(super) mean: f64,
@@ -53,6 +67,8 @@ pub(super) struct Run {
     pub(super) p99: f64,
     pub(super) requests: usize,
     pub(super) errors: usize,
+    /// The requests that the targets received, with retries and copies.
+    pub(super) attempts: usize,
     /// The troubled target's share of what came to the targets before its trouble.
     pub(super) before: f64,
     /// Seconds until it had less than `LEFT` of the traffic; infinite: never.
@@ -61,15 +77,40 @@ pub(super) struct Run {
     pub(super) back: f64,
 }
 
+impl Run {
+    /// Without the figures of a troubled target.
+    pub(super) fn of(outcome: &Outcome, attempts: usize) -> Run {
+        let times = outcome.times();
+        Run {
+            mean: mean(&times),
+            median: quantile(&times, 0.5),
+            p99: quantile(&times, 0.99),
+            requests: outcome.samples.len(),
+            errors: outcome.errors(),
+            attempts,
+            ..Run::default()
+        }
+    }
+
+    /// The retries and copies, as a share of the requests.
+    pub(super) fn extra_share(&self) -> f64 {
+        self.attempts.saturating_sub(self.requests) as f64 / self.requests.max(1) as f64
+    }
+}
+
 impl Scenario {
+    pub(super) fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+
     /// What is wrong meanwhile.
     pub(super) fn fault(self) -> Fault {
         match self {
-            Scenario::Steady | Scenario::Mixed | Scenario::Cold => Fault::None,
             Scenario::Slowed => Fault::Slow(10.0),
             Scenario::Failing => Fault::Failing,
             Scenario::Hanging => Fault::Hanging,
             Scenario::Dead => Fault::Dead,
+            _ => Fault::None,
         }
     }
 }
@@ -146,19 +187,15 @@ async fn one(scenario: Scenario, at: SocketAddr, targets: Vec<Target>, plan: Pla
         .iter()
         .enumerate()
         .flat_map(|(number, target)| target.came(begun).into_iter().map(move |at| (at, number)));
+    let attempts = came.clone().filter(|(at, _)| *at >= WARM_UP.as_secs_f64()).count();
     let shares = Shares::new(came.collect());
     let [warm, from, to, end] = [WARM_UP, from, to, end].map(|at| at.as_secs_f64());
     let before = shares.of(TROUBLED, warm, from).unwrap_or(0.0);
-    let times = outcome.times();
     Run {
-        mean: mean(&times),
-        median: quantile(&times, 0.5),
-        p99: quantile(&times, 0.99),
-        requests: outcome.samples.len(),
-        errors: outcome.errors(),
         before,
         left: shares.until(TROUBLED, (from, to), |share| share < LEFT),
         back: shares.until(TROUBLED, (to, end), |share| share >= before / 2.0),
+        ..Run::of(&outcome, attempts)
     }
 }
 

@@ -1,0 +1,137 @@
+//! The scenarios within one region. They mostly wait, so all of them run at the same time.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+use tradewind_control::port::background;
+
+use super::pods::{self, Application, REPORT_PATH};
+use super::proxies::Contender;
+use super::scenario::{Plan, Run, Scenario, load, requests};
+use super::targets::SIZE;
+use crate::lab::bench::certificate::NAME;
+use crate::lab::load::{AnyError, Clients, Requests};
+
+/// The size and the traffic of a scenario with pods.
+#[derive(Clone, Copy)]
+pub(super) struct Workload {
+    pub(super) scenario: Scenario,
+    /// Instances of the proxy, which share the pods and the requests.
+    instances: usize,
+    /// Of each pod.
+    workers: usize,
+    /// Requests a second.
+    rate: f64,
+}
+
+impl Workload {
+    /// None for a scenario with targets at different distances.
+    pub(super) fn of(scenario: Scenario) -> Option<Workload> {
+        let (instances, workers, rate) = match scenario {
+            Scenario::Pauses => (3, 16, 90.0),
+            Scenario::Stragglers | Scenario::Errors => (1, 16, 60.0),
+            Scenario::Reports => (1, 1, 20.0),
+            Scenario::Slowdown => (1, 4, 46.7),
+            Scenario::Saturated => (1, 1, 57.6),
+            Scenario::Streams => (1, 1, 48.0),
+            _ => return None,
+        };
+        Some(Workload { scenario, instances, workers, rate })
+    }
+
+    async fn measure(
+        self,
+        proxies: Vec<SocketAddr>,
+        application: Arc<Application>,
+        plan: Plan,
+    ) -> Run {
+        let is_report = move |number: usize| {
+            self.scenario == Scenario::Reports
+                && SmallRng::seed_from_u64(plan.seed << 32 ^ number as u64)
+                    .random_bool(REPORT_SHARE)
+        };
+        let pages: Vec<_> = proxies.iter().map(|at| Clients::new(at, &requests())).collect();
+        let reports = Clients::new(proxies[0], &Requests::get(NAME, REPORT_PATH, Some(SIZE)));
+        let ask = move |number| {
+            let clients = if is_report(number) { &reports } else { &pages[number % pages.len()] };
+            let clients = clients.clone();
+            async move { clients.ask(number, |_| ()).await.is_ok() }
+        };
+        application.measured_from.get_or_init(|| Instant::now() + WARM_UP);
+        let mut load = load(self.rate, WARM_UP + plan.lasting * DURATION_FACTOR, plan.seed);
+        load.connections = CONNECTIONS;
+        let mut outcome = load.time(ask).await;
+        let requests = outcome.samples.iter().filter(|sample| sample.due >= WARM_UP).count();
+        // The time of a report is left out, but not its failure.
+        let measured = outcome.samples.into_iter().enumerate().filter(|(number, sample)| {
+            sample.due >= WARM_UP && !(sample.good && is_report(*number))
+        });
+        outcome.samples = measured.map(|(_, sample)| sample).collect();
+        Run { requests, ..Run::of(&outcome, application.received.load(Relaxed)) }
+    }
+}
+
+/// One run of each proxy for the first workload, then for the second, and so on.
+pub(super) async fn run(
+    workloads: &[Workload],
+    contenders: &[Contender],
+    plan: &Plan,
+    directory: &Path,
+) -> Result<Vec<Run>, AnyError> {
+    let (mut running, mut measurements) = (Vec::new(), Vec::new());
+    for workload in workloads {
+        for contender in contenders {
+            let (application, pods) =
+                pods::start(workload.scenario, workload.workers, plan.seed).await?;
+            let mut addresses = Vec::new();
+            for instance in 0..workload.instances {
+                let own = directory.join(format!("{}-{instance}", workload.scenario.name()));
+                let proxy = contender.start_for_pods(&own, &pods, &plan.ours)?;
+                addresses.push(proxy.at);
+                running.push(proxy);
+            }
+            measurements.push(workload.measure(addresses, application, plan.clone()));
+        }
+    }
+    for proxy in &running {
+        proxy.process.answers(&Clients::new(proxy.at, &requests())).await?;
+    }
+    let measuring: Vec<_> = measurements.into_iter().map(background::spawn).collect();
+    let mut overloaded = background::spawn(overload());
+    let mut runs = Vec::new();
+    for run in measuring {
+        tokio::select! {
+            run = run => runs.push(run?),
+            _ = &mut overloaded => {
+                return Err("this machine cannot send the requests on time; \
+                            stop other work, or name fewer scenarios with --scenario".into());
+            }
+        }
+    }
+    overloaded.abort();
+    Ok(runs)
+}
+
+/// Returns when the tasks of this process run so late that they would measure the machine.
+async fn overload() {
+    let mut late_ticks = 0;
+    while late_ticks < MAX_LATE_TICKS {
+        let begun = Instant::now();
+        tokio::time::sleep(TICK).await;
+        late_ticks = if begun.elapsed() > 2 * TICK { late_ticks + 1 } else { 0 };
+    }
+}
+
+pub(super) const WARM_UP: Duration = Duration::from_secs(10);
+/// These scenarios have fewer requests a second than the others, so a p99 needs more time.
+pub(super) const DURATION_FACTOR: u32 = 3;
+const TICK: Duration = Duration::from_millis(50);
+const MAX_LATE_TICKS: u32 = 10;
+const REPORT_SHARE: f64 = 0.03;
+/// Enough for all requests of several seconds.
+const CONNECTIONS: usize = 512;
