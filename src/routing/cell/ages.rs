@@ -31,12 +31,15 @@ impl Ages {
         self.begun.iter().for_each(|slot| slot.store(Moment::START));
     }
 
-    /// What the requests count together, beyond 1 each.
+    /// What the requests count together, beyond 1 each. It is a mean: when all targets have become slow, a
+    /// sum would make two old requests outweigh the four new ones that leave another target no worker.
     pub(crate) fn extra_load(&self, net_ms: f64, now: Moment) -> f64 {
         let extra = |(age_ms, median_ms): (f64, f64)| {
             ((age_ms - net_ms) / median_ms.max(f64::MIN_POSITIVE)).clamp(1.0, MAX_LOAD) - 1.0
         };
-        self.held(now).map(extra).sum()
+        let add = |(sum, count): (f64, f64), extra| (sum + extra, count + 1.0);
+        let (sum, count) = self.held(now).map(extra).fold((0.0, 0.0), add);
+        sum / count.max(1.0)
     }
 
     /// Their mean age in ms.
@@ -55,3 +58,19 @@ impl Ages {
 const SLOTS: usize = 4;
 /// What one request counts at the most. A long poll must not keep all traffic from its target.
 const MAX_LOAD: f64 = 4.0;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::samples::ms;
+
+    #[test]
+    fn several_old_requests_add_no_more_than_one() {
+        let ages = Ages::default();
+        for begun in [1.0, 2.0, 3.0] {
+            ages.add(Moment::START + ms(begun), 100.0);
+            assert_eq!(ages.extra_load(0.0, Moment::START + ms(100.0)), 0.0);
+            assert_eq!(ages.extra_load(0.0, Moment::START + ms(900.0)), 3.0);
+        }
+    }
+}
