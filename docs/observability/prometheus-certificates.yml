@@ -2,6 +2,8 @@
 # the token on the machine of an orchestrator:
 #
 #   tradewind token prometheus --role reader --valid 365d --out /etc/prometheus/tradewind.token
+#
+# Copy ca.pem from the data directory of that orchestrator to /etc/prometheus/tradewind-ca.pem.
 
 global:
   scrape_interval: 15s
@@ -14,8 +16,8 @@ scrape_configs:
   # The peer port of every node. The alerts and the dashboard use the name of this job.
   - job_name: tradewind-nodes
     scheme: https
-    # The certificates are of the cluster's own CA and name no host.
-    tls_config: { insecure_skip_verify: true }
+    # The certificates of all nodes have this name.
+    tls_config: { ca_file: /etc/prometheus/tradewind-ca.pem, server_name: node.tradewind.internal }
     authorization: { credentials_file: /etc/prometheus/tradewind.token }
     static_configs:
       - targets: ["fra1.example.com:7500", "iad1.example.com:7500"]
@@ -23,7 +25,8 @@ scrape_configs:
   # The HTTP port of every orchestrator.
   - job_name: tradewind-orchestrator
     scheme: https
-    tls_config: { insecure_skip_verify: true }
+    # The certificates of all orchestrators have this name, and that of no node has it.
+    tls_config: { ca_file: /etc/prometheus/tradewind-ca.pem, server_name: localhost }
     authorization: { credentials_file: /etc/prometheus/tradewind.token }
     static_configs:
       - targets: ["one.example.com:7401"]

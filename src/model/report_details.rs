@@ -1,5 +1,6 @@
 //! What a node reports besides the fields of `Report` and `TrafficSummary`, whose shapes are released.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::follow::RejectedRule;
@@ -18,6 +19,45 @@ pub struct ReportDetails {
     pub ahead_of_beacon_ms: Option<i64>,
     /// Only beside a summary of traffic.
     pub outcomes: Option<Box<OutcomeSummary>>,
+    /// Only in one report every few seconds.
+    pub links: Option<Arc<NodeLinks>>,
+}
+
+/// The neighbours and the targets of a node, for the dashboard. Nothing is decided by them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeLinks {
+    /// At most `MAX_LINKS`.
+    pub neighbours: Vec<NeighbourLink>,
+    /// At most `MAX_LINKS`, those of the busiest rules first.
+    pub targets: Vec<TargetLink>,
+    /// Whether targets were left out.
+    pub has_more_targets: bool,
+}
+
+/// One neighbour of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NeighbourLink {
+    /// Its name, or its address as long as it has not answered.
+    pub name: String,
+    /// The word of its `NeighbourKind`.
+    pub kind: String,
+    /// The round trip, once it is measured.
+    pub rtt: Option<Duration>,
+}
+
+/// The latency of one target, as a node estimates it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TargetLink {
+    /// The target.
+    pub url: String,
+    /// The time to the response head.
+    pub latency: Duration,
+    /// The time since the last sample.
+    pub age: Duration,
+    /// The word of its `LatencySource`.
+    pub source: String,
+    /// Why the node avoids the target; may be empty.
+    pub handicap: String,
 }
 
 /// What a node has said about itself in a digest.
@@ -35,6 +75,8 @@ pub struct Sighting {
     pub has_alarm: bool,
 }
 
+/// The neighbours, and the targets, in the links of one node.
+pub const MAX_LINKS: usize = 32;
 /// The sightings in one message.
 pub const MAX_SIGHTINGS: usize = 256;
 /// The rejected rules of all sightings in one message. Sightings beyond that become unconfirmed.

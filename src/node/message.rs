@@ -15,6 +15,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::outcome_counts::TrafficReport;
 use tradewind_model::purge::Purge;
 use tradewind_model::rate_limit::UsageReport;
+use tradewind_model::report_details::NodeLinks;
 use tradewind_model::report_details::Sighting;
 use tradewind_model::writer::WriterKey;
 
@@ -64,6 +65,8 @@ pub(crate) enum Message {
     Purge { purges: Vec<Purge>, is_awaited: bool, reply: PurgeReply },
     /// What the requests of the last second were like.
     Traffic(Box<TrafficReport>),
+    /// The neighbours and targets of this node, for its next report.
+    Links(Arc<NodeLinks>),
     /// What clients have used of shared rate limits.
     Usage(Vec<UsageReport>),
     /// Answered when the rules of all earlier messages are active or rejected.

@@ -19,6 +19,7 @@ use tradewind_model::network::Network;
 use tradewind_model::rule::TargetAddress;
 use tradewind_platform::telemetry::access_log::AccessLog;
 use tradewind_platform::telemetry::clock::Clock;
+use tradewind_platform::tls::store::Certificates;
 use tradewind_proxy::upstream::dial::Distance;
 use tradewind_proxy::upstream::resolve::LocalTargets;
 
@@ -37,6 +38,8 @@ pub struct NodeOptions {
     /// The program's version, with its commit if that is known.
     pub release: &'static str,
     pub region: String,
+    /// Certificates of the peer port, for browsers and other clients.
+    pub control_certificates: Option<Arc<Certificates>>,
     pub labels: BTreeMap<String, String>,
     /// Addresses for clients over plain HTTP.
     pub listen: Vec<SocketAddr>,

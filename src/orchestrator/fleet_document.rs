@@ -2,19 +2,22 @@
 //! command, and at most twice a second for all dashboards.
 
 use bytes::Bytes;
-use serde_json::json;
 use tradewind_control::wire::fleet::document::changes::{Change, VersionChange};
+use tradewind_control::wire::fleet::document::nodes::Arrival;
 use tradewind_control::wire::fleet::document::{FleetDocument, Source};
-use tradewind_control::wire::fleet::facts::{FleetFacts, NodeRow};
+use tradewind_control::wire::fleet::facts::{Feed, FleetFacts, NodeRow};
 use tradewind_control::wire::fleet::readiness::add_readiness;
+use tradewind_control::wire::fleet::selection::{MAX_LISTED, Selection};
 use tradewind_control::wire::fleet::writer::fleet_document;
 use tradewind_control::wire::groups_proto::{GroupRow, group_rows};
 use tradewind_control::wire::purges::response::{DASHBOARD_PURGES, list_json};
 use tradewind_engine::fleet::followers::{Follower, Followers};
-use tradewind_engine::fleet::node_state::{Observation, node_state};
+use tradewind_engine::fleet::node_state::{NodeState, Observation, node_state};
 use tradewind_engine::problems::groups::groups;
 use tradewind_engine::problems::relay_regions::relay_address;
-use tradewind_model::ids::NodeId;
+use tradewind_engine::traffic::overview::{Overview, Rules};
+use tradewind_model::follow::{FeedState, Path};
+use tradewind_model::head::Position;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::moment::Moment;
 
@@ -24,16 +27,40 @@ use super::problems::problems_with;
 use super::shared::Shared;
 use super::store::recent_changes::RecentChange;
 
-/// The document as JSON text.
-pub(crate) fn text(shared: &Shared, reader: Reader) -> Bytes {
-    shared.fleet.document.text(shared.clock, reader, |now| json!(make(shared, now)))
+/// The document or one of its lists, as JSON text.
+pub(crate) fn text(shared: &Shared, reader: Reader, selection: &Selection) -> Bytes {
+    let respond = |now| selection.response(make(shared, selection, now));
+    shared.fleet.document.text(shared.clock, reader, selection, respond)
 }
 
-fn make(shared: &Shared, now: Moment) -> FleetDocument {
+/// The rules to list with their traffic, and how many the selection includes.
+fn selected_rules(
+    shared: &Shared,
+    ledger: &Ledger,
+    selection: &Selection,
+    now: Moment,
+) -> ((Overview, Rules), usize) {
+    if selection.is_whole() {
+        return (shared.overview(ledger, now), ledger.live_count());
+    }
+    if !selection.is_of_rules() {
+        return Default::default();
+    }
+    let found = shared.records.search.find(ledger, selection);
+    let chosen = selection.candidates(&found, &shared.fleet.traffic().rules(now));
+    let pools = shared.records.pools.of(ledger);
+    (shared.fleet.overview_of(chosen, ledger, &pools, now), found.len())
+}
+
+pub(crate) fn make(shared: &Shared, selection: &Selection, now: Moment) -> FleetDocument {
     let view = shared.records.view();
-    let (overview, rules) = shared.overview(&view.ledger, now);
-    let problems = problems_with(shared, &overview, &rules, now);
-    let (nodes, changes) = {
+    let ((overview, rules), rules_total) = selected_rules(shared, &view.ledger, selection, now);
+    let problems = if selection.is_whole() {
+        problems_with(shared, &overview, &rules, now)
+    } else {
+        Vec::new()
+    };
+    let (nodes, groups, changes) = {
         let followers = shared.fleet.followers();
         let position = view.ledger.position();
         let seen = shared.fleet.observe(&followers, position);
@@ -43,7 +70,7 @@ fn make(shared: &Shared, now: Moment) -> FleetDocument {
             .take(CHANGES)
             .map(|one| change(one, &followers, &view.ledger, now))
             .collect();
-        (node_rows(&followers, &seen), changes)
+        (node_rows(&followers, &seen), group_rows(&groups(&followers, &seen)), changes)
     };
     let sites = shared.records.sites.of(&view.ledger);
     let never_matching = shared.records.never_matching.found();
@@ -65,32 +92,23 @@ fn make(shared: &Shared, now: Moment) -> FleetDocument {
         traffic: &traffic,
         overview: &overview,
         rules: &rules,
-        rules_total: view.ledger.live_count(),
+        rules_total,
+        selection,
         never_matching: &never_matching,
         problems: &problems,
         nodes,
         changes,
     });
     add_readiness(&mut document, &drains, &traffic, now);
-    sites.add_to(&mut document, &rules);
+    sites.add_to(&mut document, &rules, selection);
     document.purges = list_json(&shared.purges.logs(), DASHBOARD_PURGES);
     document.rollouts = Some(shared.records.rollouts.documents());
     drop(traffic);
-    add_groups(&mut document, shared);
+    document.groups = Some(groups.into_iter().map(GroupRow::from).collect());
+    let maintenance = shared.records.hosts_in_maintenance().into_iter().take(MAX_LISTED);
+    document.maintenance = Some(maintenance.map(|(host, _)| host).collect());
     inventory::add_to_document(shared, &rules, &mut document);
     document
-}
-
-/// Adds `groups`, and the group of each node that is listed.
-fn add_groups(document: &mut FleetDocument, shared: &Shared) {
-    let head = shared.records.view().ledger.position();
-    let followers = shared.fleet.followers();
-    let groups = groups(&followers, &shared.fleet.observe(&followers, head));
-    document.groups = Some(group_rows(&groups).into_iter().map(GroupRow::from).collect());
-    for row in &mut document.nodes {
-        let group = NodeId::parse(&row.name).and_then(|node| followers.get(&node)?.hello.group());
-        row.group = group.map(|group| group.name.as_str().to_owned());
-    }
 }
 
 fn node_rows(followers: &Followers, seen: &Observation) -> Vec<NodeRow> {
@@ -111,9 +129,35 @@ fn node_rows(followers: &Followers, seen: &Observation) -> Vec<NodeRow> {
             program_version: follower.hello.program_version.clone(),
             last_message: follower.last_seen,
             relay_address: relay_address(follower),
+            group: follower.hello.group().map(|group| group.name.as_str().to_owned()),
+            feed: Some(feed(follower, condition.state, seen)),
+            arrival: arrival(follower, followers, seen.head),
+            links: follower.links().cloned(),
         }
     });
     rows.collect()
+}
+
+fn feed(follower: &Follower, state: NodeState, seen: &Observation) -> Feed {
+    if let Some(fed) = seen.fed(follower, state) {
+        return if fed.is_stuck() { Feed::None } else { Feed::Neighbour };
+    }
+    // The reports of a node can arrive although nothing comes back over its stream.
+    let lags = follower
+        .report
+        .as_ref()
+        .is_some_and(|report| report.feed != FeedState::Live && report.path == Path::Peer);
+    match state {
+        NodeState::Gone | NodeState::Silent | NodeState::ShutDown => Feed::None,
+        _ if lags && state != NodeState::Behind => Feed::Neighbour,
+        _ => Feed::Stream,
+    }
+}
+
+fn arrival(follower: &Follower, followers: &Followers, head: Position) -> Option<Arrival> {
+    let spread = followers.propagation.spread(head, std::iter::once(&follower.hello.node));
+    let after_ms = spread.last_node.map(|_| (spread.last.as_secs_f64() * 1e3).round());
+    (!spread.reached.is_empty()).then_some(Arrival { after_ms, by_stream: spread.by_stream > 0 })
 }
 
 /// A commit, and how far it has come among the connected nodes.

@@ -36,7 +36,7 @@ pub(crate) struct OwnIdentity {
 
 impl OwnIdentity {
     /// Opens the CA, or creates it; certifies this orchestrator; and writes the token that
-    /// commands on this machine use.
+    /// commands on this machine use, and the certificate of the CA.
     pub(crate) fn open(
         (data, keys): (&Path, &Path),
         (advertised, listen): (&str, SocketAddr),
@@ -49,6 +49,7 @@ impl OwnIdentity {
         let own = own(&authority, cluster, advertised, issued)?;
         let tls = ControlTls::new(of.trust().keys(), Some(own)).map_err(io::Error::other)?;
         write_local_token(data, listen, (cluster, key), (issued, now))?;
+        deferred::write(&data.join("ca.pem"), authority.pem.as_bytes());
         Ok(OwnIdentity { authority: Arc::new(authority), tls })
     }
 }

@@ -6,6 +6,7 @@ use tradewind_model::certificate::NameOrigin;
 use tradewind_model::commit_note::CommitNote;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::key::PublicKey;
+use tradewind_platform::identity::authority::NODE_HOST;
 use tradewind_platform::identity::name::{Identity, Role};
 
 use super::certificates::names;
@@ -52,7 +53,9 @@ impl Orchestrator {
             issued: shared.cluster.issue_time(),
             issuers: Vec::new(),
         };
-        authority.certify(&identity, key, &[], NODE_CERTIFICATE).map_err(|error| error.to_string())
+        authority
+            .certify(&identity, key, &[NODE_HOST.to_owned()], NODE_CERTIFICATE)
+            .map_err(|error| error.to_string())
     }
 
     /// Records that this node has joined, unless the ledger says so, so that no other gets its name.

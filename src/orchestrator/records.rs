@@ -19,6 +19,7 @@ use super::indexes::never_matching::NeverMatching;
 use super::indexes::pools::PoolIndex;
 use super::indexes::protection::ProtectionIndex;
 use super::indexes::readiness::ReadinessIndex;
+use super::indexes::search::SearchIndex;
 use super::indexes::sites::SitesIndex;
 use super::indexes::staged_rules::{Group, Rollouts};
 use super::store::Store;
@@ -39,6 +40,7 @@ pub(crate) struct Records {
     pub(crate) protection: ProtectionIndex,
     pub(crate) readiness: ReadinessIndex,
     pub(crate) sites: SitesIndex,
+    pub(crate) search: SearchIndex,
     /// Why the store takes no writes now, although nothing is wrong with the rules.
     pub(crate) trouble: Mutex<Option<String>>,
     /// Whether writes wait for nodes to report: after a start, and while their ledgers are merged.

@@ -25,9 +25,11 @@ use tradewind_model::head::SignedHead;
 use tradewind_model::ids::ClusterId;
 use tradewind_model::key::PublicKey;
 use tradewind_model::release::VERSION;
+use tradewind_platform::identity::stream::PortTls;
 use tradewind_platform::net::sockets::Inherited;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::telemetry::tracer::{TraceOptions, Tracer};
+use tradewind_platform::tls::store::Certificates;
 
 use super::acme_settings::AcmeSettings;
 use super::certificates::keeper;
@@ -49,6 +51,7 @@ use super::indexes::pools::PoolIndex;
 use super::indexes::protection::ProtectionIndex;
 use super::indexes::readiness::ReadinessIndex;
 use super::indexes::rollout_settings::RolloutSetting;
+use super::indexes::search::SearchIndex;
 use super::indexes::sites::SitesIndex;
 use super::indexes::staged_rules::Rollouts;
 use super::metrics::Metrics;
@@ -102,6 +105,9 @@ pub struct OrchestratorOptions {
     /// What answers `GET /v1/explain`; without it, that endpoint does not exist.
     #[doc(hidden)]
     pub explain: Option<Explain>,
+    /// Certificates of both ports, for browsers and other clients.
+    #[doc(hidden)]
+    pub control_certificates: Option<Arc<Certificates>>,
 }
 
 /// A running orchestrator.
@@ -158,6 +164,7 @@ impl OrchestratorOptions {
             acme: None,
             release: VERSION,
             explain: None,
+            control_certificates: None,
         }
     }
 
@@ -223,10 +230,12 @@ impl Orchestrator {
         let access = Access::new(shared.cluster.token.clone(), http_addr.ip(), Vec::new());
         let following = log.map(|(log, _)| log_tasks::follow(shared.clone(), log));
         let mut tasks = spawn_tasks(&shared, places.data);
+        let tls =
+            PortTls { cluster: shared.cluster.tls.clone(), files: options.control_certificates };
         tasks.extend([
             background::spawn(purge_writer.run(shared.stopping.clone())),
-            background::spawn(serve_grpc(shared.clone(), options.token, grpc)),
-            background::spawn(serve_http(shared.clone(), access, http)),
+            background::spawn(serve_grpc(shared.clone(), options.token, tls.clone(), grpc)),
+            background::spawn(serve_http(shared.clone(), access, tls, http)),
         ]);
         if let Some(following) = following {
             tasks.extend([
@@ -359,6 +368,7 @@ fn share(
         readiness: ReadinessIndex::default(),
         pools: PoolIndex::default(),
         sites: SitesIndex::default(),
+        search: SearchIndex::default(),
         trouble: Mutex::default(),
         clock,
     };
@@ -495,8 +505,8 @@ async fn beat(shared: Arc<Shared>) {
     }
 }
 
-async fn serve_http(shared: Arc<Shared>, access: Access, listener: TcpListener) {
-    let (stopping, tls) = (shared.stopping.clone(), shared.cluster.tls.clone());
+async fn serve_http(shared: Arc<Shared>, access: Access, tls: PortTls, listener: TcpListener) {
+    let stopping = shared.stopping.clone();
     let router = router::router(shared, access);
     let (end, ended) = watch::channel(false);
     let mut serving = std::pin::pin!(connections::serve(listener, router, BOUNDS, tls, ended));

@@ -377,7 +377,9 @@ fn prometheus_reads_a_fleet_with_certificates_by_the_documented_configuration() 
     let alerts = documented.join("alerts.yml");
     let text = std::fs::read_to_string(documented.join("prometheus-certificates.yml")).unwrap();
     let mut config = text.clone();
+    let ca = cluster.home.path().join("orchestrator/ca.pem");
     for (example, here) in [
+        ("/etc/prometheus/tradewind-ca.pem", ca.to_str().unwrap()),
         ("/etc/prometheus/tradewind.token", token),
         ("- alerts.yml", &format!("- {}", alerts.display())),
         ("\"fra1.example.com:7500\", \"iad1.example.com:7500\"", &format!("\"{peer}\"")),

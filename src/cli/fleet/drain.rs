@@ -3,8 +3,6 @@
 //! The rule makes the `ready` rules of the region answer 503. It holds for nodes that restart or join
 //! later, and can be written at a node while no orchestrator is reachable.
 
-mod regions;
-
 use std::time::Duration;
 
 use http::Method;
@@ -12,12 +10,12 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tradewind_control::wire::fleet::document::FleetDocument;
 use tradewind_control::wire::fleet::document::nodes::Drained;
+use tradewind_control::wire::fleet::region_drain::Regions;
 use tradewind_control::wire::rules::readiness;
 use tradewind_model::ids::RuleId;
 use tradewind_model::readiness::{READINESS_FORMAT, drain_rule_id};
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use self::regions::Regions;
 use super::drain_arguments::{DrainArguments, SubjectArguments};
 use super::nodes;
 use crate::cli::rules::apply::print_written;
@@ -60,7 +58,10 @@ pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
     let regions = Regions::new(&read(&destination.fleet_document().await?)?, &drained(&held));
     // Without an orchestrator, a node may know only the regions of its neighbours.
     let is_at_node = matches!(destination, Destination::Node(_));
-    let region = match regions.find(region) {
+    let found = regions
+        .find(region)
+        .map_err(|it| Failure::usage(it.cause).evidence(it.evidence).next("tradewind status"));
+    let region = match found {
         Ok(known) => known,
         Err(_) if is_at_node && *force => region,
         Err(unknown) if is_at_node => {
@@ -71,7 +72,11 @@ pub(crate) async fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
         Err(unknown) => return Err(unknown),
     };
     if !force {
-        regions.check_another_serves(region)?;
+        regions.check_another_serves(region).map_err(|refused| {
+            Failure::failed(refused.cause)
+                .evidence(refused.evidence)
+                .next("put another region in service first, or add --force")
+        })?;
     }
     let older_nodes = destination.older_nodes_warning(region).await?;
     let mut data = json!({ "drain": { "region": region } });

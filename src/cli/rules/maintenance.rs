@@ -7,15 +7,14 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use tradewind_control::wire::rules::maintenance::{self, EVERY_HOST, same_host};
 use tradewind_platform::identity::host_expression::matches_any;
 use tradewind_platform::identity::hosts::overlap;
 use tradewind_rules::schema::problems::did_you_mean;
 use tradewind_rules::schema::quantity::parse_duration;
 use tradewind_rules::schema::section::Normal;
 use tradewind_rules::schema::text::host_pattern;
-use tradewind_rules::wire::document::{
-    rule_data_from_json, rule_data_to_json, rules_from_yaml_or_json,
-};
+use tradewind_rules::wire::document::rule_data_to_json;
 use tradewind_rules::wire::named_hosts::NamedHosts;
 
 use super::commit::{Options, Wait, commit};
@@ -53,7 +52,7 @@ pub(crate) struct OnArguments {
     #[arg(long, default_value_t = 503)]
     status: u16,
     /// The body of the response
-    #[arg(long, value_name = "TEXT", default_value = "Down for maintenance.\n")]
+    #[arg(long, value_name = "TEXT", default_value = maintenance::DEFAULT_BODY)]
     #[arg(hide_default_value = true, conflicts_with = "body_file")]
     body: String,
     /// A file with the body: .html and .json are sent as such, others as plain text
@@ -89,16 +88,11 @@ async fn on(arguments: &OnArguments) -> Result<(), Failure> {
     let response = response(arguments)?;
     let mut writes = Vec::new();
     for host in &arguments.hosts {
-        let mut data = json!({ "maintenance": response });
-        if host != EVERY_HOST {
-            data["match"] = json!({ "hosts": [host] });
-        }
-        let rule = json!({ "id": rule_id(host), "data": data });
-        let rules = rules_from_yaml_or_json(&rule.to_string()).map_err(|problems| {
+        let rule = maintenance::rule(host, &response).map_err(|problems| {
             Failure::configuration(format!("{host} cannot be put in maintenance"))
                 .evidence(problems.to_string())
         })?;
-        writes.extend(rules.into_iter().map(|rule| Write::new(rule.id, Some(rule.data))));
+        writes.push(Write::new(rule.id, Some(rule.data)));
     }
     let client = arguments.client.connect_to_write().await?.with_note(arguments.note.note());
     warn_of_unknown_hosts(&arguments.hosts, &client.list("").await?);
@@ -159,20 +153,6 @@ fn content_type(file: &Path) -> Option<&'static str> {
     }
 }
 
-/// The id of the rule for a host. Whoever finds it in a list should see what it is for.
-fn rule_id(host: &str) -> String {
-    let host = if host == EVERY_HOST { "every-host" } else { host };
-    let host = host.trim_end_matches('.').to_ascii_lowercase().replace("*.", "any.");
-    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || ".-_".contains(c);
-    let host: String = host.chars().map(|c| if is_allowed(c) { c } else { '-' }).collect();
-    let id = format!("maintenance-{}", host.trim_matches('-'));
-    if id.len() <= ID_BYTES {
-        return id;
-    }
-    let hash = blake3::hash(host.as_bytes()).to_hex();
-    format!("{}-{}", &id[..ID_BYTES - 17], &hash[..16])
-}
-
 async fn off(
     hosts: &[String],
     note: &NoteArguments,
@@ -190,25 +170,13 @@ async fn off(
     }
     let mut writes = Vec::new();
     for one in rules.iter().filter(|rule| rule.hosts.iter().any(&named)) {
-        let rest: Vec<&String> = one.hosts.iter().filter(|host| !named(host)).collect();
-        let data = if rest.is_empty() { None } else { Some(with_hosts(one, &rest)?) };
+        let data = maintenance::without_hosts(&one.rule.id, &one.data, hosts);
+        let data = data.map_err(|problems| Failure::failed(problems.to_string()))?;
         let id = values::rule_id(&one.rule.id)?;
         writes.push(Write { expected: Some(one.rule.version), ..Write::new(id, data) });
     }
     let client = client.with_note(note.note());
     commit(&client, &writes, everywhere(arguments.output)).await
-}
-
-/// The rule's data for these hosts only.
-fn with_hosts(one: &MaintenanceRule, hosts: &[&String]) -> Result<bytes::Bytes, Failure> {
-    let mut data = one.data.clone();
-    data["match"]["hosts"] = json!(hosts);
-    let parsed = rule_data_from_json(&one.rule.id, &data);
-    parsed.map(|rule| rule.data).map_err(|problems| Failure::failed(problems.to_string()))
-}
-
-fn same_host(one: &str, other: &str) -> bool {
-    one.trim_end_matches('.').eq_ignore_ascii_case(other)
 }
 
 async fn list(arguments: &FleetArguments) -> Result<(), Failure> {
@@ -269,32 +237,5 @@ fn everywhere(format: Format) -> Options {
     Options::immediate(format, wait)
 }
 
-const EVERY_HOST: &str = "*";
 /// How long to wait for the nodes.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Bytes of a rule id.
-const ID_BYTES: usize = 128;
-
-#[cfg(test)]
-mod tests {
-    use tradewind_model::ids::RuleId;
-
-    use super::*;
-
-    #[test]
-    fn every_host_has_a_rule_id_of_its_own() {
-        let long = format!("{}.example.com", "x".repeat(200));
-        let other = format!("{}.example.org", "x".repeat(200));
-        for (host, id) in [
-            ("Shop.Example.com.", "maintenance-shop.example.com"),
-            ("*.example.com", "maintenance-any.example.com"),
-            ("[2001:db8::1]", "maintenance-2001-db8--1"),
-            ("*", "maintenance-every-host"),
-        ] {
-            assert_eq!(rule_id(host), id);
-            assert!(RuleId::parse(id).is_some(), "{id}");
-        }
-        assert!(RuleId::parse(&rule_id(&long)).is_some());
-        assert_ne!(rule_id(&long), rule_id(&other));
-    }
-}

@@ -1,6 +1,7 @@
 //! The commands that run a node, an orchestrator or both, and their flags.
 
 pub(super) mod acme;
+mod control_certificate;
 pub(super) mod joining;
 pub(super) mod node;
 pub(super) mod node_arguments;

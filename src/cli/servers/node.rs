@@ -271,6 +271,7 @@ pub(super) fn node_options(
         format!("--relay {relay:?} is not REGION=ADDRESS:PORT, such as sin=10.2.0.5:7600")
     });
     let traffic = arguments.common.traffic.options(&mut note);
+    let control_certificates = arguments.common.control_certificate.read(&mut note);
     let distances = match arguments.simulate.as_deref().map(read_distances) {
         None => None,
         Some(Ok(distances)) => Some(distances),
@@ -297,6 +298,7 @@ pub(super) fn node_options(
         release: RELEASE,
         id,
         region,
+        control_certificates,
         labels,
         listen: arguments.listen.clone(),
         traffic,

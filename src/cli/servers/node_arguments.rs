@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use tradewind_node::PeerAuth;
 
+use super::control_certificate::ControlCertificateArguments;
 use super::traffic::TrafficArguments;
 use crate::cli::values::listener;
 
@@ -116,6 +117,8 @@ pub(crate) struct CommonArguments {
     /// A label, by which rules select nodes (repeatable)
     #[arg(long = "label", env = "TRADEWIND_LABEL", value_name = "K=V", value_delimiter = ',')]
     pub(crate) labels: Vec<String>,
+    #[command(flatten)]
+    pub(crate) control_certificate: ControlCertificateArguments,
     #[command(flatten)]
     pub(crate) traffic: TrafficArguments,
     /// The URL at which other nodes reach the peer port, for a node behind NAT: http://ADDRESS:PORT

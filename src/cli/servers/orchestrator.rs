@@ -28,6 +28,7 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {
     let acme = arguments.acme.settings()?;
     let mut wrong = Vec::new();
     let traces = arguments.traces.options(&mut |what| wrong.push(what));
+    let control_certificates = arguments.control_certificate.read(&mut |what| wrong.push(what));
     if !wrong.is_empty() {
         return Err(Failure::configuration(wrong.join("\n")));
     }
@@ -58,6 +59,7 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {
             advertise: arguments.advertise.clone(),
             rollouts: arguments.rollouts,
             acme,
+            control_certificates,
             ..local_orchestrator(arguments.data)
         };
         let running = tokio::select! {

@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use tradewind_orchestrator::RolloutSetting;
 
 use super::acme::AcmeArguments;
+use super::control_certificate::ControlCertificateArguments;
 use super::shared_store::{EtcdArguments, MoveArguments};
 use super::token_secrets::setting::TokenSecret;
 use super::traces::TraceArguments;
@@ -37,6 +38,8 @@ pub(crate) struct OrchestratorArguments {
         value_parser = listener
     )]
     pub(crate) http_listen: Option<SocketAddr>,
+    #[command(flatten)]
+    pub(crate) control_certificate: ControlCertificateArguments,
     /// The directory of the rules and the cluster key
     #[arg(long, env = "TRADEWIND_DATA", default_value = "tradewind-orchestrator")]
     pub(crate) data: PathBuf,

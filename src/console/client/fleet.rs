@@ -205,7 +205,7 @@ impl Client {
 
     /// The document of `GET /v1/fleet`.
     pub(crate) async fn fleet_document(&self) -> Result<Value, Failure> {
-        let (mut client, request) = (self.fleet(), self.request(proto::GetFleetRequest {}));
+        let (mut client, request) = (self.fleet(), self.request(proto::GetFleetRequest::default()));
         let answer = client.get_fleet(request);
         let answer = self.ask("the traffic of the fleet cannot be read", answer).await?;
         serde_json::from_str(&answer.document)

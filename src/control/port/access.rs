@@ -15,7 +15,7 @@ use tradewind_model::ids::PeerAddr;
 use tradewind_model::network::without_brackets;
 use tradewind_platform::identity::tls::Peer;
 
-use super::caller::{Caller, Right, required};
+use super::caller::{Caller, Right, matches_pattern, required};
 use super::connections::Addresses;
 use super::lasting::Lasting;
 use super::problem;
@@ -74,8 +74,10 @@ impl Access {
             }
             (None, _, None) => return bad("there is no Host"),
         };
+        // DNS rebinding fails over TLS, because the certificate lacks the name of the other site.
+        let is_tls = request.extensions().get::<Addresses>().is_some_and(|ends| ends.is_tls);
         match &self.names {
-            Some(names) if !is_own(host, names) => problem::refusal(
+            Some(names) if !is_tls && !is_own(host, names) => problem::refusal(
                 StatusCode::MISDIRECTED_REQUEST,
                 "unknown_host",
                 "on loopback this port accepts only addresses, localhost and its own names as Host",
@@ -192,9 +194,10 @@ impl Access {
     /// Where the page is served with TLS, for somebody who asked for it without and would send a
     /// token so that others can read it.
     pub(super) fn page_with_tls<B>(&self, request: &Request<B>) -> Option<String> {
-        let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
-        let host = host.filter(|_| self.token.has_tls() && is_exposed(request))?;
-        Some(format!("https://{host}/"))
+        let host = request.headers().get(HOST)?.to_str().ok()?;
+        let ends = request.extensions().get::<Addresses>()?;
+        let has_tls = self.token.has_tls() || ends.has_certificate_files;
+        (has_tls && ends.is_exposed).then(|| format!("https://{host}/"))
     }
 
     /// Ends a response that lasts once its reader's credential does not count any more. `request` is the
@@ -298,18 +301,23 @@ fn is_exposed<B>(request: &Request<B>) -> bool {
 
 /// The endpoints that a login opens.
 fn is_of_page(method: &Method, path: &str) -> bool {
-    match *method {
-        Method::GET => PAGE_READS.contains(&path),
-        Method::POST => PAGE_WRITES.iter().any(|(start, ends)| {
-            path.starts_with(start) && ends.iter().any(|end| path.ends_with(end))
-        }),
-        _ => false,
-    }
+    let patterns = match *method {
+        Method::GET => PAGE_READS,
+        Method::POST => PAGE_WRITES,
+        _ => &[],
+    };
+    patterns.iter().any(|pattern| matches_pattern(pattern, path))
 }
 
-const PAGE_READS: [&str; 4] = ["/v1/fleet", "/v1/fleet/events", "/v1/history", "/v1/explain"];
-const PAGE_WRITES: [(&str, &[&str]); 2] =
-    [("/v1/nodes/", &["/drain", "/undrain"]), ("/v1/rules/", &["/rollback"])];
+const PAGE_READS: &[&str] =
+    &["/v1/fleet", "/v1/fleet/events", "/v1/history", "/v1/explain", "/v1/configuration/{}"];
+const PAGE_WRITES: &[&str] = &[
+    "/v1/nodes/{}/{}",
+    "/v1/regions/{}/{}",
+    "/v1/maintenance/{}/{}",
+    "/v1/rules/{}/rollback",
+    "/v1/purge",
+];
 
 /// Whether a node forwarded this request, as its Via says: a rule must not lead clients to a control
 /// port.

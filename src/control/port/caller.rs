@@ -183,22 +183,25 @@ impl Port {
     }
 }
 
-/// What a request requires. `{}` in the table stands for one part of a path.
+/// What a request requires.
 pub fn required(method: &Method, path: &str) -> Right {
     let method = if *method == Method::HEAD { "GET" } else { method.as_str() };
-    let fits = |pattern: &str| {
-        let (mut parts, mut found) = (pattern.split('/'), path.split('/'));
-        loop {
-            match (parts.next(), found.next()) {
-                (None, None) => return true,
-                (Some("{}"), Some(part)) if !part.is_empty() => {}
-                (Some(part), Some(found)) if part == found => {}
-                _ => return false,
-            }
-        }
-    };
-    let entry = rights().find(|(known, pattern, _)| *known == method && fits(pattern));
+    let entry =
+        rights().find(|(known, pattern, _)| *known == method && matches_pattern(pattern, path));
     entry.map_or(Right::Operate, |(_, _, right)| *right)
+}
+
+/// Whether a path is the one of this pattern, in which `{}` stands for one segment.
+pub(super) fn matches_pattern(pattern: &str, path: &str) -> bool {
+    let (mut parts, mut found) = (pattern.split('/'), path.split('/'));
+    loop {
+        match (parts.next(), found.next()) {
+            (None, None) => return true,
+            (Some("{}"), Some(part)) if !part.is_empty() => {}
+            (Some(part), Some(found)) if part == found => {}
+            _ => return false,
+        }
+    }
 }
 
 /// The whole table.
@@ -213,6 +216,7 @@ type Endpoint = (&'static str, &'static str, Right);
 const BOTH: &[Endpoint] = &[
     ("GET", "/", Right::Open),
     ("GET", "/page/{}", Right::Open),
+    ("GET", "/page/{}/{}", Right::Open),
     ("GET", "/login", Right::Open),
     ("POST", "/login", Right::Open),
     ("GET", "/livez", Right::Open),
@@ -234,6 +238,10 @@ const ORCHESTRATOR: &[Endpoint] = &[
     ("GET", "/v1/history", Right::Read),
     ("POST", "/v1/nodes/{}/drain", Right::Operate),
     ("POST", "/v1/nodes/{}/undrain", Right::Operate),
+    ("POST", "/v1/regions/{}/drain", Right::Operate),
+    ("POST", "/v1/regions/{}/undrain", Right::Operate),
+    ("POST", "/v1/maintenance/{}/on", Right::Write),
+    ("POST", "/v1/maintenance/{}/off", Right::Write),
     ("POST", "/v1/rules/{}/rollback", Right::Write),
 ];
 

@@ -17,9 +17,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tower::ServiceExt;
 use tradewind_model::lock::Locked;
-use tradewind_platform::identity::stream;
-use tradewind_platform::identity::tls::ControlTls;
+use tradewind_platform::identity::stream::{self, PortTls};
 use tradewind_platform::net::stall::WriteTimeout;
+
+use super::tls_files::watch_certificates;
 
 /// Limits on the connections of a port.
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +59,8 @@ pub struct Addresses {
     /// See `ServerStream::is_exposed`.
     pub(crate) is_exposed: bool,
     pub is_tls: bool,
+    /// Whether the port has `--control-certificate`.
+    pub(crate) has_certificate_files: bool,
 }
 
 /// Serves `router` until `ended` says so.
@@ -65,9 +68,12 @@ pub async fn serve(
     listener: TcpListener,
     router: Router,
     bounds: PortBounds,
-    tls: Option<Arc<ControlTls>>,
+    tls: PortTls,
     ended: watch::Receiver<bool>,
 ) {
+    if let Some(files) = tls.files.clone() {
+        watch_certificates("--control-certificate", files, &ended);
+    }
     let mut accepted = accept(listener, bounds);
     let mut over = ended.clone();
     loop {
@@ -128,19 +134,20 @@ pub fn accept(
     receiver
 }
 
-async fn connection(
-    stream: TcpStream,
-    router: Router,
-    bounds: PortBounds,
-    tls: Option<Arc<ControlTls>>,
-) {
-    let Ok((stream, peer)) = stream::accept(stream, tls.as_deref()).await else { return };
+async fn connection(stream: TcpStream, router: Router, bounds: PortBounds, tls: PortTls) {
+    let Ok((stream, peer)) = stream::accept(stream, &tls).await else { return };
     let first_request = Arc::new(Notify::new());
     let received = first_request.clone();
     let (tcp, is_exposed, is_tls) = (stream.tcp(), stream.is_exposed(), stream.is_tls());
     let ends = tcp.local_addr().and_then(|local| Ok((local, tcp.peer_addr()?)));
-    let addresses =
-        ends.ok().map(|(local, remote)| Addresses { local, remote, is_exposed, is_tls });
+    let has_certificate_files = tls.files.is_some();
+    let addresses = ends.ok().map(|(local, remote)| Addresses {
+        local,
+        remote,
+        is_exposed,
+        is_tls,
+        has_certificate_files,
+    });
     let service = hyper::service::service_fn(move |mut request: http::Request<_>| {
         received.notify_one();
         if let Some(addresses) = addresses {
@@ -315,7 +322,7 @@ mod tests {
             let router = Router::new()
                 .route("/", get(|| async { "here" }))
                 .route("/large", get(|| async { vec![b'x'; 64 << 20] }));
-            runtime.spawn(serve(listener, router, bounds, None, over));
+            runtime.spawn(serve(listener, router, bounds, PortTls::default(), over));
             Bed { at, runtime, _ended: ended }
         }
 

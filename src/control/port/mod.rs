@@ -4,7 +4,8 @@
 //! is read, `bodies` bounds the memory of bodies, `token` compares the cluster's token,
 //! `tokens_in_use` knows those that somebody should replace, `signature` proves that a node has one, `session` that a
 //! person had it, `problem` makes the error documents, `exposition` serves metrics, `own_address` says
-//! where others reach a port, `page` is the dashboard, and `background` starts tasks.
+//! where others reach a port, `page` is the dashboard, `tls_files` reloads certificates, and
+//! `background` starts tasks.
 //! Each port has its own endpoints.
 
 pub mod access;
@@ -23,5 +24,6 @@ pub mod purge_endpoint;
 pub mod purge_rights;
 mod session;
 pub mod signature;
+pub mod tls_files;
 pub mod token;
 mod tokens_in_use;

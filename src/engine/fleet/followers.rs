@@ -17,6 +17,7 @@ use tradewind_model::ids::{NodeId, PeerAddr, Revision};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
+use tradewind_model::report_details::NodeLinks;
 
 use super::propagation::Propagation;
 use crate::times::TIMES;
@@ -65,6 +66,7 @@ pub struct Follower {
     takeovers: u32,
     sighted: Option<Fed>,
     keeps_drain: Option<bool>,
+    links: Option<(Moment, Arc<NodeLinks>)>,
     /// Since when its reports say that its stream is not live.
     lags_since: Option<Moment>,
 }
@@ -386,6 +388,7 @@ impl Follower {
             takeovers: 0,
             sighted: None,
             keeps_drain: None,
+            links: None,
             lags_since: None,
         }
     }

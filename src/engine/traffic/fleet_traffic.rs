@@ -5,9 +5,10 @@
 //! the number of nodes times rules. Invariant: at most `FLOWS` entries per second are kept.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 
-use tradewind_model::cache_traffic::CacheSize;
+use tradewind_model::cache_traffic::{CacheRequests, CacheSize};
 use tradewind_model::expiry::{Expiry, FileCertificates};
 use tradewind_model::hedge::HedgeCounts;
 use tradewind_model::ids::{NodeId, RuleId, Version};
@@ -37,6 +38,7 @@ pub struct FleetTraffic {
     nodes: BTreeMap<NodeId, NodeTraffic>,
     seconds: VecDeque<(u64, Sums)>,
     hour: VecDeque<(u64, Step)>,
+    step_details: BTreeMap<u64, StepDetails>,
     pub(crate) outcomes: FleetOutcomes,
     // The last word on each target.
     evidence: BTreeMap<TargetPlace, Evidence>,
@@ -151,6 +153,15 @@ pub struct RuleSums {
 /// All requests in ten seconds.
 pub type Step = Figures;
 
+/// What else is kept of those ten seconds.
+#[derive(Clone, Debug, Default)]
+pub struct StepDetails {
+    /// The requests of all rules with a cache.
+    pub cache: CacheRequests,
+    /// The nodes that sent summaries; counted when the next step begins.
+    pub nodes: Option<usize>,
+}
+
 impl FleetTraffic {
     /// A node sent a summary.
     pub fn heard(&mut self, node: &NodeId, region: &str, summary: &TrafficSummary, now: Moment) {
@@ -178,6 +189,11 @@ impl FleetTraffic {
         }
         let number = second / STEP.as_secs();
         if self.hour.back().is_none_or(|(last, _)| *last < number) {
+            let nodes = self.nodes(now).count();
+            if let Some((last, _)) = self.hour.back() {
+                self.step_details.entry(*last).or_default().nodes = Some(nodes);
+            }
+            self.step_details.retain(|at, _| at + STEPS >= number);
             self.hour.push_back((number, Step::default()));
             self.learn_medians(now);
         }
@@ -189,6 +205,7 @@ impl FleetTraffic {
         self.refusal_history.add(summary, outcomes, second);
         if let Some(cache) = &summary.cache {
             self.cache.add(cache, second);
+            self.step_details.entry(number).or_default().cache.add(&cache.total);
             if let Some(outcomes) = outcomes {
                 self.cookies.add(&outcomes.cookies, cache, now);
             }
@@ -401,9 +418,18 @@ impl FleetTraffic {
 
     /// The refusals and status classes in each step of `hour`.
     pub fn refusal_hour(&self, now: Moment) -> Vec<Option<&RefusalStep>> {
+        self.step_numbers(now).map(|number| self.refusals.step(number)).collect()
+    }
+
+    /// The cache and the number of nodes in each step of `hour`.
+    #[doc(hidden)]
+    pub fn detailed_hour(&self, now: Moment) -> Vec<Option<&StepDetails>> {
+        self.step_numbers(now).map(|number| self.step_details.get(&number)).collect()
+    }
+
+    fn step_numbers(&self, now: Moment) -> Range<u64> {
         let end = seconds(now) / STEP.as_secs();
-        let first = end - self.hour(now).len() as u64;
-        (first..end).map(|number| self.refusals.step(number)).collect()
+        end - self.hour(now).len() as u64..end
     }
 
     /// What each rule has served and refused in the last hour.

@@ -68,6 +68,8 @@ pub struct Unanswered {
     pub regions: BTreeMap<String, u64>,
     /// By rule.
     pub rules: BTreeMap<RuleId, u64>,
+    /// The requests of each rule that its targets rejected in the same time.
+    pub rejected: BTreeMap<RuleId, u64>,
 }
 
 impl FleetOutcomes {
@@ -182,6 +184,7 @@ impl FleetOutcomes {
         add_to(&mut sums.regions, &region.to_owned(), outcomes.total.unanswered());
         for rule in &outcomes.rules {
             add_to(&mut sums.rules, &rule.rule, rule.outcomes.unanswered());
+            add_to(&mut sums.rejected, &rule.rule, rule.outcomes[Symptom::Rejected]);
         }
     }
 
@@ -204,6 +207,7 @@ impl FleetOutcomes {
                 .iter()
                 .for_each(|(region, count)| add_to(&mut sums.regions, region, *count));
             more.rules.iter().for_each(|(rule, count)| add_to(&mut sums.rules, rule, *count));
+            more.rejected.iter().for_each(|(rule, count)| add_to(&mut sums.rejected, rule, *count));
         }
         sums
     }

@@ -456,6 +456,7 @@ fn node_options(
     let first = places.peers[0];
     let seeds = if index == 0 { places.peers[1..2].to_vec() } else { vec![first] };
     NodeOptions {
+        control_certificates: None,
         release: RELEASE,
         id: NodeId::parse(&name).expect("regions are lower case and short"),
         region: region.to_string(),

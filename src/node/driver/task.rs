@@ -17,7 +17,7 @@ use tradewind_model::exchange::FromNode;
 use tradewind_model::follow::Report;
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::outcome_counts::TrafficReport;
-use tradewind_model::report_details::{ReportDetails, Sighting};
+use tradewind_model::report_details::{NodeLinks, ReportDetails, Sighting};
 use tradewind_platform::telemetry::clock::Clock;
 
 use super::control_clients::ControlClients;
@@ -57,6 +57,8 @@ pub(crate) struct Driver {
     pub(crate) problems: Problems,
     /// What the orchestrator asked for; zero before.
     pub(crate) summary_interval: Duration,
+    /// What the next report takes along.
+    pub(crate) links: Option<Arc<NodeLinks>>,
 }
 
 /// Requests that wait for an answer of the engine.
@@ -167,6 +169,10 @@ impl Driver {
                 self.purges.issue(purges, is_awaited, reply)
             }
             Message::Traffic(report) => return self.send_traffic(*report),
+            Message::Links(links) => {
+                self.links = Some(links);
+                return;
+            }
             Message::Usage(reports) => return self.follow.send(FromNode::Usage(reports)),
             Message::Settled(done) => return self.activator.notify_settled(done),
             Message::KeepDrain | Message::End(..) => return,
@@ -302,6 +308,7 @@ impl Driver {
             sightings: self.engine.sightings(now),
             keeps_drain: Some(self.kept_drain.is_set()),
             outcomes: None,
+            links: self.links.take(),
             ahead_of_beacon_ms: self.view.load().ahead_of_beacon_ms(now, self.clock.wall()),
         };
         self.follow.send_with(FromNode::Report(Box::new(report)), details);

@@ -17,6 +17,7 @@ use tradewind_control::port::access::Access;
 use tradewind_control::port::connections::PortBounds;
 use tradewind_control::port::token::Token;
 use tradewind_control::port::{background, connections, problem};
+use tradewind_platform::identity::stream::PortTls;
 use tradewind_platform::net::sockets::Inherited;
 use tradewind_platform::telemetry::service;
 
@@ -62,7 +63,13 @@ pub async fn join(
         let access = Access::new(Token::new(None), options.peer_listen.ip(), names);
         let router =
             Router::new().fallback(answer).with_state(Arc::new((access, progress.clone())));
-        background::spawn(connections::serve(listener, router, PortBounds::default(), None, ended));
+        background::spawn(connections::serve(
+            listener,
+            router,
+            PortBounds::default(),
+            PortTls::default(),
+            ended,
+        ));
     }
     let began = Instant::now();
     let joined = tokio::select! {

@@ -130,7 +130,8 @@ impl Node {
         });
         read_for_traffic(&options, &server, &proxy, &clients, &_served, &over)?;
         crate::readiness::start(&server, &over, old.is_some());
-        let peers = peer_server::serve(listener, server.clone(), over.clone());
+        let certificates = options.control_certificates.clone();
+        let peers = peer_server::serve(listener, server.clone(), certificates, over.clone());
         let file_read = start_tasks(&options, &server, &serving.policy, &clients.peers, over);
         let driver = new_driver(&options, &server, engine, mailbox, clients);
         let driver = background::spawn(driver.run());
@@ -184,6 +185,7 @@ fn new_driver(
         ),
         problems: Problems::new(options.rules.is_some()),
         summary_interval: Duration::ZERO,
+        links: None,
     }
 }
 

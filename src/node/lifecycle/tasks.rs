@@ -162,6 +162,7 @@ pub(super) fn start_tasks(
     keep_membership(options, server, &over);
     let (page, orchestrators) = (server.page.clone(), server.orchestrators.clone());
     background::spawn(page.run(orchestrators, peers.clone(), over.clone()));
+    background::spawn(server.page.clone().report_links(messages.clone(), over.clone()));
     let limits = server.shared_limits.clone();
     background::spawn(levels_file::save_regularly(limits.file.clone(), over.clone()));
     background::spawn(bucket_levels::run(limits.clone(), peers.clone(), over.clone()));

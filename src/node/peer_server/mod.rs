@@ -39,6 +39,8 @@ use tradewind_control::port::connections::PortBounds;
 use tradewind_control::port::signature::ContentDigest;
 use tradewind_control::port::{connections, page, problem};
 use tradewind_control::wire::problem_document::ProblemDocument;
+use tradewind_platform::identity::stream::PortTls;
+use tradewind_platform::tls::store::Certificates;
 
 pub(crate) use self::look::{event_json, not_ready_cause};
 pub(crate) use self::purges::issue_client_purges;
@@ -48,8 +50,11 @@ use super::peers::bytes::Direction;
 use super::peers::client::{NODE_HEADER, REGION_HEADER};
 
 fn router(server: Arc<PeerState>) -> Router {
-    let shown = server.page.clone();
-    let page = page::router(server.access.clone(), Arc::new(move || shown.document()));
+    let shown = server.clone();
+    let page = page::router(
+        server.access.clone(),
+        Arc::new(move |selection| shown.page.text(selection, &shown.orchestrators)),
+    );
     Router::new()
         .route("/v1/configuration", get(configuration::many).post(write::many))
         .route(
@@ -100,9 +105,11 @@ async fn not_found(uri: Uri) -> Response {
 pub(crate) async fn serve(
     listener: TcpListener,
     server: Arc<PeerState>,
+    files: Option<Arc<Certificates>>,
     ended: watch::Receiver<bool>,
 ) {
-    let tls = server.joined.as_ref().map(|joined| joined.port_tls.clone());
+    let cluster = server.joined.as_ref().map(|joined| joined.port_tls.clone());
+    let tls = PortTls { cluster, files };
     connections::serve(listener, router(server), PortBounds::default(), tls, ended).await;
 }
 

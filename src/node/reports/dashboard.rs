@@ -13,13 +13,15 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use serde_json::json;
-use tokio::sync::watch;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, watch};
 use tonic::transport::Channel;
 use tradewind_control::wire::fleet::document::nodes::NodeEntry;
 use tradewind_control::wire::fleet::document::{FleetDocument, ForwardedDocument, Source};
-use tradewind_control::wire::fleet::facts::{FleetFacts, NodeRow};
+use tradewind_control::wire::fleet::facts::{Feed, FleetFacts, NodeRow};
 use tradewind_control::wire::fleet::readiness::add_readiness;
-use tradewind_control::wire::fleet::rules::RULES;
+use tradewind_control::wire::fleet::rules::search_text;
+use tradewind_control::wire::fleet::selection::{FleetList, Selection};
 use tradewind_control::wire::fleet::writer::fleet_document;
 use tradewind_control::wire::purges::response::{DASHBOARD_PURGES, list_json};
 use tradewind_engine::fleet::node_state::{Severity, correct};
@@ -34,17 +36,20 @@ use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::follow::FeedState;
 use tradewind_model::head::Position;
-use tradewind_model::ids::{Epoch, NodeId, PeerAddr, Revision};
+use tradewind_model::ids::{Epoch, NodeId, PeerAddr, Revision, RuleId};
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::{Moment, millis};
 use tradewind_model::outcome_counts::TrafficReport;
+use tradewind_model::report_details::NodeLinks;
 use tradewind_model::rule::RULE_FORMAT;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::routes::active::RouteTargets;
 use tradewind_proxy::routes::sites::Routes;
 
+use crate::message::Message;
 use crate::options::NodeOptions;
 use crate::peers::client::{PeerClient, PeerError};
+use crate::reports::links::links;
 use crate::reports::readers::Readers;
 use crate::reports::readiness::drained_regions;
 use crate::reports::site_summary::LastSiteSummary;
@@ -77,6 +82,8 @@ struct State {
     neighbours: BTreeMap<NodeId, Known>,
     /// The URL of the orchestrator that the node followed last, for the dashboard's commands.
     orchestrator: Option<String>,
+    /// The connection over which documents are requested.
+    channel: Option<Channel>,
 }
 
 /// The last document of the orchestrator.
@@ -141,8 +148,54 @@ impl FleetPage {
         self.state().summary.clone()
     }
 
-    /// The document as JSON text. This can block the thread for `UPDATE_TIMEOUT`.
-    pub(crate) fn document(&self) -> Bytes {
+    /// The document or one of its lists, as JSON text. This can block the thread for some seconds.
+    pub(crate) fn text(&self, selection: &Selection, orchestrators: &Orchestrators) -> Bytes {
+        if selection.is_whole() {
+            return self.document();
+        }
+        if self.without_orchestrator().is_none() {
+            let text = Handle::current().block_on(self.ask(orchestrators, selection));
+            // An older orchestrator ignores the selection.
+            if let Some(text) = text.filter(|it| serde_json::from_str::<FleetList>(it).is_ok()) {
+                return text.into();
+            }
+        }
+        let document = self.own_document(&self.state(), selection, self.clock.now());
+        selection.response(document).to_string().into()
+    }
+
+    async fn ask(&self, orchestrators: &Orchestrators, selection: &Selection) -> Option<String> {
+        let mut channel = self.state().channel.clone();
+        let text = orchestrators.fleet_document(&mut channel, selection).await;
+        self.state().channel = channel;
+        text
+    }
+
+    fn links(&self, state: &State) -> Arc<NodeLinks> {
+        let (_, TrafficReport { summary, .. }) = &state.summary;
+        Arc::new(links(&self.view.load(), &self.routes.load(), summary, self.clock.now()))
+    }
+
+    /// Gives the driver the links for its reports, until the node ends.
+    pub(crate) async fn report_links(
+        self: Arc<FleetPage>,
+        driver: mpsc::Sender<Message>,
+        mut ended: watch::Receiver<bool>,
+    ) {
+        loop {
+            let interval = self.view.load().summary_interval.max(POLL_INTERVAL);
+            tokio::select! {
+                () = tokio::time::sleep(interval * SUMMARIES_PER_LINKS) => {}
+                _ = ended.wait_for(|ended| *ended) => return,
+            }
+            let links = self.links(&self.state());
+            if driver.send(Message::Links(links)).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn document(&self) -> Bytes {
         self.readers.wait_until_current(self.clock.now(), UPDATE_TIMEOUT);
         let now = self.clock.now();
         let without = self.without_orchestrator();
@@ -153,7 +206,10 @@ impl FleetPage {
                 age_ms: millis(now.since(last.at)),
                 ..last.document.clone()
             },
-            _ => serde_json::from_value(json!(self.own_document(&state, now))).unwrap_or_default(),
+            _ => {
+                let own = self.own_document(&state, &Selection::default(), now);
+                serde_json::from_value(json!(own)).unwrap_or_default()
+            }
         };
         if let Some(why) = without {
             document.detached = Some(why);
@@ -186,12 +242,16 @@ impl FleetPage {
         }
     }
 
-    fn own_document(&self, state: &State, now: Moment) -> FleetDocument {
+    fn own_document(&self, state: &State, selection: &Selection, now: Moment) -> FleetDocument {
         let view = self.view.load();
         let routes = self.routes.load();
-        let busy = state.traffic.rules(now);
-        let busy = busy.into_iter().filter_map(|id| routes.route(id));
-        let listed = busy.chain(routes.routes().take(RULES)).filter_map(|route| {
+        let found = routes.routes().filter(|route| {
+            selection.includes(route.id.as_str(), || search_text(&route.id, &route.rule))
+        });
+        let found: Vec<RuleId> = found.map(|route| route.id.clone()).collect();
+        let candidates = selection.candidates(&found, &state.traffic.rules(now));
+        let listed = candidates.into_iter().filter_map(|id| {
+            let route = routes.route(id)?;
             Some((route.id.clone(), (route.payload.version?, route.rule_with_targets())))
         });
         let rules: Rules = listed.collect();
@@ -218,7 +278,8 @@ impl FleetPage {
             traffic: &state.traffic,
             overview: &overview,
             rules: &rules,
-            rules_total: routes.len(),
+            rules_total: found.len(),
+            selection,
             never_matching: &[],
             problems: &problems,
             nodes: self.node_rows(&view, state, now),
@@ -226,7 +287,7 @@ impl FleetPage {
         });
         add_readiness(&mut document, &drains, &state.traffic, now);
         document.purges = list_json(&view.purges, DASHBOARD_PURGES);
-        self.sites.of(&routes).add_to(&mut document, &rules);
+        self.sites.of(&routes).add_to(&mut document, &rules, selection);
         document
     }
 
@@ -236,6 +297,10 @@ impl FleetPage {
             state.traffic.nodes(now).map(|(node, traffic)| (node, traffic.heard)).collect();
         let row = |name: &NodeId, region: &str, detail: &str| NodeRow {
             fed_by: None,
+            feed: None,
+            arrival: None,
+            links: None,
+            group: None,
             name: name.clone(),
             region: region.to_owned(),
             state: "live",
@@ -250,6 +315,8 @@ impl FleetPage {
         };
         let own = NodeRow {
             state: own_state(view),
+            feed: Some(self.own_feed(view)),
+            links: Some((now, self.links(state))),
             draining: view.status.draining,
             revision: view.status.active.map(|active| active.revision.0),
             program_version: self.release.to_owned(),
@@ -280,6 +347,16 @@ impl FleetPage {
         std::iter::once(own).chain(neighbours).chain(others).collect()
     }
 
+    fn own_feed(&self, view: &View) -> Feed {
+        if self.without_orchestrator().is_none() {
+            Feed::Stream
+        } else if view.neighbours.is_empty() {
+            Feed::None
+        } else {
+            Feed::Neighbour
+        }
+    }
+
     /// Notes the neighbours; those before them only while there is no orchestrator that knows better.
     fn note_neighbours(&self, keep: bool) {
         let view = self.view.load();
@@ -306,7 +383,6 @@ impl FleetPage {
         peers: PeerClient,
         mut ended: watch::Receiver<bool>,
     ) {
-        let mut channel: Option<Channel> = None;
         let mut asked: Option<Moment> = None;
         let mut numbers: BTreeMap<PeerAddr, u64> = BTreeMap::new();
         loop {
@@ -326,7 +402,7 @@ impl FleetPage {
             if is_followed {
                 if is_due {
                     asked = Some(now);
-                    let text = orchestrators.fleet_document(&mut channel).await;
+                    let text = self.ask(&orchestrators, &Selection::default()).await;
                     if let Some(last) = text.and_then(|it| Received::read(&it, self.clock.now())) {
                         self.state().received = Some(last);
                     }
@@ -436,6 +512,8 @@ fn own_problems(view: &View) -> Vec<Finding> {
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How often the state behind the dashboard is updated.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The links are reported with every third summary, so less often in a large fleet.
+const SUMMARIES_PER_LINKS: u32 = 3;
 /// How often the orchestrator is asked while nobody reads the dashboard.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a reader waits for a current document. After that, `ageMs` says how old it is.

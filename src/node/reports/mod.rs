@@ -3,6 +3,7 @@
 pub(super) mod cache_summary;
 pub(super) mod dashboard;
 pub(super) mod limit_reports;
+mod links;
 pub(super) mod metrics;
 mod outcome_summary;
 pub(super) mod own_certificates;

@@ -18,6 +18,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_types::StatusExt;
 use tradewind_control::wire::commit_note::add_note;
+use tradewind_control::wire::fleet::selection::Selection;
 use tradewind_control::wire::peer::write_proto::{
     ForwardedResult, ForwardedWrite, apply_request, read_apply,
 };
@@ -249,13 +250,18 @@ impl Orchestrators {
     }
 
     /// The document of `GET /v1/fleet`. Keeps the connection in `channel` for the next time.
-    pub(crate) async fn fleet_document(&self, channel: &mut Option<Channel>) -> Option<String> {
+    pub(crate) async fn fleet_document(
+        &self,
+        channel: &mut Option<Channel>,
+        selection: &Selection,
+    ) -> Option<String> {
         if channel.is_none() {
             *channel = self.connect_followed().await.map(|(_, channel)| channel);
         }
         let mut client =
             FleetServiceClient::new(channel.clone()?).max_decoding_message_size(DOCUMENT_BYTES);
-        let request = self.request(GetFleetRequest {});
+        let Selection { list, name, search, sort } = selection.clone();
+        let request = self.request(GetFleetRequest { list, name, search, sort });
         match tokio::time::timeout(DOCUMENT, client.get_fleet(request)).await {
             Ok(Ok(answer)) => Some(answer.into_inner().document),
             _ => {

@@ -139,6 +139,7 @@ impl FollowService for Small {
 fn options(data: &Path, first: SocketAddr) -> NodeOptions {
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
     NodeOptions {
+        control_certificates: None,
         release: "0.2.0",
         id: NodeId::parse("a").unwrap(),
         region: String::new(),

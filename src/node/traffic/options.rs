@@ -1,15 +1,13 @@
 //! Options of the traffic ports besides plain HTTP, and the task that reloads their TLS files.
 
-use std::collections::BTreeSet;
-use std::fmt::Display;
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
 
 use tokio::sync::watch;
 use tradewind_control::port::background;
+use tradewind_control::port::tls_files::{reload_on_change, watch_certificates};
 use tradewind_model::network::Network;
 use tradewind_platform::net::sockets::Inherited;
 use tradewind_platform::telemetry::tracer::TraceOptions;
@@ -163,9 +161,7 @@ pub(crate) fn watch_files(
     ended: &watch::Receiver<bool>,
 ) {
     if let Some(certificates) = options.certificates.clone() {
-        background::spawn(log_warnings(certificates.clone(), ended.clone()));
-        let reload = move || certificates.reload_if_changed();
-        background::spawn(reload_on_change("--certificate", reload, ended.clone()));
+        watch_certificates("--certificate", certificates, ended);
     }
     if options.target_identity.is_some() || !options.target_authorities.is_empty() {
         let target_tls = target_tls.clone();
@@ -174,50 +170,5 @@ pub(crate) fn watch_files(
     }
 }
 
-/// Logs which certificates are unusable, have expired or are not used, each once.
-async fn log_warnings(certificates: Arc<Certificates>, mut ended: watch::Receiver<bool>) {
-    let mut logged = BTreeSet::new();
-    loop {
-        let warnings = BTreeSet::from_iter(certificates.warnings(SystemTime::now()));
-        for warning in warnings.difference(&logged) {
-            tracing::warn!("--certificate: {warning}");
-        }
-        logged = warnings;
-        tokio::select! {
-            () = tokio::time::sleep(WARN_EVERY) => {}
-            _ = ended.wait_for(|ended| *ended) => return,
-        }
-    }
-}
-
-async fn reload_on_change<E: Display + Send + 'static>(
-    what: &'static str,
-    reload: impl Fn() -> Result<bool, E> + Clone + Send + 'static,
-    mut ended: watch::Receiver<bool>,
-) {
-    let mut last = None;
-    loop {
-        tokio::select! {
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
-            _ = ended.wait_for(|ended| *ended) => return,
-        }
-        let Ok(read) = tokio::task::spawn_blocking(reload.clone()).await else { return };
-        let failed = read.as_ref().err().map(ToString::to_string);
-        match (&failed, read) {
-            (None, Ok(true)) => tracing::info!("{what}: loaded the changed files"),
-            // Log the same error only once.
-            (Some(why), _) if failed != last => {
-                tracing::error!(%why, "{what}: cannot load files; their last valid version stays in use, if there was one");
-            }
-            _ => {}
-        }
-        last = failed;
-    }
-}
-
 pub(crate) const NEEDS_CERTIFICATE: &str = "needs a certificate of the cluster: let the node join, --join TOKEN with a token of \
      `tradewind join-token`";
-/// Interval between checks of the files.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between looks for certificates that have expired meanwhile.
-const WARN_EVERY: Duration = Duration::from_secs(60);

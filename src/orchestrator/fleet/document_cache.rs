@@ -1,13 +1,12 @@
 //! What is kept from one document of the fleet to the next: its text, and the rules that it lists.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::Value;
-use tradewind_control::wire::fleet::rules::RULES;
-use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
+use tradewind_control::wire::fleet::selection::Selection;
 use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
@@ -25,7 +24,8 @@ const LIFETIME_FACTOR: u32 = 20;
 /// The last document, and what the next one is made with.
 #[derive(Default)]
 pub(crate) struct DocumentCache {
-    last: Mutex<Option<Document>>,
+    /// Few have not expired, because each one lasts in proportion to the time that it took.
+    last: Mutex<BTreeMap<Selection, Document>>,
     /// The listed rules: decoding them anew each second would cost more than the rest.
     rules: Mutex<Rules>,
 }
@@ -54,12 +54,13 @@ impl DocumentCache {
         &self,
         clock: Clock,
         reader: Reader,
+        selection: &Selection,
         make: impl FnOnce(Moment) -> Value,
     ) -> Bytes {
         let asked_at = clock.now();
         let mut last = self.last.locked();
         let now = clock.now();
-        let usable = last.as_ref().filter(|last| match reader {
+        let usable = last.get(selection).filter(|last| match reader {
             Reader::Dashboard => now < last.expires_at,
             Reader::Command => asked_at < last.made_at,
         });
@@ -68,7 +69,8 @@ impl DocumentCache {
         }
         let text = Bytes::from(make(now).to_string());
         let expires_at = now + MIN_LIFETIME.max(clock.now().since(now) * LIFETIME_FACTOR);
-        *last = Some(Document { text: text.clone(), made_at: now, expires_at });
+        last.retain(|_, document| now < document.expires_at);
+        last.insert(selection.clone(), Document { text: text.clone(), made_at: now, expires_at });
         text
     }
 
@@ -77,16 +79,12 @@ impl DocumentCache {
     }
 }
 
-/// The rules with traffic, and some others. Those that have not changed are taken from `before`.
-pub(super) fn choose_rules(
+/// Decodes these rules. Those that have not changed are taken from `before`.
+pub(super) fn decode_rules<'a>(
     ledger: &Ledger,
-    traffic: &FleetTraffic,
+    chosen: impl IntoIterator<Item = &'a RuleId>,
     before: &Rules,
-    now: Moment,
 ) -> Rules {
-    let mut chosen: BTreeSet<&RuleId> = traffic.rules(now);
-    let live = ledger.records().filter(|record| record.is_live_rule());
-    chosen.extend(live.take(RULES).map(|record| &record.id));
     let current = |id: &RuleId| {
         let record = ledger.record(id)?;
         let held = before.get(id).filter(|(version, _)| *version == record.version);
@@ -108,10 +106,11 @@ mod tests {
     #[test]
     fn a_command_gets_a_new_document_and_a_dashboard_shares_the_last_one() {
         let (cache, clock) = (DocumentCache::default(), Clock::new());
-        let read = |reader, revision: u32| cache.text(clock, reader, |_| json!(revision));
+        let whole = Selection::default();
+        let read = |reader, revision: u32| cache.text(clock, reader, &whole, |_| json!(revision));
         assert_eq!(read(Reader::Dashboard, 1), "1");
         // However slowly this test runs, the document does not expire.
-        cache.last.lock().unwrap().as_mut().unwrap().expires_at =
+        cache.last.lock().unwrap().get_mut(&whole).unwrap().expires_at =
             clock.now() + Duration::from_secs(3_600);
         assert_eq!(read(Reader::Dashboard, 2), "1");
         assert_eq!(read(Reader::Command, 2), "2");

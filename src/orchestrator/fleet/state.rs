@@ -1,9 +1,11 @@
 //! What an orchestrator knows about the nodes of its fleet. None of it is in the ledger.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::Notify;
+use tradewind_control::wire::fleet::selection::MAX_LISTED;
 use tradewind_engine::fleet::followers::{Followers, Forgetting};
 use tradewind_engine::fleet::node_state::Observation;
 use tradewind_engine::problems::clocks::Clocks;
@@ -12,7 +14,7 @@ use tradewind_engine::rollout::stages::Member;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::head::Position;
-use tradewind_model::ids::NodeId;
+use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
@@ -23,7 +25,7 @@ use tradewind_platform::telemetry::clock::Clock;
 use tradewind_routing::pools::Pools;
 use tradewind_rules::schema::problems::closest;
 
-use super::document_cache::{DocumentCache, choose_rules};
+use super::document_cache::{DocumentCache, decode_rules};
 use super::fetches::Fetches;
 use super::heartbeats::Heartbeats;
 use super::orders::Orders;
@@ -122,9 +124,29 @@ impl FleetState {
         now: Moment,
     ) -> (Overview, Rules) {
         let mut kept = self.document.rules();
-        *kept = choose_rules(ledger, &self.traffic(), &kept, now);
-        let mut rules = kept.clone();
+        let live = ledger.records().filter(|record| record.is_live_rule());
+        let first = live.take(MAX_LISTED).map(|record| &record.id);
+        let mut chosen: BTreeSet<RuleId> = first.cloned().collect();
+        chosen.extend(self.traffic().rules(now).into_iter().cloned());
+        *kept = decode_rules(ledger, &chosen, &kept);
+        let rules = kept.clone();
         drop(kept);
+        self.join(rules, pools, now)
+    }
+
+    /// The same for these rules alone.
+    pub(crate) fn overview_of(
+        &self,
+        chosen: Vec<&RuleId>,
+        ledger: &Ledger,
+        pools: &Pools,
+        now: Moment,
+    ) -> (Overview, Rules) {
+        let rules = decode_rules(ledger, chosen, &self.document.rules());
+        self.join(rules, pools, now)
+    }
+
+    fn join(&self, mut rules: Rules, pools: &Pools, now: Moment) -> (Overview, Rules) {
         for (_, rule) in rules.values_mut() {
             if let Some(joined) = pools.join(rule, "") {
                 *rule = Arc::new(joined);

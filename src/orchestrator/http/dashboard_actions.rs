@@ -1,5 +1,5 @@
-//! What the dashboard does besides showing the fleet: versions of rules, rollbacks, and draining
-//! nodes.
+//! What the dashboard does besides showing the fleet: versions of rules, rollbacks, draining nodes,
+//! and the writes of `incident`.
 //!
 //! These endpoints have no body: the URL says everything. `control/port/access.rs` accepts the
 //! cookie of the dashboard for them.
@@ -17,15 +17,15 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tradewind_control::port::caller::Caller;
 use tradewind_control::port::problem;
-use tradewind_engine::commits::write::{Intent, Write};
-use tradewind_model::commit_note::CommitNote;
+use tradewind_engine::commits::write::Intent;
 use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::record::Body;
 use tradewind_rules::wire::document::rule_data_to_json;
-use tradewind_rules::wire::rollout_proto::without_rollout;
+use tradewind_rules::wire::rollout_proto::{rollout_json, rollout_of, without_rollout};
 use tradewind_rules::wire::secrets::hide_json;
 
+use super::incident;
 use crate::records::Records;
-use crate::service::checked_write::write_and_warn;
 use crate::service::fleet;
 use crate::service::rights::Rights;
 use crate::shared::Shared;
@@ -37,6 +37,10 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(shared: Arc<Shared>) -> R
         .route("/v1/history", get(history))
         .route("/v1/nodes/{node}/drain", post(|shared, node| set_draining(shared, node, true)))
         .route("/v1/nodes/{node}/undrain", post(|shared, node| set_draining(shared, node, false)))
+        .route("/v1/regions/{region}/drain", post(incident::drain))
+        .route("/v1/regions/{region}/undrain", post(incident::undrain))
+        .route("/v1/maintenance/{host}/on", post(incident::begin_maintenance))
+        .route("/v1/maintenance/{host}/off", post(incident::end_maintenance))
         .route("/v1/rules/{id}/rollback", post(rollback))
         .method_not_allowed_fallback(problem::method_not_allowed)
         .layer(middleware::from_fn(refuse_conditions))
@@ -86,6 +90,9 @@ async fn history(
             "kind": filed.kind.as_str(),
             "data": record.body.data().and_then(|data| rule_data_to_json(data).ok()),
         });
+        if let Some(rollout) = record.body.data().and_then(rollout_of) {
+            version["rollout"] = rollout_json(&rollout);
+        }
         if record.body.data().is_some_and(|data| !caller.sees(id.as_str(), data)) {
             hide_json(&mut version);
         }
@@ -128,6 +135,7 @@ async fn set_draining(
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RollbackQuery {
+    /// 0 deletes the rule, which undoes its creation; that needs `from`.
     to: u64,
     /// Only if this is the version in force.
     from: Option<u64>,
@@ -151,6 +159,10 @@ async fn rollback(
         let detail = format!("{caller} may not write rule {id}");
         return problem::response(StatusCode::FORBIDDEN, "forbidden", &detail);
     }
+    if to == 0 && from.is_some() {
+        let intents = vec![Intent { id, body: Body::Retired, expected: from, version: None }];
+        return incident::write(&shared, &caller, intents, "roll back its creation").await;
+    }
     let entries = match versions(&shared.records, &id).await {
         Ok(entries) => entries,
         Err(response) => return *response,
@@ -170,20 +182,8 @@ async fn rollback(
         return problem::response(StatusCode::FORBIDDEN, "forbidden", refusal.message());
     }
     let intents = vec![Intent { id, body, expected: from, version: None }];
-    let author = caller.author().unwrap_or("page");
-    let note = CommitNote::new(author, &format!("roll back to version {to}")).forced(force);
-    let write = Write { intents, note, ..Write::default() };
-    match write_and_warn(&shared.records, &shared.fleet, write).await {
-        Ok((answer, warnings)) => {
-            let version = answer.results.first().map(|result| result.version);
-            let mut body = json!({ "version": version });
-            if !warnings.is_empty() {
-                body["warnings"] = warnings.into_iter().map(|(_, text)| text).collect();
-            }
-            problem::json(StatusCode::OK, &body)
-        }
-        Err(error) => problem::response(StatusCode::CONFLICT, "not_done", &error.to_string()),
-    }
+    let note = incident::note(&caller, &format!("roll back to version {to}")).forced(force);
+    incident::commit(&shared, intents, note).await
 }
 
 /// Conditions and keys of other endpoints.

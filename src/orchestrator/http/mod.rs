@@ -2,6 +2,7 @@
 
 mod dashboard_actions;
 mod explain;
+mod incident;
 mod metrics;
 mod purges;
 pub(super) mod router;

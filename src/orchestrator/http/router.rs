@@ -42,7 +42,7 @@ pub(crate) fn router(shared: Arc<Shared>, access: Access) -> Router {
     let documented = shared.clone();
     let page = page::router(
         access.clone(),
-        Arc::new(move || fleet_document::text(&documented, Reader::Dashboard)),
+        Arc::new(move |selection| fleet_document::text(&documented, Reader::Dashboard, selection)),
     );
     let explainer = Explainer::new(shared.records.clone(), shared.fleet.clone(), shared.explain);
     let actions = dashboard_actions::router(shared.clone());

@@ -11,5 +11,6 @@ pub(super) mod pools;
 pub(super) mod protection;
 pub(super) mod readiness;
 pub(super) mod rollout_settings;
+pub(super) mod search;
 pub(super) mod sites;
 pub(super) mod staged_rules;

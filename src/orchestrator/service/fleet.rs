@@ -8,6 +8,7 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 use tradewind_control::wire::fleet::messages as words;
 use tradewind_control::wire::fleet::messages::NodePage;
+use tradewind_control::wire::fleet::selection::Selection;
 use tradewind_control::wire::groups_proto::group_rows;
 use tradewind_control::wire::stream::follow_proto::drain_frame;
 use tradewind_engine::fleet::followers::{Forgetting, StreamId};
@@ -49,11 +50,13 @@ impl FleetService for Fleet {
         Ok(Response::new(nodes(&self.shared, &NodePage::of(request.get_ref()), here)))
     }
 
-    async fn get_fleet(&self, _: Request<GetFleetRequest>) -> Reply<GetFleetResponse> {
+    async fn get_fleet(&self, request: Request<GetFleetRequest>) -> Reply<GetFleetResponse> {
+        let GetFleetRequest { list, name, search, sort } = request.into_inner();
+        let selection = Selection { list, name, search, sort }.checked();
+        let selection = selection.map_err(|why| Status::invalid_argument(why.to_string()))?;
         let shared = self.shared.clone();
-        let made =
-            tokio::task::spawn_blocking(move || fleet_document::text(&shared, Reader::Command))
-                .await;
+        let make = move || fleet_document::text(&shared, Reader::Command, &selection);
+        let made = tokio::task::spawn_blocking(make).await;
         let made = made.map_err(|_| Status::internal("the document cannot be made"))?;
         // It is JSON, and so it is UTF-8.
         let document = String::from_utf8_lossy(&made).into_owned();

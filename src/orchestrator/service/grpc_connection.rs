@@ -19,8 +19,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 use tradewind_control::port::connections::{ConnectionPermit, PortBounds, accept};
 use tradewind_platform::identity::stream;
-use tradewind_platform::identity::stream::ServerStream;
-use tradewind_platform::identity::tls::{ControlTls, Peer};
+use tradewind_platform::identity::stream::{PortTls, ServerStream};
+use tradewind_platform::identity::tls::Peer;
 
 /// Limits for a large fleet behind few addresses.
 pub(crate) const BOUNDS: PortBounds = PortBounds {
@@ -35,7 +35,7 @@ pub(crate) const BOUNDS: PortBounds = PortBounds {
 pub(super) fn incoming(
     listener: TcpListener,
     bounds: PortBounds,
-    tls: Option<Arc<ControlTls>>,
+    tls: PortTls,
 ) -> impl Stream<Item = io::Result<GrpcConnection>> {
     let (sender, receiver) = mpsc::channel(HANDSHAKES);
     tokio::spawn(async move {
@@ -49,7 +49,7 @@ pub(super) fn incoming(
             let (sender, tls) = (sender.clone(), tls.clone());
             // A slow handshake holds up no other connection.
             tokio::spawn(async move {
-                let Ok((stream, peer)) = stream::accept(stream, tls.as_deref()).await else {
+                let Ok((stream, peer)) = stream::accept(stream, &tls).await else {
                     return;
                 };
                 let preface = Some((0, Box::pin(tokio::time::sleep(bounds.head))));
@@ -177,7 +177,7 @@ mod tests {
         bounds: PortBounds,
     ) -> (SocketAddr, impl Stream<Item = io::Result<GrpcConnection>>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        (listener.local_addr().unwrap(), incoming(listener, bounds, None))
+        (listener.local_addr().unwrap(), incoming(listener, bounds, PortTls::default()))
     }
 
     #[tokio::test]

@@ -21,6 +21,7 @@ use tradewind_model::lock::Locked;
 use tradewind_model::marks::retirement_of_key;
 use tradewind_model::moment::WallTime;
 use tradewind_platform::identity::authority::Authority;
+use tradewind_platform::identity::authority::NODE_HOST;
 use tradewind_platform::identity::grant::{BadToken, Grant};
 use tradewind_platform::identity::group_token::JoinToken;
 use tradewind_platform::identity::name::Identity;
@@ -129,7 +130,8 @@ impl Identities {
 
     fn certify(&self, identity: &Identity, key: &[u8]) -> Result<Vec<bytes::Bytes>, Status> {
         check_key(key)?;
-        let issued = self.authority()?.certify(identity, key, &[], NODE_CERTIFICATE);
+        let issued =
+            self.authority()?.certify(identity, key, &[NODE_HOST.to_owned()], NODE_CERTIFICATE);
         let chain = issued.map_err(|error| {
             tracing::error!(%error, "a certificate cannot be issued");
             Status::internal("the certificate cannot be issued")

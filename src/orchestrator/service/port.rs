@@ -12,6 +12,7 @@ use tonic::transport::Server;
 use tonic_health::server::HealthReporter;
 use tradewind_control::wire::purges::request::MAX_REQUEST_BYTES;
 use tradewind_model::limits;
+use tradewind_platform::identity::stream::PortTls;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::certificate_service_server::CertificateServiceServer;
 use tradewind_proto::v1::control_service_server::ControlServiceServer;
@@ -34,11 +35,15 @@ use crate::records::Records;
 use crate::shared::Shared;
 
 /// Serves until the orchestrator shuts down.
-pub(crate) async fn serve_grpc(shared: Arc<Shared>, token: Option<String>, listener: TcpListener) {
+pub(crate) async fn serve_grpc(
+    shared: Arc<Shared>,
+    token: Option<String>,
+    tls: PortTls,
+    listener: TcpListener,
+) {
     let stopping = shared.stopping.clone();
     let guard = shared.cluster.token.clone();
     let routes = own_services(&shared, token);
-    let tls = shared.cluster.tls.clone();
     let (health, health_service) = tonic_health::server::health_reporter();
     report_services(&health).await;
     let mut changed = shared.records.published.subscribe();

@@ -51,7 +51,7 @@ impl Rights {
     }
 
     /// Refuses a write to rules or hosts that are not the caller's.
-    pub(super) async fn check_write(
+    pub(crate) async fn check_write(
         &self,
         records: &Arc<Records>,
         intents: &[Intent],

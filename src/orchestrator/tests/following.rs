@@ -230,9 +230,12 @@ async fn a_node_that_rejects_a_commit_is_not_counted_as_reached() {
     nodes[1].reach(3).await;
     nodes[1].report_rejecting(rejected(2)).await;
     settles(3, (0, 1, 2)).await;
-    let document: serde_json::Value =
-        serde_json::from_slice(&fleet_document::text(orchestrator.shared(), Reader::Command))
-            .unwrap();
+    let document: serde_json::Value = serde_json::from_slice(&fleet_document::text(
+        orchestrator.shared(),
+        Reader::Command,
+        &Default::default(),
+    ))
+    .unwrap();
     let change = &document["changes"][0];
     assert_eq!((&change["reached"], &change["rejected"]), (&0.into(), &1.into()), "{change}");
     nodes[1].report().await;

@@ -27,6 +27,8 @@ use crate::storage::private_file;
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: CertificateDer<'static>,
+    /// Its certificate, for programs such as curl.
+    pub pem: String,
 }
 
 /// With what a cluster certifies its authority.
@@ -90,8 +92,9 @@ impl Authority {
         let uris = links.chain(proofs).map(|uri| Ok(SanType::URI(uri.try_into()?)));
         parameters.subject_alt_names = uris.collect::<Result<_, rcgen::Error>>()?;
         let certificate = parameters.self_signed(&pair)?;
+        let pem = certificate.pem();
         let certificate = certificate.der().clone();
-        Ok(Authority { issuer: Issuer::new(parameters, pair), certificate })
+        Ok(Authority { issuer: Issuer::new(parameters, pair), certificate, pem })
     }
 
     /// A certificate for the holder of this public key, with that of the authority behind it.
@@ -211,6 +214,8 @@ fn parse_signature(text: &str) -> Option<Signature> {
     Some(Signature(halves.concat().try_into().ok()?))
 }
 
+/// The host name in the certificate of every node, for clients that insist on comparing one.
+pub const NODE_HOST: &str = "node.tradewind.internal";
 const FILE: &str = "authority.key";
 /// Rotations that a certificate names: who missed more joins again.
 const LINKS: usize = 16;

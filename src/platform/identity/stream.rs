@@ -7,16 +7,19 @@
 use std::error::Error;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use rustls::pki_types::ServerName;
-use rustls::{CertificateError, InvalidMessage};
+use rustls::server::Acceptor;
+use rustls::{CertificateError, InvalidMessage, ServerConfig};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
-use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
+use tokio_rustls::{LazyConfigAcceptor, TlsConnector, client, server};
 
 use super::tls::{ControlTls, Peer};
+use crate::tls::store::Certificates;
 
 /// An accepted connection.
 pub enum ServerStream {
@@ -24,28 +27,53 @@ pub enum ServerStream {
     Tls(Box<server::TlsStream<TcpStream>>),
 }
 
+/// The certificates of a control port. Without any, it serves only clear text.
+#[derive(Clone, Default)]
+pub struct PortTls {
+    /// The certificate of the cluster's CA, which the programs of the cluster verify.
+    pub cluster: Option<Arc<ControlTls>>,
+    /// The files of `--control-certificate`, for browsers and other clients.
+    pub files: Option<Arc<Certificates>>,
+}
+
+impl PortTls {
+    /// The configuration for a client that requests this server name.
+    fn config(&self, name: Option<&str>) -> Option<Arc<ServerConfig>> {
+        let of_cluster = self.cluster.as_ref().and_then(|tls| tls.server());
+        let Some(file) = self.files.as_ref().and_then(|files| files.choose(name)) else {
+            return of_cluster;
+        };
+        let is_requested = name != Some(CLUSTER_SERVER_NAME) && file.suits(name);
+        if is_requested || of_cluster.is_none() { Some(file.config()) } else { of_cluster }
+    }
+
+    async fn handshake(&self, stream: TcpStream) -> io::Result<(ServerStream, Option<Peer>)> {
+        let started = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        let config = self.config(started.client_hello().server_name());
+        let config = config.ok_or(io::ErrorKind::Unsupported)?;
+        let stream = match started.into_stream(config).into_fallible().await {
+            Ok(stream) => stream,
+            Err((error, stream)) => {
+                close_after_alert(stream).await;
+                return Err(error);
+            }
+        };
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        let peer = self.cluster.as_ref().and_then(|tls| tls.peer(chain));
+        Ok((ServerStream::Tls(Box::new(stream)), peer))
+    }
+}
+
 /// Finds out how a connection begins, and completes its handshake. Returns who is there, if that was
 /// proved.
-pub async fn accept(
-    stream: TcpStream,
-    tls: Option<&ControlTls>,
-) -> io::Result<(ServerStream, Option<Peer>)> {
-    let Some((tls, config)) = tls.and_then(|tls| Some((tls, tls.server()?))) else {
+pub async fn accept(stream: TcpStream, tls: &PortTls) -> io::Result<(ServerStream, Option<Peer>)> {
+    if tls.config(None).is_none() {
         return Ok((ServerStream::Plain(stream), None));
-    };
+    }
     let accepting = async {
         let mut first = [0];
         if stream.peek(&mut first).await? == 1 && first[0] == HANDSHAKE {
-            let stream = match TlsAcceptor::from(config).accept(stream).into_fallible().await {
-                Ok(stream) => stream,
-                Err((error, stream)) => {
-                    close_after_alert(stream).await;
-                    return Err(error);
-                }
-            };
-            let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-            let peer = tls.peer(chain);
-            return Ok((ServerStream::Tls(Box::new(stream)), peer));
+            return tls.handshake(stream).await;
         }
         Ok((ServerStream::Plain(stream), None))
     };
@@ -71,7 +99,7 @@ pub async fn connect<T: AsyncRead + AsyncWrite + Unpin>(
     tls: &ControlTls,
 ) -> io::Result<(client::TlsStream<T>, Peer)> {
     // Certificates tell who their holders are; the name is not compared.
-    let name = ServerName::try_from("tradewind").map_err(io::Error::other)?;
+    let name = ServerName::try_from(CLUSTER_SERVER_NAME).map_err(io::Error::other)?;
     let connecting = TlsConnector::from(tls.client()).connect(name, stream);
     let stream = tokio::time::timeout(PATIENCE, connecting).await?.map_err(|error| {
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
@@ -182,6 +210,8 @@ pub fn is_other_cluster(error: &(dyn Error + 'static)) -> bool {
     }
 }
 
+/// The server name that the programs of a cluster request, in all releases.
+const CLUSTER_SERVER_NAME: &str = "tradewind";
 /// Why a connection fails to a server that answers in clear text.
 const NO_TLS: &str =
     "the server has no TLS, as those of the cluster of this token or certificate do";

@@ -65,6 +65,8 @@ pub struct Certificate {
     content: blake3::Hash,
     /// DNS names in lower case; wildcards include their `*.`.
     names: Vec<String>,
+    /// Whether it is also valid for an IP address.
+    has_address: bool,
     /// The name for which an uploaded certificate is selected; others are selected for all their names.
     only_for: Option<String>,
     /// Whether clients that request no name, or an unknown one, may get it.
@@ -240,6 +242,12 @@ impl Identity {
         self.certificate.config.clone()
     }
 
+    /// Whether the certificate is meant for a client that has requested this name. A client that
+    /// connects to an IP address requests none (RFC 6066, section 3).
+    pub(crate) fn suits(&self, name: Option<&str>) -> bool {
+        self.matched || name.is_none() && self.certificate.has_address
+    }
+
     /// The file of its certificate.
     pub fn file(&self) -> &Path {
         &self.certificate.path
@@ -398,6 +406,7 @@ fn parse(
     let first = certified.end_entity_cert().map_err(CertificateError::Tls)?;
     let certificate = X509::parse(first).map_err(CertificateError::X509)?;
     let names = certificate.dns_names();
+    let has_address = certificate.has_address();
     let (begins, expires) = certificate.validity();
     let config = server::config(Port::Tcp, SingleCertAndKey::from(certified))
         .map_err(CertificateError::Tls)?;
@@ -406,6 +415,7 @@ fn parse(
         path,
         content,
         names,
+        has_address,
         only_for: None,
         may_be_default: true,
         is_placeholder: false,

@@ -30,6 +30,12 @@ impl<'a> X509<'a> {
         names.collect()
     }
 
+    /// Whether the certificate is valid for at least one IP address.
+    pub(crate) fn has_address(&self) -> bool {
+        let Ok(Some(extension)) = self.0.subject_alternative_name() else { return false };
+        extension.value.general_names.iter().any(|name| matches!(name, GeneralName::IPAddress(_)))
+    }
+
     /// Whether the certificate has the extension for subject alternative names, even a malformed one.
     pub(crate) fn has_alternative_names(&self) -> bool {
         !matches!(self.0.subject_alternative_name(), Ok(None))

@@ -141,18 +141,22 @@ pub fn describe(filter: &Filter) -> (&'static str, String) {
 }
 
 /// The keys of all filters, in the order in which requests pass them.
-pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+pub fn names() -> impl Iterator<Item = &'static str> {
     KINDS.iter().map(|kind| kind.name)
+}
+
+/// Whether the filter with this key does nothing in a rule without targets.
+pub fn needs_targets(name: &str) -> bool {
+    KINDS.iter().any(|kind| kind.needs_targets && kind.name == name)
 }
 
 /// The places of filters that do nothing without targets.
 pub(crate) fn needing_targets(data: &Section<'_>) -> Vec<String> {
     let Some(Tree::List(filters)) = data.tree("filters") else { return Vec::new() };
-    let is_needless = |name: &str| KINDS.iter().any(|it| it.needs_targets && it.name == name);
     let mut places = Vec::new();
     for (index, filter) in filters.iter().enumerate() {
         let Tree::Map(entries) = filter else { continue };
-        let needless = entries.iter().filter(|(name, _)| is_needless(name));
+        let needless = entries.iter().filter(|(name, _)| needs_targets(name));
         places
             .extend(needless.map(|(name, _)| format!("{}/{index}/{name}", data.place("filters"))));
     }

@@ -37,7 +37,7 @@ fn question(method: &str, path: &str) -> Question {
     };
     match (method, name) {
         ("GET", "/" | "/login" | "/livez" | "/readyz" | "/healthz" | "/version" | "/metrics")
-        | ("GET", "/v1/fleet" | "/v1/rules" | "/v1/nodes" | "/v1/neighbours" | "/v1/status")
+        | ("GET", "/v1/rules" | "/v1/nodes" | "/v1/neighbours" | "/v1/status")
         | ("GET", "/v1/latency-info" | "/v1/traffic" | "/v1/sealing-keys" | "/v1/usage")
         | (
             "GET",
@@ -53,6 +53,18 @@ fn question(method: &str, path: &str) -> Question {
         | ("POST", "/v1/drain" | "/v1/undrain") => PLAIN,
         ("GET", "/v1/seed/ledger") => Question::Urls(&["?since=0:0"]),
         ("GET", "/page/{}") => Question::Urls(&["app.js"]),
+        ("GET", "/page/{}/{}") => Question::Urls(&["absent"]),
+        ("GET", "/v1/fleet") => Question::Urls(&[
+            "",
+            "?list=rules&name=wiki",
+            "?list=rules&name=site",
+            "?list=rules&search=wiki",
+            "?list=nodes&name=fra1",
+        ]),
+        ("POST", "/v1/regions/{}/drain" | "/v1/regions/{}/undrain")
+        | ("POST", "/v1/maintenance/{}/on" | "/v1/maintenance/{}/off") => {
+            Question::Urls(&["no%20name"])
+        }
         ("GET", "/v1/explain") => Question::Urls(&[
             "?url=http://wiki.wiki.example/",
             "?url=http://wiki.wiki.example/&header=authorization:Basic+eDp4",

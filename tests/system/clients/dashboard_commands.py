@@ -6,7 +6,7 @@ import subprocess
 
 import fleet_documents as documents
 from claims import check, claim, equal
-from dashboard_display import display
+from dashboard_display import PAGES, display
 
 SERVER = ["--orchestrator", "http://127.0.0.1:7400"]
 SHELLS = [shell for shell in ["sh", "bash", "zsh"] if shutil.which(shell)]
@@ -35,12 +35,13 @@ ADVICE = {
 
 def offered(tab):
     """What each button "Copy" copies."""
-    return tab.run("[...document.querySelectorAll('[data-do=copy]')].map((it) => it.dataset.text)")
+    return tab.run("[...document.querySelectorAll('[data-do=copy]')]"
+                   ".filter((it) => it.checkVisibility()).map((it) => it.dataset.text)")
 
 
 def evaluate(tab, expression):
     """The value of an expression, in which `shell` is the dashboard's module of that name."""
-    script = f"import('./page/shell.js').then((shell) => {expression})"
+    script = f"import('./page/base/shell.js').then((shell) => {expression})"
     answer = tab.call("Runtime.evaluate", expression=script, awaitPromise=True, returnByValue=True)
     check("exceptionDetails" not in answer, answer)
     return answer["result"].get("value")
@@ -111,15 +112,22 @@ def quoting(setting):
     with display(setting) as screen:
         for name in names:
             fleet = documents.incident()
-            fleet.update(problems=[], rollouts=[{"id": name}])
+            fleet.update(problems=[], rollouts=[{"id": name, "began": 0}])
             fleet["regions"][2]["name"] = fleet["certificates"][2]["name"] = name
             screen.show(fleet)
+            screen.tab.visit("problems")
+            screen.tab.click("[data-action=undrainRegion]")
+            commands = offered(screen.tab)[::-1]
+            screen.tab.visit("certificates")
+            commands += offered(screen.tab)
             region = [f"--region={name}"] if name == "-x" else ["--region", name]
             operand = [*SERVER, "--", name] if name == "-x" else [name, *SERVER]
-            equal([arguments_of(command, setting.folder) for command in offered(screen.tab)],
+            equal([arguments_of(command, setting.folder) for command in commands],
                   [["undrain", *region, *SERVER], ["rollout", "abort", *operand],
                    ["certificate", "renew", *operand]], name)
         check(not (setting.folder / "expanded").exists(), "a shell has run a part of a name")
 
         screen.show(documents.hostile())
-        check(all("\u202e" not in command for command in offered(screen.tab)), offered(screen.tab))
+        for page in PAGES:
+            screen.tab.visit(page)
+            check(all("\u202e" not in command for command in offered(screen.tab)), offered(screen.tab))

@@ -1,8 +1,12 @@
 """Claims about how the dashboard shows documents: healthy, troubled, large, hostile and older ones."""
 
 import contextlib
+import itertools
 import json
+import math
+import re
 import tempfile
+import urllib.parse
 
 import fleet_documents as documents
 from claims import check, claim, equal
@@ -30,6 +34,13 @@ FAINT = """(() => {
     return element.checkVisibility() && element.textContent && Math.max(ratio, 1 / ratio) < 4.5;
   }).map((element) => element.textContent);
 })()"""
+
+#: The centre and the radius of each region in the picture.
+DISCS = """[...document.querySelectorAll('.disc')].map((disc) => disc.getBoundingClientRect())
+  .map(({ x, y, width }) => [x + width / 2, y + width / 2, width / 2])"""
+
+PAGES = ["", "problems", "traffic", "nodes", "rules", "changes", "changes/12", "cache", "certificates",
+         "relays", "sources"]
 
 OVERFLOW = "document.documentElement.scrollWidth - document.documentElement.clientWidth"
 
@@ -59,11 +70,13 @@ class Display:
         self.tab.call("Input.dispatchKeyEvent", type="keyDown", key=key, text=text)
         self.tab.call("Input.dispatchKeyEvent", type="keyUp", key=key)
 
-    def emulate(self, width, scheme="light"):
-        self.tab.call("Emulation.setDeviceMetricsOverride", width=width, height=800,
-                      deviceScaleFactor=1, mobile=False)
-        self.tab.call("Emulation.setEmulatedMedia",
-                      features=[{"name": "prefers-color-scheme", "value": scheme}])
+    def all_pages(self, document, *patterns):
+        """Checks that the pages show the patterns together, and gives their text."""
+        self.show(document)
+        text = "\n".join(self.tab.visit(page) for page in PAGES)
+        equal(self.tab.run("window.failure"), None, "the error of a script")
+        equal([one for one in patterns if not re.search(one, text)], [], f"what is missing in {text}")
+        return text
 
 
 @contextlib.contextmanager
@@ -83,40 +96,41 @@ def display(setting):
             addEventListener("unhandledrejection", (event) => { window.failure = `${event.reason}`; });
         """)
         screen = Display(tab, server)
-        screen.emulate(1280)
+        screen.tab.emulate(1280)
         yield screen
 
 
 @claim("page", "it shows every part of a fleet, and no empty section", modules=["websockets"])
 def parts(setting):
     with display(setting) as screen:
-        text = screen.show(
+        text = screen.all_pages(
             documents.healthy(), r"900 requests/s, 0 % failed, 5 % refused",
             r"4 % asked to sign in\s+36 req/s, by the site office", r"TLS until \d+ \w+ \d{4}",
-            r"site office\s+password", r"100/min per client", r"site for 1 rule\s+60\s",
+            r"site office: Basic authentication", r"100/min per client", r"site for 1 rule\s+60\s",
             r"answers readiness checks", r"valid\s+.*in 60 days", r"192\.0\.2\.5:7600",
             r"build-host Docker\s+live\s+4 s ago", r"edge-fra fra\s+200 nodes")
-        check("edge-fra-0" not in text and "no traffic" not in text, text)
+        check("no traffic" not in text, text)
 
-        screen.show(
+        screen.all_pages(
             documents.incident(), r"drained\s+power work\s+since .*, by ben@laptop\s+12\s",
-            r"tradewind undrain --region sin", r"iad\s+not ready", r"fra1\s+provisional",
-            r"40 need attention, 3 lost", r"35 more nodes need attention", r"expires in 3 days",
+            r"Undrain region", r"iad\s+not ready", r"fra1\s+fra\s+provisional",
+            r"40 need attention, 3 lost", r"behind: 40", r"expires in 3 days",
             r"2 certificates need attention, of 4", r"finds no TXT record", r"attempt is in 5 min",
             r"unreachable.*cannot connect", r"silent\s+7 min ago")
 
         text = screen.show(documents.older(), r"900 requests/s, 0 % failed, p99 31 ms")
+        text += "".join(screen.tab.visit(page) for page in ["rules", "nodes", "traffic"])
         for absent in ["refused", "protection", "ertificate", "elay", "Sync", "group", "2xx", "drained"]:
             check(absent not in text, absent, "is in", text)
         equal(screen.count(".chart .layer"), 1, "areas without status classes")
-        screen.show({"source": {"kind": "node", "name": "alone"}}, r"node alone")
+        screen.all_pages({"source": {"kind": "node", "name": "alone"}}, r"node alone")
 
 
 @claim("page", "nothing is green while all clients are refused", modules=["websockets"])
 def colours(setting):
     with display(setting) as screen:
         screen.show(documents.healthy())
-        check(any("5\u00a0% refused" in text for text in screen.tab.run(GREEN)), "it is not green")
+        check(any("healthy" in text for text in screen.tab.run(GREEN)), "it is not green")
         equal(screen.count("main :is(.bad, .warn)"), 0, "warnings for the usual 401s")
 
         for cause, tone in [("access", "warn"), ("no_credentials", "idle")]:
@@ -147,49 +161,90 @@ def chart_and_keyboard(setting):
             fleet = documents.healthy()
             fleet["history"] = documents.history(fleet["at"], steps)
             fleet["history"]["requestsPerSecond"][:0] = [None] * (360 - steps)
-            screen.show(fleet, f"Requests in the last {span}")
+            screen.show(fleet)
+            screen.tab.visit("traffic", f"Requests in the last {span}")
             drawn = screen.on("path.status-2xx", "getBBox().width")
             check(drawn > 0.9 * screen.on(".chart", "clientWidth"), steps, "steps fill", drawn)
         check("url" in screen.tab.run("getComputedStyle(document.querySelector('.status-4xx')).fill"),
               "4xx has no pattern")
 
         screen.show(documents.incident())
+        screen.tab.visit("traffic")
         screen.on("[data-chart]", "focus()")
         screen.press("End")
         screen.tab.finds(r"4xx\s+\d+\s+failed\s+0 %\s+refused\s+100 %")
         screen.press("Home")
         screen.tab.finds(r"2xx\s+810\s+3xx\s+45\s+4xx\s+45\s")
 
-        for link, reached in [("[data-do=cause]", "dataset.revision == 12"),
-                              (".refusals [data-do=rule]", "id == 'rule-office'")]:
+        for link, reached in [(".banner a[href^='#changes']", r"Created office\s+Roll back"),
+                              (".canvas [href='#nodes/sin1']", r"Node sin1\s+Drain")]:
+            screen.tab.visit("")
             screen.on(link, "focus()")
             screen.press("Enter", "\r")
-            check(screen.tab.run(f"document.activeElement.{reached}"), link, "leads nowhere")
-            equal(screen.tab.run("document.activeElement.ariaExpanded"), "true", link)
-        screen.server.document["position"] = {"revision": 13}
+            screen.tab.finds(reached)
+            equal(screen.tab.run("document.activeElement.id"), "content", "the focus on a new page")
+        screen.tab.visit("")
+        screen.on(".canvas [href='#nodes/sin1']", "focus()")
+        screen.server.document.update(position={"revision": 13}, problems=[])
         screen.tab.finds(r"revision 13")
-        equal(screen.tab.run("document.activeElement.id"), "rule-office", "the focus after an update")
+        equal(screen.tab.run("document.activeElement.dataset.key"), "node sin1", "the focus after an update")
+
+
+@claim("page", "its regions keep their distances, their places, and apart", modules=["websockets"])
+def layout(setting):
+    with display(setting) as screen:
+        for width, regions in itertools.product([390, 1440], [1, 2, 40, 20, 6]):
+            screen.tab.emulate(width)
+            screen.show(documents.worldwide(regions), r"gone: 1")
+            discs = screen.tab.run(DISCS)
+            equal(len(discs), regions, "regions")
+            check(all(radius <= x <= width - radius for x, _, radius in discs), "outside:", discs)
+            for one, other in itertools.combinations(discs, 2):
+                check(math.dist(one, other) > 2 * one[2], regions, "regions overlap at", width)
+            if width == 1440:
+                equal(screen.tab.run("document.documentElement.scrollHeight"), 900, "the height")
+        check(math.dist(discs[0], discs[3]) < math.dist(discs[0], discs[1]) < math.dist(discs[0], discs[2]),
+              "the distances are not those of the round trips:", discs)
+        equal(screen.count(".canvas .node"), 10, "nodes beside the collapsed region")
+
+        fleet = screen.server.document
+        for at, distance in enumerate(fleet["distances"]):
+            distance["rttMs"] *= 1.4 if at % 2 else 0.7
+        del fleet["distances"][:4]
+        fleet["regions"][1]["nodes"] = 80
+        screen.tab.finds(r"\b80\b")
+        equal(screen.tab.run(DISCS), discs, "the places after noise, a silent region and autoscaling")
+        fleet["distances"] = [{"from": "region-0", "to": "region-2", "rttMs": 5}]
+        until(lambda: screen.tab.run(DISCS) != discs, "new place for a region that is much nearer")
 
 
 @claim("page", "it stays readable with large fleets and hostile names", modules=["websockets"])
 def large_and_hostile(setting):
     with display(setting) as screen:
-        screen.show(documents.large(), r"1 certificate needs attention, of 9,000", r"c4999\.example",
-                    r"4,000 more are not listed")
+        screen.show(documents.large())
+        screen.tab.visit("certificates", r"1 certificate needs attention, of 9,000", r"c4999\.example",
+                         r"4,000 more are not listed")
         check(screen.count("main *") < 2000, screen.count("main *"), "elements")
-        screen.on("[data-filter=certificates]", "focus()")
-        screen.tab.call("Input.insertText", text="c3777.")
+        screen.tab.type("[name=search]", "c3777.")
         screen.tab.finds(r"c3777\.example")
         equal(screen.count(".certificates tbody tr"), 1, "certificates that match")
-        screen.on("[data-open=rules]", "click()")
+        screen.tab.visit("rules", r"200 of 3,000")
+        screen.tab.click("[data-open=rules]")
         equal(screen.count(".rules tbody tr"), 200, "rules")
 
-        for width, scheme in [(1280, "light"), (920, "dark"), (360, "light"), (360, "dark")]:
-            screen.emulate(width, scheme)
-            for document in [documents.healthy, documents.incident, documents.hostile]:
-                text = screen.show(document())
-                case = f"{document.__name__} at {width} px, {scheme}"
+        looks = [(1280, "light"), (920, "dark"), (360, "light"), (360, "dark")]
+        fleets = [documents.healthy, documents.incident, documents.hostile]
+        for (width, scheme), document in itertools.product(looks, fleets):
+            screen.tab.emulate(width, scheme)
+            fleet = document()
+            text = screen.show(fleet)
+            equal("<img src=x" in text, document is documents.hostile, "markup as text")
+            details = [f"rules/{urllib.parse.quote(fleet['rules'][1]['id'])}",
+                       f"nodes/{urllib.parse.quote(fleet['nodes'][0]['name'])}"]
+            for page in PAGES + details:
+                text = screen.tab.visit(page, r"(?s)\A(?!.*Loading)")
+                case = f"#{page} of {document.__name__} at {width} px, {scheme}"
                 equal(screen.tab.run(OVERFLOW), 0, f"overflow of {case}")
                 equal(screen.tab.run(FAINT), [], f"faint texts of {case}")
-            check("<img src=x" in text and "\u202e" not in text, text)
-            equal(screen.count("img"), 0, "elements from names")
+                check("\u202e" not in text and not screen.count("img"), case, text)
+                equal(screen.tab.run("window.failure"), None, f"the error of {case}")

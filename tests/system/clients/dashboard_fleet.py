@@ -46,13 +46,14 @@ class Fleet:
         self.tab.call("Security.setIgnoreCertificateErrors", ignore=True)
         self.open(page)
 
-    def open(self, port):
-        self.tab.open(f"http://127.0.0.1:{port}/")
+    def open(self, port, page=""):
+        self.tab.open(f"http://127.0.0.1:{port}/#{page}")
         if self.requires != "nothing":
             field = "document.querySelector('input[type=password]')"
-            until(lambda: self.tab.run(f"Boolean({field})"), "form for the token")
+            until(lambda: self.tab.run(f"document.readyState == 'complete' && Boolean({field})"), "form for the token")
             token = json.dumps((self.folder / "token").read_text().strip())
             self.tab.run(f"{field}.value = {token}; document.forms[0].submit()")
+        self.tab.finds(r"\bLive\b")
 
     def run(self, command):
         done = subprocess.run(["sh", "-ec", command], cwd=self.folder, env=self.environment, text=True,
@@ -88,11 +89,6 @@ class Fleet:
         """Waits for the dashboard to offer a command that contains this text."""
         return until(lambda: next((one for one in offered(self.tab) or [] if part in one), None),
                      f"command with {part}")
-
-    def click(self, selector):
-        element = f"document.querySelector({json.dumps(selector)})"
-        until(lambda: self.tab.run(f"Boolean({element})"), selector)
-        self.tab.run(f"{element}.click()")
 
     def send_requests(self, url):
         ended = threading.Event()
@@ -138,30 +134,32 @@ def commands(setting):
     with running(setting) as fleet:
         _, traffic, peer = fleet.add_node("fra1", "fra")
         lost, _, _ = fleet.start_node(f"tradewind node --id=-x --region fra --data x {fleet.server}")
-        fleet.tab.finds(r"2 nodes")
+        fleet.tab.finds(r"the stream: 2")
         for body in ["one", "two"]:
             fleet.apply("shop", responding(body))
-        fleet.tab.finds(r"shop\s+1 → 2")
-        fleet.click(".changes li:first-child button")
+        fleet.tab.finds(r"Changed shop")
+        fleet.tab.click(".news > a[href^='#changes/']")
+        fleet.tab.click("[data-action=rollback]")
         fleet.run(fleet.copy("rule rollback"))
         until(lambda: answers(f"http://127.0.0.1:{traffic}/") == "one", "rollback")
 
-        fleet.click("[data-open='region fra']")
-        fleet.click("[data-do=drain][data-node='-x']")
+        fleet.tab.visit("nodes/-x")
+        fleet.tab.click("[data-action=drain]")
         fleet.run(fleet.copy("tradewind drain"))
-        fleet.click("dialog button[value=close]")
+        fleet.tab.click("dialog [data-do=close]")
         fleet.run(fleet.copy("tradewind undrain"))
         kill(lost)
         fleet.run(fleet.copy("tradewind forget"))
-        fleet.tab.finds(r"1 node, all healthy")
+        fleet.tab.finds(r"no node with this name")
 
         fleet.open(peer)
         fleet.tab.finds(r"node fra1")
-        fleet.click("[data-open='rule shop']")
+        fleet.tab.visit("rules/shop")
         check("a test" in fleet.run(fleet.copy("rule history")), "the history is of another cluster")
-        fleet.click(".changes li:last-child button")
+        fleet.tab.visit("changes")
+        fleet.tab.click(".changes tr:last-child a")
         fleet.run(fleet.copy("rule delete"))
-        fleet.tab.finds(r"No rules yet")
+        fleet.tab.visit("", r"No rules yet")
 
 
 @claim("page", "it shows a site that refuses everybody, and the way back", modules=["websockets"])
@@ -173,15 +171,18 @@ def refusing_site(setting):
             {"basicAuth": {"users": [ANNA]}, "when": [{"path": {"prefix": "/admin"}}]},
             {"rateLimit": {"rate": "1000/s"}}]})
         fleet.send_requests(f"http://127.0.0.1:{traffic}/")
-        fleet.tab.finds(r"0 % failed, 0 % refused", r"site staff\s+password", r"1000/s",
-                        r"site for 1 rule\s+\d", r"Requests in the last ", r"2xx")
+        fleet.tab.finds(r"0 % failed, 0 % refused")
+        fleet.tab.visit("rules", r"site staff: Basic authentication", r"1000/s", r"site for 1 rule\s+\d")
+        fleet.tab.visit("traffic", r"Requests in the last ", r"2xx")
 
         office = {"access": {"allow": [{"clientAddress": ["192.0.2.0/24"]}]}}
         fleet.apply("office", {"site": {}, "filters": [office]}, "only for the office")
-        fleet.tab.finds(r"100 % refused", r"denied access\s+.*by the site office",
-                        r"revision \d+ at .*only for the office")
+        fleet.tab.finds(r"denied access\s+.*by the site office")
+        fleet.tab.visit("", r"100 % refused", r"revision \d+ at .*only for the office")
         check("office" in fleet.tab.run("document.querySelector('.verdict.bad').innerText"), "headline")
-        fleet.run(fleet.tab.run("document.querySelector('.remedy [data-do=copy]').dataset.text"))
+        fleet.tab.click("[data-action=rollback]")
+        fleet.tab.finds(r"This deletes the rule")
+        fleet.tab.click("dialog .main")
         until(lambda: fleet.tab.run("Boolean(document.querySelector('.verdict.good'))"), "recovery")
 
 
@@ -190,27 +191,28 @@ def drained_region(setting):
     with running(setting) as fleet:
         fleet.add_node("fra1", "fra")
         _, traffic, _ = fleet.add_node("sin1", "sin")
-        fleet.tab.finds(r"2 nodes")
+        fleet.tab.finds(r"the stream: 2")
         fleet.apply("ready", {"match": {"any": [{"path": {"exact": "/ready"}}]}, "ready": {}})
         fleet.run(f"tradewind drain --region sin -m 'power work' --author ben {fleet.server}")
-        fleet.tab.finds(r"answers readiness checks", r"sin\s+drained\s+power work\s+since .*by ben")
+        fleet.tab.visit("problems", r"sin\s+drained\s+power work\s+since .*by ben")
         until(lambda: not answers(f"http://127.0.0.1:{traffic}/ready"), "503")
+        fleet.tab.click("[data-action=undrainRegion]")
         fleet.run(fleet.copy("undrain --region"))
         until(lambda: answers(f"http://127.0.0.1:{traffic}/ready"), "200")
         until(lambda: "region is drained" not in fleet.tab.text(), "end of the drain")
 
 
-@claim("page", "it shows a group in one line", modules=["websockets"])
+@claim("page", "a link leads through the login, here to a node group", modules=["websockets"])
 def group(setting):
     with running(setting, "certificate") as fleet:
         fleet.run(f"tradewind join-token --group edge --region fra --valid 90d {fleet.server} > join")
         nodes = [fleet.start_node(f"tradewind node --join join --data n{n}") for n in range(3)]
-        text = fleet.tab.finds(r"edge fra\s+3 nodes")
-        check("edge-" not in text, text)
+        fleet.open(nodes[1][2], "nodes")
+        fleet.tab.finds(r"edge fra\s+3 nodes")
         kill(nodes[0][0])
         fleet.tab.finds(r"edge fra\s+2 nodes, 1 lost")
-        fleet.click(".groups button")
-        fleet.tab.finds(r"edge-\w{10}\s+lost", r"edge-\w{10}\s+live")
+        fleet.tab.click(".groups a")
+        fleet.tab.finds(r"edge-\w{10}\s+fra\s+lost", r"edge-\w{10}\s+fra\s+live")
 
 
 @claim("page", "it shows a node's certificate and its relay port", modules=["websockets"])
@@ -220,8 +222,9 @@ def certificate_and_relay(setting):
         fleet.start_node(f"{fleet.copy('tradewind node')} --relay-listen 127.0.0.1:{relay} "
                          f"--listen-tls 127.0.0.1:{tls} --certificate {setting.certificate}")
         fleet.apply("shop", {"match": {"hosts": [NAME]}, "respond": {"body": "shop"}})
-        fleet.tab.finds(r"from a file at fra1\s+\w+\s+.*, in 4\d h", r"TLS until|certificate expires in",
-                        rf"fra1 fra\s+live\s+127\.0\.0\.1:{relay}")
+        fleet.tab.visit("certificates", r"from a file at fra1\s+\w+\s+.*, in 4\d h")
+        fleet.tab.visit("rules", r"TLS until|certificate expires in")
+        fleet.tab.visit("relays", rf"fra1 fra\s+live\s+127\.0\.0\.1:{relay}")
 
 
 @claim("page", "it shows the targets of a pool with the rule that added them", modules=["websockets"])
@@ -229,13 +232,14 @@ def pools(setting):
     with running(setting) as fleet:
         fleet.add_node("fra1", "fra")
         fleet.apply("shop", {"home": "fra", "targets": [{"pool": "prod/shop"}]})
-        fleet.tab.finds(r"no target in pool prod/shop", r"pool prod/shop: 0 targets", r"preferred in fra")
+        fleet.tab.visit("rules/shop", r"no target in pool prod/shop", r"pool prod/shop: 0 targets", r"preferred in fra")
         port, = free_ports(1)
         targets = [{"url": f"http://127.0.0.1:{port}"}]
         fleet.apply("fra-shop", {"pool": {"name": "prod/shop"}, "targets": targets})
-        fleet.tab.finds(r"pool prod/shop: 1 target", r"adds 1 target to pool prod/shop")
-        fleet.click("#rule-shop")
+        fleet.tab.visit("rules", r"pool prod/shop: 1 target", r"adds 1 target to pool prod/shop")
+        fleet.tab.click("[href='#rules/shop']")
         fleet.tab.finds(rf"fra-shop adds to pool prod/shop: \S*{port}")
+        fleet.tab.visit("explain")
         fleet.tab.run("""const form = document.getElementById("explain-form");
             form.elements.url.value = "http://shop.test/"; form.requestSubmit()""")
         fleet.tab.finds(rf"Rule fra-shop adds to pool prod/shop: \S*{port}")
@@ -263,8 +267,10 @@ def sync_source(setting):
         sync = fleet.start(f"tradewind sync docker --socket {daemon.server_address} "
                            f"--heartbeat-timeout 5s {fleet.server}")
         # Only a sync that has run for its timeout writes this marker, and is missed afterwards.
-        fleet.tab.finds(r"build-host Docker\s+live", r"docker-sync\.heartbeat")
+        fleet.tab.visit("rules", r"docker-sync\.heartbeat")
+        fleet.tab.visit("sources", r"build-host Docker\s+live")
         kill(sync)
         fleet.tab.finds(r"1 sync source needs attention", r"silent\s+\d+ s ago")
+        fleet.tab.visit("problems")
         fleet.run(fleet.copy("rule delete"))
-        until(lambda: "sync source" not in fleet.tab.text(), "end of the source")
+        fleet.tab.visit("sources", r"0 sync sources")

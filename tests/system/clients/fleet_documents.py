@@ -103,14 +103,14 @@ def incident():
     now = fleet["at"]
     fleet["healthy"] = False
     fleet["problems"] = [
-        {"severity": "error", "kind": "node_gone", "text": "node iad1 is gone",
-         "next": "if it does not come back: tradewind forget iad1"},
         {"severity": "error", "kind": "refusals_rose", "rule": "office", "revision": 12,
          "text": "site office refuses all requests for shop and wiki since revision 12 by anna@laptop: "
                  "its access filter denies them; 5 % were refused before; the site has no "
                  "match.hosts, so it applies to every host",
          "next": "if that is not intended, undo this change: tradewind rule delete office",
          "command": "tradewind rule delete office"},
+        {"severity": "error", "kind": "node_gone", "text": "node iad1 is gone",
+         "next": "if it does not come back: tradewind forget iad1"},
     ]
     fleet["regions"][1]["notReady"] = {"nodes": 1, "cause": "no_target"}
     fleet["regions"][2].update(requestsPerSecond=12, drained={
@@ -139,6 +139,19 @@ def large():
     fleet["certificates"] = [{**model["tls"], "name": f"c{number}.example"} for number in range(5000)]
     fleet["certificates"][-1].update(state="expired", expiresAt=fleet["at"] - 2 * DAY)
     fleet.update(rulesTotal=3000, certificatesTotal=9000, history=history(fleet["at"], 360))
+    return fleet
+
+
+def worldwide(regions):
+    """Regions on three continents. Each has measured only some others, and the first one is large."""
+    fleet = healthy()
+    places = {f"region-{at}": (100 * (at % 3) + at, 60 * (at % 3 == 1) + at * 7 % 20) for at in range(regions)}
+    fleet["regions"] = [{"name": name, "nodes": 2, "requestsPerSecond": 300} for name in places]
+    fleet["regions"][0].update(nodes=500, conditions={"live": 499, "gone": 1})
+    fleet["nodes"] = [{"name": f"{name}-node-{at}", "region": name} for name in places for at in range(2)]
+    fleet["distances"] = [{"from": one, "to": other, "rttMs": math.dist(places[one], places[other])}
+                          for at, one in enumerate(places) for other in list(places)[at + 1:at + 5]]
+    fleet.update(targets=[], flows=[])
     return fleet
 
 
@@ -184,7 +197,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
             self.wfile.write(body)
 
     def answer(self):
-        if self.path == "/v1/fleet":
+        if self.path.split("?")[0] == "/v1/fleet":
             return 200, {}, json.dumps(self.server.document).encode()
         if self.path == "/v1/fleet/events":
             return 404, {}, b""

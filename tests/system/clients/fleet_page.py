@@ -1,7 +1,6 @@
-"""Claims about the page of the control ports: a browser finds its five answers in a real fleet.
+"""A browser for the dashboard, and claims about the dashboard of an empty fleet.
 
-Reads the text that people see, over the DevTools protocol, and waits for what is claimed. The fleet
-is `tradewind demo` on free ports, with a rule whose only target refuses connections.
+Reads the text that people see, over the DevTools protocol, and waits for what is claimed.
 """
 
 import contextlib
@@ -17,7 +16,7 @@ import time
 import urllib.request
 
 from browser import NAMES
-from claims import Skip, check, claim, run
+from claims import Skip, check, claim
 from setting import free_ports
 
 PATIENCE = 60
@@ -79,6 +78,36 @@ class Browser:
                 return seen
             time.sleep(0.1)
         check(False, "the page does not show", missing, "but", seen)
+
+    def visit(self, page, *patterns):
+        """Goes to a page of the open dashboard, and waits until it shows the patterns."""
+        self.run(f"location.hash = {json.dumps(page)}; dispatchEvent(new Event('hashchange'))")
+        return self.finds(*patterns)
+
+    def has(self, selector):
+        return self.run(f"Boolean(document.querySelector({json.dumps(selector)}))")
+
+    def click(self, selector):
+        """With the mouse, once the element is there and nothing covers it."""
+        place = until(lambda: self.run(f"""(() => {{
+          const element = document.querySelector({json.dumps(selector)});
+          element?.scrollIntoView({{ block: "nearest" }});
+          const box = element?.getClientRects()[0];
+          const [x, y] = [box?.x + box?.width / 2, box?.y + box?.height / 2];
+          return box && !element.disabled && element.contains(document.elementFromPoint(x, y)) && {{ x, y }};
+        }})()"""), selector)
+        for kind in ["mousePressed", "mouseReleased"]:
+            self.call("Input.dispatchMouseEvent", type=kind, button="left", clickCount=1, **place)
+
+    def type(self, selector, text):
+        self.click(selector)
+        self.call("Input.insertText", text=text)
+
+    def emulate(self, width, scheme="light", scale=1):
+        self.call("Emulation.setDeviceMetricsOverride", width=width, height=900,
+                  deviceScaleFactor=scale, mobile=False)
+        self.call("Emulation.setEmulatedMedia",
+                  features=[{"name": "prefers-color-scheme", "value": scheme}])
 
     def open_another(self, url):
         """In a new tab; gives what evaluates an expression there."""
@@ -170,76 +199,3 @@ def ten_tabs(setting):
         tab.finds(r"\bLive\b")
         for _ in range(9):
             tab.open_another(url).finds(r"\bLive\b", r"No nodes yet")
-
-
-@claim("page", "it answers its five questions, also when something fails", modules=["websockets"])
-def five_answers(setting):
-    binary = setting.binary
-    control, nobody = free_ports(2)
-    control = f"127.0.0.1:{control}"
-    with program(binary, "demo", "--free-ports", "--control", control), browser() as tab:
-        demo = ["demo", "--control", control]
-        status = f"http://{control}/status"
-        places = json.loads(until(lambda: answers(status), "demo"))["addresses"]
-        target = places["targets"][0]
-        tab.open(f"http://{places['page']}/")
-        tab.finds(r"requests/s, 0 % failed, (0 % refused, )?p99 [\d.]+ ms", r"Where traffic goes", r"Round trips",
-                  r"9 nodes, all healthy", r"demo 1")
-
-        rule = setting.folder / "dead.json"
-        match = {"any": [{"path": {"prefix": "/dead"}}]}
-        targets = [{"url": f"http://127.0.0.1:{nobody}"}]
-        rule.write_text(json.dumps({"id": "dead", "data": {"match": match, "targets": targets}}))
-        run(binary, "apply", "-f", rule, "--wait=all", "--orchestrator",
-            f"http://{places['orchestrator']}", "-m", "a target that nobody serves")
-        tab.finds(r"dead\s+1, new", r"a target that nobody serves", r"active on 9/9 nodes")
-
-        # A rule that changes while its rollback is previewed, and after that, is read once each time.
-        write = ["--wait=all", "--orchestrator", f"http://{places['orchestrator']}"]
-        for body in ["1", "2", "3"]:
-            match = {"any": [{"path": {"exact": "/page"}}]}
-            data = {"match": match, "respond": {"body": body}}
-            rule.write_text(json.dumps({"id": "seen", "data": data}))
-            run(binary, "apply", "-f", rule, *write)
-            tab.finds(rf"seen {body}")
-            if body == "2":
-                tab.run("document.querySelector('[data-open=\"rule seen\"]').click()")
-                tab.finds(r"Roll back …")
-                tab.run("document.querySelector('[data-do=rollback]').click()")
-                tab.run("document.querySelector('dialog button[value=close]').click()")
-        tab.finds(r"Version 3")
-        time.sleep(1) # A loop would take hundreds of them.
-        asked = "performance.getEntriesByType('resource').filter(e => /history/.test(e.name)).length"
-        check(tab.run(asked) < 10, "the page goes on asking for versions")
-
-        run(binary, *demo, "slow", target, "300ms")
-        tab.finds(re.escape(target) + r"\D.*\s*slow")
-        run(binary, *demo, "heal")
-
-        with dead_requests(places["traffic"][0]):
-            tab.finds(r"dead: .*fail", str(nobody))
-
-        run(binary, *demo, "cut", "orchestrator")
-        tab.finds(r"No connection since \d\d:\d\d")
-        tab.open(f"http://{places['peers'][0]}/")
-        tab.finds(r"works without an orchestrator", r"Where traffic goes")
-
-
-@contextlib.contextmanager
-def dead_requests(traffic):
-    """Requests that no target answers, until the end."""
-    import threading
-
-    ended = threading.Event()
-
-    def send():
-        while not ended.wait(0.02):
-            answers(f"http://{traffic}/dead")
-
-    thread = threading.Thread(target=send)
-    thread.start()
-    try:
-        yield
-    finally:
-        ended.set()
-        thread.join()

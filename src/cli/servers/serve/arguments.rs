@@ -117,6 +117,7 @@ impl ServeArguments {
             advertise: self.advertise.or_else(|| Some(own_host(grpc_listen.ip()))),
             traces: node.traffic.traces.clone(),
             acme,
+            control_certificates: node.control_certificates.clone(),
             ..local_orchestrator(data)
         };
         Ok(Settings { orchestrator, node, is_named, is_advertised, source, drain })

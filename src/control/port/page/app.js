@@ -1,40 +1,31 @@
 // Follows the fleet's document and shows it; one listener for each kind of event.
 
-import * as actions from "./actions.js";
-import { cache } from "./cache.js";
-import { certificates } from "./certificates.js";
-import { lastHour } from "./changes.js";
-import { momentAfter, momentAt } from "./chart.js";
-import { useCluster } from "./commands.js";
-import { h, show } from "./dom.js";
-import { explain } from "./explain.js";
-import { duration, exactTime, visible } from "./format.js";
-import { fleetTone, health } from "./health.js";
-import { matrix } from "./matrix.js";
-import { nodes } from "./nodes.js";
-import { regionsOutOfService } from "./regions.js";
-import { relays } from "./relays.js";
-import { get } from "./requests.js";
-import { rollouts } from "./rollouts.js";
-import { rules } from "./rules.js";
-import { sources } from "./sources.js";
-import { firstSteps } from "./steps.js";
-import { listenTogether } from "./stream.js";
+import { useCluster } from "./base/commands.js";
+import { drawDialog, openDialog } from "./base/dialog.js";
+import { get } from "./base/requests.js";
+import { parameter, setParameter } from "./base/routes.js";
+import { listenTogether } from "./base/stream.js";
+import { drawPage, drawStatus } from "./frame.js";
+import { momentAfter, momentAt } from "./graphics/chart.js";
+import { explain } from "./pages/explain.js";
 
-/** Without a message for this long, the document counts as old. */
-const STALE = 15_000;
 /** Between two documents without a stream. */
 const PAUSE = 2_000;
 /** By how many steps a key moves within the chart. */
 const CHART_KEYS = { ArrowLeft: -1, ArrowRight: 1, Home: -Infinity, End: Infinity };
 
 const at = (id) => document.getElementById(id);
-/** What the reader has opened, typed and chosen; `moment` is the time that the chart reads out. */
-const ui = { open: new Set(), change: null, filters: {}, width: 0, moment: null };
+/**
+ * What the reader has opened, and the sizes to draw for. `moment` is the time that the chart reads
+ * out, and `spread` names the animation of a new revision.
+ */
+const ui = { open: new Set(), width: 0, pictureSize: { x: 900, y: 450 }, moment: null, spread: null };
 const connection = { receivedAt: null, lostAt: null };
 let fleet = null;
+let isFollowingLink = false;
 
 function receive(document) {
+  if (fleet && fleet.position?.revision !== document.position?.revision) ui.spread = Date.now();
   fleet = document;
   connection.receivedAt = Date.now();
   useCluster(fleet);
@@ -43,58 +34,24 @@ function receive(document) {
 
 function draw() {
   drawConnection();
-  if (!fleet) return;
-  const steps = firstSteps(fleet);
-  const isEmpty = (fleet.nodesTotal ?? fleet.nodes?.length ?? 0) === 0;
-  ui.width = at("content").clientWidth;
-  document.body.classList.toggle("unwell", fleetTone(fleet) !== "good"
-    && (fleet.healthy === false || fleet.traffic?.requestsPerSecond > 0));
-  show(at("source"), source());
-  show(at("health"), isEmpty && steps.length && fleet.healthy !== false ? [] : health(fleet, ui));
-  show(at("start"), steps);
-  show(at("regions"), regionsOutOfService(fleet));
-  show(at("rollouts"), rollouts(fleet));
-  show(at("traffic"), matrix(fleet, ui));
-  show(at("hour"), isEmpty ? [] : lastHour(fleet, ui));
-  show(at("nodes"), nodes(fleet, ui));
-  show(at("rules"), rules(fleet, ui));
-  show(at("cache"), cache(fleet, ui));
-  show(at("certificates"), certificates(fleet, ui));
-  show(at("relays"), relays(fleet, ui));
-  show(at("sources"), sources(fleet, ui));
-  for (const section of document.querySelectorAll("main > section")) {
-    section.hidden = section.childElementCount === 0 || (section.id === "explain" && isEmpty);
-    const link = document.querySelector(`nav a[href="#${section.id}"]`);
-    if (link) link.hidden = section.hidden;
-  }
-  actions.redraw(fleet);
+  // A hidden tab fetches no details.
+  if (!fleet || (document.hidden && ui.width > 0)) return;
+  ui.width = at("page").clientWidth;
+  drawPage(fleet, ui);
+  if (measurePicture()) drawPage(fleet, ui);
+  drawDialog(fleet);
 }
 
-function source() {
-  const { source: from, cluster, position } = fleet;
-  return [
-    h("span", {}, from?.kind === "node" ? "node " : "orchestrator ", h("bdi", {},
-      visible(from?.name))),
-    cluster ? h("span", {}, `cluster ${visible(cluster).slice(0, 8)}`) : null,
-    position ? h("span", {}, `revision ${position.revision}`) : null,
-    from?.programVersion ? h("span", {}, `Tradewind ${visible(from.programVersion)}`) : null,
-  ];
+/** Only a new size of the window places the regions again. A headline that grows just scales them. */
+function measurePicture() {
+  const canvas = document.querySelector(".canvas");
+  const measuredFor = `${innerWidth} ${innerHeight} ${fleet.regions?.length}`;
+  if (!canvas || ui.measuredFor === measuredFor) return false;
+  Object.assign(ui, { measuredFor, pictureSize: { x: canvas.clientWidth, y: canvas.clientHeight } });
+  return true;
 }
 
-function drawConnection() {
-  const silence = Date.now() - (connection.receivedAt ?? Date.now());
-  const isLost = connection.lostAt !== null;
-  document.body.classList.toggle("lost", isLost);
-  const said = isLost
-    ? `No connection since ${exactTime(connection.lostAt)}, trying again`
-    : !fleet ? "Connecting …"
-      : fleet.ageMs > STALE ? `Data of ${duration(fleet.ageMs)} ago`
-        : silence > STALE ? `No change for ${duration(silence)}` : "Live";
-  const kind = isLost ? "bad" : fleet?.ageMs > STALE ? "warn" : "good";
-  show(at("link"), h("span", { class: `link ${kind}`, role: "status" }, said));
-  const loading = fleet ? null : document.querySelector(".loading");
-  if (loading) loading.textContent = isLost ? "No answer from this address" : "Loading …";
-}
+const drawConnection = () => drawStatus(fleet, connection);
 
 function follow() {
   listenTogether((kind, text) => {
@@ -127,16 +84,10 @@ function disconnected() {
   drawConnection();
 }
 
-/** Moves the view and the keyboard's focus to this element. */
-function goTo(element) {
-  element?.focus({ preventScroll: true });
-  element?.scrollIntoView({ block: "center" });
-}
-
 function readChartAt(moment) {
   if (moment === ui.moment) return;
   ui.moment = moment;
-  show(at("hour"), lastHour(fleet, ui));
+  draw();
 }
 
 const clicks = {
@@ -144,28 +95,17 @@ const clicks = {
     if (!ui.open.delete(open)) ui.open.add(open);
     draw();
   },
-  change({ revision }) {
-    ui.change = ui.change === Number(revision) ? null : Number(revision);
+  sort({ sort }) {
+    setParameter("sort", sort);
     draw();
-    at(`change-${ui.change}`)?.scrollIntoView({ block: "nearest", behavior: "smooth" });
   },
-  cause({ revision }) {
-    ui.change = Number(revision);
+  replay() {
+    ui.spread = Date.now();
     draw();
-    goTo(at(`change-${revision}`)?.querySelector("button"));
   },
-  rule({ rule }) {
-    const field = document.querySelector("[data-filter=rules]");
-    if (field) field.value = "";
-    ui.filters.rules = "";
-    ui.open.add(`rule ${rule}`);
-    draw();
-    goTo(at(`rule-${rule}`));
-  },
-  drain: ({ node }) => actions.drain(node),
-  undrain: ({ node }) => actions.undrain(node),
-  rollback: ({ rule, to }) => actions.rollback(rule, Number(to)),
-  confirm: () => actions.confirm(),
+  skip: () => at("content").focus(),
+  act: ({ action, values }) => openDialog(action, JSON.parse(values)),
+  close: () => at("dialog").close(),
   async copy({ text }, button) {
     try {
       await navigator.clipboard.writeText(text);
@@ -183,11 +123,25 @@ const clicks = {
 document.addEventListener("click", (event) => {
   const button = event.target.closest("[data-do]");
   if (button && !button.disabled) clicks[button.dataset.do]?.(button.dataset, button);
+  // The browser restores the position itself when it goes back.
+  const opensHere = !event.ctrlKey && !event.metaKey && !event.shiftKey;
+  isFollowingLink = opensHere && Boolean(event.target.closest("a"));
+});
+
+addEventListener("hashchange", () => {
+  ui.spread = null;
+  at("dialog").close();
+  draw();
+  const search = document.querySelector("[name=search]");
+  if (search) search.value = parameter("search");
+  at("content").focus({ preventScroll: true });
+  if (isFollowingLink) scrollTo(0, 0);
+  isFollowingLink = false;
 });
 
 document.addEventListener("input", ({ target }) => {
-  if (!target.dataset.filter) return;
-  ui.filters[target.dataset.filter] = target.value;
+  if (target.name !== "search") return;
+  setParameter("search", target.value);
   draw();
 });
 
@@ -198,7 +152,7 @@ for (const kind of ["pointermove", "pointerdown"]) {
   });
 }
 
-at("hour").addEventListener("keydown", (event) => {
+at("page").addEventListener("keydown", (event) => {
   if (!event.target.matches("[data-chart]") || event.altKey || event.metaKey) return;
   if (event.key === "Escape") readChartAt(null);
   if (!Object.hasOwn(CHART_KEYS, event.key)) return;
@@ -206,8 +160,9 @@ at("hour").addEventListener("keydown", (event) => {
   readChartAt(momentAfter(fleet, CHART_KEYS[event.key], ui));
 });
 
-at("hour").addEventListener("focusout", ({ target }) => {
-  if (target.matches("[data-chart]")) readChartAt(null);
+at("page").addEventListener("focusout", ({ target }) => {
+  // Not at once: the chart also loses the focus while another page replaces it.
+  if (target.matches("[data-chart]")) queueMicrotask(() => readChartAt(null));
 });
 
 at("explain-form").addEventListener("submit", (event) => {
@@ -216,8 +171,8 @@ at("explain-form").addEventListener("submit", (event) => {
 });
 
 document.addEventListener("redraw", draw);
-new ResizeObserver(() => { if (at("content").clientWidth !== ui.width) draw(); })
-  .observe(at("content"));
+document.addEventListener("visibilitychange", draw);
+addEventListener("resize", draw);
 setInterval(drawConnection, 1_000);
 drawConnection();
 poll();

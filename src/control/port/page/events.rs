@@ -6,7 +6,8 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::State;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
@@ -15,17 +16,28 @@ use tokio::time::{MissedTickBehavior, interval};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{FleetDocument, Site};
-use crate::port::background;
+use crate::port::{background, problem};
+use crate::wire::fleet::selection::Selection;
 
 /// The document as JSON text; made on a thread that may take its time.
-pub(super) async fn document(make: &FleetDocument) -> Bytes {
+pub(super) async fn document(make: &FleetDocument, selection: Selection) -> Bytes {
     let make = make.clone();
-    tokio::task::spawn_blocking(move || make()).await.unwrap_or_default()
+    tokio::task::spawn_blocking(move || make(&selection)).await.unwrap_or_default()
 }
 
-pub(super) async fn fleet(State(site): State<Site>) -> Response {
+pub(super) async fn fleet(
+    State(site): State<Site>,
+    query: Result<Query<Selection>, QueryRejection>,
+) -> Response {
+    let selection = match query.map(|Query(selection)| selection.checked()) {
+        Ok(Ok(selection)) => selection,
+        Ok(Err(invalid)) => return problem::bad_query(&invalid.to_string()),
+        Err(_) => {
+            return problem::bad_query("the query takes list, name, search and sort, once each");
+        }
+    };
     let headers = [(CONTENT_TYPE, "application/json"), (CACHE_CONTROL, "no-store")];
-    (headers, document(&site.document).await).into_response()
+    (headers, document(&site.document, selection).await).into_response()
 }
 
 pub(super) async fn events(State(site): State<Site>) -> Response {
@@ -38,7 +50,7 @@ pub(super) async fn events(State(site): State<Site>) -> Response {
                 _ = ticks.tick() => {}
                 () = sender.closed() => return,
             }
-            let text = document(&site.document).await;
+            let text = document(&site.document, Selection::default()).await;
             for part in [Bytes::from_static(b"event: fleet\ndata: "), text, END] {
                 if sender.send(Ok(part)).await.is_err() {
                     return;

@@ -27,9 +27,10 @@ use http::header::{
 use super::access::{Access, head_of, refused};
 use super::caller::{Caller, Right};
 use super::problem;
+use crate::wire::fleet::selection::Selection;
 
 /// Gives the document of `GET /v1/fleet` as JSON text.
-pub(crate) type FleetDocument = Arc<dyn Fn() -> Bytes + Send + Sync>;
+pub(crate) type FleetDocument = Arc<dyn Fn(&Selection) -> Bytes + Send + Sync>;
 
 #[derive(Clone)]
 struct Site {
@@ -48,6 +49,7 @@ pub fn router(access: Access, document: FleetDocument) -> Router {
         .merge(guarded)
         .route("/", get(index))
         .route("/page/{file}", get(assets::file))
+        .route("/page/{folder}/{file}", get(assets::file))
         // The address that is left after a wrong token.
         .route("/login", post(login::log_in).get(async || Redirect::to("./")))
         .method_not_allowed_fallback(problem::method_not_allowed)
@@ -87,22 +89,27 @@ async fn index(State(site): State<Site>, request: Request) -> Response {
         return Redirect::temporary(&page).into_response();
     }
     let Some(reader) = site.access.reader(&request) else { return login::form(None) };
-    let document = events::document(&site.document).await;
+    let document = events::document(&site.document, Selection::default()).await;
     let tables = plain::tables(&serde_json::from_slice(&document).unwrap_or_default());
-    let index = assets::INDEX.replace("data-rights", &rights(&reader));
+    let index = assets::index().replace("data-rights", &rights(&reader));
     page(index.replace("<!-- tables -->", &tables))
 }
 
 /// What the reader may do, for the scripts: buttons that would be refused are not shown.
 fn rights(reader: &Caller) -> String {
-    let operates = if reader.has(Right::Operate) { "data-operates " } else { "" };
+    let rights = [
+        ("data-operates ", reader.has(Right::Operate)),
+        ("data-purges ", reader.has(Right::Purge)),
+        ("data-has-all-hosts ", reader.limited_to_hosts().is_none_or(|it| it.hosts.is_empty())),
+    ];
+    let held: String = rights.iter().filter(|(_, has)| *has).map(|(name, _)| *name).collect();
     match reader {
-        _ if !reader.has(Right::Write) => operates.to_owned(),
+        _ if !reader.has(Right::Write) => held,
         Caller::Known(identity) => {
             let prefixes = identity.writes.join(" ").replace('&', "&amp;").replace('"', "&quot;");
-            format!("{operates}data-writes=\"{prefixes}\"")
+            format!("{held}data-writes=\"{prefixes}\"")
         }
-        _ => format!("{operates}data-writes"),
+        _ => format!("{held}data-writes"),
     }
 }
 

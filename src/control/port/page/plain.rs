@@ -6,7 +6,7 @@
 use std::fmt::{Display, Write};
 
 use super::markup::Markup;
-use crate::wire::fleet::document::rules::{Label, ProtectionEntry};
+use crate::wire::fleet::document::rules::{FilterEntry, Label};
 use crate::wire::fleet::document::traffic::Figures;
 use crate::wire::fleet::document::{FleetDocument, Source};
 
@@ -262,7 +262,7 @@ fn rules(out: &mut Markup, document: &FleetDocument) {
     out.table("What each rule does", &heads, rows);
 }
 
-fn protection(filter: &ProtectionEntry) -> String {
+fn protection(filter: &FilterEntry) -> String {
     format!("{} ({})", filter.text, filter.from)
 }
 

@@ -61,9 +61,13 @@ fn figures(requests: &CacheRequests, seconds: f64) -> CacheFigures {
     CacheFigures {
         requests_per_second: rate(requests.total(), seconds),
         results: has_requests.then(|| CacheResult::ALL.into_iter().map(entry).collect()),
-        hit_share: has_requests.then(|| part(requests.reused(), requests)),
+        hit_share: hit_share(requests),
         stale_on_error_share: has_requests.then(|| part(requests.hidden_failures, requests)),
     }
+}
+
+pub(super) fn hit_share(requests: &CacheRequests) -> Option<f64> {
+    (requests.total() > 0).then(|| part(requests.reused(), requests))
 }
 
 fn part(count: u64, requests: &CacheRequests) -> f64 {

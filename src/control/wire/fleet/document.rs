@@ -19,7 +19,7 @@ use self::changes::{Change, RolloutEntry};
 use self::inventory::{CertificateEntry, RelayEntry, SyncEntry};
 use self::nodes::{Distance, NodeEntry, RegionEntry};
 use self::rules::RuleEntry;
-use self::traffic::{Cache, Figures, Flow, History, Refusal, TargetEntry};
+use self::traffic::{Cache, Figures, Flow, History, Refusal, RegionFlow, TargetEntry};
 use crate::wire::groups_proto::GroupRow;
 use crate::wire::purges::response::PurgeEntry;
 
@@ -43,6 +43,7 @@ pub struct FleetDocument {
     pub regions: Vec<RegionEntry>,
     pub targets: Vec<TargetEntry>,
     pub flows: Vec<Flow>,
+    pub region_flows: Vec<RegionFlow>,
     pub distances: Vec<Distance>,
     pub changes: Vec<Change>,
     pub nodes: Vec<NodeEntry>,
@@ -70,6 +71,9 @@ pub struct FleetDocument {
     pub certificates: Option<Vec<CertificateEntry>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificates_total: Option<usize>,
+    /// The hosts that are in maintenance.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<Vec<String>>,
 }
 
 /// A document as a node passes it on: the fields that the node replaces, and all others unread.

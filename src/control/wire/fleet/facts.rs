@@ -1,6 +1,7 @@
 //! What an orchestrator or a node knows when it writes the fleet document.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
@@ -8,13 +9,19 @@ use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::head::Position;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::moment::{Moment, WallTime, millis};
+use tradewind_model::report_details::NodeLinks;
+use tradewind_model::words;
 
 use super::document::Source;
 use super::document::changes::Change;
+use super::document::nodes::Arrival;
+use super::selection::Selection;
 
 /// What a document is made from.
 pub struct FleetFacts<'a> {
     pub source: Source,
+    /// It is applied to `nodes` here, and has been applied to `rules` before.
+    pub selection: &'a Selection,
     pub cluster: String,
     pub position: Position,
     pub now: Moment,
@@ -50,6 +57,24 @@ pub struct NodeRow {
     pub last_message: Option<Moment>,
     /// The address on which it is a relay.
     pub relay_address: Option<SocketAddr>,
+    pub group: Option<String>,
+    /// None if it is not known.
+    pub feed: Option<Feed>,
+    pub arrival: Option<Arrival>,
+    /// Its neighbours and targets, and when it reported them.
+    pub links: Option<(Moment, Arc<NodeLinks>)>,
+}
+
+words! {
+    /// From where a node gets new rules.
+    pub enum Feed {
+        /// From an orchestrator.
+        Stream = "stream",
+        /// From other nodes, because its stream lags or has failed.
+        Neighbour = "neighbour",
+        /// From nowhere.
+        None = "none",
+    }
 }
 
 impl FleetFacts<'_> {

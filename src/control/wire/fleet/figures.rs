@@ -19,6 +19,7 @@ pub(super) fn figures(
         failed_share: (all > 0).then(|| part(requests.failed)),
         abandoned_share: (abandoned > 0).then(|| part(abandoned)),
         refused_share: None,
+        rejected_share: None,
         p50_ms: quantile_ms(latencies, 0.5),
         p99_ms: quantile_ms(latencies, 0.99),
     }

@@ -1,11 +1,14 @@
 //! What is known about the fleet, as the document of `GET /v1/fleet` and as gRPC `messages`.
 //!
 //! `document` has the types that writers and readers share. `writer` makes a document from `facts`,
-//! and each of the other files fills in one part of it.
+//! and each of the other files fills in one part of it. A `selection` asks for one list of it, and
+//! `region_drain` reads from it whether a region may be drained.
 
 pub mod document;
 pub mod facts;
 pub mod messages;
+pub mod region_drain;
+pub mod selection;
 pub mod writer;
 
 mod balance;

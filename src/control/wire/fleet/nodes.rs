@@ -1,29 +1,39 @@
 //! The keys `nodes`, `regions` and `distances` of the fleet document.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::ids::NodeId;
-use tradewind_model::moment::Moment;
+use tradewind_model::moment::{Moment, millis};
+use tradewind_model::report_details::NeighbourLink;
 
-use super::document::nodes::{Distance, NodeEntry, RegionEntry};
-use super::facts::{FleetFacts, NodeRow};
+use super::document::nodes::{
+    Distance, LatencyEntry, Links, NeighbourEntry, NodeEntry, RegionEntry,
+};
+use super::facts::{Feed, FleetFacts, NodeRow};
 use super::figures::{figures, rate, rounded};
 use super::refusals;
 
-/// Nodes that are listed.
-pub(super) const NODES: usize = 200;
+/// The dashboard draws the nodes of a region one by one up to this number (`picture.js`).
+const MAX_SMALL_REGION: usize = 12;
 
-pub(super) fn nodes(facts: &FleetFacts<'_>) -> Vec<NodeEntry> {
+/// The nodes that are listed, and how many the selection includes.
+pub(super) fn nodes(facts: &FleetFacts<'_>, regions: &[RegionEntry]) -> (Vec<NodeEntry>, usize) {
     let traffic: BTreeMap<&NodeId, _> = facts.traffic.nodes(facts.now).collect();
-    let wall_at = |moment| facts.wall_at(moment);
-    let mut rows: Vec<&NodeRow> = facts.nodes.iter().collect();
-    rows.sort_by_key(|row| (!row.needs_attention, row.state == "live", &row.region, &row.name));
-    rows.truncate(NODES);
-    let listed = rows.into_iter().map(|row| {
+    let small = regions.iter().filter(|region| region.nodes <= MAX_SMALL_REGION);
+    let small: BTreeSet<&String> = small.map(|region| &region.name).collect();
+    let is_selected =
+        |row: &&NodeRow| facts.selection.includes(row.name.as_str(), || search_text(row));
+    let mut rows: Vec<&NodeRow> = facts.nodes.iter().filter(is_selected).collect();
+    rows.sort_by_key(|row| {
+        let is_in_large_region = !small.contains(&row.region);
+        (!row.needs_attention, row.state == "live", is_in_large_region, &row.region, &row.name)
+    });
+    let entries = rows.iter().map(|row| {
         let is_there = !matches!(row.state, "gone" | "shut_down" | "unknown");
         let heard = traffic.get(&row.name).filter(|_| is_there);
+        let names = || neighbours(row).iter().map(|link| link.name.clone()).collect();
         NodeEntry {
             name: row.name.to_string(),
             region: row.region.clone(),
@@ -33,17 +43,76 @@ pub(super) fn nodes(facts: &FleetFacts<'_>) -> Vec<NodeEntry> {
             next: row.next.clone(),
             revision: row.revision,
             program_version: row.program_version.clone(),
-            last_message_at: row.last_message.map(wall_at),
+            last_message_at: row.last_message.map(|at| facts.wall_at(at)),
             fed_by: row.fed_by.as_ref().map(|(neighbour, _)| neighbour.to_string()),
             confirmed: row.fed_by.as_ref().map(|(_, is_confirmed)| *is_confirmed),
             relay_address: row.relay_address.map(|address| address.to_string()),
-            group: None,
+            group: row.group.clone(),
             requests_per_second: heard
                 .map(|it| rate(it.requests.answered, it.window.as_secs_f64())),
             p99_ms: heard.map(|it| it.p99_ms.map(|ms| rounded(ms, 10.0))),
+            condition: condition(row).to_owned(),
+            feed: row.feed.map(|feed| feed.as_str().to_owned()),
+            arrival: row.arrival,
+            neighbours: small.contains(&row.region).then(names),
+            links: if facts.selection.is_detailed() { links(row, facts) } else { None },
         }
     });
-    listed.collect()
+    (facts.selection.first_nodes(entries), rows.len())
+}
+
+fn condition(row: &NodeRow) -> &'static str {
+    match row.state {
+        "live" | "behind" | "silent" | "gone" if row.feed == Some(Feed::Neighbour) => "fed",
+        "silent" | "gone" if row.group.is_some() => "lost",
+        state => state,
+    }
+}
+
+/// The brackets let a search select exactly one region.
+fn search_text(row: &NodeRow) -> String {
+    let NodeRow { name, region, program_version, .. } = row;
+    let group = row.group.as_deref().unwrap_or_default();
+    format!("{name} [{region}] {group} {} {program_version}", condition(row)).to_lowercase()
+}
+
+/// A node that has stopped keeps its last report, but not its neighbours.
+fn neighbours(row: &NodeRow) -> &[NeighbourLink] {
+    match &row.links {
+        Some((_, links)) if row.feed != Some(Feed::None) => &links.neighbours,
+        _ => &[],
+    }
+}
+
+fn links(row: &NodeRow, facts: &FleetFacts<'_>) -> Option<Links> {
+    let (at, links) = row.links.as_ref()?;
+    let neighbours = links.neighbours.iter().map(|link| {
+        let known = facts.nodes.iter().find(|other| other.name.as_str() == link.name);
+        NeighbourEntry {
+            name: link.name.clone(),
+            kind: link.kind.clone(),
+            rtt_ms: link.rtt.map(rounded_ms),
+            region: known.map(|other| other.region.clone()),
+            condition: known.map(|other| condition(other).to_owned()),
+        }
+    });
+    let targets = links.targets.iter().map(|link| LatencyEntry {
+        url: link.url.clone(),
+        latency_ms: rounded_ms(link.latency),
+        age_ms: millis(link.age),
+        source: link.source.clone(),
+        handicap: link.handicap.clone(),
+    });
+    Some(Links {
+        at: facts.wall_at(*at),
+        neighbours: neighbours.collect(),
+        targets: targets.collect(),
+        more_targets: links.has_more_targets,
+    })
+}
+
+fn rounded_ms(time: Duration) -> f64 {
+    rounded(time.as_secs_f64() * 1e3, 10.0)
 }
 
 pub(super) fn regions(
@@ -51,19 +120,26 @@ pub(super) fn regions(
     abandoned: &BTreeMap<String, u64>,
     seconds: f64,
 ) -> Vec<RegionEntry> {
-    let mut nodes: BTreeMap<&str, [usize; 2]> = BTreeMap::new();
+    let region_of: BTreeMap<&str, &String> =
+        facts.nodes.iter().map(|node| (node.name.as_str(), &node.region)).collect();
+    let mut regions: BTreeMap<&str, RegionEntry> = BTreeMap::new();
     for node in &facts.nodes {
-        let [all, attention] = nodes.entry(&node.region).or_default();
-        *all += 1;
-        *attention += usize::from(node.needs_attention);
+        let region = regions.entry(&node.region).or_default();
+        region.nodes += 1;
+        region.attention += usize::from(node.needs_attention);
+        region.current += usize::from(node.revision >= Some(facts.position.revision.0));
+        *region.conditions.entry(condition(node).to_owned()).or_default() += 1;
+        for other in neighbours(node).iter().filter_map(|link| region_of.get(&*link.name)) {
+            *region.links.entry((*other).clone()).or_default() += 1;
+        }
     }
     let known = &facts.overview.regions;
-    let listed = nodes.into_iter().map(|(name, [nodes, attention])| {
+    let listed = regions.into_iter().map(|(name, region)| {
         let (requests, latencies) = known.get(name).cloned().unwrap_or_default();
         let mut figures =
             figures(requests, abandoned.get(name).copied().unwrap_or(0), &latencies, seconds);
         refusals::add_share(&mut figures, facts.overview.refusals.regions.get(name));
-        RegionEntry { name: name.to_owned(), nodes, attention, figures, ..RegionEntry::default() }
+        RegionEntry { name: name.to_owned(), figures, ..region }
     });
     listed.collect()
 }
@@ -80,7 +156,7 @@ pub(super) fn distances(traffic: &FleetTraffic, now: Moment) -> Vec<Distance> {
     let listed = shortest.into_iter().map(|((from, to), rtt)| Distance {
         from: from.to_owned(),
         to: to.to_owned(),
-        rtt_ms: rounded(rtt.as_secs_f64() * 1e3, 10.0),
+        rtt_ms: rounded_ms(rtt),
     });
     listed.collect()
 }

@@ -1,4 +1,4 @@
-//! What applies to each rule of the fleet document: `sites`, `protection` and `rulesAffected`.
+//! What applies to each rule of the fleet document: its sites, filters and protection.
 //!
 //! Cost: a summary looks up the sites of every rule once, and is kept until the rules change. A
 //! document looks up only those of the rules that it lists.
@@ -9,15 +9,21 @@ use std::collections::BTreeMap;
 use tradewind_engine::protection::scope::{Scope, SiteIndex};
 use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::RuleId;
-use tradewind_model::rule::{Action, Rule};
+use tradewind_model::rule::{Action, Alternative, Filter, PathMatch, Rule};
+use tradewind_routing::matcher::covers;
 use tradewind_rules::filters;
 use tradewind_rules::filters::condition_text;
 
 use super::document::FleetDocument;
-use super::document::rules::{ProtectionEntry, RuleEntry};
+use super::document::rules::FilterEntry;
+use super::selection::Selection;
 
 /// How many sites, and how many protecting filters, the row of a rule lists.
 const MAX_LISTED: usize = 20;
+/// How many filters the page of a rule lists.
+const MAX_FILTERS: usize = 100;
+/// Of these kinds, only the most specific matching filter applies.
+const EXCLUSIVE_KINDS: [&str; 5] = ["redirect", "cors", "rewrite", "cache", "compression"];
 
 /// The sites of one set of rules.
 #[derive(Default)]
@@ -27,14 +33,8 @@ pub struct SiteSummary {
 }
 
 struct Site {
-    protection: Vec<Protection>,
+    filters: Vec<Filter>,
     rules_affected: usize,
-}
-
-/// A filter that refuses requests, in the words that `explain` uses.
-struct Protection {
-    kind: &'static str,
-    text: String,
 }
 
 impl SiteSummary {
@@ -49,7 +49,7 @@ impl SiteSummary {
         }
         let index =
             SiteIndex::new(listed.iter().map(|(id, site)| ((*id).clone(), Scope::of(site))));
-        let site = |rule| Site { protection: protection_of(rule), rules_affected: 0 };
+        let site = |rule: &Rule| Site { filters: rule.filters.to_vec(), rules_affected: 0 };
         let mut sites: BTreeMap<RuleId, Site> =
             listed.into_iter().map(|(id, rule)| (id.clone(), site(rule))).collect();
         for rule in rules {
@@ -63,63 +63,132 @@ impl SiteSummary {
     }
 
     /// Adds the keys to the rows in `rules` of a fleet document that was made of these rules.
-    pub fn add_to(&self, document: &mut FleetDocument, rules: &Rules) {
+    pub fn add_to(&self, document: &mut FleetDocument, rules: &Rules, selection: &Selection) {
         for row in &mut document.rules {
             let id = RuleId::parse(&row.id);
-            if let Some((id, (_, rule))) = id.and_then(|id| rules.get_key_value(&id)) {
-                self.add_to_row(row, id, rule);
-            }
-        }
-    }
-
-    fn add_to_row(&self, row: &mut RuleEntry, id: &RuleId, rule: &Rule) {
-        let mut protection: Vec<ProtectionEntry> =
-            protection_of(rule).iter().map(|it| it.entry(id, "")).collect();
-        let scope = Scope::of(rule);
-        let mut sites = Vec::new();
-        match rule.action {
-            Action::Site => {
+            let Some((id, (_, rule))) = id.and_then(|id| rules.get_key_value(&id)) else {
+                continue;
+            };
+            if rule.action == Action::Site {
                 row.rules_affected = Some(self.sites.get(id).map_or(0, |it| it.rules_affected));
             }
-            // Maintenance responds before the protection of any site, and the others take no requests.
-            Action::Maintenance(_) | Action::Drain(_) | Action::Pool(_) => {}
-            _ => sites = self.index.sites_of(&scope),
-        }
-        for (site, _) in &sites {
-            let filters = self.sites.get(site).map_or(&[][..], |site| &site.protection);
-            if filters.is_empty() || protection.len() >= MAX_LISTED {
-                continue;
+            let sites = self.sites_of(rule);
+            row.sites = sites.iter().take(MAX_LISTED).map(ToString::to_string).collect();
+            let protecting =
+                self.applied(id, rule, &sites).filter(|it| it.filter.parts().0.protects());
+            row.protection = protecting.take(MAX_LISTED).map(|it| it.entry()).collect();
+            if selection.is_detailed() {
+                row.filters = Some(in_order(self.applied(id, rule, &sites).take(MAX_FILTERS)));
             }
-            let part = if self.index.covers(site, &scope) { "" } else { ", on some of its hosts" };
-            protection.extend(filters.iter().map(|filter| filter.entry(site, part)));
         }
-        if matches!(rule.action, Action::Ready(_)) {
-            // Authentication and rate limits do not apply to readiness checks.
-            protection.retain(|filter| filter.kind == "access");
+    }
+
+    fn sites_of(&self, rule: &Rule) -> Vec<&RuleId> {
+        match rule.action {
+            // Maintenance responds before the protection of any site, and the others take no requests.
+            Action::Maintenance(_) | Action::Drain(_) | Action::Pool(_) | Action::Site => {
+                Vec::new()
+            }
+            _ => self.index.sites_of(&Scope::of(rule)).into_iter().map(|(id, _)| id).collect(),
         }
-        protection.truncate(MAX_LISTED);
-        row.sites = sites.iter().take(MAX_LISTED).map(|(site, _)| site.to_string()).collect();
-        row.protection = protection;
+    }
+
+    /// The filters that requests of a rule can meet: its own, and then those of its sites.
+    fn applied<'a>(
+        &'a self,
+        id: &'a RuleId,
+        rule: &'a Rule,
+        sites: &'a [&RuleId],
+    ) -> impl Iterator<Item = Applied<'a>> {
+        let own = rule.filters.iter().map(move |filter| Applied {
+            filter,
+            from: id,
+            has_all_hosts: true,
+        });
+        let scope = Scope::of(rule);
+        let inherited = sites.iter().flat_map(move |from| {
+            let has_all_hosts = self.index.covers(from, &scope);
+            self.sites[*from].filters.iter().map(move |filter| Applied {
+                filter,
+                from,
+                has_all_hosts,
+            })
+        });
+        own.chain(inherited).filter(|it| can_apply(it.filter, rule))
     }
 }
 
-impl Protection {
-    fn entry(&self, from: &RuleId, remark: &str) -> ProtectionEntry {
-        let text = format!("{}{remark}", self.text);
-        ProtectionEntry { kind: self.kind.to_owned(), from: from.to_string(), text }
-    }
+/// A filter on the way of a rule's requests.
+struct Applied<'a> {
+    filter: &'a Filter,
+    from: &'a RuleId,
+    /// Whether it applies to all hosts of the rule.
+    has_all_hosts: bool,
 }
 
-fn protection_of(rule: &Rule) -> Vec<Protection> {
-    let protecting = rule.filters.iter().filter(|filter| filter.parts().0.protects());
-    let described = protecting.map(|filter| {
-        let (kind, mut text) = filters::describe(filter);
-        if let when @ [_, ..] = filter.parts().1 {
+impl Applied<'_> {
+    /// In the words that `explain` uses.
+    fn entry(&self) -> FilterEntry {
+        let (kind, mut text) = filters::describe(self.filter);
+        if let when @ [_, ..] = self.filter.parts().1 {
             text.push_str(&format!(" for {}", condition_text::any_of(when)));
         }
-        Protection { kind, text }
-    });
-    described.collect()
+        if !self.has_all_hosts {
+            text.push_str(", on some of its hosts");
+        }
+        FilterEntry { kind: kind.to_owned(), from: self.from.to_string(), text }
+    }
+}
+
+/// Sorts filters as requests pass them, without those that a more specific one always replaces.
+fn in_order<'a>(applied: impl Iterator<Item = Applied<'a>>) -> Vec<FilterEntry> {
+    let mut entries = Vec::new();
+    let mut replaced = Vec::new();
+    for one in applied {
+        let entry = one.entry();
+        // Settings such as `retry.hedge` are stored among the filters.
+        let is_filter = filters::names().any(|name| name == entry.kind);
+        if !is_filter || replaced.contains(&entry.kind) {
+            continue;
+        }
+        let applies_always = one.has_all_hosts && one.filter.parts().1.is_empty();
+        if applies_always && EXCLUSIVE_KINDS.contains(&&*entry.kind) {
+            replaced.push(entry.kind.clone());
+        }
+        entries.push(entry);
+    }
+    entries.sort_by_key(|entry| filters::names().position(|name| name == entry.kind));
+    entries
+}
+
+fn can_apply(filter: &Filter, rule: &Rule) -> bool {
+    let kind = || filters::describe(filter).0;
+    let suits_action = match rule.action {
+        Action::Forward(_) | Action::Site => true,
+        // Authentication and rate limits do not apply to readiness checks.
+        Action::Ready(_) => kind() == "access",
+        _ => !filters::needs_targets(kind()),
+    };
+    let (_, when) = filter.parts();
+    let is_met = |condition| rule.alternatives.iter().any(|it| may_both_hold(it, condition));
+    suits_action && (when.is_empty() || rule.alternatives.is_empty() || when.iter().any(is_met))
+}
+
+/// False only if the paths or the schemes exclude each other. Protection ignores the case of paths.
+fn may_both_hold(one: &Alternative, other: &Alternative) -> bool {
+    use PathMatch::{Exact, Prefix};
+    let includes = |outer: &PathMatch, inner: &PathMatch| match (outer, inner) {
+        (Prefix(prefix), Prefix(path) | Exact(path)) => {
+            covers(&prefix.to_lowercase(), &path.to_lowercase())
+        }
+        (Exact(exact), Prefix(path) | Exact(path)) => {
+            exact.trim_end_matches('/').eq_ignore_ascii_case(path.trim_end_matches('/'))
+        }
+        _ => true,
+    };
+    let paths = one.path.as_ref().zip(other.path.as_ref());
+    paths.is_none_or(|(one, other)| includes(one, other) || includes(other, one))
+        && one.scheme.zip(other.scheme).is_none_or(|(one, other)| one == other)
 }
 
 #[cfg(test)]
@@ -165,7 +234,7 @@ mod tests {
             .collect();
         let rows: Vec<_> = parsed.iter().map(|it| json!({ "id": it.id.as_str() })).collect();
         let mut document = serde_json::from_value(json!({ "rules": rows })).unwrap();
-        summary.add_to(&mut document, &rules);
+        summary.add_to(&mut document, &rules, &Selection::default());
         let document = json!(document);
 
         let [all, office, typo, shop, both, closed, ready] =

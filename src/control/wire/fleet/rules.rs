@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use tradewind_engine::traffic::outcomes::Unanswered;
 use tradewind_engine::traffic::overview::Overview;
 use tradewind_model::hedge::{HedgeCounts, HedgeSetting};
 use tradewind_model::ids::{RuleId, Version};
@@ -20,8 +21,6 @@ use super::figures::{figures, rounded};
 use super::targets::Targets;
 use super::{balance, cache, pools, refusals};
 
-/// Rules that are listed.
-pub const RULES: usize = 200;
 /// Hosts, paths and targets of one rule.
 const NAMES: usize = 20;
 /// Attempts from which on the share of a set is more than chance.
@@ -30,7 +29,7 @@ const CANARY_REQUESTS: u64 = 50;
 pub(super) fn rules(
     facts: &FleetFacts<'_>,
     targets: &Targets<'_>,
-    abandoned: &BTreeMap<RuleId, u64>,
+    unanswered: &Unanswered,
     seconds: f64,
 ) -> Vec<RuleEntry> {
     let sums = &facts.overview.rules;
@@ -46,16 +45,18 @@ pub(super) fn rules(
         let answered = refusals.sites.get(id).map_or(answered, |site| site.answered);
         (!failing.contains(id), Reverse(answered), *id)
     });
-    rows.truncate(RULES);
     // Summaries name the busiest rules only: silence says nothing where others are left out.
     let named: u64 = sums.values().map(|sums| sums.requests.answered).sum();
     let is_complete = share(named, facts.overview.requests.answered) > 0.98;
     let listed = rows.into_iter().map(|(id, (version, rule))| {
-        let left = abandoned.get(id).copied();
+        let left = unanswered.rules.get(id).copied();
         let own = sums.get(id).or(left.and(Some(&none)));
         let all = own.map(|own| figures(own.requests, left.unwrap_or(0), &own.latencies, seconds));
         let mut figures = Figures { p50_ms: None, ..all.unwrap_or_default() };
         refusals::add_share(&mut figures, refusals.rules.get(id));
+        figures.rejected_share = own.zip(unanswered.rejected.get(id)).map(|(own, rejected)| {
+            rounded(share(*rejected, own.requests.answered + left.unwrap_or(0)).min(1.0), 1e5)
+        });
         let site = refusals::site_figures(refusals, id, seconds);
         let may_apply = site.is_some() || rule.action == Action::Site && refusals.has_more_sites;
         if let Some(site) = site {
@@ -99,7 +100,22 @@ pub(super) fn rules(
         }
         row
     });
-    listed.collect()
+    facts.selection.first_rules(listed)
+}
+
+/// What a search finds a rule by, in lower case. It has nothing that a reader may not see.
+pub fn search_text(id: &RuleId, rule: &Rule) -> String {
+    let mut parts = vec![id.to_string(), action(rule).to_owned()];
+    parts.extend(rule.hosts.iter().map(HostPattern::text));
+    parts.extend(rule.alternatives.iter().filter_map(path));
+    parts.extend(rule.targets().iter().map(|target| target.address.to_string()));
+    parts.extend(rule.pool_names().map(|name| name.as_str().to_owned()));
+    parts.extend(rule.filters.iter().map(|filter| filters::describe(filter).0.to_owned()));
+    if let Action::Pool(pool) = &rule.action {
+        parts.push(pool.name.as_str().to_owned());
+        parts.extend(pool.targets.iter().map(|target| target.address.to_string()));
+    }
+    parts.join(" ").to_lowercase()
 }
 
 /// Present for a rule that has had late requests, or has `retry.hedge` itself.

@@ -1,13 +1,13 @@
-//! The keys `targets` and `flows` of the fleet document.
+//! The keys `targets`, `flows` and `regionFlows` of the fleet document.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use tradewind_engine::traffic::overview::{Overview, TargetOverview, TargetState};
 use tradewind_model::rule::TargetAddress;
-use tradewind_model::traffic::share;
+use tradewind_model::traffic::{Attempts, share};
 
-use super::document::traffic::{Flow, TargetEntry};
+use super::document::traffic::{Flow, RegionFlow, TargetEntry};
 use super::figures::{quantile_ms, rate, rounded};
 
 /// Targets that are listed.
@@ -64,6 +64,23 @@ pub(super) fn flows(overview: &Overview, targets: &Targets<'_>, seconds: f64) ->
             latency_ms: quantile_ms(latencies, 0.5),
             p99_ms: quantile_ms(latencies, 0.99),
         })
+    });
+    listed.collect()
+}
+
+/// These also cover the targets that are not listed.
+pub(super) fn region_flows(overview: &Overview, seconds: f64) -> Vec<RegionFlow> {
+    let mut sums: BTreeMap<(&str, &str), Attempts> = BTreeMap::new();
+    for ((from, address), (attempts, _)) in &overview.flows {
+        if let Some(target) = overview.targets.get(address) {
+            sums.entry((from, &target.region)).or_default().add(*attempts);
+        }
+    }
+    let listed = sums.into_iter().map(|((from, to), attempts)| RegionFlow {
+        from: from.to_owned(),
+        to: to.to_owned(),
+        requests_per_second: rate(attempts.total(), seconds),
+        failed_share: rounded(share(attempts.unsuccessful(), attempts.total()), 1e4),
     });
     listed.collect()
 }

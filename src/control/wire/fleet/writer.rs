@@ -15,7 +15,7 @@ use super::document::traffic::{Figures, History};
 use super::document::{FleetDocument, LedgerPosition, ProblemEntry};
 use super::facts::FleetFacts;
 use super::figures::{figures, quantile_ms, rate, rounded};
-use super::targets::{Targets, flows};
+use super::targets::{Targets, flows, region_flows};
 use super::{cache, nodes, refusals, rules};
 
 /// The document.
@@ -33,6 +33,8 @@ pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
     }
     let mut history = history(&facts);
     refusals::add_history(&mut history, &traffic.refusal_hour(now));
+    let regions = nodes::regions(&facts, &unanswered.regions, seconds);
+    let (nodes, nodes_total) = nodes::nodes(&facts, &regions);
     FleetDocument {
         version: 1,
         at: facts.wall.0,
@@ -41,13 +43,14 @@ pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
         traffic: totals,
         healthy: Some(errors.count() == 0),
         problems: problems.iter().map(|one| problem(one, &facts)).collect(),
-        regions: nodes::regions(&facts, &unanswered.regions, seconds),
+        regions,
+        region_flows: region_flows(overview, seconds),
         targets: targets.listed(seconds),
         flows: flows(overview, &targets, seconds),
         distances: nodes::distances(traffic, now),
-        nodes: nodes::nodes(&facts),
-        nodes_total: facts.nodes.len(),
-        rules: rules::rules(&facts, &targets, &unanswered.rules, seconds),
+        nodes,
+        nodes_total,
+        rules: rules::rules(&facts, &targets, &unanswered, seconds),
         rules_total: facts.rules_total,
         history,
         refusals: refusals::reasons(&overview.refusals, seconds),
@@ -82,6 +85,7 @@ fn history(facts: &FleetFacts<'_>) -> History {
     let series = |of: &dyn Fn(&Requests, &Latencies) -> Option<f64>| -> Vec<Option<f64>> {
         hour.iter().map(|step| step.and_then(|step| of(&step.requests, &step.latencies))).collect()
     };
+    let details = facts.traffic.detailed_hour(facts.now);
     let since_end = millis(facts.now.since(Moment::START)) % millis(STEP);
     History {
         step_ms: millis(STEP),
@@ -92,6 +96,11 @@ fn history(facts: &FleetFacts<'_>) -> History {
         }),
         p50_ms: series(&|_, latencies| quantile_ms(latencies, 0.5)),
         p99_ms: series(&|_, latencies| quantile_ms(latencies, 0.99)),
+        nodes: details.iter().map(|step| step.and_then(|step| step.nodes)).collect(),
+        hit_share: details
+            .iter()
+            .map(|step| step.and_then(|it| cache::hit_share(&it.cache)))
+            .collect(),
         ..History::default()
     }
 }

@@ -1,16 +1,23 @@
 //! The fields of a report that `ReportDetails` holds, as protobuf.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use prost::Message;
 use tradewind_model::head::Position;
+use tradewind_model::moment::millis;
 use tradewind_model::report_details::{
-    MAX_SIGHTED_REJECTIONS, MAX_SIGHTINGS, ReportDetails, Sighting,
+    MAX_LINKS, MAX_SIGHTED_REJECTIONS, MAX_SIGHTINGS, NeighbourLink, NodeLinks, ReportDetails,
+    Sighting, TargetLink,
 };
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 
 use super::follow_words::{read_rejected, rejected_message};
 use super::outcome_proto;
+
+/// Full lists with the longest names fit. The usual size is about 1 KiB.
+const MAX_LINK_BYTES: usize = 24 << 10;
 
 /// Adds the details to a message, if that is a report or a summary.
 pub fn add_details(message: &mut proto::FollowRequest, details: &ReportDetails) {
@@ -21,6 +28,7 @@ pub fn add_details(message: &mut proto::FollowRequest, details: &ReportDetails) 
         report.sightings = details.sightings.iter().map(sighting_message).collect();
         report.keeps_drain = details.keeps_drain;
         report.ahead_of_beacon_ms = details.ahead_of_beacon_ms;
+        report.links = details.links.as_deref().map(links_message);
     }
 }
 
@@ -39,6 +47,49 @@ pub fn read_details(message: &proto::FollowRequest) -> Result<ReportDetails, Wir
         keeps_drain: report.keeps_drain,
         ahead_of_beacon_ms: report.ahead_of_beacon_ms,
         outcomes: None,
+        links: report.links.as_ref().and_then(read_links).map(Arc::new),
+    })
+}
+
+fn links_message(links: &NodeLinks) -> proto::NodeLinks {
+    let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+    let neighbours = links.neighbours.iter().cloned().map(|link| proto::NeighbourLink {
+        name: link.name,
+        kind: link.kind,
+        rtt_us: link.rtt.map(micros),
+    });
+    let targets = links.targets.iter().cloned().map(|link| proto::TargetLink {
+        url: link.url,
+        latency_us: micros(link.latency),
+        age_ms: millis(link.age),
+        source: link.source,
+        handicap: link.handicap,
+    });
+    proto::NodeLinks {
+        neighbours: neighbours.collect(),
+        targets: targets.collect(),
+        more_targets: links.has_more_targets,
+    }
+}
+
+/// Links that are too large are dropped, because the rest of the report matters more.
+fn read_links(message: &proto::NodeLinks) -> Option<NodeLinks> {
+    let neighbours = message.neighbours.iter().take(MAX_LINKS).cloned().map(|link| NeighbourLink {
+        name: link.name,
+        kind: link.kind,
+        rtt: link.rtt_us.map(Duration::from_micros),
+    });
+    let targets = message.targets.iter().take(MAX_LINKS).cloned().map(|link| TargetLink {
+        url: link.url,
+        latency: Duration::from_micros(link.latency_us),
+        age: Duration::from_millis(link.age_ms),
+        source: link.source,
+        handicap: link.handicap,
+    });
+    (message.encoded_len() <= MAX_LINK_BYTES).then(|| NodeLinks {
+        neighbours: neighbours.collect(),
+        targets: targets.collect(),
+        has_more_targets: message.more_targets,
     })
 }
 

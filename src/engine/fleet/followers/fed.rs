@@ -2,13 +2,14 @@
 //!
 //! A sighting counts only while it is fresh, and newer than what the node has reported itself.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tradewind_model::follow::{Path, RejectedRule};
 use tradewind_model::head::Position;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
-use tradewind_model::report_details::{ReportDetails, SIGHTING_TTL, Sighting};
+use tradewind_model::report_details::{NodeLinks, ReportDetails, SIGHTING_TTL, Sighting};
 
 use super::{Follower, Followers, StreamId};
 use crate::times::TIMES;
@@ -51,6 +52,9 @@ impl Followers {
     ) {
         let Some(reporter) = self.on_stream(node, stream) else { return };
         reporter.keeps_drain = details.keeps_drain;
+        if let Some(links) = details.links {
+            reporter.links = Some((now, links));
+        }
         for sighting in details.sightings.into_iter().filter(|it| it.position <= head) {
             let Some(follower) = self.known.get_mut(&sighting.node) else { continue };
             let (at, position) = (now - sighting.age, sighting.position);
@@ -101,6 +105,12 @@ impl Follower {
     #[doc(hidden)]
     pub fn keeps_drain(&self) -> Option<bool> {
         self.keeps_drain
+    }
+
+    /// The neighbours and targets that it reported last, and when that was.
+    #[doc(hidden)]
+    pub fn links(&self) -> Option<&(Moment, Arc<NodeLinks>)> {
+        self.links.as_ref()
     }
 
     /// Since when it reports that its stream lags, if that has lasted.

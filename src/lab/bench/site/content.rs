@@ -23,7 +23,7 @@ pub(in crate::lab::bench) static PAGE_VIEW: LazyLock<Vec<Resource>> = LazyLock::
 /// The site uses files of the dashboard, which compress like those of any web application.
 static STYLE: LazyLock<String> = LazyLock::new(|| dashboard_files(&["style.css"]));
 static SCRIPT: LazyLock<String> =
-    LazyLock::new(|| dashboard_files(&["app.js", "chart.js", "rules.js"]));
+    LazyLock::new(|| dashboard_files(&["app.js", "graphics/chart.js", "pages/rules.js"]));
 
 fn dashboard_files(names: &[&str]) -> String {
     names.iter().map(|name| assets::content(name).expect("the dashboard has this file")).collect()

@@ -1,5 +1,7 @@
 //! Nodes and regions in the fleet document.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -30,6 +32,58 @@ pub struct NodeEntry {
     pub requests_per_second: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub p99_ms: Option<Option<f64>>,
+    /// `fed` if neighbours make up for its stream, `lost` for a missing node of a group, else `state`.
+    pub condition: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub feed: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub arrival: Option<Arrival>,
+    /// Only in small regions, whose nodes the dashboard draws one by one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub neighbours: Option<Vec<String>>,
+    /// Only if this node alone was asked for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub links: Option<Links>,
+}
+
+/// How the newest revision has reached a node.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Arrival {
+    pub after_ms: Option<f64>,
+    pub by_stream: bool,
+}
+
+/// The neighbours and targets of a node, as it reported them at the time `at`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Links {
+    pub at: u64,
+    pub neighbours: Vec<NeighbourEntry>,
+    pub targets: Vec<LatencyEntry>,
+    pub more_targets: bool,
+}
+
+/// One neighbour of a node.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct NeighbourEntry {
+    pub name: String,
+    pub kind: String,
+    pub rtt_ms: Option<f64>,
+    pub region: Option<String>,
+    pub condition: Option<String>,
+}
+
+/// The latency from a node to one target.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct LatencyEntry {
+    pub url: String,
+    pub latency_ms: f64,
+    pub age_ms: u64,
+    pub source: String,
+    pub handicap: String,
 }
 
 /// The nodes of one region together.
@@ -39,6 +93,12 @@ pub struct RegionEntry {
     pub name: String,
     pub nodes: usize,
     pub attention: usize,
+    /// How many nodes have each `condition`.
+    pub conditions: BTreeMap<String, usize>,
+    /// How many nodes are known to use the newest revision.
+    pub current: usize,
+    /// How many neighbours its nodes have in each region.
+    pub links: BTreeMap<String, usize>,
     #[serde(flatten)]
     pub figures: Figures,
     #[serde(skip_serializing_if = "Option::is_none")]

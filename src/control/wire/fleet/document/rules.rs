@@ -18,7 +18,10 @@ pub struct RuleEntry {
     #[serde(flatten)]
     pub figures: Figures,
     pub sites: Vec<String>,
-    pub protection: Vec<ProtectionEntry>,
+    pub protection: Vec<FilterEntry>,
+    /// All filters in the order in which requests pass them, if this rule alone was asked for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub filters: Option<Vec<FilterEntry>>,
     /// Only for a site.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rules_affected: Option<usize>,
@@ -78,10 +81,10 @@ impl Label {
     }
 }
 
-/// A filter that refuses requests, and the rule or site that has it.
+/// A filter, and the rule or site that has it.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct ProtectionEntry {
+pub struct FilterEntry {
     pub kind: String,
     pub from: String,
     pub text: String,

@@ -16,6 +16,9 @@ pub struct Figures {
     pub refused_share: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub abandoned_share: Option<f64>,
+    /// Only for a rule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rejected_share: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub p50_ms: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -49,6 +52,16 @@ pub struct Flow {
     pub p99_ms: Option<f64>,
 }
 
+/// The requests from the nodes of one region to all targets of one region.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RegionFlow {
+    pub from: String,
+    pub to: String,
+    pub requests_per_second: f64,
+    pub failed_share: f64,
+}
+
 /// The last hour, with `null` for each step without reports.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -59,6 +72,9 @@ pub struct History {
     pub failed_share: Vec<Option<f64>>,
     pub p50_ms: Vec<Option<f64>>,
     pub p99_ms: Vec<Option<f64>>,
+    pub hit_share: Vec<Option<f64>>,
+    /// The nodes that reported their traffic.
+    pub nodes: Vec<Option<usize>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused_share: Option<Vec<Option<f64>>>,
     #[serde(skip_serializing_if = "Option::is_none")]

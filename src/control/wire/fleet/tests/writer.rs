@@ -19,6 +19,7 @@ use tradewind_rules::wire::document::rules_from_yaml_or_json;
 use super::*;
 use crate::wire::fleet::document::Source;
 use crate::wire::fleet::facts::NodeRow;
+use crate::wire::fleet::selection::{MAX_LISTED, Selection};
 
 const SHOP: &str = "
 id: shop
@@ -77,6 +78,10 @@ fn document_of(rules: &Rules, traffic: &FleetTraffic, nodes: usize, now: Moment)
     let problems = traffic_findings(&overview, traffic, rules, &Default::default(), now);
     let node = |number: usize| NodeRow {
         fed_by: None,
+        feed: None,
+        arrival: None,
+        links: None,
+        group: None,
         draining: false,
         name: NodeId::parse(&format!("fra{number}")).unwrap(),
         region: "fra".to_owned(),
@@ -91,6 +96,7 @@ fn document_of(rules: &Rules, traffic: &FleetTraffic, nodes: usize, now: Moment)
     };
     let document = fleet_document(FleetFacts {
         source: Source::default(),
+        selection: &Selection::default(),
         cluster: "abc".to_owned(),
         position: Position { epoch: Epoch(1), revision: Revision(9) },
         now,
@@ -141,7 +147,7 @@ fn the_document_answers_the_questions_of_the_page() {
         (&shown["nodesTotal"], &shown["nodes"][0]["name"]),
         (&1_000.into(), &"fra700".into())
     );
-    assert!(shown["nodes"].as_array().unwrap().len() <= nodes::NODES);
+    assert!(shown["nodes"].as_array().unwrap().len() <= MAX_LISTED);
     assert_eq!(shown["regions"][0]["attention"], 1);
     assert_eq!(shown["distances"][0], json!({ "from": "fra", "to": "iad", "rttMs": 88.0 }));
     let [first, second] = [0, 1].map(|flow| shown["flows"][flow]["share"].as_f64().unwrap());

@@ -1,0 +1,73 @@
+// What a page needs besides the fleet's document. It is fetched while the page shows it.
+
+import { command } from "./commands.js";
+import { visible } from "./format.js";
+import { get } from "./requests.js";
+import { parameter } from "./routes.js";
+import { quoted } from "./shell.js";
+
+const MAX_KEPT = 50;
+const RETRY_INTERVAL = 3_000;
+const entries = new Map();
+
+/**
+ * The last `{ value, failure }` under this key. `path` is fetched if it or `mark` has changed, one
+ * request at a time, and then the page is drawn again.
+ */
+function fetched(key, path, mark) {
+  const entry = entries.get(key) ?? {};
+  entries.delete(key);
+  entries.set(key, entry);
+  if (entries.size > MAX_KEPT) entries.delete(entries.keys().next().value);
+  const wanted = `${path} ${mark}`;
+  const isRetryDue = entry.failure && Date.now() - entry.askedAt > RETRY_INTERVAL;
+  if (entry.isLoading || (entry.wanted === wanted && !isRetryDue)) return entry;
+  Object.assign(entry, { wanted, isLoading: true, askedAt: Date.now() });
+  get(path)
+    .then((value) => ({ value, failure: null }),
+      (error) => ({ value: null, failure: `This cannot be read: ${visible(error.message)}` }))
+    .then((result) => {
+      Object.assign(entry, result, { isLoading: false });
+      document.dispatchEvent(new Event("redraw"));
+    });
+  return entry;
+}
+
+/** One of the "rules" or "nodes" in detail. */
+export const detailOf = (list, name, fleet) =>
+  fetched(`${list}/${name}`, `v1/fleet?${new URLSearchParams({ list, name })}`, fleet.at);
+
+/** The "rules" or "nodes" that the URL selects. The server searches, because it has all of them. */
+export function selectionOf(list, fleet) {
+  const query = { list, search: parameter("search").trim(), sort: parameter("sort") };
+  const whole = { ...fleet, total: fleet[`${list}Total`] };
+  if (!query.search && !query.sort) {
+    entries.delete(list);
+    return whole;
+  }
+  const { value, failure } = fetched(list, `v1/fleet?${new URLSearchParams(query)}`, fleet.at);
+  return value ?? { failure: failure ?? "Searching …" };
+}
+
+/** The rules that a search for this text finds, once they are known. */
+export const rulesWith = (search, fleet) => fetched("rules with",
+  `v1/fleet?${new URLSearchParams({ list: "rules", search })}`, fleet.position?.revision).value?.rules;
+
+/** `{ versions }` of a rule, newest first, or the `failure` that says why there are none. */
+export function versionsOf(id, fleet) {
+  if (fleet.source?.kind === "node") {
+    return {
+      failure: ["The orchestrator has the versions: ", command(`tradewind rule history ${quoted(id)}`)],
+    };
+  }
+  const path = `v1/history?rule=${encodeURIComponent(id)}`;
+  const { value, failure } = fetched(path, path, fleet.position?.revision);
+  return { versions: value?.versions, failure: failure ?? "Loading the versions …" };
+}
+
+/** The `{ data, rollout }` of a rule as it is stored. */
+export function storedRule(id, fleet) {
+  if (fleet.source?.kind !== "node") return versionsOf(id, fleet).versions?.[0];
+  const path = `v1/configuration/${encodeURIComponent(id)}`;
+  return fetched(path, path, fleet.at).value;
+}

@@ -1,0 +1,19 @@
+// What the reader of this page may do, as the server said with it: other buttons are not shown.
+
+const { operates, purges, writes, hasAllHosts } = document.getElementById("content").dataset;
+const prefixes = (writes ?? "").split(" ").filter(Boolean);
+
+/** Writes other than purges go through the orchestrator's page only. */
+const isHere = (fleet) => fleet.source?.kind === "orchestrator";
+
+export const mayOperate = (fleet) => isHere(fleet) && operates !== undefined;
+
+export const mayWrite = (fleet, rule) => isHere(fleet) && writes !== undefined
+  && (prefixes.length === 0 || prefixes.some((prefix) => rule.startsWith(prefix)));
+
+export const mayPurge = () => purges !== undefined;
+
+/** Whether the reader may put this host in maintenance; without one, whether there is such a host. */
+export const mayMaintain = (fleet, host) => hasAllHosts !== undefined
+  && [`maintenance-${host ?? ""}`, ...(host ? [] : prefixes)]
+    .some((id) => id.startsWith("maintenance-") && mayWrite(fleet, id));

@@ -1,0 +1,173 @@
+// The picture of the fleet: regions with their nodes, and the newest revision spreading among them.
+//
+// `layout.js` places the regions, and `edges.js` draws what connects them. The size of a region does
+// not depend on its nodes, so autoscaling moves nothing.
+
+import { conditionLabel, conditionOf, conditionsIn, glyph, isNotReady, styleOf }
+  from "../base/conditions.js";
+import { h, svg } from "../base/dom.js";
+import { count, duration, isKnown, percent, plural, regionName, sumOf, visible }
+  from "../base/format.js";
+import { regionUrl, urlOf } from "../base/routes.js";
+import { FAILING_SHARE } from "../base/tables.js";
+import { edges } from "./edges.js";
+import { placeRegions } from "./layout.js";
+import { distancesOf } from "./order.js";
+
+/** A region with more nodes is drawn as one ring (`nodes.rs` has the same limit). */
+const MAX_DRAWN_NODES = 12;
+const MIN_RADIUS = 24;
+const MAX_RADIUS = 84;
+/** The nodes of a region stand on a circle of this part of its radius. */
+const ORBIT = 0.56;
+/** The pixels of that circle that a node needs, without and with its name. */
+const NODE_ROOM = 19;
+const NAMED_NODE_ROOM = 56;
+/** The two lines below a region. */
+const CAPTION = { x: 88, y: 42 };
+const CHARACTER_WIDTH = 7.5;
+/** A revision spreads too quickly to be seen, so it is shown this many times slower. */
+const SLOW_MOTION = 8;
+const MAX_DELAY_MS = 3_000;
+
+export function picture(fleet, ui) {
+  const regions = placed(fleet, ui.pictureSize);
+  const width = ui.pictureSize.x;
+  const height = Math.max(ui.pictureSize.y, ...regions.map((it) => it.y + it.radius + CAPTION.y - 4));
+  const view = { fleet, spread: ui.spread };
+  return [
+    h("div", { class: "canvas", vars: { regions: regions.length } },
+      svg("svg", { viewBox: `0 0 ${width} ${height}`, role: "group", "aria-label": "The fleet" },
+        svg("g", {}, regions.map((region) => regionDisc(region, view))),
+        edges(regions, fleet),
+        svg("g", {}, regions.map(regionCaption)),
+        svg("g", {}, regions.map((region) => region.drawn.map((node) => nodeMark(node, view)))))),
+    pictureLegend(regions, fleet),
+  ];
+}
+
+/** The regions of nodes and of targets, each with its place and the nodes that are `drawn`. */
+function placed(fleet, size) {
+  const ofTargets = (fleet.targets ?? []).map((target) => target.region).filter(Boolean);
+  const names = [...new Set([...(fleet.regions ?? []).map((it) => it.name), ...ofTargets])].sort();
+  if (names.length === 0) return [];
+  const fitting = Math.floor(Math.sqrt((size.x * size.y) / names.length) / 4.2) - 8;
+  const radius = Math.max(MIN_RADIUS, Math.min(MAX_RADIUS, fitting));
+  const box = { x: Math.max(CAPTION.x, 2.4 * radius), y: 2 * radius + CAPTION.y + 8 };
+  const centres = placeRegions(names, distancesOf(fleet), size, box);
+  return names.map((regionId, at) => {
+    const known = fleet.regions?.find((one) => one.name === regionId) ?? { name: regionId, nodes: 0 };
+    const region = { ...known, radius, box, x: centres[at].x, y: centres[at].y - CAPTION.y / 2 + 4 };
+    return { ...region, drawn: drawnNodes(region, fleet) };
+  });
+}
+
+function drawnNodes(region, fleet) {
+  const listed = (fleet.nodes ?? []).filter((node) => (node.region ?? "") === region.name);
+  const room = (2 * Math.PI * ORBIT * region.radius) / listed.length;
+  if (listed.length !== region.nodes || listed.length > MAX_DRAWN_NODES || room < NODE_ROOM) return [];
+  listed.sort((one, other) => one.name.localeCompare(other.name));
+  const orbit = listed.length > 1 ? ORBIT * region.radius : 0;
+  const hasNames = room >= NAMED_NODE_ROOM && region.radius >= 2 * MIN_RADIUS;
+  return listed.map((node, at) => ({
+    ...node,
+    x: region.x + orbit * Math.sin((2 * Math.PI * at) / listed.length),
+    y: region.y - orbit * Math.cos((2 * Math.PI * at) / listed.length) - (hasNames ? 4 : 0),
+    label: hasNames && abbreviated(visible(node.name), Math.min(room * 0.8, 1.4 * region.radius)),
+  }));
+}
+
+/** Names often differ only at their ends, so the middle is left out. */
+function abbreviated(text, width) {
+  const half = Math.floor((width / CHARACTER_WIDTH - 1) / 2);
+  return text.length <= 2 * half + 1 ? text : `${text.slice(0, half)}…${text.slice(-half)}`;
+}
+
+function regionDisc(region, view) {
+  const counts = conditionsIn(region, view.fleet);
+  const about = counts.map(([condition, nodes]) => `${count(nodes)} ${styleOf(condition).text}`);
+  const kinds = ["disc", region.failedShare >= FAILING_SHARE && "failing", region.drained && "drained"];
+  return svg("a", { href: region.nodes > 0 ? regionUrl(region.name) : "#traffic",
+    "data-key": `region ${region.name}`, transform: `translate(${region.x} ${region.y})` },
+  svg("title", {}, `${regionName(region.name)}: ${about.join(", ") || "only targets"}`),
+  svg("circle", { class: kinds.filter(Boolean).join(" "), r: region.radius }),
+  region.nodes > region.drawn.length && collapsed(region, counts, view));
+}
+
+/** A ring with a segment for each condition, around a circle that fills as the revision spreads. */
+function collapsed({ radius, nodes, current = nodes }, counts, { spread }) {
+  // One node among hundreds stays visible.
+  const lengths = counts.map(([, some]) => Math.max(some, nodes / 16));
+  const total = sumOf(lengths, Number);
+  return [
+    svg("circle", { class: "current", r: 0.6 * radius * Math.sqrt(current / nodes) }),
+    counts.map(([condition], at) => svg("circle", {
+      class: `segment ${styleOf(condition).tone}`, r: 0.76 * radius, "stroke-width": 0.18 * radius,
+      pathLength: total, "stroke-dasharray": `${lengths[at]} ${total}`,
+      "stroke-dashoffset": -sumOf(lengths.slice(0, at), Number),
+    })),
+    svg("text", { class: "strong", y: 5 }, count(nodes)),
+    spread && current > 0 && svg("circle", { class: "ripple", "data-key": spread, r: radius / 2.5 }),
+  ];
+}
+
+function regionCaption(region) {
+  const [tone, text] = regionSummary(region);
+  const y = region.y + region.radius;
+  return svg("g", { class: "caption" },
+    svg("text", { class: "strong", x: region.x, y: y + 16 },
+      abbreviated(regionName(region.name), region.box.x)),
+    svg("text", { class: tone, x: region.x, y: y + 32 }, text));
+}
+
+function regionSummary(region) {
+  if (region.nodes === 0) return ["off", "only targets"];
+  if (region.failedShare >= FAILING_SHARE) return ["bad", `${percent(region.failedShare)} failed`];
+  if (region.drained) return ["off", "drained"];
+  if (isNotReady(region)) return ["warn", "not ready"];
+  return ["off", `${count(region.requestsPerSecond)} req/s`];
+}
+
+function nodeMark(node, { fleet, spread }) {
+  const condition = conditionOf(node);
+  const isWaiting = node.revision < fleet.position?.revision && isKnown(node.revision);
+  const arrives = spread && node.arrival;
+  const delay = Math.min(MAX_DELAY_MS, SLOW_MOTION * (node.arrival?.afterMs ?? 0));
+  const revision = isKnown(node.revision) ? `, revision ${node.revision}` : "";
+  return svg("a", { href: urlOf("nodes", node.name), "data-key": `node ${node.name}`,
+    class: isWaiting && condition === "live" ? "node waiting" : "node",
+    transform: `translate(${node.x} ${node.y})` },
+  svg("title", {}, `${visible(node.name)}: ${legendText(condition, fleet)}${revision}`),
+  svg("circle", { class: "ground", r: 10 }),
+  svg("g", { "data-key": `mark ${spread}`, class: arrives && "arrives", vars: { delay: `${delay}ms` } },
+    glyph(condition),
+    arrives && svg("circle", { class: node.arrival.byStream ? "ripple" : "ripple warn", r: 8 })),
+  node.label && svg("text", { y: 22 }, node.label));
+}
+
+const legendText = (condition, fleet) =>
+  (condition === "live" && !fleet.detached ? "fed by the stream" : styleOf(condition).text);
+
+function pictureLegend(regions, fleet) {
+  const all = regions.flatMap((region) => conditionsIn(region, fleet));
+  const sample = (kind, text) => h("span", {}, svg("svg", { width: 20, height: 12,
+    "aria-hidden": "true" }, svg("path", { class: kind, d: "M0 6H20" })), text);
+  return h("div", { class: "key" },
+    [...new Set(all.map(([condition]) => condition))].map((condition) => conditionLabel(condition,
+      `${legendText(condition, fleet)}: ${count(sumOf(all, ([it, nodes]) => it === condition && nodes))}`)),
+    sample("neighbours", "neighbours"),
+    regions.length > 1 && sample("traffic", "requests to another region"));
+}
+
+/** How far the newest revision has come, in words. */
+export function spreadSummary(fleet) {
+  const revision = fleet.position?.revision;
+  if (fleet.detached) return "What this node and its neighbours know";
+  if (!revision || !isKnown(fleet.regions?.[0]?.current)) return null;
+  const { afterMs } = fleet.changes?.find((change) => change.revision === revision) ?? {};
+  return [
+    `Revision ${revision} has reached ${count(sumOf(fleet.regions, (region) => region.current))} of `
+      + `${plural(fleet.nodesTotal, "node")}${isKnown(afterMs) ? ` in ${duration(afterMs)}` : ""} `,
+    h("button", { "data-do": "replay", title: "Shows it again in slow motion" }, "Replay"),
+  ];
+}

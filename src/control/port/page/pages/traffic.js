@@ -1,0 +1,20 @@
+// The page of the traffic: the last hour, where requests go, and which ones are refused.
+
+import { h } from "../base/dom.js";
+import { duration, zone } from "../base/format.js";
+import { section } from "../base/tables.js";
+import { chart, chartSpan } from "../graphics/chart.js";
+import { matrix } from "../graphics/matrix.js";
+import { refusals } from "./refusals.js";
+
+export function trafficPage(fleet, ui) {
+  const span = chartSpan(fleet);
+  const covered = duration(span).replace(/^1\smin$/, "minute").replace(/^1\sh$/, "hour");
+  return [
+    h("div", { class: "head" }, h("h2", {}, span ? `Requests in the last ${covered}` : "No requests yet"),
+      h("small", {}, `times in ${zone}`)),
+    chart(fleet, ui),
+    section("Where traffic goes", matrix(fleet, ui)),
+    section("Refused by the proxy", refusals(fleet.refusals, fleet)),
+  ];
+}

@@ -1,0 +1,126 @@
+//! The regions of a fleet and which of them are in service, to refuse drains that are mistakes.
+
+use tradewind_rules::schema::problems::closest;
+
+use super::document::FleetDocument;
+use super::document::nodes::NodeEntry;
+
+/// Why a region is not drained. Nothing was written.
+#[derive(Debug, thiserror::Error)]
+#[error("{cause}; {evidence}")]
+pub struct DrainRefused {
+    pub cause: String,
+    pub evidence: String,
+}
+
+/// The regions of a fleet. Nodes without a region form the one with the empty name.
+pub struct Regions(Vec<Region>);
+
+struct Region {
+    name: String,
+    is_drained: bool,
+    /// Whether at least one of its nodes runs and is ready.
+    has_ready_node: bool,
+}
+
+impl Regions {
+    /// Reads a fleet document. `drained` are the names of the regions that have a drain rule.
+    pub fn new(document: &FleetDocument, drained: &[String]) -> Regions {
+        let regions = document.regions.iter().map(|region| {
+            let name = region.name.as_str();
+            let nodes = || document.nodes.iter().filter(|node| node.region == name);
+            let is_stopped =
+                |node: &&NodeEntry| matches!(node.state.as_str(), "gone" | "silent" | "shut_down");
+            let stopped = nodes().filter(is_stopped).count();
+            let draining = nodes().filter(|node| !is_stopped(node) && node.draining);
+            // With a `ready` rule, the draining nodes are among those that are not ready.
+            let not_ready = region.not_ready.as_ref().map_or(0, |not_ready| not_ready.nodes);
+            let out_of_service = stopped + not_ready.max(draining.count());
+            Region {
+                name: name.to_owned(),
+                is_drained: drained.iter().any(|other| other.eq_ignore_ascii_case(name)),
+                has_ready_node: region.nodes > out_of_service,
+            }
+        });
+        Regions(regions.collect())
+    }
+
+    /// The name of a region as its nodes spell it. Fails if no node is in this region.
+    pub fn find(&self, wanted: &str) -> Result<&str, DrainRefused> {
+        let names = self.0.iter().map(|region| region.name.as_str());
+        let names: Vec<&str> = names.filter(|name| !name.is_empty()).collect();
+        if let Some(name) = names.iter().copied().find(|name| name.eq_ignore_ascii_case(wanted)) {
+            return Ok(name);
+        }
+        let hint = closest(wanted, &names).map(|name| format!(" (did you mean {name}?)"));
+        let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        let cause = format!("no node is in region {wanted}{}", hint.unwrap_or_default());
+        Err(DrainRefused { cause, evidence: format!("regions: {known}") })
+    }
+
+    /// Fails if a drain of this region would leave its clients without a region to go to.
+    pub fn check_another_serves(&self, name: &str) -> Result<(), DrainRefused> {
+        let (own, others): (Vec<&Region>, Vec<&Region>) =
+            self.0.iter().partition(|region| region.name.eq_ignore_ascii_case(name));
+        let serves = |region: &&Region| region.has_ready_node && !region.is_drained;
+        if own.iter().any(|region| region.is_drained) || others.iter().any(serves) {
+            return Ok(());
+        }
+        let states = others.iter().map(|region| {
+            let state = if region.is_drained { "is drained" } else { "has no ready node" };
+            format!("{} {state}", region.name)
+        });
+        let states: Vec<String> = states.collect();
+        let evidence =
+            if states.is_empty() { "there is no other region".into() } else { states.join(", ") };
+        let cause = format!("{name} is the last region in service, so it was not drained");
+        Err(DrainRefused { cause, evidence })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// A fleet with one live node in sin, and two nodes in fra.
+    fn fleet(states: [&str; 2], not_ready: u64, drained: &[&str]) -> Regions {
+        let node =
+            |state| json!({ "region": "fra", "state": state, "draining": state == "draining" });
+        let document = json!({
+            "regions": [
+                { "name": "fra", "nodes": 2, "notReady": { "nodes": not_ready } },
+                { "name": "sin", "nodes": 1 },
+            ],
+            "nodes": states.map(node),
+        });
+        let document = serde_json::from_value(document).unwrap();
+        Regions::new(&document, &drained.iter().map(ToString::to_string).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn a_drain_needs_one_ready_node_in_another_region() {
+        for (states, not_ready, drained, is_allowed) in [
+            (["live", "gone"], 0, &[][..], true),
+            (["live", "draining"], 1, &[], true),
+            (["shut_down", "gone"], 0, &[], false),
+            (["draining", "gone"], 0, &[], false),
+            (["live", "live"], 2, &[], false),
+            (["live", "gone"], 1, &[], false),
+            (["live", "live"], 0, &["FRA"], false),
+            (["live", "live"], 0, &["fra", "sin"], true),
+        ] {
+            let checked = fleet(states, not_ready, drained).check_another_serves("sin");
+            assert_eq!(checked.is_ok(), is_allowed, "{states:?}, {not_ready}, {drained:?}");
+        }
+    }
+
+    #[test]
+    fn a_misspelt_region_is_refused() {
+        let regions = fleet(["live", "live"], 0, &[]);
+        assert_eq!(regions.find("SIN").ok(), Some("sin"));
+        let refusal = regions.find("sinn").unwrap_err().to_string();
+        assert!(refusal.contains("did you mean sin?"), "{refusal}");
+    }
+}

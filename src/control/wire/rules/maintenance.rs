@@ -1,0 +1,76 @@
+//! The rules that put hosts in maintenance, as the command and the dashboard write them.
+
+use bytes::Bytes;
+use serde_json::{Value, json};
+use tradewind_rules::schema::problems::Problems;
+use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json};
+
+pub const EVERY_HOST: &str = "*";
+pub const DEFAULT_BODY: &str = "Down for maintenance.\n";
+/// Bytes of a rule id.
+const ID_BYTES: usize = 128;
+
+/// The rule that answers all requests for a host with this response.
+pub fn rule(host: &str, response: &Value) -> Result<ParsedRule, Problems> {
+    let mut data = json!({ "maintenance": response });
+    if host != EVERY_HOST {
+        data["match"] = json!({ "hosts": [host] });
+    }
+    rule_data_from_json(&rule_id(host), &data)
+}
+
+/// The data of a maintenance rule without some of its hosts; none if no host is left.
+pub fn without_hosts(id: &str, data: &Value, hosts: &[String]) -> Result<Option<Bytes>, Problems> {
+    let all = data["match"]["hosts"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let rest: Vec<&str> =
+        all.filter(|host| !hosts.iter().any(|off| same_host(off, host))).collect();
+    if rest.is_empty() {
+        return Ok(None);
+    }
+    let mut data = data.clone();
+    data["match"]["hosts"] = json!(rest);
+    rule_data_from_json(id, &data).map(|rule| Some(rule.data))
+}
+
+/// Whether a host that somebody has typed is this host of a rule.
+pub fn same_host(typed: &str, host: &str) -> bool {
+    typed.trim_end_matches('.').eq_ignore_ascii_case(host)
+}
+
+/// The id of the rule for a host. Whoever finds it in a list should see what it is for.
+fn rule_id(host: &str) -> String {
+    let host = if host == EVERY_HOST { "every-host" } else { host };
+    let host = host.trim_end_matches('.').to_ascii_lowercase().replace("*.", "any.");
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || ".-_".contains(c);
+    let host: String = host.chars().map(|c| if is_allowed(c) { c } else { '-' }).collect();
+    let id = format!("maintenance-{}", host.trim_matches('-'));
+    if id.len() <= ID_BYTES {
+        return id;
+    }
+    let hash = blake3::hash(host.as_bytes()).to_hex();
+    format!("{}-{}", &id[..ID_BYTES - 17], &hash[..16])
+}
+
+#[cfg(test)]
+mod tests {
+    use tradewind_model::ids::RuleId;
+
+    use super::*;
+
+    #[test]
+    fn every_host_has_a_rule_id_of_its_own() {
+        let long = format!("{}.example.com", "x".repeat(200));
+        let other = format!("{}.example.org", "x".repeat(200));
+        for (host, id) in [
+            ("Shop.Example.com.", "maintenance-shop.example.com"),
+            ("*.example.com", "maintenance-any.example.com"),
+            ("[2001:db8::1]", "maintenance-2001-db8--1"),
+            ("*", "maintenance-every-host"),
+        ] {
+            assert_eq!(rule_id(host), id);
+            assert!(RuleId::parse(id).is_some(), "{id}");
+        }
+        assert!(RuleId::parse(&rule_id(&long)).is_some());
+        assert_ne!(rule_id(&long), rule_id(&other));
+    }
+}

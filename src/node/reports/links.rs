@@ -1,0 +1,51 @@
+//! The neighbours of this node and its latencies to targets, for its page in the dashboard.
+//!
+//! Cost: it reads the busy rules and at most `MAX_VISITED` targets, however many there are.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tradewind_model::moment::Moment;
+use tradewind_model::report_details::{MAX_LINKS, NeighbourLink, NodeLinks, TargetLink};
+use tradewind_model::traffic::TrafficSummary;
+use tradewind_proxy::routes::sites::Routes;
+use tradewind_routing::handicap::Handicap;
+
+use crate::view::View;
+
+const MAX_VISITED: usize = 1_000;
+
+/// The links as they are now. The targets of the rules in `summary` come first.
+pub(super) fn links(
+    view: &View,
+    routes: &Routes,
+    summary: &TrafficSummary,
+    now: Moment,
+) -> NodeLinks {
+    let neighbours = view.neighbours.iter().take(MAX_LINKS).map(|neighbour| {
+        let card = &neighbour.card;
+        let name = card.node.as_ref().map_or_else(|| card.address.to_string(), ToString::to_string);
+        NeighbourLink { name, kind: neighbour.kind.as_str().to_owned(), rtt: neighbour.rtt }
+    });
+    let busy = summary.rules.iter().filter_map(|rule| routes.route(&rule.rule));
+    let rules = busy.chain(routes.routes().take(MAX_VISITED)).map(|route| &route.payload);
+    let used = rules.flat_map(|rule| rule.upstreams.iter().map(move |it| (rule, &it.known)));
+    let mut seen = BTreeSet::new();
+    let distinct = used.take(MAX_VISITED).filter(|(_, known)| seen.insert(&known.endpoint.address));
+    let mut targets = distinct.filter_map(|(rule, known)| {
+        let row = known.cell.readings(now)?.row(known.endpoint.address.to_string());
+        let handicap = Handicap::of_target(rule.cells().of(&known.cell), now);
+        Some(TargetLink {
+            url: row.target,
+            latency: Duration::try_from_secs_f64(row.latency_ms / 1e3).ok()?,
+            age: Duration::from_millis(row.age_ms),
+            source: row.source.as_str().to_owned(),
+            handicap: handicap.map(|it| it.to_string()).unwrap_or_default(),
+        })
+    });
+    NodeLinks {
+        neighbours: neighbours.collect(),
+        targets: targets.by_ref().take(MAX_LINKS).collect(),
+        has_more_targets: targets.next().is_some(),
+    }
+}

@@ -1,0 +1,169 @@
+//! The rules that the dashboard writes during an incident: drains of regions, and maintenance.
+//!
+//! They are the rules of `tradewind drain --region` and `tradewind maintenance`, with the same checks
+//! and the same rights.
+
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Path, Query, State};
+use axum::response::Response;
+use http::StatusCode;
+use serde::Deserialize;
+use serde_json::json;
+use tradewind_control::port::caller::Caller;
+use tradewind_control::port::problem;
+use tradewind_control::wire::fleet::region_drain::Regions;
+use tradewind_control::wire::fleet::selection::Selection;
+use tradewind_control::wire::rules::maintenance::{self, DEFAULT_BODY, same_host};
+use tradewind_engine::commits::write::{Intent, Write};
+use tradewind_model::commit_note::CommitNote;
+use tradewind_model::readiness::drain_rule_id;
+use tradewind_model::record::Body;
+use tradewind_rules::wire::document::{
+    ParsedRule, maintenance_hosts, rule_data_from_json, rule_data_to_json,
+};
+
+use crate::fleet_document;
+use crate::service::checked_write::write_and_warn;
+use crate::service::rights::Rights;
+use crate::shared::Shared;
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Reason {
+    message: String,
+}
+
+/// Commits a write if the caller may make it.
+pub(super) async fn write(
+    shared: &Shared,
+    caller: &Caller,
+    intents: Vec<Intent>,
+    message: &str,
+) -> Response {
+    match Rights::new(Some(caller.clone())).check_write(&shared.records, &intents).await {
+        Ok(()) => commit(shared, intents, note(caller, message)).await,
+        Err(refusal) => problem::response(StatusCode::FORBIDDEN, "forbidden", refusal.message()),
+    }
+}
+
+pub(super) fn note(caller: &Caller, message: &str) -> CommitNote {
+    CommitNote::new(caller.author().unwrap_or("page"), message)
+}
+
+/// Commits a write whose rights have been checked.
+pub(super) async fn commit(shared: &Shared, intents: Vec<Intent>, note: CommitNote) -> Response {
+    let write = Write { intents, note, ..Write::default() };
+    match write_and_warn(&shared.records, &shared.fleet, write).await {
+        Ok((answer, warnings)) => {
+            let version = answer.results.first().map(|result| result.version);
+            let mut body = json!({ "version": version });
+            if !warnings.is_empty() {
+                body["warnings"] = warnings.into_iter().map(|(_, text)| text).collect();
+            }
+            problem::json(StatusCode::OK, &body)
+        }
+        Err(error) => not_done(&error.to_string()),
+    }
+}
+
+pub(super) async fn drain(
+    State(shared): State<Arc<Shared>>,
+    Path(region): Path<String>,
+    Extension(caller): Extension<Caller>,
+    query: Result<Query<Reason>, QueryRejection>,
+) -> Response {
+    let Ok(Query(Reason { message })) = query else { return problem::bad_query(ONLY_MESSAGE) };
+    let nodes = Selection { list: "nodes".to_owned(), ..Selection::default() };
+    let document = fleet_document::make(&shared, &nodes, shared.clock.now());
+    let drained = shared.records.drained_regions().into_iter().map(|it| it.drain.region);
+    let regions = Regions::new(&document, &drained.collect::<Vec<_>>());
+    let region = match regions.find(&region) {
+        Ok(region) => region,
+        Err(why) => {
+            return problem::response(StatusCode::NOT_FOUND, "no_such_region", &why.to_string());
+        }
+    };
+    if let Err(why) = regions.check_another_serves(region) {
+        return not_done(&format!("{why}; put another region in service first"));
+    }
+    let Some(id) = drain_rule_id(region) else {
+        return not_done("rules cannot name this region; drain its nodes one by one");
+    };
+    let data = json!({ "drain": { "region": region, "message": message } });
+    match rule_data_from_json(id.as_str(), &data) {
+        Ok(rule) => write(&shared, &caller, vec![intent(rule)], &message).await,
+        Err(problems) => problem::bad_query(&problems.to_string()),
+    }
+}
+
+pub(super) async fn undrain(
+    State(shared): State<Arc<Shared>>,
+    Path(region): Path<String>,
+    Extension(caller): Extension<Caller>,
+) -> Response {
+    let is_drained = shared.records.drained_regions().iter().any(|it| it.is(&region));
+    match drain_rule_id(&region) {
+        Some(id) if is_drained => {
+            let intent = Intent { id, body: Body::Retired, expected: None, version: None };
+            write(&shared, &caller, vec![intent], "end the drain").await
+        }
+        _ => not_done(&format!("region {region} is not drained")),
+    }
+}
+
+pub(super) async fn begin_maintenance(
+    State(shared): State<Arc<Shared>>,
+    Path(host): Path<String>,
+    Extension(caller): Extension<Caller>,
+    query: Result<Query<Reason>, QueryRejection>,
+) -> Response {
+    let Ok(Query(Reason { message })) = query else { return problem::bad_query(ONLY_MESSAGE) };
+    // The rule that is there may have a response of its own.
+    if shared.records.hosts_in_maintenance().iter().any(|(held, _)| same_host(&host, held)) {
+        return not_done(&format!("{host} is in maintenance already"));
+    }
+    match maintenance::rule(&host, &json!({ "status": 503, "body": DEFAULT_BODY })) {
+        Ok(rule) => write(&shared, &caller, vec![intent(rule)], &message).await,
+        Err(_) => {
+            let detail =
+                format!("{host:?} is not a host such as shop.example.com, *.example.com or *");
+            problem::response(StatusCode::BAD_REQUEST, "bad_host", &detail)
+        }
+    }
+}
+
+pub(super) async fn end_maintenance(
+    State(shared): State<Arc<Shared>>,
+    Path(host): Path<String>,
+    Extension(caller): Extension<Caller>,
+) -> Response {
+    let ledger = shared.records.view().ledger.clone();
+    let intents = ledger.records().filter(|record| record.is_live_rule()).filter_map(|record| {
+        let data = record.body.data()?;
+        maintenance_hosts(data)?.iter().find(|held| same_host(&host, held))?;
+        let data = rule_data_to_json(data).ok()?;
+        let rest =
+            maintenance::without_hosts(record.id.as_str(), &data, std::slice::from_ref(&host));
+        let body = rest.ok()?.map_or(Body::Retired, Body::Live);
+        let expected = Some(record.version.get());
+        Some(Intent { id: record.id.clone(), body, expected, version: None })
+    });
+    let intents: Vec<Intent> = intents.collect();
+    if intents.is_empty() {
+        return not_done(&format!("{host} is not in maintenance"));
+    }
+    write(&shared, &caller, intents, "end the maintenance").await
+}
+
+fn intent(rule: ParsedRule) -> Intent {
+    Intent { id: rule.id, body: Body::Live(rule.data), expected: None, version: None }
+}
+
+fn not_done(why: &str) -> Response {
+    problem::response(StatusCode::CONFLICT, "not_done", why)
+}
+
+const ONLY_MESSAGE: &str = "the query takes only message";
