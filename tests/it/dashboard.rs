@@ -94,6 +94,7 @@ fn a_rule_lists_only_the_filters_that_its_requests_can_meet_in_their_order() {
     filters:
       - compression: {}
       - cache: {}
+      - access: { deny: [{ path: { prefix: /admin } }] }
       - { basicAuth: { usersFile: staff }, when: [{ path: { prefix: /admin } }] }
 - { id: root, data: { match: { any: [{ path: { prefix: / } }] }, respond: {} } }
 - { id: below, data: { match: { any: [{ path: { exact: /Admin/users } }] }, respond: {} } }
@@ -110,8 +111,12 @@ fn a_rule_lists_only_the_filters_that_its_requests_can_meet_in_their_order() {
     ok(&["apply", "-f", &file, "--orchestrator", &fleet.url()]);
     let rule = |id: &str| list(fleet.http, &format!("list=rules&name={id}"))["rules"][0].take();
     for id in ["root", "below", "regex"] {
-        assert_eq!(all(&rule(id)["protection"], "kind"), ["basicAuth"], "{id}");
-        assert_eq!(all(&rule(id)["filters"], "kind"), ["basicAuth", "compression"], "{id}");
+        assert_eq!(all(&rule(id)["protection"], "kind"), ["access", "basicAuth"], "{id}");
+        assert_eq!(
+            all(&rule(id)["filters"], "kind"),
+            ["access", "basicAuth", "compression"],
+            "{id}"
+        );
     }
     for id in ["similar", "news"] {
         assert_eq!(rule(id)["protection"], json!([]), "{id}");
@@ -199,4 +204,44 @@ fn actions_have_the_rights_and_the_checks_of_their_commands() {
     assert!(!cluster.run(&["get", "bank"]).status.success());
     anna.post("rules/bank/rollback?to=1&from=0", 200);
     cluster.ok(&["get", "bank"]);
+}
+
+#[test]
+fn a_commit_is_undone_as_a_whole_or_not_at_all() {
+    let cluster = Cluster::start();
+    let anna = Browser::log_in(&cluster, "anna", &["operator"]);
+    let team = Browser::log_in(&cluster, "team", &["writer", "--prefix", "a"]);
+    let commit = |ids: &[&str], body: &str| {
+        let rule = |id| json!({ "id": id, "data": { "respond": { "body": body } } });
+        let rules: Value = ids.iter().map(rule).collect();
+        cluster.ok(&["apply", "-f", &cluster.file("rules.json", &rules.to_string())]);
+        let path = format!("/v1/history?rule={}", ids[0]);
+        let history = http_with(anna.at, "GET", &path, &[("cookie", &anna.cookie)], None).unwrap();
+        format!("revisions/{}/rollback", history.json()["versions"][0]["revision"])
+    };
+    let first = commit(&["a", "c"], "good");
+    let second = commit(&["a", "b"], "bad");
+    assert!(anna.post(&first, 409).body.contains("a has changed again"));
+    team.post(&second, 403);
+    anna.post(&second, 200);
+    assert!(["a", "c"].iter().all(|id| cluster.ok(&["get", id]).contains("good")));
+    assert!(!cluster.run(&["get", "b"]).status.success());
+    anna.post("revisions/999/rollback", 409);
+    anna.post("revisions/0/rollback", 400);
+}
+
+#[test]
+fn a_login_names_its_holder_can_be_ended_and_is_refused_to_a_purger() {
+    let cluster = Cluster::start();
+    let page = |cookie: &str| {
+        http_with(cluster.http, "GET", "/", &[("cookie", cookie)], None).unwrap().body
+    };
+    assert!(page(&Browser::log_in(&cluster, "anna", &["reader"]).cookie).contains("anna <button"));
+    let ended = http(cluster.http, "POST", "/logout", None).unwrap().head;
+    let (cookie, attributes) = ended.split_once("set-cookie: ").unwrap().1.split_once(';').unwrap();
+    assert!(attributes.contains("Max-Age=0") && page(cookie).contains("Log in"), "{ended}");
+    let form = format!("token={}", cluster.ok(&["token", "cms", "--role", "purger"]));
+    assert!(
+        http(cluster.http, "POST", "/login", Some(&form)).unwrap().body.contains("can only purge")
+    );
 }

@@ -239,6 +239,11 @@ impl Access {
         self.token.log_in(token, is_secure).inspect_err(|_| self.log_refusal(request))
     }
 
+    /// The cookie that ends a login.
+    pub(super) fn log_out(&self) -> String {
+        self.token.log_out()
+    }
+
     /// Refuses a request that another web page made a browser send.
     pub(crate) fn check_origin<B>(request: &Request<B>) -> Result<(), Box<ProblemDocument>> {
         // Browsers say so themselves (Fetch Metadata), also where there is no Origin.
@@ -247,8 +252,8 @@ impl Access {
         if has_own_origin(request) != Some(false) && !is_foreign {
             return Ok(());
         }
-        let detail =
-            "the Origin is not this port's: a reverse proxy in front of it has to keep Host";
+        let detail = "the Origin is not this port's: a reverse proxy in front of it has to keep Host, \
+             with its port (in nginx: $http_host)";
         problem::refusal(StatusCode::FORBIDDEN, "other_origin", detail)
     }
 }
@@ -316,6 +321,7 @@ const PAGE_WRITES: &[&str] = &[
     "/v1/regions/{}/{}",
     "/v1/maintenance/{}/{}",
     "/v1/rules/{}/rollback",
+    "/v1/revisions/{}/rollback",
     "/v1/purge",
 ];
 

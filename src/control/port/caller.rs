@@ -219,6 +219,7 @@ const BOTH: &[Endpoint] = &[
     ("GET", "/page/{}/{}", Right::Open),
     ("GET", "/login", Right::Open),
     ("POST", "/login", Right::Open),
+    ("POST", "/logout", Right::Open),
     ("GET", "/livez", Right::Open),
     ("GET", "/readyz", Right::Open),
     ("GET", "/healthz", Right::Open),
@@ -242,6 +243,7 @@ const ORCHESTRATOR: &[Endpoint] = &[
     ("POST", "/v1/regions/{}/undrain", Right::Operate),
     ("POST", "/v1/maintenance/{}/on", Right::Write),
     ("POST", "/v1/maintenance/{}/off", Right::Write),
+    ("POST", "/v1/revisions/{}/rollback", Right::Write),
     ("POST", "/v1/rules/{}/rollback", Right::Write),
 ];
 

@@ -17,7 +17,7 @@ use tradewind_platform::identity::grant::{BadToken, Grant, REVOKED_CERTIFICATE};
 use tradewind_platform::identity::name::Identity;
 use tradewind_platform::identity::tls::Peer;
 
-use super::caller::Caller;
+use super::caller::{Caller, Right};
 use super::session::Sessions;
 use super::signature::Verifier;
 use super::tokens_in_use::TokensInUse;
@@ -222,8 +222,16 @@ impl Token {
             return Err("this is not the token of this cluster: compare it with the token file");
         }
         let grant = self.grant(token.as_bytes(), false).map_err(BadToken::as_str)?;
+        if !Caller::Known(grant.identity.clone()).has(Right::Read) {
+            return Err("this token can only purge; the dashboard needs at least that of a reader");
+        }
         let (holder, expires) = (grant.identity.uri(), grant.expires.0 / 1_000);
         Ok(sessions.cookie(&holder, now().as_secs(), expires, is_secure))
+    }
+
+    /// An expired cookie, which makes a browser drop its login.
+    pub(super) fn log_out(&self) -> String {
+        self.sessions.as_ref().map(|sessions| sessions.cookie("", 0, 0, false)).unwrap_or_default()
     }
 
     /// Who logged in, by the cookies of a request.

@@ -19,6 +19,6 @@ pub mod relay_warnings;
 pub mod releases;
 pub mod rule_problems;
 pub mod sync_sources;
-mod target_problems;
+pub mod target_problems;
 pub mod traffic_problems;
 pub mod uploads;

@@ -2,11 +2,12 @@
 //! the relays that lead to them, or what nodes lack to authenticate. Rules with the same cause are one
 //! problem.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::outcome_counts::{LONG_POLL_SECONDS, Symptom};
+use tradewind_model::plural::plural;
 use tradewind_model::rule::{Rule, TargetAddress};
 
 use super::auth_problems;
@@ -123,7 +124,10 @@ impl<'a> Facts<'a> {
 
     fn causes(&self, id: &RuleId, rule: &'a Rule, symptom: Symptom) -> Causes<'a> {
         let mut causes = Causes::default();
-        for address in rule.targets().iter().map(|target| &target.address) {
+        let mut addresses: Vec<_> = rule.targets().iter().map(|target| &target.address).collect();
+        // A target that only fails its health check is the less likely cause.
+        addresses.sort_by_key(|it| self.faults.get(it).is_some_and(|fault| !fault.fails_requests));
+        for address in addresses {
             let Some(fault) = self.faults.get(address).filter(|fault| fault.explains(id, symptom))
             else {
                 continue;
@@ -134,7 +138,7 @@ impl<'a> Facts<'a> {
             causes.targets.push(address);
         }
         if let more @ 1.. = causes.targets.len().saturating_sub(NAMED_CAUSES) {
-            causes.text.push_str(&format!("; so do {more} more targets"));
+            causes.text.push_str(&format!("; likewise {}", plural(more, "more target")));
         }
         if symptom != Symptom::Failed {
             if let [only] = rule.targets() {
@@ -158,15 +162,17 @@ impl<'a> Facts<'a> {
 
 /// The problem of rules with the same cause.
 fn finding(mut group: Vec<Trouble<'_>>) -> Finding {
-    group.sort_by(Trouble::order);
+    // Not by their rates: rules with similar traffic would take turns in the text.
+    group.sort_by_key(|it| (it.severity, it.id));
     let first = &group[0];
     let (affected, part) =
         Incident::together(&group.iter().map(|it| it.incident).collect::<Vec<_>>());
     let mut ids: Vec<&str> = group.iter().map(|it| it.id.as_str()).collect();
     ids.sort_unstable();
     let since = first.change.map_or(String::new(), |change| format!(" {}", change.since_text()));
-    let text =
-        format!("{}: {part} {}{since}{}", named(&ids, "rules"), first.what(), first.causes.text);
+    let whats: BTreeSet<String> = group.iter().map(Trouble::what).collect();
+    let what = Vec::from_iter(whats).join(" or ");
+    let text = format!("{}: {part} {what}{since}{}", named(&ids, "rules"), first.causes.text);
     let next = match first.change.filter(|it| it.after.sync_source.is_none() && !it.after.is_staged)
     {
         Some(change) if group.iter().flat_map(|it| it.change).any(|it| it.id != change.id) => {

@@ -15,13 +15,17 @@ use crate::fleet::problem::{Finding, named};
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::{Overview, Rules, TargetState};
 
-pub(super) type TargetFaults<'a> = BTreeMap<&'a TargetAddress, Fault<'a>>;
+/// By target.
+pub type TargetFaults<'a> = BTreeMap<&'a TargetAddress, Fault<'a>>;
 
-pub(super) struct Fault<'a> {
+/// What is wrong with a target.
+pub struct Fault<'a> {
     kind: Kind<'a>,
     /// What follows the URL.
-    pub(super) text: String,
-    since: Option<Moment>,
+    pub text: String,
+    /// Since when, if that is known.
+    pub since: Option<Moment>,
+    pub(super) fails_requests: bool,
     /// Requests a second.
     affected: f64,
 }
@@ -47,7 +51,7 @@ impl Fault<'_> {
 }
 
 /// The worst fault of each target that has one.
-pub(super) fn faults<'a>(
+pub fn faults<'a>(
     overview: &'a Overview,
     traffic: &FleetTraffic,
     rules: &'a Rules,
@@ -71,7 +75,11 @@ pub(super) fn faults<'a>(
         };
         let is_worst = faults.get(address).is_none_or(|known| kind < known.kind);
         if is_worst && !is_hidden_by_relays(address, overview, traffic, now) {
-            faults.insert(address, Fault { kind, text, since: target.since, affected: 0.0 });
+            let fails_requests = target.attempts.unsuccessful() > 0;
+            faults.insert(
+                address,
+                Fault { kind, text, since: target.since, fails_requests, affected: 0.0 },
+            );
         }
     }
     faults
@@ -107,6 +115,7 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
                     kind: Kind::Rejects(id),
                     text,
                     since: Some(Moment::START + Duration::from_secs(own.served)),
+                    fails_requests: true,
                     affected: own.count / (own.last - own.served) as f64,
                 };
                 faults.insert(&target.address, fault);

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tradewind_model::latency::LatencySource;
 use tradewind_model::moment::Moment;
 use tradewind_model::report_details::{MAX_LINKS, NeighbourLink, NodeLinks, TargetLink};
 use tradewind_model::traffic::TrafficSummary;
@@ -32,16 +33,23 @@ pub(super) fn links(
     let used = rules.flat_map(|rule| rule.upstreams.iter().map(move |it| (rule, &it.known)));
     let mut seen = BTreeSet::new();
     let distinct = used.take(MAX_VISITED).filter(|(_, known)| seen.insert(&known.endpoint.address));
-    let mut targets = distinct.filter_map(|(rule, known)| {
-        let row = known.cell.readings(now)?.row(known.endpoint.address.to_string());
-        let handicap = Handicap::of_target(rule.cells().of(&known.cell), now);
-        Some(TargetLink {
-            url: row.target,
-            latency: Duration::try_from_secs_f64(row.latency_ms / 1e3).ok()?,
-            age: Duration::from_millis(row.age_ms),
-            source: row.source.as_str().to_owned(),
-            handicap: handicap.map(|it| it.to_string()).unwrap_or_default(),
-        })
+    let mut targets = distinct.map(|(rule, known)| {
+        let url = known.endpoint.address.to_string();
+        // A target that has never answered has no readings.
+        let row = known.cell.readings(now).map(|readings| readings.row(url.clone()));
+        let latency =
+            row.as_ref().and_then(|it| Duration::try_from_secs_f64(it.latency_ms / 1e3).ok());
+        let cells = rule.cells();
+        let cell = cells.of(&known.cell);
+        let handicap = Handicap::of_target(cell, now).map(|it| it.to_string());
+        let failure = cell.is_failing().then(|| "its last attempt failed".to_owned());
+        TargetLink {
+            url,
+            latency: latency.unwrap_or_default(),
+            age: Duration::from_millis(row.as_ref().map_or(0, |it| it.age_ms)),
+            source: row.map_or(LatencySource::Default, |it| it.source).as_str().to_owned(),
+            handicap: handicap.or(failure).unwrap_or_default(),
+        }
     });
     NodeLinks {
         neighbours: neighbours.collect(),

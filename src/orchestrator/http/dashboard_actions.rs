@@ -41,6 +41,7 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(shared: Arc<Shared>) -> R
         .route("/v1/regions/{region}/undrain", post(incident::undrain))
         .route("/v1/maintenance/{host}/on", post(incident::begin_maintenance))
         .route("/v1/maintenance/{host}/off", post(incident::end_maintenance))
+        .route("/v1/revisions/{revision}/rollback", post(incident::undo))
         .route("/v1/rules/{id}/rollback", post(rollback))
         .method_not_allowed_fallback(problem::method_not_allowed)
         .layer(middleware::from_fn(refuse_conditions))
@@ -99,7 +100,10 @@ async fn history(
         version
     });
     let versions: Value = versions.collect();
-    problem::json(StatusCode::OK, &json!({ "rule": id.to_string(), "versions": versions }))
+    let newest = entries.iter().find_map(|entry| entry.filed.record.body.data());
+    let is_own = newest.is_some_and(|data| caller.sees(id.as_str(), data));
+    let body = json!({ "rule": id.to_string(), "versions": versions, "writable": is_own });
+    problem::json(StatusCode::OK, &body)
 }
 
 async fn versions(records: &Records, id: &RuleId) -> Result<Vec<HistoryEntry>, Box<Response>> {

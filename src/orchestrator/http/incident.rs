@@ -1,7 +1,5 @@
-//! The rules that the dashboard writes during an incident: drains of regions, and maintenance.
-//!
-//! They are the rules of `tradewind drain --region` and `tradewind maintenance`, with the same checks
-//! and the same rights.
+//! What the dashboard writes during an incident: `tradewind rollback`, `drain --region` and
+//! `maintenance`, with the checks and the rights of these commands.
 
 use std::sync::Arc;
 
@@ -19,12 +17,15 @@ use tradewind_control::wire::fleet::selection::Selection;
 use tradewind_control::wire::rules::maintenance::{self, DEFAULT_BODY, same_host};
 use tradewind_engine::commits::write::{Intent, Write};
 use tradewind_model::commit_note::CommitNote;
+use tradewind_model::ids::Revision;
 use tradewind_model::readiness::drain_rule_id;
 use tradewind_model::record::Body;
 use tradewind_rules::wire::document::{
     ParsedRule, maintenance_hosts, rule_data_from_json, rule_data_to_json,
 };
+use tradewind_rules::wire::rollout_proto::without_rollout;
 
+use crate::earlier_rules::{ChangedSince, Earlier, Since, changed_since};
 use crate::fleet_document;
 use crate::service::checked_write::write_and_warn;
 use crate::service::rights::Rights;
@@ -67,6 +68,47 @@ pub(super) async fn commit(shared: &Shared, intents: Vec<Intent>, note: CommitNo
         }
         Err(error) => not_done(&error.to_string()),
     }
+}
+
+/// Undoes a commit as one new commit, unless one of its rules has changed since.
+pub(super) async fn undo(
+    State(shared): State<Arc<Shared>>,
+    Path(revision): Path<String>,
+    Extension(caller): Extension<Caller>,
+) -> Response {
+    let Ok(revision @ 1..) = revision.parse::<u64>() else {
+        return problem::bad_query("a revision is a number from 1");
+    };
+    let since = Since {
+        revision: Revision(revision - 1),
+        prefix: String::new(),
+        next_only: true,
+        after: String::new(),
+    };
+    let records = shared.records.clone();
+    let read = move || changed_since(&records, &since, (usize::MAX, usize::MAX));
+    let Ok(Ok((changed, _))) = tokio::task::spawn_blocking(read).await else {
+        let detail = "the versions of the rules cannot be read from the store";
+        return problem::response(StatusCode::INTERNAL_SERVER_ERROR, "store_failed", detail);
+    };
+    let mut intents = Vec::new();
+    for ChangedSince { current, earlier } in changed {
+        let id = current.id;
+        if current.revision.0 > revision {
+            return not_done(&format!("{id} has changed again; roll back the rules one by one"));
+        }
+        let body = match earlier {
+            Earlier::Rule(record) => without_rollout(record.body),
+            Earlier::NoRule => Body::Retired,
+            Earlier::Forgotten => return not_done(&format!("the earlier {id} is no longer kept")),
+        };
+        let expected = Some(if current.body.is_retired() { 0 } else { current.version.get() });
+        intents.push(Intent { id, body, expected, version: None });
+    }
+    if intents.is_empty() {
+        return not_done(&format!("revision {revision} has no change that can be undone"));
+    }
+    write(&shared, &caller, intents, &format!("undo revision {revision}")).await
 }
 
 pub(super) async fn drain(

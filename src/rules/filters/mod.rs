@@ -38,7 +38,7 @@ pub use self::error_response::ErrorResponse;
 pub use self::filter_input::FilterInput;
 use self::kind::Kind;
 pub(crate) use self::kind::{Reading, RuleMatch};
-pub use self::kinds::access::reason as access_reason;
+pub use self::kinds::access::{only_denied, reason as access_reason};
 pub(crate) use self::kinds::header_edits::fixed_headers;
 pub(crate) use self::kinds::redirect::read_redirect;
 use self::kinds::{

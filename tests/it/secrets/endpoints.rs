@@ -49,7 +49,7 @@ fn question(method: &str, path: &str) -> Question {
         )
         | ("POST", "/login" | "/v1/configuration" | "/v1/configuration-update" | "/v1/usage")
         | ("GET", "/v1/purges")
-        | ("POST", "/v1/purge")
+        | ("POST", "/v1/purge" | "/logout")
         | ("POST", "/v1/drain" | "/v1/undrain") => PLAIN,
         ("GET", "/v1/seed/ledger") => Question::Urls(&["?since=0:0"]),
         ("GET", "/page/{}") => Question::Urls(&["app.js"]),
@@ -61,7 +61,10 @@ fn question(method: &str, path: &str) -> Question {
             "?list=rules&search=wiki",
             "?list=nodes&name=fra1",
         ]),
-        ("POST", "/v1/regions/{}/drain" | "/v1/regions/{}/undrain")
+        (
+            "POST",
+            "/v1/regions/{}/drain" | "/v1/regions/{}/undrain" | "/v1/revisions/{}/rollback",
+        )
         | ("POST", "/v1/maintenance/{}/on" | "/v1/maintenance/{}/off") => {
             Question::Urls(&["no%20name"])
         }

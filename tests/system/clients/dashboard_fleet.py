@@ -186,6 +186,32 @@ def refusing_site(setting):
         until(lambda: fleet.tab.run("Boolean(document.querySelector('.verdict.good'))"), "recovery")
 
 
+@claim("page", "it undoes a commit of two rules, and shows a rollout", modules=["websockets"])
+def commit_and_rollout(setting):
+    with running(setting) as fleet:
+        for name in ["fra1", "fra2"]:
+            fleet.add_node(name, "fra")
+        fleet.tab.finds(r"the stream: 2")
+
+        def apply(body, flags=""):
+            rules = [{"id": name, "data": {"match": {"hosts": [name]}, "respond": {"body": body}}}
+                     for name in ["shop", "wiki"]]
+            (fleet.folder / "rules.json").write_text(json.dumps(rules))
+            fleet.start(f"tradewind apply -f rules.json {flags} {fleet.server}")
+
+        for body, shown in [("good", "Created"), ("bad", "Changed")]:
+            apply(body)
+            fleet.tab.finds(f"{shown} shop, wiki")
+        for selector in [".news > a[href^='#changes/']", "[data-action=undo]", "dialog .main"]:
+            fleet.tab.click(selector)
+        fleet.tab.finds(r"is undone")
+        fleet.tab.visit("rules/wiki", r"version 3", r"\+ +body: good")
+
+        apply("better", "--rollout")
+        text = fleet.tab.finds(r"What the rollout changes", r"\+ +body: better", r"now on 1 of 2 nodes")
+        check("same contents" not in text, text)
+
+
 @claim("page", "it shows a drained region, and undrains it", modules=["websockets"])
 def drained_region(setting):
     with running(setting) as fleet:

@@ -97,7 +97,7 @@ def bad_commit(demo, tab):
     equal(tab.run("document.documentElement.scrollHeight"), 900, "the height of the overview")
     # The first click shows the commit, the second one the preview, and the third one confirms.
     tab.click(".banner a[href^='#changes/']")
-    tab.finds(r"Changed demo from version 1 to 2", r"\+ +- url: http")
+    tab.finds(r"Changed demo from version 1 to 2", r"\+ [ -]+url: http")
     tab.click("[data-action=rollback]")
     confirm(tab, r"demo has the contents of version 1 again")
     until(lambda: demo.request("/"), "response")

@@ -11,7 +11,9 @@ use http::header::{LOCATION, SET_COOKIE};
 use percent_encoding::percent_decode_str;
 use tokio::time::timeout;
 
+use super::markup::Markup;
 use super::{Site, assets, page};
+use crate::port::caller::Caller;
 use crate::port::problem;
 
 /// `GET /` without a login, and the response to a wrong token.
@@ -49,6 +51,20 @@ pub(super) async fn log_in(State(site): State<Site>, request: Request) -> Respon
             (StatusCode::FORBIDDEN, form(Some(&refusal))).into_response()
         }
     }
+}
+
+/// `POST /logout`.
+pub(super) async fn log_out(State(site): State<Site>) -> Response {
+    let headers = [(LOCATION, "./".to_owned()), (SET_COOKIE, site.access.log_out())];
+    (StatusCode::SEE_OTHER, headers).into_response()
+}
+
+/// Who has logged in with a token of their own, and the button that ends it.
+pub(super) fn session(reader: &Caller) -> String {
+    let Caller::Known(identity) = reader else { return String::new() };
+    let mut form = Markup(r#"<form method="post" action="logout">"#.to_owned());
+    form.text(&identity.to_string());
+    form.0 + r#" <button class="quiet">Log out</button></form>"#
 }
 
 fn token(form: &[u8]) -> String {

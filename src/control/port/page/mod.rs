@@ -52,6 +52,7 @@ pub fn router(access: Access, document: FleetDocument) -> Router {
         .route("/page/{folder}/{file}", get(assets::file))
         // The address that is left after a wrong token.
         .route("/login", post(login::log_in).get(async || Redirect::to("./")))
+        .route("/logout", post(login::log_out))
         .method_not_allowed_fallback(problem::method_not_allowed)
         .layer(middleware::from_fn_with_state(site.clone(), guard))
         .with_state(site)
@@ -92,6 +93,7 @@ async fn index(State(site): State<Site>, request: Request) -> Response {
     let document = events::document(&site.document, Selection::default()).await;
     let tables = plain::tables(&serde_json::from_slice(&document).unwrap_or_default());
     let index = assets::index().replace("data-rights", &rights(&reader));
+    let index = index.replace("<!-- session -->", &login::session(&reader));
     page(index.replace("<!-- tables -->", &tables))
 }
 

@@ -51,6 +51,7 @@ pub(super) fn nodes(facts: &FleetFacts<'_>, regions: &[RegionEntry]) -> (Vec<Nod
             requests_per_second: heard
                 .map(|it| rate(it.requests.answered, it.window.as_secs_f64())),
             p99_ms: heard.map(|it| it.p99_ms.map(|ms| rounded(ms, 10.0))),
+            failed_share: heard.map(|it| rounded(it.requests.failed_share(), 1e5)),
             condition: condition(row).to_owned(),
             feed: row.feed.map(|feed| feed.as_str().to_owned()),
             arrival: row.arrival,

@@ -169,9 +169,13 @@ fn can_apply(filter: &Filter, rule: &Rule) -> bool {
         Action::Ready(_) => kind() == "access",
         _ => !filters::needs_targets(kind()),
     };
-    let (_, when) = filter.parts();
-    let is_met = |condition| rule.alternatives.iter().any(|it| may_both_hold(it, condition));
-    suits_action && (when.is_empty() || rule.alternatives.is_empty() || when.iter().any(is_met))
+    let is_met =
+        |condition: &Alternative| rule.alternatives.iter().any(|it| may_both_hold(it, condition));
+    let may_match = |any: &[Alternative]| {
+        any.is_empty() || rule.alternatives.is_empty() || any.iter().any(is_met)
+    };
+    let (settings, when) = filter.parts();
+    suits_action && may_match(when) && filters::only_denied(settings).is_none_or(may_match)
 }
 
 /// False only if the paths or the schemes exclude each other. Protection ignores the case of paths.

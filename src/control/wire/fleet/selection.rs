@@ -17,7 +17,7 @@ use super::document::traffic::{Flow, TargetEntry};
 /// The rules, and the nodes, that one response lists.
 pub const MAX_LISTED: usize = 200;
 const RULE_ORDERS: &[&str] = &["name", "requests", "failed", "refused", "p99"];
-const NODE_ORDERS: &[&str] = &["name", "region", "state", "revision", "requests", "p99"];
+const NODE_ORDERS: &[&str] = &["name", "region", "state", "revision", "requests", "failed", "p99"];
 
 /// What a reader asks for; by default the whole document. `GetFleetRequest` describes the fields.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,7 +91,13 @@ impl Selection {
         if self.is_detailed() {
             return name == self.name;
         }
-        self.search.is_empty() || text().as_ref().contains(&self.search)
+        if self.search.is_empty() {
+            return true;
+        }
+        // The host and the path of `shop.example/api` are separate words of a rule's text.
+        let (host, path) = self.search.split_at(self.search.find('/').unwrap_or(0));
+        let text = text();
+        text.as_ref().contains(host) && text.as_ref().contains(path)
     }
 
     /// Those of the `found` rules that can be listed: all `busy` ones, and the first others. This saves
@@ -139,6 +145,7 @@ impl Selection {
             "state" => SortKey::Text(&node.condition),
             "revision" => SortKey::Number(node.revision.map(|revision| revision as f64)),
             "requests" => SortKey::Number(node.requests_per_second),
+            "failed" => SortKey::Number(node.failed_share),
             "p99" => SortKey::Number(node.p99_ms.flatten()),
             _ => SortKey::Text(&node.name),
         })

@@ -3,11 +3,13 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use tradewind_engine::problems::target_problems::faults;
 use tradewind_engine::traffic::overview::{Overview, TargetOverview, TargetState};
 use tradewind_model::rule::TargetAddress;
 use tradewind_model::traffic::{Attempts, share};
 
 use super::document::traffic::{Flow, RegionFlow, TargetEntry};
+use super::facts::FleetFacts;
 use super::figures::{quantile_ms, rate, rounded};
 
 /// Targets that are listed.
@@ -34,7 +36,8 @@ impl<'a> Targets<'a> {
         Targets { chosen, places }
     }
 
-    pub(super) fn listed(&self, seconds: f64) -> Vec<TargetEntry> {
+    pub(super) fn listed(&self, facts: &FleetFacts<'_>, seconds: f64) -> Vec<TargetEntry> {
+        let faults = faults(facts.overview, facts.traffic, facts.rules, facts.now);
         let listed = self.chosen.iter().map(|(address, of)| TargetEntry {
             url: address.to_string(),
             region: of.region.clone(),
@@ -42,6 +45,8 @@ impl<'a> Targets<'a> {
             requests_per_second: rate(of.attempts.total(), seconds),
             state: of.state.as_str().to_owned(),
             detail: of.state.detail(),
+            fault: faults.get(address).map(|fault| fault.text.clone()),
+            since: faults.get(address).and_then(|fault| fault.since).map(|at| facts.wall_at(at)),
         });
         listed.collect()
     }

@@ -45,7 +45,7 @@ pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
         problems: problems.iter().map(|one| problem(one, &facts)).collect(),
         regions,
         region_flows: region_flows(overview, seconds),
-        targets: targets.listed(seconds),
+        targets: targets.listed(&facts, seconds),
         flows: flows(overview, &targets, seconds),
         distances: nodes::distances(traffic, now),
         nodes,

@@ -85,6 +85,12 @@ fn describe(filter: &Filter) -> Option<String> {
     Some(denied.into_iter().chain(allowed).collect::<Vec<_>>().join("; "))
 }
 
+/// The requests that an access filter denies, if it lets all others pass.
+pub fn only_denied(filter: &Filter) -> Option<&[Alternative]> {
+    let access = filter.settings::<Access>()?;
+    access.allow.is_empty().then_some(&access.deny[..])
+}
+
 /// Why an `access` filter lets a request in or refuses it; `None` for other filters.
 pub fn reason(filter: &Filter, request: &MatchInput<'_>) -> Option<String> {
     let Access { allow, deny, .. } = filter.parts().0.settings()?;

@@ -6,9 +6,9 @@
 import { conditionOf, conditionsIn } from "./conditions.js";
 import { difference } from "./diff.js";
 import { h } from "./dom.js";
-import { detailOf, rulesWith, versionsOf } from "./fetched.js";
+import { contentOf, detailOf, rulesWith, versionsOf } from "./fetched.js";
 import { count, percent, plural, sumOf, visible } from "./format.js";
-import { mayMaintain, mayOperate, mayPurge, mayWrite } from "./rights.js";
+import { mayMaintain, mayOperate, mayPurge, mayRollBack } from "./rights.js";
 import { operand, option, quoted } from "./shell.js";
 
 const encoded = encodeURIComponent;
@@ -22,7 +22,7 @@ const hostField = (fleet) => ({ key: "host", label: "Host, or * for every host",
 
 const rollback = {
   label: "Roll back",
-  isAllowed: (fleet, { rule }) => mayWrite(fleet, rule),
+  isAllowed: (fleet, { rule }) => mayRollBack(fleet, rule),
   title: ({ rule, to }) => (to > 0 ? `Roll back ${visible(rule)} to version ${to}`
     : `Roll back the creation of ${visible(rule)}`),
   preview({ rule, to }, fleet) {
@@ -33,7 +33,7 @@ const rollback = {
       to > 0 ? paragraph(`The contents of version ${to} become version ${versions[0].version + 1}, `
         + "at all nodes at once.") : warning("This deletes the rule, at all nodes at once."),
       to > 0 && !wanted ? warning("That version is too old to be shown here.")
-        : difference(versions[0].data, wanted?.data),
+        : difference(contentOf(versions[0]), wanted?.data),
     ];
   },
   request({ rule, to }, fleet) {
@@ -46,6 +46,29 @@ const rollback = {
     : `tradewind rule delete ${quoted(rule)}`),
   done: ({ rule, to }) =>
     `${visible(rule)} ${to > 0 ? `has the contents of version ${to} again` : "is deleted"}.`,
+};
+
+/** The rules of one commit whose versions are fetched. */
+export const MAX_DIFFERENCES = 5;
+
+const changeOf = (revision, fleet) => fleet.changes?.find((one) => one.revision === revision);
+
+const undo = {
+  label: "Roll back the commit",
+  isAllowed: (fleet, { revision }) =>
+    changeOf(revision, fleet)?.rules.slice(0, MAX_DIFFERENCES).every(({ id }) => mayRollBack(fleet, id)),
+  title: ({ revision }) => `Roll back revision ${revision}`,
+  preview({ revision }, fleet) {
+    const { rules = [], rulesTotal = 0 } = changeOf(revision, fleet) ?? {};
+    return [
+      paragraph(`One new commit undoes the changes to ${plural(rulesTotal, "rule")}, at all nodes at once.`),
+      rules.map(({ id, from }) => (from ? paragraph(`${visible(id)} returns to version ${from}.`)
+        : warning(`${visible(id)} is deleted.`))),
+    ];
+  },
+  request: ({ revision }) => ({ path: `v1/revisions/${revision}/rollback` }),
+  command: ({ revision }) => `tradewind rollback ${revision}`,
+  done: ({ revision }) => `Revision ${revision} is undone.`,
 };
 
 const drain = {
@@ -190,5 +213,5 @@ const purge = {
 };
 
 export const ACTIONS = {
-  rollback, drain, undrain, drainRegion, undrainRegion, beginMaintenance, endMaintenance, purge,
+  rollback, undo, drain, undrain, drainRegion, undrainRegion, beginMaintenance, endMaintenance, purge,
 };

@@ -62,7 +62,12 @@ function field({ key, label, options, suggestions = [], placeholder }, values) {
     ]);
 }
 
-dialog.addEventListener("close", () => { if (!dialog.open) open = null; });
+dialog.addEventListener("close", () => {
+  if (dialog.open) return;
+  open = null;
+  // The action may have removed the button that opened the dialog.
+  if (!document.activeElement.closest("main")) document.querySelector("main").focus({ preventScroll: true });
+});
 
 dialog.addEventListener("input", ({ target }) => {
   open.values[target.name] = target.value.trim();

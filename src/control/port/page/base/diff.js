@@ -7,6 +7,8 @@ import { visible } from "./format.js";
 const CONTEXT = 3;
 /** Beyond this many pairs of lines, a changed part is shown as replaced. */
 const PAIRS = 1_000_000;
+/** People write these keys first. The server sends all keys in alphabetical order. */
+const LEADING_KEYS = new Set(["match", "hosts", "url", "name"]);
 
 export function difference(before, after) {
   const lines = compare(yaml(before), yaml(after));
@@ -76,7 +78,9 @@ function middle(before, after) {
 export function yaml(value, indent = "") {
   if (value === undefined || value === null) return [];
   const entries = Array.isArray(value) ? value.map((item) => ["-", item])
-    : Object.entries(value).map(([key, item]) => [`${scalar(key)}:`, item]);
+    : Object.entries(value)
+      .sort(([one], [other]) => LEADING_KEYS.has(other) - LEADING_KEYS.has(one))
+      .map(([key, item]) => [`${scalar(key)}:`, item]);
   return entries.flatMap(([head, item]) => {
     if (typeof item !== "object" || item === null) return [`${indent}${head} ${scalar(item)}`];
     if (Object.keys(item).length === 0) {

@@ -62,8 +62,11 @@ export function versionsOf(id, fleet) {
   }
   const path = `v1/history?rule=${encodeURIComponent(id)}`;
   const { value, failure } = fetched(path, path, fleet.position?.revision);
-  return { versions: value?.versions, failure: failure ?? "Loading the versions …" };
+  return { ...value, failure: failure ?? "Loading the versions …" };
 }
+
+/** What a version has introduced. In a rollout, its `data` is still that of the version before. */
+export const contentOf = (version) => version?.rollout?.data ?? version?.data;
 
 /** The `{ data, rollout }` of a rule as it is stored. */
 export function storedRule(id, fleet) {

@@ -1,5 +1,7 @@
 // What the reader of this page may do, as the server said with it: other buttons are not shown.
 
+import { versionsOf } from "./fetched.js";
+
 const { operates, purges, writes, hasAllHosts } = document.getElementById("content").dataset;
 const prefixes = (writes ?? "").split(" ").filter(Boolean);
 
@@ -8,7 +10,7 @@ const isHere = (fleet) => fleet.source?.kind === "orchestrator";
 
 export const mayOperate = (fleet) => isHere(fleet) && operates !== undefined;
 
-export const mayWrite = (fleet, rule) => isHere(fleet) && writes !== undefined
+const mayWrite = (fleet, rule) => isHere(fleet) && writes !== undefined
   && (prefixes.length === 0 || prefixes.some((prefix) => rule.startsWith(prefix)));
 
 export const mayPurge = () => purges !== undefined;
@@ -17,3 +19,7 @@ export const mayPurge = () => purges !== undefined;
 export const mayMaintain = (fleet, host) => hasAllHosts !== undefined
   && [`maintenance-${host ?? ""}`, ...(host ? [] : prefixes)]
     .some((id) => id.startsWith("maintenance-") && mayWrite(fleet, id));
+
+/** Only the server knows whether a rule has the hosts to which a token is limited. */
+export const mayRollBack = (fleet, rule) =>
+  mayWrite(fleet, rule) && (hasAllHosts !== undefined || versionsOf(rule, fleet).writable);

@@ -15,9 +15,12 @@ const MAX_REGION_LINKS = 3;
 /** How far an arrow bends, as a part of its length. Those of both directions stay apart. */
 const BEND = 0.16;
 /** Among more regions, it would be unclear to which two a round trip belongs. */
-const MAX_LABELLED_REGIONS = 6;
+export const MAX_LABELLED_REGIONS = 6;
 /** The room that a label needs. */
 const LABEL = { x: 72, y: 18 };
+
+/** The neighbour whose arrow leads to each fed node. Neighbours take turns, but the arrow stays. */
+let reporters = new Map();
 
 export function edges(regions, fleet) {
   const drawn = new Map(regions.flatMap((region) => region.drawn).map((node) => [node.name, node]));
@@ -28,7 +31,10 @@ export function edges(regions, fleet) {
     svg("g", {}, arrows.map((one) => one.drawing)),
     svg("g", {}, feedArrows(drawn)),
     svg("g", {}, apart([...arrows, ...roundTripLabels(regions, fleet)], regions)
-      .map(({ x, y, text, tone }) => svg("text", { class: tone, x, y: y + 4 }, text))));
+      .map(({ x, y, text, tone }) => [
+        svg("rect", { x: x - LABEL.x / 2, y: y - LABEL.y / 2, width: LABEL.x, height: LABEL.y, rx: 9 }),
+        svg("text", { class: tone, x, y: y + 4 }, text),
+      ])));
 }
 
 const xy = ({ x, y }) => `${x.toFixed(1)} ${y.toFixed(1)}`;
@@ -72,8 +78,10 @@ function arrow(from, to, { gap, width, kind, title }) {
 
 function feedArrows(drawn) {
   const fed = [...drawn.values()].filter((node) => conditionOf(node) === "fed" && drawn.has(node.fedBy));
-  return fed.map((node) => arrow(drawn.get(node.fedBy), node, { gap: 11, width: 2, kind: "feed",
-    title: `${visible(node.fedBy)} reports for ${visible(node.name)}` }).drawing);
+  const isLive = (node) => drawn.get(node)?.state === "live";
+  reporters = new Map(fed.map((node) => [node.name, [reporters.get(node.name)].find(isLive) ?? node.fedBy]));
+  return [...reporters].map(([node, by]) => arrow(drawn.get(by), drawn.get(node),
+    { gap: 11, width: 2, kind: "feed", title: `${visible(by)} reports for ${visible(node)}` }).drawing);
 }
 
 /** The largest flows, with failing ones first. The width shows the share of the region's requests. */
@@ -107,7 +115,7 @@ function roundTripLabels(regions, fleet) {
 
 /** The labels that cover no region and no earlier label. */
 function apart(labels, regions) {
-  const taken = regions.map(({ x, y, radius, box }) => ({ x, y: y - radius + box.y / 2, box }));
+  const taken = regions.map(({ centre, box }) => ({ ...centre, box }));
   return labels.filter(({ x, y }) => {
     const covers = (other) => Math.abs(other.x - x) < (other.box.x + LABEL.x) / 2
       && Math.abs(other.y - y) < (other.box.y + LABEL.y) / 2;

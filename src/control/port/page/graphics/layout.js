@@ -30,7 +30,11 @@ export function placeRegions(names, between, size, box) {
   const hasDrifted = (length, before) => Math.max(length / before, before / length) > MAX_DRIFT;
   const isSame = JSON.stringify(names) === JSON.stringify(solved.names);
   if (!isSame || lengths.some((row, i) => row.some((it, j) => hasDrifted(it, solved.lengths[i][j])))) {
-    solved = { names, lengths, points: oriented(relaxed(lengths), names) };
+    // Once round trips have placed the regions, they only shift from there.
+    const points = isSame && solved.isMeasured ? relaxed(solved.points, lengths)
+      : oriented(relaxed(inLine(lengths), lengths), names);
+    const isMeasured = new Set(lengths.flat().filter(Boolean)).size > 1;
+    solved = { names, lengths, points, isMeasured };
   }
   const key = JSON.stringify([size, box]);
   if (solved.key !== key) {
@@ -55,10 +59,15 @@ function lengthsOf(names, between) {
   return rtts.map((row) => row.map((rtt) => Math.min(rtt, longest) ** LENGTH_EXPONENT));
 }
 
-/** Stress majorization: each point moves to the mean of the places at which the others want it. */
-function relaxed(lengths) {
+/** Points near a line, by their distance from an outermost one. */
+function inLine(lengths) {
   const end = lengths[0].indexOf(Math.max(...lengths[0]));
-  const points = lengths[end].map((length, at) => ({ x: length, y: Math.sin(at + 1) }));
+  return lengths[end].map((length, at) => ({ x: length, y: Math.sin(at + 1) }));
+}
+
+/** Stress majorization: each point moves to the mean of the places at which the others want it. */
+function relaxed(start, lengths) {
+  const points = [...start];
   for (let round = 0; round < ITERATIONS; round += 1) {
     for (const [at, point] of points.entries()) {
       const wanted = (axis) => sumOf([...points.entries()], ([index, other]) => other[axis]

@@ -19,7 +19,7 @@ export function distancesOf(fleet) {
   const pairs = new Map();
   for (const { from, to, rttMs } of fleet.distances ?? []) {
     for (const pair of [`${from}\n${to}`, `${to}\n${from}`]) {
-      if (!pairs.has(pair)) pairs.set(pair, rttMs);
+      pairs.set(pair, Math.min(rttMs, pairs.get(pair) ?? Infinity));
     }
   }
   return (from, to) => pairs.get(`${from}\n${to}`);

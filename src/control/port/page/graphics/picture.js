@@ -10,7 +10,7 @@ import { count, duration, isKnown, percent, plural, regionName, sumOf, visible }
   from "../base/format.js";
 import { regionUrl, urlOf } from "../base/routes.js";
 import { FAILING_SHARE } from "../base/tables.js";
-import { edges } from "./edges.js";
+import { edges, MAX_LABELLED_REGIONS } from "./edges.js";
 import { placeRegions } from "./layout.js";
 import { distancesOf } from "./order.js";
 
@@ -23,7 +23,7 @@ const ORBIT = 0.56;
 /** The pixels of that circle that a node needs, without and with its name. */
 const NODE_ROOM = 19;
 const NAMED_NODE_ROOM = 56;
-/** The two lines below a region. */
+/** The two lines beside a region. */
 const CAPTION = { x: 88, y: 42 };
 const CHARACTER_WIDTH = 7.5;
 /** A revision spreads too quickly to be seen, so it is shown this many times slower. */
@@ -33,7 +33,7 @@ const MAX_DELAY_MS = 3_000;
 export function picture(fleet, ui) {
   const regions = placed(fleet, ui.pictureSize);
   const width = ui.pictureSize.x;
-  const height = Math.max(ui.pictureSize.y, ...regions.map((it) => it.y + it.radius + CAPTION.y - 4));
+  const height = Math.max(ui.pictureSize.y, ...regions.map((it) => it.centre.y + it.box.y / 2));
   const view = { fleet, spread: ui.spread };
   return [
     h("div", { class: "canvas", vars: { regions: regions.length } },
@@ -57,7 +57,11 @@ function placed(fleet, size) {
   const centres = placeRegions(names, distancesOf(fleet), size, box);
   return names.map((regionId, at) => {
     const known = fleet.regions?.find((one) => one.name === regionId) ?? { name: regionId, nodes: 0 };
-    const region = { ...known, radius, box, x: centres[at].x, y: centres[at].y - CAPTION.y / 2 + 4 };
+    // The caption is on the outer side, away from the lines to other regions.
+    const centre = centres[at];
+    const hasCaptionAbove = names.length <= MAX_LABELLED_REGIONS && centre.y < size.y / 3;
+    const y = centre.y + (hasCaptionAbove ? 1 : -1) * (CAPTION.y / 2 - 4);
+    const region = { ...known, radius, box, centre, hasCaptionAbove, x: centre.x, y };
     return { ...region, drawn: drawnNodes(region, fleet) };
   });
 }
@@ -113,7 +117,7 @@ function collapsed({ radius, nodes, current = nodes }, counts, { spread }) {
 
 function regionCaption(region) {
   const [tone, text] = regionSummary(region);
-  const y = region.y + region.radius;
+  const y = region.y + (region.hasCaptionAbove ? 2 - region.radius - CAPTION.y : region.radius);
   return svg("g", { class: "caption" },
     svg("text", { class: "strong", x: region.x, y: y + 16 },
       abbreviated(regionName(region.name), region.box.x)),

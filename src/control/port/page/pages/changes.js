@@ -1,10 +1,11 @@
 // The last hour's changes: who changed what, how far it got, and the way back.
 
+import { MAX_DIFFERENCES } from "../base/actions.js";
 import { command } from "../base/commands.js";
 import { actionOrCommand } from "../base/dialog.js";
 import { difference } from "../base/diff.js";
 import { h, name } from "../base/dom.js";
-import { versionsOf } from "../base/fetched.js";
+import { contentOf, versionsOf } from "../base/fetched.js";
 import { count, duration, isKnown, plural, someOf, time, visible, zone } from "../base/format.js";
 import { urlOf } from "../base/routes.js";
 import { facts, filtered, note, ruleLink, searchHead, searchNote, sorted, table }
@@ -12,8 +13,6 @@ import { facts, filtered, note, ruleLink, searchHead, searchNote, sorted, table 
 import { problemList } from "./health.js";
 import { rollouts } from "./rollouts.js";
 
-/** Rules of one change whose difference is shown. */
-const DIFFERENCES = 5;
 const DRAIN_PREFIX = "tradewind.drain.";
 
 export function changesPage(fleet) {
@@ -21,28 +20,28 @@ export function changesPage(fleet) {
   const found = filtered(all, (it) => [it.rules?.map((rule) => rule.id), it.author, it.message]);
   return [
     searchHead("Changes of the last hour", "rule, author or message"),
-    table("changes", COLUMNS, sorted(found, COLUMNS), { key: (change) => change.revision }),
+    table("changes", columns(fleet), sorted(found, columns(fleet)), { key: (change) => change.revision }),
     all.length > 0 ? searchNote(found.length) : note("No rule has changed in the last hour."),
     rollouts(fleet.rollouts),
   ];
 }
 
-const COLUMNS = [
+const columns = (fleet) => [
   { title: "change", cell: (change) => h("a", { href: urlOf("changes", change.revision) }, described(change)) },
   { title: "message", cell: (change) => change.message && name(visible(change.message)) },
   { title: "author", sort: "author", by: (change) => change.author,
     cell: (change) => name(visible(change.author)) },
   { title: `time (${zone})`, kind: "narrow", sort: "time", by: (change) => change.at,
     cell: (change) => time(change.at) },
-  { title: "nodes", cell: reach },
+  { title: "nodes", cell: (change) => reach(change, fleet) },
 ];
 
-export function briefChange(change) {
+export function briefChange(change, fleet) {
   return h("a", { href: urlOf("changes", change.revision), "data-key": change.revision },
     h("b", {}, described(change)),
     change.message && h("span", {}, name(visible(change.message))),
-    h("small", {}, time(change.at), change.author && [", ", name(visible(change.author))]),
-    h("small", {}, reach(change)));
+    h("small", {}, time(change.at), change.author && [", by ", name(visible(change.author))]),
+    h("small", {}, reach(change, fleet)));
 }
 
 /** "Changed shop", "Created shop, wiki and 3 more" or "Drained sin". */
@@ -61,7 +60,10 @@ function verbOf({ from, to }) {
   return from ? "Changed" : "Created";
 }
 
-export function reach({ reached, nodes, afterMs, rejected }) {
+export function reach({ at, rules = [], reached, nodes, afterMs, rejected }, fleet) {
+  // All nodes have the commit of a stage, but only some use its new version.
+  const rollout = fleet.rollouts?.find((it) => at >= it.began && rules.some(({ id }) => it.rules.includes(id)));
+  if (rollout) return `in a rollout, now on ${count(rollout.nodesNew)} of ${plural(rollout.nodes, "node")}`;
   if (!isKnown(reached) || !isKnown(nodes)) return null;
   const after = isKnown(afterMs) ? ` after ${duration(afterMs)}` : "";
   return h("span", { class: reached < nodes ? "warn" : null },
@@ -77,11 +79,12 @@ export function changePage(revision, fleet) {
   }
   const { rules = [], rulesTotal = rules.length } = change;
   return [
-    title,
+    h("div", { class: "head" }, title,
+      rulesTotal > 1 && actionOrCommand("undo", { revision: change.revision }, fleet)),
     facts([["Time", `${time(change.at)} ${zone}`], ["Author", visible(change.author)],
-      ["Message", visible(change.message)], ["Nodes", reach(change)]]),
+      ["Message", visible(change.message)], ["Nodes", reach(change, fleet)]]),
     problemList((fleet.problems ?? []).filter((problem) => problem.revision === change.revision), fleet),
-    rules.map((rule, at) => ruleChange(rule, fleet, at < DIFFERENCES)),
+    rules.map((rule, at) => ruleChange(rule, fleet, at < MAX_DIFFERENCES)),
     rulesTotal > rules.length && note(`These are ${rules.length} of ${count(rulesTotal)} rules. `,
       command("tradewind rule history")),
   ];
@@ -89,13 +92,13 @@ export function changePage(revision, fleet) {
 
 function ruleChange(rule, fleet, showsDifference) {
   const { versions, failure } = showsDifference ? versionsOf(rule.id, fleet) : {};
-  const dataOf = (version) => versions.find((one) => one.version === version)?.data;
+  const find = (version) => versions.find((one) => one.version === version);
   const newest = versions?.[0]?.version;
   return h("section", { "data-key": rule.id },
     h("div", { class: "head" },
       h("h3", {}, `${verbOf(rule)} `, ruleLink(rule.id),
         rule.from > 0 && isKnown(rule.to) && h("span", {}, ` from version ${rule.from} to ${rule.to}`)),
-      actionOrCommand("rollback", { rule: rule.id, to: rule.from }, fleet)),
+      showsDifference && actionOrCommand("rollback", { rule: rule.id, to: rule.from }, fleet)),
     newest > (rule.to ?? rule.from + 1) && note(`A rollback also undoes the changes up to version ${newest}.`),
-    versions ? difference(dataOf(rule.from), dataOf(rule.to)) : note(failure));
+    versions ? difference(find(rule.from)?.data, contentOf(find(rule.to))) : note(failure));
 }

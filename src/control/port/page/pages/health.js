@@ -28,7 +28,9 @@ export const problemTone = (problem) => TONES.get(problem.severity) ?? "off";
 
 /** The first error, or else the first warning. The server lists those first that clients feel. */
 export const worstProblem = ({ problems = [] }) =>
-  problems.find((it) => it.severity === "error") ?? problems.find((it) => it.severity === "warning");
+  problems.find((it) => it.severity === "error") ?? problems.find((it) => it.severity === "warning")
+  // It is intended, but its clients are not served.
+  ?? problems.find((it) => it.kind === "maintenance");
 
 /** The worst problem without its evidence, or else the figures of the traffic. */
 export function headline(fleet) {
@@ -62,6 +64,8 @@ export function problemsPage(fleet) {
     regionsOutOfService(fleet),
     section("Hosts in maintenance", table("maintenance", [
       { title: "host", cell: (host) => name(visible(host)) },
+      { title: "who and why", cell: () =>
+        h("a", { href: "#rules?search=maintenance" }, "in the history of its rule") },
       { title: "to let its rules serve again",
         cell: (host) => actionOrCommand("endMaintenance", { host }, fleet) },
     ], fleet.maintenance ?? [], { key: String })),
@@ -88,6 +92,9 @@ function advice(problem, fleet) {
   return h("div", { class: "advice" },
     (problem.next || problem.command) && next(problem.next, problem.command),
     rule && isKnown(problem.revision) && actionButton("rollback", { rule, to }, fleet),
+    problem.command?.startsWith("tradewind rollback ")
+      && actionButton("undo", { revision: problem.revision }, fleet),
+    problem.kind === "maintenance" && h("a", { href: "#problems" }, "End it"),
     link("rules", problem.rule, "Open the rule"), link("nodes", problem.node, "Open the node"));
 }
 

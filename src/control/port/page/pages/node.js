@@ -8,7 +8,7 @@ import { detailOf } from "../base/fetched.js";
 import { count, duration, isKnown, regionName, relative, shortUrl, visible, words }
   from "../base/format.js";
 import { option } from "../base/shell.js";
-import { facts, nodeLink, note, regionLink, section, sorted, table } from "../base/tables.js";
+import { facts, failures, nodeLink, note, regionLink, section, sorted, table } from "../base/tables.js";
 import { problemList } from "./health.js";
 import { nodeDetail } from "./nodes.js";
 
@@ -34,9 +34,11 @@ export function nodePage(id, fleet) {
       && actionButton(node.draining ? "undrain" : "drain", { node: id }, fleet)),
     facts([
       ["State", conditionLabel(condition)],
-      ["Region", regionLink(node.region)],
+      ["Region", [regionLink(node.region),
+        fleet.regions?.some((it) => it.drained && it.name === node.region) && ", which is drained"]],
       ["Node group", visible(node.group)],
       ["Requests/s", count(node.requestsPerSecond)],
+      ["Failed", failures(node.failedShare)],
       ["p99", duration(node.p99Ms)],
       ["Relay", visible(node.relayAddress)],
       ["Version", visible(node.programVersion)],
@@ -81,7 +83,7 @@ function links(node, now) {
         ?? note("It has no neighbours.")),
       section("Latency to targets", table("latencies", columns,
         sorted(nearestFirst(targets, "latencyMs"), columns), { key: (one) => one.url })
-        ?? note("It has measured no target yet."),
+        ?? note("Its rules have no targets."),
       moreTargets && note("These are the targets of its busiest rules. For all: ",
         command(`tradewind latency ${option("--node", node.name)}`)))),
   ];
@@ -99,8 +101,8 @@ const NEIGHBOUR_COLUMNS = [
 const latencyColumns = (reportAge, slowest) => [
   { title: "target", sort: "target", by: (one) => one.url, cell: (one) => [name(shortUrl(one.url)),
     one.handicap && h("small", { class: "line-of-text warn" }, visible(one.handicap))] },
-  { title: "latency", sort: "latency", by: (one) => one.latencyMs, cell: (one) =>
-    [duration(one.latencyMs), h("div", { class: "bar", vars: { share: one.latencyMs / slowest || 0 } })] },
+  { title: "latency", sort: "latency", by: (one) => one.latencyMs, cell: (one) => one.latencyMs > 0
+    && [duration(one.latencyMs), h("div", { class: "bar", vars: { share: one.latencyMs / slowest || 0 } })] },
   { title: "age", sort: "age", by: (one) => one.ageMs, cell: (one) =>
     LATENCY_SOURCES.get(one.source) ?? `measured ${relative(0, one.ageMs + reportAge)}` },
 ];

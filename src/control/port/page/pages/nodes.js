@@ -7,7 +7,7 @@ import { selectionOf } from "../base/fetched.js";
 import { count, date, duration, isKnown, plural, regionName, relative, sumOf, UNKNOWN, visible }
   from "../base/format.js";
 import { parameter, regionUrl } from "../base/routes.js";
-import { needAttention, nodeLink, note, searchHead, searchNote, section, shortened, table }
+import { failures, needAttention, nodeLink, note, searchHead, searchNote, section, shortened, table }
   from "../base/tables.js";
 import { regionsOutOfService } from "./regions.js";
 
@@ -51,6 +51,7 @@ const columns = (fleet) => [
   { title: "detail", cell: (node) => nodeDetail(node, fleet) },
   { title: "revision", kind: "number", sort: "revision", cell: (node) => String(node.revision ?? UNKNOWN) },
   { title: "req/s", kind: "number", sort: "requests", cell: (node) => count(node.requestsPerSecond) },
+  { title: "failed", kind: "number", sort: "failed", cell: (node) => failures(node.failedShare) },
   { title: "p99", kind: "number", sort: "p99", cell: (node) => duration(node.p99Ms) },
 ];
 

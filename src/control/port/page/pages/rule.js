@@ -4,7 +4,7 @@ import { block } from "../base/commands.js";
 import { actionButton, actionOrCommand } from "../base/dialog.js";
 import { difference, yaml } from "../base/diff.js";
 import { h, name, withCode } from "../base/dom.js";
-import { detailOf, storedRule, versionsOf } from "../base/fetched.js";
+import { contentOf, detailOf, rulesWith, storedRule, versionsOf } from "../base/fetched.js";
 import { count, duration, percent, shortUrl, sumOf, time, visible } from "../base/format.js";
 import { byTone, facts, FAILING_SHARE, failures, note, ruleLink, section, shortened, sorted, state, table }
   from "../base/tables.js";
@@ -36,11 +36,15 @@ export function rulePage(id, fleet, ui) {
   return [
     h("div", { class: "head" }, title, h("div", { class: "buttons" }, ruleButtons(rule, fleet))),
     problemList((fleet.problems ?? []).filter(isRelated), fleet),
+    fleet.maintenance?.filter((host) => host === "*" || rule.hosts?.includes(host)).map((host) =>
+      h("p", { class: "card banner is-warn" }, `${visible(host)} is in maintenance, so its rules do not serve.`)),
     way(rule, own),
     rollouts(fleet.rollouts?.filter((it) => it.rules.includes(id) || it.id === stored?.rollout?.id)),
     section("What the rollout changes", stored?.rollout && difference(stored.data, stored.rollout.data)),
-    section("Outcomes", outcomes(rule, fleet)),
-    section("Targets", targetTable(own, stored?.data, ui), poolSources(rule)),
+    section("Outcomes", !["pool", "drain", "ready"].includes(rule.action) && outcomes(rule, fleet)),
+    section("Used by", users(rule, fleet)),
+    section(stored?.rollout ? "Targets at the nodes with the old version" : "Targets",
+      targetTable(own, stored?.data, ui), poolSources(rule)),
     section("By region", regions.length > 1 && flows.length > 0 && matrix(own, ui)),
     h("div", { class: "halves", "data-key": "file" },
       section("YAML", stored?.data && block(`${yaml({ id, data: stored.data }).map(visible).join("\n")}\n`)),
@@ -74,6 +78,15 @@ function way(rule, fleet) {
       ruleAction(rule, fleet), ruleLabels(rule, fleet)));
 }
 
+/** The listed rules that a site applies to, or that use a pool. Their pages show its targets. */
+function users({ id, pool, rulesAffected }, fleet) {
+  const found = pool
+    ? rulesWith(pool.name, fleet)?.filter((one) => one.pools?.some((it) => it.name === pool.name))
+    : fleet.rules?.filter((one) => one.sites?.includes(id));
+  return found?.length > 0 && h("p", {}, found.map((one, at) => [at > 0 && ", ", ruleLink(one.id)]),
+    rulesAffected > found.length && ` and ${count(rulesAffected - found.length)} more`);
+}
+
 function outcomes(rule, fleet) {
   if (!(rule.requestsPerSecond > 0)) return note(`No requests in the last ${duration(fleet.windowMs)}.`);
   const { failedShare, rejectedShare, refusedShare, abandonedShare } = rule;
@@ -99,8 +112,9 @@ function targetTable({ targets, flows }, data, ui) {
     ...mergedFlows(flows.filter((flow) => flow.target === index)),
     ...target,
     share: target.requestsPerSecond / total || 0,
-    tone: TARGET_TONES[target.state] ?? "good",
-    reason: target.detail || (total > 0 && target.requestsPerSecond === 0 && whyUnused(target, data)),
+    tone: TARGET_TONES[target.state] ?? (target.fault ? "warn" : "good"),
+    reason: target.fault || target.detail
+      || (total > 0 && target.requestsPerSecond === 0 && whyUnused(target, data)),
   })).sort(byTone((row) => row.tone));
   const { shown, more } = shortened(sorted(rows, TARGET_COLUMNS), TARGET_ROWS, "targets", ui);
   return [table("targets", TARGET_COLUMNS, shown, { key: (row) => row.url }), more];
@@ -116,8 +130,10 @@ function whyUnused(target, data) {
 const TARGET_COLUMNS = [
   { title: "target", sort: "target", by: (row) => row.url, cell: (row) =>
     [name(shortUrl(row.url)), h("small", {}, ` ${visible(row.region)}`)] },
-  { title: "state", cell: ({ tone, reason, failedShare }) => (tone === "good" && failedShare >= FAILING_SHARE
-    ? state("warn", "some requests fail") : state(tone, visible(reason || "healthy"))) },
+  { title: "state", cell: ({ tone, reason, since, failedShare }) =>
+    (tone === "good" && failedShare >= FAILING_SHARE
+      ? state("warn", "some requests fail")
+      : state(tone, [visible(reason || "healthy"), since && `, since ${time(since)}`])) },
   { title: "share", kind: "share", sort: "share", by: (row) => row.share, cell: ({ share }) =>
     [percent(share), h("div", { class: "bar", vars: { share } })] },
   { title: "req/s", kind: "number", cell: (row) => count(row.requestsPerSecond) },
@@ -142,14 +158,14 @@ function ruleHistory(id, fleet, ui) {
     const open = `version ${id} ${version.version}`;
     const isOpen = ui.open.has(open) !== (at === 0 && versions.length > 1);
     const change = at === 0 && fleet.changes?.find((one) => one.revision === version.revision);
-    const about = [time(version.at), version.author, version.message,
+    const about = [time(version.at), version.author && `by ${version.author}`, version.message,
       version.kind !== "written" && version.kind];
     return h("div", { class: "version", "data-key": version.version },
       h("div", { class: "head" },
         h("button", { class: "quiet", "data-do": "toggle", "data-open": open,
           "aria-expanded": String(isOpen) }, `Version ${version.version}`),
-        h("span", {}, about.filter(Boolean).map(visible).join(", "), change && [", ", reach(change)]),
+        h("span", {}, about.filter(Boolean).map(visible).join(", "), change && [", ", reach(change, fleet)]),
         at > 0 && version.data && actionOrCommand("rollback", { rule: id, to: version.version }, fleet)),
-      isOpen && difference(versions[at + 1]?.data, version.data));
+      isOpen && difference(versions[at + 1]?.data, contentOf(version)));
   }));
 }

@@ -20,7 +20,8 @@ export function rulesPage(fleet, ui) {
   const { rules = [], targets, total, failure } = selectionOf("rules", fleet);
   const { shown, more } = shortened(rules, ROWS, "rules", ui);
   return [
-    searchHead(plural(fleet.rulesTotal ?? 0, "rule"), "id, host, path, target or filter"),
+    searchHead((total < fleet.rulesTotal ? `${count(total)} of ` : "") + plural(fleet.rulesTotal ?? 0, "rule"),
+      "id, host, path, target or filter"),
     table("rules", columns({ ...fleet, targets }), shown, { key: (rule) => rule.id }),
     more,
     failure ? note(failure) : fleet.rulesTotal > 0 && searchNote(rules.length, total),

@@ -32,6 +32,8 @@ pub struct NodeEntry {
     pub requests_per_second: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub p99_ms: Option<Option<f64>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed_share: Option<f64>,
     /// `fed` if neighbours make up for its stream, `lost` for a missing node of a group, else `state`.
     pub condition: String,
     #[serde(skip_serializing_if = "Option::is_none")]

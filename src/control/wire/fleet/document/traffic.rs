@@ -35,6 +35,11 @@ pub struct TargetEntry {
     pub requests_per_second: f64,
     pub state: String,
     pub detail: String,
+    /// What `check` says about it, and since when.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fault: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<u64>,
 }
 
 /// The requests from one region to one target.
