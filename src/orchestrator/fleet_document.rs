@@ -84,6 +84,7 @@ pub(crate) fn make(shared: &Shared, selection: &Selection, now: Moment) -> Fleet
             orchestrator: shared.cluster.advertised.as_ref().map(|it| format!("http://{it}")),
             grpc_port: Some(shared.cluster.grpc_addr.port()),
             requires: Some(shared.cluster.token.required().to_owned()),
+            standalone: false,
         },
         cluster: shared.cluster.id.to_string(),
         position: view.ledger.position(),

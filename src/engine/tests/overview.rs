@@ -190,3 +190,38 @@ fn a_standby_is_a_warning_while_it_gets_requests_and_so_is_a_region_without_targ
         }
     }
 }
+
+#[test]
+fn the_target_that_fails_requests_is_named_before_one_that_only_fails_its_check() {
+    for (failing, unchecked) in [(0, 1), (1, 0)] {
+        let (rules, mut traffic) = (shop(&[1, 1]), FleetTraffic::default());
+        let mut summary = second(failing, 10, TargetCondition::Ejected);
+        let (attempts, latencies) = Default::default();
+        let state = TargetCondition::Down;
+        summary.rules[0].targets.push(TargetTraffic {
+            place: unchecked,
+            attempts,
+            latencies,
+            state,
+        });
+        (0..5).for_each(|now| traffic.heard(&NodeId::parse("a").unwrap(), "", &summary, at(now)));
+        let text = texts(&traffic, &rules, 5).remove(0);
+        assert!(text.contains("refuses connections; ") && text.ends_with("health check"), "{text}");
+    }
+}
+
+#[test]
+fn the_text_about_two_rules_does_not_depend_on_which_one_is_busier() {
+    for requests in [9, 11] {
+        let (mut rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
+        let mut summary = second(0, 10, TargetCondition::Ejected);
+        let rule = RuleId::parse("wiki").unwrap();
+        rules.insert(rule.clone(), rules.values().next().unwrap().clone());
+        let requests = Requests { answered: requests, failed: requests };
+        let other = RuleTraffic { rule, requests, failed_with: 503, ..summary.rules[0].clone() };
+        summary.rules.push(other);
+        (0..5).for_each(|now| traffic.heard(&NodeId::parse("a").unwrap(), "", &summary, at(now)));
+        let text = texts(&traffic, &rules, 5).remove(0);
+        assert!(text.contains("fail with 502 or fail with 503; "), "{text}");
+    }
+}

@@ -61,6 +61,7 @@ pub(crate) struct FleetPage {
     release: &'static str,
     node: NodeId,
     region: String,
+    expects_orchestrator: bool,
     /// The address on which this node is a relay.
     relay_address: Option<SocketAddr>,
     view: Arc<ArcSwap<View>>,
@@ -116,6 +117,7 @@ impl FleetPage {
             release: options.release,
             node,
             region,
+            expects_orchestrator: !options.orchestrators.is_empty(),
             relay_address,
             view,
             routes,
@@ -226,6 +228,8 @@ impl FleetPage {
             name: self.node.to_string(),
             program_version: self.release.to_owned(),
             orchestrator: state.orchestrator.clone(),
+            standalone: !self.expects_orchestrator
+                && self.view.load().status.rule_set.ledger.is_none(),
             ..Source::default()
         }
     }

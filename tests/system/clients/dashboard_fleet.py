@@ -212,6 +212,17 @@ def commit_and_rollout(setting):
         check("same contents" not in text, text)
 
 
+@claim("page", "a node that needs no orchestrator is in no outage", modules=["websockets"])
+def standalone(setting):
+    with running(setting) as fleet:
+        (fleet.folder / "own.json").write_text(json.dumps({"id": "own", "data": responding("own")}))
+        _, traffic, peer = fleet.start_node("tradewind node --id alone --data alone --rules own.json")
+        fleet.send_requests(f"http://127.0.0.1:{traffic}/")
+        fleet.open(peer)
+        text = fleet.tab.finds(r"The fleet is healthy") + fleet.tab.visit("rules/own", r"body: own")
+        check("orchestrator" not in text, text)
+
+
 @claim("page", "it shows a drained region, and undrains it", modules=["websockets"])
 def drained_region(setting):
     with running(setting) as fleet:

@@ -165,7 +165,7 @@ def without_orchestrator(demo, tab):
     demo.disturb("cut", "orchestrator")
     tab.finds(r"No connection since \d\d:\d\d")
     tab.open(f"http://{demo.addresses['peers'][0]}/")
-    tab.finds(r"works without an orchestrator", r"What this node and its neighbours know")
+    tab.finds(r"This node has no orchestrator", r"What this node and its neighbours know")
     tab.click(".canvas [href='#nodes/fra1']")
     tab.finds(r"Node fra1", r"fra2 fra\s+live", r"ms\s+measured")
     tab.visit("rules/news", r"prefix: /news", r"The orchestrator has the versions")

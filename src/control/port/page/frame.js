@@ -1,5 +1,6 @@
 // What surrounds every page: the navigation, the state of the connection, and the tab's title and icon.
 
+import { isOutage } from "./base/conditions.js";
 import { h, name, show } from "./base/dom.js";
 import { duration, exactTime, visible } from "./base/format.js";
 import { currentRoute } from "./base/routes.js";
@@ -66,10 +67,11 @@ function navigation(chosen, fleet) {
       title, key === "problems" && problems > 0 && h("b", { class: fleetTone(fleet) }, ` ${problems}`)));
 }
 
-function source({ source: from, cluster, position, detached }) {
+function source(fleet) {
+  const { source: from, cluster, position } = fleet;
   return [
     h("span", {}, from?.kind === "node" ? "node " : "orchestrator ", name(visible(from?.name))),
-    detached && h("span", { class: "warn" }, "without an orchestrator"),
+    isOutage(fleet) && h("span", { class: "warn" }, "without an orchestrator"),
     cluster && h("span", {}, `cluster ${visible(cluster).slice(0, 8)}`),
     position && h("span", {}, `revision ${position.revision}`),
     from?.programVersion && h("span", {}, `Tradewind ${visible(from.programVersion)}`),
@@ -86,7 +88,8 @@ export function drawStatus(fleet, connection) {
   if (loading) loading.textContent = isLost ? "No answer from this address" : "Loading …";
 
   const { title, subject } = chosenPage();
-  const incident = isLost ? "No connection" : fleet && fleetTone(fleet) === "bad" && headline(fleet);
+  const incident = isLost ? "No connection"
+    : fleet && (fleetTone(fleet) === "bad" || isOutage(fleet)) && headline(fleet);
   document.title = [incident && `⚠ ${incident}`, visible(subject), title, "Tradewind"]
     .filter(Boolean).join(" · ");
   const icon = incident ? "page/incident.svg" : "page/icon.svg";

@@ -106,6 +106,9 @@ pub struct Source {
     /// The credential that a node needs, such as `certificate` or `token`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requires: Option<String>,
+    /// A node that has no orchestrator in its settings, and has never had rules from one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub standalone: bool,
 }
 
 /// The position of the rules that a document describes.

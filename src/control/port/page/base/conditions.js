@@ -63,3 +63,6 @@ export function isNotReady({ notReady, nodes }) {
   // Nodes drain all the time in a fleet that scales; that matters only if none is left.
   return notReady.cause !== "draining" || notReady.nodes >= nodes;
 }
+
+/** Whether the node that serves the dashboard has lost its orchestrator. */
+export const isOutage = (fleet) => Boolean(fleet.detached) && !fleet.source?.standalone;

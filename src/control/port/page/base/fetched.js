@@ -55,6 +55,7 @@ export const rulesWith = (search, fleet) => fetched("rules with",
 
 /** `{ versions }` of a rule, newest first, or the `failure` that says why there are none. */
 export function versionsOf(id, fleet) {
+  if (fleet.source?.standalone) return { failure: "This node keeps no earlier versions." };
   if (fleet.source?.kind === "node") {
     return {
       failure: ["The orchestrator has the versions: ", command(`tradewind rule history ${quoted(id)}`)],

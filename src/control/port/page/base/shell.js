@@ -10,7 +10,7 @@ import { visible } from "./format.js";
 const LOCAL = new RegExp("^tradewind (demo|serve|node|orchestrator(?! recover)|validate|schema|import"
   + "|keys rotate|password|cluster|login|logout|healthcheck|bench|completion|version)( |$)");
 /** Commands that a node can answer without an orchestrator. */
-const AT_NODE = new RegExp("^tradewind (status|check|top|tap|explain|latency|get"
+const AT_NODE = new RegExp("^tradewind (status|check|top|tap|explain|latency|get|purge"
   + "|rule (get|list|delete)|undrain --region)( |=|$)");
 /** A command that takes at most one argument besides its flags, with its subcommand. */
 const WITH_ARGUMENT = new RegExp("^tradewind ((rule|rollout|maintenance|certificate) (?!list)[a-z]+"

@@ -25,7 +25,7 @@ export function tiles(fleet) {
       series: history.hitShare, remark: caches ? plural(caches.entries, "entry", "entries") : "not in use" },
     { title: "Nodes", href: "#nodes", value: running, format: count, series: history.nodes,
       tone: troubled > 0 && "warn",
-      remark: troubled > 0 ? `${plural(troubled, "needs", "need")} attention`
+      remark: troubled > 0 ? `running, ${count(troubled)} in trouble`
         : `of ${count(fleet.nodesTotal)}` },
   ].map(tile));
 }

@@ -1,11 +1,12 @@
 // Whether traffic is healthy, in one sentence, with the causes and what to do.
 
 import { next } from "../base/commands.js";
+import { isOutage } from "../base/conditions.js";
 import { actionButton, actionOrCommand } from "../base/dialog.js";
 import { h, name, withCode } from "../base/dom.js";
-import { count, duration, isKnown, percent, plural, time, visible } from "../base/format.js";
+import { count, duration, isKnown, percent, plural, sumOf, time, visible } from "../base/format.js";
 import { currentRoute, urlOf } from "../base/routes.js";
-import { section, table } from "../base/tables.js";
+import { needAttention, section, table } from "../base/tables.js";
 import { trafficTone } from "./refusals.js";
 import { regionsOutOfService } from "./regions.js";
 import { rollouts } from "./rollouts.js";
@@ -20,9 +21,12 @@ const TONES = new Map([["error", "bad"], ["warning", "warn"]]);
 export function fleetTone(fleet) {
   const hasError = fleet.problems?.some((problem) => problem.severity === "error");
   if (fleet.healthy === false || hasError) return "bad";
-  if (worstProblem(fleet)) return "warn";
+  if (worstProblem(fleet) || isOutage(fleet) || troubledNodes(fleet) > 0) return "warn";
   return fleet.ageMs > OLD ? "idle" : trafficTone(fleet);
 }
+
+/** A node without an orchestrator lists silent neighbours, but has no problem for them. */
+const troubledNodes = (fleet) => (fleet.detached ? sumOf(fleet.regions ?? [], (it) => it.attention) : 0);
 
 export const problemTone = (problem) => TONES.get(problem.severity) ?? "off";
 
@@ -36,6 +40,8 @@ export const worstProblem = ({ problems = [] }) =>
 export function headline(fleet) {
   const worst = worstProblem(fleet);
   if (worst) return sentence(worst).split("; ")[0];
+  if (troubledNodes(fleet) > 0) return needAttention(troubledNodes(fleet), fleet.nodesTotal, "node");
+  if (isOutage(fleet)) return "This node has no orchestrator";
   return fleetTone(fleet) === "good" ? "The fleet is healthy" : figures(fleet);
 }
 
@@ -50,7 +56,7 @@ export function verdict(fleet) {
     worst && h("div", { class: "remedy", "data-key": "remedy" },
       h("p", {}, withCode(sentence(worst).split("; ").slice(1).join("; "))),
       commit(worst, fleet), advice(worst, fleet)),
-    fleet.detached && h("p", { class: "detached", "data-key": "detached" },
+    isOutage(fleet) && h("p", { class: "detached", "data-key": "detached" },
       `This node works without an orchestrator: ${visible(fleet.detached)}. `,
       "It goes on with the rules that it has."));
 }

@@ -59,7 +59,7 @@ function feed(node, fleet) {
   const origins = {
     stream: "the orchestrator’s stream",
     neighbour: ["its neighbours", node.fedBy && ["; ", nodeLink(node.fedBy), " reports for it"]],
-    none: "nowhere",
+    none: fleet.source?.standalone ? "its rules file or its own API" : "nowhere",
   };
   return facts([
     ["Gets its rules from", origins[node.feed] ?? "unknown"],

@@ -37,7 +37,8 @@ export function rulePage(id, fleet, ui) {
     h("div", { class: "head" }, title, h("div", { class: "buttons" }, ruleButtons(rule, fleet))),
     problemList((fleet.problems ?? []).filter(isRelated), fleet),
     fleet.maintenance?.filter((host) => host === "*" || rule.hosts?.includes(host)).map((host) =>
-      h("p", { class: "card banner is-warn" }, `${visible(host)} is in maintenance, so its rules do not serve.`)),
+      h("p", { class: "card banner is-warn" },
+        `${visible(host)} is in maintenance, so its rules do not serve.`)),
     way(rule, own),
     rollouts(fleet.rollouts?.filter((it) => it.rules.includes(id) || it.id === stored?.rollout?.id)),
     section("What the rollout changes", stored?.rollout && difference(stored.data, stored.rollout.data)),
