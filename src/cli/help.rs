@@ -75,7 +75,7 @@ const FLAGS: [(&str, &str); 12] = [
     (
         "Fleet and control ports",
         "join advertise orchestrator grpc-listen http-listen peer-listen peer-advertise token-file \
-         token-secret peer-auth trust",
+         token-secret control-certificate peer-auth trust",
     ),
     (
         "Neighbours and relays",

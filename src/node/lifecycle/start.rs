@@ -92,6 +92,7 @@ impl Node {
         let engine = new_engine(&options, config, opened.state, clock);
         let view = Arc::new(ArcSwap::from_pointee(View::of(&engine, clock.now())));
         let clients = ControlClients::new(&options, (own, clock), &metrics, &mut proxy, &view);
+        let page = FleetPage::new(&options, view.clone(), serving.published.clone(), clock);
         let server = Arc::new(peer_server::PeerState {
             release: options.release,
             node: options.id.clone(),
@@ -100,7 +101,6 @@ impl Node {
             notes: messages.clone(),
             routes: serving.routes,
             auth_sources: serving.auth_sources,
-            page: FleetPage::new(&options, view.clone(), serving.published.clone(), clock),
             published: serving.published,
             activator: serving.activator,
             active: serving.active,
@@ -117,7 +117,8 @@ impl Node {
             purge_progress: proxy.relaying.purges.clone(),
             cache_store: serving.cache_store,
             disk: disk.clone(),
-            rules_file: Arc::new(ArcSwap::from_pointee("none".to_string())),
+            rules_file: page.rules_file.clone(),
+            page,
             unresolved: names::Unresolved::default(),
             ended: Arc::new(AtomicBool::new(false)),
             bodies: peer_server::Bodies::default(),

@@ -62,6 +62,8 @@ pub(crate) struct FleetPage {
     node: NodeId,
     region: String,
     expects_orchestrator: bool,
+    /// `none`, `ok`, or why the rules file cannot be loaded, as `rulesFile` in the status.
+    pub(crate) rules_file: Arc<ArcSwap<String>>,
     /// The address on which this node is a relay.
     relay_address: Option<SocketAddr>,
     view: Arc<ArcSwap<View>>,
@@ -118,6 +120,7 @@ impl FleetPage {
             node,
             region,
             expects_orchestrator: !options.orchestrators.is_empty(),
+            rules_file: Arc::new(ArcSwap::from_pointee("none".to_owned())),
             relay_address,
             view,
             routes,
@@ -265,7 +268,7 @@ impl FleetPage {
         problems.extend(traffic_findings(&overview, &state.traffic, &rules, &Versions::new(), now));
         problems.extend(refusal_findings(&state.traffic, &Versions::new(), now));
         problems.extend(refused_clients(&state.traffic, now).into_iter().map(Finding::from));
-        problems.extend(own_problems(&view));
+        problems.extend(own_problems(&view, &self.rules_file.load()));
         let drains = drained_regions(&routes, &view.status.rule_set);
         problems.extend(not_ready_problems(&state.traffic, now));
         let uncounted = |_: &_| Some(format!("nodes other than {}", self.node));
@@ -484,7 +487,7 @@ fn own_state(view: &View) -> &'static str {
 }
 
 /// What this node says of itself.
-fn own_problems(view: &View) -> Vec<Finding> {
+fn own_problems(view: &View, rules_file: &str) -> Vec<Finding> {
     let status = &view.status;
     let mut problems = Vec::new();
     if view.is_provisional {
@@ -497,6 +500,12 @@ fn own_problems(view: &View) -> Vec<Finding> {
             text.to_owned(),
             next.to_owned(),
         ));
+    }
+    if !matches!(rules_file, "none" | "ok") {
+        let why = rules_file.split_whitespace().collect::<Vec<_>>().join(" ");
+        let text = format!("the rules file cannot be loaded; {why}");
+        let next = "correct the file; its last valid rules stay in use".to_owned();
+        problems.push(Finding::new(Severity::Warning, "rules_file_invalid", text, next));
     }
     if !status.alarm.is_empty() {
         let text = format!("this node: {}", status.alarm);

@@ -207,7 +207,12 @@ def commit_and_rollout(setting):
         fleet.tab.finds(r"is undone")
         fleet.tab.visit("rules/wiki", r"version 3", r"\+ +body: good")
 
+        fleet.tab.click("[data-action=rollback]")
+        fleet.tab.finds(r"become version 4")
         apply("better", "--rollout")
+        fleet.tab.finds(r"has changed since you opened")
+        check(fleet.tab.has("dialog .main:disabled"), "a rollback can overwrite what nobody has seen")
+        fleet.tab.click("dialog [data-do=close]")
         text = fleet.tab.finds(r"What the rollout changes", r"\+ +body: better", r"now on 1 of 2 nodes")
         check("same contents" not in text, text)
 
@@ -221,6 +226,8 @@ def standalone(setting):
         fleet.open(peer)
         text = fleet.tab.finds(r"The fleet is healthy") + fleet.tab.visit("rules/own", r"body: own")
         check("orchestrator" not in text, text)
+        (fleet.folder / "own.json").write_text("{")
+        fleet.tab.visit("", r"the rules file cannot be loaded")
 
 
 @claim("page", "it shows a drained region, and undrains it", modules=["websockets"])

@@ -25,9 +25,12 @@ const rollback = {
   isAllowed: (fleet, { rule }) => mayRollBack(fleet, rule),
   title: ({ rule, to }) => (to > 0 ? `Roll back ${visible(rule)} to version ${to}`
     : `Roll back the creation of ${visible(rule)}`),
-  preview({ rule, to }, fleet) {
+  preview({ rule, to, previewed }, fleet) {
     const { versions, failure } = versionsOf(rule, fleet);
     if (!versions?.length) return paragraph(failure);
+    if (previewed < versions[0].version) {
+      return warning("The rule has changed since you opened this. Cancel, and look at its history first.");
+    }
     const wanted = versions.find((one) => one.version === Number(to));
     return [
       to > 0 ? paragraph(`The contents of version ${to} become version ${versions[0].version + 1}, `
@@ -36,11 +39,13 @@ const rollback = {
         : difference(contentOf(versions[0]), wanted?.data),
     ];
   },
-  request({ rule, to }, fleet) {
-    // The write fails if the rule is no longer as previewed. Version 0 is that of a deleted rule.
-    const newest = versionsOf(rule, fleet).versions?.[0];
-    const from = newest?.data ? newest.version : 0;
-    return newest && { path: `v1/rules/${encoded(rule)}/rollback?to=${to}&from=${from}` };
+  request(values, fleet) {
+    const { versions: [newest] = [], isLoading } = versionsOf(values.rule, fleet);
+    if (!isLoading) values.previewed ??= newest?.version;
+    if (!newest || newest.version !== values.previewed) return null;
+    // The server checks this too. Version 0 is that of a deleted rule.
+    const from = newest.data ? newest.version : 0;
+    return { path: `v1/rules/${encoded(values.rule)}/rollback?to=${values.to}&from=${from}` };
   },
   command: ({ rule, to }) => (to > 0 ? `tradewind rule rollback ${quoted(rule)} --to ${to}`
     : `tradewind rule delete ${quoted(rule)}`),

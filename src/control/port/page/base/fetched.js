@@ -62,8 +62,8 @@ export function versionsOf(id, fleet) {
     };
   }
   const path = `v1/history?rule=${encodeURIComponent(id)}`;
-  const { value, failure } = fetched(path, path, fleet.position?.revision);
-  return { ...value, failure: failure ?? "Loading the versions …" };
+  const { value, failure, isLoading } = fetched(path, path, fleet.position?.revision);
+  return { ...value, isLoading, failure: failure ?? "Loading the versions …" };
 }
 
 /** What a version has introduced. In a rollout, its `data` is still that of the version before. */
