@@ -240,7 +240,8 @@ fn a_login_names_its_holder_can_be_ended_and_is_refused_to_a_purger() {
     let ended = http(cluster.http, "POST", "/logout", None).unwrap().head;
     let (cookie, attributes) = ended.split_once("set-cookie: ").unwrap().1.split_once(';').unwrap();
     assert!(attributes.contains("Max-Age=0") && page(cookie).contains("Log in"), "{ended}");
-    let form = format!("token={}", cluster.ok(&["token", "cms", "--role", "purger"]));
+    let form =
+        format!("token={}", cluster.ok(&["token", "cms", "--role", "purger", "--host", "*"]));
     assert!(
         http(cluster.http, "POST", "/login", Some(&form)).unwrap().body.contains("can only purge")
     );

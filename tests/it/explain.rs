@@ -79,8 +79,11 @@ fn the_fleet_document_has_the_sites_and_the_protection_of_each_rule() {
     let api = eventually(TIMEOUT, "the rule is listed", || row(fleet.http, "api"));
     assert_eq!(api["sites"], json!(["office"]));
     let own = json!({ "kind": "rateLimit", "from": "api", "text": "100/min per client" });
-    assert_eq!(api["protection"][0], own);
-    assert_eq!(api["protection"][2]["text"], "password for /admin");
+    assert_eq!(api["protection"], json!([own]), "the site protects only other paths");
+    assert_eq!(
+        row(fleet.http, "demo").unwrap()["protection"][1]["text"],
+        "password for /admin, on some of its hosts"
+    );
     assert_eq!(row(fleet.http, "login").unwrap()["sites"], json!([]));
     assert_eq!(row(fleet.http, "office").unwrap()["rulesAffected"], 2);
 

@@ -99,10 +99,11 @@ async fn index(State(site): State<Site>, request: Request) -> Response {
 
 /// What the reader may do, for the scripts: buttons that would be refused are not shown.
 fn rights(reader: &Caller) -> String {
+    let has_all_hosts = reader.limited_to_hosts().is_none_or(|it| it.hosts.is_empty());
     let rights = [
         ("data-operates ", reader.has(Right::Operate)),
         ("data-purges ", reader.has(Right::Purge)),
-        ("data-has-all-hosts ", reader.limited_to_hosts().is_none_or(|it| it.hosts.is_empty())),
+        ("data-has-all-hosts ", has_all_hosts && reader.has(Right::Write)),
     ];
     let held: String = rights.iter().filter(|(_, has)| *has).map(|(name, _)| *name).collect();
     match reader {
