@@ -231,7 +231,7 @@ async fn people_log_in_with_the_token() {
     let cookie = answer.headers()["set-cookie"].to_str().unwrap();
     let cookie = [("cookie", cookie.split(';').next().unwrap())];
     assert_eq!(fetch(at, "/v1/fleet", &cookie).await.0, 200);
-    assert!(fetch(at, "/", &cookie).await.1.contains("id=\"traffic\""));
+    assert!(fetch(at, "/", &cookie).await.1.contains("id=\"pages\""));
     assert_eq!(fetch(at, "/v1/rules", &cookie).await.0, 401, "the page does not use it");
     orchestrator.shutdown().await;
 }

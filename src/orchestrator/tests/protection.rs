@@ -247,7 +247,7 @@ async fn levels_hedging_and_sticky_cookies_are_refused_while_a_node_does_not_kno
     }
     let hedged = json!({ "b": { "site": {}, "retry": { "hedge": true } } });
     let refused = apply(&orchestrator, hedged).await.unwrap_err();
-    let parts = ["retry.hedge", "at current"];
+    let parts = ["retry.hedge", "(current, old)"];
     assert!(parts.iter().all(|part| refused.message().contains(part)), "{refused}");
 }
 
