@@ -272,14 +272,8 @@ pub(super) fn node_options(
     });
     let traffic = arguments.common.traffic.options(&mut note);
     let control_certificates = arguments.common.control_certificate.read(&mut note);
-    let distances = match arguments.simulate.as_deref().map(read_distances) {
-        None => None,
-        Some(Ok(distances)) => Some(distances),
-        Some(Err(why)) => {
-            note(why);
-            None
-        }
-    };
+    let distances = arguments.simulate.as_deref().map(read_distances);
+    let distances = distances.and_then(|read| read.map_err(&mut note).ok());
     let (Some(id), true) = (id, wrong.is_empty()) else {
         return Err(Failure::configuration(wrong.join("\n")));
     };
