@@ -30,12 +30,10 @@ const RULES: [&str; 7] = ["wiki", "new", "site", "deleted", "merged", "overlay",
 
 /// Writes get requests that fail or change nothing, because the secrets have to stay in place.
 fn question(method: &str, path: &str) -> Question {
-    let name = if path.starts_with("/tradewind.") || path.starts_with("/grpc.") {
-        path.rsplit('/').next().unwrap()
-    } else {
-        path
-    };
-    match (method, name) {
+    if path.starts_with("/tradewind.") || path.starts_with("/grpc.") {
+        return rpc_question(path.rsplit('/').next().unwrap());
+    }
+    match (method, path) {
         ("GET", "/" | "/login" | "/livez" | "/readyz" | "/healthz" | "/version" | "/metrics")
         | ("GET", "/v1/rules" | "/v1/nodes" | "/v1/neighbours" | "/v1/status")
         | ("GET", "/v1/latency-info" | "/v1/traffic" | "/v1/sealing-keys" | "/v1/usage")
@@ -86,26 +84,62 @@ fn question(method: &str, path: &str) -> Question {
         ("GET", "/v1/fleet/events") => Question::Stream("the limit 1/h"),
         ("GET", "/v1/requests") => Question::Stream("wiki.wiki.example"),
         ("GET", "/v1/events") => Question::Stream("revision"),
-        (_, "WatchRules") => Question::Stream("watched.wiki.example"),
-        (_, "Relay") => Question::Stream("1/h"),
-        // The health of the server, and no more.
-        (_, "Watch") => Question::Stream(""),
-        (_, "GetRule" | "GetRuleHistory" | "ListRollouts") => Question::Messages(&RULES),
-        (_, "ListRules" | "ListRulesChangedSince" | "ListRecentChanges" | "ListArchived")
-        | (_, "FindNeverMatching" | "GetFleet" | "GetPropagation" | "ListNodes" | "ListKeys")
-        | (_, "ListCertificates" | "GetSealingKeys" | "Check" | "List" | "ServerReflectionInfo")
-        | (
-            _,
-            "AddCertificates" | "RemoveCertificate" | "RenewCertificate" | "RequestCertificate",
-        )
-        | (_, "PutCertificate" | "RemoveUploads")
-        | (_, "DiscardArchived" | "RestoreArchived" | "Recover" | "ForgetNode" | "SetDraining")
-        | (_, "Follow" | "CreateToken" | "Join" | "Renew" | "RetireKeys" | "Revoke")
-        | (_, "ControlRollout" | "StageRules" | "ApplyRules" | "DeleteRule" | "PutRule")
-        | (_, "CreateGroupToken" | "ForgetGroup" | "RevokeGroup" | "ListTokens")
-        | (_, "Purge" | "ListPurges")
-        | (_, "ValidateRules" | "SendHeartbeat") => EMPTY_MESSAGE,
         _ => panic!("say here how {method} {path} is asked, so that it shows what it has"),
+    }
+}
+
+fn rpc_question(name: &str) -> Question {
+    match name {
+        "WatchRules" => Question::Stream("watched.wiki.example"),
+        "Relay" => Question::Stream("1/h"),
+        // The health of the server, and no more.
+        "Watch" => Question::Stream(""),
+        "GetRule" | "GetRuleHistory" | "ListRollouts" => Question::Messages(&RULES),
+        "ListRules"
+        | "ListRulesChangedSince"
+        | "ListRecentChanges"
+        | "ListArchived"
+        | "FindNeverMatching"
+        | "GetFleet"
+        | "GetPropagation"
+        | "ListNodes"
+        | "ListKeys"
+        | "ListCertificates"
+        | "GetSealingKeys"
+        | "Check"
+        | "List"
+        | "ServerReflectionInfo"
+        | "AddCertificates"
+        | "RemoveCertificate"
+        | "RenewCertificate"
+        | "RequestCertificate"
+        | "PutCertificate"
+        | "RemoveUploads"
+        | "DiscardArchived"
+        | "RestoreArchived"
+        | "Recover"
+        | "ForgetNode"
+        | "SetDraining"
+        | "Follow"
+        | "CreateToken"
+        | "Join"
+        | "Renew"
+        | "RetireKeys"
+        | "Revoke"
+        | "ControlRollout"
+        | "StageRules"
+        | "ApplyRules"
+        | "DeleteRule"
+        | "PutRule"
+        | "CreateGroupToken"
+        | "ForgetGroup"
+        | "RevokeGroup"
+        | "ListTokens"
+        | "Purge"
+        | "ListPurges"
+        | "ValidateRules"
+        | "SendHeartbeat" => EMPTY_MESSAGE,
+        _ => panic!("say here how {name} is asked, so that it shows what it has"),
     }
 }
 
