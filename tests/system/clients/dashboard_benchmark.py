@@ -24,7 +24,8 @@ PAGES = {
 ROUNDS = 5
 #: The seconds until the figures of the fleet cover their whole window.
 WARM_UP = 15
-#: The seconds between two visits, in which the server's copy of the document expires.
+#: The seconds between two visits. The server may keep its document for longer, so only some visits
+#: wait for a new one: look at the slowest time too.
 PAUSE = 5
 WATCH = """new MutationObserver(() => {
   if (document.querySelector(%r)) requestAnimationFrame(() => { window.shownAt ??= performance.now(); });
