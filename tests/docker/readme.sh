@@ -19,7 +19,7 @@ blocks() {
     say "running the blocks marked '$1'"
     tests/readme.sh show "$@" >"$scratch/blocks"
     # A command that fails ends this script; its output is shown then.
-    trap 'cat "$scratch/printed" >&4; fail "$BASH_COMMAND" 2>&4' ERR
+    trap 'fail "$BASH_COMMAND" >&4 2>&4' ERR
     # shellcheck source=/dev/null
     { . "$scratch/blocks"; } 4>&2 </dev/null >"$scratch/printed" 2>&1
     trap - ERR
@@ -28,7 +28,7 @@ blocks() {
 # printed PATTERN [COUNT]: the last blocks printed at least so many lines that match.
 printed() {
     [ "$(grep -cE -- "$1" "$scratch/printed")" -ge "${2:-1}" ] ||
-        { cat "$scratch/printed"; fail "fewer than ${2:-1} lines match $1"; }
+        fail "fewer than ${2:-1} lines match $1"
 }
 
 up=1
