@@ -105,10 +105,22 @@ const TONES = ["bad", "warn", "off", "good"];
 
 export const isTrouble = (tone) => tone === "bad" || tone === "warn";
 
-/** "2 relays need attention, of 9". */
+/** "2 relays need attention, of 9", or "9 relays" if none does. */
 export function needAttention(troubled, total, noun) {
+  if (troubled === 0) return plural(total, noun);
   const ofTotal = troubled < total ? `, of ${count(total)}` : "";
   return `${plural(troubled, `${noun} needs`, `${noun}s need`)} attention${ofTotal}`;
+}
+
+/** A page with one searchable table, whose worst rows come first. `searched` gives a row's texts. */
+export function listPage(kind, noun, { all, total, columns, toneOf, searched, key }) {
+  const troubled = all.map(toneOf).filter(isTrouble).length;
+  const found = filtered(all.toSorted(byTone(toneOf)), searched);
+  return [
+    searchHead(needAttention(troubled, total, noun), "name or state"),
+    table(kind, columns, sorted(found, columns), { key }),
+    total > 0 && searchNote(found.length),
+  ];
 }
 
 export const ruleLink = (id) => h("a", { href: urlOf("rules", id) }, name(visible(id)));

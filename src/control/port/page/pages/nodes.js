@@ -24,7 +24,7 @@ export function nodesPage(fleet, ui) {
   const { shown, more } = shortened(nodes, ROWS, "nodes", ui);
   const chosen = regions.find((region) => parameter("search") === `[${region.name}]`);
   return [
-    searchHead(troubled > 0 ? needAttention(troubled, nodesTotal, "node") : plural(nodesTotal, "node"),
+    searchHead(needAttention(troubled, nodesTotal, "node"),
       "name, region, state or version"),
     h("div", { class: "chips", "data-key": "regions" },
       regions.map((region) => regionChip(region, region === chosen)),

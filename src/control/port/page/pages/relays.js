@@ -1,9 +1,8 @@
 // Relays: the nodes that forward requests of other regions to targets in their own.
 
 import { h, name } from "../base/dom.js";
-import { plural, regionName, visible, words } from "../base/format.js";
-import { byTone, filtered, isTrouble, needAttention, nodeLink, searchHead, searchNote, sorted, state, table }
-  from "../base/tables.js";
+import { regionName, visible, words } from "../base/format.js";
+import { listPage, nodeLink, state } from "../base/tables.js";
 
 const TONES = new Map([
   ["live", "good"], ["draining", "off"], ["unreachable", "bad"], ["gone", "bad"],
@@ -11,18 +10,11 @@ const TONES = new Map([
 
 const toneOf = (relay) => TONES.get(relay.state) ?? "warn";
 
-export function relaysPage(fleet) {
-  const all = [...(fleet.relays ?? [])].sort(byTone(toneOf));
-  const troubled = all.map(toneOf).filter(isTrouble).length;
-  const total = fleet.relaysTotal ?? all.length;
-  const found = filtered(all, (one) => [one.node, one.region, one.state]);
-  return [
-    searchHead(troubled === 0 ? plural(total, "relay")
-      : needAttention(troubled, total, "relay"), "name or state"),
-    table("relays", COLUMNS, sorted(found, COLUMNS), { key: (one) => `${one.node} ${one.address}` }),
-    total > 0 && searchNote(found.length),
-  ];
-}
+export const relaysPage = (fleet) => listPage("relays", "relay", {
+  all: fleet.relays ?? [], total: fleet.relaysTotal ?? 0, columns: COLUMNS, toneOf,
+  searched: (one) => [one.node, one.region, one.state],
+  key: (one) => `${one.node} ${one.address}`,
+});
 
 const COLUMNS = [
   { title: "node", sort: "name", by: (relay) => relay.node, cell: (relay) => [nodeLink(relay.node),

@@ -2,27 +2,18 @@
 
 import { h, name } from "../base/dom.js";
 import { isKnown, plural, relative, visible, words } from "../base/format.js";
-import { byTone, filtered, isTrouble, needAttention, searchHead, searchNote, sorted, state, table }
-  from "../base/tables.js";
+import { listPage, state } from "../base/tables.js";
 
 const TONES = new Map([["live", "good"], ["failing", "bad"], ["silent", "bad"]]);
 const KINDS = new Map([["docker", "Docker"], ["kubernetes", "Kubernetes"]]);
 
 const toneOf = (source) => TONES.get(source.state) ?? "warn";
 
-export function sourcesPage(fleet) {
-  const all = [...(fleet.sources ?? [])].sort(byTone(toneOf));
-  const troubled = all.map(toneOf).filter(isTrouble).length;
-  const total = fleet.sourcesTotal ?? all.length;
-  const found = filtered(all, (one) => [one.name, one.prefix, one.state]);
-  return [
-    searchHead(troubled === 0 ? plural(total, "sync source")
-      : needAttention(troubled, total, "sync source"), "name or state"),
-    table("sources", columns(fleet), sorted(found, columns(fleet)),
-      { key: (one) => `${one.name} ${one.prefix}` }),
-    total > 0 && searchNote(found.length),
-  ];
-}
+export const sourcesPage = (fleet) => listPage("sources", "sync source", {
+  all: fleet.sources ?? [], total: fleet.sourcesTotal ?? 0, columns: columns(fleet), toneOf,
+  searched: (one) => [one.name, one.prefix, one.state],
+  key: (one) => `${one.name} ${one.prefix}`,
+});
 
 const columns = (fleet) => [
   { title: "source", sort: "name", by: (source) => source.name, cell: (source) => [name(visible(source.name)),
