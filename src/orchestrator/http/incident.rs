@@ -119,7 +119,12 @@ pub(super) async fn drain(
 ) -> Response {
     let Ok(Query(Reason { message })) = query else { return problem::bad_query(ONLY_MESSAGE) };
     let nodes = Selection { list: "nodes".to_owned(), ..Selection::default() };
-    let document = fleet_document::make(&shared, &nodes, shared.clock.now());
+    let source = shared.clone();
+    let make = move || fleet_document::make(&source, &nodes, source.clock.now());
+    let Ok(document) = tokio::task::spawn_blocking(make).await else {
+        let detail = "the nodes cannot be listed";
+        return problem::response(StatusCode::INTERNAL_SERVER_ERROR, "internal", detail);
+    };
     let drained = shared.records.drained_regions().into_iter().map(|it| it.drain.region);
     let regions = Regions::new(&document, &drained.collect::<Vec<_>>());
     let region = match regions.find(&region) {
