@@ -62,7 +62,6 @@ mod several_orchestrators;
 mod shared_limits;
 mod shares;
 mod site_changes;
-mod specification;
 mod starting;
 mod steering;
 mod sync_prefix;
