@@ -381,6 +381,7 @@ impl TargetCell {
         if !attempt.is_due() || !attempt.is_watched() || !end.is_unusually_late(&attempt.profile) {
             return;
         }
+        self.address.health.occupied.advance(at.now + remaining_work(at.now.since(attempt.sent)));
         self.learn_from_silence(attempt, service_ms, at);
     }
 
@@ -413,6 +414,11 @@ struct Ending<'a> {
     now: Moment,
 }
 
+/// For how much longer a target is assumed to work on a late request that was given up after this time.
+pub fn remaining_work(waited: Duration) -> Duration {
+    (waited * REMAINING_WORK_FACTOR).min(MAX_REMAINING_WORK)
+}
+
 /// Whether a request that begins now is measured, and if so, notes that. Under load only some are:
 /// the estimates then cover a useful time, and most requests cost next to nothing. The choice is
 /// made before the duration is known, so it favours neither short nor long requests.
@@ -425,6 +431,9 @@ fn is_sample_due(last: &SharedMoment, profile: &Profile, now: Moment) -> bool {
     is_due
 }
 
+/// Too short a guess fails the next request, while too long a one only idles a target that is not needed.
+const REMAINING_WORK_FACTOR: u32 = 4;
+const MAX_REMAINING_WORK: Duration = Duration::from_secs(10);
 /// A hang of this duration is more than a pause of the garbage collector.
 const LASTING_HANG: Duration = Duration::from_secs(5);
 /// A client that waits this long may not have expected a response.

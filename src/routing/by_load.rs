@@ -1,6 +1,7 @@
 //! Chooses among the targets of a place: the one with the least load for its weight.
 //!
 //! A request that waits for its head counts 1 to 4 by its age, and an open body or tunnel counts 1.
+//! A late request still counts for a while after it was given up, because most applications finish it.
 //! Among equals a slow target has a smaller chance. A target with clearly more errors than the others
 //! is idle only because errors are quick, so it gets a fixed part of an equal share instead.
 
@@ -76,6 +77,9 @@ impl Eligible<'_> {
         if load > 0.0 {
             load += cell.address.ages.extra_load(cell.net_ms(), self.now);
         }
+        if self.now < cell.address.health.occupied.load() {
+            load += GIVEN_UP_LOAD;
+        }
         if usual.streams() {
             load += std::mem::take(&mut transfers);
         }
@@ -130,6 +134,8 @@ fn is_suspect(own: ErrorShare, sum: f64, count: usize) -> bool {
 /// Up to so many targets are all compared. Of more, `SAMPLED` random ones are.
 pub(super) const SCANNED: usize = 32;
 const SAMPLED: usize = 8;
+/// More than a new request, and less than an old one that is known to be in progress.
+const GIVEN_UP_LOAD: f64 = 2.0;
 /// A slow or failing target keeps this part of its chance, so that it can warm up or recover.
 const MIN_CHANCE: f64 = 0.2;
 /// A difference in slowness that costs nothing: the logarithm of about 1.35.

@@ -37,6 +37,8 @@ pub(crate) struct Health {
     /// The requests since then, and when the first `HANG_REQUESTS` of them are all overdue.
     unanswered: AtomicU32,
     overdue: SharedMoment,
+    /// Until when it probably works on a late request that was given up. Any response ends that.
+    pub(crate) occupied: SharedMoment,
 }
 
 impl Health {
@@ -86,6 +88,7 @@ impl Health {
     pub(crate) fn answer(&self, now: Moment) {
         self.answered.store(now);
         self.unanswered.store(0, Relaxed);
+        self.occupied.store(Moment::START);
     }
 
     /// When the target began to hang, if it does.

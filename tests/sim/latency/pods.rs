@@ -234,3 +234,38 @@ fn a_slow_pod_keeps_a_fifth_of_its_chance() {
     findings.require("share", SEEDS.map(run), 0.018..0.04);
     findings.assert_none();
 }
+
+#[test]
+fn pages_do_not_queue_behind_a_report_whose_client_has_left() {
+    let mut findings = Findings::default();
+    // With many workers the report is no obstacle, and avoiding its pod must not harm either.
+    for (workers, report_ms, patience_ms, most) in
+        [(1, 5_000.0, 600, 0.028), (1, 10_000.0, 3_000, 0.023), (16, 5_000.0, 600, 0.014)]
+    {
+        let run = |seed| {
+            let per_second = 12.0 * workers as f64;
+            let mut world = World::new(
+                Policy::Latency,
+                vec![vec![0.5]],
+                (1, 6),
+                per_second,
+                (0.0, workers),
+                seed,
+            );
+            world.traffic = Traffic {
+                others: Some((0.01, Service::Uniform(0.9 * report_ms, report_ms))),
+                client_timeout: Some(Duration::from_millis(patience_ms)),
+                ..Traffic::of(PAGES)
+            };
+            world.run(5_000.0 / per_second);
+            world.done.iter().filter(|one| one.failed).count() as f64 / world.done.len() as f64
+        };
+        let mean = SEEDS.map(run).sum::<f64>() / SEEDS.count() as f64;
+        findings.require(
+            &format!("{workers} workers, {report_ms} ms"),
+            std::iter::once(mean),
+            0.005..most,
+        );
+    }
+    findings.assert_none();
+}
