@@ -186,6 +186,14 @@ impl TargetCell {
         self.healths().any(|health| health.hangs_since(now).is_some())
     }
 
+    /// Whether it has hung for so long that operators should know, and gets only explorations.
+    #[doc(hidden)]
+    pub fn is_avoided_for_hang(&self, now: Moment) -> bool {
+        let explored = self.address.explored.load();
+        self.hangs_since(now).is_some_and(|since| explored.since(since) >= REPORTED_HANG)
+            && now.since(explored) < HANG_EVIDENCE_TTL
+    }
+
     /// The next request goes there to find out whether the target is better than its estimate.
     pub(super) fn explore(&self, estimate: &Estimate, now: Moment) {
         self.address.explored.store(now);
@@ -358,3 +366,7 @@ impl TargetCell {
 const NOTABLE_SLOWNESS: f64 = 1.1;
 /// A target that has just begun to hang takes at least so many times as long as usual.
 const MIN_HANG: f64 = 2.0;
+/// A shorter hang may be a pause, or a few reports.
+const REPORTED_HANG: Duration = Duration::from_secs(5);
+/// Without requests, nothing would show that a hang has ended.
+const HANG_EVIDENCE_TTL: Duration = Duration::from_secs(60);

@@ -88,8 +88,8 @@ pub enum TargetState {
 words! {
     /// How a target fails; what says most about the cause is the greatest.
     pub enum Failure {
-        /// Nodes do not use it after failures that were not seen here.
-        Unknown = "is not used after failures",
+        /// Nodes do not use it after failures that were not seen here, or because it hangs.
+        Unknown = "is not used after failures or unanswered requests",
         /// Its health check fails.
         Check = "fails its health check",
         /// It answers with errors.

@@ -335,6 +335,7 @@ fn targets(
             _ if is_hidden => TargetCondition::Used,
             _ if upstream.is_down() => TargetCondition::Down,
             Standing::Ejected | Standing::HalfOpen => TargetCondition::Ejected,
+            _ if cell.is_avoided_for_hang(now) => TargetCondition::Ejected,
             _ if cell.is_failing() => TargetCondition::Failing,
             _ => TargetCondition::Used,
         };

@@ -92,3 +92,19 @@ fn a_target_that_has_to_prove_itself_is_not_sent_every_upload() {
     }
     assert_eq!(uploads, 4);
 }
+
+#[test]
+fn a_hang_is_reported_only_while_it_lasts_and_requests_avoid_it() {
+    let (cell, selector, begun) = trained(&[7.0; 40]);
+    selector.add_place(cell.location(None), begun);
+    let after = |seconds| begun + Duration::from_secs(seconds);
+    let [first, ..] = [0; 3].map(|_| cell.begin_for(&selector, begun));
+    for (second, is_reported) in [(2, false), (8, true)] {
+        assert!(!cell.is_avoided_for_hang(after(second)), "these may be long polls");
+        cell.explore(&cell.general_estimate(after(second)), after(second));
+        assert_eq!(cell.is_avoided_for_hang(after(second)), is_reported);
+    }
+    assert!(!cell.is_avoided_for_hang(after(100)), "nothing is known without requests");
+    cell.finish(first, after(9), SUCCESS, &selector, &Outlier::default(), 0.5);
+    assert!(!cell.is_avoided_for_hang(after(9)));
+}
