@@ -65,6 +65,8 @@ struct ByLatency {
 #[derive(Debug, Default)]
 pub(super) struct HedgeState {
     pub(super) balance_us: AtomicI64,
+    /// Debt that is repaid only from what exceeds the savings.
+    pub(super) deferred_us: AtomicI64,
     /// A bit for each of the last 16 responses: whether it took longer than the median.
     pub(super) slow: AtomicU16,
     /// Counted up to `MIN_RESPONSES`.

@@ -138,6 +138,7 @@ fn sticky_cookie(response: &Answer) -> String {
 #[test]
 fn only_the_winner_sets_cookies_and_every_report_shows_it() {
     let hedged = Hedged::start(json!({ "balance": { "sticky": { "cookie": "server" } } }));
+    assert!(hedged.explain("GET").contains("at present after"));
     let (client, first, copy) = hedged.race();
     copy.respond(200, "set-cookie: from=copy\r\n");
     let response = answer(client);
@@ -163,7 +164,6 @@ fn only_the_winner_sets_cookies_and_every_report_shows_it() {
         let rule = fleet["rules"].as_array()?.iter().find(|rule| rule["id"] == "app")?;
         (rule["hedges"] == json!({ "won": 1, "lost": 0, "withheld": 0 })).then_some(())
     });
-    assert!(hedged.explain("GET").contains("at present after"));
     assert!(hedged.explain("POST").contains("sends no copy"));
 }
 
@@ -221,19 +221,19 @@ fn an_error_does_not_win_and_the_copy_uses_up_the_retry() {
 }
 
 #[test]
-fn a_refusal_does_not_wait_for_the_copy_which_keeps_its_place_in_the_limit() {
+fn a_refusal_does_not_wait_for_the_copy_and_the_loser_leaves_the_limit_to_clients() {
     let hedged = Hedged::start(json!({ "limits": { "maxInFlight": 2 } }));
-    let (client, first, copy) = hedged.race();
+    let (client, first, _loser) = hedged.race();
     first.respond(404, "");
     assert_eq!(answer(client).status, 404);
+    hedged.wait_for_metric("tradewind_requests_in_flight 0");
 
-    let (_client, second) = (hedged.send("GET /second", "\r\n"), hedged.next("GET /second"));
+    let _second = (hedged.send("POST /second", "\r\n"), hedged.next("POST /second"));
+    let (_client, third) = (hedged.send("GET /third", "\r\n"), hedged.next("GET /third"));
     assert_eq!(answer(hedged.send("GET /quick/", "\r\n")).status, 503);
     hedged.wait_for_metric("result=\"withheld\"} 1");
-    copy.respond(200, "");
-    assert_eq!(answer(hedged.send("GET /quick/", "\r\n")).status, 200);
-    second.respond(200, "");
-    assert_eq!(hedged.logged("/second")["hedge"], "withheld");
+    third.respond(200, "");
+    assert_eq!(hedged.logged("/third")["hedge"], "withheld");
 }
 
 #[test]
@@ -250,4 +250,13 @@ fn a_client_that_leaves_ends_both_attempts() {
 fn a_rule_turns_off_the_hedging_of_its_site() {
     let hedged = Hedged::start(json!({ "retry": { "hedge": false } }));
     assert!(!hedged.explain("GET").contains("copy"));
+}
+
+#[test]
+fn explain_says_that_copies_need_a_second_target_in_the_target_group() {
+    let targets = [1, 2].map(|it| json!({ "url": format!("http://127.0.0.1:{it}"), "weight": it }));
+    let rule = json!({ "id": "app", "data": { "targets": targets, "retry": { "hedge": true } } });
+    let node = RulesNode::serving_with("n1", &rule.to_string(), &[], DEADLINE);
+    let text = ok(&["explain", "http://a/", "--node", &format!("http://{}", node.peer)]);
+    assert!(text.contains("sends no copy, because no two targets"), "{text}");
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use http::StatusCode;
 use tokio::time::{Instant, timeout};
 use tradewind_model::outcome::RequestOutcome;
+use tradewind_routing::attempt::remaining_work;
 use tradewind_routing::hedge::{Advance, Hedging};
 
 use crate::exchange::recorder::RequestRecorder;
@@ -44,6 +45,8 @@ struct Charge<'r> {
     target: usize,
     advance: Advance,
     begun: Instant,
+    /// When the request began; none once the copy has its result.
+    unanswered_since: Option<Instant>,
 }
 
 impl DetachedAttempt {
@@ -61,13 +64,22 @@ impl DetachedAttempt {
         let running = Box::pin(async move {
             let mut attempt = TargetAttempt::resume(&own.worker, &route, &progress, state);
             let target = attempt.index;
-            let charge = advance.map(|advance| Charge { route: &route, target, advance, begun });
+            let mut charge = advance.map(|advance| Charge {
+                route: &route,
+                target,
+                advance,
+                begun,
+                unanswered_since: Some(own.begun()),
+            });
             let body = RequestBody::empty(&progress);
             let (mut retries, mut waited) = match charge {
                 Some(_) => (Retries::none(&route), begun - own.begun()),
                 None => (Retries::begin(&route, &own.parts.method, &body), Duration::ZERO),
             };
             let result = attempt.run(&own, &mut retries, body, &mut waited).await;
+            if let Some(charge) = &mut charge {
+                charge.unanswered_since = None;
+            }
             (attempt.suspend(), result)
         });
         DetachedAttempt { exchange, running, begun }
@@ -88,11 +100,8 @@ impl DetachedAttempt {
     /// Lets the attempt run to its end in the background, and discards its response.
     pub(super) fn lose(self, winner: &EndedAttempt<'_>) {
         let (route, progress) = (winner.attempt.route.clone(), winner.attempt.progress.clone());
-        let winners_recorder = winner.recorder.clone();
         let DetachedAttempt { exchange, running, .. } = self;
         tokio::task::spawn_local(async move {
-            // If the copy has won, the loser takes over its place in `maxInFlight`.
-            let _place = winners_recorder;
             let Ok((state, result)) = timeout(LOSER_TIMEOUT, running).await else { return };
             let mut attempt = TargetAttempt::resume(&exchange.worker, &route, &progress, state);
             attempt.lose();
@@ -112,7 +121,11 @@ impl Drop for Charge<'_> {
     fn drop(&mut self) {
         let rule = &self.route.payload;
         let cell = &rule.upstreams[self.target].known.cell;
-        Hedging(&rule.stats.selector).settle(self.advance, cell, self.begun.elapsed());
+        let mut took = self.begun.elapsed();
+        if let Some(since) = self.unanswered_since {
+            took += remaining_work(since.elapsed());
+        }
+        Hedging(&rule.stats.selector).settle(self.advance, cell, took);
     }
 }
 
@@ -123,5 +136,6 @@ pub(super) fn is_good(TargetResponse { head, .. }: &TargetResponse) -> bool {
         && headers::framing(head.status(), head.headers(), *head.body()).is_some()
 }
 
-/// No client ends a loser by leaving, so it needs a limit even if its rule has none.
-const LOSER_TIMEOUT: Duration = Duration::from_secs(60);
+/// No client ends a loser by leaving, so it needs a limit even if its rule has none. A longer
+/// one would keep from a frozen target the further requests that show its hang.
+const LOSER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -147,18 +147,16 @@ impl<'r> TargetAttempt<'r> {
         exchange: &Exchange,
         retries: &mut Retries<'_>,
     ) -> Option<DetachedAttempt> {
-        if !retries.has_attempt() {
+        if !retries.has_attempt() || exchange.recorder.is_limit_reached() {
             return None;
         }
         let TargetAttempt { worker, route, progress, .. } = *self;
         let target = second_target(&route.payload, exchange, self.index)?;
-        let own = exchange.for_attempt();
-        own.recorder.enter_limit().ok()?;
         let advance = Hedging(&route.payload.stats.selector).spend()?;
         retries.count_attempt();
         exchange.recorder.attempt(target);
         let mut copy = TargetAttempt::begin(worker, route, target, progress, worker.clock.now());
-        Some(DetachedAttempt::start(&mut copy, own, Some(advance)))
+        Some(DetachedAttempt::start(&mut copy, exchange.for_attempt(), Some(advance)))
     }
 
     /// The attempt whose result counts. If neither wins, that is the first one, as without hedging.

@@ -25,6 +25,7 @@ mod faults;
 mod filters;
 mod forwarding;
 mod framing;
+mod hedging;
 mod http2;
 mod http2_closed_connections;
 mod http2_limits;

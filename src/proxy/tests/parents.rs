@@ -19,8 +19,8 @@ use crate::upstream::parents::{Parent, Parents};
 use crate::upstream::relays::Relaying;
 
 /// A node with what its control side would hold.
-struct Node {
-    bed: Bed,
+pub(super) struct Node {
+    pub(super) bed: Bed,
     store: Arc<CacheStore>,
     relaying: Relaying,
 }
@@ -32,12 +32,12 @@ impl Node {
         Node { bed: Bed::set_up(rule, setup), store, relaying }
     }
 
-    fn parent(data: &Value) -> Node {
+    pub(super) fn parent(data: &Value) -> Node {
         Node::start(data, relay_setup("fra"))
     }
 
     /// A node that knows these parents in `fra`.
-    fn child(data: &Value, parents: &[SocketAddr]) -> Node {
+    pub(super) fn child(data: &Value, parents: &[SocketAddr]) -> Node {
         let child =
             Node::start(data, Setup { relaying: node("sin", &Arc::default()), ..Setup::default() });
         child.learn(parents.iter().map(|at| ("fra", *at)));
@@ -53,7 +53,7 @@ impl Node {
         self.relaying.parents.store(Arc::new(parents));
     }
 
-    fn address(&self) -> SocketAddr {
+    pub(super) fn address(&self) -> SocketAddr {
         address(&self.bed)
     }
 

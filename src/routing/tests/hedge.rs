@@ -39,10 +39,12 @@ fn a_request_is_late_after_two_medians_and_losers_do_not_change_that() {
 
 #[test]
 fn copies_add_a_twentieth_of_the_work_however_long_they_take() {
-    for (copy_ms, expected) in [(1.0, 480..520), (100.0, 480..520), (4_000.0, 12..14)] {
+    for (copy_ms, expected) in
+        [(1.0, 48_000..52_000), (100.0, 48_000..52_000), (4_000.0, 1_250..1_280)]
+    {
         let (cell, selector, _) = warm(50);
         let (hedging, mut copies) = (Hedging(&selector), 0);
-        for _ in 0..10_000 {
+        for _ in 0..1_000_000 {
             hedging.earn(&cell, ms(100.0));
             if let Some(advance) = hedging.spend() {
                 hedging.settle(advance, &cell, ms(copy_ms));
@@ -51,6 +53,38 @@ fn copies_add_a_twentieth_of_the_work_however_long_they_take() {
         }
         assert!(expected.contains(&copies), "{copies} copies of {copy_ms} ms");
     }
+}
+
+#[test]
+fn a_rare_stall_suspends_hedging_briefly_and_a_recurring_one_is_paid_in_full() {
+    let (cell, selector, _) = warm(2_000);
+    let hedging = Hedging(&selector);
+    let responses_to_recover = |calm_responses| {
+        (0..calm_responses).for_each(|_| hedging.earn(&cell, ms(100.0)));
+        let copies: Vec<_> = std::iter::from_fn(|| hedging.spend()).collect();
+        copies.into_iter().for_each(|advance| hedging.settle(advance, &cell, ms(3_000.0)));
+        assert!(hedging.obstacle().unwrap().contains("budget"));
+        let suspended = (0..).take_while(|_| hedging.obstacle().is_some());
+        suspended.inspect(|_| hedging.earn(&cell, ms(100.0))).count()
+    };
+    assert!(responses_to_recover(0) < 650);
+    assert!(responses_to_recover(20_000) < 650);
+    assert!(responses_to_recover(1_000) > 10_000);
+}
+
+#[test]
+fn pages_earn_their_copies_also_where_most_responses_are_quick_files() {
+    let (cell, selector, mut now) = warm(0);
+    let (hedging, mut copies) = (Hedging(&selector), 0);
+    for service_ms in [2.0, 2.0, 2.0, 200.0].repeat(1_000) {
+        exchange(&cell, &selector, &mut now, service_ms, SUCCESS);
+        hedging.earn(&cell, ms(service_ms));
+        if let Some(advance) = hedging.spend() {
+            hedging.settle(advance, &cell, ms(200.0));
+            copies += 1;
+        }
+    }
+    assert!((48..54).contains(&copies), "{copies} copies for 1,000 pages");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Explains what follows authentication: the rewrite, the rule's own response, and the way to a target.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
 use http::StatusCode;
@@ -204,10 +205,17 @@ pub(super) fn hedging(request: &Routed<'_>) -> Option<Step> {
     let visit = rule.visit(fields, request.node.map_or(Moment::START, |node| node.clock.now()));
     let hedging = Hedging(&rule.stats.selector);
     let delay = rule.upstreams.iter().filter_map(|it| hedging.delay(&it.known.cell)).min();
+    let groups: BTreeSet<_> = rule.upstreams.iter().map(|it| it.set).collect();
     let copies = "sends a copy to a second target if the response is late";
     let text = match (hedge::exclusion(rule, request.parts, sends_data, visit), delay) {
         (Some(reason), _) => format!("sends no copy, because {reason}"),
-        (None, Some(delay)) => format!("{copies}, at present after {} ms", delay.as_millis()),
+        _ if groups.len() == rule.upstreams.len() => {
+            "sends no copy, because no two targets have the same `group` or weight".to_owned()
+        }
+        (None, Some(delay)) => match hedging.obstacle() {
+            Some(reason) => format!("sends no copy at present, because {reason}"),
+            None => format!("{copies}, at present after {} ms", delay.as_millis()),
+        },
         (None, None) => format!("{copies}, once the node has seen {MIN_RESPONSES} responses"),
     };
     Some(Step::new("hedge", Some(source), text))
