@@ -42,7 +42,8 @@ pub struct Freshness {
     lifetime: Duration,
     /// Whether `lifetime` is the `ttl` of the rule.
     is_from_rule: bool,
-    stale_while_revalidate: Duration,
+    /// None if the response leaves it to the rule.
+    stale_while_revalidate: Option<Duration>,
     on_error: OnError,
     /// Whether the node may be missing a purge of the response.
     is_in_doubt: bool,
@@ -73,10 +74,8 @@ impl Freshness {
             None if directives.s_maxage.is_some() => OnError::IfRuleAllows,
             None => OnError::Usual,
         };
-        let stale_while_revalidate = match directives.stale_while_revalidate {
-            Some(time) if !forbids_stale => time,
-            _ => Duration::ZERO,
-        };
+        let stale_while_revalidate =
+            if forbids_stale { Some(Duration::ZERO) } else { directives.stale_while_revalidate };
         // Only a response from another cache has aged on its way. The time that a target takes to
         // make one is no age: a page of two seconds could never be stored for one second.
         let stated_age = members(response, &AGE).next().and_then(seconds);
@@ -127,9 +126,9 @@ impl Freshness {
         let never = OnError::For(Duration::ZERO);
         if status.as_u16() >= 400 && !matches!(status.as_u16(), 404 | 410) {
             self.lifetime = self.lifetime.min(error_ttl.unwrap_or(DEFAULT_ERROR_TTL));
-            (self.stale_while_revalidate, self.on_error) = (Duration::ZERO, never);
-        } else if self.stale_while_revalidate.is_zero() && self.on_error != never {
-            self.stale_while_revalidate = stale_while_revalidate.unwrap_or_default();
+            (self.stale_while_revalidate, self.on_error) = (Some(Duration::ZERO), never);
+        } else if self.stale_while_revalidate.is_none() {
+            self.stale_while_revalidate = stale_while_revalidate;
         }
         self
     }
@@ -158,7 +157,7 @@ impl Freshness {
 
     /// Whether the response may be used while it is revalidated in the background (RFC 5861).
     pub fn may_serve_while_revalidating(&self, now: Moment) -> bool {
-        !self.is_in_doubt && self.is_within(self.stale_while_revalidate, now)
+        !self.is_in_doubt && self.is_within(self.stale_while_revalidate.unwrap_or_default(), now)
     }
 
     /// Whether the response may be used in place of a failure; `rule` is the rule's `staleIfError`.

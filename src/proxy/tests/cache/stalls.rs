@@ -82,10 +82,16 @@ fn after_a_failure_the_stale_entry_answers_without_a_fetch() {
 fn a_rule_allows_stale_while_revalidate_unless_the_target_forbids_it() {
     let bed =
         CacheBed::with(&json!({ "filters": [{ "cache": { "staleWhileRevalidate": "5m" } }] }));
-    bed.miss("GET /strict", "", &format!("{STALE}cache-control: must-revalidate\r\n"), "old");
-    assert_eq!(bed.miss("GET /strict", "", FRESH, "new").text(), "new");
-    bed.miss("GET /", "", STALE, "old");
-    assert_eq!(bed.miss("GET /", "", FRESH, "new").text(), "old");
+    for (directive, expected) in [
+        ("must-revalidate", "new"),
+        ("stale-while-revalidate=0", "new"),
+        ("stale-if-error=0", "old"),
+        ("public", "old"),
+    ] {
+        let line = format!("GET /{directive}");
+        bed.miss(&line, "", &format!("{STALE}cache-control: {directive}\r\n"), "old");
+        assert_eq!(bed.miss(&line, "", FRESH, "new").text(), expected, "{directive}");
+    }
 }
 
 #[test]
