@@ -29,7 +29,7 @@ pub(crate) struct BalanceUnknown {
     nodes: String,
 }
 
-/// Checks that the nodes of each changed rule understand its levels, hedging and its sticky cookie.
+/// Checks that the nodes of each changed rule understand how it chooses and reaches its targets.
 pub(crate) fn check_formats(
     ledger: &Ledger,
     intents: &[Intent],

@@ -245,10 +245,14 @@ async fn levels_hedging_and_sticky_cookies_are_refused_while_a_node_does_not_kno
         let parts = [field, "at old,", "--force"];
         assert!(parts.iter().all(|part| refused.message().contains(part)), "{refused}");
     }
-    let hedged = json!({ "b": { "site": {}, "retry": { "hedge": true } } });
-    let refused = apply(&orchestrator, hedged).await.unwrap_err();
-    let parts = ["retry.hedge", "(current, old)"];
-    assert!(parts.iter().all(|part| refused.message().contains(part)), "{refused}");
+    let hedged = json!({ "site": {}, "retry": { "hedge": true } });
+    let filters = json!([{ "targetTls": { "insecureSkipVerify": true } }]);
+    let unverified = json!({ "targets": [{ "url": "https://127.0.0.1:9" }], "filters": filters });
+    for (field, data) in [("retry.hedge", hedged), ("targetTls", unverified)] {
+        let refused = apply(&orchestrator, json!({ "b": data })).await.unwrap_err();
+        let parts = [field, "(current, old)"];
+        assert!(parts.iter().all(|part| refused.message().contains(part)), "{refused}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -13,6 +13,8 @@ use crate::schema::message::has_text;
 
 /// The rule format that introduced priorities, regions and sticky cookies.
 const BALANCE_FORMAT: u32 = 6;
+/// The one that introduced `targetTls`.
+const TARGET_TLS_FORMAT: u32 = 8;
 /// The one that introduced `retry.hedge`.
 pub const HEDGE_FORMAT: u32 = 9;
 
@@ -25,11 +27,14 @@ pub struct StickyUse {
     pub targets: BTreeSet<String>,
 }
 
-/// The newest field for levels, hedging or sticky cookies that a rule has, with its format.
+/// The newest field that a rule has for choosing and reaching its targets, with its format.
 pub fn balance_field(data: &Bytes) -> Option<(&'static str, u32)> {
     let data = proto::RuleData::decode(newest(data)).ok()?;
     if data.retry.is_some_and(|retry| retry.hedge.is_some()) {
         return Some(("retry.hedge", HEDGE_FORMAT));
+    }
+    if data.filters.iter().any(|filter| filter.target_tls.is_some()) {
+        return Some(("targetTls", TARGET_TLS_FORMAT));
     }
     let balance = data.balance.unwrap_or_default();
     let fields = [
