@@ -207,3 +207,21 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for FlowControlled<T> {
         Pin::new(&mut this.inner).poll_shutdown(cx)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncWriteExt, sink};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_uncorked_connection_keeps_no_buffer() {
+        let mut stream = FlowControlled::from_client(sink(), FlowControl::of_client());
+        stream.cork();
+        let empty_data_frame = [0, 0, 0, 0, 0, 0, 0, 0, 1];
+        stream.write_all(&empty_data_frame).await.unwrap();
+        assert!(stream.output.capacity() >= MAX_CORKED);
+        std::future::poll_fn(|cx| stream.poll_uncork(cx)).await.unwrap();
+        assert_eq!(stream.output.capacity(), 0);
+    }
+}

@@ -92,6 +92,11 @@ impl Output {
         }
     }
 
+    #[cfg(test)]
+    pub(super) fn capacity(&self) -> usize {
+        self.bytes.capacity()
+    }
+
     /// The bytes that can be written.
     pub(super) fn writable(&self) -> &[u8] {
         &self.bytes[..self.complete.min(self.bytes.len())]
