@@ -157,9 +157,8 @@ impl fmt::Display for Mismatch {
 #[cfg(test)]
 mod tests {
     use tradewind_model::moment::WallTime;
-    use tradewind_model::rule::{
-        Balance, Buffering, ClientScheme, Health, Limits, NodeSelector, Respond, Retry, Timeouts,
-    };
+    use tradewind_model::rule::{ClientScheme, Respond};
+    use tradewind_model::samples;
 
     use super::*;
     use crate::table::Table;
@@ -172,19 +171,8 @@ mod tests {
                 None => HostPattern::Exact(host.to_owned()),
             }],
             alternatives: vec![alternative],
-            filters: Vec::new(),
             action: Action::Respond(respond),
-            balance: Balance::default(),
-            balance_options: None,
-            timeouts: Timeouts::default(),
-            retry: Retry::default(),
-            health: Health::default(),
-            limits: Limits::default(),
-            buffering: Buffering::default(),
-            nodes: NodeSelector::default(),
-            home: None,
-            pools: None,
-            given: None,
+            ..samples::forwarding(&[])
         };
         let id = RuleId::parse(id).unwrap();
         let route = Route::compile(id, Arc::new(rule), WallTime(1), |_| ()).unwrap();

@@ -11,10 +11,8 @@ use tokio_util::sync::CancellationToken;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::moment::WallTime;
 use tradewind_model::network::Network;
-use tradewind_model::rule::{
-    Action, Alternative, Balance, Buffering, Health, Limits, NodeSelector, Redirect, Retry, Rule,
-    Scheme, Target, TargetAddress, Timeouts,
-};
+use tradewind_model::rule::{Action, Alternative, Redirect, Rule, Scheme, Target, TargetAddress};
+use tradewind_model::samples;
 use tradewind_platform::net::sockets::{Inherited, Sockets};
 use tradewind_platform::telemetry::access_log::AccessLog;
 use tradewind_platform::telemetry::clock::Clock;
@@ -272,19 +270,8 @@ pub(super) fn forward_by(scheme: Scheme, origins: &[SocketAddr]) -> Rule {
     Rule {
         hosts: Vec::new(),
         alternatives: vec![Alternative::default()],
-        filters: Vec::new(),
         action: Action::Forward(origins.iter().map(target).collect()),
-        balance: Balance::default(),
-        balance_options: None,
-        timeouts: Timeouts::default(),
-        retry: Retry::default(),
-        health: Health::default(),
-        limits: Limits::default(),
-        buffering: Buffering::default(),
-        nodes: NodeSelector::default(),
-        home: None,
-        pools: None,
-        given: None,
+        ..samples::forwarding(&[])
     }
 }
 

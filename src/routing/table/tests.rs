@@ -4,10 +4,8 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use tradewind_model::rule::{
-    Action, Alternative, Balance, Buffering, ClientScheme, Health, HostPattern, Limits,
-    NodeSelector, Respond, Retry, Timeouts,
-};
+use tradewind_model::rule::{Action, Alternative, ClientScheme, HostPattern, Respond};
+use tradewind_model::samples;
 
 use super::branch::prefixes;
 use super::trie::IsEmpty;
@@ -18,19 +16,8 @@ fn rule(hosts: Vec<HostPattern>, alternatives: Vec<Alternative>) -> Rule {
     Rule {
         hosts,
         alternatives,
-        filters: Vec::new(),
         action: Action::Respond(Respond { status: 200, headers: Vec::new(), body: String::new() }),
-        balance: Balance::default(),
-        balance_options: None,
-        timeouts: Timeouts::default(),
-        retry: Retry::default(),
-        health: Health::default(),
-        limits: Limits::default(),
-        buffering: Buffering::default(),
-        nodes: NodeSelector::default(),
-        home: None,
-        pools: None,
-        given: None,
+        ..samples::forwarding(&[])
     }
 }
 

@@ -1,6 +1,7 @@
 //! Claims about rules that can never match.
 
-use tradewind_model::rule::{Action, Balance, Buffering, Health, Limits, Retry, Timeouts};
+use tradewind_model::rule::Action;
+use tradewind_model::samples;
 
 use super::*;
 use crate::matcher::MatchInput;
@@ -32,23 +33,7 @@ fn get(alternative: Alternative) -> Alternative {
 
 fn rule(hosts: &[&str], alternatives: Vec<Alternative>) -> Rule {
     let hosts = hosts.iter().map(|host| HostPattern::Exact((*host).to_owned())).collect();
-    Rule {
-        hosts,
-        alternatives,
-        filters: Vec::new(),
-        action: Action::Forward(Vec::new()),
-        balance: Balance::default(),
-        balance_options: None,
-        timeouts: Timeouts::default(),
-        retry: Retry::default(),
-        health: Health::default(),
-        limits: Limits::default(),
-        buffering: Buffering::default(),
-        nodes: NodeSelector::default(),
-        home: None,
-        pools: None,
-        given: None,
-    }
+    Rule { hosts, alternatives, action: Action::Forward(Vec::new()), ..samples::forwarding(&[]) }
 }
 
 /// Which rules can never match, in the order of their creation.
