@@ -3,9 +3,9 @@
 
 Usage: tests/system/netns/upgrade.py OLD_BINARY NEW_BINARY [--seed N] [--logs DIRECTORY]
 
-OLD_BINARY is a build of commit 870e675. Its fleet has three orchestrators on etcd, six nodes with certificates in
-three regions, relays, HTTPS with ACME, a site with authentication, a shared rate limit and a paused rollout.
-No request may fail, and no stranger may get in. The machines and clients are those of `whole_fleet.py`.
+OLD_BINARY is a build of commit 71deb7d. Its fleet has three orchestrators on etcd, six nodes with certificates in
+three regions, relays, HTTPS with ACME, pools, a cached site with authentication, a shared rate limit and a paused
+rollout. No request may fail, and no stranger may get in. The machines and clients are those of `whole_fleet.py`.
 
 Needs root, ip, openssl, curl, dig, etcd, pebble, gdnsd and unbound.
 """
@@ -18,12 +18,11 @@ from pathlib import Path
 
 from arrival_world import ALL_NODES, NAME, NODES, TARGETS, write
 from network import until
-from whole_fleet_rules import BURST, RATE, old_routes, pools, ready, routes, site
+from whole_fleet_rules import BURST, RATE, pools, ready, routes, site
 from whole_fleet_traffic import Traffic
 from whole_fleet_world import ORCHESTRATORS, TIMEOUT, fleet_of, say
 
-# The old release has no `ready` rules, so a fixed response answers the checks of gdnsd.
-OLD_READY = {"id": "ready", "data": {"match": ready()["data"]["match"], "respond": {"body": "ready"}}}
+PURGE_URLS = f"https://{NAME}/product https://{NAME}/stock/product https://{NAME}/media/product"
 # The nodes of `sin` are the relays, and the upgrade page says to upgrade relays first.
 UPGRADE_ORDER = NODES["sin"] + NODES["fra"] + NODES["iad"]
 # A short run stays within the guarantee of the shared limit even if every request is admitted.
@@ -40,7 +39,7 @@ def set_up(fleet, users):
             fleet.node_commands[address] = command
             fleet.start_node(address)
     fleet.wait_for_nodes(len(ALL_NODES))
-    fleet.apply([*old_routes(), site(users, cache=False), OLD_READY])
+    fleet.apply([*pools(), *routes(), site(users), ready()])
     fleet.start_dns()
     fleet.order_certificate()
     assert fleet.at[NODES["fra"][0]].tries(f"curl -s -m 2 http://{TARGETS['sin']}:8080/home") is None
@@ -59,7 +58,7 @@ def releases_served(traffic):
 
 
 def pause_a_rollout(fleet, traffic):
-    fleet.apply(old_routes(release="2"), "--rollout --stages iad,regions --stage-time 5s")
+    fleet.apply(routes(release="2"), "--rollout --stages iad,regions --stage-time 5s")
     fleet.operator.does("tradewind rollout pause shop")
     until(lambda: traffic.since(0, release="2"), "the first stage", TIMEOUT)
     assert_first_stage(traffic)
@@ -115,6 +114,7 @@ def upgrade(fleet, traffic, binary):
             fleet.operator.tries("tradewind status; tradewind check")
             say(fleet.operator.said)
             refuses_what_old_nodes_lack(fleet)
+            traffic.purge(["product"], PURGE_URLS)
         traffic.step(f"hand {address} over")
         fleet.hand_over(address)
         traffic.wait_for_all_kinds()
@@ -122,10 +122,16 @@ def upgrade(fleet, traffic, binary):
     until(lambda: not has_mixed_versions(fleet), "the notice mixed_versions ends", TIMEOUT)
 
 
+def hedged_site(users):
+    rule = site(users)
+    rule["data"]["retry"] = {"hedge": True}
+    return rule
+
+
 def refuses_what_old_nodes_lack(fleet):
-    """Old nodes would reject a site with a cache, and would then serve its host without authentication."""
-    file = write(fleet.operator, "early.json", json.dumps(site(fleet.users(), cache=True)))
-    assert fleet.operator.tries(f"tradewind apply {file.name}") is None, "a site with a cache was accepted"
+    """Old nodes would reject a site that hedges."""
+    file = write(fleet.operator, "early.json", json.dumps(hedged_site(fleet.users())))
+    assert fleet.operator.tries(f"tradewind apply {file.name}") is None, "a site that hedges was accepted"
     assert "fra1" in fleet.operator.said, fleet.operator.said
 
 
@@ -137,10 +143,9 @@ def finish_the_rollout(fleet, traffic):
 
 
 def use_new_features(fleet, traffic, users):
-    """Pools, a `ready` rule, the cache and purges work, and other spellings of a path are protected."""
-    traffic.start("iad", ["speller", "modest", "greedy"])
-    fleet.apply([*pools(), *routes(release="2"), site(users, cache=True), ready()])
-    traffic.purge(["product"], f"https://{NAME}/product https://{NAME}/stock/product https://{NAME}/media/product")
+    """Hedging is accepted, and purges and renewals still work."""
+    fleet.apply([hedged_site(users)])
+    traffic.purge(["product"], PURGE_URLS)
     former = fleet.served_certificate(ALL_NODES[0])
     fleet.operator.does(f"tradewind certificate renew {NAME}")
     fleet.wait_for_certificate(former)
@@ -166,9 +171,7 @@ def main():
         traffic, users = Traffic(fleet, arguments.seed), fleet.users()
         traffic.step("set up the old release")
         set_up(fleet, users)
-        # As the upgrade page says, the old release lets other spellings of a path bypass protection, and does
-        # not give the guarantee of a shared limit. The clients that test these start after the upgrade.
-        traffic.start_everywhere(["tour", "stranger", "debtor"])
+        traffic.start_everywhere(["tour", "stranger", "speller", "modest", "greedy", "debtor"])
         traffic.step("pause a rollout")
         pause_a_rollout(fleet, traffic)
         upgrade(fleet, traffic, arguments.new_binary)

@@ -64,7 +64,7 @@ def set_up(fleet):
             fleet.node_commands[address] = node_command(region)
             fleet.start_node(address)
     fleet.wait_for_nodes(len(ALL_NODES))
-    fleet.apply([*pools(), *routes(), site(fleet.users(), cache=True), ready()])
+    fleet.apply([*pools(), *routes(), site(fleet.users()), ready()])
     fleet.start_dns()
     fleet.order_certificate()
     fleet.wait_until_all_is_well()

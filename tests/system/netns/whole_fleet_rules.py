@@ -49,17 +49,11 @@ def routes(release="1", stock="stock"):
     return [*rules, auth_service([{"pool": "prod/stock"}])]
 
 
-def old_routes(release="1"):
-    """The same routes without pools."""
-    rules = [route(service, [target(region) for region in regions], release) for service, regions in REGIONS.items()]
-    return [*rules, auth_service([target("sin")])]
-
-
 def in_all_sections(*pages):
     return [{"path": {"prefix": f"{section}/{page}"}} for section in SECTIONS for page in pages]
 
 
-def site(users, cache):
+def site(users):
     limit = {"rate": f"{RATE * 60:.0f}/min", "burst": BURST, "scope": "fleet", "key": {"header": "x-api-key"}}
     forward = {"rule": "login", "path": "/session", "copyHeaders": ["remote-user"]}
     filters = [
@@ -67,9 +61,8 @@ def site(users, cache):
         {"basicAuth": {"users": users, "userHeader": "remote-user"}, "when": in_all_sections("account", "members")},
         {"forwardAuth": forward, "when": in_all_sections("orders")},
         {"compression": {}},
+        {"cache": {}},
     ]
-    if cache:
-        filters.append({"cache": {}})
     return {"id": "shop-site", "data": {"site": {}, "match": {"hosts": [NAME]}, "filters": filters}}
 
 
