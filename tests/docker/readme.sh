@@ -48,7 +48,8 @@ printed '^\{"greeting":.*"origin":"ledger"' 6
 printed '^pushed over gRPC$'
 printed '^delivered by a neighbour$'
 printed ' sin2 +sin +fed by '
-for region in fra iad sin; do printed "\"target\":\"target-$region-[12]\",\"via\":\"1.1 tradewind-${region}1\""; done
+# Any single request may explore another region. tests/docker/run.sh checks where most of them go.
+for region in fra iad sin; do printed "\"target\":\"target-[a-z]+-[12]\",\"via\":\"1.1 tradewind-${region}1\""; done
 printed 'target-sin-2:9000":\{"latencyMs"'
 printed '"node":"fra2".*"rttMs"'
 printed '^written at one node$'
