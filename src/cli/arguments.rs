@@ -118,7 +118,7 @@ pub(crate) enum Command {
     Drain(DrainArguments),
     /// Put a drained node or region back in service
     Undrain(SubjectArguments),
-    /// Remove a node or a group that is gone for good from the list of nodes
+    /// Remove a node or a node group that is gone for good from the list of nodes
     Forget(ForgetArguments),
     /// Run benchmarks, also against other proxies
     #[command(subcommand)]
@@ -127,7 +127,7 @@ pub(crate) enum Command {
     Token(TokenArguments),
     /// List the tokens that were made, with their holders, limits and issuers
     Tokens(FleetArguments),
-    /// Make a token with which a node or a group joins the cluster: `tradewind node --join TOKEN`
+    /// Make a token with which a node or node group joins the fleet: `tradewind node --join TOKEN`
     JoinToken(JoinTokenArguments),
     /// Log in to a cluster with a token from `tradewind token`, and make it the current cluster
     Login(LoginArguments),
@@ -139,7 +139,7 @@ pub(crate) enum Command {
     /// List the clusters that you know, and choose the one that commands use
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// Revoke all certificates and tokens that a node, a group, a person or a program has now
+    /// Revoke all certificates and tokens that a node, node group, person or program has now
     Revoke(RevokeArguments),
     /// Show the keys of the cluster, and replace them
     Keys(KeysArguments),

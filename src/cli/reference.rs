@@ -16,9 +16,7 @@ const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/cli.md")
 const MARKER: &str = "<!-- The rest is generated: UPDATE_EXPECT=1 cargo test -p tradewind --lib cli::reference -->\n";
 
 /// An option that this many commands have is described once, under "Shared options".
-const SHARED_COMMANDS_MIN: usize = 5;
-
-const TABLE_HEAD: &str = "| Argument | Variable | Default | Description |\n|---|---|---|---|\n";
+const SHARED_COMMANDS_MIN: usize = 4;
 
 /// Options that are described in one place, and that other commands link to.
 struct Section {
@@ -26,7 +24,7 @@ struct Section {
     rows: Vec<Row>,
 }
 
-/// An argument as a row of a table.
+/// An argument as an item of a list.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Row {
     /// None for a positional argument.
@@ -52,7 +50,6 @@ fn reference() -> String {
         page += &format!("| {heading} | {} |\n", links.join(", "));
     }
     page += "\n## Shared options\n\nEach command below lists which of these options it takes.\n\n";
-    page += TABLE_HEAD;
     page.extend(shared.rows.iter().map(|row| row.text.as_str()));
     for (heading, names) in help::COMMANDS {
         page += &format!("\n## {heading}\n");
@@ -60,7 +57,10 @@ fn reference() -> String {
             // `serve` runs both servers, and has most of their flags.
             let elsewhere =
                 if name == "serve" { &servers[..] } else { std::slice::from_ref(&shared) };
-            for one in with_subcommands(command(name)) {
+            // The page about benchmarks has their commands.
+            let shown =
+                if name == "bench" { vec![command(name)] } else { with_subcommands(command(name)) };
+            for one in shown {
                 page += &command_section(one, elsewhere);
             }
         }
@@ -100,7 +100,10 @@ fn command_section(command: &Command, elsewhere: &[Section]) -> String {
     let usage = command.clone().render_usage().to_string();
     let usage: Vec<&str> = usage.trim_start_matches("Usage:").lines().map(str::trim).collect();
     let (about, usage) = (about.join("\n\n"), usage.join("\n"));
-    let mut text = format!("\n{level} {name}\n\n{about}\n\n```text\n{usage}\n```\n");
+    let mut text = format!("\n{level} {name}\n\n{about}\n");
+    if usage.trim_end_matches(" [OPTIONS]").trim_end_matches(" <COMMAND>") != name {
+        text += &format!("\n```text\n{usage}\n```\n");
+    }
 
     let mut own: Vec<&Arg> = arguments(command).collect();
     own.sort_by_key(|argument| !argument.is_positional());
@@ -115,7 +118,7 @@ fn command_section(command: &Command, elsewhere: &[Section]) -> String {
         if let Some(heading) = group[0].get_help_heading() {
             text += &format!("\n**{heading}**\n");
         }
-        text += &format!("\n{TABLE_HEAD}");
+        text.push('\n');
         text.extend(group.iter().map(|argument| Row::of(argument).text));
     }
     text + &links
@@ -137,14 +140,15 @@ impl Row {
         let mut help = argument.get_help().map(ToString::to_string).unwrap_or_default();
         let variable = argument.get_env().map(|name| name.to_string_lossy().into_owned());
         let variable = variable.or_else(|| take_note(&mut help, "env"));
-        let variable = variable.map(|name| format!("`{name}`")).unwrap_or_default();
+        let variable = variable.map(|name| format!("`{name}`"));
         let default = take_note(&mut help, "default").map(|text| escaped(&text));
-        let default = default.unwrap_or_else(|| default_value(argument));
+        let default =
+            default.or_else(|| default_value(argument)).map(|it| format!("default: {it}"));
+        let notes = Vec::from_iter(variable.into_iter().chain(default)).join("; ");
+        let notes = if notes.is_empty() { notes } else { format!(" ({notes})") };
         let description = sentence(&help) + &possible_values(argument);
-        let cells = [format!("`{}`", syntax(argument)), variable, default, description];
-        let cells = cells.map(|cell| cell.replace('|', "\\|"));
         let flag = argument.get_long().map(str::to_owned);
-        Row { flag, text: format!("| {} |\n", cells.join(" | ")) }
+        Row { flag, text: format!("* `{}`{notes}: {description}\n", syntax(argument)) }
     }
 }
 
@@ -162,13 +166,13 @@ fn syntax(argument: &Arg) -> String {
     format!("{short}{argument}")
 }
 
-fn default_value(argument: &Arg) -> String {
+fn default_value(argument: &Arg) -> Option<String> {
     if argument.is_hide_default_value_set() || !argument.get_action().takes_values() {
-        return String::new();
+        return None;
     }
     let values = argument.get_default_values().iter().map(|value| value.to_string_lossy());
     let values = values.collect::<Vec<_>>().join(",");
-    if values.is_empty() { values } else { format!("`{values}`") }
+    (!values.is_empty()).then(|| format!("`{values}`"))
 }
 
 fn possible_values(argument: &Arg) -> String {
@@ -215,7 +219,7 @@ fn the_reference_of_commands_is_current() {
 }
 
 #[test]
-fn a_row_has_the_variable_and_the_default_in_their_columns() {
+fn a_row_has_the_variable_and_the_default_before_its_description() {
     let row = |argument: Arg| {
         let mut command = Command::new("a").arg(argument.long("wait").value_name("all|N"));
         command.build();
@@ -223,10 +227,10 @@ fn a_row_has_the_variable_and_the_default_in_their_columns() {
     };
     assert_eq!(
         row(Arg::new("a").short('w').env("WAIT").default_value("all").help("For *.a, or `*`")),
-        "| `-w, --wait <all\\|N>` | `WAIT` | `all` | For \\*.a, or `*`. |\n"
+        "* `-w, --wait <all|N>` (`WAIT`; default: `all`): For \\*.a, or `*`.\n"
     );
     assert_eq!(
         row(Arg::new("a").help("How long [default: that of --timeout]")),
-        "| `--wait <all\\|N>` |  | that of `--timeout` | How long. |\n"
+        "* `--wait <all|N>` (default: that of `--timeout`): How long.\n"
     );
 }

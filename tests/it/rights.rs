@@ -24,14 +24,18 @@ use crate::identity::Cluster;
 /// The table: each request, and for whom it is, in the order of `COLUMNS`.
 pub fn table() -> Vec<(String, String, Vec<bool>)> {
     let manual = include_str!("../../docs/reference/permissions.md");
-    let rows = manual.lines().filter_map(|line| line.strip_prefix("| `"));
-    let rows = rows.filter_map(|line| line.split_once("` |"));
-    let rows = rows.filter_map(|(request, cells)| Some((request.split_once(" /")?, cells)));
-    rows.map(|((method, path), cells)| {
-        let cells = cells.split('|').map(|cell| cell.trim() == "yes").take(COLUMNS.len());
-        (method.to_owned(), format!("/{path}"), cells.collect())
-    })
-    .collect()
+    let mut table = Vec::new();
+    for (callers, requests) in
+        manual.lines().filter_map(|it| it.strip_prefix("| ")?.split_once(" | "))
+    {
+        let allowed = COLUMNS.map(|name| callers.split(", ").any(|caller| caller == name));
+        for request in requests.split('`').skip(1).step_by(2) {
+            let (method, path) = request.split_once(' ').unwrap();
+            table.push((method.to_owned(), path.to_owned(), allowed.to_vec()));
+        }
+    }
+    assert!(table.len() > 90, "the table was not found");
+    table
 }
 
 const COLUMNS: [&str; 7] =

@@ -16,7 +16,7 @@ pub(crate) struct ForgetArguments {
     /// The name of the node
     #[arg(add = completion::nodes(), required_unless_present = "group")]
     pub(crate) name: Option<String>,
-    /// Remove the nodes that this group has lost. This revokes nothing
+    /// Remove the nodes that this node group has lost. This revokes nothing
     #[arg(long, value_name = "NAME", conflicts_with = "name")]
     pub(crate) group: Option<String>,
     #[command(flatten)]

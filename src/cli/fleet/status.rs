@@ -16,7 +16,7 @@ use crate::console::propagation::{ago, propagation_text};
 
 #[derive(Debug, Args)]
 pub(crate) struct StatusArguments {
-    /// List every node of each group, not only those that need attention
+    /// List every member of each node group, not only those that need attention
     #[arg(long)]
     pub(crate) all: bool,
     #[command(flatten)]

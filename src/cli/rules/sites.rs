@@ -61,6 +61,9 @@ pub(super) async fn show_effective(
 
 /// Settings, each with the rule or the site that says it.
 fn settings_table(settings: &[Setting]) -> String {
+    if settings.is_empty() {
+        return "all settings have their defaults".to_owned();
+    }
     let rows = settings.iter().map(|one| {
         let value = one.value.as_str().map_or_else(|| one.value.to_string(), str::to_owned);
         vec![one.name.clone(), one_line(&value).into_owned(), one.from.clone()]

@@ -106,8 +106,8 @@ pub(crate) struct TrafficArguments {
     #[arg(long, env = "TRADEWIND_TARGET_KEY_EXCHANGE", value_name = "KIND")]
     #[arg(value_parser = ["post-quantum", "classic"], default_value = "post-quantum")]
     target_key_exchange: String,
-    /// How long a client connection may be idle or take to send a request head; set it longer than
-    /// the idle timeout of a load balancer in front of this node
+    /// How long a client connection may be idle; set it longer than the idle timeout of a load
+    /// balancer in front of this node
     #[arg(long, env = "TRADEWIND_KEEP_ALIVE", value_name = "DURATION", default_value = "75s")]
     keep_alive: String,
     /// The maximum number of client connections; 0 means the default [default: what the limit of

@@ -399,26 +399,28 @@ mod tests {
     #[test]
     fn the_manual_shows_what_each_role_may_do() {
         let callers = [
-            Caller::Nobody,
-            known(Role::Reader),
-            known(Role::Writer),
-            limited(Role::Operator),
-            known(Role::Operator),
-            known(Role::Node),
-            known(Role::Purger),
+            ("no credentials", Caller::Nobody),
+            ("reader", known(Role::Reader)),
+            ("writer", known(Role::Writer)),
+            ("limited operator", limited(Role::Operator)),
+            ("operator", known(Role::Operator)),
+            ("node", known(Role::Node)),
+            ("purger", known(Role::Purger)),
         ];
-        let mut table = String::from(
-            "| request | no credentials | reader | writer | limited operator | operator | \
-             node | purger |\n|---|---|---|---|---|---|---|---|\n",
-        );
+        let mut rows = std::collections::BTreeMap::<_, Vec<String>>::new();
         for (method, path, right) in rights() {
-            let yes = |caller: &Caller| if caller.has(*right) { "yes" } else { "" };
-            let cells: Vec<&str> = callers.iter().map(yes).collect();
-            table.push_str(&format!("| `{method} {path}` | {} |\n", cells.join(" | ")));
+            let allowed = callers.iter().filter(|(_, caller)| caller.has(*right));
+            let names: Vec<&str> = allowed.map(|(name, _)| *name).collect();
+            rows.entry((names.len(), names)).or_default().push(format!("`{method} {path}`"));
+        }
+        let mut table = String::from("| allowed callers | requests |\n|---|---|\n");
+        for ((count, names), requests) in rows.iter().rev() {
+            let names = if *count == 0 { "none of these".to_owned() } else { names.join(", ") };
+            table.push_str(&format!("| {names} | {} |\n", requests.join(" <br>")));
         }
         let path = repository_path("docs/reference/permissions.md");
         let manual = std::fs::read_to_string(&path).unwrap();
-        let from = manual.find("| request |").unwrap();
+        let from = manual.find("| allowed callers |").unwrap();
         let shown = manual[from..].split_inclusive('\n').take_while(|line| line.starts_with('|'));
         let shown: String = shown.collect();
         if std::env::var_os("UPDATE_EXPECT").is_some() {
