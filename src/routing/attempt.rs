@@ -381,7 +381,11 @@ impl TargetCell {
         if !attempt.is_due() || !attempt.is_watched() || !end.is_unusually_late(&attempt.profile) {
             return;
         }
-        self.address.health.occupied.advance(at.now + remaining_work(at.now.since(attempt.sent)));
+        let health = &self.address.health;
+        // A response in the meantime shows that this request blocks no others.
+        if health.answered.load() < self.overdue_at(attempt) {
+            health.occupied.advance(at.now + remaining_work(at.now.since(attempt.sent)));
+        }
         self.learn_from_silence(attempt, service_ms, at);
     }
 
