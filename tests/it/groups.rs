@@ -266,3 +266,18 @@ fn a_node_that_has_left_is_revoked_as_a_node_and_a_group_is_drained_with_its_rev
     assert!(cluster.ok(&["revoke", "--group", "edge", "--drain"]).contains("drained 1 node"));
     eventually(TIMEOUT, "it is not ready", || (readiness() == 503).then_some(()));
 }
+
+#[test]
+fn the_advice_for_draining_a_revoked_group_works() {
+    let cluster = Cluster::start();
+    let running = start(&cluster, "running", &group_token(&cluster, &[]));
+    let readiness = || http(running.peer, "GET", "/readyz", None).unwrap().status;
+    eventually(TIMEOUT, "it is ready", || (readiness() == 200).then_some(()));
+    let mut command = vec!["revoke", "--group", "edge"];
+    let output = cluster.ok(&command);
+    eventually(TIMEOUT, "it is forgotten", || known(&cluster).is_empty().then_some(()));
+    let (_, advice) = output.split_once("repeat this with ").unwrap();
+    command.extend(advice.split([' ', ',']).take_while(|word| word.starts_with("--")));
+    assert!(cluster.ok(&command).contains("are drained when"));
+    eventually(TIMEOUT, "it is not ready", || (readiness() == 503).then_some(()));
+}

@@ -211,13 +211,15 @@ async fn revoke_group(group: &str, arguments: &RevokeArguments) -> Result<(), Fa
         lines.extend(exposure(certificates, &uploads, "the token gave access to"));
         if drained > 0 {
             lines.push(format!("drained {}, until they join again", plural(drained, "node")));
+        } else if drain && nodes == 0 {
+            lines.push("its nodes are drained when they next reach an orchestrator".to_owned());
         } else if nodes > 0 && !tokens_only {
             let revoked =
                 if certificates > 0 { ", and serve certificates that the CA revokes" } else { "" };
             lines.push(format!(
                 "the revoked nodes still take clients, but they get no more rules or drains, lose \
-                 their relays{revoked}; unless their region was drained before, repeat this with --drain or \
-                 replace them at once"
+                 their relays{revoked}; unless their region was drained before, repeat this with \
+                 --drain --force, or replace them at once"
             ));
         }
         output::lines(lines)
