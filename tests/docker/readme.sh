@@ -50,7 +50,7 @@ printed '^delivered by a neighbour$'
 printed ' sin2 +sin +fed by '
 # Any single request may explore another region. tests/docker/run.sh checks where most of them go.
 for region in fra iad sin; do printed "\"target\":\"target-[a-z]+-[12]\",\"via\":\"1.1 tradewind-${region}1\""; done
-printed 'target-sin-2:9000":\{"latencyMs"'
+printed 'target-fra-2:9000":\{"latencyMs"'
 printed '"node":"fra2".*"rttMs"'
 printed '^written at one node$'
 printed '^id: by-hand'
@@ -67,7 +67,7 @@ printed 'demo-site .*unchanged'
 
 blocks 'containers, installed' docs/start/demo.md
 printed ' live ' 6
-printed 'target-sin-2'
+printed 'target-fra-2'
 
 blocks grpcurl docs/reference/api.md
 printed '"outcome": "written"' 2
