@@ -299,9 +299,10 @@ fn samples(fleet: &Fleet) -> Option<String> {
     Some(samples)
 }
 
-/// The metrics that a text names.
+/// The metrics that a text names. Rust paths, such as `tradewind_proxy::cache`, are left out.
 fn names(text: &str) -> BTreeSet<&str> {
-    let words = text.split(|mark: char| !mark.is_ascii_alphanumeric() && mark != '_');
+    let words = text.split(|mark: char| !mark.is_ascii_alphanumeric() && !"_:".contains(mark));
+    let words = words.filter(|word| !word.contains("::")).flat_map(|word| word.split(':'));
     words.filter(|word| word.starts_with("tradewind_")).map(family).collect()
 }
 
