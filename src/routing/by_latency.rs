@@ -113,10 +113,21 @@ impl Places<'_> {
         let is_common = similar
             .clone()
             .all(|it| ms_between(onset, it.place.recent.last_quick()) <= SAME_ONSET_MS);
-        if is_best && is_common && similar.clone().count() > 1 && best.place.recent.has_response() {
+        let is_shared = is_common && similar.clone().count() > 1 && self.is_slow_everywhere();
+        if is_best && is_shared && best.place.recent.has_response() {
             similar.for_each(|offer| offer.place.forget_times(now));
             selector.forget_times();
         }
+    }
+
+    /// Whether no place has answered quickly for a while. An overload that spills over also stalls several
+    /// places together, but each is quick whenever its queue has drained.
+    fn is_slow_everywhere(&self) -> bool {
+        let least_ms = COMMON_STALL_MS + COMMON_STALL_MEDIANS * self.usual.head;
+        self.offers.iter().all(|Offer { place, .. }| {
+            let since = place.recent.last_quick().max(place.created.load());
+            ms_between(since, self.eligible.now) > least_ms
+        })
     }
 
     /// An unknown target, or one whose trial after an ejection would matter.
@@ -212,6 +223,9 @@ const MAX_SPARE_INTERVAL_MS: f64 = 15_000.0;
 const SIMILAR_STALL: f64 = 2.5;
 /// They must also have begun within this time.
 const SAME_ONSET_MS: f64 = 3_000.0;
+/// And they must have lasted for this time, plus so many of the rule's median service times.
+const COMMON_STALL_MS: f64 = 1_000.0;
+const COMMON_STALL_MEDIANS: f64 = 20.0;
 /// Places that cost at most this share more than the cheapest, plus `TOLERANCE_MS`, are as good.
 const TOLERANCE: f64 = 0.15;
 const TOLERANCE_MS: f64 = 0.5;

@@ -165,6 +165,31 @@ fn an_overloaded_region_spills_over_but_not_into_one_that_refuses() {
 }
 
 #[test]
+fn a_surge_that_fills_every_region_is_not_taken_for_a_common_slowdown() {
+    let mut findings = Findings::default();
+    for (mean, workers) in [(20.0, 2), (200.0, 2), (80.0, 8)] {
+        for quiet_seconds in [0.0, mean] {
+            let p99 = |policy, seed| {
+                let capacity = 8.0 * workers as f64 / mean * 1e3;
+                let distances = [2.0, 10.0, 35.0, 80.0];
+                let mut world =
+                    World::one_node(policy, &distances, 0.05 * capacity, (mean, workers), seed);
+                world.traffic.timeout = Duration::from_secs(60);
+                world.run(quiet_seconds);
+                world.per_second = 0.9 * capacity;
+                world.run(mean / 4.0);
+                world.done.clear();
+                world.run(mean / 10.0);
+                percentile(&world.done, 99)
+            };
+            let ratios = SEEDS.map(|it| p99(Policy::Latency, it) / p99(Policy::LeastConn, it));
+            findings.require(&format!("{mean} ms after {quiet_seconds} s"), ratios, 0.0..1.5);
+        }
+    }
+    findings.assert_none();
+}
+
+#[test]
 fn exploration_backs_off_and_still_finds_a_region_that_has_become_the_fastest() {
     let mut findings = Findings::default();
     let run = |seed| {
