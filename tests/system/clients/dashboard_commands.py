@@ -112,7 +112,7 @@ def quoting(setting):
     with display(setting) as screen:
         for name in names:
             fleet = documents.incident()
-            fleet.update(problems=[], rollouts=[{"id": name, "began": 0}])
+            fleet.update(problems=[], rollouts=[{"id": name, "rules": [], "began": 0}])
             fleet["regions"][2]["name"] = fleet["certificates"][2]["name"] = name
             screen.show(fleet)
             screen.tab.visit("problems")

@@ -66,6 +66,8 @@ def tour(setting):
 
 def lagging_node(demo, tab):
     until(lambda: len(json.loads(get(f"{demo.url}v1/fleet"))["distances"]) >= 5, "round trip")
+    tab.visit("nodes/sin3", r"sin[12] sin\s+live", r"ms\s+measured")
+    tab.visit("")
     demo.greet("hello")
     tab.finds(r"Created hello", r"has reached 9 of 9 nodes")
     places = tab.run(PLACES)
