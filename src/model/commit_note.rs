@@ -4,6 +4,7 @@
 //! have a limit, so that a commit of many rules stays small in every one of their histories.
 
 use super::limits;
+use super::moment::WallTime;
 
 /// The author of a commit and the message; either may be empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -12,6 +13,16 @@ pub struct CommitNote {
     message: String,
     // It travels with the texts, and is not stored.
     is_forced: bool,
+    origin: Option<EditOrigin>,
+}
+
+/// What an edit that was adopted from a node was based on, and when the node accepted it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EditOrigin {
+    /// The version in the node's ledger; 0 for a new rule.
+    pub base: u64,
+    /// By the node's clock.
+    pub written: WallTime,
 }
 
 impl CommitNote {
@@ -21,6 +32,7 @@ impl CommitNote {
             author: cut(author, limits::COMMIT_AUTHOR_BYTES),
             message: cut(message, limits::COMMIT_MESSAGE_BYTES),
             is_forced: false,
+            origin: None,
         }
     }
 
@@ -33,6 +45,19 @@ impl CommitNote {
     /// Whether the writer wants protection written although some nodes are too old for it.
     pub fn is_forced(&self) -> bool {
         self.is_forced
+    }
+
+    /// The same note for an edit that was adopted from a node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_origin(self, origin: Option<EditOrigin>) -> CommitNote {
+        CommitNote { origin, ..self }
+    }
+
+    /// None for other commits, and for those that a release before 0.3.0 has adopted.
+    #[doc(hidden)]
+    pub fn origin(&self) -> Option<EditOrigin> {
+        self.origin
     }
 
     /// Such as `anna@laptop`.

@@ -336,8 +336,8 @@ impl Reader {
         for (node, author) in read.pinned()? {
             commits.pin(node, author);
         }
-        for (record, node) in read.settled()? {
-            commits.settled_before(&record, &node);
+        for filed in read.settled()? {
+            commits.remember_settled(&filed);
         }
         let known = archive::read_known(&read.transaction)?;
         commits.restore_known(known);
@@ -383,7 +383,7 @@ impl Reader {
     }
 
     /// What was adopted or filed of overrides, so that it is not filed again.
-    fn settled(&self) -> Result<Vec<(Record, String)>, StoreError> {
+    fn settled(&self) -> Result<Vec<Filed>, StoreError> {
         let table = self.transaction.open_table(HISTORY)?;
         let mut settled = Vec::new();
         for line in table.iter()? {
@@ -392,8 +392,7 @@ impl Reader {
             // A merge names a node, too.
             let by_hand = [FiledKind::Adopted, FiledKind::Conflict].map(|kind| kind as u8);
             if !node.is_empty() && by_hand.contains(&kind) {
-                let filed = read_filed(kind, node, record)?;
-                settled.push((filed.record, node.to_owned()));
+                settled.push(read_filed(kind, node, record)?);
             }
         }
         Ok(settled)

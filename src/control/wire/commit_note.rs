@@ -7,9 +7,11 @@ use http::HeaderMap;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, utf8_percent_encode};
 use prost::Message;
 use tonic::metadata::{MetadataMap, MetadataValue};
-use tradewind_model::commit_note::CommitNote;
+use tradewind_model::commit_note::{CommitNote, EditOrigin};
+use tradewind_model::moment::WallTime;
 use tradewind_model::record::Record;
 use tradewind_proto::error::WireError;
+use tradewind_proto::v1 as proto;
 
 use super::ledger_proto::{decode_record, encode_record};
 
@@ -44,7 +46,9 @@ pub fn add_note(metadata: &mut MetadataMap, note: &CommitNote) {
 pub fn encode_noted(record: &Record, note: &CommitNote) -> Vec<u8> {
     let mut bytes = encode_record(record);
     let (author, message) = (note.author().to_owned(), note.message().to_owned());
-    bytes.extend(NoteFields { author, message }.encode_to_vec());
+    bytes.extend(
+        NoteFields { author, message, origin: note.origin().map(origin_to_proto) }.encode_to_vec(),
+    );
     bytes
 }
 
@@ -52,7 +56,16 @@ pub fn encode_noted(record: &Record, note: &CommitNote) -> Vec<u8> {
 pub fn decode_noted(bytes: &[u8]) -> Result<(Record, CommitNote), WireError> {
     let record = decode_record(bytes)?;
     let fields = NoteFields::decode(bytes).map_err(|_| WireError::Undecodable("commit note"))?;
-    Ok((record, CommitNote::new(&fields.author, &fields.message)))
+    let origin = fields.origin.map(origin_from_proto);
+    Ok((record, CommitNote::new(&fields.author, &fields.message).with_origin(origin)))
+}
+
+pub(super) fn origin_to_proto(origin: EditOrigin) -> proto::LogOrigin {
+    proto::LogOrigin { base: origin.base, written_ms: origin.written.0 }
+}
+
+pub(super) fn origin_from_proto(origin: proto::LogOrigin) -> EditOrigin {
+    EditOrigin { base: origin.base, written: WallTime(origin.written_ms) }
 }
 
 /// Fields that only the store knows, behind those of a record.
@@ -62,6 +75,8 @@ struct NoteFields {
     author: String,
     #[prost(string, tag = "102")]
     message: String,
+    #[prost(message, tag = "103")]
+    origin: Option<proto::LogOrigin>,
 }
 
 const AUTHOR: &str = "x-tradewind-author";
@@ -86,6 +101,7 @@ mod tests {
             headers.insert(name, HeaderValue::from_str(&value).unwrap());
         }
         assert_eq!(note_from_headers(&headers), note);
+        let note = note.with_origin(Some(EditOrigin { base: 47, written: WallTime(9) }));
         let record = samples::record("shop", 48, Some(b"x".to_vec()));
         assert_eq!(decode_noted(&encode_noted(&record, &note)), Ok((record.clone(), note)));
         // As earlier releases wrote it, and as they read it.

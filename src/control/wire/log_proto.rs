@@ -20,7 +20,7 @@ use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 
 use super::admin_proto::{decode_remembered, encode_remembered};
-use super::commit_note::{decode_noted, encode_noted};
+use super::commit_note::{decode_noted, encode_noted, origin_from_proto, origin_to_proto};
 use super::delta_parts::{DeltaAssembly, delta_to_parts};
 
 /// Names a log, or the writer's attempt to add a value to it.
@@ -273,6 +273,7 @@ fn filed_to_proto(filed: &Filed, records: &Records<'_>) -> proto::LogFiled {
         message: filed.note.message().to_owned(),
         record,
         rule,
+        origin: filed.note.origin().map(origin_to_proto),
     }
 }
 
@@ -290,7 +291,8 @@ fn filed_from_proto(filed: proto::LogFiled, records: &Records<'_>) -> Result<Fil
         node => Some(field::node_id(node)?),
     };
     let kind = *kind.ok_or(WireError::Invalid("kind"))?;
-    Ok(Filed { record, kind, node, note: CommitNote::new(&filed.author, &filed.message) })
+    let note = CommitNote::new(&filed.author, &filed.message);
+    Ok(Filed { record, kind, node, note: note.with_origin(filed.origin.map(origin_from_proto)) })
 }
 
 /// The records of a delta, by rule.

@@ -7,6 +7,8 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::overrides::Override;
 use tradewind_model::record::Body;
 
+use super::filed::Filed;
+
 /// Hashes of overrides settled lately, so that a second hand-in is not a conflict.
 #[derive(Clone, Debug, Default)]
 pub(super) struct AdoptedMemory {
@@ -45,12 +47,13 @@ impl AdoptedMemory {
         })
     }
 
-    pub(super) fn note_base(&mut self, offered: &Override, version: Version) {
+    pub(super) fn note_base(&mut self, Filed { record, node, note, .. }: &Filed) {
+        let (Some(node), Some(origin)) = (node, note.origin()) else { return };
         if self.bases.len() >= limits::OVERRIDES {
             self.bases.clear();
         }
-        let adopted = (version, offered.base, offered.node.clone(), offered.written);
-        self.bases.insert(offered.id.clone(), adopted);
+        let adopted = (record.version, origin.base, node.clone(), origin.written);
+        self.bases.insert(record.id.clone(), adopted);
     }
 
     pub(super) fn insert_hash(&mut self, hash: [u8; 32]) {

@@ -8,7 +8,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use tradewind_model::commit_note::CommitNote;
+use tradewind_model::commit_note::{CommitNote, EditOrigin};
 use tradewind_model::follow::{Settled, SettledOutcome};
 use tradewind_model::ids::{ClusterId, RuleId};
 use tradewind_model::ledger::Change;
@@ -71,6 +71,15 @@ impl Commits {
         adoption
     }
 
+    /// Remembers what another orchestrator has settled, or this one before its start.
+    #[doc(hidden)]
+    pub fn remember_settled(&mut self, filed: &Filed) {
+        if let (Some(node), FiledKind::Adopted | FiledKind::Conflict) = (&filed.node, filed.kind) {
+            self.settled_before(&filed.record, node.as_str());
+            self.adopted.note_base(filed);
+        }
+    }
+
     fn settle(&mut self, offered: &Override, now: WallTime, adoption: &mut Adoption) -> Settled {
         let mark = offered.mark();
         let answer = |outcome, why: &str| Settled { mark, outcome, why: why.to_owned() };
@@ -117,8 +126,9 @@ impl Commits {
             Err(_) => return answer(SettledOutcome::Refused, "the ledger cannot hold more rules"),
         }
         self.adopted.insert(offered);
-        self.adopted.note_base(offered, version);
-        adoption.filed.push(self.filed(offered, FiledKind::Adopted, now));
+        let adopted = self.filed(offered, FiledKind::Adopted, now);
+        self.adopted.note_base(&adopted);
+        adoption.filed.push(adopted);
         if !moved_on {
             return answer(SettledOutcome::Adopted, "");
         }
@@ -219,7 +229,8 @@ impl Commits {
                 body: offered.body.clone(),
             },
         };
-        let note = CommitNote::new(offered.author(), ADOPTED);
+        let origin = adopted.map(|_| EditOrigin { base: offered.base, written: offered.written });
+        let note = CommitNote::new(offered.author(), ADOPTED).with_origin(origin);
         Filed { record, kind, node: Some(offered.node.clone()), note }
     }
 }

@@ -8,7 +8,7 @@ use tradewind_model::ids::{NodeId, WriteId};
 use tradewind_model::key::{KeyLink, PublicKey};
 
 use super::fence::Fence;
-use super::filed::{Filed, FiledKind};
+use super::filed::Filed;
 use super::known_heads::{KnownHeads, Line};
 use super::sequencer::Commits;
 use super::write_memory::Remembered;
@@ -100,11 +100,7 @@ impl Commits {
             self.pin(node.clone(), *key);
         }
         entry.dismissed.iter().for_each(|node| self.dismiss(node));
-        for Filed { record, kind, node, .. } in &entry.filed {
-            if let (Some(node), FiledKind::Adopted | FiledKind::Conflict) = (node, kind) {
-                self.settled_before(record, node.as_str());
-            }
-        }
+        entry.filed.iter().for_each(|filed| self.remember_settled(filed));
         let answers = entry.answers.iter().cloned();
         let forgotten = answers.map(|(id, answer)| self.memory.insert(id, answer)).sum();
         self.end_fence();

@@ -8,6 +8,7 @@ use tradewind_model::record::Body;
 use tradewind_model::writer::{WriterCertificate, WriterKey};
 
 use super::*;
+use crate::commits::log_entry::LogEntry;
 use crate::commits::sequencer::tests::{NOW, commits, id, key, live, put, write};
 use crate::commits::write::{Intent, Write};
 
@@ -126,6 +127,28 @@ fn edits_at_two_nodes_need_a_decision_unless_the_later_one_has_the_higher_versio
             let filed = order.map(|at| commits.adopt(&edits[at..=at], NOW).filed).concat();
             assert_eq!(filed.iter().any(Filed::needs_decision), needs_decision, "{filed:?}");
             assert!(edits.iter().all(|edit| filed.iter().any(|it| it.record.body == edit.body)));
+        }
+    }
+}
+
+#[test]
+fn another_orchestrator_judges_the_second_edit_like_the_one_that_adopted_the_first() {
+    let edit = |node, version, ms| {
+        let (node, cluster) = (NodeId::parse(node).unwrap(), key().public().cluster());
+        let edit = offered("a", version, 0, &format!("v{version}"));
+        let certificate = Some(AuthorCertificate::sign(cluster, node.clone(), edit.key, &key()));
+        Override { node, certificate, written: WallTime(NOW.0 + ms), ..edit }.sign(&author(9))
+    };
+    for (node, ms, needs_decision) in [("iad1", 9, false), ("iad1", 1, true), ("fra2", 9, false)] {
+        let edits = [edit("fra2", 2, 5), edit(node, 3, ms)];
+        for (first, second) in [(0, 1), (1, 0)] {
+            let (mut one, mut other) = (commits(), commits());
+            let filed = one.adopt(&edits[first..=first], NOW).filed;
+            one.seal(&key());
+            other.take_entry(&LogEntry { filed, ..LogEntry::between(&other, &one) }).unwrap();
+            let filed = other.adopt(&edits[second..=second], NOW).filed;
+            assert_eq!(filed.iter().any(Filed::needs_decision), needs_decision, "{filed:?}");
+            assert_eq!(filed, one.adopt(&edits[second..=second], NOW).filed);
         }
     }
 }

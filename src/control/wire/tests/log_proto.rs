@@ -3,6 +3,7 @@
 use tradewind_engine::commits::filed::FiledKind;
 use tradewind_engine::commits::sequencer::Commits;
 use tradewind_engine::commits::write::{Intent, Write};
+use tradewind_model::commit_note::EditOrigin;
 use tradewind_model::ids::NodeId;
 use tradewind_model::key::PrivateKey;
 use tradewind_model::ledger::Ledger;
@@ -33,7 +34,9 @@ fn entry() -> LogEntry {
     after.seal(&key);
     let node = NodeId::parse("n1").unwrap();
     let kind = FiledKind::Archived;
-    let lost = Filed { kind, node: Some(node.clone()), ..entry.filed[0].clone() };
+    let note = CommitNote::new("n1", "why")
+        .with_origin(Some(EditOrigin { base: 2, written: WallTime(5) }));
+    let lost = Filed { kind, node: Some(node.clone()), note, ..entry.filed[0].clone() };
     LogEntry {
         links: vec![samples::link()],
         filed: entry.filed,
