@@ -133,7 +133,7 @@ impl Selector {
         let interval = earned.age_ms(now);
         earned.store(now);
         if interval.is_finite() {
-            request_interval.blend(interval.min(TOKEN_INTERVAL_MS), 0.25);
+            request_interval.blend(interval.min(TOKEN_INTERVAL_MS), 1.0 / INTERVAL_SAMPLES);
         }
         let by_time = interval / TOKEN_INTERVAL_MS * f64::from(TOKEN);
         self.give((by_time as u16).clamp(MIN_EARNED, MAX_EARNED));
@@ -322,5 +322,7 @@ const TOKEN_INTERVAL_MS: f64 = 2_500.0;
 const MIN_EARNED: u16 = 5;
 /// What a request earns at most: with little traffic, exploration takes 4 %.
 const MAX_EARNED: u16 = 40;
+/// The time between requests is a mean of about so many, so that one gap does not make a rule quiet.
+const INTERVAL_SAMPLES: f64 = 16.0;
 /// Time between two looks at the distances of a rule's targets.
 const SURVEY_INTERVAL_MS: f64 = 1_000.0;
