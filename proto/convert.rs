@@ -4,12 +4,12 @@
 //! signature holds, and whose counts, is the model's business.
 
 use bytes::Bytes;
-use tradewind_model::fingerprint::Fingerprint;
 use tradewind_model::ids::{ClusterId, Epoch, NodeId, Revision, RuleId, Version};
-use tradewind_model::key::{PublicKey, Signature};
+use tradewind_model::ledger::fingerprint::Fingerprint;
+use tradewind_model::ledger::key::{PublicKey, Signature};
+use tradewind_model::ledger::record::Body;
 use tradewind_model::limits;
 use tradewind_model::moment::WallTime;
-use tradewind_model::record::Body;
 
 use super::error::WireError;
 use super::field;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use tradewind_model::follow::Hello;
 use tradewind_model::ids::PeerAddr;
-use tradewind_model::key::PublicKey;
+use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::limits;
+use tradewind_model::protocol::follow::Hello;
 
 use crate::convert::Field;
 use crate::error::WireError;

@@ -1,10 +1,10 @@
 //! The parts of a ledger as protobuf messages.
 
-use tradewind_model::head::{Beacon, Branch, Head, Position, SignedHead};
-use tradewind_model::key::KeyLink;
-use tradewind_model::overrides::{AuthorCertificate, Override, OverrideMark};
-use tradewind_model::record::Record;
-use tradewind_model::writer::{WriterCertificate, WriterSignature};
+use tradewind_model::ledger::head::{Beacon, Branch, Head, Position, SignedHead};
+use tradewind_model::ledger::key::KeyLink;
+use tradewind_model::ledger::overrides::{AuthorCertificate, Override, OverrideMark};
+use tradewind_model::ledger::record::Record;
+use tradewind_model::ledger::writer::{WriterCertificate, WriterSignature};
 
 use crate::convert::Field;
 use crate::error::WireError;

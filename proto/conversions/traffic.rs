@@ -1,8 +1,10 @@
 //! The traffic of one rule and its targets, as a traffic summary reports it.
 
 use tradewind_model::ids::Version;
-use tradewind_model::latencies::{BUCKETS, Latencies};
-use tradewind_model::traffic::{Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic};
+use tradewind_model::reports::latencies::{BUCKETS, Latencies};
+use tradewind_model::reports::traffic::{
+    Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic,
+};
 
 use crate::convert::Field;
 use crate::error::WireError;

@@ -3,7 +3,7 @@
 use clap::Args;
 use http::HeaderName;
 use tradewind_control::wire::commit_note::note_headers;
-use tradewind_model::commit_note::CommitNote;
+use tradewind_model::ledger::commit_note::CommitNote;
 
 /// For commands that write rules.
 #[derive(Clone, Debug, Args)]

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgAction, Command};
 use toml::{Table, Value};
-use tradewind_model::file_text;
+use tradewind_model::text::file_text;
 use tradewind_rules::schema::problems::did_you_mean;
 
 use crate::console::failure::Failure;

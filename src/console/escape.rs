@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::fmt::Write;
 
-use tradewind_model::invisible::is_invisible;
+use tradewind_model::text::invisible::is_invisible;
 
 /// Escapes control characters, except line breaks and tabs.
 pub(crate) fn printable(text: &str) -> Cow<'_, str> {

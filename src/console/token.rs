@@ -5,8 +5,8 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 use rand::Rng;
-use tradewind_model::file_text;
-use tradewind_model::hex::hex;
+use tradewind_model::text::file_text;
+use tradewind_model::text::hex::hex;
 
 use super::failure::Failure;
 use super::output::say;

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::OrdMap;
-use tradewind_model::head::{Beacon, Position};
 use tradewind_model::ids::{NodeId, PeerAddr, RuleId, Version};
-use tradewind_model::key::{PrivateKey, PublicKey};
 use tradewind_model::ledger::Ledger;
-use tradewind_model::overrides::{AuthorCertificate, Override, OverrideSet};
-use tradewind_model::rule_set::RuleSet;
-use tradewind_model::trust::Trust;
+use tradewind_model::ledger::head::{Beacon, Position};
+use tradewind_model::ledger::key::{PrivateKey, PublicKey};
+use tradewind_model::ledger::overrides::{AuthorCertificate, Override, OverrideSet};
+use tradewind_model::ledger::rule_set::RuleSet;
+use tradewind_model::ledger::trust::Trust;
 
 #[allow(deprecated, reason = "its former path")]
 pub use super::former_names::Keep;
@@ -104,7 +104,7 @@ pub struct Status {
     /// In use by requests.
     pub active: Option<Position>,
     /// Which way the accepted position came.
-    pub path: tradewind_model::follow::Path,
+    pub path: tradewind_model::protocol::follow::Path,
     /// The highest position that a valid signature vouches for.
     pub known: Option<Position>,
     /// How long the node has known of something that it lacks; zero when it lacks nothing.
@@ -112,17 +112,17 @@ pub struct Status {
     /// Since a higher tick first arrived, by whatever path; none when no beacon ever came.
     pub staleness: Option<Duration>,
     /// How the node sees its stream.
-    pub feed: tradewind_model::follow::FeedState,
+    pub feed: tradewind_model::protocol::follow::FeedState,
     /// URLs of the orchestrators that it knows, with the time to connect where it was measured.
     pub orchestrators: Vec<(Arc<str>, Option<Duration>)>,
     /// Whether the ledger was confirmed by a live beacon or by enough peers.
     pub confirmed: bool,
     /// Where trust comes from.
-    pub trust: tradewind_model::trust::TrustSource,
+    pub trust: tradewind_model::ledger::trust::TrustSource,
     /// What needs an operator; empty when all is well.
     pub alarm: String,
     /// Rules not in force here at their newest version.
-    pub rejected: Vec<tradewind_model::follow::RejectedRule>,
+    pub rejected: Vec<tradewind_model::protocol::follow::RejectedRule>,
     /// Everything that is held about rules.
     pub rule_set: RuleSet,
     /// Whether this node is being taken out of service.

@@ -9,13 +9,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tradewind_model::delta::Refusal;
-use tradewind_model::head::{Branch, Head, SignedHead};
 use tradewind_model::ids::{Epoch, Revision, RuleId, Version};
+use tradewind_model::ledger::delta::Refusal;
+use tradewind_model::ledger::head::{Branch, Head, SignedHead};
+use tradewind_model::ledger::record::{Body, Record};
 use tradewind_model::ledger::{Change, Ledger};
 use tradewind_model::limits;
 use tradewind_model::moment::WallTime;
-use tradewind_model::record::{Body, Record};
 use tradewind_model::record_kind::RecordKind;
 
 /// What two ledgers come to: one of them, and what changes in it.

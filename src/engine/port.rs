@@ -8,19 +8,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tradewind_model::delta::Delta;
-use tradewind_model::digest::{Digest, DigestReply};
-use tradewind_model::follow::{Hello, RejectedRule, Report, Settled, Welcome};
-use tradewind_model::head::{Beacon, Position};
 use tradewind_model::ids::{NodeId, PeerAddr, RuleId, Version};
-use tradewind_model::key::KeyLink;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::delta::Delta;
+use tradewind_model::ledger::head::{Beacon, Position};
+use tradewind_model::ledger::key::KeyLink;
+use tradewind_model::ledger::overrides::Override;
+use tradewind_model::ledger::record::Body;
+use tradewind_model::ledger::writer::WriterKey;
 use tradewind_model::moment::{Moment, WallTime};
-use tradewind_model::overrides::Override;
-use tradewind_model::peer::PeerCard;
-use tradewind_model::purge_batch::PurgeUpdate;
-use tradewind_model::record::Body;
-use tradewind_model::writer::WriterKey;
+use tradewind_model::protocol::digest::{Digest, DigestReply};
+use tradewind_model::protocol::follow::{Hello, RejectedRule, Report, Settled, Welcome};
+use tradewind_model::protocol::peer::PeerCard;
+use tradewind_model::protocol::purge_batch::PurgeUpdate;
 
 #[allow(deprecated, reason = "its former path")]
 pub use super::former_names::HandWrite;
@@ -387,7 +387,7 @@ pub enum Event {
         /// How many rules changed.
         rules: usize,
         /// Which way it came.
-        path: tradewind_model::follow::Path,
+        path: tradewind_model::protocol::follow::Path,
         /// Whether it replaced the whole ledger.
         replaced: bool,
     },
@@ -403,7 +403,7 @@ pub enum Event {
     /// Overrides that the ledger has overtaken were dropped.
     OverrideVoid(RuleId, Version),
     /// The state of the stream changed.
-    Feed(tradewind_model::follow::FeedState),
+    Feed(tradewind_model::protocol::follow::FeedState),
     /// A neighbour was taken on.
     NeighbourUp(PeerAddr),
     /// A neighbour was given up.
@@ -411,5 +411,5 @@ pub enum Event {
     /// Two signed histories contradict each other, or the content was damaged; needs a look.
     Alarm(String),
     /// A key is trusted now that was not before.
-    Trusted(tradewind_model::key::PublicKey, tradewind_model::trust::TrustSource),
+    Trusted(tradewind_model::ledger::key::PublicKey, tradewind_model::ledger::trust::TrustSource),
 }

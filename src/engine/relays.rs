@@ -13,12 +13,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use tradewind_model::follow::{RelayList, RelayNode};
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::marks::{JOINED, revocation_of_node};
 use tradewind_model::limits;
-use tradewind_model::marks::{JOINED, revocation_of_node};
 use tradewind_model::moment::Moment;
+use tradewind_model::protocol::follow::{RelayList, RelayNode};
 
 use crate::fleet::followers::{Follower, Followers};
 

@@ -1,7 +1,7 @@
 //! A rule in the making: what is known of it before it is checked.
 
 use serde_json::{Map, Value, json};
-use tradewind_model::pool::NO_ENDPOINTS_HOST;
+use tradewind_model::rule::pool::NO_ENDPOINTS_HOST;
 use tradewind_rules::schema::problems::Problems;
 use tradewind_rules::wire::document::{ParsedRule, rules_from_yaml_or_json};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use tradewind_model::plural::plural;
+use tradewind_model::text::plural::plural;
 
 use super::missing::Note;
 

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use tradewind_model::invisible::is_invisible;
 use tradewind_model::rule::Action;
+use tradewind_model::text::invisible::is_invisible;
 use tradewind_rules::schema::problems::Problems;
 use tradewind_rules::wire::document::{ParsedRule, rule_to_yaml};
 

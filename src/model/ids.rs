@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::record_kind::RecordKind;
-use crate::hex::hex;
+use crate::text::hex::hex;
 
 macro_rules! text_ids {
     ($($(#[$doc:meta])+ $name:ident => $is_valid:expr,)+) => {$(

@@ -3,21 +3,33 @@
 //! Not its text and not its bytes: `wire` turns YAML, JSON and protobuf into these types and back,
 //! and nothing past `wire` checks them again. Invariants are stated beside the fields.
 
+pub mod balance;
+pub mod condition;
+pub mod given;
+pub mod hedge;
+pub mod outline;
+pub mod pool;
+pub mod rate_limit;
+pub mod rollout;
+pub mod target;
+pub mod target_trust;
+pub mod template;
+
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use crate::balance::{Balance, BalanceOptions, HashKey};
-use crate::balance::{RegionPreference, Sticky};
-use crate::condition::FurtherConditions;
-use crate::given::Given;
+pub use self::balance::{Balance, BalanceOptions, HashKey};
+use self::balance::{RegionPreference, Sticky};
+use self::condition::FurtherConditions;
+use self::given::Given;
+use self::pool::{Home, Pool, UsedPools};
+pub use self::target::{Scheme, Target, TargetAddress};
+pub use self::template::{RequestValue, TemplatePart, UrlTemplates};
 use crate::ids::RuleId;
-use crate::pool::{Home, Pool, UsedPools};
 use crate::readiness::Drain;
-pub use crate::target::{Scheme, Target, TargetAddress};
-pub use crate::template::{RequestValue, TemplatePart, UrlTemplates};
 use crate::words;
 
 /// The rule format of this release, which nodes report. It rises with each release that adds fields to

@@ -10,15 +10,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::delta::{Basis, Delta};
-use crate::fingerprint::Fingerprint;
-use crate::follow::{FeedState, Hello, Path, Report};
-use crate::head::{Beacon, Branch, Head, Position, SignedHead};
 use crate::ids::{ClusterId, Epoch, NodeId, Revision, RuleId, Version};
-use crate::key::{KeyLink, PrivateKey, PublicKey, Signature};
+use crate::ledger::delta::{Basis, Delta};
+use crate::ledger::fingerprint::Fingerprint;
+use crate::ledger::head::{Beacon, Branch, Head, Position, SignedHead};
+use crate::ledger::key::{KeyLink, PrivateKey, PublicKey, Signature};
+use crate::ledger::overrides::{AuthorCertificate, Override};
+use crate::ledger::record::{Body, Record};
 use crate::moment::{Moment, WallTime};
-use crate::overrides::{AuthorCertificate, Override};
-use crate::record::{Body, Record};
+use crate::protocol::follow::{FeedState, Hello, Path, Report};
 use crate::rule::{Action, Rule, Scheme, Target, TargetAddress};
 
 pub fn key(seed: u8) -> PrivateKey {

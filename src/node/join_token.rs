@@ -6,10 +6,10 @@ use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use tradewind_model::group::GroupMembership;
 use tradewind_model::ids::ClusterId;
-use tradewind_model::key::PublicKey;
+use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::moment::{WallTime, millis};
+use tradewind_model::protocol::group::GroupMembership;
 use tradewind_platform::identity::grant::{Grant, PREFIX};
 use tradewind_platform::identity::group_token::JoinToken;
 use tradewind_platform::identity::name::Identity;

@@ -13,7 +13,7 @@ use tradewind_control::port::token::{ClusterState, Token};
 use tradewind_control::wire::stream::orchestrator_url;
 use tradewind_engine::config::Pace;
 use tradewind_model::ids::{ClusterId, NodeId, PeerAddr, RuleId};
-use tradewind_model::key::PublicKey;
+use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::moment::WallTime;
 use tradewind_model::network::Network;
 use tradewind_model::rule::TargetAddress;

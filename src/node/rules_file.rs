@@ -16,8 +16,8 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot, watch};
 use tradewind_engine::port::Input;
-use tradewind_model::file_text;
 use tradewind_model::ids::RuleId;
+use tradewind_model::text::file_text;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_rules::wire::document::{accepted_rules_from_file, rules_from_file};
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 use tradewind_engine::Engine;
 use tradewind_engine::config::Status;
 use tradewind_engine::purges::logs::PurgeLogs;
-use tradewind_model::head::Beacon;
-use tradewind_model::key::KeyLink;
+use tradewind_model::ledger::head::Beacon;
+use tradewind_model::ledger::key::KeyLink;
 use tradewind_model::moment::{Moment, WallTime, millis};
-use tradewind_model::peer::Neighbour;
+use tradewind_model::protocol::peer::Neighbour;
 
 /// The state of the engine after its last input.
 pub(crate) struct View {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
-use tradewind_model::certificate::AcmeAccount;
+use tradewind_model::ledger::certificate::AcmeAccount;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 

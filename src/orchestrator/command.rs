@@ -7,10 +7,10 @@ use tradewind_engine::commits::write::{Answer, Write};
 use tradewind_engine::commits::write_error::WriteError;
 use tradewind_engine::fleet::followers::Forgetting;
 use tradewind_engine::protection::older_nodes::NodesTooOld;
-use tradewind_model::follow::{Hello, Settled};
-use tradewind_model::head::{Head, Position, SignedHead};
 use tradewind_model::ids::{NodeId, RuleId};
-use tradewind_model::overrides::Override;
+use tradewind_model::ledger::head::{Head, Position, SignedHead};
+use tradewind_model::ledger::overrides::Override;
+use tradewind_model::protocol::follow::{Hello, Settled};
 
 use super::etcd::log::News;
 use super::expressions::TooLarge;

@@ -2,8 +2,8 @@
 
 use tradewind_engine::commits::filed::{Filed, FiledKind};
 use tradewind_model::ids::Revision;
+use tradewind_model::ledger::record::Record;
 use tradewind_model::limits;
-use tradewind_model::record::Record;
 use tradewind_model::record_kind::RecordKind;
 
 use super::records::Records;
@@ -92,10 +92,10 @@ fn earlier<'a>(versions: impl Iterator<Item = &'a Filed>, revision: Revision) ->
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use tradewind_model::commit_note::CommitNote;
     use tradewind_model::ids::{RuleId, Version};
+    use tradewind_model::ledger::commit_note::CommitNote;
+    use tradewind_model::ledger::record::Body;
     use tradewind_model::moment::WallTime;
-    use tradewind_model::record::Body;
 
     use super::*;
 

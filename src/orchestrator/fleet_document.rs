@@ -16,10 +16,10 @@ use tradewind_engine::fleet::node_state::{NodeState, Observation, node_state};
 use tradewind_engine::problems::groups::groups;
 use tradewind_engine::problems::relay_regions::relay_address;
 use tradewind_engine::traffic::overview::{Overview, Rules};
-use tradewind_model::follow::{FeedState, Path};
-use tradewind_model::head::Position;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::Moment;
+use tradewind_model::protocol::follow::{FeedState, Path};
 
 use super::fleet::document_cache::Reader;
 use super::inventory;

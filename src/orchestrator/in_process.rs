@@ -2,10 +2,10 @@
 
 use rustls::pki_types::CertificateDer;
 use tradewind_engine::commits::write::Write;
-use tradewind_model::certificate::NameOrigin;
-use tradewind_model::commit_note::CommitNote;
 use tradewind_model::ids::{NodeId, RuleId};
-use tradewind_model::key::PublicKey;
+use tradewind_model::ledger::certificate::NameOrigin;
+use tradewind_model::ledger::commit_note::CommitNote;
+use tradewind_model::ledger::key::PublicKey;
 use tradewind_platform::identity::authority::NODE_HOST;
 use tradewind_platform::identity::name::{Identity, Role};
 

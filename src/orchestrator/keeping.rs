@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 use tradewind_engine::commits::recovery::{Consent, RecoverError};
-use tradewind_model::head::Position;
 use tradewind_model::ids::Epoch;
-use tradewind_model::key::{KeyLink, PublicKey};
+use tradewind_model::ledger::head::Position;
+use tradewind_model::ledger::key::{KeyLink, PublicKey};
 use tradewind_model::limits;
 use tradewind_platform::identity::authority::{Voucher, begin_renewal, finish_renewal};
 use tradewind_platform::identity::sealing::SealingKey;

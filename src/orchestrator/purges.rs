@@ -17,8 +17,8 @@ use tradewind_engine::purges::logs::{Inserted, PurgeLogs, RETAINED_BYTES};
 use tradewind_engine::purges::port::PurgeRefused;
 use tradewind_engine::purges::progress::Progress;
 use tradewind_model::moment::Moment;
-use tradewind_model::purge::{Purge, PurgePositions};
-use tradewind_model::purge_batch::PurgeBatch;
+use tradewind_model::protocol::purge::{Purge, PurgePositions};
+use tradewind_model::protocol::purge_batch::PurgeBatch;
 use tradewind_platform::storage::journal::Journal;
 
 use super::fleet::state::FleetState;

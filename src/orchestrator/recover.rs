@@ -11,11 +11,11 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tradewind_control::wire::peer::pull::PullDecoder;
 use tradewind_engine::commits::recovery::{Offer, RecoverError, named_ledger};
-use tradewind_model::delta::Delta;
-use tradewind_model::exchange::PullFrame;
 use tradewind_model::ids::NodeId;
+use tradewind_model::ledger::delta::Delta;
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
+use tradewind_model::protocol::exchange::PullFrame;
 use tradewind_platform::http_client::client::{HttpClient, HttpError, Options};
 use tradewind_platform::http_client::dialer::Dialer;
 
@@ -55,7 +55,7 @@ enum PullError {
     #[error("holds no ledger")]
     NoLedger,
     #[error("its ledger {0}")]
-    Refused(tradewind_model::delta::Refusal),
+    Refused(tradewind_model::ledger::delta::Refusal),
     #[error("took too long")]
     Late,
 }

@@ -14,9 +14,9 @@ use tradewind_engine::refusals::changes::{BLAME_PERIOD, PastVersion};
 use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::{Revision, RuleId, Version};
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::record::Record;
 use tradewind_model::moment::{Moment, WallTime};
-use tradewind_model::outline::{Outline, OutlineReader, RuleChange};
-use tradewind_model::record::Record;
+use tradewind_model::rule::outline::{Outline, OutlineReader, RuleChange};
 use tradewind_rules::wire::protection::{StoredRules, newest};
 use tradewind_rules::wire::rollout_proto::rollout_of;
 

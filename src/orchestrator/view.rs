@@ -14,13 +14,13 @@ use tradewind_control::wire::stream::follow_proto::{delta_frames, follow_frames}
 use tradewind_engine::commits::fence::Fence;
 use tradewind_engine::commits::known_heads::KnownHeads;
 use tradewind_engine::commits::sequencer::Commits;
-use tradewind_model::delta::{Changes, Delta};
-use tradewind_model::exchange::FromOrchestrator;
-use tradewind_model::head::{Beacon, Position, SignedHead};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::delta::{Changes, Delta};
+use tradewind_model::ledger::head::{Beacon, Position, SignedHead};
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
+use tradewind_model::protocol::exchange::FromOrchestrator;
 
 /// One state of the orchestrator.
 pub(crate) struct View {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
-use tradewind_model::purge::AppliedPurges;
+use tradewind_model::protocol::purge::AppliedPurges;
 
 /// The positions that the cache has applied. Clones share them.
 #[derive(Clone, Debug, Default)]

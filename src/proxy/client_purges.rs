@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use tradewind_model::ids::RuleId;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
-use tradewind_model::purge::Purge;
+use tradewind_model::protocol::purge::Purge;
 
 use crate::transport::failure::{Failure, Quota};
 

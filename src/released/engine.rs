@@ -41,14 +41,12 @@ pub mod config {
 }
 
 pub mod credentials {
-    pub use crate::released::problems::former_key_problem;
-    pub use crate::released::problems::old_token_problems;
+    pub use crate::released::problems::{former_key_problem, old_token_problems};
     pub use tradewind_engine::problems::credentials::peer_auth_problem;
 }
 
 pub mod expiry {
-    pub use crate::released::problems::certificate_problems;
-    pub use crate::released::problems::token_problems;
+    pub use crate::released::problems::{certificate_problems, token_problems};
 }
 
 pub mod fence {
@@ -60,8 +58,9 @@ pub mod filed {
 }
 
 pub mod fleet_certificates {
-    pub use crate::released::problems::of_other_ca;
-    pub use crate::released::problems::ordered_certificate_problems as certificate_problems;
+    pub use crate::released::problems::{
+        of_other_ca, ordered_certificate_problems as certificate_problems,
+    };
     pub use tradewind_engine::problems::fleet_certificates::{
         account_failure, older_nodes, skipped_hosts, superseded,
     };
@@ -146,7 +145,7 @@ pub mod protection {
 
     pub mod older_jwt {
         pub use tradewind_engine::protection::older_jwt::refused_tokens;
-        pub use tradewind_model::outline::is_compared_differently;
+        pub use tradewind_model::rule::outline::is_compared_differently;
     }
 
     pub mod older_nodes {
@@ -160,7 +159,7 @@ pub mod protection {
     }
 
     pub mod outline {
-        pub use tradewind_model::outline::{
+        pub use tradewind_model::rule::outline::{
             Outline, OutlineReader, Protection, ProtectionKind, RuleChange,
         };
     }
@@ -204,9 +203,7 @@ pub mod purges {
 }
 
 pub mod readiness {
-    pub use crate::released::problems::drain_notices;
-    pub use crate::released::problems::drain_problems;
-    pub use crate::released::problems::not_ready_problems;
+    pub use crate::released::problems::{drain_notices, drain_problems, not_ready_problems};
     pub use tradewind_engine::problems::readiness::{
         DrainedRegion, NotReadyNodes, ReadyRule, RequiredRule, ignored_rule_problems,
         not_ready_regions, refused_check_problems, unreported_nodes,
@@ -247,8 +244,7 @@ pub mod refused_clients {
 }
 
 pub mod relay_problems {
-    pub use crate::released::problems::relay_problems;
-    pub use crate::released::problems::relay_problems_of_rule;
+    pub use crate::released::problems::{relay_problems, relay_problems_of_rule};
 }
 
 pub mod relay_regions {
@@ -272,11 +268,11 @@ pub mod relays {
 
     pub mod directory {
         pub use tradewind_engine::relays::directory::{KnownRelay, RelayDirectory, RelayId};
-        pub use tradewind_model::relay::ProbeAnswer;
+        pub use tradewind_model::protocol::relay::ProbeAnswer;
     }
 
     pub mod health {
-        pub use tradewind_model::relay::RelayState;
+        pub use tradewind_model::protocol::relay::RelayState;
     }
 
     pub mod parents {
@@ -284,7 +280,7 @@ pub mod relays {
     }
 
     pub mod purged {
-        pub use tradewind_model::required_purges::{MAX_LISTED_LOGS, RequiredPurges};
+        pub use tradewind_model::protocol::required_purges::{MAX_LISTED_LOGS, RequiredPurges};
     }
 }
 
@@ -337,8 +333,7 @@ pub mod traffic_problems {
 }
 
 pub mod uploads {
-    pub use crate::released::problems::expiry_problems;
-    pub use crate::released::problems::exposed_problem;
+    pub use crate::released::problems::{expiry_problems, exposed_problem};
     pub use tradewind_engine::problems::uploads::{displaced_problem, older_nodes_problem};
 }
 

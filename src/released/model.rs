@@ -1,19 +1,19 @@
 //! Types and their algebra: rules, ledgers, signatures and what nodes report.
 
 pub mod balance {
-    pub use tradewind_model::balance::{
+    pub use tradewind_model::rule::balance::{
         Balance, BalanceOptions, HashKey, RegionName, RegionPreference, SameSite, Sticky,
     };
 }
 
 pub mod cache_traffic {
-    pub use tradewind_model::cache_traffic::{
+    pub use tradewind_model::reports::cache_traffic::{
         CacheRequests, CacheResult, CacheSize, CacheSummary, RuleCacheTraffic,
     };
 }
 
 pub mod certificate {
-    pub use tradewind_model::certificate::{
+    pub use tradewind_model::ledger::certificate::{
         AcmeAccount, CA_UNAVAILABLE, CertificateRecord, Challenge, FleetCertificate, MANUAL_SOURCE,
         ManagedName, NameOrigin, OrderUnderWay, Sealed, SealingKeyId, Upload, account_id,
         certificate_id, chain_digest, covers, name_id, upload_id,
@@ -21,56 +21,60 @@ pub mod certificate {
 }
 
 pub mod clients {
-    pub use tradewind_model::clients::{ClientSample, ClientSet, EMPTY_SLOT, SAMPLE_SLOTS};
+    pub use tradewind_model::reports::clients::{
+        ClientSample, ClientSet, EMPTY_SLOT, SAMPLE_SLOTS,
+    };
 }
 
 pub mod commit_note {
-    pub use tradewind_model::commit_note::CommitNote;
+    pub use tradewind_model::ledger::commit_note::CommitNote;
 }
 
 pub mod condition {
-    pub use tradewind_model::condition::{FurtherConditions, TextCondition, TextMatch};
+    pub use tradewind_model::rule::condition::{FurtherConditions, TextCondition, TextMatch};
 }
 
 pub mod delta {
-    pub use tradewind_model::delta::{Basis, Changes, Delta, Refusal};
+    pub use tradewind_model::ledger::delta::{Basis, Changes, Delta, Refusal};
 }
 
 pub mod digest {
-    pub use tradewind_model::digest::{Digest, DigestReply};
+    pub use tradewind_model::protocol::digest::{Digest, DigestReply};
 }
 
 pub mod exchange {
-    pub use tradewind_model::exchange::{FromNode, FromOrchestrator, PullFrame};
+    pub use tradewind_model::protocol::exchange::{FromNode, FromOrchestrator, PullFrame};
 }
 
 pub mod expiry {
-    pub use tradewind_model::expiry::{Expiry, FileCertificate, FileCertificates, is_ending};
+    pub use tradewind_model::reports::expiry::{
+        Expiry, FileCertificate, FileCertificates, is_ending,
+    };
 }
 
 pub mod fingerprint {
-    pub use tradewind_model::fingerprint::{Fingerprint, Lattice};
+    pub use tradewind_model::ledger::fingerprint::{Fingerprint, Lattice};
 }
 
 pub mod follow {
-    pub use tradewind_model::follow::{
+    pub use tradewind_model::protocol::follow::{
         FeedState, Hello, Path, RejectedRule, RelayList, RelayNode, Report, Settled,
         SettledOutcome, Welcome,
     };
 }
 
 pub mod given {
-    pub use tradewind_model::given::{Given, GivenRetry, GivenTimeouts};
+    pub use tradewind_model::rule::given::{Given, GivenRetry, GivenTimeouts};
 }
 
 pub mod group {
-    pub use tradewind_model::group::{
+    pub use tradewind_model::protocol::group::{
         GROUP_PREFIX, GroupMembership, GroupName, LOST_RETENTION, MAX_NAME_LENGTH,
     };
 }
 
 pub mod head {
-    pub use tradewind_model::head::{Beacon, Branch, Head, Position, SignedHead};
+    pub use tradewind_model::ledger::head::{Beacon, Branch, Head, Position, SignedHead};
 }
 
 pub mod ids {
@@ -80,15 +84,15 @@ pub mod ids {
 }
 
 pub mod key {
-    pub use tradewind_model::key::{Domain, KeyLink, PrivateKey, PublicKey, Signature};
+    pub use tradewind_model::ledger::key::{Domain, KeyLink, PrivateKey, PublicKey, Signature};
 }
 
 pub mod latencies {
-    pub use tradewind_model::latencies::{BUCKETS, Latencies};
+    pub use tradewind_model::reports::latencies::{BUCKETS, Latencies};
 }
 
 pub mod latency {
-    pub use tradewind_model::latency::{AddressLatency, LatencyInfoRow, LatencySource};
+    pub use tradewind_model::reports::latency::{AddressLatency, LatencyInfoRow, LatencySource};
 }
 
 pub mod ledger {
@@ -127,7 +131,7 @@ pub mod manual {
 }
 
 pub mod marks {
-    pub use tradewind_model::marks::{
+    pub use tradewind_model::ledger::marks::{
         CERTIFICATE, JOINED, REVOKED, is_certificate, is_mark, is_needed, retirement_of_key,
         revocation_of_node, revocation_of_person,
     };
@@ -142,37 +146,37 @@ pub mod network {
 }
 
 pub mod overrides {
-    pub use tradewind_model::overrides::{
+    pub use tradewind_model::ledger::overrides::{
         AuthorCertificate, Merged, OVERRIDE_JUMP, Override, OverrideMark, OverrideSet,
         OverrideSummary, Void,
     };
 }
 
 pub mod peer {
-    pub use tradewind_model::peer::{Neighbour, NeighbourKind, PeerCard};
+    pub use tradewind_model::protocol::peer::{Neighbour, NeighbourKind, PeerCard};
 }
 
 pub mod pool {
-    pub use tradewind_model::pool::{
+    pub use tradewind_model::rule::pool::{
         Home, NO_ENDPOINTS_HOST, POOL_NAME_BYTES, POOLS_FORMAT, POOLS_PER_RULE, Pool, PoolEntry,
         PoolName, TargetOrigin, UsedPools,
     };
 }
 
 pub mod purge {
-    pub use tradewind_model::purge::{
+    pub use tradewind_model::protocol::purge::{
         AppliedPurges, LogId, Purge, PurgePositions, PurgeScope, PurgeSubject,
     };
 }
 
 pub mod purge_batch {
-    pub use tradewind_model::purge_batch::{
+    pub use tradewind_model::protocol::purge_batch::{
         MAX_BATCH_BYTES, MAX_LOGS, MAX_PURGES, NO_CLUSTER, PurgeBatch, PurgeUpdate, content_hash,
     };
 }
 
 pub mod rate_limit {
-    pub use tradewind_model::rate_limit::{
+    pub use tradewind_model::rule::rate_limit::{
         BucketId, BucketLevel, OthersUsage, REPORT_DELAY_MAX, RateLimit, Usage, UsageReport,
     };
 }
@@ -185,7 +189,7 @@ pub mod readiness {
 }
 
 pub mod record {
-    pub use tradewind_model::record::{Body, Record};
+    pub use tradewind_model::ledger::record::{Body, Record};
 }
 
 pub mod record_kind {
@@ -193,14 +197,14 @@ pub mod record_kind {
 }
 
 pub mod refusal {
-    pub use tradewind_model::refusal::{
+    pub use tradewind_model::reports::refusal::{
         RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals, SiteRequests,
         StatusClasses,
     };
 }
 
 pub mod relay_problem {
-    pub use tradewind_model::relay_problem::{
+    pub use tradewind_model::reports::relay_problem::{
         NAMED_RELAYS, RelayFault, RelayName, RelayProblem, RelayStatus,
     };
 }
@@ -212,11 +216,11 @@ pub mod release {
 }
 
 pub mod responses {
-    pub use tradewind_model::responses::{PLACES, Responses};
+    pub use tradewind_model::reports::responses::{PLACES, Responses};
 }
 
 pub mod rollout {
-    pub use tradewind_model::rollout::{Rollout, Scope, Stage, Unclear, place};
+    pub use tradewind_model::rule::rollout::{Rollout, Scope, Stage, Unclear, place};
 }
 
 pub mod rule {
@@ -230,40 +234,42 @@ pub mod rule {
 }
 
 pub mod rule_set {
-    pub use tradewind_model::rule_set::{Effective, FileRule, Origin, Overlay, RuleSet, Serving};
+    pub use tradewind_model::ledger::rule_set::{
+        Effective, FileRule, Origin, Overlay, RuleSet, Serving,
+    };
 }
 
 pub mod span {
-    pub use tradewind_model::span::{Span, SpanKind, SpanValue, TraceContext};
+    pub use tradewind_model::reports::span::{Span, SpanKind, SpanValue, TraceContext};
 }
 
 pub mod sync_source {
-    pub use tradewind_model::sync_source::{
+    pub use tradewind_model::protocol::sync_source::{
         HEARTBEAT_TIMEOUTS, Heartbeat, MARKER, Marker, Markers, SourceKind, SyncFailure, SyncSource,
     };
 }
 
 pub mod target {
-    pub use tradewind_model::target::{Scheme, Target, TargetAddress};
+    pub use tradewind_model::rule::target::{Scheme, Target, TargetAddress};
 }
 
 pub mod template {
-    pub use tradewind_model::template::{RequestValue, TemplatePart, UrlTemplates};
+    pub use tradewind_model::rule::template::{RequestValue, TemplatePart, UrlTemplates};
 }
 
 pub mod traffic {
-    pub use tradewind_model::traffic::{
+    pub use tradewind_model::reports::traffic::{
         Attempts, Figures, RefusedClient, Requests, RolloutFigures, RuleTraffic, TargetCondition,
         TargetTraffic, TrafficSummary, share,
     };
 }
 
 pub mod trust {
-    pub use tradewind_model::trust::{Trust, TrustSource, keys_since};
+    pub use tradewind_model::ledger::trust::{Trust, TrustSource, keys_since};
 }
 
 pub mod writer {
-    pub use tradewind_model::writer::{
+    pub use tradewind_model::ledger::writer::{
         WriterCertificate, WriterFault, WriterKey, WriterSignature, may_write,
     };
 }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use tradewind_model::ids::ClusterId;
-use tradewind_model::key::PublicKey;
+use tradewind_model::ledger::key::PublicKey;
 pub use tradewind_orchestrator::{OrchestratorError, OrchestratorOptions, RolloutSetting};
 
 use crate::program;

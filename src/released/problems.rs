@@ -13,10 +13,10 @@ use tradewind_engine::problems::{
 };
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::{Overview, Rules};
-use tradewind_model::certificate::{FleetCertificate, ManagedName, Upload};
-use tradewind_model::expiry::Expiry;
 use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::ledger::certificate::{FleetCertificate, ManagedName, Upload};
 use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::reports::expiry::Expiry;
 use tradewind_model::rule::Rule;
 
 fn plain(findings: Vec<Finding>) -> Vec<Problem> {

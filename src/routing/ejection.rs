@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
-use tradewind_model::outcome::Fault;
+use tradewind_model::reports::outcome::Fault;
 use tradewind_model::rule::Outlier;
 
 /// Whether a target is in service, the best first.

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use tradewind_model::balance::RegionPreference;
 use tradewind_model::limits::MAX_PRIORITY;
 use tradewind_model::moment::Moment;
+use tradewind_model::rule::balance::RegionPreference;
 use tradewind_model::rule::{Outlier, Rule, Target};
 
 use super::candidate::Candidate;

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 
 use http::header::{ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, ORIGIN};
 use http::{HeaderMap, Method};
-use tradewind_model::condition::{TextCondition, TextMatch};
 use tradewind_model::rule::Alternative;
+use tradewind_model::rule::condition::{TextCondition, TextMatch};
 
 use super::condition::{Condition, FurtherMatcher};
 use super::matcher::{self, MatchInput};

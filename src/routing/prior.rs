@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use tradewind_model::latency::LatencyInfoRow;
+use tradewind_model::reports::latency::LatencyInfoRow;
 
 use super::estimate::{MAX_MS, MIN_MS, TTL};
 

@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
-use tradewind_model::rate_limit::{REPORT_DELAY_MAX, RateLimit};
+use tradewind_model::rule::rate_limit::{REPORT_DELAY_MAX, RateLimit};
 
 /// What one client has used of a limit.
 #[derive(Clone, Debug)]

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use tradewind_model::latency::{LatencyInfoRow, LatencySource};
+use tradewind_model::reports::latency::{LatencyInfoRow, LatencySource};
 
 /// Raw numbers of one target.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -4,8 +4,8 @@
 //! Holds only rules that have expressions; a copy is a pointer.
 
 use imbl::OrdMap;
-use tradewind_model::condition::TextCondition;
 use tradewind_model::ids::RuleId;
+use tradewind_model::rule::condition::TextCondition;
 use tradewind_model::rule::{Alternative, PathMatch, Rule};
 
 use super::expression::{self, RegexRefused};

@@ -7,10 +7,10 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use tradewind_model::balance::{SameSite, Sticky};
 use tradewind_model::ids::ClusterId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::TargetAddress;
+use tradewind_model::rule::balance::{SameSite, Sticky};
 
 /// The digits of a value that name the target.
 const NAME_BYTES: usize = 24;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use proptest::prelude::*;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
-use tradewind_model::latency::{LatencyInfoRow, LatencySource};
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::latency::{LatencyInfoRow, LatencySource};
 use tradewind_model::rule::{Balance, HashKey, Outlier};
 
 use super::attempt::Attempt;

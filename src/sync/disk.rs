@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use tradewind_import::host::Host;
-use tradewind_model::file_text;
+use tradewind_model::text::file_text;
 
 /// The machine on which this process runs.
 pub(crate) struct Disk;

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tradewind_import::deny_all;
 use tradewind_model::ids::RuleId;
 use tradewind_model::network::without_brackets;
-use tradewind_model::pool::PoolName;
+use tradewind_model::rule::pool::PoolName;
 use tradewind_model::rule::{Action, Filter, HostPattern, Rule};
 use tradewind_platform::identity::hosts::{covers, overlap};
 use tradewind_rules::filters::ForwardAuth;

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tradewind_model::ids::RuleId;
+use tradewind_model::protocol::sync_source::{Marker, SyncFailure};
 use tradewind_model::readiness::is_drain_rule_id;
 use tradewind_model::rule::{Action, HostPattern};
-use tradewind_model::sync_source::{Marker, SyncFailure};
 
 use super::fallbacks::route_or_site;
 use super::health::Activity;

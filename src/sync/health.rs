@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use tokio::sync::watch;
-use tradewind_model::sync_source::{MAX_WARNINGS, SyncFailure};
+use tradewind_model::protocol::sync_source::{MAX_WARNINGS, SyncFailure};
 
 use crate::console::failure::Failure;
 

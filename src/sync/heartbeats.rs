@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use tradewind_control::wire::sync_source::marker_rule;
-use tradewind_model::sync_source::{Heartbeat, Marker, SyncReport};
+use tradewind_model::protocol::sync_source::{Heartbeat, Marker, SyncReport};
 
 use super::health::Activity;
 use super::prefix::{Prefix, SharedPrefix};

@@ -16,8 +16,8 @@ use tradewind_control::wire::sync_source::{fingerprint, marker_rule};
 use tradewind_import::kubernetes::Published;
 use tradewind_import::translation::{Import, Imported};
 use tradewind_model::ids::RuleId;
+use tradewind_model::protocol::sync_source::{Marker, SourceKind, SyncSource};
 use tradewind_model::readiness::is_drain_rule_id;
-use tradewind_model::sync_source::{Marker, SourceKind, SyncSource};
 use tradewind_rules::wire::document::{ParsedRule, rule_data_to_json};
 use tradewind_rules::wire::pools::is_pool;
 

@@ -11,8 +11,8 @@ use serde_json::json;
 use tokio::time::Instant;
 use tradewind_import::translation::Import;
 use tradewind_model::ids::RuleId;
+use tradewind_model::protocol::sync_source::MARKER;
 use tradewind_model::rule::HostPattern;
-use tradewind_model::sync_source::MARKER;
 use tradewind_rules::schema::section::Normal;
 use tradewind_rules::wire::document::hosts_of;
 

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use tradewind_import::deny_all;
 use tradewind_import::translation::{Import, Imported};
-use tradewind_model::sync_source::MARKER;
-use tradewind_model::target_trust::TargetTrust;
+use tradewind_model::protocol::sync_source::MARKER;
+use tradewind_model::rule::target_trust::TargetTrust;
 
 use super::fallbacks::edited;
 use super::prefix::SharedPrefix;

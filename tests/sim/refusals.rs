@@ -13,17 +13,17 @@ use tradewind_engine::fleet::problem::Problem;
 use tradewind_engine::problems::refusal_problems::{Versions, refusal_problems, suspects};
 use tradewind_engine::refusals::changes::PastVersion;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
-use tradewind_model::clients::ClientSet;
 use tradewind_model::ids::{NodeId, Revision, RuleId, Version};
 use tradewind_model::moment::Moment;
-use tradewind_model::outline::{Outline, Protection, ProtectionKind};
-use tradewind_model::refusal::RefusalCause::{
+use tradewind_model::reports::clients::ClientSet;
+use tradewind_model::reports::refusal::RefusalCause::{
     Access, Authentication, NoCredentials, NoRule, RateLimit,
 };
-use tradewind_model::refusal::{
+use tradewind_model::reports::refusal::{
     RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals,
 };
-use tradewind_model::traffic::TrafficSummary;
+use tradewind_model::reports::traffic::TrafficSummary;
+use tradewind_model::rule::outline::{Outline, Protection, ProtectionKind};
 use tradewind_test_support::seed_or;
 
 /// The judgement is statistical: about one simulated hour in 400 has a false alarm. The seeds are

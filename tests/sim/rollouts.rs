@@ -9,13 +9,13 @@ use tradewind_engine::rollout::decision::{Decision, Situation, decide_by_node};
 use tradewind_engine::rollout::stages::Member;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::ids::{NodeId, Version};
-use tradewind_model::latencies::Latencies;
 use tradewind_model::moment::WallTime;
-use tradewind_model::outcome_counts::{Observed, OutcomeSummary, Symptom};
-use tradewind_model::responses::Responses;
-use tradewind_model::rollout::{Rollout, Scope, Stage, Unclear};
+use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::outcome_counts::{Observed, OutcomeSummary, Symptom};
+use tradewind_model::reports::responses::Responses;
+use tradewind_model::reports::traffic::{RolloutFigures, TrafficSummary};
+use tradewind_model::rule::rollout::{Rollout, Scope, Stage, Unclear};
 use tradewind_model::samples::{id, s};
-use tradewind_model::traffic::{RolloutFigures, TrafficSummary};
 
 use crate::verdicts::arrivals;
 

@@ -15,15 +15,15 @@ use tradewind_engine::problems::traffic_problems::traffic_findings;
 use tradewind_engine::refusals::changes::{PastVersion, Versions};
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::{Overview, Rules};
-use tradewind_model::clients::ClientSet;
 use tradewind_model::ids::{NodeId, Revision, Version};
-use tradewind_model::outcome_counts::{OutcomeSummary, Outcomes, RuleOutcomes, Symptom};
-use tradewind_model::outline::{Outline, Protection, ProtectionKind};
-use tradewind_model::refusal::{
+use tradewind_model::reports::clients::ClientSet;
+use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes, RuleOutcomes, Symptom};
+use tradewind_model::reports::refusal::{
     RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals,
 };
+use tradewind_model::reports::traffic::{Attempts, RuleTraffic, TargetTraffic, TrafficSummary};
+use tradewind_model::rule::outline::{Outline, Protection, ProtectionKind};
 use tradewind_model::samples::{forwarding, id, s};
-use tradewind_model::traffic::{Attempts, RuleTraffic, TargetTraffic, TrafficSummary};
 
 /// The rule that gets the fault, one whose pages are bursts of requests, and one with long polls.
 const RULES: [&str; 3] = ["shop", "blog", "chat"];

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use tradewind_model::certificate::Challenge;
+use tradewind_model::ledger::certificate::Challenge;
 use tradewind_rules::schema::quantity::parse_duration;
 
 use super::uploads::{self, PutArguments, RemoveArguments};

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use tradewind_control::wire::groups_proto::GroupRow;
-use tradewind_model::plural::plural;
+use tradewind_model::text::plural::plural;
 
 use crate::cli::connection::FleetArguments;
 use crate::console::client::{Client, ForgottenGroup};

@@ -3,9 +3,9 @@
 use clap::Args;
 use serde_json::json;
 use tradewind_control::wire::groups_proto::GroupRow;
-use tradewind_model::group::GroupName;
 use tradewind_model::ids::NodeId;
-use tradewind_model::plural::plural;
+use tradewind_model::protocol::group::GroupName;
+use tradewind_model::text::plural::plural;
 use tradewind_platform::identity::token_record::TokenState;
 
 use super::tokens;

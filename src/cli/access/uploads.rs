@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::{Value, json};
-use tradewind_model::certificate::MANUAL_SOURCE;
-use tradewind_model::plural::plural;
+use tradewind_model::ledger::certificate::MANUAL_SOURCE;
+use tradewind_model::text::plural::plural;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::tls::certified_key::{CertificateError, CertificateFiles, UnusableFile};
 use tradewind_platform::tls::files::certificate_files;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use tradewind_model::plural::plural;
+use tradewind_model::text::plural::plural;
 
 use crate::console::output;
 use crate::console::propagation::span;

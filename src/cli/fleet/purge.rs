@@ -4,7 +4,7 @@ use clap::Args;
 use http::Method;
 use serde_json::{Value, json};
 use tradewind_control::wire::purges::request::PurgeFields;
-use tradewind_model::plural::plural;
+use tradewind_model::text::plural::plural;
 use tradewind_rules::schema::quantity::parse_duration;
 
 use crate::cli::author::login;

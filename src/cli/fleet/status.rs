@@ -2,7 +2,7 @@
 
 use clap::Args;
 use serde_json::json;
-use tradewind_model::plural::plural;
+use tradewind_model::text::plural::plural;
 
 use super::node_status::NodeStatus;
 use crate::cli::access::groups;

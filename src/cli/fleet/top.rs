@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tradewind_control::wire::fleet::document::FleetDocument;
 use tradewind_control::wire::fleet::document::traffic::{Figures, TargetEntry};
-use tradewind_model::cache_traffic::CacheResult;
+use tradewind_model::reports::cache_traffic::CacheResult;
 
 use crate::cli::connection::ClientArguments;
 use crate::console::escape::one_line;

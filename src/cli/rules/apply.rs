@@ -4,8 +4,8 @@ use http::header::{IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderName, Method};
 use serde_json::{Map, Value, json};
 use tradewind_control::wire::rules::readiness::check_health_checks;
-use tradewind_model::plural::plural;
 use tradewind_model::rule::Action;
+use tradewind_model::text::plural::plural;
 use tradewind_rules::wire::document::{ParsedRule, rule_data_to_json};
 
 use super::arguments::ApplyArguments;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use serde_json::{Value, json};
-use tradewind_model::plural::plural;
+use tradewind_model::text::plural::plural;
 use tradewind_rules::schema::quantity::parse_duration;
 
 use super::rollout_progress;

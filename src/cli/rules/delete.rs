@@ -6,7 +6,7 @@ use clap::Args;
 use http::Method;
 use serde_json::{Map, Value};
 use tradewind_model::ids::RuleId;
-use tradewind_model::outline::OutlineReader;
+use tradewind_model::rule::outline::OutlineReader;
 use tradewind_rules::wire::protection::{StoredRules, is_site};
 
 use super::apply::{condition, print_written};

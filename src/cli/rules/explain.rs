@@ -3,8 +3,8 @@
 //! The node words the verdict and the steps, so that the dashboard shows the same text.
 
 use serde_json::Value;
-use tradewind_model::plural::plural;
-use tradewind_model::relay_problem::RelayName;
+use tradewind_model::reports::relay_problem::RelayName;
+use tradewind_model::text::plural::plural;
 use tradewind_rules::wire::combined_settings::Setting;
 use tradewind_rules::wire::explanation::{
     ExplanationDocument, RelayProblemEntry, StepEntry, TargetEntry, VerdictEntry,

@@ -267,7 +267,7 @@ mod tests {
     use std::time::Duration;
 
     use tradewind_model::moment::WallTime;
-    use tradewind_model::rollout::{Rollout, Scope, Unclear};
+    use tradewind_model::rule::rollout::{Rollout, Scope, Unclear};
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use tradewind_model::ids::RuleId;
-use tradewind_model::pool::{PoolEntry, UsedPools};
+use tradewind_model::rule::pool::{PoolEntry, UsedPools};
 use tradewind_model::rule::{Action, Rule};
 use tradewind_routing::pools::Pools;
 use tradewind_rules::wire::explanation::TargetEntry;

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::{Value, json};
-use tradewind_model::head::Position;
-use tradewind_model::plural::plural;
+use tradewind_model::ledger::head::Position;
+use tradewind_model::text::plural::plural;
 use tradewind_orchestrator::keeping;
 use tradewind_orchestrator::keeping::{RecoverFailure, RecoverOptions};
 use tradewind_platform::telemetry::logs;

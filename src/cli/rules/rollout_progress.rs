@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use tradewind_model::plural::plural;
+use tradewind_model::text::plural::plural;
 
 use crate::console::client::Client;
 use crate::console::failure::Failure;

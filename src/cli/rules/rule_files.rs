@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use clap::Args;
 use tradewind_engine::protection::auth_services::auth_service_warning;
-use tradewind_model::file_text;
 use tradewind_model::ids::RuleId;
-use tradewind_model::outline::OutlineReader;
 use tradewind_model::rule::Action;
+use tradewind_model::rule::outline::OutlineReader;
+use tradewind_model::text::file_text;
 use tradewind_rules::schema::read_state::{IsStored, ReadState};
 use tradewind_rules::wire::document::{ParsedRule, read_file};
 use tradewind_rules::wire::lines::problems_of_file;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tradewind_control::wire::rules::scope::{rule_scope, site_scope};
 use tradewind_engine::protection::scope::{Scope, SiteIndex};
 use tradewind_model::ids::RuleId;
-use tradewind_model::plural::plural;
+use tradewind_model::text::plural::plural;
 use tradewind_rules::wire::protection::is_site;
 
 use crate::console::output::{Format, say};

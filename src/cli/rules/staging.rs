@@ -1,7 +1,7 @@
 //! The flags that say how new versions take over: `--rollout`, `--stages` and others, `--now`.
 
 use clap::Args;
-use tradewind_model::rollout::Stage;
+use tradewind_model::rule::rollout::Stage;
 use tradewind_rules::schema::quantity::parse_duration;
 use tradewind_rules::wire::rollout_proto::read_unclear;
 

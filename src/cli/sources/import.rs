@@ -9,7 +9,7 @@ use serde_json::Value;
 use tradewind_import::documents::Documents;
 use tradewind_import::host::Host;
 use tradewind_import::translation::Import;
-use tradewind_model::file_text;
+use tradewind_model::text::file_text;
 use tradewind_rules::wire::lines::problems_of_file;
 use tradewind_rules::wire::other_proxies::OtherProxy;
 

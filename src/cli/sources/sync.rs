@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use clap::{Args, Subcommand};
 use tradewind_import::choices::Choices;
 use tradewind_model::moment::WallTime;
-use tradewind_model::sync_source::HEARTBEAT_TIMEOUTS;
+use tradewind_model::protocol::sync_source::HEARTBEAT_TIMEOUTS;
 use tradewind_platform::telemetry::logs;
 use tradewind_rules::schema::quantity::parse_duration;
 

@@ -3,7 +3,7 @@
 use clap::Args;
 use tradewind_import::placement::Placement;
 use tradewind_model::limits::LABEL_BYTES;
-use tradewind_model::pool::PoolName;
+use tradewind_model::rule::pool::PoolName;
 use tradewind_rules::schema::text;
 
 use crate::console::http::check_url;

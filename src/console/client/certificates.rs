@@ -1,7 +1,7 @@
 //! Client of CertificateService.
 
 use bytes::Bytes;
-use tradewind_model::certificate::Challenge;
+use tradewind_model::ledger::certificate::Challenge;
 use tradewind_model::limits;
 use tradewind_platform::identity::grant::Grant;
 use tradewind_proto::v1 as proto;

@@ -1,6 +1,6 @@
 //! Client of ControlService: recovery, and the archive of versions that lost in it.
 
-use tradewind_model::head::Position;
+use tradewind_model::ledger::head::Position;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::control_service_client::ControlServiceClient;
 

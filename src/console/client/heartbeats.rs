@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 use tradewind_control::wire::sync_source::heartbeat_message;
-use tradewind_model::sync_source::SyncReport;
+use tradewind_model::protocol::sync_source::SyncReport;
 use tradewind_proto::v1::sync_service_client::SyncServiceClient;
 
 use super::Client;

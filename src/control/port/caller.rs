@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use http::Method;
-use tradewind_model::commit_note::CommitNote;
+use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::readiness::is_drain_rule_id;
 use tradewind_model::record_kind::RecordKind;
 use tradewind_platform::identity::name::{Identity, Role};

@@ -3,7 +3,7 @@
 //! The process that accepts a request checks it once. The limits then travel in the purge, and nodes
 //! apply them to their entries.
 
-use tradewind_model::purge::Purge;
+use tradewind_model::protocol::purge::Purge;
 use tradewind_platform::identity::name::Role;
 
 use super::caller::Caller;
@@ -45,7 +45,7 @@ pub fn limit_purges(caller: &Caller, purges: &mut [Purge]) -> Result<(), String>
 mod tests {
     use tradewind_model::ids::ClusterId;
     use tradewind_model::moment::WallTime;
-    use tradewind_model::purge::PurgeScope;
+    use tradewind_model::protocol::purge::PurgeScope;
     use tradewind_platform::identity::hosts::UNCLAIMED;
     use tradewind_platform::identity::name::Identity;
     use tradewind_rules::schema::text::host_pattern;

@@ -7,12 +7,12 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use http::HeaderMap;
-use tradewind_model::expiry::Expiry;
 use tradewind_model::ids::{ClusterId, RuleId};
-use tradewind_model::key::PublicKey;
+use tradewind_model::ledger::key::PublicKey;
+use tradewind_model::ledger::marks::{drain_with, retirement_of_key};
 use tradewind_model::lock::Locked;
-use tradewind_model::marks::{drain_with, retirement_of_key};
 use tradewind_model::moment::WallTime;
+use tradewind_model::reports::expiry::Expiry;
 use tradewind_platform::identity::grant::{BadToken, Grant, REVOKED_CERTIFICATE};
 use tradewind_platform::identity::name::Identity;
 use tradewind_platform::identity::tls::Peer;

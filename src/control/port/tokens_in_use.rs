@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use tradewind_model::expiry::{Expiry, is_ending};
-use tradewind_model::key::PublicKey;
+use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::{WallTime, millis};
+use tradewind_model::reports::expiry::{Expiry, is_ending};
 use tradewind_platform::identity::grant::Grant;
 use tradewind_platform::identity::name::Role;
 

@@ -9,10 +9,10 @@ use prost::Message;
 use tradewind_engine::commits::sequencer::{Answer, Filed, Intent, IntentResult, Outcome, Write};
 use tradewind_engine::commits::write_memory::{Remembered, WritePrint};
 use tradewind_engine::protection::warnings::Warning;
-use tradewind_model::delta::Delta;
 use tradewind_model::ids::{RuleId, Version, WriteId};
+use tradewind_model::ledger::delta::Delta;
+use tradewind_model::ledger::record::{Body, Record};
 use tradewind_model::limits;
-use tradewind_model::record::{Body, Record};
 use tradewind_model::record_kind::RecordKind;
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
@@ -309,8 +309,8 @@ fn read_result(message: &proto::RuleResult) -> Result<IntentResult, WireError> {
 
 #[cfg(test)]
 mod tests {
-    use tradewind_model::head::Position;
     use tradewind_model::ids::{Epoch, Revision};
+    use tradewind_model::ledger::head::Position;
 
     use super::*;
 

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use tradewind_model::certificate::{
+use tradewind_model::ledger::certificate::{
     AcmeAccount, CertificateRecord, Challenge, FleetCertificate, ManagedName, NameOrigin,
     OrderUnderWay, Sealed, SealingKeyId, Upload,
 };

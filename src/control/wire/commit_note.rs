@@ -7,9 +7,9 @@ use http::HeaderMap;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, utf8_percent_encode};
 use prost::Message;
 use tonic::metadata::{MetadataMap, MetadataValue};
-use tradewind_model::commit_note::{CommitNote, EditOrigin};
+use tradewind_model::ledger::commit_note::{CommitNote, EditOrigin};
+use tradewind_model::ledger::record::Record;
 use tradewind_model::moment::WallTime;
-use tradewind_model::record::Record;
 use tradewind_proto::error::WireError;
 use tradewind_proto::v1 as proto;
 

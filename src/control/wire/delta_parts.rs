@@ -6,10 +6,10 @@
 
 use std::sync::Arc;
 
-use tradewind_model::delta::{Basis, Delta};
-use tradewind_model::head::{Branch, Position};
+use tradewind_model::ledger::delta::{Basis, Delta};
+use tradewind_model::ledger::head::{Branch, Position};
+use tradewind_model::ledger::record::Record;
 use tradewind_model::limits;
-use tradewind_model::record::Record;
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 

@@ -3,10 +3,10 @@
 //! Not a file format: framing, checksums and order on disk belong to the stores.
 
 use prost::Message;
-use tradewind_model::head::{Beacon, Branch, SignedHead};
-use tradewind_model::key::KeyLink;
-use tradewind_model::overrides::{AuthorCertificate, Override};
-use tradewind_model::record::Record;
+use tradewind_model::ledger::head::{Beacon, Branch, SignedHead};
+use tradewind_model::ledger::key::KeyLink;
+use tradewind_model::ledger::overrides::{AuthorCertificate, Override};
+use tradewind_model::ledger::record::Record;
 use tradewind_proto::error::WireError;
 use tradewind_proto::v1 as proto;
 

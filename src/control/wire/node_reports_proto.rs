@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use tradewind_model::exchange::FromNode;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::WallTime;
-use tradewind_model::purge_batch::PurgeUpdate;
-use tradewind_model::report_details::ReportDetails;
-use tradewind_model::sync_source::SyncReport;
+use tradewind_model::protocol::exchange::FromNode;
+use tradewind_model::protocol::purge_batch::PurgeUpdate;
+use tradewind_model::protocol::report_details::ReportDetails;
+use tradewind_model::protocol::sync_source::SyncReport;
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 

@@ -10,7 +10,7 @@ use serde_json::json;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::limits::LABEL_BYTES;
 use tradewind_model::moment::millis;
-use tradewind_model::sync_source::{
+use tradewind_model::protocol::sync_source::{
     HEARTBEAT_TIMEOUTS, Heartbeat, MAX_WARNINGS, Marker, Markers, SourceKind, SyncFailure,
     SyncReport, SyncSource,
 };

@@ -1,8 +1,8 @@
 //! The records of tokens as the data of ledger records, and as the rows that operators see.
 
 use bytes::Bytes;
-use tradewind_model::key::PublicKey;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::moment::WallTime;
 use tradewind_model::record_kind::TOKEN;
 use tradewind_platform::identity::hosts::UNCLAIMED;

@@ -2,10 +2,10 @@
 
 use imbl::{OrdMap, OrdSet, Vector};
 use tradewind_model::ids::{NodeId, RuleId, Version};
+use tradewind_model::ledger::overrides::Override;
+use tradewind_model::ledger::record::Body;
 use tradewind_model::limits;
 use tradewind_model::moment::WallTime;
-use tradewind_model::overrides::Override;
-use tradewind_model::record::Body;
 
 use super::filed::Filed;
 

@@ -8,15 +8,15 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use tradewind_model::commit_note::{CommitNote, EditOrigin};
-use tradewind_model::follow::{Settled, SettledOutcome};
 use tradewind_model::ids::{ClusterId, RuleId};
 use tradewind_model::ledger::Change;
+use tradewind_model::ledger::commit_note::{CommitNote, EditOrigin};
+use tradewind_model::ledger::marks::retirement_of_key;
+use tradewind_model::ledger::overrides::{AuthorCertificate, Override, Void};
+use tradewind_model::ledger::record::Record;
 use tradewind_model::limits;
-use tradewind_model::marks::retirement_of_key;
 use tradewind_model::moment::WallTime;
-use tradewind_model::overrides::{AuthorCertificate, Override, Void};
-use tradewind_model::record::Record;
+use tradewind_model::protocol::follow::{Settled, SettledOutcome};
 
 use super::filed::SUPERSEDED;
 use super::sequencer::{Commits, Filed, FiledKind};

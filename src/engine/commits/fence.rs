@@ -3,10 +3,10 @@
 //! Only the verdicts; who raises a fence and who ends it is decided elsewhere. Invariant: only a
 //! head with a signature that counts ever fences anybody.
 
-use tradewind_model::head::{Head, Position, SignedHead};
 use tradewind_model::ids::{Epoch, NodeId, Revision};
 use tradewind_model::ledger::Ledger;
-use tradewind_model::trust::Trust;
+use tradewind_model::ledger::head::{Head, Position, SignedHead};
+use tradewind_model::ledger::trust::Trust;
 
 use super::known_heads::{KnownHeads, Line};
 

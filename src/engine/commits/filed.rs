@@ -1,8 +1,8 @@
 //! One line in the history of a rule, and how it came there.
 
-use tradewind_model::commit_note::CommitNote;
 use tradewind_model::ids::NodeId;
-use tradewind_model::record::Record;
+use tradewind_model::ledger::commit_note::CommitNote;
+use tradewind_model::ledger::record::Record;
 use tradewind_model::words;
 
 /// One line in the history of a rule.

@@ -4,9 +4,9 @@
 //! positions are forgotten first, and a head that is not known is judged by its position.
 
 use imbl::OrdMap;
-use tradewind_model::fingerprint::Fingerprint;
-use tradewind_model::head::{Head, Position};
 use tradewind_model::ids::{Epoch, Revision};
+use tradewind_model::ledger::fingerprint::Fingerprint;
+use tradewind_model::ledger::head::{Head, Position};
 
 /// Heads whose content is in the orchestrator's ledger, or was in its past.
 #[derive(Clone, Debug, Default)]

@@ -3,9 +3,9 @@
 //! After etcd was restored, emptied or moved, its log and the orchestrators' copies may have gone
 //! different ways. Invariant: nothing that was acknowledged on either way is lost.
 
-use tradewind_model::delta::Refusal;
 use tradewind_model::ids::WriteId;
-use tradewind_model::key::PrivateKey;
+use tradewind_model::ledger::delta::Refusal;
+use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::moment::WallTime;
 
 use super::fence::Fence;

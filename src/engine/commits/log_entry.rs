@@ -3,9 +3,9 @@
 //! Orchestrators that share a store agree on the order of entries and nothing else. Invariant: who
 //! has taken the same entries has the same ledger, the same answers and the same histories.
 
-use tradewind_model::delta::{Changes, Delta, Refusal};
 use tradewind_model::ids::{NodeId, WriteId};
-use tradewind_model::key::{KeyLink, PublicKey};
+use tradewind_model::ledger::delta::{Changes, Delta, Refusal};
+use tradewind_model::ledger::key::{KeyLink, PublicKey};
 
 use super::fence::Fence;
 use super::filed::Filed;

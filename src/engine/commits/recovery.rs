@@ -7,15 +7,15 @@
 
 use std::sync::Arc;
 
-use tradewind_model::commit_note::CommitNote;
-use tradewind_model::delta::{Delta, Refusal};
-use tradewind_model::head::{Branch, Head, Position, SignedHead};
 use tradewind_model::ids::{ClusterId, Epoch, NodeId};
-use tradewind_model::key::PrivateKey;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::commit_note::CommitNote;
+use tradewind_model::ledger::delta::{Delta, Refusal};
+use tradewind_model::ledger::head::{Branch, Head, Position, SignedHead};
+use tradewind_model::ledger::key::PrivateKey;
+use tradewind_model::ledger::record::Record;
+use tradewind_model::ledger::trust::Trust;
 use tradewind_model::moment::WallTime;
-use tradewind_model::record::Record;
-use tradewind_model::trust::Trust;
 
 use super::fence::{Fence, HeadVerdict, judge_head, place_head};
 use super::filed::{Filed, FiledKind};

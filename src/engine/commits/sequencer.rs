@@ -8,15 +8,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::OrdMap;
-use tradewind_model::delta::Refusal;
-use tradewind_model::head::{Branch, Head, Position, SignedHead};
 use tradewind_model::ids::{Epoch, NodeId, RuleId, Version, WriteId};
-use tradewind_model::key::{PrivateKey, PublicKey, Signature};
-use tradewind_model::ledger::{Change, Ledger};
+use tradewind_model::ledger::delta::Refusal;
+use tradewind_model::ledger::head::{Branch, Head, Position, SignedHead};
+use tradewind_model::ledger::key::{PrivateKey, PublicKey, Signature};
+use tradewind_model::ledger::record::{Body, Record};
+use tradewind_model::ledger::trust::Trust;
+use tradewind_model::ledger::{Change, Ledger, marks};
+use tradewind_model::limits;
 use tradewind_model::moment::WallTime;
-use tradewind_model::record::{Body, Record};
-use tradewind_model::trust::Trust;
-use tradewind_model::{limits, marks};
 
 use super::adopted_memory::{AdoptedMemory, settled_hash};
 use super::fence::Fence;

@@ -4,9 +4,9 @@
 //! beyond that a node is judged anew when it comes again.
 
 use imbl::{OrdMap, OrdSet};
-use tradewind_model::fingerprint::Fingerprint;
-use tradewind_model::head::{Head, Position};
 use tradewind_model::ids::{Epoch, NodeId};
+use tradewind_model::ledger::fingerprint::Fingerprint;
+use tradewind_model::ledger::head::{Head, Position};
 
 use super::fence::Fence;
 

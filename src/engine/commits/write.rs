@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use tradewind_model::commit_note::CommitNote;
-use tradewind_model::head::Position;
 use tradewind_model::ids::{RuleId, Version, WriteId};
+use tradewind_model::ledger::commit_note::CommitNote;
+use tradewind_model::ledger::head::Position;
+use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::WallTime;
-use tradewind_model::record::Body;
 use tradewind_model::words;
 
 /// A write as somebody asked for it: all or nothing.

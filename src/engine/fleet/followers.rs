@@ -11,13 +11,13 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tradewind_model::follow::{FeedState, Hello, RejectedRule, Report};
-use tradewind_model::head::Position;
 use tradewind_model::ids::{NodeId, PeerAddr, Revision};
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::head::Position;
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
-use tradewind_model::report_details::NodeLinks;
+use tradewind_model::protocol::follow::{FeedState, Hello, RejectedRule, Report};
+use tradewind_model::protocol::report_details::NodeLinks;
 
 use super::propagation::Propagation;
 use crate::times::TIMES;

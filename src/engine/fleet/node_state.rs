@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use tradewind_model::follow::RejectedRule;
-use tradewind_model::group::LOST_RETENTION;
-use tradewind_model::head::Position;
+use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::Moment;
+use tradewind_model::protocol::follow::RejectedRule;
+use tradewind_model::protocol::group::LOST_RETENTION;
 use tradewind_model::rule::RULE_FORMAT;
 use tradewind_model::words;
 

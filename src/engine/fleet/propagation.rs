@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use tradewind_model::follow::Path;
-use tradewind_model::head::{Position, SignedHead};
 use tradewind_model::ids::NodeId;
+use tradewind_model::ledger::head::{Position, SignedHead};
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
+use tradewind_model::protocol::follow::Path;
 
 /// The last commits, and each node's way along them.
 #[derive(Clone, Debug, Default)]
@@ -156,10 +156,10 @@ impl Track {
 
 #[cfg(test)]
 mod tests {
-    use tradewind_model::fingerprint::Fingerprint;
-    use tradewind_model::head::Head;
     use tradewind_model::ids::{Epoch, Revision};
-    use tradewind_model::key::PrivateKey;
+    use tradewind_model::ledger::fingerprint::Fingerprint;
+    use tradewind_model::ledger::head::Head;
+    use tradewind_model::ledger::key::PrivateKey;
 
     use super::*;
 

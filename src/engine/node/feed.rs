@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use tradewind_model::follow::FeedState;
 use tradewind_model::moment::Moment;
+use tradewind_model::protocol::follow::FeedState;
 
 use super::super::port::Ticket;
 use super::super::times::TIMES;

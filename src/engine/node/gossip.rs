@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
-use tradewind_model::digest::{Digest, DigestReply};
-use tradewind_model::follow::{FeedState, Path};
-use tradewind_model::head::{Beacon, Position, SignedHead};
 use tradewind_model::ids::{PeerAddr, RuleId, Version};
+use tradewind_model::ledger::head::{Beacon, Position, SignedHead};
+use tradewind_model::ledger::overrides::{OverrideMark, OverrideSummary};
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
-use tradewind_model::overrides::{OverrideMark, OverrideSummary};
+use tradewind_model::protocol::digest::{Digest, DigestReply};
+use tradewind_model::protocol::follow::{FeedState, Path};
 
 use super::super::port::{Effect, PullWhat, Pulled, Ticket};
 use super::super::times::TIMES;

@@ -26,12 +26,12 @@ use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind_model::follow::{FeedState, Path, RejectedRule, Report};
-use tradewind_model::head::{Beacon, Position};
 use tradewind_model::ids::{PeerAddr, RuleId};
+use tradewind_model::ledger::head::{Beacon, Position};
+use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::moment::Moment;
-use tradewind_model::peer::{Neighbour, PeerCard};
-use tradewind_model::rule_set::RuleSet;
+use tradewind_model::protocol::follow::{FeedState, Path, RejectedRule, Report};
+use tradewind_model::protocol::peer::{Neighbour, PeerCard};
 
 use self::feed::Feed;
 use self::neighbourhood::Neighbourhood;

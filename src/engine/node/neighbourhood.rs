@@ -15,7 +15,7 @@ use rand_chacha::ChaCha8Rng;
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
-use tradewind_model::peer::{Neighbour, NeighbourKind, PeerCard};
+use tradewind_model::protocol::peer::{Neighbour, NeighbourKind, PeerCard};
 
 use super::super::config::{Pace, Topology};
 use super::super::times::TIMES;

@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use tradewind_model::ids::{ClusterId, RuleId, Version};
-use tradewind_model::key::{PrivateKey, PublicKey, Signature};
+use tradewind_model::ledger::key::{PrivateKey, PublicKey, Signature};
+use tradewind_model::ledger::overrides::{OVERRIDE_JUMP, Override, OverrideMark};
+use tradewind_model::ledger::rule_set::{Effective, Origin, RuleSet};
+use tradewind_model::ledger::writer::WriterKey;
 use tradewind_model::limits;
 use tradewind_model::moment::WallTime;
-use tradewind_model::overrides::{OVERRIDE_JUMP, Override, OverrideMark};
-use tradewind_model::rule_set::{Effective, Origin, RuleSet};
-use tradewind_model::writer::WriterKey;
 
 use super::super::port::{Expected, OverrideWrite, Ticket, WriteRefused, Written};
 use super::replica::Replica;

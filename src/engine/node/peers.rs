@@ -6,11 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tradewind_model::head::Position;
 use tradewind_model::ids::{PeerAddr, RuleId};
+use tradewind_model::ledger::head::Position;
+use tradewind_model::ledger::overrides::OverrideSummary;
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
-use tradewind_model::overrides::OverrideSummary;
 
 use super::super::port::Ticket;
 use super::super::times::TIMES;

@@ -4,9 +4,9 @@
 //! from what the shell reads at a seed, and verifies them as always. Once the node is certified, the
 //! same engine begins to follow and to gossip, with the rules that it has.
 
-use tradewind_model::follow::Path;
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::moment::Moment;
+use tradewind_model::protocol::follow::Path;
 
 use super::super::config::{EngineConfig, StoredState, Topology};
 use super::super::port::Pulled;
@@ -64,7 +64,7 @@ mod tests {
     use std::time::Duration;
 
     use tradewind_model::ids::NodeId;
-    use tradewind_model::key::PrivateKey;
+    use tradewind_model::ledger::key::PrivateKey;
 
     use super::*;
     use crate::config::Pace;

@@ -6,10 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tradewind_model::follow::{FeedState, Path};
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::moment::{Moment, WallTime, millis};
-use tradewind_model::purge_batch::{NO_CLUSTER, PurgeBatch, PurgeUpdate};
+use tradewind_model::protocol::follow::{FeedState, Path};
+use tradewind_model::protocol::purge_batch::{NO_CLUSTER, PurgeBatch, PurgeUpdate};
 
 use super::super::config::Topology;
 use super::super::port::Effect;

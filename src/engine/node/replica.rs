@@ -8,17 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::OrdMap;
-use tradewind_model::delta::{Changes, Delta, Refusal};
-use tradewind_model::follow::Path;
-use tradewind_model::head::{Beacon, Position, SignedHead};
 use tradewind_model::ids::{ClusterId, Epoch, NodeId, PeerAddr, RuleId, Version};
-use tradewind_model::key::{KeyLink, PublicKey};
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::delta::{Changes, Delta, Refusal};
+use tradewind_model::ledger::head::{Beacon, Position, SignedHead};
+use tradewind_model::ledger::key::{KeyLink, PublicKey};
+use tradewind_model::ledger::overrides::{AuthorCertificate, Merged, Override, Void};
+use tradewind_model::ledger::rule_set::RuleSet;
+use tradewind_model::ledger::trust::{Trust, TrustSource};
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
-use tradewind_model::overrides::{AuthorCertificate, Merged, Override, Void};
-use tradewind_model::rule_set::RuleSet;
-use tradewind_model::trust::{Trust, TrustSource};
+use tradewind_model::protocol::follow::Path;
 
 use super::super::config::{NamedOrchestrators, StoredState};
 use super::super::merge::merge;

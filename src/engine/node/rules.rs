@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rand::RngExt;
-use tradewind_model::delta::Delta;
-use tradewind_model::follow::{Path, RejectedRule};
-use tradewind_model::head::{Head, Position};
 use tradewind_model::ids::{ClusterId, PeerAddr, RuleId, Version};
-use tradewind_model::key::{PublicKey, Signature};
+use tradewind_model::ledger::delta::Delta;
+use tradewind_model::ledger::head::{Head, Position};
+use tradewind_model::ledger::key::{PublicKey, Signature};
+use tradewind_model::ledger::overrides::Override;
+use tradewind_model::ledger::record::Body;
+use tradewind_model::ledger::rule_set::{FileRule, Overlay};
 use tradewind_model::limits;
 use tradewind_model::moment::{Moment, WallTime};
-use tradewind_model::overrides::Override;
-use tradewind_model::record::Body;
-use tradewind_model::rule_set::{FileRule, Overlay};
+use tradewind_model::protocol::follow::{Path, RejectedRule};
 
 use super::super::port::{Changed, Effect, Event, PullWhat, Ticket, WriteRefused};
 use super::super::times::TIMES;

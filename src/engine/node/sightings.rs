@@ -6,12 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tradewind_model::follow::{FeedState, Path};
-use tradewind_model::head::SignedHead;
-use tradewind_model::ids::NodeId;
-use tradewind_model::ids::PeerAddr;
+use tradewind_model::ids::{NodeId, PeerAddr};
+use tradewind_model::ledger::head::SignedHead;
 use tradewind_model::moment::Moment;
-use tradewind_model::report_details::{
+use tradewind_model::protocol::follow::{FeedState, Path};
+use tradewind_model::protocol::report_details::{
     MAX_SIGHTED_REJECTIONS, MAX_SIGHTINGS, SIGHTING_TTL, Sighting,
 };
 

@@ -1,14 +1,14 @@
 //! The engine and its stream from the orchestrator.
 
-use tradewind_model::delta::{Delta, Refusal};
-use tradewind_model::follow::{FeedState, Hello, Path, Settled, SettledOutcome, Welcome};
-use tradewind_model::head::Beacon;
 use tradewind_model::ids::{Epoch, PeerAddr};
-use tradewind_model::key::PublicKey;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::delta::{Delta, Refusal};
+use tradewind_model::ledger::head::Beacon;
+use tradewind_model::ledger::key::PublicKey;
+use tradewind_model::ledger::trust::TrustSource;
 use tradewind_model::moment::Moment;
+use tradewind_model::protocol::follow::{FeedState, Hello, Path, Settled, SettledOutcome, Welcome};
 use tradewind_model::rule::RULE_FORMAT;
-use tradewind_model::trust::TrustSource;
 
 use super::super::config::NamedOrchestrators;
 use super::super::port::{Changed, Effect, Event, StreamMessage, Ticket};

@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::ledger::overrides::{Merged, Override, OverrideMark, OverrideSet};
+use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
-use tradewind_model::overrides::{Merged, Override, OverrideMark, OverrideSet};
-use tradewind_model::rule_set::RuleSet;
 
 use super::super::times::TIMES;
 use crate::protection::prerequisites::ready;

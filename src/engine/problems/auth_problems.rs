@@ -88,7 +88,7 @@ impl Reported<'_> {
 
 #[cfg(test)]
 mod tests {
-    use tradewind_model::traffic::TrafficSummary;
+    use tradewind_model::reports::traffic::TrafficSummary;
 
     use super::*;
 

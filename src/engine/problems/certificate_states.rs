@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use tradewind_model::certificate::{FleetCertificate, ManagedName, Upload};
-use tradewind_model::expiry::{FileCertificate, is_ending};
 use tradewind_model::ids::NodeId;
+use tradewind_model::ledger::certificate::{FleetCertificate, ManagedName, Upload};
 use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::reports::expiry::{FileCertificate, is_ending};
 use tradewind_model::rule::HostPattern;
 use tradewind_model::words;
 

@@ -43,7 +43,7 @@ pub fn peer_auth_problem(nodes: &Followers) -> Option<Problem> {
 
 #[cfg(test)]
 mod tests {
-    use tradewind_model::follow::Hello;
+    use tradewind_model::protocol::follow::Hello;
     use tradewind_model::samples::hello;
 
     use super::*;

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tradewind_model::expiry::Expiry;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::WallTime;
+use tradewind_model::reports::expiry::Expiry;
 
 use crate::fleet::node_state::{Severity, span};
 use crate::fleet::problem::{Finding, Next, named};

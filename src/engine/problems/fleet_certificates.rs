@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use tradewind_model::certificate::{CA_UNAVAILABLE, FleetCertificate, ManagedName};
 use tradewind_model::ids::NodeId;
+use tradewind_model::ledger::certificate::{CA_UNAVAILABLE, FleetCertificate, ManagedName};
 use tradewind_model::moment::WallTime;
-use tradewind_model::plural::plural;
+use tradewind_model::text::plural::plural;
 
 use crate::fleet::node_state::{Severity, span};
 use crate::fleet::problem::{Finding, Next, Problem, named};
@@ -166,7 +166,7 @@ fn again(state: &ManagedName, now: WallTime) -> Next {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use tradewind_model::certificate::{NameOrigin, Sealed, SealingKeyId};
+    use tradewind_model::ledger::certificate::{NameOrigin, Sealed, SealingKeyId};
 
     use super::*;
 

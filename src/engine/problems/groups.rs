@@ -9,10 +9,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tradewind_model::group::{GroupMembership, GroupName, LOST_RETENTION};
 use tradewind_model::ids::{NodeId, RuleId};
-use tradewind_model::key::PublicKey;
+use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::protocol::group::{GroupMembership, GroupName, LOST_RETENTION};
 
 use super::expiry::{expires, expiry_problem};
 use super::relay_regions::names;

@@ -3,8 +3,8 @@
 //!
 //! Pure. Cost: O(regions times targets) for each such rule with traffic.
 
-use tradewind_model::balance::RegionPreference;
 use tradewind_model::ids::RuleId;
+use tradewind_model::rule::balance::RegionPreference;
 use tradewind_model::rule::{Rule, Target};
 
 use crate::fleet::node_state::Severity;

@@ -5,11 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tradewind_model::follow::Hello;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::moment::{Moment, WallTime, millis};
+use tradewind_model::protocol::follow::Hello;
 use tradewind_model::readiness::{Drain, NotReady, NotReadyCause, READINESS_FORMAT};
-use tradewind_model::refusal::RefusalCause;
+use tradewind_model::reports::refusal::RefusalCause;
 use tradewind_model::rule::NodeSelector;
 
 use crate::detector::second;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tradewind_model::ids::{Revision, RuleId};
 use tradewind_model::moment::Moment;
-use tradewind_model::refusal::{RefusalCause, RefusalReason};
+use tradewind_model::reports::refusal::{RefusalCause, RefusalReason};
 
 use super::auth_problems::auth_problems;
 use crate::detector::{NEARLY_ALL, second};

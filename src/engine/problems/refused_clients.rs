@@ -44,7 +44,7 @@ mod tests {
     use std::time::Duration;
 
     use tradewind_model::ids::NodeId;
-    use tradewind_model::traffic::{RefusedClient, TrafficSummary};
+    use tradewind_model::reports::traffic::{RefusedClient, TrafficSummary};
 
     use super::*;
 

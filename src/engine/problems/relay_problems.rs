@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::moment::Moment;
-use tradewind_model::relay_problem::{RelayFault, RelayProblem};
+use tradewind_model::reports::relay_problem::{RelayFault, RelayProblem};
 use tradewind_model::rule::{Rule, TargetAddress};
 
 use super::relay_regions::{Diagnosis, RelayRegions};

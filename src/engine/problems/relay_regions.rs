@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
-use tradewind_model::relay_problem::{RelayName, RelayProblem};
+use tradewind_model::reports::relay_problem::{RelayName, RelayProblem};
 
 use crate::fleet::followers::{Follower, Followers};
 use crate::fleet::problem::{Problem, named};

@@ -4,11 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tradewind_model::balance::RegionPreference;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
-use tradewind_model::relay_problem::{RelayFault, RelayProblem};
+use tradewind_model::reports::relay_problem::{RelayFault, RelayProblem};
 use tradewind_model::rule::NodeSelector;
+use tradewind_model::rule::balance::RegionPreference;
 
 use super::relay_problems::reported;
 use super::relay_regions::{Diagnosis, RelayRegions, names};

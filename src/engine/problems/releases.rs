@@ -40,7 +40,7 @@ const LISTED: usize = 5;
 
 #[cfg(test)]
 mod tests {
-    use tradewind_model::follow::Hello;
+    use tradewind_model::protocol::follow::Hello;
     use tradewind_model::samples::{hello, s};
 
     use super::*;

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
-use tradewind_model::outcome_counts::{LONG_POLL_SECONDS, Symptom};
-use tradewind_model::plural::plural;
+use tradewind_model::reports::outcome_counts::{LONG_POLL_SECONDS, Symptom};
 use tradewind_model::rule::{Rule, TargetAddress};
+use tradewind_model::text::plural::plural;
 
 use super::auth_problems;
 use super::refusal_problems::ERROR_PERIOD;

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_model::moment::Moment;
-use tradewind_model::sync_source::{
+use tradewind_model::protocol::sync_source::{
     Heartbeat, Marker, Markers, SourceKind, SyncFailure, SyncReport, SyncSource,
 };
 use tradewind_model::words;

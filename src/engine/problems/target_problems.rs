@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
-use tradewind_model::outcome_counts::Symptom;
+use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::rule::TargetAddress;
 
 use super::relay_problems::is_hidden_by_relays;

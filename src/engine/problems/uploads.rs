@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use tradewind_model::certificate::{FleetCertificate, MANUAL_SOURCE, Upload};
-use tradewind_model::expiry::is_ending;
+use tradewind_model::ledger::certificate::{FleetCertificate, MANUAL_SOURCE, Upload};
 use tradewind_model::moment::WallTime;
+use tradewind_model::reports::expiry::is_ending;
 
 use super::expiry::{expires, expiry_problem};
 use crate::fleet::followers::Followers;
@@ -138,7 +138,7 @@ pub fn older_nodes_problem(followers: &Followers) -> Option<Problem> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use tradewind_model::certificate::{Sealed, SealingKeyId};
+    use tradewind_model::ledger::certificate::{Sealed, SealingKeyId};
 
     use super::*;
 

@@ -4,8 +4,8 @@
 //! sign in. This happens easily with a wildcard such as `*.example.com` and `auth.example.com`.
 
 use tradewind_model::ids::RuleId;
-use tradewind_model::outline::{Outline, host_text};
 use tradewind_model::rule::HostPattern;
+use tradewind_model::rule::outline::{Outline, host_text};
 
 use super::host_index::HostIndex;
 

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use tradewind_model::outline::Outline;
 use tradewind_model::rule::HostPattern;
+use tradewind_model::rule::outline::Outline;
 
 /// Values by host pattern. `None` is the pattern of a rule without hosts.
 #[derive(Debug)]

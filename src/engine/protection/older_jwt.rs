@@ -58,10 +58,10 @@ const MAX_PROBLEMS: usize = 20;
 
 #[cfg(test)]
 mod tests {
-    use tradewind_model::follow::Hello;
     use tradewind_model::ids::RuleId;
     use tradewind_model::moment::{Moment, WallTime};
-    use tradewind_model::outline::{Outline, is_compared_differently};
+    use tradewind_model::protocol::follow::Hello;
+    use tradewind_model::rule::outline::{Outline, is_compared_differently};
     use tradewind_model::samples::hello;
 
     use super::*;

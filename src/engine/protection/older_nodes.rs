@@ -6,11 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tradewind_model::follow::Hello;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::moment::WallTime;
-use tradewind_model::outline::{Outline, RuleChange, host_text};
+use tradewind_model::protocol::follow::Hello;
 use tradewind_model::rule::HostPattern;
+use tradewind_model::rule::outline::{Outline, RuleChange, host_text};
 
 use crate::fleet::followers::{Follower, Followers};
 use crate::fleet::node_state::Severity;

@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::overrides::Override;
+use tradewind_model::ledger::rule_set::{Origin, RuleSet};
 use tradewind_model::limits;
-use tradewind_model::outline::{OutlineReader, RuleChange};
-use tradewind_model::overrides::Override;
-use tradewind_model::rule_set::{Origin, RuleSet};
+use tradewind_model::rule::outline::{OutlineReader, RuleChange};
 
 use super::host_index::HostIndex;
 use crate::port::{OverrideWrite, WriteRefused};

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use tradewind_model::ids::RuleId;
-use tradewind_model::overrides::{Override, OverrideMark};
+use tradewind_model::ledger::overrides::{Override, OverrideMark};
 
 /// For each candidate, whether all that it requires is in force or among the candidates that are
 /// ready themselves.

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use tradewind_model::follow::{Hello, RejectedRule, Report};
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::moment::{Moment, WallTime};
-use tradewind_model::outline::{Outline, Protection, ProtectionKind, RuleChange};
+use tradewind_model::protocol::follow::{Hello, RejectedRule, Report};
+use tradewind_model::rule::outline::{Outline, Protection, ProtectionKind, RuleChange};
 use tradewind_model::rule::{HostPattern, NodeSelector};
 use tradewind_model::samples::{at, hello, report};
 

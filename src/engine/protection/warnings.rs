@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use tradewind_model::ids::RuleId;
-use tradewind_model::outline::{Outline, Protection, ProtectionKind, RuleChange, host_text};
+use tradewind_model::rule::outline::{Outline, Protection, ProtectionKind, RuleChange, host_text};
 use tradewind_model::rule::{HostPattern, NodeSelector};
 
 use super::host_index::HostIndex;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
-use tradewind_model::purge::PurgePositions;
-use tradewind_model::purge_batch::{PurgeBatch, PurgeUpdate};
+use tradewind_model::protocol::purge::PurgePositions;
+use tradewind_model::protocol::purge_batch::{PurgeBatch, PurgeUpdate};
 
 use super::logs::PurgeLogs;
 

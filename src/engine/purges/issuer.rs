@@ -8,11 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tradewind_model::ids::ClusterId;
-use tradewind_model::key::{PrivateKey, Signature};
+use tradewind_model::ledger::key::{PrivateKey, Signature};
+use tradewind_model::ledger::overrides::AuthorCertificate;
 use tradewind_model::moment::{Moment, WallTime, millis};
-use tradewind_model::overrides::AuthorCertificate;
-use tradewind_model::purge::{LogId, Purge};
-use tradewind_model::purge_batch::{MAX_BATCH_BYTES, MAX_PURGES, PurgeBatch, content_hash};
+use tradewind_model::protocol::purge::{LogId, Purge};
+use tradewind_model::protocol::purge_batch::{
+    MAX_BATCH_BYTES, MAX_PURGES, PurgeBatch, content_hash,
+};
 
 use super::logs::PurgeLogs;
 

@@ -11,8 +11,8 @@ use std::time::Duration;
 use imbl::{OrdMap, Vector};
 use tradewind_model::ids::ClusterId;
 use tradewind_model::moment::{WallTime, millis};
-use tradewind_model::purge::{AppliedPurges, LogId, Purge, PurgePositions};
-use tradewind_model::purge_batch::{MAX_BATCH_BYTES, MAX_LOGS, PurgeBatch};
+use tradewind_model::protocol::purge::{AppliedPurges, LogId, Purge, PurgePositions};
+use tradewind_model::protocol::purge_batch::{MAX_BATCH_BYTES, MAX_LOGS, PurgeBatch};
 
 /// Bytes of the newest batches that are kept for those who missed them.
 pub const RETAINED_BYTES: usize = 16 << 20;

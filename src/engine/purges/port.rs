@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::moment::WallTime;
-use tradewind_model::purge::{AppliedPurges, Purge, PurgePositions};
-use tradewind_model::purge_batch::PurgeBatch;
+use tradewind_model::protocol::purge::{AppliedPurges, Purge, PurgePositions};
+use tradewind_model::protocol::purge_batch::PurgeBatch;
 
 /// What can happen to the purge logs of a node, apart from messages on the stream and digests.
 #[derive(Clone, Debug)]

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tradewind_model::ids::NodeId;
-use tradewind_model::key::PrivateKey;
+use tradewind_model::ledger::key::PrivateKey;
+use tradewind_model::ledger::overrides::AuthorCertificate;
+use tradewind_model::ledger::trust::Trust;
 use tradewind_model::moment::{Moment, WallTime};
-use tradewind_model::overrides::AuthorCertificate;
-use tradewind_model::purge::{LogId, Purge, PurgePositions, PurgeScope};
-use tradewind_model::purge_batch::{MAX_LOGS, PurgeBatch};
-use tradewind_model::trust::Trust;
+use tradewind_model::protocol::purge::{LogId, Purge, PurgePositions, PurgeScope};
+use tradewind_model::protocol::purge_batch::{MAX_LOGS, PurgeBatch};
 
 use super::cursor::Cursor;
 use super::issuer::{BATCH_INTERVAL, BatchSigner, Issuer, MAX_QUEUED_BYTES};

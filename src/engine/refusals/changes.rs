@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use tradewind_model::ids::{Revision, RuleId, Version};
 use tradewind_model::moment::Moment;
-use tradewind_model::outline::{Outline, ProtectionKind};
-use tradewind_model::refusal::RefusalCause;
+use tradewind_model::reports::refusal::RefusalCause;
+use tradewind_model::rule::outline::{Outline, ProtectionKind};
 
 use crate::fleet::problem::Next;
 use crate::protection::host_index::HostIndex;

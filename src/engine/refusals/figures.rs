@@ -7,8 +7,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use tradewind_model::ids::RuleId;
-use tradewind_model::refusal::{RefusalReason, RefusalSummary, SiteRequests, StatusClasses};
-use tradewind_model::traffic::{TrafficSummary, share};
+use tradewind_model::reports::refusal::{
+    RefusalReason, RefusalSummary, SiteRequests, StatusClasses,
+};
+use tradewind_model::reports::traffic::{TrafficSummary, share};
 
 /// Rules, sites and reasons that are kept for each second.
 const ENTRIES_MAX: usize = 20_000;

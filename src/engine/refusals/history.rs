@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use tradewind_model::clients::{ClientSample, ClientSet};
 use tradewind_model::ids::RuleId;
-use tradewind_model::outcome_counts::OutcomeSummary;
-use tradewind_model::refusal::{RefusalReason, Refusals, RuleRefusals};
-use tradewind_model::traffic::TrafficSummary;
+use tradewind_model::reports::clients::{ClientSample, ClientSet};
+use tradewind_model::reports::outcome_counts::OutcomeSummary;
+use tradewind_model::reports::refusal::{RefusalReason, Refusals, RuleRefusals};
+use tradewind_model::reports::traffic::TrafficSummary;
 
 use super::figures::without_refusals;
 use crate::detector::Detector;

@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
-use tradewind_model::refusal::RefusalCause;
+use tradewind_model::reports::refusal::RefusalCause;
 
 use super::changes::Change;
 use super::history::{Ongoing, Period, RuleHistory};

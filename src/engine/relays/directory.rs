@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind_model::follow::{RelayList, RelayNode};
 use tradewind_model::ids::NodeId;
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
-use tradewind_model::relay::{ProbeAnswer, RelayState};
+use tradewind_model::protocol::follow::{RelayList, RelayNode};
+use tradewind_model::protocol::relay::{ProbeAnswer, RelayState};
 
 use super::health::Health;
 

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
-use tradewind_model::relay::RelayState;
+use tradewind_model::protocol::relay::RelayState;
 
 /// The health of one relay.
 #[derive(Clone, Debug)]

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use tradewind_model::follow::RelayNode;
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
-use tradewind_model::relay::RelayState;
+use tradewind_model::protocol::follow::RelayNode;
+use tradewind_model::protocol::relay::RelayState;
 
 use super::health::Health;
 use super::{AnnouncedRelay, AnnouncedRelays, Presence};

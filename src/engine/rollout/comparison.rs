@@ -5,8 +5,8 @@
 //! there too has another cause. A share counts as worse once the counts speak against its being within
 //! its tolerance (`measures`, `evidence`).
 
-use tradewind_model::outcome_counts::Observed;
-use tradewind_model::traffic::share;
+use tradewind_model::reports::outcome_counts::Observed;
+use tradewind_model::reports::traffic::share;
 
 use super::evidence::{Part, against};
 use super::figures::{Groups, NodeFigures, Others, Single};

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use tradewind_model::ids::{NodeId, RuleId};
-use tradewind_model::outcome_counts::Symptom;
-use tradewind_model::rollout::{Rollout, Unclear};
+use tradewind_model::reports::outcome_counts::Symptom;
+use tradewind_model::rule::rollout::{Rollout, Unclear};
 
 use super::comparison::{Comparison, Verdict};
 use super::figures::{FEW, Group, Groups, NodeFigures};

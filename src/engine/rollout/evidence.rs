@@ -10,7 +10,8 @@ pub type Part = (u64, u64);
 /// The logarithm of the ratio for the claim that the share of `new` is at most `tolerated` of the true
 /// share of `old`; 0 where it is less than that. `tolerated` must not fall.
 pub fn against(new: Part, old: Part, tolerated: impl Fn(f64) -> f64) -> f64 {
-    let [own, held] = [new, old].map(|(part, whole)| tradewind_model::traffic::share(part, whole));
+    let [own, held] =
+        [new, old].map(|(part, whole)| tradewind_model::reports::traffic::share(part, whole));
     if own <= tolerated(held) {
         return 0.0;
     }

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
-use tradewind_model::outcome_counts::{Observed, OutcomeSummary, Outcomes};
-use tradewind_model::traffic::{Figures, RolloutFigures, TrafficSummary};
+use tradewind_model::reports::outcome_counts::{Observed, OutcomeSummary, Outcomes};
+use tradewind_model::reports::traffic::{Figures, RolloutFigures, TrafficSummary};
 
 use super::super::times::TIMES;
 

@@ -1,8 +1,8 @@
 //! The shares of requests that a new version must not raise, and their tolerances.
 //! docs/guides/rollouts.md has the same table.
 
-use tradewind_model::latencies::{BUCKETS, Latencies};
-use tradewind_model::outcome_counts::{Observed, Symptom};
+use tradewind_model::reports::latencies::{BUCKETS, Latencies};
+use tradewind_model::reports::outcome_counts::{Observed, Symptom};
 
 use super::evidence::Part;
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use tradewind_model::ids::NodeId;
 use tradewind_model::limits;
-use tradewind_model::rollout::{Rollout, Scope, Stage, place};
+use tradewind_model::rule::rollout::{Rollout, Scope, Stage, place};
 
 /// A connected node that takes part in a rollout.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,11 +1,11 @@
 //! Claims about taking overrides in.
 
 use tradewind_model::ids::{ClusterId, NodeId, Version};
-use tradewind_model::key::{PrivateKey, Signature};
-use tradewind_model::marks::revocation_of_person;
-use tradewind_model::overrides::AuthorCertificate;
-use tradewind_model::record::Body;
-use tradewind_model::writer::{WriterCertificate, WriterKey};
+use tradewind_model::ledger::key::{PrivateKey, Signature};
+use tradewind_model::ledger::marks::revocation_of_person;
+use tradewind_model::ledger::overrides::AuthorCertificate;
+use tradewind_model::ledger::record::Body;
+use tradewind_model::ledger::writer::{WriterCertificate, WriterKey};
 
 use super::*;
 use crate::commits::log_entry::LogEntry;

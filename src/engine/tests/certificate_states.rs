@@ -1,9 +1,9 @@
 //! The states of certificates, and which of them a rule shows.
 
 use bytes::Bytes;
-use tradewind_model::certificate::{NameOrigin, Sealed, SealingKeyId};
-use tradewind_model::expiry::FileCertificates;
-use tradewind_model::traffic::TrafficSummary;
+use tradewind_model::ledger::certificate::{NameOrigin, Sealed, SealingKeyId};
+use tradewind_model::reports::expiry::FileCertificates;
+use tradewind_model::reports::traffic::TrafficSummary;
 
 use super::CertificateState::{Expired, Expiring, Failing, Ordering, Uncovered, Valid};
 use super::*;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use tradewind_model::record::Body;
+use tradewind_model::ledger::record::Body;
 
 use super::*;
 
@@ -193,8 +193,8 @@ fn a_sealed_group_leads_where_each_commit_led() {
     assert!(grouped.ledger().signed().holds());
     let delta = commits().ledger().apply(
         &match grouped.ledger().changes_since(Some(commits().ledger().position())) {
-            tradewind_model::delta::Changes::Delta(delta) => delta,
-            tradewind_model::delta::Changes::Current => panic!("five commits apart"),
+            tradewind_model::ledger::delta::Changes::Delta(delta) => delta,
+            tradewind_model::ledger::delta::Changes::Current => panic!("five commits apart"),
         },
         grouped.trust(),
     );

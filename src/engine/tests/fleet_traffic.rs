@@ -1,6 +1,6 @@
 //! Summaries of several nodes over time, as the orchestrator adds them up.
 
-use tradewind_model::traffic::{RuleTraffic, TargetTraffic};
+use tradewind_model::reports::traffic::{RuleTraffic, TargetTraffic};
 
 use super::*;
 

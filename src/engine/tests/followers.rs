@@ -1,6 +1,6 @@
 //! Claims about what an orchestrator knows of its nodes.
 
-use tradewind_model::key::PublicKey;
+use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::samples::{at, hello, report, s};
 
 use super::*;

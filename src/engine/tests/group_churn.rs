@@ -3,7 +3,7 @@
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind_model::follow::Hello;
+use tradewind_model::protocol::follow::Hello;
 use tradewind_model::samples::{at, report, s};
 use tradewind_test_support::seeds;
 

@@ -1,7 +1,7 @@
 //! Claims about nodes of groups that come and go.
 
-use tradewind_model::follow::Hello;
-use tradewind_model::report_details::{ReportDetails, Sighting};
+use tradewind_model::protocol::follow::Hello;
+use tradewind_model::protocol::report_details::{ReportDetails, Sighting};
 use tradewind_model::samples::{at, hello, report, s};
 
 use super::*;

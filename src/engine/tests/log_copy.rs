@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use tradewind_model::ids::{NodeId, WriteId};
-use tradewind_model::record::Body;
+use tradewind_model::ledger::record::Body;
 
 use super::*;
 use crate::commits::fence::HeadVerdict;

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use tradewind_model::ids::WriteId;
 use tradewind_model::ledger::Ledger;
-use tradewind_model::record::Body;
+use tradewind_model::ledger::record::Body;
 
 use super::*;
 use crate::commits::fence::Fence;

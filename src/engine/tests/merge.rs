@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind_model::delta::Changes;
-use tradewind_model::trust::Trust;
+use tradewind_model::ledger::delta::Changes;
+use tradewind_model::ledger::trust::Trust;
 
 use super::*;
 use crate::commits::sequencer::tests::{NOW, id, key, live};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tradewind_model::ids::NodeId;
-use tradewind_model::key::{PrivateKey, PublicKey};
+use tradewind_model::ledger::key::{PrivateKey, PublicKey};
 
 use super::*;
 use crate::config::{EngineConfig, Pace, StoredState, Topology};

@@ -1,8 +1,8 @@
 //! Claims about the states of nodes.
 
-use tradewind_model::follow::{FeedState, RejectedRule, Report};
 use tradewind_model::ids::{NodeId, RuleId, Version};
-use tradewind_model::report_details::{ReportDetails, Sighting};
+use tradewind_model::protocol::follow::{FeedState, RejectedRule, Report};
+use tradewind_model::protocol::report_details::{ReportDetails, Sighting};
 use tradewind_model::samples::{at, hello, report, s};
 
 use super::*;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tradewind_model::ids::NodeId;
-use tradewind_model::key::PrivateKey;
+use tradewind_model::ledger::key::PrivateKey;
 
 use super::*;
 use crate::config::{EngineConfig, Pace, StoredState, Topology};

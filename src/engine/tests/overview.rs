@@ -1,11 +1,11 @@
 //! Which problems of rules and targets are seen, when, and for how long.
 
-use tradewind_model::balance::{BalanceOptions, RegionName, RegionPreference};
-use tradewind_model::follow::Hello;
-use tradewind_model::relay_problem::{RelayFault, RelayProblem};
+use tradewind_model::protocol::follow::Hello;
+use tradewind_model::reports::relay_problem::{RelayFault, RelayProblem};
+use tradewind_model::reports::traffic::{RuleTraffic, TargetTraffic, TrafficSummary};
 use tradewind_model::rule::Action;
+use tradewind_model::rule::balance::{BalanceOptions, RegionName, RegionPreference};
 use tradewind_model::samples::{address, forwarding, hello};
-use tradewind_model::traffic::{RuleTraffic, TargetTraffic, TrafficSummary};
 
 use super::*;
 use crate::fleet::followers::Followers;

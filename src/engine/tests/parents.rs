@@ -1,7 +1,7 @@
 //! Claims about the parents that an orchestrator lists, and about their probes.
 
-use tradewind_model::follow::{Hello, Report};
 use tradewind_model::ids::NodeId;
+use tradewind_model::protocol::follow::{Hello, Report};
 use tradewind_model::samples::{at, hello, report, s};
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tradewind_model::follow::{Hello, RejectedRule, Report};
+use tradewind_model::protocol::follow::{Hello, RejectedRule, Report};
 use tradewind_model::samples::{at, hello, report, s};
 
 use super::*;

@@ -1,8 +1,8 @@
 //! What `check` says about `ready` rules and drains, and when it says nothing.
 
-use tradewind_model::refusal::{RefusalReason, RefusalSummary, Refusals, RuleRefusals};
+use tradewind_model::reports::refusal::{RefusalReason, RefusalSummary, Refusals, RuleRefusals};
+use tradewind_model::reports::traffic::{Requests, TrafficSummary};
 use tradewind_model::samples::hello;
-use tradewind_model::traffic::{Requests, TrafficSummary};
 
 use super::*;
 use crate::traffic::overview::Rules;

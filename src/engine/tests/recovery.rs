@@ -1,7 +1,7 @@
 //! Claims about merging what nodes hold into an orchestrator's history.
 
-use tradewind_model::delta::Changes;
-use tradewind_model::record::Body;
+use tradewind_model::ledger::delta::Changes;
+use tradewind_model::ledger::record::Body;
 
 use super::*;
 use crate::commits::sequencer::Commits;

@@ -4,16 +4,16 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Range;
 use std::time::Duration;
 
-use tradewind_model::clients::ClientSet;
 use tradewind_model::ids::{NodeId, Revision, RuleId, Version};
 use tradewind_model::login::{AuthFault, AuthProblem};
 use tradewind_model::moment::Moment;
-use tradewind_model::outline::{Outline, Protection, ProtectionKind};
-use tradewind_model::refusal::{
+use tradewind_model::reports::clients::ClientSet;
+use tradewind_model::reports::refusal::{
     RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals,
 };
+use tradewind_model::reports::traffic::{RefusedClient, TrafficSummary};
 use tradewind_model::rule::HostPattern;
-use tradewind_model::traffic::{RefusedClient, TrafficSummary};
+use tradewind_model::rule::outline::{Outline, Protection, ProtectionKind};
 
 use super::{Versions, refusal_problems, suspects};
 use crate::fleet::node_state::Severity;

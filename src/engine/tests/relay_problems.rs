@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use tradewind_model::follow::Hello;
-use tradewind_model::key::PublicKey;
-use tradewind_model::relay_problem::RelayName;
+use tradewind_model::ledger::key::PublicKey;
+use tradewind_model::protocol::follow::Hello;
+use tradewind_model::reports::relay_problem::RelayName;
+use tradewind_model::reports::traffic::TrafficSummary;
 use tradewind_model::rule::NodeSelector;
 use tradewind_model::samples::hello;
-use tradewind_model::traffic::TrafficSummary;
 
 use super::*;
 use crate::fleet::followers::Followers;

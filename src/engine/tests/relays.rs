@@ -1,7 +1,7 @@
 //! Claims about the relays that an orchestrator lists to its nodes.
 
-use tradewind_model::follow::{Hello, Report};
 use tradewind_model::ids::PeerAddr;
+use tradewind_model::protocol::follow::{Hello, Report};
 use tradewind_model::samples::{at, hello, report, s};
 
 use super::*;

@@ -9,14 +9,14 @@ use std::time::Duration;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tradewind_model::ids::{NodeId, RuleId, Version};
-use tradewind_model::latencies::Latencies;
 use tradewind_model::moment::{Moment, WallTime};
-use tradewind_model::refusal::{
+use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::refusal::{
     RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals,
 };
-use tradewind_model::responses::Responses;
-use tradewind_model::rollout::{Rollout, Scope, Stage, Unclear};
-use tradewind_model::traffic::{Figures, Requests, RolloutFigures, TrafficSummary};
+use tradewind_model::reports::responses::Responses;
+use tradewind_model::reports::traffic::{Figures, Requests, RolloutFigures, TrafficSummary};
+use tradewind_model::rule::rollout::{Rollout, Scope, Stage, Unclear};
 
 use super::decision::{ABSENCE, Decision, ENOUGH, LEAST_TIME, Situation, decide, decide_by_node};
 use super::figures::{FEW, NodeFigures, RolloutTraffic};

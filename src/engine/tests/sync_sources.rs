@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tradewind_model::sync_source::SourceKind;
+use tradewind_model::protocol::sync_source::SourceKind;
 
 use super::*;
 

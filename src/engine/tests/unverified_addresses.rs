@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 
 use proptest::prelude::*;
-use tradewind_model::digest::Digest;
 use tradewind_model::ids::{NodeId, RuleId, Version};
-use tradewind_model::key::PrivateKey;
-use tradewind_model::peer::PeerCard;
+use tradewind_model::ledger::key::PrivateKey;
+use tradewind_model::protocol::digest::Digest;
+use tradewind_model::protocol::peer::PeerCard;
 
 use super::*;
 use crate::Engine;

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use tradewind_model::cache_traffic::{CacheRequests, CacheSummary};
 use tradewind_model::ids::RuleId;
-use tradewind_model::traffic::share;
+use tradewind_model::reports::cache_traffic::{CacheRequests, CacheSummary};
+use tradewind_model::reports::traffic::share;
 
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, Problem};
@@ -141,7 +141,7 @@ impl RuleCacheSums {
 
 #[cfg(test)]
 mod tests {
-    use tradewind_model::cache_traffic::RuleCacheTraffic;
+    use tradewind_model::reports::cache_traffic::RuleCacheTraffic;
 
     use super::*;
 

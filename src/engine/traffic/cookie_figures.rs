@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use tradewind_model::cache_traffic::{CacheResult, CacheSummary, RuleCookies};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::cache_traffic::{CacheResult, CacheSummary, RuleCookies};
 
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::Finding;
@@ -106,7 +106,7 @@ impl Sums {
 
 #[cfg(test)]
 mod tests {
-    use tradewind_model::cache_traffic::{CacheRequests, RuleCacheTraffic};
+    use tradewind_model::reports::cache_traffic::{CacheRequests, RuleCacheTraffic};
 
     use super::*;
 

@@ -8,17 +8,17 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-use tradewind_model::cache_traffic::{CacheRequests, CacheSize};
-use tradewind_model::expiry::{Expiry, FileCertificates};
-use tradewind_model::hedge::HedgeCounts;
 use tradewind_model::ids::{NodeId, RuleId, Version};
-use tradewind_model::latencies::Latencies;
 use tradewind_model::login::AuthProblem;
 use tradewind_model::moment::Moment;
-use tradewind_model::outcome_counts::{OutcomeSummary, Symptom};
 use tradewind_model::readiness::NotReady;
-use tradewind_model::relay_problem::RelayProblem;
-use tradewind_model::traffic::{
+use tradewind_model::reports::cache_traffic::{CacheRequests, CacheSize};
+use tradewind_model::reports::expiry::{Expiry, FileCertificates};
+use tradewind_model::reports::hedges::HedgeCounts;
+use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::outcome_counts::{OutcomeSummary, Symptom};
+use tradewind_model::reports::relay_problem::RelayProblem;
+use tradewind_model::reports::traffic::{
     Attempts, Figures, RefusedClient, Requests, RuleTraffic, TargetCondition, TargetTraffic,
     TrafficSummary,
 };

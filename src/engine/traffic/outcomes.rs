@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use tradewind_model::hedge::HedgeCounts;
 use tradewind_model::ids::{NodeId, RuleId, Version};
-use tradewind_model::outcome_counts::{OutcomeSummary, Outcomes, Symptom};
-use tradewind_model::refusal::RefusalCause;
-use tradewind_model::traffic::{RuleTraffic, TrafficSummary, share};
+use tradewind_model::reports::hedges::HedgeCounts;
+use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes, Symptom};
+use tradewind_model::reports::refusal::RefusalCause;
+use tradewind_model::reports::traffic::{RuleTraffic, TrafficSummary, share};
 
 use crate::detector::{Detector, Incident, Norm};
 

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tradewind_model::ids::{NodeId, RuleId, Version};
-use tradewind_model::latencies::Latencies;
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::traffic::{Attempts, Requests, TargetCondition};
 use tradewind_model::rule::{Rule, TargetAddress};
-use tradewind_model::traffic::{Attempts, Requests, TargetCondition};
 use tradewind_model::words;
 
 use super::fleet_traffic::{FleetTraffic, RuleSums, Sums, TargetPlace};

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use tradewind_model::ids::NodeId;
 use tradewind_model::limits::{FOLLOWERS, REPORT_BUCKETS, REPORTS_BUCKETS, USAGE_BUCKETS};
-use tradewind_model::rate_limit::{BucketId, RateLimit, Usage, UsageReport};
+use tradewind_model::rule::rate_limit::{BucketId, RateLimit, Usage, UsageReport};
 
 /// The last report of each node, so that none counts twice.
 #[derive(Clone, Debug, Default)]

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tradewind_model::ids::NodeId;
 use tradewind_model::limits::FOLLOWERS;
 use tradewind_model::moment::Moment;
-use tradewind_model::rate_limit::{REPORT_DELAY_MAX, Usage, UsageReport};
+use tradewind_model::rule::rate_limit::{REPORT_DELAY_MAX, Usage, UsageReport};
 
 /// The delays of the messages of one process.
 #[derive(Clone, Debug, Default)]
@@ -82,7 +82,7 @@ const BACKLOG_DURATION_MAX: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {
-    use tradewind_model::rate_limit::{BucketId, RateLimit};
+    use tradewind_model::rule::rate_limit::{BucketId, RateLimit};
 
     use super::*;
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use tradewind_model::certificate::covers;
+use tradewind_model::ledger::certificate::covers;
 
 use super::backends::is_granted;
 use super::gateways::Gateways;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use tradewind_model::file_text::decode;
+use tradewind_model::text::file_text::decode;
 use tradewind_rules::wire::document::rules_from_yaml_or_json;
 use tradewind_test_support::repository_path;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use tradewind_model::pool::PoolName;
+use tradewind_model::rule::pool::PoolName;
 use tradewind_rules::wire::document::rule_data_to_json;
 
 use super::ingress::ingress;

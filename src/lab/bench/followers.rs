@@ -12,17 +12,17 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::Endpoint;
 use tradewind_control::wire::stream::follow_proto::{OrchestratorReader, follow_requests};
-use tradewind_model::exchange::{FromNode, FromOrchestrator};
-use tradewind_model::follow::{FeedState, Hello, Path, Report};
-use tradewind_model::head::{Position, SignedHead};
 use tradewind_model::ids::{NodeId, RuleId, Version};
-use tradewind_model::key::PrivateKey;
-use tradewind_model::latencies::Latencies;
 use tradewind_model::ledger::Ledger;
-use tradewind_model::traffic::{
+use tradewind_model::ledger::head::{Position, SignedHead};
+use tradewind_model::ledger::key::PrivateKey;
+use tradewind_model::ledger::trust::{Trust, TrustSource};
+use tradewind_model::protocol::exchange::{FromNode, FromOrchestrator};
+use tradewind_model::protocol::follow::{FeedState, Hello, Path, Report};
+use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::traffic::{
     Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
 };
-use tradewind_model::trust::{Trust, TrustSource};
 use tradewind_node::net::connect::Connector;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::follow_service_client::FollowServiceClient;

@@ -7,9 +7,9 @@ use std::panic::catch_unwind;
 
 use bytes::Bytes;
 use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::rule_set::{RuleSet, Serving};
 use tradewind_model::lock::Locked;
 use tradewind_model::rule::{Action, Rule, Target};
-use tradewind_model::rule_set::{RuleSet, Serving};
 use tradewind_rules::wire::document::decode_rule_data;
 use tradewind_rules::wire::rollout_proto;
 

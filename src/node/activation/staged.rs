@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tradewind_model::ids::Version;
-use tradewind_model::outcome_counts::Observed;
+use tradewind_model::reports::outcome_counts::Observed;
 use tradewind_model::rule::Rule;
 use tradewind_rules::wire::readable_part::ReadablePart;
 use tradewind_rules::wire::rollout_proto;

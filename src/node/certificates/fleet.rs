@@ -14,10 +14,12 @@ use arc_swap::ArcSwap;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::sync::watch;
 use tradewind_control::wire::certificate_proto::decode;
-use tradewind_model::certificate::{CertificateRecord, FleetCertificate, SealingKeyId, Upload};
-use tradewind_model::head::Position;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::certificate::{
+    CertificateRecord, FleetCertificate, SealingKeyId, Upload,
+};
+use tradewind_model::ledger::head::Position;
 use tradewind_model::lock::Locked;
 use tradewind_platform::identity::sealing::{KeyRing, SealingKey};
 use tradewind_platform::tls::on_demand::Demand;

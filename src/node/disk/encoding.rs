@@ -11,13 +11,13 @@ use tradewind_control::wire::ledger_proto as proto;
 use tradewind_control::wire::stream::orchestrator_url;
 use tradewind_engine::commits::recovery::named_ledger;
 use tradewind_engine::config::{NamedOrchestrators, StoredState};
-use tradewind_model::delta::{Basis, Delta, Refusal};
-use tradewind_model::head::Position;
 use tradewind_model::ids::{Epoch, NodeId, PeerAddr, Revision, RuleId, Version};
-use tradewind_model::key::PublicKey;
 use tradewind_model::ledger::Ledger;
-use tradewind_model::overrides::OverrideSet;
-use tradewind_model::trust::{Trust, TrustSource};
+use tradewind_model::ledger::delta::{Basis, Delta, Refusal};
+use tradewind_model::ledger::head::Position;
+use tradewind_model::ledger::key::PublicKey;
+use tradewind_model::ledger::overrides::OverrideSet;
+use tradewind_model::ledger::trust::{Trust, TrustSource};
 use tradewind_proto::error::WireError;
 
 /// Single values of the state, by name.

@@ -26,9 +26,9 @@ use tokio::sync::oneshot;
 use tradewind_engine::config::StoredState;
 use tradewind_engine::port::Ticket;
 use tradewind_model::ids::{RuleId, Version};
-use tradewind_model::key::PrivateKey;
+use tradewind_model::ledger::key::PrivateKey;
+use tradewind_model::ledger::overrides::Override;
 use tradewind_model::lock::Locked;
-use tradewind_model::overrides::Override;
 use tradewind_platform::storage::format::NewerFormat;
 use tradewind_platform::storage::{deferred, private_file};
 

@@ -10,7 +10,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use rand::Rng;
-use tradewind_model::key::PrivateKey;
+use tradewind_model::ledger::key::PrivateKey;
 
 /// Reads the key at `path`, or creates it.
 pub(super) fn read_or_create(path: &Path) -> io::Result<PrivateKey> {

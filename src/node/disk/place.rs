@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use tradewind_model::key::PrivateKey;
+use tradewind_model::ledger::key::PrivateKey;
 
 use super::{file, node_key};
 

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use redb::StorageBackend;
 use redb::backends::FileBackend;
-use tradewind_model::head::{Branch, Head};
 use tradewind_model::ids::Epoch;
+use tradewind_model::ledger::head::{Branch, Head};
+use tradewind_model::ledger::record::Body;
+use tradewind_model::ledger::trust::{Trust, TrustSource};
 use tradewind_model::ledger::{Change, Ledger};
 use tradewind_model::moment::WallTime;
-use tradewind_model::record::Body;
 use tradewind_model::samples;
-use tradewind_model::trust::{Trust, TrustSource};
 use tradewind_platform::storage::format::{FORMAT_NAME, META};
 
 use super::file::{Files, builder};

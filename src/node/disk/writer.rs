@@ -15,10 +15,10 @@ use redb::{Database, Durability, WriteTransaction};
 use tradewind_control::wire::ledger_proto::{encode_override, encode_record};
 use tradewind_engine::config::StoredState;
 use tradewind_engine::port::Ticket;
-use tradewind_model::delta::Changes;
 use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::ledger::delta::Changes;
+use tradewind_model::ledger::overrides::{Override, OverrideSet};
 use tradewind_model::lock::Locked;
-use tradewind_model::overrides::{Override, OverrideSet};
 use tradewind_platform::storage::deferred;
 use tradewind_platform::storage::format::{FORMAT_NAME, META};
 

@@ -9,9 +9,9 @@ use tokio::task::JoinHandle;
 use tradewind_control::port::background;
 use tradewind_engine::port::Ticket;
 use tradewind_engine::times::TIMES;
-use tradewind_model::exchange::FromNode;
 use tradewind_model::moment::Moment;
-use tradewind_model::report_details::ReportDetails;
+use tradewind_model::protocol::exchange::FromNode;
+use tradewind_model::protocol::report_details::ReportDetails;
 
 use super::control_clients::ControlClients;
 use super::follow_report::FollowReport;

@@ -12,12 +12,12 @@ use arc_swap::ArcSwap;
 use tokio::sync::{broadcast, mpsc, oneshot};
 use tradewind_engine::Engine;
 use tradewind_engine::port::{Effect, Event, Input, Ticket, WriteRefused, Written};
-use tradewind_model::digest::Digest;
-use tradewind_model::exchange::FromNode;
-use tradewind_model::follow::Report;
 use tradewind_model::ids::PeerAddr;
-use tradewind_model::outcome_counts::TrafficReport;
-use tradewind_model::report_details::{NodeLinks, ReportDetails, Sighting};
+use tradewind_model::protocol::digest::Digest;
+use tradewind_model::protocol::exchange::FromNode;
+use tradewind_model::protocol::follow::Report;
+use tradewind_model::protocol::report_details::{NodeLinks, ReportDetails, Sighting};
+use tradewind_model::reports::outcome_counts::TrafficReport;
 use tradewind_platform::telemetry::clock::Clock;
 
 use super::control_clients::ControlClients;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rcgen::{KeyPair, PublicKeyData};
 use tokio::task::JoinSet;
-use tradewind_model::key::PublicKey;
+use tradewind_model::ledger::key::PublicKey;
 use tradewind_platform::identity::name::Role;
 use tradewind_platform::identity::tls::Peer;
 

@@ -10,8 +10,8 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, oneshot, watch};
 use tradewind_engine::port::{Input, Pulled};
-use tradewind_model::head::Position;
 use tradewind_model::ids::PeerAddr;
+use tradewind_model::ledger::head::Position;
 use tradewind_platform::identity::grant::BadToken;
 use tradewind_platform::telemetry::service;
 

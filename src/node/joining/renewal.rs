@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, watch};
-use tradewind_model::group::GroupMembership;
-use tradewind_model::key::PublicKey;
+use tradewind_model::ledger::key::PublicKey;
+use tradewind_model::protocol::group::GroupMembership;
 use tradewind_platform::telemetry::clock::Clock;
 
 use super::orchestrators;
@@ -203,8 +203,8 @@ fn is_newer(offered: &GroupMembership, own: &GroupMembership) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use tradewind_model::group::GroupName;
     use tradewind_model::moment::WallTime;
+    use tradewind_model::protocol::group::GroupName;
 
     use super::*;
 

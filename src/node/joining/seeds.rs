@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use rand::seq::SliceRandom;
 use tokio::task::JoinSet;
-use tradewind_model::head::Position;
 use tradewind_model::ids::PeerAddr;
+use tradewind_model::ledger::head::Position;
 
 use crate::peers::names;
 use crate::peers::seed_client::{SeedClient, SeedError};

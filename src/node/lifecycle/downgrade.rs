@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tokio::process::Command;
 use tradewind_model::ids::RuleId;
-use tradewind_model::outline::OutlineReader;
 use tradewind_model::rule::RULE_FORMAT;
+use tradewind_model::rule::outline::OutlineReader;
 use tradewind_rules::wire::protection::StoredRules;
 use tradewind_rules::wire::rollout_proto::versions;
 

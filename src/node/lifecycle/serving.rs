@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, watch};
 use tradewind_control::port::background;
-use tradewind_model::head::Position;
+use tradewind_model::ledger::head::Position;
 use tradewind_platform::net::sockets::Sockets;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;

@@ -17,7 +17,7 @@ use tradewind_engine::Engine;
 use tradewind_engine::config::{EngineConfig, StoredState, Topology};
 use tradewind_engine::port::Input;
 use tradewind_model::ids::PeerAddr;
-use tradewind_model::key::PrivateKey;
+use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::lock::Locked;
 use tradewind_platform::net::sockets::{Inherited, Sockets};
 use tradewind_platform::telemetry::clock::Clock;

@@ -7,9 +7,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 
 use tradewind_control::port::own_address::OwnAddress;
-use tradewind_model::follow::Hello;
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::lock::Locked;
+use tradewind_model::protocol::follow::Hello;
 
 use super::address_policy::PeerPolicy;
 

@@ -9,8 +9,8 @@ use http::{Request, StatusCode};
 use serde_json::json;
 use tradewind_control::port::problem;
 use tradewind_model::ids::RuleId;
-use tradewind_model::latency::AddressLatency;
-use tradewind_model::relay_problem::{RelayProblem, RelayStatus};
+use tradewind_model::reports::latency::AddressLatency;
+use tradewind_model::reports::relay_problem::{RelayProblem, RelayStatus};
 use tradewind_proxy::phases::explain;
 use tradewind_proxy::phases::explain::NodeState;
 use tradewind_proxy::phases::explain::described_request::described_request;
@@ -209,7 +209,7 @@ fn round(number: f64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use tradewind_model::relay_problem::RelayName;
+    use tradewind_model::reports::relay_problem::RelayName;
 
     use super::*;
 

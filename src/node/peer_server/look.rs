@@ -15,7 +15,7 @@ use tokio_stream::wrappers::errors::BroadcastStreamRecvError;
 use tradewind_control::port::{exposition, problem};
 use tradewind_control::wire::stream::traffic_proto;
 use tradewind_engine::port::{Event, Input};
-use tradewind_model::head::Position;
+use tradewind_model::ledger::head::Position;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::millis;
 use tradewind_model::readiness::NotReadyCause;

@@ -6,7 +6,7 @@
 use http::header::{HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
 use tradewind_engine::port::Expected;
 use tradewind_model::ids::{NodeId, Version};
-use tradewind_model::rule_set::{Effective, Origin};
+use tradewind_model::ledger::rule_set::{Effective, Origin};
 
 /// The tag of a rule's version: `"v7"`, or `"v8.fra2"` for an override.
 ///
@@ -175,8 +175,8 @@ const NOT_A_TAG: &str =
 mod tests {
     use bytes::Bytes;
     use tradewind_model::ids::RuleId;
+    use tradewind_model::ledger::record::Body;
     use tradewind_model::moment::WallTime;
-    use tradewind_model::record::Body;
 
     use super::*;
 

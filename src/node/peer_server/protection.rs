@@ -8,8 +8,8 @@ use tradewind_engine::protection::auth_services::auth_service_warning;
 use tradewind_engine::protection::order::order_overrides;
 use tradewind_engine::protection::warnings::{Warning, removed_protection};
 use tradewind_model::ids::RuleId;
-use tradewind_model::outline::{Outline, OutlineReader, RuleChange};
-use tradewind_model::rule_set::RuleSet;
+use tradewind_model::ledger::rule_set::RuleSet;
+use tradewind_model::rule::outline::{Outline, OutlineReader, RuleChange};
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_rules::wire::protection::{StoredRules, is_site, newest};
 

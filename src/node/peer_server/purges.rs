@@ -26,8 +26,8 @@ use tradewind_control::wire::purges::request::PurgeRequest;
 use tradewind_control::wire::purges::response::{LISTED_PURGES, Purged, limit_warnings, list_json};
 use tradewind_engine::purges::issuer::Receipt;
 use tradewind_engine::purges::port::PurgeRefused;
-use tradewind_model::purge::Purge;
-use tradewind_model::purge_batch::PurgeUpdate;
+use tradewind_model::protocol::purge::Purge;
+use tradewind_model::protocol::purge_batch::PurgeUpdate;
 use tradewind_proxy::client_purges::ClientPurge;
 use tradewind_proxy::transport::failure::Failure;
 

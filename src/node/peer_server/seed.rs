@@ -16,11 +16,11 @@ use http::header::AUTHORIZATION;
 use tradewind_control::port::connections::Addresses;
 use tradewind_control::port::problem;
 use tradewind_control::wire::problem_document::ProblemDocument;
-use tradewind_model::exchange::PullFrame;
 use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::overrides::OverrideSet;
 use tradewind_model::limits;
 use tradewind_model::lock::Locked;
-use tradewind_model::overrides::OverrideSet;
+use tradewind_model::protocol::exchange::PullFrame;
 use tradewind_platform::identity::grant::BadToken;
 use tradewind_platform::identity::group_token::{GroupRefusal, GroupToken};
 

@@ -8,7 +8,7 @@ use rand::seq::IndexedRandom;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tradewind_model::rate_limit::REPORT_DELAY_MAX;
+use tradewind_model::rule::rate_limit::REPORT_DELAY_MAX;
 
 use super::client::PeerClient;
 use crate::blocking::run_blocking;

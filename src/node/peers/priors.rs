@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
-use tradewind_model::head::Position;
 use tradewind_model::ids::PeerAddr;
-use tradewind_model::latency::LatencyInfoRow;
+use tradewind_model::ledger::head::Position;
 use tradewind_model::lock::Locked;
+use tradewind_model::reports::latency::LatencyInfoRow;
 use tradewind_model::rule::TargetAddress;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::routes::table::RoutesState;

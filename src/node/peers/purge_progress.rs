@@ -12,8 +12,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tradewind_engine::purges::issuer::Receipt;
 use tradewind_engine::purges::progress::Progress;
 use tradewind_model::ids::{NodeId, PeerAddr};
-use tradewind_model::peer::PeerCard;
-use tradewind_model::purge::PurgePositions;
+use tradewind_model::protocol::peer::PeerCard;
+use tradewind_model::protocol::purge::PurgePositions;
 
 use super::client::{PeerClient, PeerError};
 use crate::net::address_policy::PeerPolicy;

@@ -11,8 +11,8 @@ use rand::seq::SliceRandom;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tradewind_model::follow::RelayNode;
 use tradewind_model::ids::PeerAddr;
+use tradewind_model::protocol::follow::RelayNode;
 
 use super::client::PeerClient;
 use crate::net::address_policy::PeerPolicy;

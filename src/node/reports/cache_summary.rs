@@ -3,8 +3,10 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use tradewind_model::cache_traffic::{CacheSize, CacheSummary, RuleCacheTraffic, RuleCookies};
-use tradewind_model::traffic::Requests;
+use tradewind_model::reports::cache_traffic::{
+    CacheSize, CacheSummary, RuleCacheTraffic, RuleCookies,
+};
+use tradewind_model::reports::traffic::Requests;
 use tradewind_platform::telemetry::metric_text;
 use tradewind_proxy::cache::store::Statistics;
 use tradewind_proxy::routes::active::ActiveRoute;

@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tradewind_model::latency::LatencySource;
 use tradewind_model::moment::Moment;
-use tradewind_model::report_details::{MAX_LINKS, NeighbourLink, NodeLinks, TargetLink};
-use tradewind_model::traffic::TrafficSummary;
+use tradewind_model::protocol::report_details::{MAX_LINKS, NeighbourLink, NodeLinks, TargetLink};
+use tradewind_model::reports::latency::LatencySource;
+use tradewind_model::reports::traffic::TrafficSummary;
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_routing::handicap::Handicap;
 

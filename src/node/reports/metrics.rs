@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use tradewind_engine::config::Status;
 use tradewind_engine::port::Event;
-use tradewind_model::follow::{FeedState, Path};
-use tradewind_model::head::Position;
-use tradewind_model::latency::LatencyInfoRow;
+use tradewind_model::ledger::head::Position;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::protocol::follow::{FeedState, Path};
+use tradewind_model::reports::latency::LatencyInfoRow;
 use tradewind_platform::telemetry::histogram;
 use tradewind_platform::telemetry::histogram::{FROM_A_MILLISECOND, Histogram};
 use tradewind_platform::telemetry::metric_text::{samples, value};

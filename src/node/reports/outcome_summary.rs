@@ -6,9 +6,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use tradewind_model::hedge::HedgeCounts;
 use tradewind_model::ids::RuleId;
-use tradewind_model::outcome_counts::{MAX_LISTED, Outcomes, RuleOutcomes, Symptom};
+use tradewind_model::reports::hedges::HedgeCounts;
+use tradewind_model::reports::outcome_counts::{MAX_LISTED, Outcomes, RuleOutcomes, Symptom};
 use tradewind_proxy::routes::active::{ActiveRoute, RouteTargets};
 
 /// The rules with requests that were not reported yet, and for how many reports each has waited.

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tradewind_model::expiry::{Expiry, FileCertificate, FileCertificates, is_ending};
 use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::reports::expiry::{Expiry, FileCertificate, FileCertificates, is_ending};
 use tradewind_platform::identity::tls::ControlTls;
 use tradewind_platform::tls::store::Certificates;
 

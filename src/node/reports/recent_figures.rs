@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
-use tradewind_model::outcome_counts::{Observed, Outcomes};
-use tradewind_model::traffic::Figures;
+use tradewind_model::reports::outcome_counts::{Observed, Outcomes};
+use tradewind_model::reports::traffic::Figures;
 use tradewind_proxy::routes::active::RouteTraffic;
 use tradewind_proxy::routes::sites::Routes;
 
@@ -123,8 +123,8 @@ const MANY: usize = 25_000;
 
 #[cfg(test)]
 mod tests {
-    use tradewind_model::latencies::Latencies;
-    use tradewind_model::traffic::Requests;
+    use tradewind_model::reports::latencies::Latencies;
+    use tradewind_model::reports::traffic::Requests;
 
     use super::*;
 

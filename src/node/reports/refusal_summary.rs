@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
-use tradewind_model::refusal::{
+use tradewind_model::reports::refusal::{
     RefusalReason, RefusalSummary, Refusals, RuleRefusals, SiteRequests, StatusClasses,
 };
-use tradewind_model::traffic::Requests;
+use tradewind_model::reports::traffic::Requests;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_proxy::routes::active::ActiveRoute;
 

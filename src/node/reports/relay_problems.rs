@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
-use tradewind_model::relay_problem::{RelayFault, RelayName, RelayProblem, RelayStatus};
+use tradewind_model::reports::relay_problem::{RelayFault, RelayName, RelayProblem, RelayStatus};
 use tradewind_platform::identity::tls::ControlTls;
 use tradewind_proxy::routes::active::TargetState;
 use tradewind_proxy::routes::sites::Routes;

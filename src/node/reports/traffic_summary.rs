@@ -9,15 +9,17 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, watch};
-use tradewind_model::cache_traffic::RuleCookies;
 use tradewind_model::ids::RuleId;
-use tradewind_model::latencies::Latencies;
 use tradewind_model::moment::Moment;
-use tradewind_model::outcome_counts::{MAX_LISTED, OutcomeSummary, Outcomes, TrafficReport};
-use tradewind_model::rule::TargetAddress;
-use tradewind_model::traffic::{
+use tradewind_model::reports::cache_traffic::RuleCookies;
+use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::outcome_counts::{
+    MAX_LISTED, OutcomeSummary, Outcomes, TrafficReport,
+};
+use tradewind_model::reports::traffic::{
     Attempts, Requests, RolloutFigures, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
 };
+use tradewind_model::rule::TargetAddress;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_proxy::cache::store::CacheStore;

@@ -23,8 +23,8 @@ use tradewind_control::wire::stream::follow_proto::{OrchestratorReader, follow_r
 use tradewind_control::wire::stream::report_details::add_details;
 use tradewind_engine::port::{Input, StreamMessage, Ticket};
 use tradewind_engine::times::TIMES;
-use tradewind_model::exchange::{FromNode, FromOrchestrator};
-use tradewind_model::report_details::ReportDetails;
+use tradewind_model::protocol::exchange::{FromNode, FromOrchestrator};
+use tradewind_model::protocol::report_details::ReportDetails;
 use tradewind_proto::v1::follow_service_client::FollowServiceClient;
 use tradewind_proto::v1::{FollowRequest, FollowResponse, follow_response};
 

@@ -24,8 +24,8 @@ use tradewind_control::wire::peer::write_proto::{
 };
 use tradewind_control::wire::purges::request::PurgeRequest;
 use tradewind_control::wire::purges::response::Purged;
-use tradewind_model::commit_note::CommitNote;
 use tradewind_model::ids::WriteId;
+use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::network::without_brackets;
 use tradewind_platform::identity::sealing::SealingKey;
 use tradewind_proto::v1::certificate_service_client::CertificateServiceClient;

@@ -20,12 +20,12 @@ use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 use tradewind_control::wire::stream::follow_proto::follow_responses;
 use tradewind_engine::config::Pace;
-use tradewind_model::exchange::FromOrchestrator;
-use tradewind_model::follow::Welcome;
-use tradewind_model::head::Beacon;
 use tradewind_model::ids::NodeId;
-use tradewind_model::key::PrivateKey;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::head::Beacon;
+use tradewind_model::ledger::key::PrivateKey;
+use tradewind_model::protocol::exchange::FromOrchestrator;
+use tradewind_model::protocol::follow::Welcome;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::follow_service_server::{FollowService, FollowServiceServer};
 

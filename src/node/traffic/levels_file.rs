@@ -102,7 +102,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 #[cfg(test)]
 mod tests {
     use tradewind_model::moment::WallTime;
-    use tradewind_model::rate_limit::{BucketId, BucketLevel, RateLimit};
+    use tradewind_model::rule::rate_limit::{BucketId, BucketLevel, RateLimit};
 
     use super::*;
 

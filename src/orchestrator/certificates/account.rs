@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use instant_acme::{Account, Error, ExternalAccountKey, NewAccount};
 use tokio::sync::Mutex;
-use tradewind_model::certificate::{AcmeAccount, CertificateRecord, ManagedName, Sealed};
-use tradewind_model::commit_note::CommitNote;
+use tradewind_model::ledger::certificate::{AcmeAccount, CertificateRecord, ManagedName, Sealed};
+use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_platform::identity::sealing::SealingKey;

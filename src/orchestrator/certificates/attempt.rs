@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use instant_acme::Error;
-use tradewind_model::certificate::{
+use tradewind_model::ledger::certificate::{
     CertificateRecord, Challenge, FleetCertificate, ManagedName, NameOrigin, OrderUnderWay,
 };
-use tradewind_model::commit_note::CommitNote;
+use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_platform::identity::sealing::SealingKey;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use instant_acme::{Error, Problem};
-use tradewind_model::certificate::CA_UNAVAILABLE;
+use tradewind_model::ledger::certificate::CA_UNAVAILABLE;
 
 /// Why an attempt failed.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,8 +9,8 @@ use tokio::sync::Notify;
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::Instant;
 use tradewind_engine::fleet::followers::Follower;
-use tradewind_model::certificate::{AcmeAccount, CertificateRecord};
-use tradewind_model::commit_note::CommitNote;
+use tradewind_model::ledger::certificate::{AcmeAccount, CertificateRecord};
+use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::moment::{WallTime, millis};
 
 use super::account::Authority;

@@ -1,9 +1,9 @@
 //! The names that the fleet has certificates for: added and removed by operators, and by the hosts of rules.
 
-use tradewind_model::certificate::{
+use tradewind_model::ledger::certificate::{
     CertificateRecord, Challenge, ManagedName, NameOrigin, certificate_id, name_id,
 };
-use tradewind_model::commit_note::CommitNote;
+use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::limits;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::HostPattern;

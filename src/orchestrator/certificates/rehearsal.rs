@@ -13,7 +13,7 @@ use http::header::USER_AGENT;
 use http::{Request, StatusCode};
 use tokio::task::JoinSet;
 use tower::BoxError;
-use tradewind_model::acme::{PATH, REHEARSAL};
+use tradewind_model::protocol::acme::{PATH, REHEARSAL};
 use tradewind_platform::http_client::client::{HttpClient, Options};
 use tradewind_platform::http_client::dialer::{Destination, Dialer};
 

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use instant_acme::Error;
-use tradewind_model::certificate::{CertificateRecord, ManagedName};
-use tradewind_model::commit_note::CommitNote;
+use tradewind_model::ledger::certificate::{CertificateRecord, ManagedName};
+use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::moment::{WallTime, millis};
 
 use super::issued::identifier;

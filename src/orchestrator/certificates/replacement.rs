@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use tradewind_engine::commits::write::Intent;
-use tradewind_model::certificate::{AcmeAccount, CertificateRecord, ManagedName};
-use tradewind_model::commit_note::CommitNote;
+use tradewind_model::ledger::certificate::{AcmeAccount, CertificateRecord, ManagedName};
+use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_platform::identity::sealing::SealingKey;
 

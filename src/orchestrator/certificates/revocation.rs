@@ -6,8 +6,8 @@
 use bytes::Bytes;
 use instant_acme::{Account, Error, RevocationReason, RevocationRequest};
 use rustls::pki_types::CertificateDer;
-use tradewind_model::certificate::CertificateRecord;
-use tradewind_model::commit_note::CommitNote;
+use tradewind_model::ledger::certificate::CertificateRecord;
+use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_platform::tls::x509::X509;
 
 use super::failed::{Failed, is_of_type, is_refusal};

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use tradewind_model::certificate::NameOrigin;
+use tradewind_model::ledger::certificate::NameOrigin;
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::rule::HostPattern;
 use tradewind_rules::wire::document::hosts_of;

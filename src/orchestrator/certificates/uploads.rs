@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use tradewind_control::wire::certificate_proto::{encode_upload, is_upload_of};
 use tradewind_engine::commits::write::Intent;
-use tradewind_model::certificate::{
+use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::certificate::{
     CertificateRecord, FleetCertificate, SealingKeyId, Upload, upload_id,
 };
-use tradewind_model::commit_note::CommitNote;
-use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::commit_note::CommitNote;
+use tradewind_model::ledger::record::Body;
 use tradewind_model::limits;
 use tradewind_model::moment::{WallTime, millis};
-use tradewind_model::record::Body;
 use tradewind_platform::identity::sealing::SealingKey;
 use tradewind_platform::tls::upload::CertificatePair;
 
@@ -248,9 +248,9 @@ fn check_replacement(
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use tradewind_model::certificate::Sealed;
     use tradewind_model::ids::Version;
     use tradewind_model::ledger::Change;
+    use tradewind_model::ledger::certificate::Sealed;
     use tradewind_model::samples;
 
     use super::*;

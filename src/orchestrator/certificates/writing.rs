@@ -3,10 +3,10 @@
 use tradewind_control::wire::certificate_proto::encode;
 use tradewind_engine::commits::write::{Intent, Write};
 use tradewind_engine::commits::write_error::{FaultKind, WriteError};
-use tradewind_model::certificate::CertificateRecord;
-use tradewind_model::commit_note::CommitNote;
 use tradewind_model::ids::RuleId;
-use tradewind_model::record::Body;
+use tradewind_model::ledger::certificate::CertificateRecord;
+use tradewind_model::ledger::commit_note::CommitNote;
+use tradewind_model::ledger::record::Body;
 
 use crate::command::DriverError;
 use crate::records::Records;

@@ -14,11 +14,11 @@ use tradewind_engine::commits::write::{Answer, Write};
 use tradewind_engine::commits::write_memory::Remembered;
 use tradewind_engine::fleet::followers::Forgetting;
 use tradewind_engine::protection::older_nodes::has_older_nodes;
-use tradewind_model::commit_note::CommitNote;
-use tradewind_model::delta::Refusal;
-use tradewind_model::head::{Head, SignedHead};
 use tradewind_model::ids::{NodeId, RuleId, WriteId};
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::commit_note::CommitNote;
+use tradewind_model::ledger::delta::Refusal;
+use tradewind_model::ledger::head::{Head, SignedHead};
 use tradewind_model::limits;
 
 use crate::command::{Command, DriverError, Outcome, Reply, Request};
@@ -369,7 +369,7 @@ impl Turn {
     }
 
     fn take_adoption(&mut self, adoption: &Adoption) {
-        use tradewind_model::follow::SettledOutcome::Adopted;
+        use tradewind_model::protocol::follow::SettledOutcome::Adopted;
         let adopted = adoption.settled.iter().filter(|settled| settled.outcome == Adopted);
         self.adopted += adopted.count() as u64;
         self.conflicts += adoption.conflicts.len() as u64;

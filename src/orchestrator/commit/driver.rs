@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tradewind_engine::commits::fence::Fence;
 use tradewind_engine::fleet::followers::{Forgetting, Gate};
 use tradewind_engine::times::TIMES;
-use tradewind_model::head::Beacon;
+use tradewind_model::ledger::head::Beacon;
 use tradewind_model::moment::Moment;
 use tradewind_platform::storage::deferred;
 

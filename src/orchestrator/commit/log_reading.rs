@@ -9,10 +9,10 @@ use tradewind_control::wire::log_proto::{decode_entries, decode_entry};
 use tradewind_engine::commits::filed::{Filed, FiledKind};
 use tradewind_engine::commits::log_entry::LogEntry;
 use tradewind_engine::commits::sequencer::Commits;
-use tradewind_model::delta::Refusal;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
-use tradewind_model::record::Record;
+use tradewind_model::ledger::delta::Refusal;
+use tradewind_model::ledger::record::Record;
 use tradewind_proto::error::WireError;
 
 use super::deciding::{State, Turn};

@@ -10,7 +10,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tradewind_control::wire::log_proto::{LogId, encode_entry, join_entries};
 use tradewind_engine::commits::log_entry::LogEntry;
-use tradewind_model::key::PublicKey;
+use tradewind_model::ledger::key::PublicKey;
 
 use super::deciding::{Newest, State, Turn};
 use super::log_reading::LogReading;

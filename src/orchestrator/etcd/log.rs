@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tradewind_control::wire::log_proto::{
     Content, EntryHash, LogBase, LogHead, LogId, LogMember, LogValue,
 };
-use tradewind_model::key::PublicKey;
+use tradewind_model::ledger::key::PublicKey;
 use tradewind_proto::error::WireError;
 use tradewind_proto::etcd::{KeyValue, RequestOp, TxnRequest, TxnResponse};
 

@@ -7,8 +7,8 @@ use std::sync::{Mutex, MutexGuard};
 
 use tokio::sync::watch;
 use tradewind_engine::fleet::followers::StreamId;
-use tradewind_model::fingerprint::Fingerprint;
-use tradewind_model::head::{Head, Position};
+use tradewind_model::ledger::fingerprint::Fingerprint;
+use tradewind_model::ledger::head::{Head, Position};
 use tradewind_model::lock::Locked;
 
 /// Which ledgers are being fetched from followers.

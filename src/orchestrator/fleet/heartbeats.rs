@@ -15,7 +15,7 @@ use tradewind_engine::problems::sync_sources::{
 use tradewind_model::ledger::Ledger;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
-use tradewind_model::sync_source::{Marker, Markers, SyncReport};
+use tradewind_model::protocol::sync_source::{Marker, Markers, SyncReport};
 use tradewind_platform::telemetry::clock::Clock;
 
 use crate::indexes::ledger_index::LedgerIndex;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use tokio::sync::broadcast;
 use tradewind_engine::fleet::followers::StreamId;
-use tradewind_model::exchange::FromNode;
 use tradewind_model::ids::NodeId;
-use tradewind_model::report_details::ReportDetails;
+use tradewind_model::protocol::exchange::FromNode;
+use tradewind_model::protocol::report_details::ReportDetails;
 
 /// A message of a node on a stream; none when the stream has ended.
 pub(crate) type NodeMessage = (NodeId, StreamId, Option<(FromNode, ReportDetails)>);

@@ -9,11 +9,11 @@ use tokio::sync::{Notify, broadcast};
 use tokio_util::sync::CancellationToken;
 use tradewind_engine::traffic::usage::{SeenReports, UsageSums};
 use tradewind_engine::traffic::usage_delay::NodeDelays;
-use tradewind_model::exchange::FromOrchestrator;
 use tradewind_model::ids::NodeId;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
-use tradewind_model::rate_limit::{OthersUsage, UsageReport};
+use tradewind_model::protocol::exchange::FromOrchestrator;
+use tradewind_model::rule::rate_limit::{OthersUsage, UsageReport};
 use tradewind_platform::telemetry::clock::Clock;
 
 /// The reports of the last moment, and where their sums go.

@@ -19,7 +19,7 @@ use tradewind_control::port::caller::Caller;
 use tradewind_control::port::problem;
 use tradewind_engine::commits::write::Intent;
 use tradewind_model::ids::{NodeId, RuleId};
-use tradewind_model::record::Body;
+use tradewind_model::ledger::record::Body;
 use tradewind_rules::wire::document::rule_data_to_json;
 use tradewind_rules::wire::rollout_proto::{rollout_json, rollout_of, without_rollout};
 use tradewind_rules::wire::secrets::hide_json;

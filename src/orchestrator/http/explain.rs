@@ -19,9 +19,9 @@ use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::problems::relay_problems::relay_problems_of_rule;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
-use tradewind_model::plural::plural;
+use tradewind_model::reports::traffic::share;
 use tradewind_model::rule::{NodeSelector, Rule, TargetAddress};
-use tradewind_model::traffic::share;
+use tradewind_model::text::plural::plural;
 use tradewind_rules::wire::explanation::{
     ExplanationDocument, RegionFlows, RelayProblemEntry, TargetShare,
 };

@@ -16,10 +16,10 @@ use tradewind_control::wire::fleet::region_drain::Regions;
 use tradewind_control::wire::fleet::selection::Selection;
 use tradewind_control::wire::rules::maintenance::{self, DEFAULT_BODY, same_host};
 use tradewind_engine::commits::write::{Intent, Write};
-use tradewind_model::commit_note::CommitNote;
 use tradewind_model::ids::Revision;
+use tradewind_model::ledger::commit_note::CommitNote;
+use tradewind_model::ledger::record::Body;
 use tradewind_model::readiness::drain_rule_id;
-use tradewind_model::record::Body;
 use tradewind_rules::wire::document::{
     ParsedRule, maintenance_hosts, rule_data_from_json, rule_data_to_json,
 };

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use tradewind_engine::commits::fence::Fence;
 use tradewind_engine::fleet::node_state::{NodeState, node_state};
 use tradewind_engine::problems::groups::groups;
-use tradewind_model::expiry::Expiry;
 use tradewind_model::lock::Locked;
+use tradewind_model::reports::expiry::Expiry;
 use tradewind_platform::telemetry::histogram;
 use tradewind_platform::telemetry::metric_text::{own_expiry, samples, usage_dropped, value};
 

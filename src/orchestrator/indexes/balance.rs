@@ -8,11 +8,11 @@ use tradewind_engine::fleet::followers::Followers;
 use tradewind_engine::fleet::problem::named;
 use tradewind_engine::protection::host_index::HostIndex;
 use tradewind_engine::protection::warnings::Warning;
-use tradewind_model::follow::Hello;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
-use tradewind_model::outline::OutlineReader;
+use tradewind_model::protocol::follow::Hello;
 use tradewind_model::record_kind::RecordKind;
+use tradewind_model::rule::outline::OutlineReader;
 use tradewind_rules::wire::balance_use::{HEDGE_FORMAT, StickyUse, balance_field, sticky_use};
 use tradewind_rules::wire::protection::{StoredRules, newest};
 

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
 
 use tradewind_control::wire::certificate_proto::decode;
-use tradewind_model::certificate::{
-    AcmeAccount, CertificateRecord, FleetCertificate, ManagedName, Upload,
-};
-use tradewind_model::follow::Report;
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::certificate::{
+    AcmeAccount, CertificateRecord, FleetCertificate, ManagedName, Upload,
+};
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
+use tradewind_model::protocol::follow::Report;
 use tradewind_model::record_kind::RecordKind;
 
 use super::ledger_index::LedgerIndex;

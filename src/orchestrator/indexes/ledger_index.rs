@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use tradewind_model::head::Position;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
-use tradewind_model::record::Record;
+use tradewind_model::ledger::head::Position;
+use tradewind_model::ledger::record::Record;
 
 /// What was read of the rules that have it.
 #[derive(Debug)]

@@ -23,11 +23,11 @@ use tradewind_engine::protection::scope::ServedHosts;
 use tradewind_engine::protection::warnings::{Warning, applies_nowhere, removed_protection};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::record::Record;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
-use tradewind_model::outline::{Outline, OutlineReader, RuleChange};
-use tradewind_model::record::Record;
 use tradewind_model::record_kind::RecordKind;
+use tradewind_model::rule::outline::{Outline, OutlineReader, RuleChange};
 use tradewind_rules::wire::protection::{
     StoredRules, has_cache, is_site, newest, remembers_by_url,
 };

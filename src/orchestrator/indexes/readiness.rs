@@ -9,9 +9,9 @@ use tradewind_engine::commits::write::Intent;
 use tradewind_engine::problems::readiness::{DrainedRegion, ReadyRule};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::record::Record;
 use tradewind_model::lock::Locked;
 use tradewind_model::readiness::Drain;
-use tradewind_model::record::Record;
 
 use super::ledger_index::LedgerIndex;
 use crate::store::Store;

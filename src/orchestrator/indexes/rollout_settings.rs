@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use tradewind_model::ids::RuleId;
-use tradewind_model::rollout::Stage;
+use tradewind_model::rule::rollout::Stage;
 
 /// How rules whose ids begin with a prefix take over: `shop-`, `shop-=node,10%,fra,iad` or
 /// `shop-test-=now`.

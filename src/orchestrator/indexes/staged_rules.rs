@@ -9,11 +9,11 @@ use std::sync::{Arc, Mutex};
 use tradewind_control::wire::fleet::document::changes::RolloutEntry;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::record::Record;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::{Moment, WallTime};
-use tradewind_model::record::Record;
-use tradewind_model::rollout::Rollout;
 use tradewind_model::rule::NodeSelector;
+use tradewind_model::rule::rollout::Rollout;
 use tradewind_rules::wire::document::decode_rule_data;
 use tradewind_rules::wire::rollout_proto::{StagedData, decode};
 

@@ -14,12 +14,12 @@ use tradewind_engine::commits::write_error::{FaultKind, WriteError};
 use tradewind_engine::rollout::decision::{Decision, Situation};
 use tradewind_engine::rollout::figures::NodeFigures;
 use tradewind_engine::rollout::stages::{Member, Step};
-use tradewind_model::commit_note::CommitNote;
 use tradewind_model::ids::{NodeId, RuleId, WriteId};
+use tradewind_model::ledger::commit_note::CommitNote;
+use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::Moment;
-use tradewind_model::record::Body;
-use tradewind_model::rollout::Rollout;
 use tradewind_model::rule::NodeSelector;
+use tradewind_model::rule::rollout::Rollout;
 use tradewind_rules::wire::rollout_proto::{StagedData, encode};
 
 use super::status::{Status, documents, under_way};

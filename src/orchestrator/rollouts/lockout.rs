@@ -2,7 +2,7 @@
 
 use tradewind_engine::rollout::decision::lockout;
 use tradewind_engine::rollout::figures::NodeFigures;
-use tradewind_model::outline::OutlineReader;
+use tradewind_model::rule::outline::OutlineReader;
 use tradewind_rules::wire::protection::StoredRules;
 use tradewind_rules::wire::rollout_proto::rollout_of;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tonic::{Request, Response, Status};
 use tradewind_control::port::caller::Caller;
-use tradewind_model::certificate::{Challenge, NameOrigin};
+use tradewind_model::ledger::certificate::{Challenge, NameOrigin};
 use tradewind_model::limits;
 use tradewind_platform::identity::sealing::SealingKey;
 use tradewind_proto::v1::certificate_service_server::CertificateService;

@@ -8,8 +8,8 @@ use tradewind_control::wire::admin_proto as words;
 use tradewind_control::wire::commit_note::note_from_headers;
 use tradewind_engine::commits::recovery::{Consent, Recovered};
 use tradewind_engine::commits::write::{Intent, Write};
-use tradewind_model::head::Position;
 use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::head::Position;
 use tradewind_proto::v1::control_service_server::ControlService;
 use tradewind_proto::v1::{
     ArchivedRule, DiscardArchivedRequest, DiscardArchivedResponse, ListArchivedRequest,

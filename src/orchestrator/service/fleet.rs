@@ -16,8 +16,8 @@ use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::problems::groups::groups;
 use tradewind_engine::times::TIMES;
-use tradewind_model::head::Position;
 use tradewind_model::ids::{NodeId, Revision};
+use tradewind_model::ledger::head::Position;
 use tradewind_proto::v1::fleet_service_server::FleetService;
 use tradewind_proto::v1::{
     DrainOrder, ForgetGroupRequest, ForgetGroupResponse, ForgetNodeRequest, ForgetNodeResponse,

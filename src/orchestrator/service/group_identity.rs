@@ -5,10 +5,10 @@
 use std::net::IpAddr;
 
 use tonic::{Request, Status};
-use tradewind_model::group::{GROUP_PREFIX, GroupMembership, GroupName, MAX_NAME_LENGTH};
 use tradewind_model::limits;
 use tradewind_model::moment::WallTime;
 use tradewind_model::network::Network;
+use tradewind_model::protocol::group::{GROUP_PREFIX, GroupMembership, GroupName, MAX_NAME_LENGTH};
 use tradewind_platform::identity::group_token::GroupToken;
 use tradewind_platform::identity::name::Identity;
 use tradewind_platform::identity::token_record::TokenRecord;

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use tonic::{Code, Status};
 use tradewind_control::port::caller::Caller;
-use tradewind_model::follow::{Settled, SettledOutcome};
-use tradewind_model::group::GroupName;
 use tradewind_model::ids::{NodeId, RuleId};
-use tradewind_model::overrides::Override;
+use tradewind_model::ledger::overrides::Override;
+use tradewind_model::ledger::writer::may_write;
+use tradewind_model::protocol::follow::{Settled, SettledOutcome};
+use tradewind_model::protocol::group::GroupName;
 use tradewind_model::readiness::is_drain_rule_id;
 use tradewind_model::record_kind::RecordKind;
-use tradewind_model::writer::may_write;
 use tradewind_platform::identity::name::Identity;
 use tradewind_rules::wire::document::rule_to_proto;
 
@@ -64,7 +64,7 @@ pub(super) fn no_rule(offered: &Override) -> Settled {
 
 #[cfg(test)]
 mod tests {
-    use tradewind_model::follow::Hello;
+    use tradewind_model::protocol::follow::Hello;
     use tradewind_model::samples::hello;
 
     use super::*;

@@ -18,11 +18,11 @@ use tradewind_control::wire::purges::batch_proto::read_positions;
 use tradewind_engine::commits::fence::Fence;
 use tradewind_engine::fleet::followers::StreamId;
 use tradewind_engine::purges::cursor::Cursor;
-use tradewind_model::exchange::FromNode;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
-use tradewind_model::purge_batch::PurgeUpdate;
-use tradewind_model::report_details::ReportDetails;
+use tradewind_model::protocol::exchange::FromNode;
+use tradewind_model::protocol::purge_batch::PurgeUpdate;
+use tradewind_model::protocol::report_details::ReportDetails;
 use tradewind_proto::v1::relay_service_server::RelayService;
 use tradewind_proto::v1::{RelayRequest, RelayResponse};
 

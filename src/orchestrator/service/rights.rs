@@ -11,7 +11,7 @@ use tradewind_control::port::host_rights::{RuleChange, refuse_changes, refuse_ho
 use tradewind_engine::commits::write::Intent;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
-use tradewind_model::record::Body;
+use tradewind_model::ledger::record::Body;
 use tradewind_model::rule::HostPattern;
 use tradewind_platform::identity::name::Identity;
 use tradewind_proto::v1 as proto;

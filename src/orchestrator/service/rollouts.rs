@@ -9,9 +9,9 @@ use tradewind_control::port::caller::Caller;
 use tradewind_control::wire::admin_proto as words;
 use tradewind_control::wire::commit_note::note_from_headers;
 use tradewind_engine::rollout::figures::Group as Nodes;
-use tradewind_model::commit_note::CommitNote;
-use tradewind_model::rollout::{Rollout, Stage, Unclear};
-use tradewind_model::traffic::{Figures, Requests};
+use tradewind_model::ledger::commit_note::CommitNote;
+use tradewind_model::reports::traffic::{Figures, Requests};
+use tradewind_model::rule::rollout::{Rollout, Stage, Unclear};
 use tradewind_proto::v1::rollout_service_server::RolloutService;
 use tradewind_proto::v1::{
     ControlRolloutRequest, ControlRolloutResponse, ListRolloutsRequest, ListRolloutsResponse,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
 use tradewind_control::wire::sync_source::read_heartbeat;
-use tradewind_model::sync_source::Marker;
+use tradewind_model::protocol::sync_source::Marker;
 use tradewind_proto::v1::sync_service_server::SyncService;
 use tradewind_proto::v1::{SendHeartbeatRequest, SendHeartbeatResponse};
 

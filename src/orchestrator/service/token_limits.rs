@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tonic::Status;
 use tradewind_control::port::caller::{Caller, Right};
-use tradewind_model::group::GROUP_PREFIX;
 use tradewind_model::ids::NodeId;
 use tradewind_model::limits;
+use tradewind_model::protocol::group::GROUP_PREFIX;
 use tradewind_model::rule::HostPattern;
 use tradewind_platform::identity::hosts::{UNCLAIMED, covers};
 use tradewind_platform::identity::name::{Identity, Issuer, Role};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tonic::{Request, Status};
 use tradewind_control::port::caller::{Caller, Right};
-use tradewind_model::certificate::{MANUAL_SOURCE, chain_digest};
+use tradewind_model::ledger::certificate::{MANUAL_SOURCE, chain_digest};
 use tradewind_model::limits;
 use tradewind_model::rule::HostPattern;
 use tradewind_platform::identity::name::Identity;

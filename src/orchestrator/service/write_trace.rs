@@ -7,7 +7,7 @@ use tonic::Status;
 use tonic::metadata::MetadataMap;
 use tradewind_engine::commits::write::Answer;
 use tradewind_model::moment::Moment;
-use tradewind_model::span::{Span, SpanKind, SpanValue, TraceContext};
+use tradewind_model::reports::span::{Span, SpanKind, SpanValue, TraceContext};
 use tradewind_platform::telemetry::tracer::Tracer;
 
 use super::status::WriteMethod;

@@ -12,8 +12,8 @@ use tradewind_control::wire::ledger_proto as coding;
 use tradewind_engine::commits::filed::{Filed, FiledKind};
 use tradewind_engine::commits::known_heads::{KnownHeads, Line};
 use tradewind_engine::commits::sequencer::Commits;
-use tradewind_model::commit_note::CommitNote;
 use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_platform::storage::format::open_table;
 
 use super::error::StoreError;

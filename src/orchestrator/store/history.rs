@@ -14,11 +14,11 @@ use redb::{ReadableDatabase, ReadableTable, Table, TableDefinition, WriteTransac
 use tradewind_control::wire::commit_note::{decode_noted, encode_noted};
 use tradewind_control::wire::ledger_proto::decode_record;
 use tradewind_engine::commits::filed::{Filed, FiledKind};
-use tradewind_model::commit_note::CommitNote;
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::commit_note::CommitNote;
+use tradewind_model::ledger::record::Record;
 use tradewind_model::limits;
-use tradewind_model::record::Record;
 use tradewind_rules::wire::rollout_proto::rollout_of;
 
 use super::error::StoreError;

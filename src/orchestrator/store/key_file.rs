@@ -16,11 +16,11 @@ use tradewind_control::wire::certificate_proto::{
     decode_former_account_key, encode_former_account_key,
 };
 use tradewind_control::wire::ledger_proto::{decode_key_link, encode_key_link};
-use tradewind_model::file_text;
-use tradewind_model::hex::hex;
 use tradewind_model::ids::ClusterId;
-use tradewind_model::key::{KeyLink, PrivateKey, Signature};
-use tradewind_model::trust::Trust;
+use tradewind_model::ledger::key::{KeyLink, PrivateKey, Signature};
+use tradewind_model::ledger::trust::Trust;
+use tradewind_model::text::file_text;
+use tradewind_model::text::hex::hex;
 use tradewind_platform::identity::sealing::SealingKey;
 
 use super::error::StoreError;

@@ -9,9 +9,9 @@ use redb::{
     ReadTransaction, ReadableTable, ReadableTableMetadata, TableDefinition, WriteTransaction,
 };
 use tradewind_control::wire::stream::follow_proto::{decode_hello, encode_hello};
-use tradewind_model::follow::Hello;
 use tradewind_model::ids::NodeId;
 use tradewind_model::limits;
+use tradewind_model::protocol::follow::Hello;
 use tradewind_platform::storage::format::open_table;
 
 use super::damaged;

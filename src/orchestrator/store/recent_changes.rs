@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tradewind_engine::commits::filed::Filed;
-use tradewind_model::commit_note::CommitNote;
-use tradewind_model::head::Position;
 use tradewind_model::ids::{Revision, RuleId};
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::commit_note::CommitNote;
+use tradewind_model::ledger::head::Position;
+use tradewind_model::ledger::record::Record;
 use tradewind_model::limits;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
-use tradewind_model::record::Record;
 use tradewind_model::record_kind::RecordKind;
 
 use super::Store;
@@ -197,8 +197,8 @@ const HOUR: u64 = 3_600_000;
 #[cfg(test)]
 mod tests {
     use tradewind_engine::commits::sequencer::{Commits, Intent, Write};
-    use tradewind_model::key::PrivateKey;
-    use tradewind_model::record::Body;
+    use tradewind_model::ledger::key::PrivateKey;
+    use tradewind_model::ledger::record::Body;
 
     use super::*;
 

@@ -11,15 +11,17 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 use tradewind_control::wire::stream::follow_proto::{OrchestratorReader, follow_requests};
-use tradewind_model::delta::{Delta, Refusal};
-use tradewind_model::exchange::{FromNode, FromOrchestrator};
-use tradewind_model::follow::{FeedState, Hello, Path as Way, RejectedRule, Report, Welcome};
-use tradewind_model::head::Position;
 use tradewind_model::ids::NodeId;
-use tradewind_model::key::PrivateKey;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::delta::{Delta, Refusal};
+use tradewind_model::ledger::head::Position;
+use tradewind_model::ledger::key::PrivateKey;
+use tradewind_model::ledger::trust::Trust;
+use tradewind_model::protocol::exchange::{FromNode, FromOrchestrator};
+use tradewind_model::protocol::follow::{
+    FeedState, Hello, Path as Way, RejectedRule, Report, Welcome,
+};
 use tradewind_model::rule::RULE_FORMAT;
-use tradewind_model::trust::Trust;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::follow_service_client::FollowServiceClient;
 use tradewind_proto::v1::rule_service_client::RuleServiceClient;

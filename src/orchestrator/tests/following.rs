@@ -1,14 +1,14 @@
 //! Claims about streams.
 
 use tonic::Code;
-use tradewind_model::exchange::{FromNode, FromOrchestrator};
-use tradewind_model::follow::{RejectedRule, SettledOutcome};
 use tradewind_model::ids::{RuleId, Version};
-use tradewind_model::key::Signature;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::key::Signature;
+use tradewind_model::ledger::overrides::Override;
+use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::WallTime;
-use tradewind_model::overrides::Override;
-use tradewind_model::record::Body;
+use tradewind_model::protocol::exchange::{FromNode, FromOrchestrator};
+use tradewind_model::protocol::follow::{RejectedRule, SettledOutcome};
 use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
 use tradewind_proto::v1::{
     GetPropagationRequest, GetPropagationResponse, GetRuleHistoryRequest, ListNodesRequest,

@@ -6,8 +6,8 @@ use std::path::Path;
 use axum::routing::get;
 use tradewind_control::wire::peer::pull::encode_pull_frame;
 use tradewind_engine::commits::recovery::RecoverError;
-use tradewind_model::exchange::PullFrame;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::protocol::exchange::PullFrame;
 
 use super::bed::{Node, put, rules, start};
 use crate::keeping::{RecoverFailure, RecoverOptions, back_up, recover, rotate_keys, show_key};

@@ -11,9 +11,9 @@ use tonic::Code;
 use tonic_types::StatusExt;
 use tradewind_control::wire::admin_proto::write_from_put;
 use tradewind_control::wire::peer::pull::encode_pull_frame;
-use tradewind_model::exchange::{FromNode, FromOrchestrator, PullFrame};
 use tradewind_model::ids::Epoch;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::protocol::exchange::{FromNode, FromOrchestrator, PullFrame};
 use tradewind_proto::v1::control_service_client::ControlServiceClient;
 use tradewind_proto::v1::{
     GetRuleHistoryRequest, GetRuleRequest, HistoricRule, ListArchivedRequest, RecoverRequest,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tradewind_model::moment::{WallTime, millis};
-use tradewind_model::pool::{NO_ENDPOINTS_HOST, POOLS_FORMAT};
+use tradewind_model::rule::pool::{NO_ENDPOINTS_HOST, POOLS_FORMAT};
 
 use super::bed::{Node, start};
 use super::protection::{apply, rolling_out_shop, rollout, stage};

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tonic::{Code, Request, Status};
 use tradewind_engine::commits::write::{Intent, Write};
 use tradewind_model::ids::RuleId;
-use tradewind_model::record::Body;
+use tradewind_model::ledger::record::Body;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::rollout_service_client::RolloutServiceClient;
 use tradewind_proto::v1::rule_write;

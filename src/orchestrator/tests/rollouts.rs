@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tradewind_model::commit_note::CommitNote;
-use tradewind_model::exchange::FromNode;
-use tradewind_model::follow::RejectedRule;
 use tradewind_model::ids::{RuleId, Version};
-use tradewind_model::latencies::Latencies;
-use tradewind_model::record::Body;
-use tradewind_model::rollout::Rollout;
-use tradewind_model::traffic::{Figures, Requests, RolloutFigures, TrafficSummary};
+use tradewind_model::ledger::commit_note::CommitNote;
+use tradewind_model::ledger::record::Body;
+use tradewind_model::protocol::exchange::FromNode;
+use tradewind_model::protocol::follow::RejectedRule;
+use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::traffic::{Figures, Requests, RolloutFigures, TrafficSummary};
+use tradewind_model::rule::rollout::Rollout;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::rollout_service_client::RolloutServiceClient;
 use tradewind_proto::v1::rule_write;

@@ -12,7 +12,7 @@ use tonic::Code;
 use tonic::transport::Channel;
 use tradewind_control::wire::log_proto::join_entries;
 use tradewind_control::wire::purges::request::PurgeRequest;
-use tradewind_model::certificate::NameOrigin;
+use tradewind_model::ledger::certificate::NameOrigin;
 use tradewind_proto::v1::control_service_client::ControlServiceClient;
 use tradewind_proto::v1::rule_service_client::RuleServiceClient;
 use tradewind_proto::v1::rule_write::Kind;

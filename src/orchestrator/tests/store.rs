@@ -5,8 +5,8 @@ use std::path::Path;
 use bytes::Bytes;
 use tradewind_engine::commits::sequencer::{Answer, Intent, Write};
 use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::WallTime;
-use tradewind_model::record::Body;
 
 use super::*;
 

@@ -2,9 +2,9 @@
 
 use tradewind_engine::commits::sequencer::{Intent, Write};
 use tradewind_model::ids::RuleId;
-use tradewind_model::key::PrivateKey;
+use tradewind_model::ledger::key::PrivateKey;
+use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::WallTime;
-use tradewind_model::record::Body;
 
 use super::*;
 

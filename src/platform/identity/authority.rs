@@ -15,9 +15,9 @@ use rcgen::{
     SignatureAlgorithm,
 };
 use rustls::pki_types::CertificateDer;
-use tradewind_model::hex::hex;
 use tradewind_model::ids::{ClusterId, Epoch};
-use tradewind_model::key::{Domain, KeyLink, PrivateKey, PublicKey, Signature};
+use tradewind_model::ledger::key::{Domain, KeyLink, PrivateKey, PublicKey, Signature};
+use tradewind_model::text::hex::hex;
 
 use super::name::{Identity, SCHEME};
 use super::tls::Credentials;

@@ -12,9 +12,9 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use prost::Message;
 use tradewind_model::ids::ClusterId;
-use tradewind_model::key::{Domain, PrivateKey, PublicKey, Signature};
+use tradewind_model::ledger::key::{Domain, PrivateKey, PublicKey, Signature};
+use tradewind_model::ledger::writer::{WriterCertificate, WriterKey};
 use tradewind_model::moment::{WallTime, millis};
-use tradewind_model::writer::{WriterCertificate, WriterKey};
 
 use super::group_token::GroupMessage;
 use super::name::{Identity, Issuer, Role};

@@ -8,11 +8,11 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use prost::Message;
-use tradewind_model::group::{GroupMembership, GroupName};
 use tradewind_model::ids::{ClusterId, RuleId};
-use tradewind_model::key::{PrivateKey, PublicKey};
+use tradewind_model::ledger::key::{PrivateKey, PublicKey};
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::network::Network;
+use tradewind_model::protocol::group::{GroupMembership, GroupName};
 
 use super::grant::{BadToken, Grant, GrantMessage};
 use super::name::{Identity, Role};

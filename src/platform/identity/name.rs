@@ -3,11 +3,11 @@
 //! `tradewind://CLUSTER/node/fra1?issued=1700000000000&region=fra&write=shop-`
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
-use tradewind_model::group::GroupMembership;
 use tradewind_model::ids::{ClusterId, RuleId};
-use tradewind_model::marks::{JOINED, revocation_of_node, revocation_of_person};
+use tradewind_model::ledger::marks::{JOINED, revocation_of_node, revocation_of_person};
+use tradewind_model::ledger::writer::{WriterCertificate, may_write};
 use tradewind_model::moment::WallTime;
-use tradewind_model::writer::{WriterCertificate, may_write};
+use tradewind_model::protocol::group::GroupMembership;
 
 /// The holder of a certificate or of an access token.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -198,7 +198,7 @@ pub fn revocation(role: Role, name: &str) -> Option<RuleId> {
 
 /// Parses 64 hexadecimal digits.
 pub(super) fn parse_cluster(text: &str) -> Option<ClusterId> {
-    tradewind_model::key::PublicKey::parse(text).map(|key| ClusterId(key.0))
+    tradewind_model::ledger::key::PublicKey::parse(text).map(|key| ClusterId(key.0))
 }
 
 fn encoded(text: &str) -> String {

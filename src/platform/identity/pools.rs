@@ -4,7 +4,7 @@
 //! reads them as hosts that match nothing, and cannot issue them, because it validates hosts. So the
 //! token never has more rights there, and the signatures on what it writes at nodes stay valid.
 
-use tradewind_model::pool::PoolName;
+use tradewind_model::rule::pool::PoolName;
 
 use super::name::Identity;
 

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::rand::{SecureRandom, SystemRandom};
-use tradewind_model::certificate::{Sealed, SealingKeyId};
-use tradewind_model::key::PrivateKey;
+use tradewind_model::ledger::certificate::{Sealed, SealingKeyId};
+use tradewind_model::ledger::key::PrivateKey;
 
 use crate::storage::deferred;
 

@@ -17,7 +17,7 @@ use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig,
     SignatureScheme,
 };
-use tradewind_model::key::PublicKey;
+use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::moment::WallTime;
 
 use super::authority::certified;
@@ -307,7 +307,7 @@ mod tests {
     use std::time::Duration;
 
     use tradewind_model::ids::{ClusterId, Epoch};
-    use tradewind_model::key::{KeyLink, PrivateKey};
+    use tradewind_model::ledger::key::{KeyLink, PrivateKey};
 
     use super::super::authority::{Authority, Voucher, begin_renewal};
     use super::*;

@@ -3,8 +3,8 @@
 //! Invariant: a record holds no secret, and no token needs its record to be valid or to be refused.
 
 use tradewind_model::ids::RuleId;
-use tradewind_model::key::PublicKey;
-use tradewind_model::marks::{record_of_token, retirement_of_key, revocation_of_person};
+use tradewind_model::ledger::key::PublicKey;
+use tradewind_model::ledger::marks::{record_of_token, retirement_of_key, revocation_of_person};
 use tradewind_model::moment::WallTime;
 use tradewind_model::words;
 

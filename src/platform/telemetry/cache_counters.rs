@@ -5,9 +5,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, OnceLock};
 
-use tradewind_model::cache_traffic::{CacheRequests, CacheResult};
 use tradewind_model::lock::Locked;
-use tradewind_model::traffic::Requests;
+use tradewind_model::reports::cache_traffic::{CacheRequests, CacheResult};
+use tradewind_model::reports::traffic::Requests;
 
 use crate::telemetry::metric_text;
 

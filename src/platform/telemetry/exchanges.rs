@@ -7,9 +7,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use tradewind_model::latencies::{BUCKETS, Latencies};
-use tradewind_model::responses::{PLACES, Responses};
-use tradewind_model::traffic::Figures;
+use tradewind_model::reports::latencies::{BUCKETS, Latencies};
+use tradewind_model::reports::responses::{PLACES, Responses};
+use tradewind_model::reports::traffic::Figures;
 
 /// What a target of a rule responded.
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 
 use prost::Message;
 use tradewind_model::moment::Moment;
-use tradewind_model::span::{Span, SpanKind, SpanValue};
+use tradewind_model::reports::span::{Span, SpanKind, SpanValue};
 use tradewind_proto::opentelemetry as messages;
 use tradewind_proto::opentelemetry::any_value::Value;
 use tradewind_proto::opentelemetry::span::SpanKind as Kind;

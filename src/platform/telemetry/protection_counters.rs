@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU16, AtomicU64};
 
-use tradewind_model::clients::{ClientSample, EMPTY_SLOT, SAMPLE_SLOTS};
-use tradewind_model::refusal::SiteRequests;
+use tradewind_model::reports::clients::{ClientSample, EMPTY_SLOT, SAMPLE_SLOTS};
+use tradewind_model::reports::refusal::SiteRequests;
 
 /// The requests that a site has applied to since the last summary.
 #[derive(Debug, Default)]

@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
-use tradewind_model::clients::ClientSet;
 use tradewind_model::ids::RuleId;
 use tradewind_model::lock::Locked;
-use tradewind_model::refusal::{RefusalCause, RefusalReason, Refusals};
+use tradewind_model::reports::clients::ClientSet;
+use tradewind_model::reports::refusal::{RefusalCause, RefusalReason, Refusals};
 
 use crate::telemetry::metric_text;
 

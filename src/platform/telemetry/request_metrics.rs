@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::lock::Locked;
-use tradewind_model::refusal::{Refusals, StatusClasses};
+use tradewind_model::reports::refusal::{Refusals, StatusClasses};
 
 use crate::telemetry::cache_counters::{self, ReasonCounts};
 use crate::telemetry::cuts::Cuts;

@@ -5,11 +5,11 @@
 use std::time::Duration;
 
 use http::Version;
-use tradewind_model::hedge::HedgeResult;
 use tradewind_model::ids;
 use tradewind_model::moment::Moment;
-use tradewind_model::outcome_counts::Symptom;
-use tradewind_model::responses::Responses;
+use tradewind_model::reports::hedges::HedgeResult;
+use tradewind_model::reports::outcome_counts::Symptom;
+use tradewind_model::reports::responses::Responses;
 
 use super::auth_failure::AuthFailure;
 use super::cache_counters::CacheUse;

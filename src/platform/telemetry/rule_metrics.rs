@@ -9,15 +9,15 @@ use std::sync::atomic::{AtomicU16, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use http::Version;
-use tradewind_model::cache_traffic::CacheResult;
-use tradewind_model::clients::ClientSample;
-use tradewind_model::hedge::{HedgeCounts, HedgeResult};
-use tradewind_model::latencies::Latencies;
 use tradewind_model::lock::Locked;
-use tradewind_model::outcome_counts::{Outcomes, Symptom};
-use tradewind_model::refusal::SiteRequests;
+use tradewind_model::reports::cache_traffic::CacheResult;
+use tradewind_model::reports::clients::ClientSample;
+use tradewind_model::reports::hedges::{HedgeCounts, HedgeResult};
+use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
+use tradewind_model::reports::refusal::SiteRequests;
+use tradewind_model::reports::traffic::{Attempts, Figures};
 use tradewind_model::rule::TargetAddress;
-use tradewind_model::traffic::{Attempts, Figures};
 
 use crate::telemetry::cache_counters::CacheCounters;
 use crate::telemetry::exchanges::Exchanges;

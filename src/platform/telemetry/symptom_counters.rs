@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU16, AtomicU64};
 
 use tradewind_model::lock::Locked;
-use tradewind_model::outcome_counts::{Outcomes, Symptom};
+use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
 
 /// The counters.
 #[derive(Debug, Default)]

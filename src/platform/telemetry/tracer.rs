@@ -12,7 +12,7 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{Request, Uri};
 use tokio::sync::mpsc::{self, Receiver, Sender};
-use tradewind_model::span::{Span, TraceContext};
+use tradewind_model::reports::span::{Span, TraceContext};
 
 use super::clock::Clock;
 use crate::http_client::client::{HttpClient, Options};

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwap;
 use rustls::ClientConfig;
 use tradewind_model::lock::Locked;
-use tradewind_model::target_trust::TargetTrust;
+use tradewind_model::rule::target_trust::TargetTrust;
 
 use super::certified_key::{CertificateError, CertificateFiles, UnusableFile, digest};
 use super::client::{self, KeyExchange, Trust};

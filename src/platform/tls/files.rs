@@ -7,7 +7,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use tradewind_model::file_text::is_temporary;
+use tradewind_model::text::file_text::is_temporary;
 
 /// The certificate files of a configured path, in the order of their names. A directory without any
 /// is that of several directories, such as `live` of certbot.

@@ -6,7 +6,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tradewind_model::file_text;
+use tradewind_model::text::file_text;
 
 /// What a PEM file holds.
 #[derive(Debug, Default)]

@@ -19,7 +19,7 @@ use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use tradewind_model::certificate::{DEFAULT_SOURCE, Upload};
+use tradewind_model::ledger::certificate::{DEFAULT_SOURCE, Upload};
 use tradewind_model::lock::Locked;
 
 use crate::tls::certified_key::{self, CertificateError, CertificateFiles};

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tradewind_model::certificate::covers;
+use tradewind_model::ledger::certificate::covers;
 use tradewind_model::limits;
 use tradewind_model::moment::WallTime;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use http::Response;
 use http::header::RANGE;
-use tradewind_model::cache_traffic::CacheResult;
+use tradewind_model::reports::cache_traffic::CacheResult;
 use tradewind_model::rule::TargetAddress;
 
 use super::deliver::{self, Content, Delivery, Sliced};

@@ -2,7 +2,7 @@
 
 use http::{HeaderValue, Response};
 use tradewind_model::ids::NodeId;
-use tradewind_model::required_purges::RequiredPurges;
+use tradewind_model::protocol::required_purges::RequiredPurges;
 use tradewind_routing::cache::credentials::Credentials;
 use tradewind_routing::cache::settings::ParentChoice;
 use tradewind_routing::hash;

@@ -1,9 +1,9 @@
 //! Decides the outcome of an attempt: from a failure, from the response head, or from the end of the body.
 
 use http::{HeaderMap, StatusCode};
-use tradewind_model::outcome::{Fault, RequestOutcome};
-use tradewind_model::outcome_counts::Symptom;
-use tradewind_model::refusal::RefusalCause;
+use tradewind_model::reports::outcome::{Fault, RequestOutcome};
+use tradewind_model::reports::outcome_counts::Symptom;
+use tradewind_model::reports::refusal::RefusalCause;
 use tradewind_platform::telemetry::request_record::RequestRecord;
 
 use crate::transport::exchange_error::ExchangeError;

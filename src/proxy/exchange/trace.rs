@@ -9,7 +9,7 @@ use http::header::HeaderValue;
 use http::request;
 use rand::{Rng, RngExt};
 use tradewind_model::moment::Moment;
-use tradewind_model::span::{Span, SpanKind, SpanValue, TraceContext};
+use tradewind_model::reports::span::{Span, SpanKind, SpanValue, TraceContext};
 use tradewind_platform::telemetry::request_record::{Outcome, RequestRecord};
 use tradewind_platform::telemetry::tracer::Tracer;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use http::Response;
 use tradewind_model::moment::Moment;
-use tradewind_model::outcome::{Fault, RequestOutcome};
+use tradewind_model::reports::outcome::{Fault, RequestOutcome};
 use tradewind_model::rule::Scheme;
 use tradewind_platform::telemetry::request_metrics::AttemptEnd;
 

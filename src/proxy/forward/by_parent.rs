@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tradewind_model::moment::Moment;
-use tradewind_model::outcome::{Fault, RequestOutcome};
+use tradewind_model::reports::outcome::{Fault, RequestOutcome};
 
 use crate::exchange::Exchange;
 use crate::exchange::parent::{ParentAnswer, ParentRequest};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use tokio::time::{Instant, timeout};
-use tradewind_model::outcome::RequestOutcome;
+use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_routing::attempt::remaining_work;
 use tradewind_routing::hedge::{Advance, Hedging};
 

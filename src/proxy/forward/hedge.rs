@@ -11,7 +11,7 @@ use std::time::Duration;
 use http::{Method, request};
 use http_body::Body;
 use tokio::time::{Instant, timeout};
-use tradewind_model::hedge::HedgeResult;
+use tradewind_model::reports::hedges::HedgeResult;
 use tradewind_model::rule::Balance;
 use tradewind_routing::hedge::Hedging;
 use tradewind_routing::sticky::Visit;

@@ -4,7 +4,7 @@
 use http::header::{CONTENT_LOCATION, HeaderName, LOCATION, SEC_WEBSOCKET_ACCEPT, SET_COOKIE};
 use http::{Response, StatusCode, Version, response};
 use tradewind_model::moment::Moment;
-use tradewind_model::outcome::RequestOutcome;
+use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_model::rule::TargetAddress;
 use tradewind_platform::telemetry::request_record;
 

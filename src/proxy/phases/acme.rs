@@ -10,7 +10,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Method, Response};
-use tradewind_model::acme::{PATH, REHEARSAL};
+use tradewind_model::protocol::acme::{PATH, REHEARSAL};
 
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::reply::Reply;

@@ -7,10 +7,10 @@ use std::net::IpAddr;
 
 use http::StatusCode;
 use http::header::AUTHORIZATION;
-use tradewind_model::clients::ClientSet;
 use tradewind_model::ids::RuleId;
 use tradewind_model::network::is_private;
-use tradewind_model::refusal::{RefusalCause, RefusalReason};
+use tradewind_model::reports::clients::ClientSet;
+use tradewind_model::reports::refusal::{RefusalCause, RefusalReason};
 use tradewind_platform::telemetry::auth_failure::AuthFailure;
 use tradewind_platform::telemetry::refusals::Refusal;
 use tradewind_rules::filters::{ActiveFilters, AuthMethod};

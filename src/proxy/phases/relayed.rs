@@ -12,8 +12,8 @@ use http::header::{HeaderMap, HeaderValue};
 use http::uri::PathAndQuery;
 use http::{Response, StatusCode, Uri, request};
 use tokio::time::Instant;
-use tradewind_model::cache_traffic::CacheResult;
 use tradewind_model::ids::RuleId;
+use tradewind_model::reports::cache_traffic::CacheResult;
 use tradewind_platform::telemetry::request_record::Outcome;
 
 use crate::cache::Cache;

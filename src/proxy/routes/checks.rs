@@ -18,10 +18,10 @@ use arc_swap::ArcSwapOption;
 use tokio::sync::Notify;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::{Moment, millis};
+use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{
     ActiveHealth, Filter, HostPattern, Probe, Rule, Scheme, Target, TargetAddress,
 };
-use tradewind_model::target_trust::TargetTrust;
 use tradewind_routing::cell::TargetCell;
 use tradewind_routing::hash;
 use tradewind_routing::readiness::Usability;

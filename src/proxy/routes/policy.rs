@@ -7,9 +7,9 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
-use tradewind_model::given::Given;
-use tradewind_model::hedge::HedgeSetting;
 use tradewind_model::ids::RuleId;
+use tradewind_model::rule::given::Given;
+use tradewind_model::rule::hedge::HedgeSetting;
 use tradewind_model::rule::{Balance, Buffering, Filter, Limits, Outlier, Retry, Rule, Timeouts};
 use tradewind_rules::filters;
 use tradewind_rules::filters::ActiveFilters;

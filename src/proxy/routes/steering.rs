@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use tradewind_model::balance::{RegionName, RegionPreference, Sticky};
 use tradewind_model::rule::Rule;
+use tradewind_model::rule::balance::{RegionName, RegionPreference, Sticky};
 use tradewind_routing::levels::{LeftOut, Level, Levels};
 use tradewind_routing::sticky::{CookieKey, CookieValues};
 

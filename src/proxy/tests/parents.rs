@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tradewind_model::ids::{NodeId, RuleId};
-use tradewind_model::purge::{AppliedPurges, LogId, Purge, PurgeScope};
+use tradewind_model::protocol::purge::{AppliedPurges, LogId, Purge, PurgeScope};
 use tradewind_model::rule::TargetAddress;
 use tradewind_rules::wire::document::rule_data_from_json;
 

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
-use tradewind_model::refusal::SiteRequests;
+use tradewind_model::reports::refusal::SiteRequests;
 use tradewind_model::rule::Rule;
 use tradewind_rules::wire::document::rule_data_from_json;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tokio::sync::oneshot;
 use tokio_rustls::TlsAcceptor;
-use tradewind_model::relay::RelayState;
+use tradewind_model::protocol::relay::RelayState;
 
 use super::bed::{Bed, Origin, Setup, block_on, closed_port, eventually, ok, status, with_runtime};
 use super::relays::{node, only_from_sin, relay};

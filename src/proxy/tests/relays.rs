@@ -12,7 +12,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
-use tradewind_model::key::PrivateKey;
+use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::{Action, Balance, Rule, Scheme};
 use tradewind_platform::identity::authority::{Authority, Voucher};

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use h2::RecvStream;
 use h2::server::SendResponse;
 use http::{Request, Response, Version};
-use tradewind_model::outcome_counts::Outcomes;
+use tradewind_model::reports::outcome_counts::Outcomes;
 use tradewind_model::rule::Scheme;
 use tradewind_model::samples::id;
 

@@ -15,8 +15,8 @@ use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 use serde_json::json;
 use tokio::sync::watch;
 use tradewind_model::network::Network;
+use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{Action, Filter, Rule, Scheme};
-use tradewind_model::target_trust::TargetTrust;
 use tradewind_rules::wire::document::rule_data_from_json;
 use tradewind_test_support::repository_path;
 

@@ -7,8 +7,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
+use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{Scheme, TargetAddress};
-use tradewind_model::target_trust::TargetTrust;
 
 use crate::upstream::idle_limit::IdleLimit;
 use crate::upstream::known_addresses::KnownAddresses;

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use tradewind_model::latency::AddressLatency;
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::latency::AddressLatency;
 use tradewind_routing::cell::{Standing, TargetCell};
 use tradewind_routing::selector::Selector;
 

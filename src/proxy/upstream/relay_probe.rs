@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::client::TlsStream;
 use tradewind_model::ids::NodeId;
-use tradewind_model::relay::ProbeAnswer;
+use tradewind_model::protocol::relay::ProbeAnswer;
 
 use crate::transport::failure::Failure;
 use crate::transport::node_identity::{NodePeer, PROBE_DRAINING, RELAY_ALPN, RELAY_PROBE_ALPN};

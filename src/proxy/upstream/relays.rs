@@ -16,7 +16,7 @@ use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use tradewind_model::relay::RelayState;
+use tradewind_model::protocol::relay::RelayState;
 use tradewind_model::rule::TargetAddress;
 
 use crate::applied_purges::PurgeProgress;

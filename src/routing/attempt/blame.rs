@@ -5,12 +5,11 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use tradewind_model::moment::Moment;
-use tradewind_model::outcome::{Fault, RequestOutcome};
+use tradewind_model::reports::outcome::{Fault, RequestOutcome};
 use tradewind_model::rule::Outlier;
 
 use super::{Attempt, Ending, Stage};
-use crate::cell::Health;
-use crate::cell::TargetCell;
+use crate::cell::{Health, TargetCell};
 use crate::ejection::Failure;
 
 impl TargetCell {

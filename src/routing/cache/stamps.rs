@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use tradewind_model::ids::NodeId;
+use tradewind_model::ledger::writer::may_write;
 use tradewind_model::moment::Moment;
-use tradewind_model::purge::{Purge, PurgeScope};
+use tradewind_model::protocol::purge::{Purge, PurgeScope};
 use tradewind_model::rule::HostPattern;
-use tradewind_model::writer::may_write;
 
 use super::resource::Resource;
 use super::spelling;

@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use tradewind_model::latency::LatencySource;
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::latency::LatencySource;
 
 use super::ages::Ages;
 use super::health::Health;

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::limits::TARGETS_PER_RULE;
-use tradewind_model::pool::{PoolEntry, TargetOrigin, UsedPools};
+use tradewind_model::rule::pool::{PoolEntry, TargetOrigin, UsedPools};
 use tradewind_model::rule::{Action, Rule, Target, TargetAddress};
 
 use super::members::Pools;

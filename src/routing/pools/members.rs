@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use tradewind_model::ids::RuleId;
-use tradewind_model::pool::{Pool, PoolName};
 use tradewind_model::rule::Target;
+use tradewind_model::rule::pool::{Pool, PoolName};
 
 /// All pools.
 #[derive(Clone, Debug, Default)]

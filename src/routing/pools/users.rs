@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_model::ids::RuleId;
-use tradewind_model::pool::PoolName;
+use tradewind_model::rule::pool::PoolName;
 
 /// The rules that use pools, each with the `T` from which it is compiled again.
 #[derive(Debug)]

@@ -4,7 +4,7 @@
 //! protected rule) holds if it possibly does, and one that opens (`allow`) only if it certainly does.
 //! `not` swaps the two.
 
-use tradewind_model::condition::{FurtherConditions, TextCondition, TextMatch};
+use tradewind_model::rule::condition::{FurtherConditions, TextCondition, TextMatch};
 use tradewind_model::rule::{Alternative, ClientScheme};
 
 use super::path_condition::{CertainPath, PossiblePath};

@@ -2,7 +2,7 @@
 //! configurations with models of targets.
 
 use http::{HeaderMap, HeaderValue};
-use tradewind_model::condition::FurtherConditions;
+use tradewind_model::rule::condition::FurtherConditions;
 use tradewind_model::rule::{Alternative, PathMatch};
 
 use super::conditions::{Expressions, ProtectingConditions, Sense};

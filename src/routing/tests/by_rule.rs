@@ -1,6 +1,6 @@
 //! Whom a fault concerns: all rules or one, all visitors or only new ones.
 
-use tradewind_model::outcome::{Fault, RequestOutcome};
+use tradewind_model::reports::outcome::{Fault, RequestOutcome};
 
 use super::*;
 use crate::cell::Witness;

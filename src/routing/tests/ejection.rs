@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use rand::RngExt;
-use tradewind_model::outcome::Fault;
+use tradewind_model::reports::outcome::Fault;
 
 use super::*;
 use crate::ejection::{Ejection, Failure, State, Witness};

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use http::header::HeaderValue;
 use tradewind_model::ids::RuleId;
-use tradewind_model::rate_limit::{BucketId, RateLimit};
+use tradewind_model::rule::rate_limit::{BucketId, RateLimit};
 use tradewind_model::rule::{RequestValue, TemplatePart};
 use tradewind_routing::hash;
 

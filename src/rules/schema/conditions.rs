@@ -6,9 +6,9 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use tradewind_model::condition::{FurtherConditions, TextCondition, TextMatch};
 use tradewind_model::limits::{CLIENT_ADDRESSES, CONDITIONS, REGEX_BYTES};
 use tradewind_model::network::Network;
+use tradewind_model::rule::condition::{FurtherConditions, TextCondition, TextMatch};
 use tradewind_model::rule::{Alternative, PathMatch};
 use tradewind_routing::expression;
 use tradewind_routing::expression::RegexRefused;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use serde_json::json;
-use tradewind_model::balance::{SameSite, Sticky};
 use tradewind_model::ids::ClusterId;
 use tradewind_model::moment::WallTime;
+use tradewind_model::rule::balance::{SameSite, Sticky};
 use tradewind_model::rule::{Scheme, TargetAddress};
 use tradewind_routing::samples::{SUCCESS, ms};
 use tradewind_routing::sticky::{CookieKey, CookieValues, Visit};

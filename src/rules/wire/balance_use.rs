@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use prost::Message;
-use tradewind_model::balance::{RegionName, RegionPreference};
+use tradewind_model::rule::balance::{RegionName, RegionPreference};
 use tradewind_proto::v1 as proto;
 
 use super::protection::newest;

@@ -8,7 +8,7 @@ use std::fmt;
 use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, de};
 use serde_saphyr::Spanned;
-use tradewind_model::file_text::copied;
+use tradewind_model::text::file_text::copied;
 
 use crate::schema::problems::Problems;
 use crate::schema::tree::pointer_keys;

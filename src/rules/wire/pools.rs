@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use prost::Message;
 use serde::{Deserialize, Serialize};
-use tradewind_model::pool::{NO_ENDPOINTS_HOST, Pool, PoolName};
+use tradewind_model::rule::pool::{NO_ENDPOINTS_HOST, Pool, PoolName};
 use tradewind_model::rule::{Action, Rule, Target};
 use tradewind_proto::v1 as proto;
 

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use prost::Message;
 use tradewind_model::ids::RuleId;
-use tradewind_model::outline::{
+use tradewind_model::rule::NodeSelector;
+use tradewind_model::rule::outline::{
     Outline, OutlineReader, Protection, ProtectionKind, is_compared_differently,
 };
-use tradewind_model::rule::NodeSelector;
 use tradewind_proto::v1 as proto;
 
 use super::format::needed_format;

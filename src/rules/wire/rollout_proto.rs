@@ -12,10 +12,10 @@ use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use serde_json::{Value, json};
 use tradewind_model::ids::NodeId;
+use tradewind_model::ledger::record::Body;
 use tradewind_model::limits;
 use tradewind_model::moment::WallTime;
-use tradewind_model::record::Body;
-use tradewind_model::rollout::{Rollout, Scope, Stage, Unclear};
+use tradewind_model::rule::rollout::{Rollout, Scope, Stage, Unclear};
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 

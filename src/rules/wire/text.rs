@@ -5,8 +5,8 @@
 
 use serde_saphyr::budget;
 use serde_saphyr::options::DuplicateKeyPolicy;
-use tradewind_model::file_text::copied;
 use tradewind_model::limits::{DOCUMENT_ALIASED, DOCUMENT_DEPTH, DOCUMENT_NODES, RULE_TEXT_BYTES};
+use tradewind_model::text::file_text::copied;
 
 use crate::schema::problems::{ProblemCode, Problems};
 use crate::schema::tree::Tree;

@@ -1,7 +1,7 @@
 //! Writes YAML in which invisible characters are escaped, so that what is shown has the same value.
 
 use serde_json::Value;
-use tradewind_model::invisible::is_invisible;
+use tradewind_model::text::invisible::is_invisible;
 
 use crate::schema::tree::Tree;
 

@@ -7,7 +7,7 @@ use serde_json::json;
 use tokio::time::Instant;
 use tradewind_import::choices::Choices;
 use tradewind_import::translation::Import;
-use tradewind_model::sync_source::SourceKind;
+use tradewind_model::protocol::sync_source::SourceKind;
 use tradewind_platform::http_client::dialer::{Destination, Dialer};
 
 use super::files::TraefikFiles;

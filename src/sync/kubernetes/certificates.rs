@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use tradewind_import::kubernetes::{SecretName, TlsReference};
-use tradewind_model::certificate::{DEFAULT_SOURCE, chain_digest};
+use tradewind_model::ledger::certificate::{DEFAULT_SOURCE, chain_digest};
 use tradewind_model::moment::WallTime;
 use tradewind_platform::tls::certified_key::{CertificateError, CertificateFiles};
 use tradewind_platform::tls::upload::CertificatePair;

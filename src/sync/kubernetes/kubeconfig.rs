@@ -6,7 +6,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
-use tradewind_model::file_text;
+use tradewind_model::text::file_text;
 use tradewind_platform::http_client::dialer::Dialer;
 
 use crate::console::failure::Failure;

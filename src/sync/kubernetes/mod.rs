@@ -26,7 +26,7 @@ mod watch;
 use std::path::Path;
 
 use tradewind_import::choices::Choices;
-use tradewind_model::sync_source::SourceKind;
+use tradewind_model::protocol::sync_source::SourceKind;
 
 pub(crate) use self::addresses::{Address, Publish};
 pub(crate) use self::duties::Duties;

@@ -3,7 +3,7 @@
 //! CDNs and load balancers that encrypt without verifying depend on it.
 
 use bytes::Bytes;
-use tradewind_model::certificate::DEFAULT_SOURCE;
+use tradewind_model::ledger::certificate::DEFAULT_SOURCE;
 
 use crate::console::client::UploadRow;
 use crate::console::failure::Failure;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_import::kubernetes::{Cluster, Object};
 use tradewind_import::missing::Note;
-use tradewind_model::sync_source::SyncFailure;
+use tradewind_model::protocol::sync_source::SyncFailure;
 
 use super::gateway_status::{NOT_CHOSEN, is_unclaimed};
 use super::status::Outcome;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use tradewind_import::choices::Choices;
 use tradewind_import::kubernetes::{Cluster, Object, SecretName, Served};
-use tradewind_model::certificate::chain_digest;
+use tradewind_model::ledger::certificate::chain_digest;
 use tradewind_model::moment::WallTime;
 
 use super::addresses::{self, Address, Publish};

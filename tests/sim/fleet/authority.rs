@@ -12,15 +12,15 @@ use tradewind_engine::commits::sequencer::Commits;
 use tradewind_engine::commits::write::{Intent, Write};
 use tradewind_engine::fleet::followers::reconnect_spread;
 use tradewind_engine::port::Ticket;
-use tradewind_model::delta::{Changes, Delta};
-use tradewind_model::follow::{Hello, Settled, Welcome};
-use tradewind_model::head::{Beacon, Position, SignedHead};
 use tradewind_model::ids::{NodeId, RuleId};
-use tradewind_model::key::PrivateKey;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::delta::{Changes, Delta};
+use tradewind_model::ledger::head::{Beacon, Position, SignedHead};
+use tradewind_model::ledger::key::PrivateKey;
+use tradewind_model::ledger::overrides::{AuthorCertificate, Override};
+use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::WallTime;
-use tradewind_model::overrides::{AuthorCertificate, Override};
-use tradewind_model::record::Body;
+use tradewind_model::protocol::follow::{Hello, Settled, Welcome};
 
 pub struct Authority {
     pub key: PrivateKey,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rand::RngExt;
 use tradewind_engine::Engine;
 use tradewind_engine::port::{Changed, Effect, Event as Told, Input, Ticket};
-use tradewind_model::overrides::Override;
+use tradewind_model::ledger::overrides::Override;
 
 use super::world::{Happening, MS, World, address, index_of};
 

@@ -7,13 +7,13 @@ use bytes::Bytes;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use tradewind_engine::port::{Changed, Input, Pulled, Ticket};
-use tradewind_model::fingerprint::Fingerprint;
-use tradewind_model::head::{Head, Position};
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::fingerprint::Fingerprint;
+use tradewind_model::ledger::head::{Head, Position};
+use tradewind_model::ledger::record::Body;
+use tradewind_model::ledger::rule_set::{RuleSet, Serving};
 use tradewind_model::limits;
-use tradewind_model::record::Body;
-use tradewind_model::rule_set::{RuleSet, Serving};
 
 #[derive(Default)]
 pub struct Checks {

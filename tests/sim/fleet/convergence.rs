@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tradewind_engine::commits::fence::Fence;
 use tradewind_engine::port::Event;
-use tradewind_model::follow::FeedState;
 use tradewind_model::ids::RuleId;
+use tradewind_model::protocol::follow::FeedState;
 
 use super::authority::Authority;
 use super::seed;

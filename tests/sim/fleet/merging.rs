@@ -10,7 +10,7 @@ use rand_chacha::ChaCha8Rng;
 use tradewind_engine::commits::fence::Fence;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
-use tradewind_model::record::Body;
+use tradewind_model::ledger::record::Body;
 
 use super::authority::Authority;
 use super::seed;

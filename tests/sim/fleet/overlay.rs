@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tradewind_engine::config::Topology;
-use tradewind_model::peer::NeighbourKind;
+use tradewind_model::protocol::peer::NeighbourKind;
 
 use super::seed;
 use super::world::{Options, SECOND, World, address, index_of};

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind_model::pool::{Pool, PoolName};
+use tradewind_model::ledger::rule_set::RuleSet;
+use tradewind_model::rule::pool::{Pool, PoolName};
 use tradewind_model::rule::{Scheme, Target, TargetAddress};
-use tradewind_model::rule_set::RuleSet;
 use tradewind_routing::pools::Pools;
 
 use super::seed;

@@ -10,10 +10,10 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tradewind_engine::port::OverrideWrite;
 use tradewind_engine::protection::order::order_overrides;
-use tradewind_model::outline::{Outline, OutlineReader, Protection, ProtectionKind};
-use tradewind_model::record::Body;
+use tradewind_model::ledger::record::Body;
+use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::rule::HostPattern;
-use tradewind_model::rule_set::RuleSet;
+use tradewind_model::rule::outline::{Outline, OutlineReader, Protection, ProtectionKind};
 
 use super::seed;
 use super::world::{MS, Options, SECOND, World, override_write};

@@ -12,8 +12,8 @@ use tradewind_engine::purges::issuer::{BatchSigner, Issuer, Receipt};
 use tradewind_engine::purges::logs::PurgeLogs;
 use tradewind_engine::purges::port::{PurgeEffect, PurgeInput};
 use tradewind_model::moment::Moment;
-use tradewind_model::purge::{Purge, PurgePositions};
-use tradewind_model::purge_batch::{PurgeBatch, PurgeUpdate};
+use tradewind_model::protocol::purge::{Purge, PurgePositions};
+use tradewind_model::protocol::purge_batch::{PurgeBatch, PurgeUpdate};
 
 use super::caches::{Cache, Mechanism, Origin};
 use super::world::{Happening, World, address, index_of};

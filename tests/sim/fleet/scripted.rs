@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use tradewind_engine::port::{Event, Expected, OverrideWrite};
 use tradewind_model::ids::RuleId;
-use tradewind_model::record::Body;
+use tradewind_model::ledger::record::Body;
 use tradewind_test_support::repository_path;
 
 use super::world::{MS, Options, World};
@@ -110,7 +110,7 @@ fn number(node: &str) -> usize {
     node.strip_prefix('n').unwrap().parse().unwrap()
 }
 
-fn position(at: tradewind_model::head::Position) -> String {
+fn position(at: tradewind_model::ledger::head::Position) -> String {
     format!("epoch {} revision {}\n", at.epoch, at.revision)
 }
 

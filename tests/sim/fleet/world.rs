@@ -12,12 +12,12 @@ use tradewind_engine::port::{
     Event as Told, Expected, Input, OverrideWrite, PullWhat, Pulled, StreamMessage, Ticket,
     WriteRefused, Written,
 };
-use tradewind_model::delta::Changes;
-use tradewind_model::head::Position;
 use tradewind_model::ids::{NodeId, PeerAddr, RuleId};
-use tradewind_model::key::PrivateKey;
+use tradewind_model::ledger::delta::Changes;
+use tradewind_model::ledger::head::Position;
+use tradewind_model::ledger::key::PrivateKey;
+use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::{Moment, WallTime};
-use tradewind_model::record::Body;
 
 use super::authority::{Authority, Follower, Next};
 use super::checks::Checks;
@@ -121,15 +121,51 @@ pub struct Counts {
 }
 
 pub(super) enum Happening {
-    Input { node: usize, life: u32, input: Input },
-    Tick { node: usize },
-    Ask { to: usize, question: Ticket, input: Box<Input> },
-    Pulled { to: usize, question: Ticket, ticket: Ticket, what: PullWhat },
-    Neighbours { to: usize, question: Ticket },
-    Hello { node: usize, life: u32, ticket: Ticket, hello: Box<tradewind_model::follow::Hello> },
-    HandIn { node: usize, life: u32, overrides: Vec<tradewind_model::overrides::Override> },
-    Offered { node: usize, life: u32, ledger: Box<tradewind_model::ledger::Ledger> },
-    Stored { node: usize, life: u32, ticket: Ticket, keep: Box<StoredState> },
+    Input {
+        node: usize,
+        life: u32,
+        input: Input,
+    },
+    Tick {
+        node: usize,
+    },
+    Ask {
+        to: usize,
+        question: Ticket,
+        input: Box<Input>,
+    },
+    Pulled {
+        to: usize,
+        question: Ticket,
+        ticket: Ticket,
+        what: PullWhat,
+    },
+    Neighbours {
+        to: usize,
+        question: Ticket,
+    },
+    Hello {
+        node: usize,
+        life: u32,
+        ticket: Ticket,
+        hello: Box<tradewind_model::protocol::follow::Hello>,
+    },
+    HandIn {
+        node: usize,
+        life: u32,
+        overrides: Vec<tradewind_model::ledger::overrides::Override>,
+    },
+    Offered {
+        node: usize,
+        life: u32,
+        ledger: Box<tradewind_model::ledger::Ledger>,
+    },
+    Stored {
+        node: usize,
+        life: u32,
+        ticket: Ticket,
+        keep: Box<StoredState>,
+    },
     Beacon,
     Purge(PurgeHappening),
 }
@@ -440,7 +476,7 @@ impl World {
         node: usize,
         life: u32,
         ticket: Ticket,
-        hello: &tradewind_model::follow::Hello,
+        hello: &tradewind_model::protocol::follow::Hello,
     ) {
         if self.nodes[node].life != life {
             return;
@@ -467,7 +503,7 @@ impl World {
         &mut self,
         node: usize,
         life: u32,
-        overrides: Vec<tradewind_model::overrides::Override>,
+        overrides: Vec<tradewind_model::ledger::overrides::Override>,
     ) {
         let ticket = self.authority.followers.get(&node).map(|follower| follower.ticket);
         let (true, Some(ticket)) = (self.authority.up && self.nodes[node].life == life, ticket)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tradewind_model::outcome::RequestOutcome;
+use tradewind_model::reports::outcome::RequestOutcome;
 
 use super::findings::{Findings, SEEDS};
 use super::node::Policy;

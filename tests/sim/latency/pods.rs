@@ -5,7 +5,7 @@ use std::time::Duration;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind_model::outcome::RequestOutcome;
+use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_test_support::seeds;
 
 use super::findings::{Findings, SEEDS};

@@ -3,7 +3,7 @@
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use tradewind_model::moment::Moment;
-use tradewind_model::outcome::{Fault, RequestOutcome};
+use tradewind_model::reports::outcome::{Fault, RequestOutcome};
 
 use super::traffic::Request;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tradewind_model::moment::Moment;
-use tradewind_model::outcome::{Fault, RequestOutcome};
+use tradewind_model::reports::outcome::{Fault, RequestOutcome};
 use tradewind_model::rule::Outlier;
 use tradewind_routing::attempt::Attempt;
 use tradewind_routing::cell::{TargetCell, Witness};

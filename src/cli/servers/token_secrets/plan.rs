@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tradewind_model::ids::ClusterId;
-use tradewind_model::key::PublicKey;
+use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::limits::WRITE_PREFIXES;
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_platform::identity::grant::Grant;

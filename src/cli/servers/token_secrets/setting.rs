@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use tradewind_model::group::GroupName;
 use tradewind_model::ids::{NodeId, RuleId};
-use tradewind_model::marks::revocation_of_person;
+use tradewind_model::ledger::marks::revocation_of_person;
+use tradewind_model::protocol::group::GroupName;
 use tradewind_platform::identity::pools::is_pool_pattern;
 
 const FORM: &str = "give secret=NAMESPACE/NAME, and either group=NAME with an optional region= and \

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use axum::extract::State;
 use axum::routing::get;
 use serde_json::{Value, json};
-use tradewind_model::key::PrivateKey;
+use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::moment::WallTime;
 use tradewind_orchestrator::{Orchestrator, OrchestratorOptions};
 use tradewind_platform::telemetry::clock::Clock;

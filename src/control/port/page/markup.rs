@@ -2,7 +2,7 @@
 //!
 //! Invariant: all text is escaped, and its invisible characters are made visible.
 
-use tradewind_model::invisible::is_invisible;
+use tradewind_model::text::invisible::is_invisible;
 
 /// HTML that grows.
 pub(super) struct Markup(pub(super) String);

@@ -2,10 +2,10 @@
 
 use tradewind_engine::problems::level_problems::standbys_in_use;
 use tradewind_engine::traffic::overview::Overview;
-use tradewind_model::balance::{RegionName, RegionPreference};
 use tradewind_model::ids::RuleId;
-use tradewind_model::plural::plural;
 use tradewind_model::rule::Rule;
+use tradewind_model::rule::balance::{RegionName, RegionPreference};
+use tradewind_model::text::plural::plural;
 
 use super::document::rules::Label;
 

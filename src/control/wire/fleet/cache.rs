@@ -3,10 +3,10 @@
 use std::cmp::Reverse;
 
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
-use tradewind_model::cache_traffic::{CacheRequests, CacheResult, CacheSize};
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::cache_traffic::{CacheRequests, CacheResult, CacheSize};
+use tradewind_model::reports::traffic::share;
 use tradewind_model::rule::Rule;
-use tradewind_model::traffic::share;
 use tradewind_routing::cache::settings::CacheFilter;
 
 use super::document::rules::Label;

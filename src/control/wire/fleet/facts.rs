@@ -6,10 +6,10 @@ use std::sync::Arc;
 use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::{Overview, Rules};
-use tradewind_model::head::Position;
 use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::{Moment, WallTime, millis};
-use tradewind_model::report_details::NodeLinks;
+use tradewind_model::protocol::report_details::NodeLinks;
 use tradewind_model::words;
 
 use super::document::Source;

@@ -1,7 +1,7 @@
 //! How the fleet document writes its numbers.
 
-use tradewind_model::latencies::Latencies;
-use tradewind_model::traffic::{Requests, share};
+use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::traffic::{Requests, share};
 
 use super::document::traffic::Figures;
 

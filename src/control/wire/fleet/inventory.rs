@@ -10,7 +10,7 @@ use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::moment::{Moment, WallTime, millis};
-use tradewind_model::sync_source::MARKER;
+use tradewind_model::protocol::sync_source::MARKER;
 
 use super::document::FleetDocument;
 use super::document::inventory::{CertificateEntry, RelayEntry, SyncEntry};

@@ -6,11 +6,11 @@ use tradewind_engine::fleet::node_state::{Observation, SAME_NAME, node_state};
 use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::fleet::propagation::Spread;
 use tradewind_engine::problems::relay_regions::relay_address;
-use tradewind_model::head::Position;
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::{WallTime, millis};
-use tradewind_model::report_details::Sighting;
+use tradewind_model::protocol::report_details::Sighting;
 use tradewind_proto::v1 as proto;
 
 use crate::wire::stream::follow_words;

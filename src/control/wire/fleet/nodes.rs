@@ -6,7 +6,7 @@ use std::time::Duration;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::{Moment, millis};
-use tradewind_model::report_details::NeighbourLink;
+use tradewind_model::protocol::report_details::NeighbourLink;
 
 use super::document::nodes::{
     Distance, LatencyEntry, Links, NeighbourEntry, NodeEntry, RegionEntry,

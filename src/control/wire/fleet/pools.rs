@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tradewind_model::ids::RuleId;
-use tradewind_model::pool::PoolName;
+use tradewind_model::rule::pool::PoolName;
 use tradewind_model::rule::{Action, Rule, TargetAddress};
 
 use super::document::rules::{PoolEntry, PoolSource, RuleEntry};

@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 use tradewind_engine::refusals::figures::{RefusalStep, RefusalSums, RefusedShare};
 use tradewind_engine::traffic::fleet_traffic::STEP;
 use tradewind_model::ids::RuleId;
-use tradewind_model::refusal::StatusClasses;
-use tradewind_model::traffic::share;
+use tradewind_model::reports::refusal::StatusClasses;
+use tradewind_model::reports::traffic::share;
 
 use super::document::traffic::{Figures, History, Refusal};
 use super::figures::{rate, rounded};

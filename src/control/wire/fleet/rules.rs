@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_engine::traffic::outcomes::Unanswered;
 use tradewind_engine::traffic::overview::Overview;
-use tradewind_model::hedge::{HedgeCounts, HedgeSetting};
 use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::reports::hedges::HedgeCounts;
+use tradewind_model::reports::traffic::share;
+use tradewind_model::rule::hedge::HedgeSetting;
 use tradewind_model::rule::{
     Action, Alternative, HostPattern, PathMatch, PathRewrite, Redirect, Rule, Target, TargetAddress,
 };
-use tradewind_model::traffic::share;
 use tradewind_routing::sets;
 use tradewind_rules::filters;
 

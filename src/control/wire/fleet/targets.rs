@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use tradewind_engine::problems::target_problems::faults;
 use tradewind_engine::traffic::overview::{Overview, TargetOverview, TargetState};
+use tradewind_model::reports::traffic::{Attempts, share};
 use tradewind_model::rule::TargetAddress;
-use tradewind_model::traffic::{Attempts, share};
 
 use super::document::traffic::{Flow, RegionFlow, TargetEntry};
 use super::facts::FleetFacts;

@@ -7,9 +7,9 @@ use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::traffic::fleet_traffic::STEP;
 use tradewind_model::ids::{NodeId, RuleId};
-use tradewind_model::latencies::Latencies;
 use tradewind_model::moment::{Moment, millis};
-use tradewind_model::traffic::Requests;
+use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::traffic::Requests;
 
 use super::document::traffic::{Figures, History};
 use super::document::{FleetDocument, LedgerPosition, ProblemEntry};

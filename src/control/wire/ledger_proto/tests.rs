@@ -2,8 +2,8 @@
 
 use proptest::prelude::*;
 use prost::Message;
-use tradewind_model::hex::hex;
 use tradewind_model::samples;
+use tradewind_model::text::hex::hex;
 use tradewind_test_support::repository_path;
 
 use super::*;

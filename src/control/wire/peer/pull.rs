@@ -6,11 +6,11 @@
 
 use bytes::{Buf, BytesMut};
 use prost::Message;
-use tradewind_model::exchange::PullFrame;
-use tradewind_model::head::Beacon;
-use tradewind_model::key::KeyLink;
+use tradewind_model::ledger::head::Beacon;
+use tradewind_model::ledger::key::KeyLink;
+use tradewind_model::ledger::overrides::Override;
 use tradewind_model::limits;
-use tradewind_model::overrides::Override;
+use tradewind_model::protocol::exchange::PullFrame;
 use tradewind_proto::error::WireError;
 use tradewind_proto::v1::pull_frame::Kind;
 use tradewind_proto::{field, v1 as proto};

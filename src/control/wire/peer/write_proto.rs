@@ -1,9 +1,9 @@
 //! A write that a node forwards to an orchestrator, as protobuf and back.
 
 use tradewind_engine::protection::warnings::Warning;
-use tradewind_model::head::Position;
 use tradewind_model::ids::{RuleId, Version, WriteId};
-use tradewind_model::record::Body;
+use tradewind_model::ledger::head::Position;
+use tradewind_model::ledger::record::Body;
 use tradewind_proto::error::WireError;
 use tradewind_proto::v1::rule_write;
 use tradewind_proto::{field, v1 as proto};

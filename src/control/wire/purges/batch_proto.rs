@@ -7,11 +7,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 use tradewind_engine::purges::logs::MAX_PAGE_BATCHES;
+use tradewind_model::ledger::overrides::AuthorCertificate;
 use tradewind_model::limits;
 use tradewind_model::moment::WallTime;
-use tradewind_model::overrides::AuthorCertificate;
-use tradewind_model::purge::{LogId, Purge, PurgePositions, PurgeScope};
-use tradewind_model::purge_batch::{
+use tradewind_model::protocol::purge::{LogId, Purge, PurgePositions, PurgeScope};
+use tradewind_model::protocol::purge_batch::{
     MAX_BATCH_BYTES, MAX_LOGS, MAX_PURGES, PurgeBatch, PurgeUpdate,
 };
 use tradewind_model::rule::HostPattern;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tradewind_engine::purges::issuer::Receipt;
 use tradewind_engine::purges::logs::PurgeLogs;
 use tradewind_engine::purges::progress::{NodeNames, Progress};
-use tradewind_model::purge::{LogId, Purge};
+use tradewind_model::protocol::purge::{LogId, Purge};
 use tradewind_proto::error::WireError;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::purge::Scope;

@@ -1,7 +1,9 @@
 //! The cache's part of a traffic summary as a protobuf message of bounded size.
 
 use prost::Message;
-use tradewind_model::cache_traffic::{CacheRequests, CacheSize, CacheSummary, RuleCacheTraffic};
+use tradewind_model::reports::cache_traffic::{
+    CacheRequests, CacheSize, CacheSummary, RuleCacheTraffic,
+};
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 

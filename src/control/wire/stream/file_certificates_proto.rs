@@ -1,8 +1,8 @@
 //! The names in the certificate files of a node, as a part of its traffic summary.
 
 use prost::Message;
-use tradewind_model::expiry::{FileCertificate, FileCertificates};
 use tradewind_model::moment::WallTime;
+use tradewind_model::reports::expiry::{FileCertificate, FileCertificates};
 use tradewind_proto::v1 as proto;
 
 /// What the names may take of a summary: about eight of them.

@@ -2,9 +2,9 @@
 //!
 //! An unknown word is an error: a state that is not recognised must not be shown as another.
 
-use tradewind_model::follow::{FeedState, Path, RejectedRule, Report};
-use tradewind_model::head::Position;
+use tradewind_model::ledger::head::Position;
 use tradewind_model::limits;
+use tradewind_model::protocol::follow::{FeedState, Path, RejectedRule, Report};
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 

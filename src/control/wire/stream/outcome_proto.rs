@@ -1,9 +1,11 @@
 //! The field `outcomes` of a traffic summary, as protobuf.
 
 use prost::Message;
-use tradewind_model::cache_traffic::RuleCookies;
-use tradewind_model::hedge::HedgeCounts;
-use tradewind_model::outcome_counts::{MAX_LISTED, OutcomeSummary, Outcomes, RuleOutcomes};
+use tradewind_model::reports::cache_traffic::RuleCookies;
+use tradewind_model::reports::hedges::HedgeCounts;
+use tradewind_model::reports::outcome_counts::{
+    MAX_LISTED, OutcomeSummary, Outcomes, RuleOutcomes,
+};
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 

@@ -3,9 +3,9 @@
 //! Each list has its own share of the room, and what does not fit is left out from its end. The
 //! first entry of a list is always sent. Causes of later releases are skipped.
 
-use tradewind_model::clients::{ClientSample, ClientSet, EMPTY_SLOT, SAMPLE_SLOTS};
 use tradewind_model::ids::RuleId;
-use tradewind_model::refusal::{
+use tradewind_model::reports::clients::{ClientSample, ClientSet, EMPTY_SLOT, SAMPLE_SLOTS};
+use tradewind_model::reports::refusal::{
     RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals, SiteRequests,
     StatusClasses,
 };

@@ -1,8 +1,8 @@
 //! The relays and parents that an orchestrator sends to a node, as protobuf.
 
-use tradewind_model::follow::{RelayList, RelayNode};
 use tradewind_model::ids::NodeId;
 use tradewind_model::limits;
+use tradewind_model::protocol::follow::{RelayList, RelayNode};
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 

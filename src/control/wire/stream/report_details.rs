@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
-use tradewind_model::head::Position;
+use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::millis;
-use tradewind_model::report_details::{
+use tradewind_model::protocol::report_details::{
     MAX_LINKS, MAX_SIGHTED_REJECTIONS, MAX_SIGHTINGS, NeighbourLink, NodeLinks, ReportDetails,
     Sighting, TargetLink,
 };

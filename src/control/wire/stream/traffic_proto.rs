@@ -10,11 +10,11 @@ use std::time::Duration;
 use prost::Message;
 use tradewind_model::login::{AuthFault, AuthProblem};
 use tradewind_model::moment::WallTime;
-use tradewind_model::outcome_counts::TrafficReport;
 use tradewind_model::readiness::{NotReady, NotReadyCause};
-use tradewind_model::relay_problem::{NAMED_RELAYS, RelayFault, RelayName, RelayProblem};
-use tradewind_model::responses::{PLACES, Responses};
-use tradewind_model::traffic::{
+use tradewind_model::reports::outcome_counts::TrafficReport;
+use tradewind_model::reports::relay_problem::{NAMED_RELAYS, RelayFault, RelayName, RelayProblem};
+use tradewind_model::reports::responses::{PLACES, Responses};
+use tradewind_model::reports::traffic::{
     Figures, RefusedClient, RolloutFigures, RuleTraffic, TrafficSummary,
 };
 use tradewind_proto::conversions::traffic::{latencies_message, read_latencies};
@@ -23,8 +23,7 @@ use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 use tradewind_rules::filters::client_name;
 
-use super::outcome_proto;
-use super::{cache_traffic_proto, file_certificates_proto, refusal_proto};
+use super::{cache_traffic_proto, file_certificates_proto, outcome_proto, refusal_proto};
 
 /// A summary as a message, without the rules that don't fit.
 pub(crate) fn message(summary: &TrafficSummary) -> proto::TrafficSummary {
@@ -327,12 +326,12 @@ const DISTANCES: usize = 24;
 
 #[cfg(test)]
 mod tests {
-    use tradewind_model::cache_traffic::RuleCookies;
-    use tradewind_model::latencies::{BUCKETS, Latencies};
-    use tradewind_model::outcome_counts::{OutcomeSummary, Outcomes, RuleOutcomes};
-    use tradewind_model::refusal::RefusalSummary;
+    use tradewind_model::reports::cache_traffic::RuleCookies;
+    use tradewind_model::reports::latencies::{BUCKETS, Latencies};
+    use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes, RuleOutcomes};
+    use tradewind_model::reports::refusal::RefusalSummary;
+    use tradewind_model::reports::traffic::{Attempts, Requests, TargetCondition, TargetTraffic};
     use tradewind_model::samples;
-    use tradewind_model::traffic::{Attempts, Requests, TargetCondition, TargetTraffic};
 
     use super::*;
 
@@ -488,7 +487,7 @@ mod tests {
                     outcomes: counts,
                     rejected_with: 404,
                     rejected_at: vec![(3, 2)],
-                    hedges: tradewind_model::hedge::HedgeCounts([4, 1, 0]),
+                    hedges: tradewind_model::reports::hedges::HedgeCounts([4, 1, 0]),
                 };
                 30
             ],

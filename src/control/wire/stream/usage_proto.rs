@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use tradewind_model::limits::{NODE_BUCKETS, REPORTS_BUCKETS, USAGE_BUCKETS};
 use tradewind_model::moment::{WallTime, millis};
-use tradewind_model::rate_limit::{
+use tradewind_model::rule::rate_limit::{
     BucketId, BucketLevel, OthersUsage, RateLimit, Usage, UsageReport,
 };
 use tradewind_proto::error::WireError;

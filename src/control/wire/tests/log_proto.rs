@@ -3,12 +3,12 @@
 use tradewind_engine::commits::filed::FiledKind;
 use tradewind_engine::commits::sequencer::Commits;
 use tradewind_engine::commits::write::{Intent, Write};
-use tradewind_model::commit_note::EditOrigin;
 use tradewind_model::ids::NodeId;
-use tradewind_model::key::PrivateKey;
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::commit_note::EditOrigin;
+use tradewind_model::ledger::key::PrivateKey;
+use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::WallTime;
-use tradewind_model::record::Body;
 use tradewind_model::samples;
 
 use super::*;

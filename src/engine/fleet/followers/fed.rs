@@ -5,11 +5,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tradewind_model::follow::{Path, RejectedRule};
-use tradewind_model::head::Position;
 use tradewind_model::ids::NodeId;
+use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::Moment;
-use tradewind_model::report_details::{NodeLinks, ReportDetails, SIGHTING_TTL, Sighting};
+use tradewind_model::protocol::follow::{Path, RejectedRule};
+use tradewind_model::protocol::report_details::{NodeLinks, ReportDetails, SIGHTING_TTL, Sighting};
 
 use super::{Follower, Followers, StreamId};
 use crate::times::TIMES;

@@ -4,7 +4,7 @@ use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::moment::Moment;
-use tradewind_model::peer::NeighbourKind;
+use tradewind_model::protocol::peer::NeighbourKind;
 
 use super::Neighbourhood;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use tradewind_model::acme::PATH;
+use tradewind_model::protocol::acme::PATH;
 
 use crate::kubernetes::objects::{Object, list};
 use crate::missing::Note;

@@ -7,11 +7,11 @@ mod relayed;
 use std::path::Path;
 
 use tradewind_model::ids::NodeId;
+use tradewind_model::ledger::rule_set::FileRule;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
-use tradewind_model::rollout::{Rollout, Scope, Stage};
+use tradewind_model::rule::rollout::{Rollout, Scope, Stage};
 use tradewind_model::rule::{Action, Target};
-use tradewind_model::rule_set::FileRule;
 use tradewind_proxy::upstream::resolve::AddressPolicy;
 use tradewind_routing::expression::compiled_bytes;
 use tradewind_rules::wire::document::rules_from_yaml_or_json;
@@ -187,7 +187,7 @@ fn staged_data(old: Option<&str>, new: &str, nodes: &[&str]) -> Bytes {
         scope: Scope { nodes, ..Scope::default() },
         paused: false,
         stage_time: std::time::Duration::from_secs(60),
-        unclear: tradewind_model::rollout::Unclear::Wait,
+        unclear: tradewind_model::rule::rollout::Unclear::Wait,
         began: WallTime(1),
         author: String::new(),
         message: String::new(),

@@ -1,6 +1,6 @@
 //! Claims about the account: its key after a rotation of the cluster key, and a change of the CA.
 
-use tradewind_model::certificate::{CertificateRecord, ManagedName};
+use tradewind_model::ledger::certificate::{CertificateRecord, ManagedName};
 
 use super::authority::{Authority, KeyChanges};
 use super::{NAME, add_name, eventually, problem, start, until};

@@ -1,6 +1,6 @@
 //! Claims about names that are verified by DNS. `tests/it` has those that need a name server.
 
-use tradewind_model::certificate::{Challenge, NameOrigin};
+use tradewind_model::ledger::certificate::{Challenge, NameOrigin};
 
 use super::authority::Authority;
 use super::{NAME, add_name, problem, settings, start, until};

@@ -8,7 +8,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::json;
-use tradewind_model::certificate::{CertificateRecord, FleetCertificate, ManagedName, NameOrigin};
+use tradewind_model::ledger::certificate::{
+    CertificateRecord, FleetCertificate, ManagedName, NameOrigin,
+};
 use tradewind_model::moment::WallTime;
 
 use self::authority::Authority;

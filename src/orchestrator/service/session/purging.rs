@@ -5,8 +5,8 @@
 use tonic::Status;
 use tradewind_control::wire::stream::follow_proto::follow_frames;
 use tradewind_engine::purges::cursor::Cursor;
-use tradewind_model::exchange::FromOrchestrator;
-use tradewind_model::purge_batch::PurgeUpdate;
+use tradewind_model::protocol::exchange::FromOrchestrator;
+use tradewind_model::protocol::purge_batch::PurgeUpdate;
 
 use super::{Following, Out, send};
 

@@ -8,13 +8,13 @@ use tradewind_control::wire::stream::report_details::read_details;
 use tradewind_engine::commits::recovery::{Offer, offered_ledger};
 use tradewind_engine::fleet::followers::StreamId;
 use tradewind_engine::fleet::node_state::longest_silence;
-use tradewind_model::delta::Delta;
-use tradewind_model::exchange::{FromNode, FromOrchestrator};
-use tradewind_model::follow::{Report, Settled, SettledOutcome};
 use tradewind_model::ids::NodeId;
+use tradewind_model::ledger::delta::Delta;
+use tradewind_model::ledger::overrides::Override;
 use tradewind_model::limits;
-use tradewind_model::overrides::Override;
-use tradewind_model::report_details::ReportDetails;
+use tradewind_model::protocol::exchange::{FromNode, FromOrchestrator};
+use tradewind_model::protocol::follow::{Report, Settled, SettledOutcome};
+use tradewind_model::protocol::report_details::ReportDetails;
 use tradewind_proto::v1::FollowRequest;
 use tradewind_proto::v1::follow_request::Kind;
 

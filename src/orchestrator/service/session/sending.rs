@@ -8,8 +8,8 @@ use tokio::sync::mpsc;
 use tonic::Status;
 use tradewind_control::wire::stream::follow_proto::follow_frames;
 use tradewind_engine::commits::fence::{HeadVerdict, judge_head};
-use tradewind_model::exchange::FromOrchestrator;
-use tradewind_model::head::{Position, SignedHead};
+use tradewind_model::ledger::head::{Position, SignedHead};
+use tradewind_model::protocol::exchange::FromOrchestrator;
 
 use super::{Following, Out, send};
 use crate::command::Command;

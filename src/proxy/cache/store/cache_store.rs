@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::HeaderMap;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
-use tradewind_model::purge::Purge;
+use tradewind_model::protocol::purge::Purge;
 use tradewind_routing::cache::credentials::Credentials;
 use tradewind_routing::cache::freshness::Freshness;
 use tradewind_routing::cache::resource::Resource;

@@ -8,7 +8,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
-use tradewind_model::purge::Purge;
+use tradewind_model::protocol::purge::Purge;
 use tradewind_routing::cache::stamps::{Stamp, Stamps, Subject, Verdict};
 
 use super::entry::Entry;

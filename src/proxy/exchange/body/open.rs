@@ -8,7 +8,7 @@ use std::task::Poll;
 use bytes::Bytes;
 use http_body::Frame;
 use tradewind_model::moment::Moment;
-use tradewind_model::outcome::RequestOutcome;
+use tradewind_model::reports::outcome::RequestOutcome;
 
 use crate::exchange::observation::Observation;
 use crate::exchange::outcome;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use http::Uri;
 use http::header::{COOKIE, HeaderMap, HeaderName, HeaderValue};
 use tradewind_model::moment::Moment;
-use tradewind_model::plural::plural;
+use tradewind_model::text::plural::plural;
 use tradewind_routing::cache::credentials::Credentials;
 use tradewind_routing::cache::freshness::Freshness;
 use tradewind_routing::cache::terms::CacheRequest;

@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use http::StatusCode;
 use http::header::{TRANSFER_ENCODING, UPGRADE};
 use tradewind_model::moment::Moment;
-use tradewind_model::plural::plural;
-use tradewind_model::pool::PoolName;
 use tradewind_model::readiness::NotReady;
+use tradewind_model::rule::pool::PoolName;
 use tradewind_model::rule::{Action, Balance, Respond};
+use tradewind_model::text::plural::plural;
 use tradewind_routing::hedge::{Hedging, MIN_RESPONSES};
 use tradewind_rules::schema::quantity::show_size;
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use tradewind_model::ids::RuleId;
-use tradewind_model::latency::AddressLatency;
 use tradewind_model::moment::Moment;
-use tradewind_model::pool::PoolName;
+use tradewind_model::reports::latency::AddressLatency;
+use tradewind_model::rule::pool::PoolName;
 use tradewind_model::rule::{Balance, TargetAddress};
 use tradewind_routing::explain;
 use tradewind_routing::explain::Explained;

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use http::{Request, StatusCode, request};
-use tradewind_model::acme;
 use tradewind_model::ids::RuleId;
+use tradewind_model::protocol::acme;
 use tradewind_model::rule::Alternative;
 use tradewind_routing::matcher::MatchInput;
 use tradewind_routing::protection::evidence;

@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard};
 use tradewind_model::limits::NODE_BUCKETS;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
-use tradewind_model::rate_limit::{BucketId, BucketLevel, RateLimit, Usage};
+use tradewind_model::rule::rate_limit::{BucketId, BucketLevel, RateLimit, Usage};
 use tradewind_routing::rate_limit::Bucket;
 
 /// All buckets of a node.

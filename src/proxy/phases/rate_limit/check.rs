@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use tradewind_model::clients::ClientSample;
-use tradewind_model::rate_limit::RateLimit;
+use tradewind_model::reports::clients::ClientSample;
+use tradewind_model::rule::rate_limit::RateLimit;
 
 use super::limiter::RateLimiter;
 use crate::exchange::Exchange;

@@ -11,8 +11,8 @@ use tokio::sync::Notify;
 use tradewind_model::limits::REPORT_BUCKETS;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
-use tradewind_model::rate_limit::{BucketId, BucketLevel, Usage};
-use tradewind_model::traffic::RefusedClient;
+use tradewind_model::reports::traffic::RefusedClient;
+use tradewind_model::rule::rate_limit::{BucketId, BucketLevel, Usage};
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_routing::rate_limit::Bucket;
 use tradewind_rules::filters::{ActiveLimit, ClientBuckets, LimitClient};
@@ -266,7 +266,7 @@ const KEPT_REMAINING_MIN: Duration = Duration::from_secs(2);
 #[cfg(test)]
 mod tests {
     use tradewind_model::limits::NODE_BUCKETS;
-    use tradewind_model::rate_limit::RateLimit;
+    use tradewind_model::rule::rate_limit::RateLimit;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tradewind_model::ids::RuleId;
-use tradewind_model::traffic::RefusedClient;
+use tradewind_model::reports::traffic::RefusedClient;
 use tradewind_platform::telemetry::metric_text;
 use tradewind_rules::filters::ActiveLimit;
 

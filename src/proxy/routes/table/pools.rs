@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
 
-use tradewind_model::balance::BalanceOptions;
 use tradewind_model::ids::{RuleId, Version};
-use tradewind_model::pool::{Pool, PoolEntry, PoolName};
+use tradewind_model::rule::balance::BalanceOptions;
+use tradewind_model::rule::pool::{Pool, PoolEntry, PoolName};
+use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{Action, ActiveHealth, Rule, Target};
-use tradewind_model::target_trust::TargetTrust;
 use tradewind_routing::distance_hints::expect_distances;
 use tradewind_routing::pools::{PoolUsers, Pools};
 

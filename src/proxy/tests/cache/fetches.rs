@@ -1,11 +1,10 @@
 //! Simultaneous misses: who shares a fetch, and who must not.
 
-use std::io::Read;
-use std::io::Write;
+use std::io::{Read, Write};
 use std::time::Duration;
 
 use serde_json::json;
-use tradewind_model::purge::{Purge, PurgeScope};
+use tradewind_model::protocol::purge::{Purge, PurgeScope};
 
 use super::scripted::{Asked, CacheBed, Client, FRESH, Reply, STALE};
 use crate::tests::bed::{PATIENCE, Setup};

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 
 use serde_json::json;
-use tradewind_model::traffic::Requests;
+use tradewind_model::reports::traffic::Requests;
 
 use super::scripted::{CacheBed, Client, FRESH};
 use crate::tests::bed::{Setup, block_on};

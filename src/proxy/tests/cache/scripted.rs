@@ -8,8 +8,8 @@ use std::sync::mpsc::{Receiver, channel};
 
 use serde_json::{Value, json};
 use tradewind_model::ids::RuleId;
+use tradewind_model::reports::traffic::Requests;
 use tradewind_model::rule::Rule;
-use tradewind_model::traffic::Requests;
 use tradewind_rules::wire::document::rule_data_from_json;
 
 use crate::cache::store::CacheStore;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::json;
-use tradewind_model::purge::PurgeScope;
+use tradewind_model::protocol::purge::PurgeScope;
 
 use super::fetches::purge;
 use super::scripted::{Asked, CacheBed, Reply, Target};

@@ -1,7 +1,7 @@
 //! Stale entries: revalidation, and their use while it runs or when targets fail.
 
 use serde_json::json;
-use tradewind_model::traffic::Requests;
+use tradewind_model::reports::traffic::Requests;
 
 use super::scripted::{CacheBed, FRESH, STALE};
 

@@ -1,7 +1,7 @@
 //! The cache and the choice of a target: sticky cookies, standbys, hashes and empty pools.
 
 use serde_json::{Value, json};
-use tradewind_model::traffic::Requests;
+use tradewind_model::reports::traffic::Requests;
 use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::scripted::{CacheBed, FRESH, STALE, Target};

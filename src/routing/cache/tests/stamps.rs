@@ -3,7 +3,7 @@
 use prop::sample::select;
 use proptest::prelude::*;
 use tradewind_model::ids::{NodeId, RuleId};
-use tradewind_model::purge::{Purge, PurgeScope, PurgeSubject};
+use tradewind_model::protocol::purge::{Purge, PurgeScope, PurgeSubject};
 use tradewind_model::rule::HostPattern;
 
 use super::*;

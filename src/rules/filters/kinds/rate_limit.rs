@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tradewind_model::rate_limit::RateLimit;
+use tradewind_model::rule::rate_limit::RateLimit;
 use tradewind_model::rule::{Filter, FilterSettings, same};
 
 use crate::filters::active::Activation;

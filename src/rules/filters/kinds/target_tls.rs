@@ -7,7 +7,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use tradewind_model::rule::Filter;
-use tradewind_model::target_trust::TargetTrust;
+use tradewind_model::rule::target_trust::TargetTrust;
 
 use crate::filters::kind::{Kind, Reading};
 use crate::schema::problems::{Findings, Flaw};

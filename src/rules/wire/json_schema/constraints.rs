@@ -5,8 +5,8 @@
 //! both.
 
 use serde_json::{Map, Value, json};
-use tradewind_model::balance::SameSite;
 use tradewind_model::limits::{MAX_PRIORITY, RETRY_ATTEMPTS, TARGET_WEIGHT};
+use tradewind_model::rule::balance::SameSite;
 
 use crate::filters;
 use crate::schema::descriptor::{Field, MessageType};

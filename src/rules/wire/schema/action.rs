@@ -11,7 +11,7 @@ use std::time::Duration;
 use tradewind_model::limits::{
     LATENCY_HINT_SECONDS, RESPOND_BODY_BYTES, TARGET_WEIGHT, TARGETS_PER_RULE,
 };
-use tradewind_model::pool::{Pool, PoolEntry};
+use tradewind_model::rule::pool::{Pool, PoolEntry};
 use tradewind_model::rule::{Action, Redirect, Respond, Scheme, Target, TargetAddress};
 
 use crate::filters::{self, RuleMatch};

@@ -6,11 +6,11 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use tradewind_model::balance::{
+use tradewind_model::limits::{MAX_PRIORITY, REGION_STEPS, SELECTORS};
+use tradewind_model::rule::balance::{
     Balance, BalanceOptions, HashKey, RegionName, RegionPreference, SameSite, Sticky,
 };
-use tradewind_model::limits::{MAX_PRIORITY, REGION_STEPS, SELECTORS};
-use tradewind_model::target::Target;
+use tradewind_model::rule::target::Target;
 use tradewind_model::words;
 
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};

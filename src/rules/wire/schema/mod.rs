@@ -14,8 +14,8 @@ mod policies;
 mod pools;
 mod readiness;
 
-use tradewind_model::given::Given;
-use tradewind_model::pool::UsedPools;
+use tradewind_model::rule::given::Given;
+use tradewind_model::rule::pool::UsedPools;
 use tradewind_model::rule::{Action, Health, Probe, Rule, Scheme, Target};
 
 pub(super) use self::action::ACTIONS;

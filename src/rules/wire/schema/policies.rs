@@ -6,11 +6,11 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tradewind_model::given::{GivenRetry, GivenTimeouts};
-use tradewind_model::hedge::HedgeSetting;
 use tradewind_model::limits::{
     BUFFER_BYTES, CONDITIONS, LABEL_BYTES, RETRY_ATTEMPTS, SELECTORS, TIMEOUT_SECONDS,
 };
+use tradewind_model::rule::given::{GivenRetry, GivenTimeouts};
+use tradewind_model::rule::hedge::HedgeSetting;
 use tradewind_model::rule::{
     ActiveHealth, Buffering, Filter, Health, Limits, NodeSelector, Outlier, Probe, RetryOn,
 };

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use tradewind_model::limits::TARGET_WEIGHT;
-use tradewind_model::pool::{Home, POOL_NAME_BYTES, POOLS_PER_RULE, PoolEntry, PoolName};
+use tradewind_model::rule::pool::{Home, POOL_NAME_BYTES, POOLS_PER_RULE, PoolEntry, PoolName};
 
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::section::{Normal, Section};

@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 use tradewind_engine::problems::traffic_problems::traffic_findings;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::{Overview, Rules};
-use tradewind_model::head::Position;
 use tradewind_model::ids::{Epoch, Revision, Version};
+use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::WallTime;
-use tradewind_model::refusal::{RefusalSummary, StatusClasses};
-use tradewind_model::traffic::{
+use tradewind_model::reports::refusal::{RefusalSummary, StatusClasses};
+use tradewind_model::reports::traffic::{
     Attempts, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
 };
 use tradewind_rules::wire::document::rules_from_yaml_or_json;

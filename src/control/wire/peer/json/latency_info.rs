@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use tradewind_model::latency::{AddressLatency, LatencyInfoRow, LatencySource};
 use tradewind_model::limits;
+use tradewind_model::reports::latency::{AddressLatency, LatencyInfoRow, LatencySource};
 use tradewind_proto::error::WireError;
 use tradewind_proto::field;
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::limits;
 use tradewind_model::moment::WallTime;
-use tradewind_model::peer::{NeighbourKind, PeerCard};
+use tradewind_model::protocol::peer::{NeighbourKind, PeerCard};
 use tradewind_proto::error::WireError;
 use tradewind_proto::field;
 

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
-use tradewind_model::follow::RelayNode;
 use tradewind_model::limits;
+use tradewind_model::protocol::follow::RelayNode;
 use tradewind_proto::error::WireError;
 use tradewind_proto::field;
 

@@ -1,7 +1,7 @@
 //! The field `sightings` of digests and replies. Earlier releases neither send nor read it.
 
 use serde::{Deserialize, Serialize};
-use tradewind_model::report_details::{MAX_SIGHTINGS, Sighting};
+use tradewind_model::protocol::report_details::{MAX_SIGHTINGS, Sighting};
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use tradewind_model::digest::{Digest, DigestReply};
 use tradewind_model::ids::{NodeId, PeerAddr};
-use tradewind_model::latency::{LatencyInfoRow, LatencySource};
+use tradewind_model::ledger::overrides::OverrideSummary;
 use tradewind_model::moment::WallTime;
-use tradewind_model::overrides::OverrideSummary;
-use tradewind_model::peer::{NeighbourKind, PeerCard};
+use tradewind_model::protocol::digest::{Digest, DigestReply};
+use tradewind_model::protocol::peer::{NeighbourKind, PeerCard};
+use tradewind_model::reports::latency::{LatencyInfoRow, LatencySource};
 use tradewind_model::{limits, samples};
 use tradewind_proto::error::WireError;
 use tradewind_test_support::repository_path;

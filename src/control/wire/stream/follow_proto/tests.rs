@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use prost::Message;
-use tradewind_model::follow::{
+use tradewind_model::protocol::follow::{
     FeedState, Path, RejectedRule, RelayList, RelayNode, Report, SettledOutcome,
 };
 use tradewind_model::samples;
@@ -57,7 +57,7 @@ fn settled(outcome: SettledOutcome) -> Settled {
     Settled { mark: samples::override_of(None).mark(), outcome, why: "since".into() }
 }
 
-fn large() -> tradewind_model::delta::Delta {
+fn large() -> tradewind_model::ledger::delta::Delta {
     let records =
         (0..4).map(|at| samples::record(&format!("r{at}"), 40_001 + at, Some(vec![0; 700_000])));
     samples::delta(records.collect())

@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
 
 use tradewind_model::ids::NodeId;
-use tradewind_model::purge::{Purge, PurgeScope};
+use tradewind_model::protocol::purge::{Purge, PurgeScope};
 use tradewind_model::rule::HostPattern;
 use tradewind_routing::cache::tags::Tags;
 

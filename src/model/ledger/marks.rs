@@ -1,0 +1,97 @@
+//! Records of the ledger that are no rules: revocations, nodes that joined, and certificates.
+//!
+//! Revocations and the like are retired from the start, so that every release passes them on. Unlike
+//! deleted rules they must not be forgotten while a credential that they refuse may still be used.
+//! Certificates have contents (`certificate`), which no release takes for those of a rule.
+
+use std::time::Duration;
+
+use super::key::PublicKey;
+use super::record::Record;
+use crate::ids::RuleId;
+use crate::moment::{WallTime, millis};
+pub use crate::record_kind::{CERTIFICATE, JOINED, REVOKED};
+use crate::record_kind::{RETIRED_KEY, RecordKind, TOKEN};
+use crate::text::hex::hex;
+
+/// The longest lifetime of a credential, and some days more.
+const MAX_CREDENTIAL_AGE: Duration = Duration::from_secs(400 * 86_400);
+
+/// Whether an id names a record that is not a rule.
+#[deprecated(note = "use `RecordKind::of`")]
+pub fn is_mark(id: &str) -> bool {
+    RecordKind::of(id) != RecordKind::Rule
+}
+
+/// Whether an id names a record about certificates.
+#[deprecated(note = "use `RecordKind::of`")]
+pub fn is_certificate(id: &str) -> bool {
+    RecordKind::of(id) == RecordKind::Certificate
+}
+
+/// The id of the record that revokes what was issued to a person or a program before it was written.
+pub fn revocation_of_person(name: &str) -> Option<RuleId> {
+    RuleId::parse(&format!("{REVOKED}person.{name}"))
+}
+
+/// The id of the record that revokes what was issued to a node before it was written.
+pub fn revocation_of_node(name: &str) -> Option<RuleId> {
+    RuleId::parse(&format!("{REVOKED}node.{name}"))
+}
+
+/// The id of the record that voids the rules which one token has signed at nodes with this key.
+pub fn revocation_of_writer(key: &PublicKey) -> Option<RuleId> {
+    RuleId::parse(&format!("{REVOKED}writer.{}", hex(&key.0[..16])))
+}
+
+/// The id of the record that makes the nodes which a revocation refuses report that they are not ready.
+pub fn drain_with(revocation: &RuleId) -> Option<RuleId> {
+    RuleId::parse(&format!("{revocation}.drain"))
+}
+
+/// The id of the record of the token with this serial number.
+pub fn record_of_token(serial: u64) -> RuleId {
+    RuleId::parse(&format!("{TOKEN}{serial:016x}")).expect("the prefix and digits are an id")
+}
+
+/// The id of the record that refuses what a former cluster key signed.
+pub fn retirement_of_key(key: &PublicKey) -> Option<RuleId> {
+    let short = hex(&key.0[..16]);
+    RuleId::parse(&format!("{RETIRED_KEY}{short}"))
+}
+
+/// Whether a credential that is older than this record may still be valid.
+pub fn is_needed(record: &Record, now: WallTime) -> bool {
+    match record.id.kind() {
+        RecordKind::Rule | RecordKind::Certificate => false,
+        // A cluster key does not expire.
+        RecordKind::RetiredKey => true,
+        RecordKind::Revocation | RecordKind::Join => {
+            record.created.0.saturating_add(millis(MAX_CREDENTIAL_AGE)) > now.0
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_kind_of_a_record_follows_from_its_id() {
+        let id = |text: &str| RuleId::parse(text);
+        for (id, kind) in [
+            (id("shop"), RecordKind::Rule),
+            (id("tradewind.revoked"), RecordKind::Rule),
+            (id("tradewind.certificate.shop"), RecordKind::Rule),
+            (id(&format!("{CERTIFICATE}{}", "0".repeat(33))), RecordKind::Rule),
+            (id(&format!("{CERTIFICATE}{}", "0f".repeat(16))), RecordKind::Certificate),
+            (Some(record_of_token(7)), RecordKind::Certificate),
+            (id("tradewind.joined.fra1"), RecordKind::Join),
+            (revocation_of_node("fra1"), RecordKind::Revocation),
+            (revocation_of_person("key"), RecordKind::Revocation),
+            (retirement_of_key(&PublicKey([7; 32])), RecordKind::RetiredKey),
+        ] {
+            assert_eq!(id.as_ref().unwrap().kind(), kind, "{id:?}");
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! The fleet's rules as signed history, and what is in force at a node.
+//!
+//! Begin with [`Ledger`], whose operations `changes_since` and `apply` carry the whole protocol. A
+//! [`rule_set`] is a ledger together with the [`overrides`] that nodes wrote during an outage.
+
+mod compacted;
+pub mod delta;
+pub mod fingerprint;
+pub mod head;
+pub mod record;
+
+pub mod key;
+pub mod trust;
+pub mod writer;
+
+pub mod certificate;
+pub mod commit_note;
+pub mod marks;
+
+pub mod overrides;
+pub mod rule_set;
+
+pub use self::compacted::{Change, Ledger};

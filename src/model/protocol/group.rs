@@ -1,0 +1,199 @@
+//! Groups of nodes: machines that join with one token, and come and go by themselves.
+//!
+//! A certificate names its group among the prefixes of the rules that the node may write, in a form
+//! that no rule id begins with. Releases that know no groups therefore accept the certificate, grant
+//! only the other prefixes, and keep the group when they store, report or renew what it says.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::follow::Hello;
+use crate::ids::{NodeId, RuleId};
+use crate::ledger::key::PublicKey;
+use crate::ledger::marks::REVOKED;
+use crate::moment::{WallTime, millis};
+use crate::reports::expiry::is_ending;
+
+/// How long a node that is lost stays known.
+pub const LOST_RETENTION: Duration = Duration::from_secs(15 * 60);
+/// The longest name of a group: the names of its nodes have a dash and `KEY_CHARACTERS` more.
+pub const MAX_NAME_LENGTH: usize = 63 - 1 - KEY_CHARACTERS;
+/// Characters of the hash of a key in the name of a node: 50 bits.
+const KEY_CHARACTERS: usize = 10;
+/// Crockford's Base32, which has no letters that look like digits.
+const ALPHABET: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
+/// What the prefix that names a group begins with. No rule id contains `@`.
+pub const GROUP_PREFIX: &str = "@group:";
+
+/// The name of a group: `[a-z0-9-]{1,52}`, which neither begins nor ends with a dash.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct GroupName(String);
+
+/// What the certificate of a node says about its group, and about the token that it was issued for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupMembership {
+    /// The group.
+    pub name: GroupName,
+    /// After which record of the ledger the token was made. A revocation is such a record.
+    pub token_issued: WallTime,
+    /// When the token expires.
+    pub token_expires: WallTime,
+    /// The lifetime that the token was issued with.
+    pub token_valid: Duration,
+    /// The cluster key that signed the token.
+    pub token_key: PublicKey,
+}
+
+impl GroupName {
+    /// Checks and takes a text; `None` when it is not the name of a group.
+    pub fn parse(text: &str) -> Option<GroupName> {
+        let is_valid = text.len() <= MAX_NAME_LENGTH
+            && NodeId::parse(text).is_some()
+            && !text.starts_with('-')
+            && !text.ends_with('-');
+        is_valid.then(|| GroupName(text.to_owned()))
+    }
+
+    /// The group that a node belongs to, if `node_name` made its name. An operator can give such a
+    /// name to any node, so only a certificate proves it.
+    pub fn suggested_by(node: &NodeId) -> Option<GroupName> {
+        let (group, hash) = node.as_str().rsplit_once('-')?;
+        if hash.len() != KEY_CHARACTERS || !hash.bytes().all(|byte| ALPHABET.contains(&byte)) {
+            return None;
+        }
+        GroupName::parse(group)
+    }
+
+    /// As text.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// The name of the node that joins this group with this public key.
+    pub fn node_name(&self, public_key: &[u8]) -> String {
+        let hash = blake3::derive_key("tradewind/node-name/v1", public_key);
+        let character = |byte: &u8| char::from(ALPHABET[usize::from(*byte) % ALPHABET.len()]);
+        let hash: String = hash.iter().take(KEY_CHARACTERS).map(character).collect();
+        format!("{self}-{hash}")
+    }
+
+    /// The id of the record that revokes the tokens that were made before it, and the certificates
+    /// that were issued for them.
+    pub fn revocation(&self) -> Option<RuleId> {
+        RuleId::parse(&format!("{REVOKED}group.{self}"))
+    }
+
+    /// The id of the record that revokes only the tokens that were made before it.
+    pub fn revocation_of_tokens(&self) -> Option<RuleId> {
+        RuleId::parse(&format!("{REVOKED}group-tokens.{self}"))
+    }
+}
+
+impl fmt::Display for GroupName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl GroupMembership {
+    /// The group that the write prefixes of a certificate name, if any.
+    pub fn among(prefixes: &[String]) -> Option<GroupMembership> {
+        let mut parts = prefixes.first()?.strip_prefix(GROUP_PREFIX)?.split(':');
+        let name = GroupName::parse(parts.next()?)?;
+        let mut number = || parts.next()?.parse::<u64>().ok();
+        Some(GroupMembership {
+            name,
+            token_issued: WallTime(number()?),
+            token_expires: WallTime(number()?),
+            token_valid: Duration::from_millis(number()?),
+            token_key: PublicKey::parse(parts.next()?)?,
+        })
+    }
+
+    /// The first write prefix of the certificate.
+    pub fn to_prefix(&self) -> String {
+        let GroupMembership { name, token_issued, token_expires, token_valid, token_key } = self;
+        let valid = millis(*token_valid);
+        format!("{GROUP_PREFIX}{name}:{}:{}:{valid}:{token_key}", token_issued.0, token_expires.0)
+    }
+
+    /// Whether the group was revoked after the token was made. `written` gives the time of a record
+    /// of the ledger.
+    pub fn is_revoked(&self, written: impl Fn(&RuleId) -> Option<WallTime>) -> bool {
+        self.is_older_than(self.name.revocation(), written)
+    }
+
+    /// Whether the token was revoked, alone or with the certificates.
+    pub fn is_token_revoked(&self, written: impl Fn(&RuleId) -> Option<WallTime>) -> bool {
+        self.is_revoked(&written) || self.is_older_than(self.name.revocation_of_tokens(), &written)
+    }
+
+    /// Whether the token expires so soon that it should be replaced, or has expired.
+    pub fn is_token_ending(&self, now: WallTime) -> bool {
+        let begins = WallTime(self.token_expires.0.saturating_sub(millis(self.token_valid)));
+        is_ending(begins, self.token_expires, now)
+    }
+
+    fn is_older_than(
+        &self,
+        record: Option<RuleId>,
+        written: impl Fn(&RuleId) -> Option<WallTime>,
+    ) -> bool {
+        record.and_then(|id| written(&id)).is_some_and(|at| at >= self.token_issued)
+    }
+}
+
+impl Hello {
+    /// The group of the node, as its certificate says.
+    pub fn group(&self) -> Option<GroupMembership> {
+        GroupMembership::among(&self.writes)
+    }
+
+    /// Whether the node belongs to this group.
+    pub fn is_in(&self, group: &GroupName) -> bool {
+        self.group().is_some_and(|own| own.name == *group)
+    }
+
+    /// Whether any rule may be written at the node. In a group, its token has to name a prefix.
+    pub fn may_write_rules(&self) -> bool {
+        self.group().is_none() || self.writes.len() > 1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record_kind::RecordKind;
+
+    #[test]
+    fn the_longest_name_of_a_group_gives_a_valid_name_of_a_node() {
+        for wrong in ["", "-a", "a-", "Edge", "a.b", &"a".repeat(MAX_NAME_LENGTH + 1)] {
+            assert_eq!(GroupName::parse(wrong), None, "{wrong}");
+        }
+        let group = GroupName::parse(&"a".repeat(MAX_NAME_LENGTH)).unwrap();
+        let node = NodeId::parse(&group.node_name(b"key")).unwrap();
+        assert_eq!(GroupName::suggested_by(&node), Some(group.clone()));
+        assert_ne!(group.node_name(b"key"), group.node_name(b"another key"));
+        for record in [group.revocation(), group.revocation_of_tokens()] {
+            assert_eq!(record.unwrap().kind(), RecordKind::Revocation);
+        }
+        for ordinary in ["fra1", "edge-fra-1", "edge-production"] {
+            assert_eq!(GroupName::suggested_by(&NodeId::parse(ordinary).unwrap()), None);
+        }
+    }
+
+    #[test]
+    fn the_prefix_of_a_group_is_read_as_written_and_allows_no_rule() {
+        let membership = GroupMembership {
+            name: GroupName::parse("edge-fra").unwrap(),
+            token_issued: WallTime(5),
+            token_expires: WallTime(9_000),
+            token_valid: Duration::from_secs(8),
+            token_key: PublicKey([0xab; 32]),
+        };
+        let prefixes = [membership.to_prefix(), "shop-".to_owned()];
+        assert_eq!(GroupMembership::among(&prefixes), Some(membership));
+        assert_eq!(GroupMembership::among(&prefixes[1..]), None);
+        assert_eq!(RuleId::parse(&format!("{}a", prefixes[0])), None);
+    }
+}

@@ -1,0 +1,85 @@
+//! What a node reports besides the fields of `Report` and `TrafficSummary`, whose shapes are released.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::follow::RejectedRule;
+use crate::ids::NodeId;
+use crate::ledger::head::Position;
+use crate::reports::outcome_counts::OutcomeSummary;
+
+/// The further fields of a report. All are empty in reports of earlier releases.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReportDetails {
+    /// Other nodes whose own reports may not arrive.
+    pub sightings: Vec<Sighting>,
+    /// Whether the node stays drained after a restart.
+    pub keeps_drain: Option<bool>,
+    /// How far its clock was ahead of the newest beacon when that arrived.
+    pub ahead_of_beacon_ms: Option<i64>,
+    /// Only beside a summary of traffic.
+    pub outcomes: Option<Box<OutcomeSummary>>,
+    /// Only in one report every few seconds.
+    pub links: Option<Arc<NodeLinks>>,
+}
+
+/// The neighbours and the targets of a node, for the dashboard. Nothing is decided by them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeLinks {
+    /// At most `MAX_LINKS`.
+    pub neighbours: Vec<NeighbourLink>,
+    /// At most `MAX_LINKS`, those of the busiest rules first.
+    pub targets: Vec<TargetLink>,
+    /// Whether targets were left out.
+    pub has_more_targets: bool,
+}
+
+/// One neighbour of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NeighbourLink {
+    /// Its name, or its address as long as it has not answered.
+    pub name: String,
+    /// The word of its `NeighbourKind`.
+    pub kind: String,
+    /// The round trip, once it is measured.
+    pub rtt: Option<Duration>,
+}
+
+/// The latency of one target, as a node estimates it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TargetLink {
+    /// The target.
+    pub url: String,
+    /// The time to the response head.
+    pub latency: Duration,
+    /// The time since the last sample.
+    pub age: Duration,
+    /// The word of its `LatencySource`.
+    pub source: String,
+    /// Why the node avoids the target; may be empty.
+    pub handicap: String,
+}
+
+/// What a node has said about itself in a digest.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sighting {
+    /// The node.
+    pub node: NodeId,
+    /// The time since it said so.
+    pub age: Duration,
+    /// The revision that is in force there; only known to be stored if `rejected` is unknown.
+    pub position: Position,
+    /// The rules that it has rejected. A sighting without this list is unconfirmed.
+    pub rejected: Option<Vec<RejectedRule>>,
+    /// Whether it has an alarm.
+    pub has_alarm: bool,
+}
+
+/// The neighbours, and the targets, in the links of one node.
+pub const MAX_LINKS: usize = 32;
+/// The sightings in one message.
+pub const MAX_SIGHTINGS: usize = 256;
+/// The rejected rules of all sightings in one message. Sightings beyond that become unconfirmed.
+pub const MAX_SIGHTED_REJECTIONS: usize = 64;
+/// An older sighting is ignored. A node without a stream sends a digest about once a second.
+pub const SIGHTING_TTL: Duration = Duration::from_secs(10);

@@ -1,0 +1,127 @@
+//! What the response cache did with requests, as counts that add up over nodes.
+
+use crate::ids::RuleId;
+use crate::words;
+
+words! {
+    /// How the cache answered a request of a rule with the filter `cache`.
+    pub enum CacheResult {
+        /// With a fresh stored response.
+        Hit = "hit",
+        /// With a stale response, while it is revalidated or because the targets fail.
+        Stale = "stale",
+        /// With a stored response that the target has just confirmed.
+        Revalidated = "revalidated",
+        /// With the response that another request was fetching.
+        Collapsed = "collapsed",
+        /// With a response from the cache of a parent.
+        Parent = "parent",
+        /// With a response of a target.
+        Miss = "miss",
+        /// The request cannot use the cache.
+        Bypass = "bypass",
+    }
+}
+
+/// Requests of rules with a cache.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CacheRequests {
+    /// In the order of `CacheResult::ALL`.
+    pub by_result: [u64; CacheResult::ALL.len()],
+    /// The stale responses that were sent because the targets failed.
+    pub hidden_failures: u64,
+}
+
+/// How much the cache of one node holds, or the caches of several nodes together.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CacheSize {
+    /// The memory in use.
+    pub bytes: u64,
+    /// The memory that may be used.
+    pub limit_bytes: u64,
+    /// The keys with stored responses.
+    pub entries: u64,
+}
+
+/// The part of a traffic summary that covers the cache.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CacheSummary {
+    /// The requests of all rules with a cache.
+    pub total: CacheRequests,
+    /// Rules that hide failures first, then the busiest.
+    pub rules: Vec<RuleCacheTraffic>,
+    /// What the cache holds at the time of the summary.
+    pub size: CacheSize,
+}
+
+/// The requests of one rule with a cache.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RuleCacheTraffic {
+    /// Which rule.
+    pub rule: RuleId,
+    /// Its requests.
+    pub requests: CacheRequests,
+    /// The most frequent reason why a response was not stored, and the number of those responses.
+    pub unstored: Option<(String, u64)>,
+}
+
+/// How cookies have affected the cache of one rule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RuleCookies {
+    /// Which rule.
+    pub rule: RuleId,
+    /// The responses that were not stored because their requests had a cookie.
+    pub misses: u64,
+    /// The name in the last `Set-Cookie` that was kept from a client.
+    pub dropped: Option<String>,
+}
+
+impl CacheResult {
+    /// Whether the request was answered without a response of a target to this very request.
+    pub fn is_reuse(self) -> bool {
+        use CacheResult::{Collapsed, Hit, Parent, Stale};
+        matches!(self, Hit | Stale | Collapsed | Parent)
+    }
+}
+
+impl CacheRequests {
+    /// The requests with this result.
+    pub fn with(&self, result: CacheResult) -> u64 {
+        self.by_result[result as usize]
+    }
+
+    /// All requests.
+    pub fn total(&self) -> u64 {
+        self.by_result.iter().sum()
+    }
+
+    /// The requests that a cache answered by itself.
+    pub fn reused(&self) -> u64 {
+        let results = CacheResult::ALL.into_iter().filter(|result| result.is_reuse());
+        results.map(|result| self.with(result)).sum()
+    }
+
+    /// Adds further requests.
+    pub fn add(&mut self, more: &CacheRequests) {
+        self.by_result.iter_mut().zip(more.by_result).for_each(|(sum, count)| *sum += count);
+        self.hidden_failures += more.hidden_failures;
+    }
+
+    /// The requests since an earlier reading of the same counters.
+    pub fn since(&self, earlier: &CacheRequests) -> CacheRequests {
+        let difference = |at: usize| self.by_result[at].saturating_sub(earlier.by_result[at]);
+        CacheRequests {
+            by_result: std::array::from_fn(difference),
+            hidden_failures: self.hidden_failures.saturating_sub(earlier.hidden_failures),
+        }
+    }
+}
+
+impl CacheSize {
+    /// Adds the cache of another node.
+    pub fn add(&mut self, more: CacheSize) {
+        self.bytes = self.bytes.saturating_add(more.bytes);
+        self.limit_bytes = self.limit_bytes.saturating_add(more.limit_bytes);
+        self.entries = self.entries.saturating_add(more.entries);
+    }
+}

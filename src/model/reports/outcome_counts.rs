@@ -1,0 +1,179 @@
+//! What the clients of a node have experienced, as it reports that beside its `TrafficSummary`.
+//!
+//! Each request counts once, and has at most one symptom. Everything here adds up over nodes and time.
+
+use std::ops::{Index, IndexMut};
+use std::time::Duration;
+
+use crate::ids::RuleId;
+use crate::reports::cache_traffic::RuleCookies;
+use crate::reports::hedges::HedgeCounts;
+use crate::reports::traffic::{Figures, Requests, TrafficSummary};
+use crate::words;
+
+words! {
+    /// How a request went wrong. The words are labels of a metric, and the order is that on the wire.
+    pub enum Symptom {
+        /// A status 5xx, a gRPC error of the server, or a body that the target broke off.
+        Failed = "failed",
+        /// A target answered with a status 4xx, or with a gRPC error of the caller.
+        Rejected = "rejected",
+        /// The node turned it away.
+        Refused = "refused",
+        /// The client left at once or during its upload, as browsers often do.
+        Cancelled = "cancelled",
+        /// The client gave up waiting for the response head.
+        Abandoned = "abandoned",
+        /// The same after as long as a long poll takes.
+        AbandonedLate = "abandoned_late",
+    }
+}
+
+/// Requests, and how many of them had each symptom.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Outcomes {
+    /// Those whose response has begun, and those whose client has left before.
+    pub requests: u64,
+    /// In the order of `Symptom`. A stream may fail long after it was counted as a request.
+    pub symptoms: [u64; Symptom::ALL.len()],
+}
+
+/// The outcomes at one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OutcomeSummary {
+    /// All requests since the last summary, also those that were shed before routing.
+    pub total: Outcomes,
+    /// Rules take turns, and each has all requests since it was last listed.
+    pub rules: Vec<RuleOutcomes>,
+    /// The outcomes that belong to the summary's `rollouts`: in this stage, and before the rollout.
+    pub rollouts: Vec<(RuleId, [Outcomes; 2])>,
+    /// The URLs of targets that fail a health check, and what the last probe got.
+    pub failing_checks: Vec<(String, String)>,
+    /// The rules whose caches were affected by cookies since the last summary.
+    pub cookies: Vec<RuleCookies>,
+}
+
+/// The outcomes of one rule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RuleOutcomes {
+    /// Which rule.
+    pub rule: RuleId,
+    /// Its requests.
+    pub outcomes: Outcomes,
+    /// The status of the last rejection; 0 if there was none, or it was a gRPC status.
+    pub rejected_with: u16,
+    /// The rejections since the last summary by the place of their target, if the rule has several.
+    pub rejected_at: Vec<(u32, u64)>,
+    /// Its late requests, if it has `retry.hedge`.
+    pub hedges: HedgeCounts,
+}
+
+/// Everything that a node says about its traffic at one time.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TrafficReport {
+    /// What all releases report.
+    pub summary: TrafficSummary,
+    /// None from releases up to 0.2.0.
+    pub outcomes: Option<OutcomeSummary>,
+}
+
+/// Everything by which a rollout judges the requests of a rule.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Observed {
+    /// What the targets responded.
+    pub figures: Figures,
+    /// What the clients experienced.
+    pub outcomes: Outcomes,
+}
+
+impl Symptom {
+    /// Of a request whose client has left after waiting this long.
+    pub fn of_leaving(waited: Duration) -> Symptom {
+        match waited.as_secs() {
+            0 => Symptom::Cancelled,
+            1..LONG_POLL_SECONDS => Symptom::Abandoned,
+            _ => Symptom::AbandonedLate,
+        }
+    }
+}
+
+impl Outcomes {
+    /// How many numbers it consists of.
+    pub const COUNTS: usize = 1 + Symptom::ALL.len();
+
+    /// The requests whose clients have left before the response head.
+    pub fn unanswered(&self) -> u64 {
+        self[Symptom::Cancelled] + self[Symptom::Abandoned] + self[Symptom::AbandonedLate]
+    }
+
+    /// The others.
+    pub fn answered(&self) -> Requests {
+        let answered = self.requests.saturating_sub(self.unanswered());
+        Requests { answered, failed: self[Symptom::Failed] }
+    }
+
+    /// All of its numbers.
+    pub fn counts(&self) -> impl Iterator<Item = u64> + use<> {
+        [self.requests].into_iter().chain(self.symptoms)
+    }
+
+    /// The reverse. Missing numbers are 0, and further ones are ignored.
+    pub fn from_counts(counts: &[u64]) -> Outcomes {
+        let at = |place: usize| counts.get(place).copied().unwrap_or(0);
+        Outcomes { requests: at(0), symptoms: std::array::from_fn(|place| at(place + 1)) }
+    }
+
+    /// Adds others.
+    pub fn add(&mut self, more: &Outcomes) {
+        *self = self.combined(more, u64::saturating_add);
+    }
+
+    /// Those since an earlier reading of the same counters.
+    pub fn since(&self, earlier: &Outcomes) -> Outcomes {
+        self.combined(earlier, u64::saturating_sub)
+    }
+
+    fn combined(&self, other: &Outcomes, how: fn(u64, u64) -> u64) -> Outcomes {
+        let symptoms = Symptom::ALL.map(|symptom| how(self[symptom], other[symptom]));
+        Outcomes { requests: how(self.requests, other.requests), symptoms }
+    }
+}
+
+impl From<Requests> for Outcomes {
+    fn from(requests: Requests) -> Outcomes {
+        Outcomes::from_counts(&[requests.answered, requests.failed])
+    }
+}
+
+impl Index<Symptom> for Outcomes {
+    type Output = u64;
+
+    fn index(&self, symptom: Symptom) -> &u64 {
+        &self.symptoms[symptom as usize]
+    }
+}
+
+impl IndexMut<Symptom> for Outcomes {
+    fn index_mut(&mut self, symptom: Symptom) -> &mut u64 {
+        &mut self.symptoms[symptom as usize]
+    }
+}
+
+impl Observed {
+    /// Adds others.
+    pub fn add(&mut self, more: &Observed) {
+        self.figures.add(&more.figures);
+        self.outcomes.add(&more.outcomes);
+    }
+
+    /// Those since an earlier reading of the same counters.
+    pub fn since(&self, earlier: &Observed) -> Observed {
+        let figures = self.figures.since(&earlier.figures);
+        Observed { figures, outcomes: self.outcomes.since(&earlier.outcomes) }
+    }
+}
+
+/// People mostly give up sooner, and long polls mostly last longer.
+pub const LONG_POLL_SECONDS: u64 = 15;
+/// The entries of each list in an `OutcomeSummary`.
+pub const MAX_LISTED: usize = 48;

@@ -1,0 +1,171 @@
+//! Requests that a node refuses by itself, as its traffic summaries report them.
+//!
+//! A response of a target is never a refusal, whatever its status. Everything here adds up over
+//! nodes and over time.
+
+use super::clients::{ClientSample, ClientSet};
+use crate::ids::RuleId;
+use crate::words;
+
+words! {
+    /// Why a node has refused a request. Operators match these words, so they never change.
+    pub enum RefusalCause {
+        /// An `access` filter denies the request.
+        Access = "access",
+        /// The client has not signed in yet: the usual 401, or the redirect of an auth service.
+        NoCredentials = "no_credentials",
+        /// The client's credentials are not accepted.
+        Authentication = "authentication",
+        /// The client has reached a rate limit.
+        RateLimit = "rate_limit",
+        /// `limits.maxInFlight` is reached.
+        ConcurrencyLimit = "concurrency_limit",
+        /// The request body is larger than allowed.
+        BodyLimit = "body_limit",
+        /// No rule matches the request.
+        NoRule = "no_rule",
+        /// The request is malformed, misdirected or too slow, or its method is not supported.
+        BadRequest = "bad_request",
+        /// The node has reached one of its own capacity limits.
+        Overload = "overload",
+    }
+}
+
+/// The refusals of one node since its last summary.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RefusalSummary {
+    /// All refused requests.
+    pub refused: u64,
+    /// All responses, those of targets too.
+    pub by_status: StatusClasses,
+    /// The refused requests of all rules together, the most frequent first.
+    pub causes: Vec<Refusals>,
+    /// Rules that have a rate limit or had refusals lately, those with most refusals first.
+    pub rules: Vec<RuleRefusals>,
+    /// The sites that applied to requests, the busiest first.
+    pub sites: Vec<(RuleId, SiteRequests)>,
+    /// Whether sites were left out for lack of room.
+    pub has_more_sites: bool,
+}
+
+/// Requests that were refused for the same reason.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusals {
+    /// Why, and by whose decision.
+    pub reason: RefusalReason,
+    /// How many.
+    pub requests: u64,
+    /// Where they came from.
+    pub clients: ClientSet,
+}
+
+/// The cause of a refusal, and whose settings led to it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RefusalReason {
+    /// Why the request was refused.
+    pub cause: RefusalCause,
+    /// The rule or site that decided; none if the node did.
+    pub by: Option<RuleId>,
+}
+
+/// The refusals among the requests for one rule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RuleRefusals {
+    /// The rule that matched. For the cause `NoRule` it is the rule that would have matched before
+    /// it was deleted or changed.
+    pub rule: RuleId,
+    /// All requests that the rule matched, which excludes those refused with `NoRule`.
+    pub answered: u64,
+    /// The most frequent first.
+    pub causes: Vec<Refusals>,
+    /// The clients that rate limits have checked.
+    pub limited: ClientSample,
+}
+
+/// The requests that a site applied to, whichever rule took them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SiteRequests {
+    /// Those with a response.
+    pub answered: u64,
+    /// Those with a status from 500 on, unless the rule itself responds with it.
+    pub failed: u64,
+    /// Those that were refused, by the site or for any other reason.
+    pub refused: u64,
+}
+
+/// Responses by the class of their status, in the order of `NAMES`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StatusClasses(pub [u64; 4]);
+
+impl RefusalCause {
+    /// Whether a rule or a site is always what decides on such a refusal.
+    pub fn needs_rule(self) -> bool {
+        use RefusalCause::{BadRequest, BodyLimit, NoRule, Overload};
+        !matches!(self, BodyLimit | NoRule | BadRequest | Overload)
+    }
+}
+
+impl Refusals {
+    /// Adds these refusals to the entry of a list that has their reason, or as a new entry.
+    pub fn add_to(&self, list: &mut Vec<Refusals>) {
+        match list.iter_mut().find(|known| known.reason == self.reason) {
+            Some(known) => {
+                known.requests = known.requests.saturating_add(self.requests);
+                known.clients.merge(self.clients);
+            }
+            None => list.push(self.clone()),
+        }
+    }
+}
+
+impl RuleRefusals {
+    /// A rule without requests.
+    pub fn new(rule: RuleId) -> RuleRefusals {
+        RuleRefusals { rule, answered: 0, causes: Vec::new(), limited: ClientSample::default() }
+    }
+
+    /// All refusals.
+    pub fn refused(&self) -> u64 {
+        self.causes.iter().map(|one| one.requests).sum()
+    }
+
+    /// The requests that the rule no longer matches.
+    pub fn unmatched(&self) -> u64 {
+        let unmatched = self.causes.iter().filter(|one| one.reason.cause == RefusalCause::NoRule);
+        unmatched.map(|one| one.requests).sum()
+    }
+}
+
+impl SiteRequests {
+    /// Adds others.
+    pub fn add(&mut self, more: SiteRequests) {
+        self.answered = self.answered.saturating_add(more.answered);
+        self.failed = self.failed.saturating_add(more.failed);
+        self.refused = self.refused.saturating_add(more.refused);
+    }
+}
+
+impl StatusClasses {
+    /// The names of the classes.
+    pub const NAMES: [&str; 4] = ["2xx", "3xx", "4xx", "5xx"];
+
+    /// The place of a status. The 101 that opens a tunnel is a success.
+    pub fn place(status: u16) -> usize {
+        usize::from((status / 100).clamp(2, 5) - 2)
+    }
+
+    /// All responses.
+    pub fn total(self) -> u64 {
+        self.0.into_iter().fold(0, u64::saturating_add)
+    }
+
+    /// Adds others.
+    pub fn add(&mut self, more: StatusClasses) {
+        *self = StatusClasses(std::array::from_fn(|at| self.0[at].saturating_add(more.0[at])));
+    }
+
+    /// Those since an earlier reading of the same counters.
+    pub fn since(self, earlier: StatusClasses) -> StatusClasses {
+        StatusClasses(std::array::from_fn(|at| self.0[at].saturating_sub(earlier.0[at])))
+    }
+}

@@ -1,0 +1,207 @@
+//! Why a node cannot send requests to the targets that only another region reaches.
+//!
+//! The log, `explain` and the list of problems take their causes and next steps from here.
+
+use std::fmt;
+
+use crate::ids::RuleId;
+use crate::words;
+
+/// What is wrong between one node and the relays of one region.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RelayProblem {
+    /// What is wrong.
+    pub fault: RelayFault,
+    /// The region of the targets.
+    pub region: String,
+    /// One of the node's rules that have a target there.
+    pub rule: RuleId,
+    /// The relays of the region that the node cannot reach.
+    pub unreachable: Vec<RelayName>,
+}
+
+/// Identifies a relay for people.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RelayName {
+    /// The name of the node; its address if only `--relay` names it.
+    pub node: String,
+    /// `ADDRESS:PORT`.
+    pub address: String,
+}
+
+/// What a node knows about one relay.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RelayStatus {
+    /// Which relay.
+    pub name: RelayName,
+    /// Whether the node can connect to it.
+    pub is_reachable: bool,
+    /// Whether it is being taken out of service.
+    pub is_draining: bool,
+}
+
+words! {
+    /// The kinds of problems with the relays of a region, the worst first.
+    pub enum RelayFault {
+        /// The node has no certificate of the cluster, so no relay would accept it.
+        NoCertificate = "no_certificate",
+        /// The node knows no relay of the region.
+        NoRelay = "no_relay",
+        /// The node reaches none of the relays that it knows.
+        Unreachable = "unreachable",
+        /// The node reaches relays, but none of them has forwarded its last request.
+        Refused = "refused",
+        /// All relays that the node reaches are being taken out of service.
+        Draining = "draining",
+        /// The node reaches some of the relays only.
+        PartlyUnreachable = "partly_unreachable",
+    }
+}
+
+impl RelayProblem {
+    /// The problem of a node that has this fault and knows these relays of a region.
+    pub fn new(fault: RelayFault, region: &str, rule: &RuleId, relays: &[RelayStatus]) -> Self {
+        let unreachable = relays.iter().filter(|relay| !relay.is_reachable);
+        RelayProblem {
+            fault,
+            region: region.to_owned(),
+            rule: rule.clone(),
+            unreachable: unreachable.map(|relay| relay.name.clone()).collect(),
+        }
+    }
+
+    /// The cause for people, to follow a sentence that names the region and the nodes.
+    pub fn cause(&self) -> String {
+        let named = self.unreachable.iter().take(NAMED_RELAYS).map(ToString::to_string);
+        let mut relays = named.collect::<Vec<_>>().join(", ");
+        if self.unreachable.len() > NAMED_RELAYS {
+            relays.push_str(" and others");
+        }
+        match self.fault {
+            RelayFault::NoCertificate => {
+                "a node without a certificate of the cluster cannot use relays".to_owned()
+            }
+            RelayFault::NoRelay => "no relay of the region is known".to_owned(),
+            RelayFault::Unreachable => format!("no relay of the region responds ({relays})"),
+            RelayFault::Refused => "the relays of the region do not forward requests".to_owned(),
+            RelayFault::Draining => "all reachable relays of the region are draining".to_owned(),
+            RelayFault::PartlyUnreachable => format!("no connection to {relays}"),
+        }
+    }
+
+    /// What an operator should do.
+    pub fn next_step(&self) -> String {
+        let region = &self.region;
+        match self.fault {
+            RelayFault::NoCertificate => {
+                "restart each such node with --join TOKEN, with a token of `tradewind join-token`, \
+                 or leave it out of the rule's `nodes`"
+                    .to_owned()
+            }
+            RelayFault::NoRelay => format!(
+                "check the target's `region`, and start nodes of {region} with --relay-listen \
+                 :7600; without an orchestrator, name a relay with --relay {region}=ADDRESS:PORT"
+            ),
+            RelayFault::Unreachable | RelayFault::PartlyUnreachable => format!(
+                "check that the relays of {region} run, that firewalls let other regions connect \
+                 to their --relay-listen port, and that no certificate is revoked or expired"
+            ),
+            RelayFault::Refused => format!(
+                "check that the relays of {region} have the current version of the rule and are \
+                 not overloaded: tradewind status"
+            ),
+            RelayFault::Draining => format!(
+                "before they stop, start another node of {region} with --relay-listen, or: \
+                 tradewind undrain NODE"
+            ),
+        }
+    }
+
+    /// The problem as it affects these nodes, for example `fra1` or `this node`.
+    pub fn text(&self, nodes: &str, cause: &str) -> String {
+        let RelayProblem { region, rule, .. } = self;
+        if self.fault.blocks_requests() {
+            format!("rule {rule}: {nodes} cannot reach the targets in region {region}: {cause}")
+        } else {
+            format!("rule {rule}: {nodes} can use only some relays of region {region}: {cause}")
+        }
+    }
+}
+
+impl RelayFault {
+    /// What is wrong at a node that knows these relays of a region. `is_refused` says that no relay
+    /// has forwarded a recent request.
+    pub fn of(has_certificate: bool, relays: &[RelayStatus], is_refused: bool) -> Option<Self> {
+        let reachable = || relays.iter().filter(|relay| relay.is_reachable);
+        if !has_certificate {
+            Some(RelayFault::NoCertificate)
+        } else if relays.is_empty() {
+            Some(RelayFault::NoRelay)
+        } else if reachable().count() == 0 {
+            Some(RelayFault::Unreachable)
+        } else if is_refused {
+            Some(RelayFault::Refused)
+        } else if reachable().all(|relay| relay.is_draining) {
+            Some(RelayFault::Draining)
+        } else if reachable().count() < relays.len() {
+            Some(RelayFault::PartlyUnreachable)
+        } else {
+            None
+        }
+    }
+
+    /// Whether requests fail to reach the region.
+    pub fn blocks_requests(self) -> bool {
+        !matches!(self, RelayFault::Draining | RelayFault::PartlyUnreachable)
+    }
+}
+
+impl RelayStatus {
+    /// `reachable`, `draining` or `unreachable`.
+    pub fn as_str(&self) -> &'static str {
+        if !self.is_reachable {
+            "unreachable"
+        } else if self.is_draining {
+            "draining"
+        } else {
+            "reachable"
+        }
+    }
+}
+
+impl fmt::Display for RelayName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let RelayName { node, address } = self;
+        if node == address { write!(f, "{address}") } else { write!(f, "{node} at {address}") }
+    }
+}
+
+/// The number of relays that a cause names.
+pub const NAMED_RELAYS: usize = 3;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn relay(is_reachable: bool, is_draining: bool) -> RelayStatus {
+        let name = RelayName { node: "sin1".to_owned(), address: "10.2.0.5:7600".to_owned() };
+        RelayStatus { name, is_reachable, is_draining }
+    }
+
+    #[test]
+    fn the_worst_fault_is_reported_and_working_relays_have_none() {
+        let (up, down, draining) = (relay(true, false), relay(false, false), relay(true, true));
+        for (relays, is_refused, expected) in [
+            (vec![], false, Some(RelayFault::NoRelay)),
+            (vec![down.clone()], true, Some(RelayFault::Unreachable)),
+            (vec![up.clone()], true, Some(RelayFault::Refused)),
+            (vec![draining.clone(), down.clone()], false, Some(RelayFault::Draining)),
+            (vec![up.clone(), down], false, Some(RelayFault::PartlyUnreachable)),
+            (vec![up.clone(), draining], false, None),
+            (vec![up], false, None),
+        ] {
+            assert_eq!(RelayFault::of(true, &relays, is_refused), expected, "{relays:?}");
+            assert_eq!(RelayFault::of(false, &relays, is_refused), Some(RelayFault::NoCertificate));
+        }
+    }
+}
