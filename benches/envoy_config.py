@@ -1,4 +1,4 @@
-"""Envoy for http2.py and http3.py. src/lab/bench/peers/envoy.toml has the reasons for the settings."""
+"""Envoy for http2.py and http3.py. src/program/lab/bench/peers/envoy.toml has the reasons for the settings."""
 
 import json
 from pathlib import Path

@@ -150,7 +150,7 @@ def nginx(folder, port, origin):
         text = re.sub(r"\{\w+_listen\}", lambda _: f"127.0.0.1:{free_port()}", text)
         return re.sub(r"\{(\w+)\}", lambda found: str(values[found[1]]), text)
 
-    peer = tomllib.loads((REPOSITORY / "src/lab/bench/peers/nginx.toml").read_text())
+    peer = tomllib.loads((REPOSITORY / "src/program/lab/bench/peers/nginx.toml").read_text())
     for name, text in peer["files"].items():
         (folder / name).write_text(fill(text))
     command = [*map(fill, peer["command"]), "-g", "master_process off;"]

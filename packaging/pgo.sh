@@ -83,7 +83,7 @@ train() {
 optimise() {
     [ -s "$profile" ] || fail "$profile is missing; run the step \`train\` first, or copy a profile there"
     use_flags "-Cprofile-use=$profile"
-    # The allocator's wrappers in src/main.rs were counted unoptimised, so their counts do not fit.
+    # The allocator's wrappers in src/program/main.rs were counted unoptimised, so their counts do not fit.
     # They are inlined without them. A mismatch in any library still causes a warning.
     build tradewind tradewind -Cllvm-args=-no-pgo-warn-mismatch
     echo "$out/tradewind"

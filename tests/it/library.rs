@@ -13,9 +13,9 @@ use tradewind_test_support::repository_path;
 use crate::harness::http;
 use crate::tidy::words::words;
 
-/// The paths that a file of `src/released/` exports. The compiler has checked that they exist.
+/// The paths that a file of `src/program/released/` exports. The compiler has checked that they exist.
 fn exported(module: &str) -> Vec<String> {
-    let file = repository_path(format!("src/released/{module}.rs"));
+    let file = repository_path(format!("src/program/released/{module}.rs"));
     let words = words(&std::fs::read_to_string(file).unwrap());
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     // The word before each open brace; outside `use` trees and `impl` blocks, these are modules.

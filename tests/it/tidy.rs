@@ -51,11 +51,11 @@ const GENERATED: [&str; 8] = [
     "control/wire/",
     "rules/wire/",
     "rules/schema/",
-    "released/",
+    "program/released/",
     "orchestrator/service/",
     "node/subscriber/",
-    "console/client/",
-    "lab/bench/followers.rs",
+    "program/console/client/",
+    "program/lab/bench/followers.rs",
 ];
 
 /// More files than this in one cycle of imports cannot be read one by one.

@@ -151,7 +151,7 @@ class Setting:
 
 
 def free_ports(count):
-    # Below those that the system gives to whoever asks for any, as in src/lab/ports.rs.
+    # Below those that the system gives to whoever asks for any, as in src/program/lab/ports.rs.
     free = filter(is_free, random.sample(range(10_000, 32_768), 1_000))
     return list(itertools.islice(free, count))
 

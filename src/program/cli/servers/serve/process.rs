@@ -20,12 +20,12 @@ use super::arguments::{ServeArguments, Settings, own_host};
 use super::keeper::Keeper;
 use super::source::loopback_targets;
 use super::writer::{RuleWriter, connect};
+use crate::build_info::begin_server_log;
 use crate::cli::servers::node::{run_to_end, serve};
 use crate::console::clusters::Clusters;
 use crate::console::failure::Failure;
 use crate::console::local_data;
 use crate::console::runtime::Signals;
-use crate::program::begin_server_log;
 
 /// `tradewind serve`.
 pub(crate) fn run(arguments: ServeArguments) -> Result<(), Failure> {

@@ -20,12 +20,12 @@ use super::clients::{self, Entry, READY_PATH};
 use super::gate::Gate;
 use super::load::Tally;
 use super::target::Target;
+use crate::build_info::{RELEASE, local_orchestrator};
 use crate::console::client::{Client, Propagation, Write};
 use crate::console::failure::Failure;
 use crate::console::output::say;
 use crate::lab::distances::Distances;
 use crate::lab::ports::free_ports;
-use crate::program::{RELEASE, local_orchestrator};
 
 /// Where everything listens.
 pub(super) struct Places {
@@ -60,7 +60,7 @@ struct Member {
 }
 
 /// The site with compression, a password and a rate limit, which the containers have, too.
-const SITE: &str = include_str!("../../../docs/examples/demo-site.yaml");
+const SITE: &str = include_str!("../../../../docs/examples/demo-site.yaml");
 /// A rule with a cache, without its targets. They are all in the last region, far from most nodes.
 const NEWS_RULE: &str = "- id: news
   data:

@@ -34,12 +34,12 @@ use tradewind_rules::wire::schema::can_name_region;
 use super::joining;
 use super::node_arguments::NodeArguments;
 use super::traffic::{each, networks};
+use crate::build_info::{RELEASE, begin_server_log};
 use crate::cli::values::entries;
 use crate::console::failure::Failure;
 use crate::console::runtime::{Command, Signals, control_runtime};
 use crate::console::token;
 use crate::lab::distances::Distances;
-use crate::program::{RELEASE, begin_server_log};
 
 /// `tradewind node`.
 pub(crate) fn run(arguments: NodeArguments) -> Result<(), Failure> {

@@ -6,9 +6,9 @@
 
 pub mod cli;
 
+mod build_info;
 mod console;
 mod lab;
-mod program;
 mod sync;
 
 mod released;

@@ -31,11 +31,11 @@ use self::fleet::{drain, inspect, nodes, purge, status, tap, top};
 use self::rules::{apply, differences, explain, maintenance, rollback, rollout, rule, schema};
 use self::servers::{node, orchestrator, serve};
 use self::sources::{import, sync};
+use crate::build_info::RELEASE;
 use crate::console::failure::Failure;
 use crate::console::output::say;
 use crate::console::runtime::wait_for;
 use crate::lab::{bench, demo};
-use crate::program::RELEASE;
 
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {

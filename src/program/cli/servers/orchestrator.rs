@@ -9,12 +9,12 @@ use tradewind_platform::telemetry::service;
 
 use super::orchestrator_arguments::{OrchestratorArguments, OrchestratorCommand};
 use super::token_secrets::keeper::TokenKeeper;
+use crate::build_info::{begin_server_log, local_orchestrator};
 use crate::cli::rules::recovery;
 use crate::console::failure::Failure;
 use crate::console::output::say;
 use crate::console::runtime::{Signals, run_control, wait_for};
 use crate::console::{local_data, token};
-use crate::program::{begin_server_log, local_orchestrator};
 
 /// `tradewind orchestrator`.
 pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {

@@ -14,10 +14,10 @@ use super::machine::load;
 use super::peers;
 use super::push::apply_all;
 use super::statistics::median;
+use crate::build_info::local_orchestrator;
 use crate::console::client::{Client, Write};
 use crate::console::output::say;
 use crate::lab::load::AnyError;
-use crate::program::local_orchestrator;
 
 /// Runs and prints the measurement.
 pub(super) async fn run(

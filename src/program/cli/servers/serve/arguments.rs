@@ -11,13 +11,13 @@ use tradewind_orchestrator::{AcmeSettings, OrchestratorOptions};
 use tradewind_platform::net::sockets::all_interfaces;
 
 use super::source::RuleSource;
+use crate::build_info::local_orchestrator;
 use crate::cli::servers::acme::AcmeArguments;
 use crate::cli::servers::node::{drain_pace, node_options};
 use crate::cli::servers::node_arguments::{CommonArguments, NodeArguments};
 use crate::cli::values::{advertised, listener};
 use crate::console::failure::Failure;
 use crate::console::local_data;
-use crate::program::local_orchestrator;
 
 #[derive(Debug, Args)]
 #[command(

@@ -11,13 +11,13 @@ use tradewind_platform::telemetry::logs;
 use super::arguments::{DEFAULT_CONTROL, DemoArguments, DemoCommand};
 use super::fleet::{Fleet, Places};
 use super::{control, gate, load, target};
+use crate::build_info::unoptimised_warning;
 use crate::console::client::{Client, Write};
 use crate::console::failure::Failure;
 use crate::console::http::Http;
 use crate::console::output::{self, say};
 use crate::console::propagation::propagation_text;
 use crate::console::runtime::{Signals, control_runtime, wait_for};
-use crate::program::unoptimised_warning;
 
 /// `tradewind demo …`.
 pub(crate) fn run(arguments: DemoArguments) -> Result<(), Failure> {

@@ -25,9 +25,9 @@ use super::servers::orchestrator_arguments::OrchestratorArguments;
 use super::servers::serve::ServeArguments;
 use super::sources::import::ImportArguments;
 use super::sources::sync::SyncCommand;
+use crate::build_info::RELEASE;
 use crate::lab::bench::command::BenchCommand;
 use crate::lab::demo::arguments::DemoArguments;
-use crate::program::RELEASE;
 
 /// A global, distributed HTTP proxy that keeps working when its control plane is gone.
 #[derive(Debug, Parser)]

@@ -6,7 +6,7 @@ use tradewind_model::ids::ClusterId;
 use tradewind_model::ledger::key::PublicKey;
 pub use tradewind_orchestrator::{OrchestratorError, OrchestratorOptions, RolloutSetting};
 
-use crate::program;
+use crate::build_info;
 
 /// A running orchestrator.
 pub struct Orchestrator(tradewind_orchestrator::Orchestrator);
@@ -17,7 +17,7 @@ impl Orchestrator {
     /// # Errors
     /// Nothing runs then.
     pub async fn start(options: OrchestratorOptions) -> Result<Orchestrator, OrchestratorError> {
-        tradewind_orchestrator::Orchestrator::start(program::complete(options))
+        tradewind_orchestrator::Orchestrator::start(build_info::complete(options))
             .await
             .map(Orchestrator)
     }

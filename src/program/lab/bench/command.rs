@@ -12,11 +12,11 @@ use super::page::{self, PageArguments};
 use super::proxy_arguments::ProxyArguments;
 use super::soak::{self, SoakArguments};
 use super::{fleet, origin, proxy, push};
+use crate::build_info::unoptimised_warning;
 use crate::console::failure::Failure;
 use crate::console::output::say;
 use crate::console::runtime::run_control;
 use crate::lab::load::AnyError;
-use crate::program::unoptimised_warning;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BenchCommand {

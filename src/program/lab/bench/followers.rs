@@ -28,8 +28,8 @@ use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::follow_service_client::FollowServiceClient;
 
 use super::statistics::quantile;
+use crate::build_info::RELEASE;
 use crate::lab::load::AnyError;
-use crate::program::RELEASE;
 
 /// A stream to an orchestrator.
 struct FollowStream {

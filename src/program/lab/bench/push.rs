@@ -15,10 +15,10 @@ use tradewind_orchestrator::Orchestrator;
 use super::machine::load;
 use super::peers::Peer;
 use super::statistics::quantile;
+use crate::build_info::local_orchestrator;
 use crate::console::client::{Client, Write};
 use crate::console::output::say;
 use crate::lab::load::{self as http, AnyError, Clients, Requests, request};
-use crate::program::local_orchestrator;
 
 /// Pushes so many times, once the node has so many rules; for each of those numbers.
 pub(super) async fn run(rules: &[usize], pushes: usize, directory: &Path) -> Result<(), AnyError> {

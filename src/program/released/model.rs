@@ -212,7 +212,7 @@ pub mod relay_problem {
 pub mod release {
     pub use tradewind_model::release::{VERSION, split};
 
-    pub use crate::program::{RELEASE, commit};
+    pub use crate::build_info::{RELEASE, commit};
 }
 
 pub mod responses {

@@ -290,7 +290,8 @@ mod tests {
 
     #[test]
     fn the_example_of_the_documentation_is_valid() {
-        let node = node(expanded(include_str!("../../docs/examples/node.toml"), &[], &[]).unwrap());
+        let node =
+            node(expanded(include_str!("../../../docs/examples/node.toml"), &[], &[]).unwrap());
         assert_eq!((node.id.as_str(), node.common.drain_timeout.as_deref()), ("fra1", Some("30s")));
     }
 
