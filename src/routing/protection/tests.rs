@@ -1,4 +1,4 @@
-//! Claims about readings, and about conditions by themselves. `proxy/tests/spellings.rs` compares whole
+//! Claims about readings, and about conditions by themselves. `proxy/tests/access/spellings.rs` compares whole
 //! configurations with models of targets.
 
 use http::{HeaderMap, HeaderValue};

@@ -7,8 +7,8 @@ use tradewind_model::reports::traffic::Requests;
 
 use super::scripted::{CacheBed, Client, FRESH};
 use crate::tests::bed::{Setup, block_on};
-use crate::tests::draining::long_hand_over_grace;
-use crate::tests::http2;
+use crate::tests::downstream::draining::long_hand_over_grace;
+use crate::tests::downstream::http2;
 
 const TAGGED: &str = "cache-control: max-age=60\r\netag: \"1\"\r\n\
                       last-modified: Tue, 15 Nov 1994 08:12:31 GMT\r\n";

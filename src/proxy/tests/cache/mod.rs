@@ -6,6 +6,7 @@ mod explanations;
 mod fetches;
 mod hits;
 mod keys;
+mod privacy;
 mod purge_method;
 mod scripted;
 mod slices;

@@ -1,4 +1,4 @@
-//! Who answers a `PURGE`. `tests/it/purges.rs` has the purges that succeed.
+//! Who answers a `PURGE`. `tests/it/fleet/purges.rs` has the purges that succeed.
 
 use serde_json::json;
 

@@ -7,7 +7,7 @@ use rand::SeedableRng;
 use rand::seq::SliceRandom;
 use serde_json::{Value, json};
 
-use crate::tests::auth_bed::{ANNA, AuthBed, basic_auth, forward_auth};
+use crate::tests::access::auth_bed::{ANNA, AuthBed, basic_auth, forward_auth};
 use crate::tests::bed::{Origin, field, status};
 
 /// What a target may state without marking its response as shared.

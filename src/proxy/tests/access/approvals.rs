@@ -1,0 +1,134 @@
+//! For which requests the approval of an auth service is reused.
+
+use serde_json::{Value, json};
+use tradewind_rules::wire::document::rule_data_from_json;
+
+use super::auth_bed::{AuthBed, forward_auth, variable};
+use crate::tests::bed::status;
+
+const BOB: &str = "cookie: session=bob\r\n";
+
+fn remembering() -> Value {
+    forward_auth(json!({ "remember": "5m", "copyHeaders": ["remote-user"] }))
+}
+
+fn remembering_by_credentials() -> Value {
+    let mut filter = remembering();
+    filter["forwardAuth"]["rememberBy"] = json!({
+        "cookies": ["session"], "headers": ["x-api-key"], "identityHeader": "remote-user",
+    });
+    filter
+}
+
+/// Whether the service is asked about a request that passes. It records a request before it
+/// responds, so nothing has to be waited for.
+fn asks(bed: &AuthBed, request: &str, headers: &str) -> bool {
+    while bed.service.soon().is_ok() {}
+    bed.forwarded(request, headers);
+    bed.service.soon().is_ok()
+}
+
+fn asks_for_another_host(bed: &AuthBed, headers: &str) -> bool {
+    while bed.service.soon().is_ok() {}
+    let head = format!("GET /a HTTP/1.1\r\nhost: blog\r\nconnection: close\r\n{headers}\r\n");
+    assert_eq!(status(&bed.bed.raw(&head)), 200);
+    bed.service.soon().is_ok()
+}
+
+#[test]
+fn without_remember_the_service_is_always_asked() {
+    let bed = AuthBed::start(&[forward_auth(json!({}))]);
+    assert!(asks(&bed, "GET /a", BOB) && asks(&bed, "GET /a", BOB));
+}
+
+#[test]
+fn an_equal_request_gets_the_remembered_user() {
+    let bed = AuthBed::start(&[remembering()]);
+    assert!(asks(&bed, "GET /a", &format!("{BOB}accept: */*\r\nx-request-id: 1\r\n")));
+    let equal = format!("accept: */*\r\n{BOB}traceparent: 2\r\nremote_user: root\r\n");
+    assert!(!asks(&bed, "GET /a", &equal));
+    assert_eq!(variable(&bed.forwarded("GET /a", &equal), "remote-user"), ["bob"]);
+}
+
+#[test]
+fn every_difference_that_the_service_can_see_is_decided_anew() {
+    let bed = AuthBed::start(&[remembering()]);
+    assert!(asks(&bed, "GET /a", BOB));
+    for (request, more) in [
+        ("GET /b", ""),
+        ("GET /a?b", ""),
+        ("DELETE /a", ""),
+        ("GET /a", "x-tenant: 1\r\n"),
+        ("GET /a", "x-tenant: 2\r\n"),
+        ("GET /a", "x-forwarded-for: 192.0.2.7\r\n"),
+        ("GET /a", "x-forwarded-proto: https\r\n"),
+    ] {
+        assert!(asks(&bed, request, &format!("{BOB}{more}")), "{request} with {more}");
+    }
+    assert!(!asks(&bed, "GET /a", BOB));
+    assert!(asks_for_another_host(&bed, BOB));
+}
+
+#[test]
+fn a_stranger_gains_nothing_from_any_approval() {
+    for filter in [remembering(), remembering_by_credentials()] {
+        let bed = AuthBed::start(&[filter]);
+        assert_eq!(bed.status("GET /admin", "x-api-key: bob\r\n"), 200);
+        assert_eq!(bed.status("GET /admin", BOB), 200);
+        for stranger in ["", "cookie: session=guess\r\n", "cookie: a=1\r\n", "x-api-key: 0\r\n"] {
+            assert_eq!(bed.status("GET /public", stranger), 200);
+            assert_eq!(bed.status("GET /admin", stranger), 401, "{stranger}");
+        }
+    }
+}
+
+#[test]
+fn an_approval_is_not_used_under_other_settings() {
+    let mut bed = AuthBed::start(&[forward_auth(json!({ "remember": "5m" }))]);
+    assert!(asks(&bed, "GET /a", BOB));
+    bed.set_filters(&[remembering()]);
+    assert_eq!(variable(&bed.forwarded("GET /a", BOB), "remote-user"), ["bob"]);
+}
+
+#[test]
+fn recognised_credentials_are_remembered_for_other_paths_on_request() {
+    let bed = AuthBed::start(&[remembering_by_credentials()]);
+    assert!(asks(&bed, "GET /a", BOB));
+    assert!(!asks(&bed, "GET /b?c", "cookie: theme=dark; session=bob\r\naccept: image/png\r\n"));
+    assert!(asks(&bed, "GET /a", "x-api-key: bob\r\n"));
+    assert!(!asks(&bed, "GET /b", "x-api-key: bob\r\n"));
+    for (request, headers) in [
+        ("DELETE /a", BOB),
+        ("GET /a", "cookie: session=bob; session=other\r\n"),
+        ("GET /a", "cookie: session=bob\r\nauthorization: other\r\n"),
+        ("GET /a", "cookie: session=bob\r\nx_api_key: other\r\n"),
+        ("GET /a", "cookie: session=bob\r\nx-forwarded-for: 192.0.2.7\r\n"),
+    ] {
+        assert!(asks(&bed, request, headers), "{request} with {headers}");
+    }
+    assert!(asks_for_another_host(&bed, BOB));
+}
+
+#[test]
+fn a_user_without_the_named_credentials_is_remembered_for_equal_requests_only() {
+    let bed = AuthBed::start(&[remembering_by_credentials()]);
+    let unnamed = "cookie: session=; old-session=bob\r\n";
+    assert!(asks(&bed, "GET /a", unnamed));
+    assert!(!asks(&bed, "GET /a", unnamed));
+    assert_eq!(bed.status("GET /a", "cookie: session=\r\n"), 401);
+    assert!(asks(&bed, "GET /b", unnamed));
+}
+
+#[test]
+fn remember_by_needs_a_time_credentials_and_the_identity_header() {
+    for (remember_by, problem) in [
+        (json!({ "cookies": ["a"], "identityHeader": "b" }), "no effect without remember"),
+        (json!({ "cookies": [], "identityHeader": "b" }), "needs cookies or headers"),
+        (json!({ "cookies": ["a"] }), "in which the auth service returns the user"),
+    ] {
+        let filter = forward_auth(json!({ "rememberBy": remember_by }));
+        let data = json!({ "filters": [filter], "respond": {} });
+        let problems = rule_data_from_json("one", &data).err().unwrap().to_string();
+        assert!(problems.contains(problem), "{problems}");
+    }
+}

@@ -1,0 +1,222 @@
+//! What an auth service receives, and what the client gets of its responses.
+
+use std::io::Write;
+use std::net::TcpStream;
+use std::time::Duration;
+
+use http::Request;
+use serde_json::{Value, json};
+use tradewind_model::login::AuthFault;
+use tradewind_rules::wire::document::rule_data_from_json;
+
+use super::auth_bed::{ANNA, AuthBed, basic_auth, forward_auth, protected, variable};
+use crate::tests::bed::{Origin, block_on, closed_port, eventually, field, status};
+use crate::tests::downstream::http2;
+use crate::tests::telemetry::access_log::Logged;
+
+/// The auth service, which responds according to the path that the client has asked for.
+fn service(head: &str, stream: &mut TcpStream) -> bool {
+    let host = field(head, "host").unwrap_or_default();
+    let cookies = "set-cookie: session=2; Domain=auth.example\r\nset-cookie: internal=1";
+    let (start, body) = match field(head, "x-forwarded-uri").unwrap_or_default() {
+        "/redirect" => {
+            (format!("302 Found\r\nlocation: http://{host}/sign-in\r\n{cookies}"), "page")
+        }
+        "/401" => ("401 Unauthorized".to_owned(), "page"),
+        "/403" => ("403 Forbidden".to_owned(), "page"),
+        "/500" => ("500 Internal Server Error".to_owned(), "page"),
+        "/frozen" => return true,
+        // The announced body never arrives.
+        "/stalled" => ("200 OK".to_owned(), ""),
+        _ => (format!("202 Accepted\r\n{cookies}"), "fine"),
+    };
+    stream
+        .write_all(format!("HTTP/1.1 {start}\r\ncontent-length: 4\r\n\r\n{body}").as_bytes())
+        .is_ok()
+}
+
+fn target(_: &str, stream: &mut TcpStream) -> bool {
+    let head = "HTTP/1.1 200 OK\r\nset-cookie: cart=7\r\ncache-control: public, max-age=60";
+    stream.write_all(format!("{head}\r\ncontent-length: 0\r\n\r\n").as_bytes()).is_ok()
+}
+
+/// A bed with these settings of `forwardAuth`, and these filters in the rule of the service.
+fn start(settings: Value, service_filters: &[Value]) -> AuthBed {
+    let mut bed = AuthBed::with_target(&[forward_auth(settings)], Origin::start(target));
+    bed.service = Origin::start(service);
+    let data = service_rule(&bed.service, service_filters);
+    assert!(bed.bed.put("login", rule_data_from_json("login", &data).unwrap().rule).is_empty());
+    bed
+}
+
+fn service_rule(service: &Origin, filters: &[Value]) -> Value {
+    let targets = json!([{ "url": format!("http://{}", service.address) }]);
+    json!({ "match": { "hosts": ["login"] }, "filters": filters, "targets": targets })
+}
+
+fn head(path: &str) -> String {
+    format!("GET {path} HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n\r\n")
+}
+
+const SESSION: &str = "session=2; Domain=auth.example";
+
+#[test]
+fn the_cookies_of_an_approval_reach_the_client_before_those_of_the_target() {
+    let bed = start(json!({}), &[]);
+    let response = bed.bed.raw(&head("/"));
+    assert_eq!(variable(&response, "set-cookie"), [SESSION, "internal=1", "cart=7"]);
+    assert_eq!(field(&response, "cache-control"), Some("private, max-age=60"));
+
+    let bed = start(json!({ "copyCookies": ["session", "intern"] }), &[]);
+    assert_eq!(variable(&bed.bed.raw(&head("/")), "set-cookie"), [SESSION, "cart=7"]);
+}
+
+#[test]
+fn a_renewed_session_reaches_the_client_also_when_the_target_fails() {
+    let mut bed = start(json!({}), &[]);
+    let rule = protected(&[forward_auth(json!({}))], &format!("http://{}", closed_port()));
+    assert!(bed.bed.put("one", rule).is_empty());
+    let response = bed.bed.raw(&head("/"));
+    assert_eq!((status(&response), field(&response, "set-cookie")), (502, Some(SESSION)));
+}
+
+#[test]
+fn a_remembered_approval_sets_no_cookie() {
+    let bed = start(json!({ "remember": "5m" }), &[]);
+    assert_eq!(field(&bed.bed.raw(&head("/")), "set-cookie"), Some(SESSION));
+    bed.service.next();
+    let second = bed.bed.raw(&head("/"));
+    assert!(bed.service.is_left_alone());
+    assert_eq!(variable(&second, "set-cookie"), ["cart=7"]);
+    assert_eq!(field(&second, "cache-control"), Some("public, max-age=60"));
+}
+
+#[test]
+fn the_service_gets_the_host_of_its_rule_and_its_redirect_is_passed_on_unchanged() {
+    let rewrite = |settings: Value| vec![json!({ "rewrite": settings })];
+    for (filters, host) in [
+        (Vec::new(), None),
+        (rewrite(json!({ "host": "auth.example" })), Some("auth.example")),
+        (rewrite(json!({ "hostTemplate": "auth-{host}" })), None),
+    ] {
+        let bed = start(json!({}), &filters);
+        let host = host.map_or_else(|| bed.service.address.to_string(), str::to_owned);
+        let response = bed.bed.raw(&head("/redirect"));
+        let (_, asked) = bed.service.next();
+        assert_eq!(field(&asked, "host"), Some(&*host));
+        assert_eq!(field(&asked, "x-forwarded-host"), Some("shop"));
+        assert_eq!(field(&response, "location"), Some(&*format!("http://{host}/sign-in")));
+        assert_eq!(variable(&response, "set-cookie"), [SESSION, "internal=1"]);
+    }
+}
+
+#[test]
+fn the_service_gets_the_same_request_id_as_the_target() {
+    let bed = start(json!({}), &[]);
+    for headers in ["", "x-request-id: own\r\n"] {
+        let forwarded = bed.forwarded("GET /", headers);
+        let ids = variable(&forwarded, "x-request-id");
+        assert_eq!(ids.len(), 1);
+        assert_eq!(variable(&bed.service.next().1, "x-request-id"), ids);
+    }
+}
+
+#[test]
+fn a_refused_head_has_no_body() {
+    let bed = start(json!({}), &[]);
+    block_on(async {
+        let client = http2::connect(&bed.bed, &h2::client::Builder::new()).await;
+        for (method, expected) in [("HEAD", ""), ("GET", "page")] {
+            let request = Request::builder().method(method).uri("http://shop/401").body(());
+            let (head, body) = http2::ask(&client, request.unwrap()).await.unwrap().into_parts();
+            assert_eq!(head.status, 401);
+            assert_eq!(head.headers["content-length"], "4");
+            assert_eq!(http2::whole(body).await.unwrap().0, expected);
+        }
+    });
+}
+
+#[test]
+fn an_approval_whose_body_never_ends_lets_the_request_pass() {
+    /// Keeps the connection open for as long as the proxy does.
+    fn stalling(head: &str, stream: &mut TcpStream) -> bool {
+        stream.set_read_timeout(None).is_ok() && service(head, stream)
+    }
+    let mut bed = start(json!({}), &[]);
+    bed.service = Origin::start(stalling);
+    let mut data = service_rule(&bed.service, &[]);
+    data["timeouts"] = json!({ "idle": "0s" });
+    assert!(bed.bed.put("login", rule_data_from_json("login", &data).unwrap().rule).is_empty());
+    assert_eq!(bed.status("GET /stalled", ""), 200);
+}
+
+#[test]
+fn a_refused_grpc_call_gets_a_grpc_status() {
+    let bed = start(json!({}), &[]);
+    let statuses = ["/redirect", "/401", "/403", "/500"].map(|path| bed.grpc_status(path));
+    assert_eq!(statuses, ["16", "16", "7", "14"]);
+}
+
+#[test]
+fn the_access_log_distinguishes_a_refusal_from_a_failure_of_the_service() {
+    let (target, service) = (Origin::start(target), Origin::start(service));
+    let url = format!("http://{}", target.address);
+    let mut logged = Logged::start(protected(&[forward_auth(json!({}))], &url));
+    let reason = |logged: &Logged, path: &str| {
+        logged.bed.raw(&head(path));
+        logged.take_lines(1)[0]["auth_failure"].clone()
+    };
+    assert_eq!(reason(&logged, "/"), "service_unavailable", "the rule does not exist");
+    let login = rule_data_from_json("login", &service_rule(&service, &[])).unwrap().rule;
+    assert!(logged.bed.put("login", login).is_empty());
+    assert_eq!(reason(&logged, "/"), Value::Null);
+    assert_eq!(reason(&logged, "/redirect"), "service_refused");
+    assert_eq!(reason(&logged, "/500"), "service_unavailable");
+}
+
+#[test]
+fn the_service_of_a_site_sees_the_session_that_the_rules_service_has_renewed() {
+    let mut bed = start(json!({}), &[]);
+    bed.set_site(&[forward_auth(json!({ "copyHeaders": ["remote-user"] }))]);
+    assert_eq!(bed.status("GET /", "cookie: session=1\r\n"), 200);
+    assert_eq!(field(&bed.service.next().1, "cookie"), Some("session=1"));
+    assert_eq!(field(&bed.service.next().1, "cookie"), Some("session=2; internal=1"));
+}
+
+#[test]
+fn a_response_that_depends_on_the_user_is_private() {
+    let cacheable = |_: &str, stream: &mut TcpStream| {
+        let head = "HTTP/1.1 200 OK\r\ncache-control: max-age=60\r\ncdn-cache-control: max-age=9";
+        stream.write_all(format!("{head}\r\ncontent-length: 0\r\n\r\n").as_bytes()).is_ok()
+    };
+    for (header, expected) in [
+        ("x-user", [Some("private, max-age=60"), None]),
+        ("x-language", [Some("max-age=60"), Some("max-age=9")]),
+    ] {
+        let rewrite = json!({ "rewrite": { "pathTemplate": format!("/of/{{header.{header}}}") } });
+        let filters = [basic_auth(json!({ "userHeader": "x-user" })), rewrite];
+        let bed = AuthBed::with_target(&filters, Origin::start(cacheable));
+        let head = "GET / HTTP/1.1\r\nhost: shop\r\nconnection: close\r\nx-language: de";
+        let response = bed.bed.raw(&format!("{head}\r\n{ANNA}\r\n"));
+        let found = ["cache-control", "cdn-cache-control"].map(|name| field(&response, name));
+        assert_eq!(found, expected, "{response}");
+    }
+}
+
+#[test]
+fn a_service_that_leaves_requests_waiting_is_down_until_it_responds() {
+    let AuthBed { bed, target: _target, service: _service } = start(json!({}), &[]);
+    let faults = || -> Vec<AuthFault> {
+        let later = bed.clock.now() + Duration::from_secs(5);
+        let problems = bed.state.auth_sources().problems(&bed.state.published().load(), later);
+        problems.iter().map(|problem| problem.fault).collect()
+    };
+    let mut clients = [bed.client(), bed.client(), bed.client()];
+    for client in &mut clients {
+        client.write_all(b"GET /frozen HTTP/1.1\r\nhost: shop\r\n\r\n").unwrap();
+    }
+    eventually("the service is reported", || faults() == [AuthFault::ServiceDown]);
+    let refused = bed.raw("GET /401 HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n\r\n");
+    assert_eq!(status(&refused), 401);
+    assert!(faults().is_empty());
+}

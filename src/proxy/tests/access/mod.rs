@@ -1,0 +1,12 @@
+//! Who gets in: authentication, protection and rate limits.
+
+mod approvals;
+pub(super) mod auth_bed;
+mod auth_service;
+mod clients;
+mod connection_auth;
+mod identity_headers;
+mod passwords;
+mod protection;
+mod rate_limits;
+mod spellings;

@@ -1,0 +1,78 @@
+//! Rate limits at one node: several limits of a rule, keys that look like addresses, and edits.
+
+use serde_json::{Value, json};
+use tradewind_model::rule::Rule;
+use tradewind_rules::wire::document::rule_data_from_json;
+
+use crate::tests::bed::{Bed, field, status};
+
+fn limited(limits: &[Value]) -> Rule {
+    let filters: Vec<Value> = limits.iter().map(|limit| json!({ "rateLimit": limit })).collect();
+    let data = json!({ "respond": {}, "filters": filters });
+    rule_data_from_json("one", &data).unwrap_or_else(|problems| panic!("{problems}")).rule
+}
+
+fn request(bed: &Bed, headers: &str) -> String {
+    bed.raw(&format!("GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{headers}\r\n"))
+}
+
+/// How many of twelve requests with these headers are admitted.
+fn admitted(bed: &Bed, headers: &str) -> usize {
+    (0..12).filter(|_| status(&request(bed, headers)) == 200).count()
+}
+
+#[test]
+fn a_request_that_one_limit_refuses_uses_none_of_the_others() {
+    for scope in ["node", "fleet"] {
+        let quota = json!({ "rate": "5/day", "scope": scope });
+        let by_key = json!({ "rate": "2/h", "scope": scope, "key": { "header": "x-key" } });
+        for limits in [[quota.clone(), by_key.clone()], [by_key, quota]] {
+            let bed = Bed::start(limited(&limits));
+            let counts = ["a", "b", "c"].map(|key| admitted(&bed, &format!("x-key: {key}\r\n")));
+            assert_eq!(counts, [2, 2, 1], "{limits:?}");
+            let refused = request(&bed, "x-key: a\r\n");
+            let longest_wait = "\"limit\";q=5;w=86400";
+            assert_eq!(field(&refused, "ratelimit-policy"), Some(longest_wait), "{limits:?}");
+        }
+    }
+}
+
+#[test]
+fn a_dry_run_that_is_reached_does_not_spare_the_other_limits() {
+    let limits = [json!({ "rate": "1/h", "dryRun": true }), json!({ "rate": "3/h" })];
+    assert_eq!(admitted(&Bed::start(limited(&limits)), ""), 3);
+}
+
+#[test]
+fn a_key_does_not_use_the_limit_of_the_client_with_that_address() {
+    let (with_key, without_key) = ("x-key: 127.0.0.1\r\n", "");
+    for scope in ["node", "fleet"] {
+        for order in [[with_key, without_key], [without_key, with_key]] {
+            let limit = json!({ "rate": "3/h", "scope": scope, "key": { "header": "x-key" } });
+            let bed = Bed::start(limited(&[limit]));
+            assert_eq!(order.map(|headers| admitted(&bed, headers)), [3, 3], "{scope} {order:?}");
+            assert_eq!(order.map(|headers| admitted(&bed, headers)), [0, 0], "{scope} {order:?}");
+        }
+    }
+}
+
+#[test]
+fn an_edit_of_a_limit_keeps_what_clients_have_used() {
+    for scope in ["node", "fleet"] {
+        let limit = |rate: &str| json!({ "rate": rate, "scope": scope });
+        let mut bed = Bed::start(limited(&[limit("4/h")]));
+        assert_eq!(admitted(&bed, ""), 4);
+        let mut admitted_after = |edits: &[&[Value]]| {
+            for limits in edits {
+                assert!(bed.put("one", limited(limits)).is_empty());
+            }
+            admitted(&bed, "")
+        };
+        assert_eq!(admitted_after(&[&[limit("6/h")]]), 2, "a higher limit");
+        assert_eq!(admitted_after(&[&[limit("7/h")], &[limit("9/day")]]), 3, "two edits");
+        assert_eq!(admitted_after(&[&[limit("100/h"), limit("9/day")]]), 0, "another place");
+        assert_eq!(admitted_after(&[&[limit("2/day")]]), 0, "a lower limit");
+        let by_key = json!({ "rate": "5/h", "scope": scope, "key": { "header": "x-key" } });
+        assert_eq!(admitted_after(&[&[by_key]]), 5, "another key counts other clients");
+    }
+}

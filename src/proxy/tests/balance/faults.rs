@@ -1,0 +1,151 @@
+//! What follows from a target's fault: another attempt, an ejection, and for which rules.
+
+use std::io::Write;
+use std::net::TcpStream;
+
+use bytes::Bytes;
+use h2::RecvStream;
+use h2::server::SendResponse;
+use http::{HeaderMap, Request, Response};
+use tradewind_model::rule::Rule;
+use tradewind_rules::wire::document::rules_from_yaml_or_json;
+
+use crate::tests::bed::{
+    Bed, Origin, eventually, field, ok, read_until, status, vast, with_runtime,
+};
+use crate::tests::downstream::http2::connect;
+use crate::tests::upstream::targets::{Origin2, call};
+
+const FIRST: &str = "balance: { policy: first }";
+
+fn rule(origins: &[&Origin], more: &str) -> Rule {
+    let targets: Vec<_> =
+        origins.iter().map(|it| format!("{{ url: 'http://{}' }}", it.address)).collect();
+    let text = format!("{{ id: a, data: {{ targets: [{}], {more} }} }}", targets.join(", "));
+    rules_from_yaml_or_json(&text).unwrap().remove(0).rule
+}
+
+fn send(bed: &Bed, line: &str, fields: &str) -> String {
+    bed.raw(&format!("{line} HTTP/1.1\r\nconnection: close\r\n{fields}\r\n\r\n"))
+}
+
+fn requests(origin: &Origin) -> usize {
+    std::iter::from_fn(|| origin.soon().ok()).count()
+}
+
+fn ejected(bed: &Bed) -> usize {
+    bed.state.ejected(bed.clock.now()).len()
+}
+
+/// Closes the connection: after a good response, or on `/close` without any.
+fn closes(head: &str, stream: &mut TcpStream) -> bool {
+    if !head.contains("/close") {
+        let _ = stream.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n");
+    }
+    let _ = stream.shutdown(std::net::Shutdown::Both);
+    false
+}
+
+#[test]
+fn by_default_only_a_read_goes_to_another_target_when_its_connection_ends() {
+    for (method, retry, expected) in [
+        ("GET", "{}", 200),
+        ("OPTIONS", "{ attempts: 3 }", 200),
+        ("DELETE", "{}", 502),
+        ("POST", "{}", 502),
+        ("GET", "{ attempts: 1 }", 502),
+        ("GET", "{ on: [connect_failure] }", 502),
+    ] {
+        let (dead, well) = (Origin::start(closes), Origin::start(ok));
+        let bed = Bed::start(rule(&[&dead, &well], &format!("{FIRST}, retry: {retry}")));
+        let response = send(&bed, &format!("{method} /close"), "host: a");
+        assert_eq!((status(&response), requests(&dead)), (expected, 1), "{method}, {retry}");
+    }
+    let only = Origin::start(closes);
+    let bed = Bed::start(rule(&[&only], ""));
+    assert_eq!((status(&send(&bed, "GET /close", "host: a")), requests(&only)), (502, 1));
+}
+
+#[test]
+fn a_sticky_visitor_tries_its_own_target_again_before_another_one() {
+    let (own, other) = (Origin::start(closes), Origin::start(ok));
+    let settings = "balance: { policy: first, sticky: { cookie: at } }, retry: { attempts: 3 }";
+    let bed = Bed::start(rule(&[&own, &other], settings));
+    let first = send(&bed, "GET /", "host: a");
+    let cookie = field(&first, "set-cookie").unwrap().split(';').next().unwrap();
+    let response = send(&bed, "GET /close", &format!("host: a\r\ncookie: {cookie}"));
+    assert_eq!((status(&response), requests(&own), requests(&other)), (200, 3, 1));
+}
+
+#[test]
+fn the_errors_of_one_host_do_not_move_another() {
+    fn hosts(head: &str, stream: &mut TcpStream) -> bool {
+        let closed = b"HTTP/1.1 503 Closed\r\nretry-after: 600\r\ncontent-length: 0\r\n\r\n";
+        if head.contains("shop") { stream.write_all(closed).is_ok() } else { ok(head, stream) }
+    }
+    let (primary, standby) = (Origin::start(hosts), Origin::start(ok));
+    let for_host =
+        |host| rule(&[&primary, &standby], &format!("{FIRST}, match: {{ hosts: [{host}] }}"));
+    let mut bed = Bed::start(for_host("bank"));
+    bed.put("shop", for_host("shop"));
+    let statuses = [(); 6].map(|()| status(&send(&bed, "GET /", "host: shop")));
+    assert_eq!((statuses, requests(&standby)), ([503, 503, 503, 503, 503, 200], 1));
+    assert_eq!((status(&send(&bed, "GET /", "host: bank")), requests(&standby)), (200, 0));
+    assert_eq!(ejected(&bed), 1, "the metric shows an ejection for any rule");
+}
+
+#[test]
+fn bodies_that_the_target_breaks_off_eject_it_unless_they_are_one_clients_download() {
+    fn breaks_off(_: &str, stream: &mut TcpStream) -> bool {
+        let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nhalf");
+        let _ = stream.shutdown(std::net::Shutdown::Both);
+        false
+    }
+    for buffering in ["", "buffering: { response: 64KiB }"] {
+        for (paths, expected) in [(1, 0), (5, 1)] {
+            let origin = Origin::start(breaks_off);
+            let bed = Bed::start(rule(&[&origin], buffering));
+            (0..5)
+                .for_each(|number| _ = send(&bed, &format!("GET /{}", number % paths), "host: a"));
+            assert_eq!(ejected(&bed), expected, "{paths} paths, {buffering}");
+        }
+    }
+}
+
+#[test]
+fn bodies_that_clients_leave_are_no_failures() {
+    let origin = Origin::start(vast);
+    let bed = Bed::start(rule(&[&origin], ""));
+    for number in 0..6 {
+        let mut client = bed.client();
+        write!(client, "GET /{number} HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+        read_until(&mut client, "\r\n\r\n").unwrap();
+    }
+    let routes = bed.state.published().load_full();
+    let cell = &routes.routes().next().unwrap().payload.upstreams[0].known.cell;
+    eventually("the bodies have ended", || cell.open() == 0);
+    assert_eq!(cell.readings(bed.clock.now()).unwrap().err, 0.0);
+}
+
+#[test]
+fn a_grpc_status_in_the_trailers_counts_as_in_the_head() {
+    async fn ends_with_path(_: usize, request: Request<RecvStream>, mut to: SendResponse<Bytes>) {
+        let mut trailers = HeaderMap::new();
+        trailers.insert("grpc-status", request.uri().path()[1..].parse().unwrap());
+        to.send_response(Response::new(()), false).unwrap().send_trailers(trailers).unwrap();
+    }
+    for (code, expected) in [("0", 0), ("5", 0), ("14", 1)] {
+        let origin = Origin2::start(ends_with_path);
+        let bed = origin.bed();
+        with_runtime(async {
+            let sender = connect(&bed, &h2::client::Builder::new()).await;
+            for _ in 0..5 {
+                let mut sender = sender.clone().ready().await.unwrap();
+                let (response, _) = sender.send_request(call(&format!("/{code}")), true).unwrap();
+                let trailers = response.await.unwrap().into_body().trailers().await;
+                assert_eq!(trailers.unwrap().unwrap()["grpc-status"], code);
+            }
+        });
+        assert_eq!(ejected(&bed), expected, "status {code}");
+    }
+}

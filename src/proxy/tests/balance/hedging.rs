@@ -1,0 +1,69 @@
+//! Hedging over shared HTTP/2 connections: from the client, to targets, to relays and to parents.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tradewind_routing::hedge::MIN_RESPONSES;
+use tradewind_rules::wire::document::rule_data_from_json;
+
+use crate::tests::bed::{Bed, with_runtime};
+use crate::tests::downstream::http2::{ask, connect, get, whole};
+use crate::tests::relays::parents::Node;
+use crate::tests::relays::requests::{address, first, relay};
+use crate::tests::upstream::targets::{Origin2, fine};
+
+/// A hedged rule with two such targets, and their count of `/late`, whose first attempt never ends.
+fn hedged(target: &Value) -> (Value, Arc<AtomicUsize>) {
+    let attempts = Arc::<AtomicUsize>::default();
+    let targets = [target.clone(), target.clone()].map(|mut target| {
+        let attempts = attempts.clone();
+        let origin = Origin2::start(move |number, request, respond| {
+            let hangs = request.uri().path() == "/late" && attempts.fetch_add(1, Relaxed) == 0;
+            async move {
+                if hangs {
+                    std::future::pending::<()>().await;
+                } else if request.uri().path().starts_with("/usual") {
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+                fine(number, request, respond).await;
+            }
+        });
+        target["url"] = json!(format!("h2c://{}", origin.address));
+        target
+    });
+    (json!({ "targets": targets, "retry": { "hedge": true } }), attempts)
+}
+
+fn assert_one_copy_wins(bed: &Bed, attempts: &AtomicUsize) {
+    // The last responses are quicker than the median, also on a busy machine.
+    let usual = (0..MIN_RESPONSES).map(|number| format!("usual/{number}"));
+    let quick = (0..12).map(|number| format!("quick/{number}"));
+    with_runtime(async {
+        let client = connect(bed, &h2::client::Builder::new()).await;
+        for path in usual.chain(quick).chain(["late".to_owned(), "beside-the-loser".to_owned()]) {
+            let response = ask(&client, get(&format!("http://a/{path}"))).await.unwrap();
+            assert_eq!(whole(response.into_body()).await.unwrap().0, "ok", "{path}");
+        }
+    });
+    assert_eq!(attempts.load(Relaxed), 2);
+}
+
+#[test]
+fn a_copy_goes_over_a_relay_which_sends_none_itself() {
+    let (data, attempts) = hedged(&json!({ "region": "sin", "via": "region" }));
+    let rule = rule_data_from_json("one", &data).unwrap().rule;
+    let relay = relay(rule.clone(), &Arc::default());
+    assert_one_copy_wins(&first(rule, &[address(&relay)]), &attempts);
+}
+
+#[test]
+fn a_copy_does_not_join_the_late_fetch_of_a_parent() {
+    let (mut data, attempts) = hedged(&json!({ "region": "fra" }));
+    data["filters"] = json!([{ "cache": {} }]);
+    let parent = Node::parent(&data);
+    assert_one_copy_wins(&Node::child(&data, &[parent.address()]).bed, &attempts);
+    assert!(parent.bed.records.lock().unwrap().try_recv().is_ok(), "the parent was not used");
+}

@@ -1,0 +1,10 @@
+//! Which target gets a request, and what follows from its faults.
+
+mod faults;
+mod hedging;
+mod limits;
+mod policies;
+mod retries;
+mod steering;
+mod target_outcomes;
+mod timing;

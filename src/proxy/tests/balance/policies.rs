@@ -1,0 +1,207 @@
+//! Balance policies that determine the target of a request.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::net::{SocketAddr, TcpStream};
+
+use tradewind_model::rule::{Action, Balance, HashKey, Rule};
+
+use crate::tests::bed::{Bed, Origin, closed_port, eventually, field, forward, status};
+
+/// Says which of the origins it is, by its port.
+fn named(_: &str, stream: &mut TcpStream) -> bool {
+    let port = stream.local_addr().unwrap().port();
+    let answer = format!("HTTP/1.1 200 OK\r\nx-port: {port}\r\ncontent-length: 2\r\n\r\nok");
+    stream.write_all(answer.as_bytes()).is_ok()
+}
+
+fn balanced(origins: &[SocketAddr], balance: Balance) -> Rule {
+    let mut rule = forward(origins);
+    rule.balance = balance;
+    rule
+}
+
+/// The same with these weights.
+fn weighted(origins: &[SocketAddr], weights: &[u32], balance: Balance) -> Rule {
+    let mut rule = balanced(origins, balance);
+    if let Action::Forward(targets) = &mut rule.action {
+        targets.iter_mut().zip(weights).for_each(|(target, weight)| target.weight = *weight);
+    }
+    rule
+}
+
+/// The port of the target that had a request with these fields.
+fn port(bed: &Bed, fields: &str) -> u16 {
+    let answer =
+        bed.raw(&format!("GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{fields}\r\n"));
+    assert_eq!(status(&answer), 200, "{answer}");
+    field(&answer, "x-port").unwrap().parse().unwrap()
+}
+
+#[test]
+fn the_same_key_has_the_same_target_at_every_node() {
+    let origins: Vec<Origin> = (0..4).map(|_| Origin::start(named)).collect();
+    let mut addresses: Vec<SocketAddr> = origins.iter().map(|origin| origin.address).collect();
+    let by_header = Balance::Hash(HashKey::Header("x-user".to_string()));
+    let one = Bed::start(balanced(&addresses, by_header.clone()));
+    addresses.reverse();
+    let other = Bed::start(balanced(&addresses, by_header));
+    let mut used = BTreeSet::new();
+    for user in 0..40 {
+        let fields = format!("x-user: {user}\r\n");
+        let had = port(&one, &fields);
+        assert_eq!([port(&one, &fields), port(&other, &fields)], [had; 2], "user {user}");
+        used.insert(had);
+    }
+    assert!(used.len() >= 3, "users are spread: {used:?}");
+}
+
+#[test]
+fn a_cookie_among_others_and_an_address_are_keys_too() {
+    let origins: Vec<Origin> = (0..4).map(|_| Origin::start(named)).collect();
+    let addresses: Vec<SocketAddr> = origins.iter().map(|origin| origin.address).collect();
+    let by_cookie = Balance::Hash(HashKey::Cookie("session".to_string()));
+    let bed = Bed::start(balanced(&addresses, by_cookie));
+    for session in 0..20 {
+        let alone = port(&bed, &format!("cookie: session={session}\r\n"));
+        let among = format!("cookie: xsession=9; theme=dark;session={session} ; a=b\r\n");
+        assert_eq!(port(&bed, &among), alone, "session {session}");
+    }
+    let bed = Bed::start(balanced(&addresses, Balance::Hash(HashKey::ClientIp)));
+    let had = port(&bed, "");
+    assert!((0..10).all(|_| port(&bed, "") == had), "one client, one target");
+}
+
+#[test]
+fn requests_without_the_key_are_spread() {
+    let origins: Vec<Origin> = (0..3).map(|_| Origin::start(named)).collect();
+    let addresses: Vec<SocketAddr> = origins.iter().map(|origin| origin.address).collect();
+    let bed =
+        Bed::start(balanced(&addresses, Balance::Hash(HashKey::Header("x-user".to_string()))));
+    let used: BTreeSet<u16> = (0..60).map(|_| port(&bed, "")).collect();
+    assert_eq!(used.len(), 3, "{used:?}");
+}
+
+#[test]
+fn a_weight_is_a_share_of_what_many_clients_send_at_once() {
+    fn slow(head: &str, stream: &mut TcpStream) -> bool {
+        std::thread::sleep(std::time::Duration::from_millis(5));
+        named(head, stream)
+    }
+    for balance in [Balance::Latency, Balance::LeastRequests, Balance::RoundRobin] {
+        let (old, new) = (Origin::start(slow), Origin::start(named));
+        let addresses = [old.address, new.address];
+        let bed = Bed::start(weighted(&addresses, &[90, 10], balance.clone()));
+        let new = new.address.port();
+        let client = || (0..25).filter(|_| port(&bed, "") == new).count();
+        let had: usize = std::thread::scope(|scope| {
+            let clients: Vec<_> = (0..8).map(|_| scope.spawn(client)).collect();
+            clients.into_iter().map(|client| client.join().unwrap()).sum()
+        });
+        assert!((18..=22).contains(&had), "{balance:?}: {had} of 200 for a tenth");
+    }
+}
+
+#[test]
+fn the_first_target_has_everything_while_it_is_ready() {
+    let (first, second) = (Origin::start(named), Origin::start(named));
+    let bed = Bed::start(balanced(&[first.address, second.address], Balance::First));
+    for _ in 0..10 {
+        assert_eq!(port(&bed, ""), first.address.port());
+    }
+    assert!(second.is_left_alone());
+    let nobody = closed_port();
+    let bed = Bed::start(balanced(&[nobody, second.address], Balance::First));
+    for _ in 0..20 {
+        assert_eq!(port(&bed, ""), second.address.port(), "the next one has it");
+    }
+    let attempts = format!("target=\"http://{nobody}\",outcome=\"connect_error\"}} ");
+    let shown = bed.shown();
+    let tried: u32 =
+        shown.split_once(&attempts).unwrap().1.lines().next().unwrap().parse().unwrap();
+    assert!((5..20).contains(&tried), "ejected after five failures in a row: {tried}");
+}
+
+#[test]
+fn what_is_failing_is_the_rules_to_say() {
+    fn broken(_: &str, stream: &mut TcpStream) -> bool {
+        stream.write_all(b"HTTP/1.1 500 Oh\r\ncontent-length: 2\r\n\r\noh").is_ok()
+    }
+    let (first, second) = (Origin::start(broken), Origin::start(named));
+    let mut rule = balanced(&[first.address, second.address], Balance::First);
+    rule.health.outlier.consecutive = 2;
+    rule.health.outlier.eject_for = std::time::Duration::from_secs(60);
+    let bed = Bed::start(rule);
+    let path = |path: &str| bed.raw(&format!("GET {path} HTTP/1.0\r\nhost: a\r\n\r\n"));
+    let answers: Vec<u16> = (0..3).map(|at| status(&path(&format!("/{at}")))).collect();
+    assert_eq!(answers, [500, 500, 200], "two failures, not five");
+}
+
+#[test]
+fn a_visitor_with_a_broken_page_moves_nobody() {
+    fn broken(head: &str, stream: &mut TcpStream) -> bool {
+        let line = if head.contains("/broken") { "500 Oh" } else { "200 OK" };
+        stream.write_all(format!("HTTP/1.1 {line}\r\ncontent-length: 0\r\n\r\n").as_bytes()).is_ok()
+    }
+    let (first, second) = (Origin::start(broken), Origin::start(named));
+    let bed = Bed::start(balanced(&[first.address, second.address], Balance::First));
+    for _ in 0..12 {
+        assert_eq!(status(&bed.raw("GET /broken HTTP/1.0\r\nhost: a\r\n\r\n")), 500);
+    }
+    assert!(second.is_left_alone(), "all others stay");
+}
+
+fn always_500(_: &str, stream: &mut TcpStream) -> bool {
+    stream.write_all(b"HTTP/1.1 500 Oh\r\ncontent-length: 0\r\n\r\n").is_ok()
+}
+
+#[test]
+fn targets_that_fail_the_only_path_of_the_only_client_are_ejected() {
+    let origins = [always_500, always_500, named, named].map(Origin::start);
+    let mut rule = balanced(&origins.each_ref().map(|origin| origin.address), Balance::First);
+    rule.health.outlier.consecutive = 1;
+    let bed = Bed::start(rule);
+    let ask = |_| status(&bed.raw("GET /graphql HTTP/1.0\r\nhost: a\r\n\r\n"));
+    let answers: Vec<u16> = (0..60).map(ask).collect();
+    // One trial of each target may fall into the last twenty.
+    let failed = answers[40..].iter().filter(|status| **status != 200).count();
+    assert!(answers[..15] == [500; 15] && failed <= 2, "{answers:?}");
+}
+
+#[test]
+fn a_page_that_is_broken_everywhere_ejects_nobody() {
+    let origins = [Origin::start(always_500), Origin::start(always_500)];
+    let bed = Bed::start(balanced(&[origins[0].address, origins[1].address], Balance::First));
+    for _ in 0..100 {
+        assert_eq!(status(&bed.raw("GET /broken HTTP/1.0\r\nhost: a\r\n\r\n")), 500);
+    }
+    assert!(bed.state.ejected(bed.clock.now()).is_empty());
+}
+
+#[test]
+fn a_target_without_the_session_of_a_visitor_is_no_witness_against_the_one_that_has_it() {
+    fn to_login(_: &str, stream: &mut TcpStream) -> bool {
+        let response = b"HTTP/1.1 302 Found\r\nlocation: /login\r\ncontent-length: 0\r\n\r\n";
+        stream.write_all(response).is_ok()
+    }
+    let origins = [Origin::start(always_500), Origin::start(to_login)];
+    let bed = Bed::start(balanced(&[origins[0].address, origins[1].address], Balance::First));
+    let ask = |_| status(&bed.raw("GET /cart HTTP/1.0\r\nhost: a\r\n\r\n"));
+    let compared = (0..100).map(ask).filter(|status| *status == 302).count();
+    assert!((1..=6).contains(&compared), "{compared} requests went to the second target");
+    assert!(bed.state.ejected(bed.clock.now()).is_empty());
+}
+
+#[test]
+fn the_distance_to_a_target_without_requests_is_measured() {
+    let (near, far) = (Origin::start(named), Origin::start(named));
+    let mut rule = balanced(&[near.address, far.address], Balance::Latency);
+    let Action::Forward(targets) = &mut rule.action else { panic!("it forwards") };
+    targets[1].latency_hint = Some(std::time::Duration::from_secs(50));
+    let bed = Bed::start(rule);
+    assert_eq!(port(&bed, ""), near.address.port());
+    let routes = bed.state.published().load_full();
+    let cell = &routes.routes().next().unwrap().payload.upstreams[1].known.cell;
+    eventually("the guess is replaced", || cell.net_ms() < 5_000.0);
+    assert!(cell.readings(bed.clock.now()).is_none(), "without a request");
+}

@@ -1,0 +1,286 @@
+//! Which requests are retried, how often, and which never are.
+
+use std::io::Write;
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use tradewind_model::rule::{Balance, RetryOn, Rule};
+
+use crate::tests::bed::{
+    Bed, Origin, closed_port, forward, ok, read_all, read_until, silent, status,
+};
+
+const UNAVAILABLE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\ncontent-length: 4\r\n\r\nbusy";
+
+fn busy(_: &str, stream: &mut TcpStream) -> bool {
+    stream.write_all(UNAVAILABLE).is_ok()
+}
+
+/// Retries these, over these targets, in turn.
+fn retried(origins: &[SocketAddr], attempts: u32, on: &[RetryOn]) -> Rule {
+    let mut rule = forward(origins);
+    rule.retry.attempts = attempts;
+    rule.retry.on = on.to_vec();
+    // Nothing but what a test says bounds its repeats.
+    rule.retry.budget.min_per_second = 1_000;
+    // A target that fails shall not be ejected meanwhile.
+    rule.health.outlier.consecutive = 1_000;
+    rule
+}
+
+fn heads(origin: &Origin) -> usize {
+    std::iter::from_fn(|| (!origin.is_left_alone()).then_some(())).count()
+}
+
+#[test]
+fn a_status_that_the_rule_names_is_asked_again_elsewhere() {
+    let (sick, well) = (Origin::start(busy), Origin::start(ok));
+    let mut rule = retried(&[sick.address, well.address], 2, &[RetryOn::Status(503)]);
+    rule.balance = Balance::RoundRobin;
+    let bed = Bed::start(rule);
+    for _ in 0..10 {
+        assert_eq!(status(&bed.get()), 200);
+    }
+    let failures = heads(&sick);
+    assert!(bed.shown().contains(&format!("outcome=\"failure\"}} {failures}")), "{}", bed.shown());
+    assert!(failures > 0, "the fault happened");
+    assert_eq!(heads(&well), 10);
+}
+
+#[test]
+fn a_retry_without_a_response_does_not_hide_the_last_one() {
+    let (sick, hangs) = (Origin::start(busy), Origin::start(silent));
+    let mut rule = retried(&[sick.address, hangs.address], 2, &[RetryOn::Status(503)]);
+    rule.balance = Balance::First;
+    rule.timeouts.request = Duration::from_millis(300);
+    let bed = Bed::start(rule);
+    let answer = bed.get();
+    assert!(status(&answer) == 503 && answer.ends_with("busy"), "{answer}");
+    assert_eq!(heads(&hangs), 1);
+}
+
+#[test]
+fn the_only_target_is_asked_again_over_the_same_connection() {
+    static ASKED: AtomicUsize = AtomicUsize::new(0);
+    fn third_time_lucky(head: &str, stream: &mut TcpStream) -> bool {
+        if ASKED.fetch_add(1, Relaxed) < 2 { busy(head, stream) } else { ok(head, stream) }
+    }
+    let origin = Origin::start(third_time_lucky);
+    let bed = Bed::start(retried(&[origin.address], 3, &[RetryOn::Status(503)]));
+    assert_eq!(status(&bed.get()), 200);
+    let connections: Vec<usize> = (0..3).map(|_| origin.next().0).collect();
+    // How fast an unwanted body is taken in decides whether the next attempt finds the connection.
+    assert!(connections.iter().all(|number| *number <= 2), "{connections:?}");
+    assert!(origin.is_left_alone());
+}
+
+#[test]
+fn an_unwanted_answer_with_two_framings_leaves_no_connection_behind() {
+    fn both(_: &str, stream: &mut TcpStream) -> bool {
+        let answer = "HTTP/1.1 503 Service Unavailable\r\ncontent-length: 3\r\n\
+                      transfer-encoding: chunked\r\n\r\n4\r\nbusy\r\n0\r\n\r\n";
+        stream.write_all(answer.as_bytes()).is_ok()
+    }
+    let (sick, well) = (Origin::start(both), Origin::start(ok));
+    let mut rule = retried(&[sick.address, well.address], 2, &[RetryOn::Status(503)]);
+    rule.balance = Balance::RoundRobin;
+    let bed = Bed::start(rule);
+    for _ in 0..10 {
+        assert_eq!(status(&bed.get()), 200);
+    }
+    let connections: Vec<usize> = std::iter::from_fn(|| Some(sick.soon().ok()?.0)).collect();
+    assert!(connections.len() > 1, "the fault happened: {connections:?}");
+    let others: Vec<usize> = (0..connections.len()).collect();
+    assert_eq!(connections, others, "RFC 9112 6.3: nothing more is believed of a connection");
+}
+
+#[test]
+fn when_attempts_run_out_the_last_answer_is_the_answer() {
+    let origin = Origin::start(busy);
+    let bed = Bed::start(retried(&[origin.address], 3, &[RetryOn::Status(503)]));
+    let answer = bed.get();
+    assert_eq!(status(&answer), 503);
+    assert!(answer.ends_with("busy"), "the target's own: {answer}");
+    assert!(!answer.contains("proxy-status"), "{answer}");
+    assert_eq!(heads(&origin), 3);
+}
+
+#[test]
+fn what_may_have_been_done_already_is_never_asked_again() {
+    let origin = Origin::start(busy);
+    let bed = Bed::start(retried(&[origin.address], 5, &[RetryOn::Status(503)]));
+    let with_body = |method: &str, length: usize| {
+        let head = format!("{method} / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n");
+        format!("{head}content-length: {length}\r\n\r\n{}", "x".repeat(length))
+    };
+    for (request, asked) in [
+        (with_body("POST", 0), 1),
+        ("PATCH / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n".to_owned(), 1),
+        (with_body("POST", 2), 1),
+        // Its body is gone.
+        (with_body("PUT", 99_999), 1),
+        // This one was received as a whole.
+        (with_body("PUT", 2), 5),
+    ] {
+        let mut client = bed.client();
+        client.write_all(request.as_bytes()).unwrap();
+        assert_eq!(status(&read_all(&mut client)), 503);
+        assert_eq!(heads(&origin), asked, "{}", &request[..60.min(request.len())]);
+    }
+}
+
+#[test]
+fn a_status_stands_for_the_failures_that_are_answered_with_it() {
+    static ASKED: AtomicUsize = AtomicUsize::new(0);
+    fn breaks_off(head: &str, stream: &mut TcpStream) -> bool {
+        ASKED.fetch_add(1, Relaxed) > 0 && ok(head, stream)
+    }
+    let origin = Origin::start(breaks_off);
+    let bed = Bed::start(retried(&[origin.address], 2, &[RetryOn::Status(502)]));
+    assert_eq!(status(&bed.get()), 200, "it broke off the first time");
+    assert_eq!(heads(&origin), 2);
+    assert!(bed.shown().contains("outcome=\"failure\"} 1"), "{}", bed.shown());
+
+    let origin = Origin::start(silent);
+    let mut rule = retried(&[origin.address], 3, &[RetryOn::Status(504)]);
+    rule.timeouts.per_try = Duration::from_millis(300);
+    let bed = Bed::start(rule);
+    assert_eq!(status(&bed.get()), 504);
+    let shown = bed.shown();
+    assert!(shown.contains("outcome=\"timeout\"} 3"), "each has a deadline of its own: {shown}");
+}
+
+#[test]
+fn all_attempts_together_have_the_time_of_one_request() {
+    let origin = Origin::start(silent);
+    let mut rule = retried(&[origin.address], 10, &[RetryOn::Status(504)]);
+    rule.timeouts.per_try = Duration::from_millis(400);
+    rule.timeouts.request = Duration::from_millis(600);
+    let bed = Bed::start(rule);
+    assert_eq!(status(&bed.get()), 504);
+    let shown = bed.shown();
+    let tried = |times: u32| shown.contains(&format!("outcome=\"timeout\"}} {times}"));
+    assert!(tried(1) || tried(2), "{shown}");
+}
+
+#[test]
+fn repeats_are_bounded_by_the_budget() {
+    fn busy_at_root(head: &str, stream: &mut TcpStream) -> bool {
+        if head.contains("/well") { ok(head, stream) } else { busy(head, stream) }
+    }
+    let origin = Origin::start(busy_at_root);
+    let mut rule = retried(&[origin.address], 2, &[RetryOn::Status(503)]);
+    rule.retry.budget.ratio = 0.2;
+    rule.retry.budget.min_per_second = 0;
+    rule.retry.budget.window = Duration::from_secs(3_600);
+    let bed = Bed::start(rule);
+    for _ in 0..50 {
+        assert_eq!(status(&bed.get()), 503);
+    }
+    assert_eq!(heads(&origin), 50, "failures earn nothing");
+    for _ in 0..50 {
+        let well = bed.raw("GET /well HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+        assert_eq!((status(&well), status(&bed.get())), (200, 503));
+    }
+    assert_eq!(heads(&origin), 110, "a fifth of fifty successes");
+    let left = bed.state.retry_budgets(100, bed.clock.now());
+    assert_eq!(left.len(), 1);
+    assert!((0.0..0.01).contains(&left[0].1), "nothing left: {}", left[0].1);
+}
+
+/// Closes a connection without an answer to its second request, as one that had just been idle for
+/// too long.
+fn forgetful(head: &str, stream: &mut TcpStream) -> bool {
+    let first = ok(head, stream);
+    first && read_until(stream, "\r\n\r\n").is_none()
+}
+
+/// Asks twice; what became of the second request, for which there is a kept connection.
+fn second(bed: &Bed, request: &str) -> u16 {
+    let ask = |head: &str| {
+        status(&bed.raw(&format!("{head} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n")))
+    };
+    assert_eq!(ask("GET /first"), 200);
+    ask(request)
+}
+
+#[test]
+fn a_request_on_a_connection_that_was_just_closed_is_another_attempt() {
+    let get = |change: fn(&mut Rule)| {
+        let origin = Origin::start(forgetful);
+        let mut rule = forward(&[origin.address]);
+        change(&mut rule);
+        let bed = Bed::start(rule);
+        let status = second(&bed, "GET /");
+        let left = bed.state.retry_budgets(100, bed.clock.now());
+        let rows = bed.state.latency_rows(bed.clock.now());
+        assert!(status != 200 || rows[0].err == 0.0, "the target is not to blame");
+        (status, left.len())
+    };
+    assert_eq!(get(|_| ()), (200, 1), "by default, from the budget");
+    assert_eq!(get(|rule| rule.retry.attempts = 1), (502, 0), "which says that none is repeated");
+    let without_budget = |rule: &mut Rule| {
+        (rule.retry.budget.ratio, rule.retry.budget.min_per_second) = (0.0, 0);
+    };
+    assert_eq!(get(without_budget), (502, 0));
+    let origin = Origin::start(forgetful);
+    let bed = Bed::start(forward(&[origin.address]));
+    assert_eq!(second(&bed, "POST /"), 502, "it may have been done already");
+}
+
+#[test]
+fn a_target_that_is_gone_with_its_kept_connections_costs_a_single_attempt() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (gone, well) = (listener.local_addr().unwrap(), Origin::start(ok));
+    std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().unwrap();
+        drop(listener);
+        let _ = read_until(&mut stream, "\r\n\r\n");
+        forgetful("", &mut stream);
+    });
+    let mut rule = forward(&[gone, well.address]);
+    rule.balance = Balance::First;
+    let bed = Bed::start(rule);
+    assert_eq!(second(&bed, "GET /"), 200, "the repeat was not sent there");
+    assert_eq!(heads(&well), 1);
+}
+
+#[test]
+fn a_target_that_is_not_there_yet_is_asked_again_after_a_pause() {
+    let nobody = closed_port();
+    let bed = Bed::start(retried(&[nobody], 4, &[RetryOn::ConnectFailure]));
+    let answer = bed.get();
+    assert_eq!(status(&answer), 502, "{answer}");
+    assert!(bed.shown().contains("outcome=\"connect_error\"} 4"), "{}", bed.shown());
+}
+
+#[test]
+fn nobody_waits_long_for_a_target_on_trial_that_another_one_can_stand_in_for() {
+    fn ill(head: &str, stream: &mut TcpStream) -> bool {
+        match head {
+            _ if head.contains("/silent") => silent(head, stream),
+            _ if head.contains("/busy") => busy(head, stream),
+            _ => ok(head, stream),
+        }
+    }
+    let (first, second) = (Origin::start(ill), Origin::start(ok));
+    let mut rule = retried(&[first.address, second.address], 2, &[RetryOn::Status(504)]);
+    rule.balance = Balance::First;
+    rule.timeouts.per_try = Duration::from_secs(3_600);
+    rule.timeouts.request = Duration::from_secs(3_600);
+    rule.health.outlier.consecutive = 2;
+    rule.health.outlier.eject_for = Duration::from_millis(10);
+    let bed = Bed::start(rule);
+    let get = |path: &str| {
+        status(&bed.raw(&format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n")))
+    };
+    assert_eq!([get("/"), get("/busy"), get("/busy")], [200, 503, 503]);
+    assert_eq!(heads(&first), 3, "what it usually takes is known, and it is ejected");
+    // Its ejection may last a moment longer.
+    while first.is_left_alone() {
+        assert_eq!(get("/silent"), 200);
+    }
+    assert!(bed.shown().contains("outcome=\"timeout\"} 1"), "{}", bed.shown());
+}

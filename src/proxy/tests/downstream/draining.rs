@@ -1,0 +1,171 @@
+//! Draining: running requests end in order, new connections go elsewhere.
+
+use std::cell::Cell;
+use std::future::{pending, ready};
+use std::io::Write;
+use std::net::TcpStream;
+use std::sync::mpsc::channel;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, advance, sleep};
+
+use crate::downstream::drain::{AcceptGrace, DrainSignal};
+use crate::exchange::bounds::Bounds;
+use crate::listener::threads::{ACCEPT_GRACE, DrainCause, Phase};
+use crate::tests::bed::{
+    Bed, Origin, PATIENCE, block_on, eventually, field, forward, ok, read_all, read_until, silent,
+    status,
+};
+
+/// Bounds with a grace period that does not end during a test.
+pub(crate) fn long_hand_over_grace() -> Bounds {
+    Bounds { hand_over_grace: PATIENCE * 10, ..Bounds::default() }
+}
+
+#[test]
+fn a_drain_lets_what_runs_end_and_says_that_it_closes() {
+    fn slow(_: &str, stream: &mut TcpStream) -> bool {
+        std::thread::sleep(Duration::from_millis(200));
+        ok("", stream)
+    }
+    let origin = Origin::start(slow);
+    let bed = Bed::start(forward(&[origin.address]));
+    let at = bed.proxy.addresses()[0];
+    let mut client = bed.client();
+    client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+    origin.next();
+    let (ended, drained) = channel();
+    std::thread::spawn(move || {
+        block_on(bed.drain(PATIENCE));
+        let _ = ended.send(());
+    });
+    let answer = read_all(&mut client);
+    assert_eq!(status(&answer), 200, "{answer}");
+    assert_eq!(field(&answer, "connection"), Some("close"), "{answer}");
+    drained.recv_timeout(PATIENCE).expect("the drain ends with the last request");
+    assert!(TcpStream::connect(at).is_err(), "nobody listens any more");
+}
+
+#[test]
+fn a_drain_does_not_wait_for_idle_connections() {
+    let origin = Origin::start(ok);
+    let bed = Bed::within(forward(&[origin.address]), long_hand_over_grace());
+    let _idle = idle_connection(&bed);
+    let silent = bed.client();
+    eventually("both are connected", || {
+        bed.metrics.connections.load(std::sync::atomic::Ordering::Relaxed) == 2
+    });
+    let begun = Instant::now();
+    block_on(bed.drain(PATIENCE));
+    assert!(begun.elapsed() < PATIENCE / 2);
+    drop(silent);
+}
+
+fn idle_connection(bed: &Bed) -> TcpStream {
+    let mut client = bed.client();
+    client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+    assert!(read_until(&mut client, "\r\n\r\nok").is_some());
+    client
+}
+
+#[test]
+fn an_idle_connection_serves_one_more_request_after_a_hand_over() {
+    let origin = Origin::start(ok);
+    let bed = Bed::within(forward(&[origin.address]), long_hand_over_grace());
+    let mut client = idle_connection(&bed);
+    let draining = bed.hand_over();
+    client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+    let answer = read_all(&mut client);
+    assert_eq!((status(&answer), field(&answer, "connection")), (200, Some("close")), "{answer}");
+    drop(client);
+    eventually("the drain ends with the last connection", || draining.is_finished());
+}
+
+#[test]
+fn a_connection_that_stays_idle_is_closed_after_a_hand_over() {
+    let origin = Origin::start(ok);
+    let bounds = Bounds { hand_over_grace: ACCEPT_GRACE * 2, ..Bounds::default() };
+    let bed = Bed::within(forward(&[origin.address]), bounds);
+    let client = idle_connection(&bed);
+    let draining = bed.hand_over();
+    assert_eq!(client.peek(&mut [0]).unwrap(), 0);
+    eventually("the drain ends", || draining.is_finished());
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_hand_over_has_the_longer_grace_period() {
+    let longer = Bounds::default().hand_over_grace;
+    for (cause, grace) in [(DrainCause::HandOver, longer), (DrainCause::Shutdown, ACCEPT_GRACE)] {
+        let (phase, watched) = watch::channel(Phase::Serving);
+        let signal = DrainSignal::with_hand_over_grace(watched, longer);
+        let begun = Instant::now();
+        phase.send_replace(Phase::Draining(cause));
+        assert!(signal.await);
+        assert_eq!(begun.elapsed(), grace, "{cause:?}");
+    }
+}
+
+#[test]
+fn a_drain_ends_when_patience_does() {
+    let origin = Origin::start(silent);
+    let bed = Bed::start(forward(&[origin.address]));
+    let mut client = bed.client();
+    client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+    origin.next();
+    block_on(bed.drain(Duration::from_millis(100)));
+    assert_eq!(read_all(&mut client), "", "cut off");
+}
+
+#[test]
+fn who_was_already_at_the_door_is_still_served() {
+    let origin = Origin::start(ok);
+    let bed = Bed::start(forward(&[origin.address]));
+    let clients: Vec<TcpStream> = (0..32)
+        .map(|_| {
+            let mut client = bed.client();
+            client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+            client
+        })
+        .collect();
+    let waiting = std::thread::spawn(move || block_on(bed.drain(PATIENCE)));
+    for mut client in clients {
+        let answer = read_all(&mut client);
+        assert_eq!(status(&answer), 200, "{answer}");
+    }
+    waiting.join().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_listener_closes_though_clients_never_stop_coming() {
+    let (phase, watched) = watch::channel(Phase::Serving);
+    let leaving = Cell::new(false);
+    let mut accept_grace = AcceptGrace::new(watched, || leaving.set(true));
+    assert_eq!(accept_grace.next(ready("client")).await, Some("client"));
+    assert!(!leaving.get());
+    phase.send_replace(Phase::Draining(DrainCause::Shutdown));
+    assert_eq!(accept_grace.next(ready("client")).await, Some("client"));
+    assert!(leaving.get(), "who comes from now on hears that the connection closes");
+    advance(ACCEPT_GRACE - Duration::from_millis(1)).await;
+    assert_eq!(accept_grace.next(ready("client")).await, Some("client"));
+    advance(Duration::from_millis(1)).await;
+    assert_eq!(accept_grace.next(ready("client")).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_listener_closes_though_nobody_comes() {
+    for told in [Some(Phase::Draining(DrainCause::Shutdown)), Some(Phase::Ended), None] {
+        let (phase, watched) = watch::channel(Phase::Serving);
+        let leaving = Cell::new(false);
+        let mut accept_grace = AcceptGrace::new(watched, || leaving.set(true));
+        let begun = Instant::now();
+        let tell = async move {
+            sleep(Duration::from_secs(1)).await;
+            told.map(|told| phase.send_replace(told));
+        };
+        let (came, ()) = tokio::join!(accept_grace.next(pending::<()>()), tell);
+        assert_eq!(came, None);
+        assert_eq!(begun.elapsed(), Duration::from_secs(1) + ACCEPT_GRACE);
+        assert!(leaving.get());
+    }
+}

@@ -1,0 +1,142 @@
+//! The last response on an HTTP/2 connection reaches a client that sends frames while it reads.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use socket2::{Domain, Socket, Type};
+
+use super::draining::long_hand_over_grace;
+use crate::exchange::bounds::Bounds;
+use crate::tests::bed::{Bed, Origin, PATIENCE, block_on, eventually, forward, ok};
+use crate::tests::upstream::refused_streams::{PING, frame};
+use crate::transport::http2_frames::{
+    ACK, DATA, END_HEADERS, END_STREAM, GOAWAY, HEAD, HEADERS, SETTINGS, WINDOW_UPDATE,
+};
+
+/// Far more than the client's receive buffer holds, so that the end waits in the node's socket.
+const LENGTH: usize = 1 << 20;
+
+fn large(_: &str, stream: &mut TcpStream) -> bool {
+    let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {LENGTH}\r\n\r\n");
+    stream.write_all(&[head.as_bytes(), &vec![b'x'; LENGTH]].concat()).is_ok()
+}
+
+/// A client with one request. Unlike h2, it does not close its connection by itself.
+struct Client {
+    stream: TcpStream,
+    body_bytes: usize,
+}
+
+impl Client {
+    fn get(bed: &Bed) -> Client {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        socket.set_recv_buffer_size(8 << 10).unwrap();
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.connect(&bed.proxy.addresses()[0].into()).unwrap();
+        let mut client = Client { stream: socket.into(), body_bytes: 0 };
+        client.stream.set_nodelay(true).unwrap();
+        client.stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
+        client.send(SETTINGS, 0, 0, &[]);
+        // GET http://a/ (RFC 7541, appendix A).
+        client.send(HEADERS, END_HEADERS | END_STREAM, 1, &[0x82, 0x86, 0x84, 0x01, 1, b'a']);
+        client.read_until(HEADERS);
+        client
+    }
+
+    fn send(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
+        let sent = self.stream.write_all(&frame(kind, flags, stream, payload));
+        sent.expect("the connection is not reset");
+    }
+
+    /// Reads a frame and returns its type, or `None` at the end. Answers pings.
+    fn read(&mut self) -> Option<u8> {
+        let mut head = [0; HEAD];
+        if self.stream.peek(&mut head).expect("a frame or the end arrives") == 0 {
+            return None;
+        }
+        self.stream.read_exact(&mut head).unwrap();
+        let [a, b, c, kind, ..] = head;
+        let mut payload = vec![0; u32::from_be_bytes([0, a, b, c]) as usize];
+        self.stream.read_exact(&mut payload).expect("the frame is complete");
+        match kind {
+            DATA => self.body_bytes += payload.len(),
+            PING => self.send(PING, ACK, 0, &payload),
+            _ => {}
+        }
+        Some(kind)
+    }
+
+    fn read_until(&mut self, kind: u8) {
+        while self.read().expect("the connection is open") != kind {}
+    }
+
+    /// Allows the whole response, and reads to the end with a WINDOW_UPDATE after each frame.
+    fn read_rest(&mut self) {
+        for stream in [0, 1] {
+            self.send(WINDOW_UPDATE, 0, stream, &(LENGTH as u32).to_be_bytes());
+        }
+        while self.read().is_some() {
+            self.send(WINDOW_UPDATE, 0, 0, &1_u32.to_be_bytes());
+        }
+    }
+}
+
+#[test]
+fn a_download_is_complete_when_a_drain_closes_its_connection() {
+    let origin = Origin::start(large);
+    let bed = Bed::start(forward(&[origin.address]));
+    let metrics = bed.metrics.clone();
+    let mut client = Client::get(&bed);
+    let draining = std::thread::spawn(move || block_on(bed.drain(PATIENCE * 3)));
+    // The second one follows the answer to the node's ping (RFC 9113, section 6.8).
+    client.read_until(GOAWAY);
+    client.read_until(GOAWAY);
+    client.read_rest();
+    assert_eq!(client.body_bytes, LENGTH);
+    assert_eq!(metrics.connections.load(Relaxed), 1, "the node waits for the client");
+    drop(client);
+    eventually("the drain ends once the client has closed", || draining.is_finished());
+}
+
+#[test]
+fn a_hand_over_sends_goaway_without_the_grace_period_of_http1() {
+    let origin = Origin::start(large);
+    let bed = Bed::within(forward(&[origin.address]), long_hand_over_grace());
+    let mut client = Client::get(&bed);
+    bed.hand_over();
+    client.read_until(GOAWAY);
+    client.read_rest();
+    assert_eq!(client.body_bytes, LENGTH);
+}
+
+#[test]
+fn a_download_is_complete_after_the_client_has_sent_goaway() {
+    let origin = Origin::start(large);
+    let bed = Bed::start(forward(&[origin.address]));
+    let mut client = Client::get(&bed);
+    client.send(GOAWAY, 0, 0, &[0; 8]);
+    client.read_rest();
+    assert_eq!(client.body_bytes, LENGTH);
+}
+
+#[test]
+fn a_client_that_never_closes_is_disconnected() {
+    let origin = Origin::start(ok);
+    let bounds = Bounds { lingering: Duration::from_millis(100), ..Bounds::default() };
+    let bed = Bed::within(forward(&[origin.address]), bounds);
+    let mut client = Client::get(&bed);
+    client.send(GOAWAY, 0, 0, &[0; 8]);
+    eventually("the node closes", || bed.metrics.connections.load(Relaxed) == 0);
+}
+
+#[test]
+fn the_node_does_not_wait_for_a_client_that_broke_the_protocol() {
+    let origin = Origin::start(ok);
+    let bounds = Bounds { lingering: PATIENCE * 3, ..Bounds::default() };
+    let bed = Bed::within(forward(&[origin.address]), bounds);
+    let mut client = Client::get(&bed);
+    client.send(DATA, 0, 0, b"without a stream");
+    eventually("the node closes", || bed.metrics.connections.load(Relaxed) == 0);
+}

@@ -1,0 +1,172 @@
+//! Connections of HTTP/3 outlive an address, a lossy network, a drain and a process.
+
+use std::io;
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use h3::error::{Code, StreamError};
+use http::Request;
+use tokio_util::sync::CancellationToken;
+use tradewind_platform::net::sockets::Inherited;
+
+use super::http3::{Client, bed, get, noise};
+use super::tls::Wardrobe;
+use crate::tests::bed::{
+    Bed, Http3Setup, Origin, PATIENCE, Setup, echo, eventually, forward, ok, with_runtime as run,
+};
+
+fn any() -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], 0))
+}
+
+#[test]
+fn a_client_that_changes_its_address_keeps_its_connection() {
+    let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
+    let bed = bed(&origin, &wardrobe, 4);
+    run(async {
+        let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+        for _ in 0..25 {
+            client.endpoint.rebind(UdpSocket::bind(any()).unwrap()).unwrap();
+            assert_eq!(client.get().await, 200);
+        }
+        assert!(client.connection.close_reason().is_none());
+    });
+    let passed_on = bed.proxy.http3().unwrap().steering.passed_on.load(Relaxed);
+    assert!(passed_on > 0, "25 ports reach more than one of 4 threads");
+}
+
+/// A network that loses one datagram in `loses`; returns its address for the client.
+async fn lossy(to: SocketAddr, loses: u32) -> io::Result<SocketAddr> {
+    let [near, far] =
+        [tokio::net::UdpSocket::bind(any()).await?, tokio::net::UdpSocket::bind(any()).await?];
+    far.connect(to).await?;
+    let address = near.local_addr()?;
+    tokio::spawn(async move {
+        let (mut up, mut down) = (vec![0; 65_536], vec![0; 65_536]);
+        let (mut client, mut chance) = (None, 1_u32);
+        loop {
+            chance = chance.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+            let is_lost = (chance >> 16) % loses == 0;
+            tokio::select! {
+                Ok((length, from)) = near.recv_from(&mut up) => {
+                    client = Some(from);
+                    if !is_lost {
+                        let _ = far.send(&up[..length]).await;
+                    }
+                }
+                Ok(length) = far.recv(&mut down) => if let Some(client) = client && !is_lost {
+                    let _ = near.send_to(&down[..length], client).await;
+                },
+            }
+        }
+    });
+    Ok(address)
+}
+
+#[test]
+fn bodies_arrive_over_a_network_that_loses_datagrams() {
+    let (origin, wardrobe) = (Origin::start(echo), Wardrobe::new());
+    let bed = bed(&origin, &wardrobe, 2);
+    run(async {
+        let network = lossy(bed.proxy.addresses()[0], 30).await.unwrap();
+        let client = Client::connect(&wardrobe, network).await;
+        for length in [10, 100_000, 1_000_000] {
+            let body = noise(length);
+            let request = Request::post("https://shop.example/").header("content-length", length);
+            let (_, echoed, _) = client.ask(request.body(()).unwrap(), &body).await.unwrap();
+            assert!(echoed == body, "{length}: {}", echoed.len());
+        }
+        assert!(client.connection.stats().path.lost_packets > 0, "the network loses some");
+    });
+}
+
+#[test]
+fn a_drain_ends_requests_in_order() {
+    fn slow(_: &str, stream: &mut std::net::TcpStream) -> bool {
+        std::thread::sleep(Duration::from_millis(1_500));
+        ok("", stream)
+    }
+    let (origin, wardrobe) = (Origin::start(slow), Wardrobe::new());
+    let bed = bed(&origin, &wardrobe, 2);
+    run(async {
+        let (busy, idle) = (
+            Client::connect(&wardrobe, bed.proxy.addresses()[0]).await,
+            Client::connect(&wardrobe, bed.proxy.addresses()[0]).await,
+        );
+        let asked = tokio::spawn(async move { busy.get().await });
+        origin.next();
+        let begun = std::time::Instant::now();
+        bed.drain(PATIENCE).await;
+        assert_eq!(asked.await.unwrap(), 200);
+        assert!(begun.elapsed() < PATIENCE / 2, "it does not wait for an idle connection");
+        assert!(idle.connection.close_reason().is_some());
+    });
+}
+
+/// A bed that takes over from another one in this process, as `node/lifecycle/hand_over.rs` does it.
+fn successor(old: &Bed, origin: &Origin, wardrobe: &Wardrobe) -> Bed {
+    let sockets = old.proxy.sockets().iter().map(|socket| socket.try_clone().unwrap());
+    let mut inherited = Inherited::new(sockets.collect());
+    inherited.datagrams = old.proxy.http3().unwrap().pass_on().unwrap();
+    let before = Some((old.proxy.addresses()[0], inherited));
+    let certificates = Some(wardrobe.certificates.clone());
+    let http3 = Some(Http3Setup { threads: 3, before });
+    Bed::set_up(forward(&[origin.address]), Setup { certificates, http3, ..Setup::default() })
+}
+
+#[test]
+fn a_hand_over_under_load_ends_no_request() {
+    fn slow(_: &str, stream: &mut std::net::TcpStream) -> bool {
+        std::thread::sleep(Duration::from_millis(20));
+        ok("", stream)
+    }
+    let (origin, wardrobe) = (Origin::start(slow), Arc::new(Wardrobe::new()));
+    let mut running = bed(&origin, &wardrobe, 2);
+    let address = running.proxy.addresses()[0];
+    run(async {
+        let done = CancellationToken::new();
+        let clients = (0..8).map(|_| {
+            let (done, wardrobe) = (done.clone(), wardrobe.clone());
+            tokio::spawn(async move {
+                let (mut answered, mut connections) = (0, 0);
+                while !done.is_cancelled() {
+                    let client = Client::connect(&wardrobe, address).await;
+                    connections += 1;
+                    // Until the proxy says that it goes: then the next connection.
+                    while !done.is_cancelled() {
+                        match client.ask(get("https://shop.example/"), b"").await {
+                            Ok((response, ..)) => assert_eq!(response.status(), 200),
+                            Err(error) if is_refusal(&error) => break,
+                            Err(error) => panic!("a request was ended: {error}"),
+                        }
+                        answered += 1;
+                    }
+                }
+                (answered, connections)
+            })
+        });
+        let clients: Vec<_> = clients.collect();
+        for _ in 0..3 {
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            let next = successor(&running, &origin, &wardrobe);
+            std::mem::replace(&mut running, next).drain(PATIENCE).await;
+        }
+        done.cancel();
+        for client in clients {
+            let (answered, connections) = client.await.unwrap();
+            assert!(answered > 3 && connections > 3, "{answered} over {connections}");
+        }
+    });
+    eventually("nothing is left", || running.metrics.in_flight.load(Relaxed) == 0);
+}
+
+/// Whether a request was not processed, and can be sent again.
+fn is_refusal(error: &StreamError) -> bool {
+    match error {
+        StreamError::RemoteTerminate { code, .. } => *code == Code::H3_REQUEST_REJECTED,
+        // The client was told in time.
+        _ => error.to_string() == "Remote is closing the connection",
+    }
+}

@@ -1,0 +1,174 @@
+//! Clients that cancel and pause, and targets with unusual streams, end nobody else's requests.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use bytes::Bytes;
+use h2::client::Builder;
+use http::{HeaderMap, Request, Response};
+
+use super::http2::{self, ask, get, whole};
+use crate::exchange::bounds::Bounds;
+use crate::exchange::shedding::Shedding;
+use crate::tests::bed::{Bed, Origin, Setup, eventually, forward, ok, status, vast, with_runtime};
+use crate::tests::upstream::targets::Origin2;
+use crate::transport::cuts::Cut;
+use crate::transport::http2_frames::{END_HEADERS, END_STREAM, GOAWAY, HEADERS, RESET, SETTINGS};
+
+fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    [&[0, 0, payload.len() as u8, kind, flags][..], &stream.to_be_bytes(), payload].concat()
+}
+
+/// A client of HTTP/2 that writes its frames itself.
+pub(crate) fn connect(bed: &Bed) -> TcpStream {
+    let mut client = bed.client();
+    client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
+    client.write_all(&frame(SETTINGS, 0, 0, &[])).unwrap();
+    client
+}
+
+/// `GET http://a/`.
+fn request(stream: u32) -> Vec<u8> {
+    frame(HEADERS, END_HEADERS | END_STREAM, stream, &[0x82, 0x86, 0x84, 1, 1, b'a'])
+}
+
+pub(crate) fn cancelled_request(stream: u32) -> Vec<u8> {
+    [request(stream), frame(RESET, 0, stream, &u32::from(h2::Reason::CANCEL).to_be_bytes())]
+        .concat()
+}
+
+/// Reads up to the next frame of this stream, and returns the kinds of all frames.
+fn kinds_until(client: &mut TcpStream, stream: u32) -> Vec<u8> {
+    let (mut kinds, mut head) = (Vec::new(), [0; 9]);
+    while head[5..] != stream.to_be_bytes() {
+        client.read_exact(&mut head).expect("the connection stays open");
+        client.read_exact(&mut vec![0; u16::from_be_bytes([head[1], head[2]]).into()]).unwrap();
+        kinds.push(head[3]);
+    }
+    kinds
+}
+
+#[test]
+fn requests_that_arrive_together_with_their_resets_leave_the_connection_open() {
+    let origin = Origin::start(ok);
+    let bed = Bed::start(forward(&[origin.address]));
+    let mut client = connect(&bed);
+    let cancelled: Vec<u8> = (1..500).step_by(2).flat_map(cancelled_request).collect();
+    client.write_all(&[cancelled, request(501)].concat()).unwrap();
+    let kinds = kinds_until(&mut client, 501);
+    assert!(kinds.ends_with(&[HEADERS]) && !kinds.contains(&GOAWAY), "{kinds:?}");
+}
+
+#[test]
+fn a_client_that_ignores_the_goaway_of_a_hand_over_is_refused_after_the_grace_period() {
+    let origin = Origin::start(ok);
+    let bounds = Bounds { hand_over_grace: Duration::ZERO, ..Bounds::default() };
+    let bed = Bed::within(forward(&[origin.address]), bounds);
+    let (mut client, mut stream) = (connect(&bed), 1);
+    client.write_all(&request(stream)).unwrap();
+    assert!(kinds_until(&mut client, stream).ends_with(&[HEADERS]));
+    let ended = bed.hand_over();
+    eventually("a request is refused", || {
+        stream += 2;
+        client.write_all(&request(stream)).unwrap();
+        kinds_until(&mut client, stream).ends_with(&[RESET])
+    });
+    drop(client);
+    ended.join().unwrap();
+}
+
+#[test]
+fn a_pause_outlasts_pings_and_the_least_timeout_and_ends_when_its_memory_is_needed() {
+    let (origin, short, shedding) =
+        (Origin::start(vast), Duration::from_millis(200), Arc::<Shedding>::default());
+    let bounds = Bounds { stalled: short, asked: (3 * short, short), ..Bounds::default() };
+    let bed = Bed::set_up(
+        forward(&[origin.address]),
+        Setup { bounds, shedding: shedding.clone(), ..Setup::default() },
+    );
+    let (mut old, mut new) = (bed.client(), connect(&bed));
+    old.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+    new.write_all(&request(1)).unwrap();
+    for left in [1, 0] {
+        eventually("one has stalled for long", || shedding.stalls.end_longest(1, 10 * short) == 1);
+        eventually("it has ended", || bed.metrics.in_flight.load(Relaxed) == left);
+    }
+    assert_eq!(
+        [Cut::Memory, Cut::ClientStalled, Cut::Unresponsive].map(|cut| bed.metrics.cuts.count(cut)),
+        [2, 0, 0]
+    );
+    assert!(bed.shown().contains("tradewind_terminations_total{reason=\"memory\"} 2"));
+}
+
+#[test]
+fn small_and_empty_frames_wait_for_a_paused_client_in_few_pieces_and_keep_their_order() {
+    let messages = || {
+        (0..20_000).map(|number| format!("{number:>0$}", if number == 9_000 { 5_000 } else { 1 }))
+    };
+    let origin = Origin2::start(move |connection, request: Request<_>, mut respond| async move {
+        assert_eq!(connection, 0, "the connection is never replaced");
+        let mut body = respond.send_response(Response::new(()), false).unwrap();
+        for (number, message) in messages().enumerate() {
+            body.send_data(message.into(), false).unwrap();
+            if number % 50 == 0 {
+                body.send_data(Bytes::new(), false).unwrap();
+            }
+        }
+        let path = request.uri().path().parse().unwrap();
+        body.send_trailers(HeaderMap::from_iter([("x-path".parse().unwrap(), path)])).unwrap();
+    });
+    let bed = origin.bed();
+    with_runtime(async {
+        let mut builder = Builder::new();
+        builder.initial_window_size(1_000).data_frame_budget(usize::MAX);
+        let sender = http2::connect(&bed, &builder).await;
+        let mut paused = ask(&sender, get("http://a/paused")).await.unwrap().into_body();
+        let other = ask(&sender, get("http://a/other")).await.unwrap().into_body();
+        let expected: String = messages().collect();
+        assert!(whole(other).await.unwrap().0 == expected);
+        let mut pieces = Vec::new();
+        while let Some(piece) = paused.data().await {
+            let piece = piece.unwrap();
+            paused.flow_control().release_capacity(piece.len()).unwrap();
+            pieces.push(piece);
+        }
+        assert!(pieces.concat() == expected.as_bytes());
+        assert!(pieces.len() < 5_000, "{} pieces", pieces.len());
+        assert_eq!(paused.trailers().await.unwrap().unwrap()["x-path"], "/paused");
+    });
+}
+
+#[test]
+fn a_value_that_ends_with_a_blank_is_trimmed() {
+    let origin = Origin2::start(async |_, _, mut respond| {
+        let response = Response::builder().header("grpc-message", "no such user: ").body(());
+        respond.send_response(response.unwrap(), true).unwrap();
+    });
+    let answer = origin.bed().get();
+    assert!(status(&answer) == 200 && answer.contains("no such user:\r\n"), "{answer}");
+}
+
+#[test]
+fn a_response_that_breaks_off_is_unavailable_for_a_grpc_call_and_a_reset_for_others() {
+    let origin = Origin2::start(async |_, request: Request<h2::RecvStream>, mut respond| {
+        let mut body = respond.send_response(Response::new(()), false).unwrap();
+        let mut upload = request.into_body();
+        upload.data().await;
+        body.send_reset(h2::Reason::INTERNAL_ERROR);
+    });
+    let bed = origin.bed();
+    with_runtime(async {
+        for (kind, expected) in [("application/grpc", Some("14")), ("text/plain", None)] {
+            let mut sender = http2::connect(&bed, &Builder::new()).await.ready().await.unwrap();
+            let request = Request::post("http://a/").header("content-type", kind).body(()).unwrap();
+            let (response, mut upload) = sender.send_request(request, false).unwrap();
+            let body = response.await.unwrap().into_body();
+            upload.send_data("now".into(), true).unwrap();
+            let trailers = whole(body).await.ok().map(|(_, trailers)| trailers.unwrap());
+            assert_eq!(trailers.as_ref().map(|it| it["grpc-status"].to_str().unwrap()), expected);
+        }
+    });
+}

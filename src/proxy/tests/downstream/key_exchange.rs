@@ -1,0 +1,262 @@
+//! The post-quantum key exchange with clients, targets and other nodes, and peers that lack it.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use quinn::crypto::rustls::QuicClientConfig;
+use rustls::HandshakeKind::{Full, FullWithHelloRetryRequest};
+use rustls::NamedGroup::{X25519, X25519MLKEM768, secp256r1};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::version::{TLS12, TLS13};
+use rustls::{
+    ClientConfig, ClientConnection, CommonState, Connection, HandshakeKind, NamedGroup,
+    RootCertStore, ServerConfig, ServerConnection, SupportedProtocolVersion,
+};
+use tempfile::TempDir;
+use tokio::net::UdpSocket;
+use tokio::time::timeout;
+use tradewind_platform::tls::client::KeyExchange;
+use tradewind_platform::tls::client_files::ClientFiles;
+use tradewind_platform::tls::store::Certificates;
+
+use super::tls::write;
+use crate::exchange::bounds::Bounds;
+use crate::tests::bed::{
+    Bed, Http3Setup, PATIENCE, Setup, closed_port, eventually, forward, with_runtime,
+};
+use crate::tests::relays::requests::node;
+use crate::transport::node_identity::{RELAY_ALPN, client_config, server_config};
+
+const NAME: &str = "shop.example";
+const CURRENT: &[NamedGroup] = &[X25519MLKEM768, X25519, secp256r1];
+const CLASSIC: &[NamedGroup] = &[X25519, secp256r1];
+
+fn provider(groups: &[NamedGroup]) -> Arc<CryptoProvider> {
+    let mut provider = aws_lc_rs::default_provider();
+    provider.kx_groups.retain(|group| groups.contains(&group.name()));
+    Arc::new(provider)
+}
+
+/// A file with a certificate for `NAME` and its key.
+fn certificate() -> (TempDir, PathBuf) {
+    let directory = tempfile::tempdir().unwrap();
+    write(directory.path(), "shop.pem", &[NAME], false);
+    let file = directory.path().join("shop.pem");
+    (directory, file)
+}
+
+fn client(
+    file: &Path,
+    version: &'static SupportedProtocolVersion,
+    groups: &[NamedGroup],
+) -> ClientConfig {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(file).unwrap()).unwrap();
+    let builder = ClientConfig::builder_with_provider(provider(groups));
+    let builder = builder.with_protocol_versions(&[version]).unwrap();
+    builder.with_root_certificates(roots).with_no_client_auth()
+}
+
+fn server(
+    file: &Path,
+    version: &'static SupportedProtocolVersion,
+    groups: &[NamedGroup],
+) -> Arc<ServerConfig> {
+    let chain = vec![CertificateDer::from_pem_file(file).unwrap()];
+    let key = PrivateKeyDer::from_pem_file(file).unwrap();
+    let builder = ServerConfig::builder_with_provider(provider(groups));
+    let builder = builder.with_protocol_versions(&[version]).unwrap();
+    Arc::new(builder.with_no_client_auth().with_single_cert(chain, key).unwrap())
+}
+
+fn bed(file: &Path, threads: usize) -> Bed {
+    let certificates = Some(Arc::new(Certificates::read(vec![file.to_path_buf()]).unwrap()));
+    let http3 = Some(Http3Setup { threads, before: None });
+    let bounds = Bounds { handshake: PATIENCE * 6, ..Bounds::default() };
+    let setup = Setup { certificates, http3, bounds, ..Setup::default() };
+    Bed::set_up(forward(&[closed_port()]), setup)
+}
+
+fn outcome(connection: &CommonState) -> (NamedGroup, HandshakeKind) {
+    let group = connection.negotiated_key_exchange_group().unwrap();
+    (group.name(), connection.handshake_kind().unwrap())
+}
+
+/// Performs a handshake in memory.
+fn handshake(client: Arc<ClientConfig>, server: Arc<ServerConfig>) -> (NamedGroup, HandshakeKind) {
+    let client = ClientConnection::new(client, NAME.try_into().unwrap()).unwrap();
+    let mut from = Connection::from(client);
+    let mut to = Connection::from(ServerConnection::new(server).unwrap());
+    while from.wants_write() {
+        let mut flight = Vec::new();
+        while from.wants_write() {
+            from.write_tls(&mut flight).unwrap();
+        }
+        let mut unread = &flight[..];
+        while !unread.is_empty() {
+            to.read_tls(&mut unread).unwrap();
+            to.process_new_packets().unwrap();
+        }
+        std::mem::swap(&mut from, &mut to);
+    }
+    assert!(!from.is_handshaking() && !to.is_handshaking());
+    outcome(&from)
+}
+
+#[test]
+fn a_client_gets_the_best_key_exchange_that_it_has_without_a_further_round_trip() {
+    let (_directory, file) = certificate();
+    let bed = bed(&file, 1);
+    for (version, groups, expected) in [
+        (&TLS13, CURRENT, X25519MLKEM768),
+        (&TLS13, CLASSIC, X25519),
+        (&TLS13, &[secp256r1], secp256r1),
+        (&TLS12, CURRENT, X25519),
+    ] {
+        let config = Arc::new(client(&file, version, groups));
+        let mut connection = ClientConnection::new(config, NAME.try_into().unwrap()).unwrap();
+        connection.complete_io(&mut bed.client()).unwrap();
+        assert_eq!(outcome(&connection), (expected, Full), "{version:?} with {groups:?}");
+    }
+}
+
+#[test]
+fn targets_of_one_name_each_get_their_best_key_exchange_without_a_further_round_trip() {
+    let (_directory, file) = certificate();
+    let tls = ClientFiles::new(std::slice::from_ref(&file), None).unwrap();
+    for (version, groups, expected) in [
+        (&TLS13, CURRENT, X25519MLKEM768),
+        (&TLS13, CLASSIC, X25519),
+        (&TLS13, CURRENT, X25519MLKEM768),
+        (&TLS12, CLASSIC, X25519),
+    ] {
+        let outcome = handshake(tls.current().any.clone(), server(&file, version, groups));
+        assert_eq!(outcome, (expected, Full), "{version:?} with {groups:?}");
+    }
+}
+
+#[test]
+fn the_classic_key_exchange_has_a_hello_of_one_packet() {
+    let (_directory, file) = certificate();
+    let tls =
+        ClientFiles::offering(KeyExchange::Classic, std::slice::from_ref(&file), None).unwrap();
+    let config = tls.current().any.clone();
+    let mut client =
+        rustls::ClientConnection::new(config.clone(), "shop.example".try_into().unwrap()).unwrap();
+    assert!(client.write_tls(&mut Vec::new()).unwrap() < 1_200);
+    assert_eq!(handshake(config, server(&file, &TLS13, CURRENT)), (X25519, Full));
+}
+
+#[test]
+fn a_target_that_has_only_p256_costs_a_further_round_trip_once() {
+    let (_directory, file) = certificate();
+    let tls = ClientFiles::new(std::slice::from_ref(&file), None).unwrap();
+    for kind in [FullWithHelloRetryRequest, Full] {
+        let outcome = handshake(tls.current().any.clone(), server(&file, &TLS13, &[secp256r1]));
+        assert_eq!(outcome, (secp256r1, kind));
+    }
+}
+
+#[test]
+fn control_ports_and_relays_use_the_post_quantum_key_exchange() {
+    let [near, far] = ["fra", "sin"].map(|region| node(region, &Arc::default()).identity.unwrap());
+    assert_eq!(handshake(near.client(), far.server().unwrap()), (X25519MLKEM768, Full));
+    let to_relay = Arc::new(client_config(&*far, &[RELAY_ALPN]));
+    assert_eq!(handshake(to_relay, server_config(&*near).unwrap()), (X25519MLKEM768, Full));
+}
+
+/// What the network does to the datagrams of a QUIC connection.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fault {
+    None,
+    /// The client's first datagram arrives after its second one.
+    Reordered,
+    /// The client's datagram with this number is lost.
+    Lost(usize),
+    /// Nothing reaches the client.
+    OneWay,
+}
+
+/// An address that leads to the bed with this fault, and whether the bed has sent a Retry packet.
+async fn network(bed: &Bed, fault: Fault) -> (SocketAddr, Arc<AtomicBool>) {
+    /// The first bits of a Retry packet (RFC 9000, section 17.2.5), without the one that may be greased.
+    const RETRY: u8 = 0b1011_0000;
+    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let (address, server) = (socket.local_addr().unwrap(), bed.proxy.addresses()[0]);
+    let has_retried = Arc::new(AtomicBool::new(false));
+    let retried = has_retried.clone();
+    tokio::spawn(async move {
+        let (mut buffer, mut first, mut client, mut count) = ([0; 2_048], Vec::new(), None, 0);
+        while let Ok((length, from)) = socket.recv_from(&mut buffer).await {
+            let datagram = &buffer[..length];
+            if from == server {
+                retried.fetch_or(datagram[0] & RETRY == RETRY, Relaxed);
+                if fault != Fault::OneWay {
+                    socket.send_to(datagram, client.unwrap()).await.unwrap();
+                }
+                continue;
+            }
+            client = Some(from);
+            count += 1;
+            if fault == Fault::Reordered && count == 1 {
+                first = datagram.to_vec();
+            } else if fault != Fault::Lost(count) {
+                socket.send_to(datagram, server).await.unwrap();
+            }
+            if fault == Fault::Reordered && count == 2 {
+                socket.send_to(&first, server).await.unwrap();
+            }
+        }
+    });
+    (address, has_retried)
+}
+
+/// A client of QUIC that has only these groups.
+fn quic_client(file: &Path, groups: &[NamedGroup]) -> quinn::Endpoint {
+    let mut tls = client(file, &TLS13, groups);
+    tls.alpn_protocols = vec![b"h3".to_vec()];
+    let tls = Arc::new(QuicClientConfig::try_from(tls).unwrap());
+    let mut endpoint = quinn::Endpoint::client(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
+    endpoint.set_default_client_config(quinn::ClientConfig::new(tls));
+    endpoint
+}
+
+async fn connect(client: &quinn::Endpoint, to: SocketAddr) -> quinn::Connection {
+    let connecting = timeout(PATIENCE * 3, client.connect(to, NAME).unwrap());
+    connecting.await.expect("a handshake in time").unwrap()
+}
+
+#[test]
+fn a_client_hello_in_two_datagrams_may_be_reordered_or_lose_either() {
+    let (_directory, file) = certificate();
+    let bed = bed(&file, 4);
+    with_runtime(async {
+        for fault in [Fault::None, Fault::Reordered, Fault::Lost(1), Fault::Lost(2)] {
+            let (address, has_retried) = network(&bed, fault).await;
+            let connection = connect(&quic_client(&file, &[X25519MLKEM768]), address).await;
+            assert!(connection.stats().frame_tx.crypto >= 3, "two for the hello: {fault:?}");
+            assert!(!has_retried.load(Relaxed), "{fault:?}");
+        }
+        connect(&quic_client(&file, CLASSIC), bed.proxy.addresses()[0]).await;
+    });
+}
+
+#[test]
+fn a_client_hello_in_two_datagrams_is_accepted_after_a_retry() {
+    let (_directory, file) = certificate();
+    let bed = bed(&file, 1);
+    with_runtime(async {
+        let (address, is_busy) = network(&bed, Fault::OneWay).await;
+        let deaf = quic_client(&file, CLASSIC);
+        let _handshakes: Vec<_> = (0..300).map(|_| deaf.connect(address, NAME).unwrap()).collect();
+        eventually("the node has too many handshakes", || is_busy.load(Relaxed));
+        let (address, has_retried) = network(&bed, Fault::None).await;
+        connect(&quic_client(&file, &[X25519MLKEM768]), address).await;
+        assert!(has_retried.load(Relaxed));
+    });
+}

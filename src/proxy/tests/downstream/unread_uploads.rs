@@ -1,0 +1,161 @@
+//! An upload over HTTP/2 or HTTP/3 that is answered early can be finished, within limits.
+
+use std::future::poll_fn;
+use std::io::Write;
+use std::net::TcpStream;
+use std::time::Duration;
+
+use bytes::Bytes;
+use h2::{Reason, SendStream};
+use h3::error::{Code, StreamError};
+use http::Request;
+use tokio::time::timeout;
+use tradewind_model::rule::{Action, Respond, Rule};
+
+use super::http2::{ask, connect, get, whole};
+use super::http3::{self, Client};
+use super::tls::Wardrobe;
+use crate::exchange::bounds::Bounds;
+use crate::tests::bed::{Bed, Origin, PATIENCE, closed_port, forward, ok, with_runtime as run};
+
+/// More than the window of a stream in either version.
+const LARGE: usize = 3_000_000;
+
+fn responding(status: u16) -> Rule {
+    let respond = Respond { status, headers: Vec::new(), body: "here".to_string() };
+    Rule { action: Action::Respond(respond), ..forward(&[]) }
+}
+
+/// Rules that read at most a part of a large upload, with the status of their response.
+fn early_responses(refusing: &Origin) -> [(Rule, u16); 5] {
+    let mut limited = forward(&[closed_port()]);
+    limited.limits.max_request_body = Some(1);
+    [
+        (responding(200), 200),
+        (responding(401), 401),
+        (limited, 413),
+        (forward(&[closed_port()]), 502),
+        (forward(&[refusing.address]), 403),
+    ]
+}
+
+/// A target that responds without reading the body, and closes the connection.
+fn refuse(_: &str, stream: &mut TcpStream) -> bool {
+    let _ = stream.write_all(b"HTTP/1.1 403 No\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
+    false
+}
+
+fn post(scheme: &str, length: Option<usize>) -> Request<()> {
+    let mut request = Request::post(format!("{scheme}://shop.example/")).body(()).unwrap();
+    if let Some(length) = length {
+        request.headers_mut().insert("content-length", length.into());
+    }
+    request
+}
+
+/// Sends so many bytes as the window allows; false if the stream is stopped before.
+async fn send(stream: &mut SendStream<Bytes>, mut left: usize) -> bool {
+    while left > 0 {
+        stream.reserve_capacity(left.min(64 << 10));
+        let Some(Ok(room)) = poll_fn(|cx| stream.poll_capacity(cx)).await else { return false };
+        let room = room.min(left);
+        left -= room;
+        if stream.send_data(Bytes::from(vec![0; room]), left == 0).is_err() {
+            return false;
+        }
+    }
+    true
+}
+
+#[test]
+fn an_http3_client_that_reads_only_after_its_upload_gets_the_response() {
+    let (origin, wardrobe) = (Origin::start(refuse), Wardrobe::new());
+    for (rule, status) in early_responses(&origin) {
+        let mut bed = http3::bed(&origin, &wardrobe, 1);
+        bed.put("one", rule);
+        run(async {
+            let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+            let asked = client.ask(post("https", Some(LARGE)), &vec![0; LARGE]).await;
+            assert_eq!(asked.expect("the stream is not stopped").0.status(), status);
+        });
+    }
+}
+
+#[test]
+fn an_endless_upload_over_http3_gets_its_response_at_once_and_is_stopped_later() {
+    let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
+    let bounds = Bounds { lingering: Duration::from_millis(10), ..Bounds::default() };
+    let mut bed = http3::bed_within(&origin, &wardrobe, 1, bounds);
+    bed.put("one", responding(401));
+    run(async {
+        let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+        let request = post("https", Some(1 << 30));
+        let mut stream = client.sender.clone().send_request(request).await.unwrap();
+        let response = timeout(PATIENCE, stream.recv_response()).await.unwrap();
+        assert_eq!(response.unwrap().status(), 401);
+        let sending = async {
+            loop {
+                if let Err(error) = stream.send_data(Bytes::from(vec![0; 64 << 10])).await {
+                    return error;
+                }
+            }
+        };
+        let error = timeout(PATIENCE, sending).await.expect("the upload is stopped");
+        let StreamError::RemoteTerminate { code, .. } = error else { panic!("{error}") };
+        assert_eq!(code, Code::H3_NO_ERROR);
+        let next = client.ask(post("https", Some(0)), &[]).await;
+        assert!(next.is_ok(), "Chromium would repeat the upload if the connection were closed");
+    });
+}
+
+#[test]
+fn an_http2_client_can_finish_an_upload_after_its_response() {
+    let origin = Origin::start(refuse);
+    // More than a window, and little enough to be sent in time on a loaded machine.
+    let length = 300_000;
+    for (rule, status) in early_responses(&origin) {
+        let bed = Bed::start(rule);
+        run(async {
+            let sender = connect(&bed, &h2::client::Builder::new()).await;
+            let mut sender = sender.ready().await.unwrap();
+            let (response, mut upload) = sender.send_request(post("http", None), false).unwrap();
+            upload.send_data(Bytes::from_static(b"first"), false).unwrap();
+            let response = timeout(PATIENCE, response).await.unwrap().unwrap();
+            assert_eq!(response.status(), status);
+            whole(response.into_body()).await.unwrap();
+            assert!(timeout(PATIENCE, send(&mut upload, length)).await.unwrap(), "{status}");
+        });
+    }
+}
+
+#[test]
+fn a_large_upload_over_http2_is_received_before_a_success_of_the_node() {
+    let bed = Bed::start(responding(200));
+    run(async {
+        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let mut sender = sender.ready().await.unwrap();
+        let (mut response, mut upload) =
+            sender.send_request(post("http", Some(LARGE)), false).unwrap();
+        tokio::select! {
+            biased;
+            _ = &mut response => panic!("curl would stop reading, and never finish its upload"),
+            is_sent = timeout(PATIENCE, send(&mut upload, LARGE)) => assert!(is_sent.unwrap()),
+        }
+        assert_eq!(timeout(PATIENCE, response).await.unwrap().unwrap().status(), 200);
+    });
+}
+
+#[test]
+fn an_endless_upload_over_http2_is_stopped_without_an_error_and_the_connection_stays() {
+    let bounds = Bounds { lingering: Duration::from_millis(200), ..Bounds::default() };
+    let bed = Bed::within(responding(401), bounds);
+    run(async {
+        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let mut sender = sender.ready().await.unwrap();
+        let (response, mut upload) = sender.send_request(post("http", None), false).unwrap();
+        assert!(!timeout(PATIENCE, send(&mut upload, usize::MAX)).await.expect("it is stopped"));
+        assert_eq!(poll_fn(|cx| upload.poll_reset(cx)).await.unwrap(), Reason::NO_ERROR);
+        assert_eq!(response.await.unwrap().status(), 401);
+        assert_eq!(ask(&sender, get("http://a/")).await.unwrap().status(), 401);
+    });
+}

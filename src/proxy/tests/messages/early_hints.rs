@@ -1,0 +1,66 @@
+//! A target's 103 (Early Hints) all reach the client that they were made for, and no other.
+
+use std::future::poll_fn;
+use std::io::Write;
+use std::net::TcpStream;
+
+use tokio::time::timeout;
+
+use crate::tests::bed::{Bed, Origin, PATIENCE, forward, status, with_runtime as run};
+use crate::tests::downstream::tls::Wardrobe;
+use crate::tests::downstream::{http2, http3};
+
+/// Sends two hints that name the path. Except for `/slow`, the response is in the same packet.
+fn hinting(head: &str, stream: &mut TcpStream) -> bool {
+    let path = head.split(' ').nth(1).unwrap();
+    let hint = |kind| format!("HTTP/1.1 103 Early Hints\r\nlink: <{path}.{kind}>\r\n\r\n");
+    let response = if path == "/slow" { "" } else { "HTTP/1.1 204 No Content\r\n\r\n" };
+    stream.write_all((hint("css") + &hint("js") + response).as_bytes()).is_ok()
+}
+
+/// The links of the first two hints that an HTTP/2 client receives.
+async fn links(bed: &Bed, path: &str) -> Vec<String> {
+    let sender = http2::connect(bed, &h2::client::Builder::new()).await;
+    let request = http2::get(&format!("http://a{path}"));
+    let (mut response, _) = sender.ready().await.unwrap().send_request(request, true).unwrap();
+    let mut links = Vec::new();
+    for _ in 0..2 {
+        let hint = timeout(PATIENCE, poll_fn(|cx| response.poll_informational(cx))).await;
+        let hint = hint.unwrap().expect("a hint before the response").unwrap();
+        links.push(hint.headers()["link"].to_str().unwrap().to_owned());
+    }
+    links
+}
+
+#[test]
+fn hints_do_not_stay_on_a_kept_connection() {
+    let origin = Origin::start(hinting);
+    let bed = Bed::start(forward(&[origin.address]));
+    // An HTTP/1.1 client cannot receive its hints.
+    assert_eq!(status(&bed.get()), 204);
+    run(async {
+        assert_eq!(links(&bed, "/anna").await, ["</anna.css>", "</anna.js>"]);
+        assert_eq!(links(&bed, "/slow").await, ["</slow.css>", "</slow.js>"]);
+    });
+    assert_eq!([origin.next().0, origin.next().0, origin.next().0], [0; 3], "one connection");
+}
+
+#[test]
+fn an_http3_client_receives_all_hints_with_or_ahead_of_the_response() {
+    let origin = Origin::start(hinting);
+    let wardrobe = Wardrobe::new();
+    let bed = http3::bed(&origin, &wardrobe, 1);
+    run(async {
+        let mut client = http3::Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
+        for path in ["/anna", "/slow"] {
+            let request = http3::get(&format!("https://shop.example{path}"));
+            let mut stream = client.sender.send_request(request).await.unwrap();
+            stream.finish().await.unwrap();
+            for kind in ["css", "js"] {
+                let hint = timeout(PATIENCE, stream.recv_response()).await.unwrap().unwrap();
+                assert_eq!(hint.status(), 103);
+                assert_eq!(hint.headers()["link"], format!("<{path}.{kind}>"));
+            }
+        }
+    });
+}

@@ -1,0 +1,216 @@
+//! Health checks of targets behind relays, as a node of another region follows them.
+
+use std::io::Write;
+use std::net::{SocketAddr, TcpStream};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tradewind_model::ids::RuleId;
+use tradewind_model::network::Network;
+use tradewind_model::rule::{ActiveHealth, Balance, Probe, Rule};
+
+use super::requests::{address, first, knowing, node, only_from_sin, post, relay};
+use crate::routes::checks::Check;
+use crate::routes::prober::Prober;
+use crate::routes::table::RoutesState;
+use crate::tests::bed::{Bed, Origin, Setup, echo, eventually, field, ok, status};
+use crate::upstream::relays::Relaying;
+use crate::upstream::resolve::AddressPolicy;
+use crate::upstream::tls::TargetTls;
+
+const OFTEN: Duration = Duration::from_millis(200);
+const RARELY: Duration = Duration::from_secs(3_600);
+
+/// A rule without retries, whose targets in `sin` have a health check.
+fn checked(origins: &[&Origin], balance: Balance, interval: Duration) -> Rule {
+    let addresses: Vec<SocketAddr> = origins.iter().map(|origin| origin.address).collect();
+    let mut rule = Rule { balance, ..only_from_sin(&addresses) };
+    let (probe, timeout) = (Probe::Http("/health".to_owned()), Duration::from_secs(5));
+    rule.health.active = Some(ActiveHealth { probe, interval, timeout, host: None });
+    rule.retry.attempts = 1;
+    rule
+}
+
+fn checks(bed: &Bed) -> Vec<Arc<Check>> {
+    let routes = bed.state.published().load_full();
+    let route = routes.route(&RuleId::parse("one").unwrap()).unwrap();
+    route.payload.upstreams.iter().map(|upstream| upstream.check.clone().unwrap()).collect()
+}
+
+/// Records results in place of the relay's prober.
+fn set_health(relay: &Bed, target: usize, healthy: bool) {
+    let check = &checks(relay)[target];
+    check.record(healthy);
+    check.record(healthy);
+    relay.state.relay_routes().unwrap().failing.note(check);
+}
+
+/// Hands the bed's rules to a prober, which runs until the result is dropped.
+fn start_prober(bed: &mut Bed, relaying: Relaying) -> watch::Sender<()> {
+    let (served, last_served) = watch::channel(());
+    let state = std::mem::replace(&mut bed.state, RoutesState::new(Arc::default()));
+    let policy = AddressPolicy { loopback: Network::everywhere(), ..AddressPolicy::default() };
+    let prober = Prober {
+        routes: Arc::new(Mutex::new(state)),
+        policy: Arc::new(policy),
+        distance: None,
+        target_tls: Arc::new(TargetTls::new(&[], None).unwrap()),
+        clock: bed.clock,
+        relaying,
+    };
+    prober.start(last_served).unwrap();
+    served
+}
+
+/// A node in `fra` that polls health reports.
+struct Polling {
+    bed: Bed,
+    checks: Vec<Arc<Check>>,
+    _prober: watch::Sender<()>,
+}
+
+impl Polling {
+    fn start(rule: Rule, relays: &[SocketAddr]) -> Polling {
+        Polling::polling_only(rule, relays, relays)
+    }
+
+    fn polling_only(rule: Rule, relays: &[SocketAddr], polled: &[SocketAddr]) -> Polling {
+        let relaying = knowing(relays, &Arc::default());
+        let mut bed = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
+        let checks = checks(&bed);
+        let _prober = start_prober(&mut bed, knowing(polled, &Arc::default()));
+        Polling { bed, checks, _prober }
+    }
+
+    fn wait_until_down(&self, wanted: &[bool]) {
+        let down = || self.checks.iter().map(|check| check.is_down());
+        eventually("the node follows its relays", || down().eq(wanted.iter().copied()));
+    }
+}
+
+fn relayed(relay: &Bed) -> u64 {
+    relay.metrics.relayed.load(Relaxed)
+}
+
+#[test]
+fn failure_and_recovery_are_known_without_a_request_of_a_client() {
+    static IS_HEALTHY: AtomicBool = AtomicBool::new(true);
+    fn unsteady(_: &str, stream: &mut TcpStream) -> bool {
+        let status = if IS_HEALTHY.load(Relaxed) { 203 } else { 503 };
+        write!(stream, "HTTP/1.1 {status} X\r\ncontent-length: 0\r\n\r\n").is_ok()
+    }
+    let (primary, backup) = (Origin::start(unsteady), Origin::start(echo));
+    let rule = checked(&[&primary, &backup], Balance::First, OFTEN);
+    let mut relay = relay(rule.clone(), &Arc::default());
+    let _prober = start_prober(&mut relay, node("sin", &Arc::default()));
+    let node = Polling::start(rule, &[address(&relay)]);
+    IS_HEALTHY.store(false, Relaxed);
+    node.wait_until_down(&[true, false]);
+    assert_eq!(relayed(&relay), 0, "polls are not counted as requests");
+    // This body is too large to be sent a second time.
+    let body = "x".repeat(1 << 20);
+    assert!(post(&node.bed, &body).ends_with(&body));
+    assert_eq!(relayed(&relay), 1);
+    IS_HEALTHY.store(true, Relaxed);
+    node.wait_until_down(&[false, false]);
+    assert_eq!(status(&node.bed.get()), 203);
+}
+
+#[test]
+fn with_most_targets_down_no_policy_loses_a_request_or_needs_a_retry() {
+    let policies = [Balance::First, Balance::RoundRobin, Balance::LeastRequests, Balance::Latency];
+    for balance in policies {
+        let origins = [(); 5].map(|()| Origin::start(echo));
+        let rule = checked(&origins.each_ref(), balance.clone(), RARELY);
+        let relay = relay(rule.clone(), &Arc::default());
+        (0..3).for_each(|target| set_health(&relay, target, false));
+        // Without a prober, the node has only the refusals to go by.
+        let bed = first(rule, &[address(&relay)]);
+        for _ in 0..20 {
+            assert!(post(&bed, "whole").ends_with("\r\n\r\nwhole"), "{balance:?}");
+        }
+        assert!(origins[..3].iter().all(Origin::is_left_alone));
+        assert!(relayed(&relay) <= 23, "{balance:?}: each target is refused once at the most");
+        assert!(!bed.shown().contains("outcome=\"connect_error\""), "{}", bed.shown());
+        assert!(bed.state.ejected(bed.clock.now()).is_empty());
+    }
+}
+
+#[test]
+fn with_all_targets_down_the_response_is_that_of_a_node_in_the_region() {
+    let origins = [(); 2].map(|()| Origin::start(ok));
+    let rule = checked(&origins.each_ref(), Balance::RoundRobin, RARELY);
+    let relay = relay(rule.clone(), &Arc::default());
+    (0..2).for_each(|target| set_health(&relay, target, false));
+    let bed = first(rule, &[address(&relay)]);
+    for _ in 0..3 {
+        let response = bed.get();
+        assert_eq!(status(&response), 503, "{response}");
+        assert!(field(&response, "proxy-status").unwrap().ends_with("destination_unavailable"));
+        assert_eq!(relayed(&relay), 2, "only the first request asks the relay");
+    }
+}
+
+#[test]
+fn a_refused_request_goes_to_a_relay_at_which_the_target_passes() {
+    for failing in 0..2 {
+        let origin = Origin::start(echo);
+        let rule = checked(&[&origin], Balance::First, RARELY);
+        let relays = [(); 2].map(|()| relay(rule.clone(), &Arc::default()));
+        set_health(&relays[failing], 0, false);
+        let bed = first(rule, &relays.each_ref().map(address));
+        std::thread::scope(|scope| {
+            for _ in 0..8 {
+                scope.spawn(|| assert!(post(&bed, "whole").ends_with("\r\n\r\nwhole")));
+            }
+        });
+        let refused = relayed(&relays[failing]);
+        assert_eq!(status(&bed.get()), 200);
+        assert_eq!((relayed(&relays[failing]), relayed(&relays[1 - failing])), (refused, 9));
+    }
+}
+
+#[test]
+fn reports_lead_requests_to_the_only_one_of_many_relays_at_which_the_target_passes() {
+    let origin = Origin::start(ok);
+    let rule = checked(&[&origin], Balance::First, OFTEN);
+    let relays = [(); 6].map(|()| relay(rule.clone(), &Arc::default()));
+    relays.iter().for_each(|relay| set_health(relay, 0, false));
+    let node = Polling::start(rule, &relays.each_ref().map(address));
+    for passing in &relays {
+        node.wait_until_down(&[true]);
+        set_health(passing, 0, true);
+        node.wait_until_down(&[false]);
+        assert_eq!(status(&node.bed.get()), 200);
+        set_health(passing, 0, false);
+    }
+    assert_eq!(relays.each_ref().map(relayed), [1; 6], "no relay has refused a request");
+}
+
+#[test]
+fn without_reports_a_target_that_was_refused_is_used_again_after_its_recovery() {
+    let (primary, backup) = (Origin::start(ok), Origin::start(echo));
+    let rule = checked(&[&primary, &backup], Balance::First, OFTEN);
+    let relay = relay(rule.clone(), &Arc::default());
+    set_health(&relay, 0, false);
+    let node = Polling::polling_only(rule, &[address(&relay)], &[]);
+    assert!(post(&node.bed, "whole").ends_with("\r\n\r\nwhole"));
+    set_health(&relay, 0, true);
+    node.wait_until_down(&[false, false]);
+    assert!(node.bed.get().ends_with("\r\n\r\nok"));
+}
+
+#[test]
+fn a_node_whose_rule_has_no_check_treats_a_refusal_as_a_failure_of_the_target() {
+    let (primary, backup) = (Origin::start(ok), Origin::start(echo));
+    let relay = relay(checked(&[&primary, &backup], Balance::First, RARELY), &Arc::default());
+    set_health(&relay, 0, false);
+    let rule =
+        Rule { balance: Balance::First, ..only_from_sin(&[primary.address, backup.address]) };
+    let bed = first(rule, &[address(&relay)]);
+    assert!(post(&bed, "whole").ends_with("\r\n\r\nwhole"));
+    assert!(bed.shown().contains("outcome=\"connect_error\"} 1"), "{}", bed.shown());
+}

@@ -1,0 +1,204 @@
+//! Probes of relays, and requests beside a relay that has failed.
+
+use std::cell::Cell;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use tokio::sync::oneshot;
+use tokio_rustls::TlsAcceptor;
+use tradewind_model::protocol::relay::RelayState;
+
+use super::requests::{node, only_from_sin, relay};
+use crate::tests::bed::{
+    Bed, Origin, Setup, block_on, closed_port, eventually, ok, status, with_runtime,
+};
+use crate::transport::failure::Failure;
+use crate::transport::node_identity::RELAY_ALPN;
+use crate::upstream::relay_probe::probe;
+use crate::upstream::relays::{Relaying, Relays};
+
+#[test]
+fn a_probe_shows_the_name_and_a_drain_and_is_no_request() {
+    let mut relaying = node("sin", &Arc::default());
+    relaying.listen = vec![SocketAddr::from(([127, 0, 0, 1], 0))];
+    let is_draining = relaying.is_draining.clone();
+    let relay =
+        Bed::set_up(only_from_sin(&[closed_port()]), Setup { relaying, ..Setup::default() });
+    let (fra, address) = (node("fra", &Arc::default()), relay.proxy.addresses()[0]);
+    with_runtime(async {
+        let (answer, kept) = probe(&fra, "sin", address, None).await.unwrap();
+        assert_eq!((answer.node.as_str(), answer.is_draining), ("sin1", Some(false)));
+        is_draining.store(true, Relaxed);
+        // With a wrong address, only the kept connection can give an answer.
+        let (answer, _) = probe(&fra, "sin", closed_port(), Some(kept)).await.unwrap();
+        assert_eq!(answer.is_draining, Some(true));
+        let elsewhere = probe(&fra, "iad", address, None).await;
+        assert_eq!(elsewhere.err(), Some(Failure::TlsCertificate));
+    });
+    assert_eq!(relay.metrics.relayed.load(Relaxed), 0);
+}
+
+#[test]
+fn a_probe_fails_once_either_node_is_revoked() {
+    for informed in [0, 1] {
+        let revoked = [(); 2].map(|()| Arc::<AtomicBool>::default());
+        let relay = relay(only_from_sin(&[closed_port()]), &revoked[0]);
+        let (fra, address) = (node("fra", &revoked[1]), relay.proxy.addresses()[0]);
+        with_runtime(async {
+            let (_, kept) = probe(&fra, "sin", address, None).await.unwrap();
+            revoked[informed].store(true, Relaxed);
+            assert!(probe(&fra, "sin", address, Some(kept)).await.is_err());
+        });
+    }
+}
+
+#[test]
+fn a_relay_with_a_valid_certificate_passes_a_probe_after_its_former_one_became_invalid() {
+    let relay = relay(only_from_sin(&[closed_port()]), &Arc::default());
+    let (retired, address) = (Arc::<AtomicBool>::default(), relay.proxy.addresses()[0]);
+    with_runtime(async {
+        let (_, kept) = probe(&node("fra", &retired), "sin", address, None).await.unwrap();
+        retired.store(true, Relaxed);
+        assert!(probe(&node("fra", &Arc::default()), "sin", address, Some(kept)).await.is_ok());
+    });
+}
+
+#[test]
+fn a_connection_that_the_relay_has_closed_is_no_failed_probe() {
+    let [old, new] = [(); 2].map(|()| relay(only_from_sin(&[closed_port()]), &Arc::default()));
+    let fra = node("fra", &Arc::default());
+    with_runtime(async {
+        let (_, kept) = probe(&fra, "sin", old.proxy.addresses()[0], None).await.unwrap();
+        drop(old);
+        assert!(probe(&fra, "sin", new.proxy.addresses()[0], Some(kept)).await.is_ok());
+    });
+}
+
+#[test]
+fn a_relay_of_an_earlier_release_is_pinged_and_fails_when_it_freezes() {
+    let identity = node("sin", &Arc::default()).identity.unwrap();
+    let mut config = rustls::ServerConfig::clone(&identity.server().unwrap());
+    config.alpn_protocols = vec![RELAY_ALPN.to_vec()];
+    let fra = node("fra", &Arc::default());
+    block_on(async {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let (freeze, frozen) = oneshot::channel();
+        let serving = tokio::spawn(async move {
+            let stream = listener.accept().await.unwrap().0;
+            let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await.unwrap();
+            let mut connection = h2::server::handshake(stream).await.unwrap();
+            tokio::select! {
+                _ = connection.accept() => panic!("a probe sends no request"),
+                _ = frozen => {}
+            }
+            (listener, connection)
+        });
+        let (answer, kept) = probe(&fra, "sin", address, None).await.unwrap();
+        assert_eq!(answer.is_draining, None);
+        let (_, kept) = probe(&fra, "sin", address, Some(kept)).await.unwrap();
+        freeze.send(()).unwrap();
+        let _still_open = serving.await.unwrap();
+        tokio::time::pause();
+        let over_kept = probe(&fra, "sin", address, Some(kept)).await;
+        assert_eq!(over_kept.err(), Some(Failure::ResponseTimeout));
+        let over_new = probe(&fra, "sin", address, None).await;
+        assert_eq!(over_new.err(), Some(Failure::ConnectTimeout));
+    });
+}
+
+#[test]
+fn requests_prefer_a_relay_in_service_then_a_draining_one_then_an_unreachable_one() {
+    let origin = Origin::start(ok);
+    let rule = only_from_sin(&[origin.address]);
+    let mut beds = Vec::from([(); 3].map(|()| relay(rule.clone(), &Arc::default())));
+    let addresses: Vec<_> = beds.iter().map(|bed| bed.proxy.addresses()[0]).collect();
+    let states = [RelayState::Unreachable, RelayState::Draining, RelayState::Serving];
+    let relaying = knowing(&addresses, &states);
+    let table = relaying.relays.load_full();
+    let first = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
+    while let Some(expected) = beds.pop() {
+        // The relay that was dropped before may still serve for a moment.
+        eventually("the best relay that runs gets the requests", || {
+            assert_eq!(status(&first.get()), 200);
+            expected.metrics.relayed.load(Relaxed) > 0
+        });
+        assert!(beds.iter().all(|worse| worse.metrics.relayed.load(Relaxed) == 0));
+    }
+    assert!(table.of_region("sin").iter().all(|relay| !relay.is_reachable()));
+}
+
+#[test]
+fn a_relay_that_waits_for_the_rule_is_asked_again_before_an_unreachable_one() {
+    let (origin, silent) = (Origin::start(ok), TcpListener::bind("127.0.0.1:0").unwrap());
+    let rule = only_from_sin(&[origin.address]);
+    let mut behind = relay(only_from_sin(&[closed_port()]), &Arc::default());
+    let addresses = [silent.local_addr().unwrap(), behind.proxy.addresses()[0]];
+    let relaying = knowing(&addresses, &[RelayState::Unreachable, RelayState::Serving]);
+    let table = relaying.relays.load_full();
+    let first = Bed::set_up(rule.clone(), Setup { relaying, ..Setup::default() });
+    std::thread::scope(|scope| {
+        let asking = scope.spawn(|| first.get());
+        eventually("the relay was asked", || behind.metrics.relayed.load(Relaxed) > 0);
+        behind.put("one", rule);
+        assert_eq!(status(&asking.join().unwrap()), 200);
+    });
+    assert!(!table.of_region("sin")[0].take_requested());
+}
+
+#[test]
+fn a_request_that_waits_at_a_relay_moves_when_the_probe_fails_unless_it_is_a_post() {
+    for (method, expected) in [("GET", 200), ("POST", 504)] {
+        // Only the first request gets no response, as if its relay had frozen.
+        static IS_FROZEN: AtomicBool = AtomicBool::new(true);
+        IS_FROZEN.store(true, Relaxed);
+        let origin =
+            Origin::start(|head, stream| IS_FROZEN.swap(false, Relaxed) || ok(head, stream));
+        let mut rule = only_from_sin(&[origin.address]);
+        rule.timeouts.request = Duration::from_secs(if method == "GET" { 8 } else { 1 });
+        let relays = [(); 2].map(|()| relay(rule.clone(), &Arc::default()));
+        let addresses = relays.each_ref().map(|bed| bed.proxy.addresses()[0]);
+        let relaying = knowing(&addresses, &[RelayState::Serving, RelayState::Draining]);
+        let table = relaying.relays.load_full();
+        let first = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
+        let request = format!("{method} / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+        std::thread::scope(|scope| {
+            let asking = scope.spawn(|| first.raw(&request));
+            origin.next();
+            table.of_region("sin")[0].replace_state(RelayState::Unreachable);
+            assert_eq!(status(&asking.join().unwrap()), expected, "{method}");
+        });
+    }
+}
+
+#[test]
+fn a_relay_repeats_a_get_after_a_kept_connection_broke_if_the_rule_allows_it() {
+    for (method, attempts, expected) in [("GET", 2, 200), ("GET", 1, 502), ("POST", 2, 502)] {
+        // Each connection has its own thread, and breaks at its second request.
+        thread_local!(static IS_USED: Cell<bool> = const { Cell::new(false) });
+        let origin = Origin::start(|head, stream| !IS_USED.replace(true) && ok(head, stream));
+        let mut rule = only_from_sin(&[origin.address]);
+        let behind = relay(rule.clone(), &Arc::default());
+        rule.retry.attempts = attempts;
+        let relaying = knowing(&[behind.proxy.addresses()[0]], &[RelayState::Serving]);
+        let first = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
+        assert_eq!(status(&first.get()), 200);
+        let second =
+            first.raw(&format!("{method} / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"));
+        assert_eq!(status(&second), expected, "{method} with {attempts} attempts");
+    }
+}
+
+/// A node in `fra` that knows relays of `sin` in these states.
+fn knowing(addresses: &[SocketAddr], states: &[RelayState]) -> Relaying {
+    let named = addresses.iter().map(|at| ("sin".to_owned(), at.to_string(), *at));
+    let relays = Relays::new(named, &Relays::default());
+    for (relay, state) in relays.of_region("sin").iter().zip(states) {
+        relay.replace_state(*state);
+    }
+    Relaying { relays: Arc::new(ArcSwap::from_pointee(relays)), ..node("fra", &Arc::default()) }
+}

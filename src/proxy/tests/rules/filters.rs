@@ -1,0 +1,202 @@
+//! Filters that let requests in, respond by themselves, or change responses, as clients and targets see
+//! them.
+
+use std::io::Write;
+use std::net::{SocketAddr, TcpStream};
+
+use serde_json::{Value, json};
+use tradewind_model::network::Network;
+use tradewind_model::rule::Rule;
+use tradewind_rules::wire::document::rule_data_from_json;
+
+use crate::tests::bed::{Bed, Origin, Setup, closed_port, field, ok, status, with_runtime as run};
+use crate::tests::downstream::http2::{ask, connect, get};
+
+/// A rule with these filters for a target at this address.
+fn rule(filters: Value, target: SocketAddr) -> Rule {
+    let data = json!({ "filters": filters, "targets": [{ "url": format!("http://{target}") }] });
+    rule_data_from_json("one", &data).unwrap_or_else(|problems| panic!("{problems}")).rule
+}
+
+/// A request with these lines behind its Host.
+fn request(bed: &Bed, line: &str, more: &str) -> String {
+    bed.raw(&format!("{line} HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n{more}\r\n"))
+}
+
+fn body(answer: &str) -> &str {
+    answer.split_once("\r\n\r\n").map_or("", |(_, body)| body)
+}
+
+fn missing(_: &str, stream: &mut TcpStream) -> bool {
+    let answer = b"HTTP/1.1 404 Not Found\r\ncontent-length: 4\r\netag: \"1\"\r\n\r\nnone";
+    stream.write_all(answer).is_ok()
+}
+
+#[test]
+fn only_those_who_are_let_in_reach_the_target() {
+    let origin = Origin::start(ok);
+    let filters = json!([{ "access": {
+        "allow": [{ "clientAddress": ["10.0.0.0/8"] }, { "path": { "exact": "/healthz" } }],
+        "deny": [{ "headerText": [{ "name": "user-agent", "contains": "bot", "ignoreCase": true }] }],
+    } }]);
+    let trusted_proxies = vec![Network::parse("127.0.0.1").unwrap()];
+    let setup = Setup { trusted_proxies, ..Setup::default() };
+    let bed = Bed::set_up(rule(filters, origin.address), setup);
+    for (path, from, agent, expected) in [
+        ("/", "10.1.2.3", "curl", 200),
+        ("/", "10.1.2.3", "SomeBot/1", 403),
+        ("/", "203.0.113.9", "curl", 403),
+        ("/healthz", "203.0.113.9", "curl", 200),
+    ] {
+        let more = format!("x-forwarded-for: {from}\r\nuser-agent: {agent}\r\n");
+        let answer = request(&bed, &format!("GET {path}"), &more);
+        assert_eq!(status(&answer), expected, "{path} {from} {agent}: {answer}");
+        assert_eq!(expected == 200, origin.soon().is_ok(), "{path} {from} {agent}");
+    }
+}
+
+#[test]
+fn a_connection_may_be_closed_without_a_response() {
+    let origin = Origin::start(ok);
+    let deny = json!([{ "path": { "prefix": "/.git" } }]);
+    let filters = json!([{ "access": { "deny": deny, "close": true } }]);
+    let bed = Bed::start(rule(filters, origin.address));
+    assert_eq!(request(&bed, "GET /.git/config", ""), "");
+    assert_eq!(status(&request(&bed, "GET /", "")), 200);
+    run(async {
+        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let error = ask(&sender, get("http://shop/.git/config")).await.unwrap_err();
+        assert_eq!(error.reason(), Some(h2::Reason::CANCEL));
+        assert_eq!(ask(&sender, get("http://shop/")).await.unwrap().status(), 200);
+    });
+}
+
+#[test]
+fn a_preflight_is_answered_and_every_response_has_the_headers() {
+    let origin = Origin::start(ok);
+    let cors = json!({ "cors": {
+        "origins": ["https://*.shop.example"], "credentials": true, "maxAge": "1h",
+        "exposedHeaders": ["x-total"],
+    } });
+    let mut data = json!({
+        "match": { "any": [{ "methods": ["GET", "HEAD"] }] },
+        "filters": [cors],
+        "targets": [{ "url": format!("http://{}", origin.address) }],
+    });
+    let mut bed = Bed::start(rule_data_from_json("one", &data).unwrap().rule);
+    let page = "origin: https://www.shop.example\r\n";
+    let preflight = format!("{page}access-control-request-method: GET\r\n");
+    let answer =
+        request(&bed, "OPTIONS /", &format!("{preflight}access-control-request-headers: x-a\r\n"));
+    assert_eq!(status(&answer), 204, "{answer}");
+    for (name, value) in [
+        ("access-control-allow-origin", "https://www.shop.example"),
+        ("access-control-allow-methods", "GET"),
+        ("access-control-allow-headers", "x-a"),
+        ("access-control-allow-credentials", "true"),
+        ("access-control-max-age", "3600"),
+        ("vary", "origin"),
+    ] {
+        assert_eq!(field(&answer, name), Some(value), "{answer}");
+    }
+    assert!(origin.is_left_alone());
+    let of_post = preflight.replace("GET", "POST");
+    assert_eq!(status(&request(&bed, "OPTIONS /", &of_post)), 404, "no rule takes a POST");
+
+    let answer = request(&bed, "GET /", page);
+    assert_eq!(field(&answer, "access-control-expose-headers"), Some("x-total"), "{answer}");
+    let answer = request(&bed, "GET /", "origin: https://evil.example\r\n");
+    assert_eq!((status(&answer), field(&answer, "vary")), (200, Some("origin")));
+    assert_eq!(field(&answer, "access-control-allow-origin"), None, "{answer}");
+
+    data["targets"][0]["url"] = json!(format!("http://{}", closed_port()));
+    assert!(bed.put("one", rule_data_from_json("one", &data).unwrap().rule).is_empty());
+    let answer = request(&bed, "GET /", page);
+    assert_eq!(status(&answer), 502, "{answer}");
+    let allowed = field(&answer, "access-control-allow-origin");
+    assert_eq!(allowed, Some("https://www.shop.example"), "or the page does not learn of the 502");
+}
+
+#[test]
+fn own_pages_stand_in_place_of_errors() {
+    let pages = json!([
+        { "statuses": ["404"], "html": "<p>{status} {requestId}", "replaceTargets": true },
+        { "statuses": ["5xx"], "html": "<p>soon" },
+    ]);
+    let filters = json!([{ "errors": { "pages": pages } }]);
+    let origin = Origin::start(missing);
+    let mut bed = Bed::start(rule(filters.clone(), origin.address));
+    let answer = request(&bed, "GET /", "x-request-id: 7\r\n");
+    assert_eq!((status(&answer), body(&answer)), (404, "<p>404 7"), "{answer}");
+    assert_eq!(field(&answer, "content-type"), Some("text/html; charset=utf-8"));
+    assert_eq!(field(&answer, "etag"), None, "that was another body's");
+    let answer = request(&bed, "HEAD /", "x-request-id: 7\r\n");
+    assert_eq!((field(&answer, "content-length"), body(&answer)), (Some("8"), ""), "{answer}");
+    let answer = request(&bed, "GET /", "x-request-id: 7\r\naccept: application/json\r\n");
+    let shown: Value = serde_json::from_str(body(&answer)).unwrap();
+    assert_eq!((&shown["status"], &shown["requestId"]), (&json!(404), &json!("7")));
+
+    assert!(bed.put("one", rule(filters, closed_port())).is_empty());
+    let answer = request(&bed, "GET /", "");
+    assert_eq!((status(&answer), body(&answer)), (502, "<p>soon"), "{answer}");
+    assert!(field(&answer, "proxy-status").is_some(), "{answer}");
+}
+
+/// A 404 whose `Cache-Control` is the path.
+fn missing_with_directive(head: &str, stream: &mut TcpStream) -> bool {
+    let directive = &head.split(' ').nth(1).unwrap()[1..];
+    let fields = format!("content-length: 0\r\ncache-control: {directive}");
+    stream.write_all(format!("HTTP/1.1 404 Not Found\r\n{fields}\r\n\r\n").as_bytes()).is_ok()
+}
+
+#[test]
+fn an_error_page_is_not_cached_longer_than_the_error() {
+    let pages = json!([{ "statuses": ["404", "502"], "html": "<p>sorry", "replaceTargets": true }]);
+    let filters = json!([{ "errors": { "pages": pages } }]);
+    let origin = Origin::start(missing_with_directive);
+    let mut bed = Bed::start(rule(filters.clone(), origin.address));
+    for directive in ["no-store", "private", "max-age=5"] {
+        let answer = request(&bed, &format!("GET /{directive}"), "");
+        assert_eq!(body(&answer), "<p>sorry");
+        assert_eq!(field(&answer, "cache-control"), Some(directive), "{answer}");
+        assert_eq!(field(&answer, "vary"), Some("accept"), "other clients get JSON");
+    }
+
+    assert!(bed.put("one", rule(filters, closed_port())).is_empty());
+    for (directive, is_kept) in [("private, No-Store", true), ("max-age=3600", false)] {
+        let set = json!([{ "name": "cache-control", "value": directive }]);
+        let site = json!({ "site": {}, "filters": [{ "responseHeaders": { "set": set } }] });
+        assert!(bed.put("site", rule_data_from_json("site", &site).unwrap().rule).is_empty());
+        let answer = request(&bed, "GET /", "");
+        assert_eq!((status(&answer), body(&answer)), (502, "<p>sorry"));
+        assert_eq!(field(&answer, "cache-control"), is_kept.then_some(directive), "{answer}");
+    }
+}
+
+#[test]
+fn a_filter_with_conditions_applies_to_the_requests_that_meet_one() {
+    let origin = Origin::start(ok);
+    let below = |path: &str| json!([{ "path": { "prefix": path } }]);
+    let cached = |age: u32| json!([{ "name": "cache-control", "value": format!("max-age={age}") }]);
+    let filters = json!([
+        { "responseHeaders": { "set": cached(1), "security": true } },
+        { "responseHeaders": { "set": cached(9) }, "when": below("/img") },
+        { "requestHeaders": { "set": [{ "name": "x-img", "value": "1" }] }, "when": below("/img") },
+        { "rewrite": { "path": "/index.html" }, "when": below("/app") },
+        { "redirect": { "path": "/new" }, "when": below("/old") },
+    ]);
+    let bed = Bed::start(rule(filters, origin.address));
+    for (path, age, seen) in
+        [("/a", 1, "GET /a "), ("/img/a", 9, "GET /img/a "), ("/app/x", 1, "GET /index.html ")]
+    {
+        let answer = request(&bed, &format!("GET {path}"), "");
+        assert_eq!(field(&answer, "cache-control"), Some(&*format!("max-age={age}")), "{answer}");
+        assert_eq!(field(&answer, "x-content-type-options"), Some("nosniff"), "{answer}");
+        assert_eq!(field(&answer, "strict-transport-security"), None, "in clear text");
+        let (_, head) = origin.next();
+        assert!(head.starts_with(seen), "{head}");
+        assert_eq!(field(&head, "x-img").is_some(), path.starts_with("/img"), "{head}");
+    }
+    let answer = request(&bed, "GET /old/x", "");
+    assert_eq!(field(&answer, "location"), Some("http://shop/new"), "{answer}");
+}

@@ -1,0 +1,12 @@
+//! What rules, sites and filters do to requests.
+
+mod compression;
+mod cors;
+mod explanations;
+pub(super) mod filters;
+mod readiness;
+mod redirects;
+mod rule_changes;
+mod sites;
+mod templates;
+mod translated_sites;

@@ -1,0 +1,146 @@
+//! Templates with a request header or a query parameter, whose values the client chooses.
+
+use serde_json::{Value, json};
+use tradewind_rules::wire::document::rule_data_from_json;
+
+use crate::tests::access::auth_bed::{ANNA, AuthBed, basic_auth, protected};
+use crate::tests::bed::{Bed, Origin, field, ok, status};
+
+/// A filter of this kind that sets `x-made`.
+fn setting(kind: &str, template: &str) -> Value {
+    json!({ kind: { "set": [{ "name": "x-made", "template": template }] } })
+}
+
+fn rewrite(template: &str) -> Value {
+    json!({ "rewrite": { "pathTemplate": template } })
+}
+
+fn get(bed: &Bed, path: &str, more: &str) -> String {
+    bed.raw(&format!("GET {path} HTTP/1.0\r\nhost: shop\r\n{more}\r\n"))
+}
+
+fn path_of(head: &str) -> &str {
+    head.split(' ').nth(1).unwrap()
+}
+
+#[test]
+fn a_header_is_made_of_a_header_and_a_parameter() {
+    let bed = AuthBed::start(&[setting("requestHeaders", "{header.X-Org} {query.q}")]);
+    for (request, headers, expected) in [
+        ("GET /?a=1&q=b+c%21&q=d", "x-org: Müller\r\nx-org: other\r\n", "Müller b c!"),
+        ("GET /?%71=a%0D%0Ax-admin:+1%00", "", "a%0D%0Ax-admin: 1%00"),
+        ("GET /", "x-made: forged\r\n", ""),
+    ] {
+        let head = bed.forwarded(request, headers);
+        assert_eq!(field(&head, "x-made"), Some(expected), "{head}");
+        assert_eq!(field(&head, "x-admin"), None, "{head}");
+    }
+}
+
+#[test]
+fn a_value_stays_within_its_segment_or_its_parameter() {
+    let bed = AuthBed::start(&[rewrite("/files/{query.id}/public?org={header.x-org}")]);
+    for (id, expected) in [("a.b", "a.b"), ("a%3Fb%23+c", "a%3Fb%23%20c"), ("%252e", "%252e")] {
+        let head = bed.forwarded(&format!("GET /?id={id}"), "x-org: a&admin=1#\r\n");
+        assert_eq!(path_of(&head), format!("/files/{expected}/public?org=a%26admin%3D1%23"));
+    }
+    assert_eq!(path_of(&bed.forwarded("GET /?id=1", "")), "/files/1/public?org=");
+    for id in ["", ".", "..", "%2e%2E", "../admin", "a/b", "a%2Fb", "a%5Cb", "..;", ";", "a%00"] {
+        assert_eq!(bed.status(&format!("GET /?id={id}"), ""), 400, "{id}");
+    }
+    assert!(bed.target.is_left_alone());
+}
+
+#[test]
+fn a_value_does_not_lead_to_a_protected_page() {
+    let below = |path: &str| json!([{ "path": { "prefix": path } }]);
+    let mut bed = AuthBed::start(&[rewrite("/{query.page}?")]);
+    let mut password = basic_auth(json!({}));
+    password["when"] = below("/staff");
+    let limit = json!({ "rateLimit": { "rate": "1000/s" } });
+    bed.set_site(&[json!({ "access": { "deny": below("/internal") } }), password, limit]);
+    let filters = [basic_auth(json!({}))];
+    let admin = json!({ "match": { "any": below("/admin") }, "filters": filters, "respond": {} });
+    assert!(bed.bed.put("admin", rule_data_from_json("admin", &admin).unwrap().rule).is_empty());
+    for page in ["internal", "INTERNAL", "staff", "admin", "%61dmin"] {
+        assert_eq!(bed.status(&format!("GET /?page={page}"), ""), 403, "{page}");
+    }
+    assert!(bed.target.is_left_alone());
+    assert_eq!(path_of(&bed.forwarded("GET /?page=about", "")), "/about");
+    assert_eq!(path_of(&bed.forwarded("GET /staff?page=staff", ANNA)), "/staff");
+
+    bed.set_filters(&[rewrite("/internal/{query.page}?")]);
+    assert_eq!(path_of(&bed.forwarded("GET /?page=about", "")), "/internal/about");
+}
+
+#[test]
+fn a_value_does_not_change_the_host_of_a_redirect() {
+    let data = json!({ "redirect": { "pathTemplate": "/{header.x-to}?" } });
+    let bed = Bed::start(rule_data_from_json("one", &data).unwrap().rule);
+    let answer = get(&bed, "/", "x-to: @evil.example\r\n");
+    assert_eq!(field(&answer, "location"), Some("http://shop/%40evil.example"));
+    assert_eq!(field(&answer, "vary"), Some("x-to"));
+    for value in ["/evil.example", "\\evil.example", "https://evil.example"] {
+        assert_eq!(status(&get(&bed, "/", &format!("x-to: {value}\r\n"))), 400, "{value}");
+    }
+    for template in ["{header.x-to}", "{query.to}.shop.example"] {
+        let data = json!({ "redirect": { "hostTemplate": template } });
+        assert!(rule_data_from_json("one", &data).is_err(), "{template}");
+    }
+}
+
+#[test]
+fn an_identity_header_has_the_value_of_authentication_and_never_the_clients() {
+    let mut auth = basic_auth(json!({ "userHeader": "remote-user" }));
+    auth["when"] = json!([{ "path": { "prefix": "/private" } }]);
+    let mut redirect = json!({ "redirect": { "pathTemplate": "/new?user={header.remote-user}" } });
+    redirect["when"] = json!([{ "path": { "exact": "/old" } }]);
+    let made = "{header.remote-user},{header.remote_user},{header.authorization}";
+    let url = rewrite("/?user={header.remote-user}");
+    let bed = AuthBed::start(&[auth, redirect, url, setting("requestHeaders", made)]);
+    let forged = "remote-user: root\r\nremote_user: root\r\n";
+
+    let head = bed.forwarded("GET /private", &format!("{forged}{ANNA}"));
+    assert_eq!((path_of(&head), field(&head, "x-made")), ("/?user=anna", Some("anna,anna,")));
+    let head = bed.forwarded("GET /public", forged);
+    assert_eq!((path_of(&head), field(&head, "x-made")), ("/?user=", Some(",,")));
+    let answer = get(&bed.bed, "/old", forged);
+    assert_eq!(field(&answer, "location"), Some("http://shop/new?user="), "before authentication");
+}
+
+#[test]
+fn a_header_that_the_proxy_drops_is_empty() {
+    let filters = [setting("requestHeaders", "{header.x-forwarded-user},{header.x-org}")];
+    let sent = "x-forwarded-user: root\r\nx-org: a\r\n";
+    let trusting = AuthBed::start(&filters);
+    assert_eq!(field(&trusting.forwarded("GET /", sent), "x-made"), Some("root,a"));
+
+    let target = Origin::start(ok);
+    let bed = Bed::start(protected(&filters, &format!("http://{}", target.address)));
+    get(&bed, "/", &format!("{sent}connection: x-org\r\n"));
+    assert_eq!(field(&target.next().1, "x-made"), Some(","));
+}
+
+#[test]
+fn a_response_that_depends_on_a_header_tells_caches_so() {
+    let mut bed = AuthBed::start(&[]);
+    for (filter, vary) in [
+        (setting("responseHeaders", "{header.x-org}"), Some("x-org")),
+        (rewrite("/{header.x-org}{path}"), Some("x-org")),
+        (json!({ "redirect": { "pathTemplate": "/{header.x-org}" } }), Some("x-org")),
+        (setting("responseHeaders", "{query.org}"), None),
+        (setting("requestHeaders", "{header.x-org}"), None),
+    ] {
+        bed.set_filters(std::slice::from_ref(&filter));
+        assert_eq!(field(&get(&bed.bed, "/", "x-org: a\r\n"), "vary"), vary, "{filter}");
+    }
+}
+
+#[test]
+fn a_rate_limit_counts_every_spelling_of_a_parameter_together() {
+    let limit = json!({ "rateLimit": { "rate": "1/h", "key": { "template": "{query.key}" } } });
+    let bed = AuthBed::start(&[limit]);
+    for (query, expected) in [("key=a", 200), ("x=1&k%65y=%61", 429), ("key=b", 200)] {
+        assert_eq!(bed.status(&format!("GET /?{query}"), ""), expected, "{query}");
+    }
+}

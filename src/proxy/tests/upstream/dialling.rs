@@ -1,0 +1,177 @@
+//! Names with several addresses: an address without a server does not hide the others.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::os::fd::RawFd;
+use std::sync::mpsc::channel;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use socket2::{Domain, Socket, Type};
+use tokio::task::LocalSet;
+use tokio::time::timeout;
+use tradewind_model::network::Network;
+use tradewind_model::rule::{Scheme, TargetAddress};
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_routing::prior::Prior;
+
+use crate::routes::prober::visit;
+use crate::tests::bed::{Bed, PATIENCE, block_on, forward, status};
+use crate::upstream::dial::{Dialer, Opened};
+use crate::upstream::happy_eyeballs::STAGGER;
+use crate::upstream::idle_budget::IdleBudget;
+use crate::upstream::pool::{Endpoint, Pool};
+use crate::upstream::relays::Relaying;
+use crate::upstream::resolve::{AddressPolicy, Resolver};
+use crate::upstream::tls::TargetTls;
+
+/// Where an address leads that nobody answers at: its queue is full, so that SYNs are dropped.
+struct BlackHole {
+    _socket: Socket,
+    _queued: Vec<TcpStream>,
+}
+
+impl BlackHole {
+    /// None where something else is there.
+    fn at(address: SocketAddr) -> Option<BlackHole> {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        socket.bind(&address.into()).ok()?;
+        socket.listen(0).ok()?;
+        let connect = || TcpStream::connect_timeout(&address, Duration::from_millis(100)).ok();
+        let queued: Vec<TcpStream> = std::iter::from_fn(connect).take(QUEUE).collect();
+        assert!(queued.len() < QUEUE, "the queue never fills");
+        Some(BlackHole { _socket: socket, _queued: queued })
+    }
+}
+
+/// Of two addresses with one port: the second has a listener, the first is what `make` makes.
+fn two<T>(make: impl Fn(SocketAddr) -> Option<T>) -> (T, TcpListener, [IpAddr; 2]) {
+    let [first, second] = [2, 1].map(|last| IpAddr::V4(Ipv4Addr::new(127, 0, 0, last)));
+    let listening = || TcpListener::bind((second, 0)).unwrap();
+    // Somebody else may have the port at the other address.
+    let found = std::iter::repeat_with(listening).take(100).find_map(|listener| {
+        let port = listener.local_addr().unwrap().port();
+        Some((make(SocketAddr::new(first, port))?, listener))
+    });
+    let (made, listener) = found.expect("a port that is free at both addresses");
+    (made, listener, [first, second])
+}
+
+#[test]
+fn a_target_that_nobody_goes_to_is_visited_before_it_is_forgotten() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let bed = Bed::start(forward(&[listener.local_addr().unwrap()]));
+    let now = bed.clock.now();
+    let prior = Prior { net_ms: 90.0, svc_ms: 5.0, err: 0.0, age: Duration::ZERO };
+    let target = bed.state.unknown_targets(now).remove(0);
+    assert_eq!(bed.state.import(&[(target, prior)].into(), now), 1);
+    let state = Mutex::new(bed.state);
+    let (_, dialer) = named(Scheme::Http, 1, &[]);
+    let pool = Pool::new(dialer, IdleBudget::unlimited());
+    let net_at = |now| {
+        block_on(LocalSet::new().run_until(visit(&state, &pool, now)));
+        state.lock().unwrap().latency_rows(now)[0].net_ms
+    };
+    assert_eq!(net_at(now + Duration::from_secs(299)), 90.0, "not long enough ago");
+    let near = net_at(now + Duration::from_secs(301));
+    assert!(near < 80.0, "{near} ms");
+    listener.accept().expect("that was a connection");
+    listener.set_nonblocking(true).unwrap();
+    net_at(now + Duration::from_secs(302));
+    assert!(listener.accept().is_err(), "once is enough");
+}
+
+/// A target named `both`, and who finds these addresses for it.
+fn named(scheme: Scheme, port: u16, addresses: &[IpAddr]) -> (Endpoint, Dialer) {
+    let policy =
+        Arc::new(AddressPolicy { loopback: Network::everywhere(), ..AddressPolicy::default() });
+    let dialer = Dialer {
+        resolver: Resolver::new(policy).knowing("both", addresses),
+        distance: None,
+        tls: Arc::new(TargetTls::new(&[], None).unwrap()),
+        descriptors: RawFd::MAX,
+        room: Arc::default(),
+        clock: Clock::new(),
+        relaying: Relaying::default(),
+    };
+    let address = TargetAddress { scheme, host: "both".to_string(), port, via: None };
+    (Endpoint::new(Arc::new(address), None, false), dialer)
+}
+
+#[test]
+fn who_does_not_take_a_connection_in_time_is_a_504() {
+    // Its port is found by binding: the hole is the only one there.
+    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    let _hole = BlackHole::at(address).expect("the port is free");
+    let mut rule = forward(&[address]);
+    rule.timeouts.connect = Duration::from_millis(200);
+    let answer = Bed::start(rule).get();
+    assert_eq!(status(&answer), 504, "{answer}");
+    assert!(answer.contains("error=connection_timeout"), "RFC 9209 2.3.7: {answer}");
+}
+
+#[test]
+fn an_address_where_nobody_answers_does_not_hide_the_next() {
+    if !HAS_MANY_LOOPBACKS {
+        return;
+    }
+    let (_hole, listener, addresses) = two(BlackHole::at);
+    let port = listener.local_addr().unwrap().port();
+    let (endpoint, dialer) = named(Scheme::Http, port, &addresses);
+    block_on(async {
+        let opened = timeout(PATIENCE, dialer.open(&endpoint, false)).await;
+        let (opened, rtt) = opened.expect("the second address is tried").unwrap();
+        assert!(matches!(opened, Opened::Http1(_)));
+        assert!(rtt < STAGGER, "{rtt:?} is not the winner's alone");
+        let reached = timeout(PATIENCE, dialer.reach(&endpoint, None)).await;
+        assert!(reached.expect("the second address is tried").is_ok());
+    });
+}
+
+#[test]
+fn who_has_no_time_for_a_second_address_leaves_the_first_to_the_next() {
+    if !HAS_MANY_LOOPBACKS {
+        return;
+    }
+    let (_hole, listener, addresses) = two(BlackHole::at);
+    let port = listener.local_addr().unwrap().port();
+    let (endpoint, dialer) = named(Scheme::Http, port, &addresses);
+    block_on(async {
+        let short = STAGGER * 3 / 4;
+        assert!(timeout(short, dialer.open(&endpoint, false)).await.is_err(), "nobody answers");
+        for _ in 0..3 {
+            let connected = timeout(short, dialer.open(&endpoint, false)).await;
+            assert!(connected.expect("the other address is tried first").is_ok());
+        }
+    });
+}
+
+#[test]
+fn an_address_that_comes_to_no_terms_does_not_hide_the_next() {
+    if !HAS_MANY_LOOPBACKS {
+        return;
+    }
+    let (first, second, addresses) = two(|address| TcpListener::bind(address).ok());
+    let port = second.local_addr().unwrap().port();
+    let (endpoint, dialer) = named(Scheme::Https, port, &addresses);
+    let (said, asked) = channel();
+    for (number, listener) in [first, second].into_iter().enumerate() {
+        let said = said.clone();
+        std::thread::spawn(move || {
+            // Takes the connection, and speaks no TLS over it.
+            drop(listener.accept().unwrap());
+            said.send(number).unwrap();
+        });
+    }
+    block_on(async {
+        let opened = timeout(PATIENCE, dialer.open(&endpoint, false)).await;
+        assert!(opened.expect("both close at once").is_err());
+    });
+    let asked = [(); 2].map(|()| asked.recv_timeout(PATIENCE).expect("both are asked"));
+    assert_eq!(asked, [0, 1]);
+}
+
+/// More than a queue without places holds.
+const QUEUE: usize = 8;
+/// Elsewhere 127.0.0.1 alone is there without being set up.
+const HAS_MANY_LOOPBACKS: bool = cfg!(target_os = "linux");

@@ -1,0 +1,148 @@
+//! HTTP/2 targets that stop reading a request body: who ends the request, and when.
+
+use std::io::Write;
+use std::net::{Shutdown, TcpStream};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::{Receiver, channel};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use bytes::Bytes;
+use h2::server::SendResponse;
+use h2::{Reason, RecvStream};
+use http::{Request, Response};
+use tradewind_model::rule::{Rule, Scheme};
+
+use super::targets::Origin2;
+use crate::exchange::bounds::Bounds;
+use crate::tests::bed::{Bed, PATIENCE, eventually, forward_by, read_until, status, with_runtime};
+use crate::tests::downstream::http2::connect;
+
+const SHORT: Duration = Duration::from_millis(150);
+
+/// An origin that answers at once, wholly or in part, and lets in no more of a request than the
+/// window it began with; and what became of the requests.
+fn shut(whole: bool) -> (Origin2, Receiver<Option<Reason>>) {
+    let (told, ends) = channel();
+    let origin = Origin2::start(move |_, request, respond| {
+        let told = told.clone();
+        async move {
+            let _ = told.send(hold(request, respond, whole).await);
+        }
+    });
+    (origin, ends)
+}
+
+async fn hold(
+    request: Request<RecvStream>,
+    mut respond: SendResponse<Bytes>,
+    whole: bool,
+) -> Option<Reason> {
+    let mut sending = respond.send_response(Response::new(()), false).unwrap();
+    sending.send_data(Bytes::from_static(b"early"), whole).unwrap();
+    let mut body = request.into_body();
+    loop {
+        match body.data().await {
+            // Taken, and no room made for more.
+            Some(Ok(_)) => {}
+            Some(Err(error)) => return error.reason(),
+            None => return None,
+        }
+    }
+}
+
+fn rule(origin: &Origin2, idle: Duration) -> Rule {
+    let mut rule = forward_by(Scheme::H2c, &[origin.address]);
+    rule.timeouts.idle = idle;
+    rule
+}
+
+/// A client that sends more than all buffers on the way take in, and has heard the answer.
+fn begin(bed: &Bed) -> (TcpStream, JoinHandle<()>) {
+    let mut client = bed.client();
+    let head = format!("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: {}\r\n\r\n", 64 << 20);
+    client.write_all(head.as_bytes()).unwrap();
+    let mut sending = client.try_clone().unwrap();
+    let writer = std::thread::spawn(move || while sending.write_all(&[b'x'; 1 << 16]).is_ok() {});
+    let answer = read_until(&mut client, "early").unwrap();
+    assert_eq!(status(&answer), 200, "{answer}");
+    (client, writer)
+}
+
+fn under_way(bed: &Bed) -> i64 {
+    bed.metrics.in_flight.load(Relaxed)
+}
+
+#[test]
+fn what_nobody_takes_in_behind_a_whole_answer_counts_and_is_given_up_in_time() {
+    let (origin, ends) = shut(true);
+    let bounds = Bounds { lingering: SHORT, ..Bounds::default() };
+    let mut bed = Bed::within(rule(&origin, PATIENCE * 2), bounds);
+    let (patient, waiting) = begin(&bed);
+    assert_eq!(under_way(&bed), 1, "the request is not gone yet");
+    bed.put("one", rule(&origin, SHORT));
+    let (_client, writer) = begin(&bed);
+    let end = ends.recv_timeout(PATIENCE).expect("the target hears of it");
+    assert_eq!(end, Some(Reason::CANCEL));
+    eventually("and the client is let go", || bed.metrics.connections.load(Relaxed) == 1);
+    writer.join().unwrap();
+    assert_eq!(under_way(&bed), 1, "it is over; the other rule had more patience");
+    assert!(ends.try_recv().is_err(), "and its stream goes on");
+    patient.shutdown(Shutdown::Both).unwrap();
+    waiting.join().unwrap();
+}
+
+#[test]
+fn what_nobody_takes_in_ends_with_its_answer_when_that_breaks_off() {
+    let (origin, ends) = shut(false);
+    let bed = Bed::start(rule(&origin, SHORT));
+    let (_client, writer) = begin(&bed);
+    let end = ends.recv_timeout(PATIENCE).expect("the target hears of it");
+    assert_eq!(end, Some(Reason::CANCEL));
+    writer.join().unwrap();
+    eventually("nothing is left", || under_way(&bed) == 0);
+}
+
+#[test]
+fn a_call_in_which_only_one_side_speaks_lives_on() {
+    const MESSAGES: usize = 12;
+    let origin = Origin2::start(|_, request, mut respond| async move {
+        let mut sending = respond.send_response(Response::new(()), false).unwrap();
+        let mut body = request.into_body();
+        if body.data().await.unwrap().unwrap() == "listen" {
+            for _ in 0..MESSAGES {
+                // The subject itself: a side that is silent for three times the idle time.
+                tokio::time::sleep(SHORT / 4).await;
+                sending.send_data(Bytes::from_static(b"."), false).unwrap();
+            }
+        } else {
+            while let Some(said) = body.data().await {
+                said.expect("nobody ends the call");
+            }
+        }
+        sending.send_data(Bytes::from_static(b"end"), true).unwrap();
+    });
+    let bed = Bed::start(rule(&origin, SHORT));
+    with_runtime(async {
+        for first in ["listen", "speak"] {
+            let mut sender =
+                connect(&bed, &h2::client::Builder::new()).await.ready().await.unwrap();
+            let call = Request::post("http://a/").body(()).unwrap();
+            let (answer, mut saying) = sender.send_request(call, false).unwrap();
+            saying.send_data(Bytes::from_static(first.as_bytes()), false).unwrap();
+            let mut heard = answer.await.unwrap().into_body();
+            if first == "speak" {
+                for _ in 0..MESSAGES {
+                    tokio::time::sleep(SHORT / 4).await;
+                    saying.send_data(Bytes::from_static(b"."), false).unwrap();
+                }
+                saying.send_data(Bytes::new(), true).unwrap();
+            }
+            let mut all = Vec::new();
+            while let Some(said) = heard.data().await {
+                all.extend_from_slice(&said.expect(first));
+            }
+            assert!(all.ends_with(b"end"), "{first}: {all:?}");
+        }
+    });
+}

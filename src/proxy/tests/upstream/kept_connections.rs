@@ -1,0 +1,276 @@
+//! Kept connections to targets that are not used again: the name resolves to other addresses, or the
+//! target closes them.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::os::fd::RawFd;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http::{Request, Response};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
+use tokio::sync::Notify;
+use tokio::task::{LocalSet, spawn_local};
+use tokio::time::timeout;
+use tradewind_model::network::Network;
+use tradewind_model::rule::{Scheme, TargetAddress};
+use tradewind_platform::telemetry::clock::Clock;
+
+use crate::tests::bed::{PATIENCE, block_on};
+use crate::transport::body::{Progress, RequestBody};
+use crate::upstream::dial::Dialer;
+use crate::upstream::http1::request::BodyFraming;
+use crate::upstream::idle_budget::IdleBudget;
+use crate::upstream::pool::{Endpoint, Lease, Pool};
+use crate::upstream::relays::Relaying;
+use crate::upstream::resolve::{AddressPolicy, Resolver};
+use crate::upstream::tls::TargetTls;
+
+thread_local! {
+    /// What every name leads to; nothing while the resolver is away.
+    static ZONE: RefCell<Vec<IpAddr>> = const { RefCell::new(Vec::new()) };
+}
+
+fn leads_to(addresses: &[IpAddr]) {
+    ZONE.set(addresses.to_vec());
+}
+
+/// A pool that is kept as a traffic thread does it, and a target at a name.
+fn pool(scheme: Scheme, port: u16) -> (Rc<Pool>, Endpoint) {
+    let policy =
+        Arc::new(AddressPolicy { loopback: Network::everywhere(), ..AddressPolicy::default() });
+    let resolver = Resolver::new(policy).asking(|_| {
+        let found = ZONE.with_borrow(Clone::clone);
+        let away = || std::io::ErrorKind::TimedOut.into();
+        Box::pin(async move { if found.is_empty() { Err(away()) } else { Ok(found) } })
+    });
+    let dialer = Dialer {
+        resolver,
+        distance: None,
+        tls: Arc::new(TargetTls::new(&[], None).unwrap()),
+        descriptors: RawFd::MAX,
+        room: Arc::default(),
+        clock: Clock::new(),
+        relaying: Relaying::default(),
+    };
+    let pool = Pool::new(dialer, IdleBudget::unlimited());
+    spawn_local(pool.clone().keep());
+    let address = TargetAddress { scheme, host: "shop.test".to_string(), port, via: None };
+    (pool, Endpoint::new(Arc::new(address), None, false))
+}
+
+/// Two addresses with a listener each, at the same port.
+async fn two() -> [(TcpListener, IpAddr); 2] {
+    let [old, new] = [2, 3].map(|last| IpAddr::V4(Ipv4Addr::new(127, 0, 0, last)));
+    for _ in 0..100 {
+        let first = TcpListener::bind((old, 0)).await.unwrap();
+        // Somebody else may have the port at the other address.
+        if let Ok(second) = TcpListener::bind((new, first.local_addr().unwrap().port())).await {
+            return [(first, old), (second, new)];
+        }
+    }
+    panic!("no port is free at both addresses");
+}
+
+fn port(listener: &TcpListener) -> u16 {
+    listener.local_addr().unwrap().port()
+}
+
+/// Lets virtual time pass, in which the pool is looked through.
+async fn pass(time: Duration) {
+    tokio::time::pause();
+    tokio::time::sleep(time).await;
+    tokio::time::resume();
+}
+
+fn run(test: impl Future<Output = ()>) {
+    // Elsewhere 127.0.0.1 alone is there without being set up.
+    if cfg!(target_os = "linux") {
+        block_on(LocalSet::new().run_until(test));
+    }
+}
+
+async fn open(pool: &Rc<Pool>, to: &Endpoint) -> Lease {
+    timeout(PATIENCE, pool.open(to, false)).await.expect("in time").unwrap().0
+}
+
+/// From the answer of the resolver to the last request at an address that it does not give.
+const FOLLOWED: Duration = Duration::from_secs(29);
+
+#[test]
+fn a_busy_connection_to_an_address_that_its_name_has_lost_is_not_used_again() {
+    run(async {
+        let [(old, old_ip), (new, new_ip)] = two().await;
+        leads_to(&[old_ip]);
+        let (pool, to) = pool(Scheme::Http, port(&old));
+        // One is busy whenever the pool is looked through, one waits.
+        let (mut busy, mut idle) = (open(&pool, &to).await, open(&pool, &to).await);
+        idle.give_back();
+        let _held = [old.accept().await.unwrap(), old.accept().await.unwrap()];
+
+        leads_to(&[]);
+        pass(FOLLOWED * 10).await;
+        let mut idle =
+            pool.kept(&to, false, true, Instant::now()).expect("no answer closes nothing");
+        idle.give_back();
+
+        leads_to(&[new_ip]);
+        pass(FOLLOWED).await;
+        assert!(pool.kept(&to, false, true, Instant::now()).is_none(), "the name has moved");
+        busy.give_back();
+        assert!(pool.kept(&to, false, true, Instant::now()).is_none(), "whatever it did meanwhile");
+        open(&pool, &to).await.give_back();
+        timeout(PATIENCE, new.accept()).await.expect("the new address is used").unwrap();
+        assert!(pool.kept(&to, false, true, Instant::now()).is_some());
+    });
+}
+
+#[test]
+fn exchanges_at_an_address_that_is_lost_are_finished_and_none_begins_there() {
+    async fn serve(listener: TcpListener, says: &'static str, answers: Rc<Notify>) {
+        let (stream, _) = listener.accept().await.unwrap();
+        let mut connection = h2::server::handshake(stream).await.unwrap();
+        while let Some(Ok((_, mut respond))) = connection.accept().await {
+            let answers = answers.clone();
+            spawn_local(async move {
+                answers.notified().await;
+                let response = Response::builder().header("by", says).body(()).unwrap();
+                respond.send_response(response, false).unwrap().send_data(Bytes::new(), true)
+            });
+        }
+    }
+    run(async {
+        let [(old, old_ip), (new, new_ip)] = two().await;
+        leads_to(&[old_ip]);
+        let (pool, to) = pool(Scheme::H2c, port(&old));
+        let [old_answers, new_answers] = [(); 2].map(|()| Rc::<Notify>::default());
+        spawn_local(serve(old, "old", old_answers.clone()));
+        spawn_local(serve(new, "new", new_answers.clone()));
+        let progress = Progress::new(Clock::new(), Instant::now().into());
+        let ask = |lease: &mut Lease| {
+            let request = Request::get("http://shop.test/").body(RequestBody::empty(&progress));
+            lease.begin_http2(request.unwrap());
+        };
+        let answered = async |lease: &mut Lease, answers: &Notify| {
+            answers.notify_one();
+            let head = timeout(PATIENCE, poll_fn(|cx| lease.poll_head(cx))).await;
+            let Ok(Ok(head)) = head else { panic!("no answer") };
+            head.headers()["by"].clone()
+        };
+        let mut before = open(&pool, &to).await;
+        ask(&mut before);
+        assert!(poll_fn(|cx| Poll::Ready(before.poll_head(cx))).await.is_pending());
+        leads_to(&[new_ip]);
+        pass(FOLLOWED).await;
+        let mut after = open(&pool, &to).await;
+        ask(&mut after);
+        assert_eq!(answered(&mut after, &new_answers).await, "new");
+        assert_eq!(answered(&mut before, &old_answers).await, "old");
+    });
+}
+
+#[test]
+fn a_name_that_has_just_moved_is_looked_up_before_a_request_fails() {
+    run(async {
+        let [(old, old_ip), (new, new_ip)] = two().await;
+        leads_to(&[old_ip]);
+        let (pool, to) = pool(Scheme::Http, port(&old));
+        drop(open(&pool, &to).await);
+        // The old server has gone at once; what was looked up would be good for seconds.
+        drop(old);
+        leads_to(&[new_ip]);
+        pass(Duration::from_secs(2)).await;
+        open(&pool, &to).await;
+        timeout(PATIENCE, new.accept()).await.expect("the new address is used").unwrap();
+    });
+}
+
+#[test]
+fn connections_are_spread_over_all_addresses_of_a_name() {
+    run(async {
+        let [(first, first_ip), (second, second_ip)] = two().await;
+        leads_to(&[first_ip, second_ip]);
+        let (pool, to) = pool(Scheme::Http, port(&first));
+        let _leases = [open(&pool, &to).await, open(&pool, &to).await];
+        for listener in [first, second] {
+            timeout(PATIENCE, listener.accept()).await.expect("one at each").unwrap();
+        }
+    });
+}
+
+#[test]
+fn a_connection_is_used_again_only_within_the_time_that_its_target_gives() {
+    run(async {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        leads_to(&[IpAddr::V4(Ipv4Addr::LOCALHOST)]);
+        let (pool, to) = pool(Scheme::Http, port(&listener));
+        let mut lease = open(&pool, &to).await;
+        let (mut target, _): (_, SocketAddr) = listener.accept().await.unwrap();
+        // As Node.js says it.
+        let answer = "HTTP/1.1 200 OK\r\nConnection: keep-alive\r\nKeep-Alive: timeout=5\r\n\
+                      Content-Length: 0\r\n\r\n";
+        let progress = Progress::new(Clock::new(), Instant::now().into());
+        let head = |out: &mut Vec<u8>| out.extend_from_slice(b"GET / HTTP/1.1\r\n");
+        lease.begin_http1(head, false, BodyFraming::Nothing, RequestBody::empty(&progress));
+        assert!(poll_fn(|cx| Poll::Ready(lease.poll_head(cx))).await.is_pending());
+        assert!(target.read(&mut [0; 64]).await.unwrap() > 0);
+        target.write_all(answer.as_bytes()).await.unwrap();
+        let answered = timeout(PATIENCE, poll_fn(|cx| lease.poll_head(cx))).await.unwrap();
+        assert!(answered.is_ok());
+        let answered_at = Instant::now();
+        lease.give_back();
+        let after = |ms| answered_at + Duration::from_millis(ms);
+        pool.kept(&to, false, true, after(3_000)).expect("the target keeps it").give_back();
+        assert!(pool.kept(&to, false, true, after(4_001)).is_none(), "a request may meet its end");
+    });
+}
+
+#[test]
+fn a_request_that_cannot_be_repeated_waits_for_proof_that_the_target_keeps_connections() {
+    run(async {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        leads_to(&[IpAddr::V4(Ipv4Addr::LOCALHOST)]);
+        let (pool, to) = pool(Scheme::Http, port(&listener));
+        let mut lease = open(&pool, &to).await;
+        // As behind a tunnel: the handshake is local, and responses take a long way.
+        lease.responded(Duration::from_millis(200));
+        lease.give_back();
+        let idle_since = Instant::now();
+        let after = |ms| idle_since + Duration::from_millis(ms);
+        assert!(pool.kept(&to, false, false, after(400)).is_none(), "it may arrive too late");
+        assert!(
+            pool.kept(&to, false, false, after(40_000)).is_none(),
+            "nothing proves so long a time"
+        );
+        assert!(
+            pool.kept(&to, false, false, after(400)).is_some(),
+            "but it has survived for longer than this"
+        );
+    });
+}
+
+#[test]
+fn most_connections_of_a_burst_are_closed_once_they_go_unused() {
+    run(async {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        leads_to(&[IpAddr::V4(Ipv4Addr::LOCALHOST)]);
+        let (pool, to) = pool(Scheme::Http, port(&listener));
+        let (mut leases, mut accepted) = (Vec::new(), Vec::new());
+        for _ in 0..140 {
+            leases.push(open(&pool, &to).await);
+            accepted.push(listener.accept().await.unwrap());
+        }
+        for (idle, expected) in [(Duration::ZERO, 140), (Duration::from_secs(20), 128)] {
+            let now = Instant::now() + idle;
+            leases.iter_mut().for_each(|lease| drop(lease.give_back()));
+            pool.sweep(now);
+            leases = std::iter::from_fn(|| pool.kept(&to, false, true, now)).collect();
+            assert_eq!(leases.len(), expected, "after {idle:?}");
+        }
+    });
+}

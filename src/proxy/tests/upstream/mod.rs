@@ -1,0 +1,14 @@
+//! Connections to targets: dialling, reuse, protocols and TLS.
+
+mod connections;
+mod dialling;
+mod http2_closed_connections;
+mod http2_request_order;
+mod http2_stalled_uploads;
+pub(super) mod idle_budget;
+mod kept_connections;
+mod malformed_responses;
+mod paused_transfers;
+pub(super) mod refused_streams;
+pub(super) mod targets;
+mod targets_tls;

@@ -1,0 +1,167 @@
+//! Downloads and uploads that nobody reads, beside other requests over the same HTTP/2 connection
+//! to a target or a relay.
+
+use std::future::poll_fn;
+use std::io::{self, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use bytes::Bytes;
+use h2::client::{Builder, SendRequest};
+use h2::{RecvStream, SendStream};
+use http::{Request, Response};
+
+use super::targets::Origin2;
+use crate::tests::bed::{
+    Bed, Origin, PATIENCE, echo, eventually, ok, read_until, status, vast, with_runtime,
+};
+use crate::tests::downstream::http2::connect;
+use crate::tests::relays::requests::{first, only_from_sin, relay};
+
+const MIB: usize = 1 << 20;
+static BLOCK: [u8; 16 << 10] = [b'x'; 16 << 10];
+
+/// Sends as much as the peer allows, for ever, and adds the bytes to `sent`.
+async fn send_endlessly(mut body: SendStream<Bytes>, sent: Arc<AtomicUsize>) {
+    loop {
+        body.reserve_capacity(BLOCK.len());
+        while body.capacity() == 0 {
+            let Some(Ok(_)) = poll_fn(|cx| body.poll_capacity(cx)).await else { return };
+        }
+        let bytes = body.capacity().min(BLOCK.len());
+        if body.send_data(Bytes::from_static(&BLOCK[..bytes]), false).is_err() {
+            return;
+        }
+        sent.fetch_add(bytes, Relaxed);
+    }
+}
+
+/// Begins so many downloads and reads nothing of their bodies. The client speaks HTTP/2, so that no
+/// socket buffer takes them.
+async fn pause_downloads(bed: &Bed, count: usize) -> Vec<(SendRequest<Bytes>, RecvStream)> {
+    let mut paused = Vec::new();
+    for _ in 0..count {
+        let mut sender = connect(bed, &Builder::new()).await.ready().await.unwrap();
+        let request = Request::get("http://a/endless").body(()).unwrap();
+        let (response, _) = sender.send_request(request, true).unwrap();
+        let response = tokio::time::timeout(PATIENCE, response).await.unwrap().unwrap();
+        assert_eq!(response.status(), 200);
+        paused.push((sender, response.into_body()));
+    }
+    paused
+}
+
+fn begin_download(bed: &Bed) -> TcpStream {
+    let mut client = bed.client();
+    client.write_all(b"GET /endless HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+    assert_eq!(status(&read_until(&mut client, "\r\n\r\n").unwrap()), 200);
+    client
+}
+
+fn read_mib(client: &mut TcpStream, mib: u64) {
+    let read = io::copy(&mut client.take(mib << 20), &mut io::sink());
+    assert_eq!(read.expect("the download continues"), mib << 20);
+}
+
+/// The relay and the node with the clients, for a target that only the relay reaches.
+fn relayed(origin: &Origin) -> (Bed, Bed) {
+    let relay = relay(only_from_sin(&[origin.address]), &Arc::default());
+    let bed = first(only_from_sin(&[origin.address]), &[relay.proxy.addresses()[0]]);
+    (relay, bed)
+}
+
+#[test]
+fn paused_downloads_from_a_target_stall_nothing_and_hold_bounded_memory() {
+    const PAUSED: usize = 90;
+    let sent = Arc::new(AtomicUsize::new(0));
+    let counter = sent.clone();
+    let origin = Origin2::start(move |connection, _, mut respond| {
+        assert_eq!(connection, 0, "all requests share one connection");
+        send_endlessly(respond.send_response(Response::new(()), false).unwrap(), counter.clone())
+    });
+    let bed = origin.bed();
+    with_runtime(async {
+        let _paused = pause_downloads(&bed, PAUSED).await;
+        eventually("the windows are full", || sent.load(Relaxed) >= PAUSED * MIB / 4);
+        // More than the stream window with which h2 is configured.
+        read_mib(&mut begin_download(&bed), 80);
+        // The base window and what a client's window takes, the budget, and the running download.
+        let bound = PAUSED * MIB / 2 + 64 * MIB + (80 + 20) * MIB;
+        assert!(sent.load(Relaxed) < bound, "{} MiB", sent.load(Relaxed) / MIB);
+    });
+}
+
+#[test]
+fn paused_downloads_over_a_relay_stall_nothing_and_leave_a_connection_ready() {
+    let origin = Origin::start(|head, stream| {
+        if head.starts_with("GET /endless") { vast(head, stream) } else { ok(head, stream) }
+    });
+    let (relay, bed) = relayed(&origin);
+    let mut running = begin_download(&bed);
+    with_runtime(async {
+        let _paused = pause_downloads(&bed, 199).await;
+        let connections = || relay.metrics.connections.load(Relaxed);
+        eventually("two connections are full, and a third is open", || connections() == 3);
+        assert!(bed.get().ends_with("ok"));
+        read_mib(&mut running, 32);
+        assert_eq!(connections(), 3);
+    });
+}
+
+#[test]
+fn stalled_uploads_over_a_relay_do_not_stall_another_upload() {
+    const STALLED: usize = 40;
+    let origin = Origin::start(|head, stream| {
+        while head.starts_with("POST /stalled") {
+            std::thread::park();
+        }
+        echo(head, stream)
+    });
+    let (relay, bed) = relayed(&origin);
+    let upload = |bytes: usize| {
+        let mut client = bed.client();
+        client.set_write_timeout(Some(PATIENCE)).unwrap();
+        write!(client, "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: {bytes}\r\n\r\n").unwrap();
+        client.write_all(&vec![b'x'; bytes]).expect("the upload continues");
+        assert_eq!(status(&read_until(&mut client, "\r\n\r\n").unwrap()), 200);
+        read_mib(&mut client, (bytes / MIB) as u64);
+    };
+    // A fast upload must not leave large windows to the streams after it.
+    upload(32 * MIB);
+    with_runtime(async {
+        let sent = Arc::new(AtomicUsize::new(0));
+        for _ in 0..STALLED {
+            let mut sender = connect(&bed, &Builder::new()).await.ready().await.unwrap();
+            let request = Request::post("http://a/stalled").body(()).unwrap();
+            let (response, body) = sender.send_request(request, false).unwrap();
+            tokio::spawn(response);
+            tokio::spawn(send_endlessly(body, sent.clone()));
+        }
+        eventually("the uploads fill the buffers", || sent.load(Relaxed) >= STALLED * MIB / 2);
+        upload(32 * MIB);
+        assert_eq!(relay.metrics.connections.load(Relaxed), 1, "all share one connection");
+    });
+}
+
+#[test]
+fn a_handshake_with_a_relay_continues_after_its_request_has_timed_out() {
+    let origin = Origin::start(ok);
+    let mut rule = only_from_sin(&[origin.address]);
+    rule.timeouts.connect = Duration::from_millis(100);
+    let relay = relay(rule.clone(), &Arc::default());
+    let slow_link = TcpListener::bind("127.0.0.1:0").unwrap();
+    let bed = first(rule, &[slow_link.local_addr().unwrap()]);
+    assert_ne!(status(&bed.get()), 200, "nothing has reached the relay yet");
+    let (mut near, _) = slow_link.accept().unwrap();
+    near.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut far = relay.client();
+    let mut hello = [0; 4_096];
+    let length = near.read(&mut hello).unwrap();
+    far.write_all(&hello[..length]).unwrap();
+    let mut back = near.try_clone().unwrap();
+    std::thread::spawn(move || io::copy(&mut far, &mut back));
+    assert!(near.read(&mut hello).unwrap() > 0, "the node finishes the handshake");
+}

@@ -1,0 +1,501 @@
+//! Targets behind TLS: certificates are verified, and the protocol is negotiated.
+
+use std::io::{BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, channel};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::WebPkiClientVerifier;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
+use serde_json::json;
+use tokio::sync::watch;
+use tradewind_model::network::Network;
+use tradewind_model::rule::target_trust::TargetTrust;
+use tradewind_model::rule::{Action, Filter, Rule, Scheme};
+use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_test_support::repository_path;
+
+use crate::routes::prober::Prober;
+use crate::tests::bed::{
+    Bed, PATIENCE, Setup, eventually, field, forward_by, read_until, status, with_runtime,
+};
+use crate::tests::downstream::http2::connect;
+use crate::tests::downstream::tls::write;
+use crate::tests::messages::tunnels::{agreement, extended};
+use crate::upstream::relays::Relaying;
+use crate::upstream::resolve::AddressPolicy;
+use crate::upstream::tls::TargetTls;
+
+/// An origin behind TLS that tells the heads it receives; it speaks HTTP/1.1, whatever it offers.
+/// Its answers say the how manieth they are over their connection, and whom that asked for.
+struct Origin {
+    address: SocketAddr,
+    heads: Receiver<String>,
+}
+
+impl Origin {
+    fn start(config: ServerConfig) -> Origin {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let (said, heads) = channel();
+        let config = Arc::new(config);
+        std::thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let (said, config) = (said.clone(), config.clone());
+                std::thread::spawn(move || {
+                    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+                    let connection = ServerConnection::new(config).unwrap();
+                    let mut stream = StreamOwned::new(connection, stream);
+                    let mut answers = 0;
+                    while let Some(head) = read_until(&mut stream, "\r\n\r\n") {
+                        answers += 1;
+                        let name = stream.conn.server_name().unwrap_or("nobody");
+                        let answer = if field(&head, "upgrade").is_some() {
+                            "HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\n\
+                             upgrade: websocket\r\n\r\nhello"
+                                .to_string()
+                        } else {
+                            format!(
+                                "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\
+                                 asked: {answers} of {name}\r\n\r\nok"
+                            )
+                        };
+                        let _ = said.send(head);
+                        if stream.write_all(answer.as_bytes()).is_err() {
+                            return;
+                        }
+                    }
+                });
+            }
+        });
+        Origin { address, heads }
+    }
+
+    /// Named, so that there is a name to verify.
+    fn rule(&self, host: &str) -> Rule {
+        let mut rule = forward_by(Scheme::Https, &[self.address]);
+        if let Action::Forward(targets) = &mut rule.action {
+            targets[0].address.host = host.to_string();
+        }
+        rule
+    }
+
+    /// As people write it: at its address, by this name; for requests to this host.
+    fn known_as(&self, name: &str) -> Rule {
+        let url = format!("https://{}", self.address);
+        let data = json!({
+            "match": { "hosts": [name] },
+            "targets": [{ "url": url, "serverName": name }],
+            "health": { "active": { "path": "/healthz" } },
+        });
+        rule_data_from_json("one", &data).unwrap().rule
+    }
+}
+
+fn serving(certificate: &Path, asking: Option<&Path>, alpn: &[&str]) -> ServerConfig {
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let builder = ServerConfig::builder_with_provider(provider.clone());
+    let builder = builder.with_safe_default_protocol_versions().unwrap();
+    let builder = match asking {
+        None => builder.with_no_client_auth(),
+        Some(path) => {
+            let mut roots = RootCertStore::empty();
+            roots.add(CertificateDer::from_pem_file(path).unwrap()).unwrap();
+            let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
+            builder.with_client_cert_verifier(verifier.build().unwrap())
+        }
+    };
+    let chain = vec![CertificateDer::from_pem_file(certificate).unwrap()];
+    let key = PrivateKeyDer::from_pem_file(certificate).unwrap();
+    let mut config = builder.with_single_cert(chain, key).unwrap();
+    config.alpn_protocols = alpn.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
+    config
+}
+
+fn bed(rule: Rule, authorities: &[PathBuf], identity: Option<&Path>) -> Bed {
+    let target_tls = Arc::new(TargetTls::new(authorities, identity).unwrap());
+    Bed::set_up(rule, Setup { target_tls, ..Setup::default() })
+}
+
+#[test]
+fn a_target_is_who_its_certificate_says_or_it_is_not_spoken_to() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = |file: &str| directory.path().join(file);
+    write(directory.path(), "here.pem", &["localhost", "127.0.0.1"], false);
+    write(directory.path(), "other.pem", &["elsewhere.example"], false);
+    let here = [at("here.pem")];
+    let good = Origin::start(serving(&here[0], None, &["http/1.1"]));
+    for host in ["localhost", "127.0.0.1"] {
+        let bed = bed(good.rule(host), &here, None);
+        for _ in 0..2 {
+            assert_eq!(status(&bed.get()), 200, "{host}");
+            assert_eq!(field(&good.heads.recv_timeout(PATIENCE).unwrap(), "host"), Some("a"));
+        }
+    }
+    // An authority that nobody believes, and a name that is not the target's.
+    let impostor = Origin::start(serving(&at("other.pem"), None, &[]));
+    for (rule, believed) in [
+        (good.rule("localhost"), vec![]),
+        (good.rule("localhost"), vec![at("other.pem")]),
+        (impostor.rule("localhost"), vec![at("other.pem")]),
+    ] {
+        let answer = bed(rule, &believed, None).get();
+        assert_eq!(status(&answer), 502, "{answer}");
+        assert!(answer.contains("error=tls_certificate_error"), "RFC 9209 2.3.16: {answer}");
+    }
+    assert!(good.heads.try_recv().is_err() && impostor.heads.try_recv().is_err());
+}
+
+#[test]
+fn a_device_without_names_in_its_certificate_is_accepted_only_with_its_key() {
+    let directory = tempfile::tempdir().unwrap();
+    write(directory.path(), "nameless.pem", &[], false);
+    let nameless = directory.path().join("nameless.pem");
+    let version1 = repository_path("tests/data/certificates/version1.pem");
+    write(directory.path(), "other.pem", &[], false);
+    let other = directory.path().join("other.pem");
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
+        for (configured, shown, key, expected) in [
+            (&nameless, &nameless, &nameless, 200),
+            (&version1, &version1, &version1, 200),
+            (&nameless, &other, &other, 502),
+            (&nameless, &nameless, &other, 502),
+        ] {
+            let key = PrivateKeyDer::from_pem_file(key).unwrap();
+            let key = provider.key_provider.load_private_key(key).unwrap();
+            let chain = vec![CertificateDer::from_pem_file(shown).unwrap()];
+            let resolver = Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key)));
+            let builder = ServerConfig::builder_with_provider(provider.clone());
+            let builder = builder.with_protocol_versions(&[version]).unwrap();
+            let origin = Origin::start(builder.with_no_client_auth().with_cert_resolver(resolver));
+            let answer =
+                bed(origin.rule("127.0.0.1"), std::slice::from_ref(configured), None).get();
+            assert_eq!(status(&answer), expected, "{version:?}, {shown:?}: {answer}");
+        }
+    }
+}
+
+#[test]
+fn a_target_at_an_address_may_have_a_name_and_its_connections_are_for_that_one() {
+    let directory = tempfile::tempdir().unwrap();
+    write(directory.path(), "here.pem", &["shop.internal", "blog.internal"], false);
+    let here = [directory.path().join("here.pem")];
+    let origin = Origin::start(serving(&here[0], None, &["http/1.1"]));
+    let mut bed = bed(origin.rule("127.0.0.1"), &here, None);
+    let answer = bed.get();
+    assert_eq!(status(&answer), 502, "the certificate has no address: {answer}");
+    for name in ["shop.internal", "blog.internal"] {
+        assert!(bed.put(name, origin.known_as(name)).is_empty());
+    }
+    for number in 1..=3 {
+        for name in ["shop.internal", "blog.internal"] {
+            let ask = format!("GET / HTTP/1.1\r\nhost: {name}\r\nconnection: close\r\n\r\n");
+            let answer = bed.raw(&ask);
+            let asked = format!("{number} of {name}");
+            assert_eq!(field(&answer, "asked"), Some(asked.as_str()), "{answer}");
+        }
+    }
+    let rows = bed.state.latency_rows(bed.clock.now());
+    assert_eq!((rows.len(), rows[0].samples), (1, 3), "one row for the address");
+}
+
+/// The head of the first health check of the bed's rules.
+fn probed(bed: Bed, believed: &[PathBuf], origin: &Origin) -> String {
+    let (_serving, last_served) = watch::channel(());
+    let prober = Prober {
+        routes: Arc::new(Mutex::new(bed.state)),
+        policy: Arc::new(AddressPolicy {
+            loopback: Network::everywhere(),
+            ..AddressPolicy::default()
+        }),
+        distance: None,
+        target_tls: Arc::new(TargetTls::new(believed, None).unwrap()),
+        clock: bed.clock,
+        relaying: Relaying::default(),
+    };
+    prober.start(last_served).unwrap();
+    origin.heads.recv_timeout(PATIENCE).expect("the target is asked")
+}
+
+#[test]
+fn a_health_check_asks_for_the_name_that_the_target_has() {
+    let directory = tempfile::tempdir().unwrap();
+    write(directory.path(), "here.pem", &["shop.internal"], false);
+    let here = [directory.path().join("here.pem")];
+    let origin = Origin::start(serving(&here[0], None, &["http/1.1"]));
+    let head = probed(bed(origin.known_as("shop.internal"), &here, None), &here, &origin);
+    assert_eq!(field(&head, "host"), Some("shop.internal"), "{head}");
+}
+
+#[test]
+fn a_target_that_is_kept_to_http1_is_not_offered_http2() {
+    let directory = tempfile::tempdir().unwrap();
+    write(directory.path(), "here.pem", &["shop.internal"], false);
+    let here = [directory.path().join("here.pem")];
+    // It would speak HTTP/2 with everybody who offers it, and could not.
+    let origin = Origin::start(serving(&here[0], None, &["h2", "http/1.1"]));
+    let any = origin.known_as("shop.internal");
+    let mut kept_to_http1 = any.clone();
+    if let Action::Forward(targets) = &mut kept_to_http1.action {
+        targets[0].http1_only = true;
+    }
+    let mut bed = bed(kept_to_http1.clone(), &here, None);
+    let ask =
+        |bed: &Bed| bed.raw("GET / HTTP/1.1\r\nhost: shop.internal\r\nconnection: close\r\n\r\n");
+    for asked in 1..=3 {
+        let answer = ask(&bed);
+        let asked = format!("{asked} of shop.internal");
+        assert_eq!(field(&answer, "asked"), Some(asked.as_str()), "one connection: {answer}");
+        origin.heads.recv_timeout(PATIENCE).unwrap();
+    }
+    bed.put("one", any);
+    assert_eq!(status(&ask(&bed)), 502, "another rule does not share its connections");
+    bed.put("one", kept_to_http1);
+    assert_eq!(status(&ask(&bed)), 200);
+    origin.heads.recv_timeout(PATIENCE).unwrap();
+    probed(bed, &here, &origin);
+}
+
+/// A target of one connection, which does this once a head is there; and the files to believe.
+fn once<T: Send + 'static>(
+    directory: &Path,
+    does: fn(&mut StreamOwned<ServerConnection, TcpStream>, &str) -> T,
+) -> (Origin, [PathBuf; 1], JoinHandle<T>) {
+    write(directory, "here.pem", &["localhost"], false);
+    let here = [directory.join("here.pem")];
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let config = Arc::new(serving(&here[0], None, &["http/1.1"]));
+    let origin = Origin { address: listener.local_addr().unwrap(), heads: channel().1 };
+    let target = std::thread::spawn(move || {
+        let (stream, _) = listener.accept().unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        let mut stream = StreamOwned::new(ServerConnection::new(config).unwrap(), stream);
+        let head = read_until(&mut stream, "\r\n\r\n").unwrap();
+        does(&mut stream, &head)
+    });
+    (origin, here, target)
+}
+
+#[test]
+fn a_connection_to_a_target_ends_with_a_word() {
+    let directory = tempfile::tempdir().unwrap();
+    let (origin, here, target) = once(directory.path(), |stream, _| {
+        let answer = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\nconnection: close\r\n\r\nok";
+        stream.write_all(answer.as_bytes()).unwrap();
+        // An end without a word is an error to rustls.
+        stream.read(&mut [0])
+    });
+    let bed = bed(origin.rule("localhost"), &here, None);
+    assert_eq!(status(&bed.get()), 200);
+    assert_eq!(target.join().unwrap().unwrap(), 0, "RFC 9112 9.8");
+}
+
+#[test]
+fn a_tunnel_to_a_target_that_its_client_gives_up_ends_without_a_word() {
+    let directory = tempfile::tempdir().unwrap();
+    let (origin, here, target) = once(directory.path(), |stream, head| {
+        stream.write_all(agreement(head).as_bytes()).unwrap();
+        stream.read(&mut [0]).map_err(|error| error.kind())
+    });
+    let bed = bed(origin.rule("localhost"), &here, None);
+    with_runtime(async {
+        let sender = connect(&bed, &h2::client::Builder::new()).await;
+        let mut sender = sender.ready().await.unwrap();
+        while !sender.is_extended_connect_protocol_enabled() {
+            tokio::task::yield_now().await;
+        }
+        let (answer, mut up) = sender.send_request(extended("/", "websocket"), false).unwrap();
+        assert_eq!(answer.await.unwrap().status(), 200);
+        up.send_reset(h2::Reason::CANCEL);
+        let heard = tokio::task::spawn_blocking(|| target.join().unwrap()).await.unwrap();
+        assert_eq!(heard, Err(std::io::ErrorKind::ConnectionReset), "no close_notify");
+    });
+}
+
+#[test]
+fn a_target_that_asks_who_this_node_is_gets_an_answer() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = |file: &str| directory.path().join(file);
+    write(directory.path(), "here.pem", &["localhost"], false);
+    write(directory.path(), "node.pem", &["node.example"], false);
+    let here = [at("here.pem")];
+    let node = at("node.pem");
+    let origin = Origin::start(serving(&here[0], Some(&node), &[]));
+    assert_eq!(status(&bed(origin.rule("localhost"), &here, Some(&node)).get()), 200);
+    let answer = bed(origin.rule("localhost"), &here, None).get();
+    assert_eq!(status(&answer), 502, "{answer}");
+}
+
+#[test]
+fn a_target_that_speaks_no_tls_is_a_502() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let bed = Bed::start(forward_by(Scheme::Https, &[listener.local_addr().unwrap()]));
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n");
+            let _ = stream.read(&mut [0; 1024]);
+        }
+    });
+    let answer = bed.get();
+    assert_eq!(status(&answer), 502, "{answer}");
+    assert!(answer.contains("error=tls_protocol_error"), "RFC 9209 2.3.15: {answer}");
+}
+
+#[test]
+fn a_websocket_takes_http1_where_the_target_could_do_more() {
+    let directory = tempfile::tempdir().unwrap();
+    write(directory.path(), "here.pem", &["localhost"], false);
+    let here = [directory.path().join("here.pem")];
+    // It would speak HTTP/2 with everybody who offers it, and could not.
+    let origin = Origin::start(serving(&here[0], None, &["h2", "http/1.1"]));
+    let bed = bed(origin.rule("localhost"), &here, None);
+    let mut client = bed.client();
+    let ask = "GET / HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n";
+    client.write_all(ask.as_bytes()).unwrap();
+    let head = read_until(&mut BufReader::new(&mut client).by_ref(), "hello").unwrap();
+    assert_eq!(status(&head), 101, "{head}");
+}
+
+#[test]
+fn a_login_of_a_connection_takes_http1_where_the_target_could_do_more() {
+    let directory = tempfile::tempdir().unwrap();
+    write(directory.path(), "here.pem", &["localhost"], false);
+    let here = [directory.path().join("here.pem")];
+    // It would speak HTTP/2 with everybody who offers it, and could not.
+    let origin = Origin::start(serving(&here[0], None, &["h2", "http/1.1"]));
+    let bed = bed(origin.rule("localhost"), &here, None);
+    let mut client = bed.client();
+    for number in ["1", "2"] {
+        let ask = b"GET / HTTP/1.1\r\nhost: a\r\nauthorization: NTLM abc\r\n\r\n";
+        client.write_all(ask).unwrap();
+        let answer = read_until(&mut client, "\r\n\r\nok").unwrap();
+        assert!(answer.contains(&format!("asked: {number} of")), "one connection: {answer}");
+    }
+}
+
+#[test]
+fn a_target_that_speaks_http2_only_is_not_blamed_for_a_websocket() {
+    let directory = tempfile::tempdir().unwrap();
+    write(directory.path(), "here.pem", &["localhost"], false);
+    let here = [directory.path().join("here.pem")];
+    let origin = Origin::start(serving(&here[0], None, &["h2"]));
+    let bed = bed(origin.rule("localhost"), &here, None);
+    let ask = "GET / HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n";
+    for _ in 0..6 {
+        let mut client = bed.client();
+        client.write_all(ask.as_bytes()).unwrap();
+        let answer = read_until(&mut client, "\r\n\r\n").unwrap();
+        assert_eq!(status(&answer), 502, "{answer}");
+        assert!(answer.contains("error=tls_alert_received"), "RFC 9209 2.3.17: {answer}");
+    }
+    let rows = bed.state.latency_rows(bed.clock.now());
+    assert!(rows.iter().all(|row| row.err == 0.0), "RFC 9110 7.8: {rows:?}");
+}
+
+#[test]
+fn files_that_change_count_for_the_next_connection() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = |file: &str| directory.path().join(file);
+    write(directory.path(), "here.pem", &["localhost"], false);
+    write(directory.path(), "believed.pem", &["elsewhere.example"], false);
+    let origin = Origin::start(serving(&at("here.pem"), None, &["http/1.1"]));
+    let target_tls = Arc::new(TargetTls::new(&[at("believed.pem")], None).unwrap());
+    let setup = Setup { target_tls: target_tls.clone(), ..Setup::default() };
+    let bed = Bed::set_up(origin.rule("localhost"), setup);
+    assert_eq!(status(&bed.get()), 502);
+    assert!(!target_tls.reload().unwrap(), "nothing has changed");
+    std::fs::copy(at("here.pem"), at("believed.pem")).unwrap();
+    assert!(target_tls.reload().unwrap());
+    std::fs::write(at("believed.pem"), "nobody").unwrap();
+    assert!(target_tls.reload().unwrap_err().to_string().contains("believed.pem"));
+    eventually("the target is asked again", || status(&bed.get()) == 200);
+}
+
+#[test]
+fn http2_is_agreed_on_with_targets() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::targets::fine;
+    use crate::tests::bed::with_runtime as run;
+    let directory = tempfile::tempdir().unwrap();
+    write(directory.path(), "here.pem", &["localhost"], false);
+    let here = [directory.path().join("here.pem")];
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let address = listener.local_addr().unwrap();
+    let acceptor =
+        tokio_rustls::TlsAcceptor::from(Arc::new(serving(&here[0], None, &["h2", "http/1.1"])));
+    let (said, seen) = channel();
+    std::thread::spawn(move || {
+        run(async move {
+            let listener = tokio::net::TcpListener::from_std(listener).unwrap();
+            loop {
+                let (stream, _) = listener.accept().await.unwrap();
+                let (acceptor, said) = (acceptor.clone(), said.clone());
+                tokio::spawn(async move {
+                    let mut stream = acceptor.accept(stream).await.unwrap();
+                    if stream.get_ref().1.alpn_protocol() == Some(b"http/1.1") {
+                        let declined = b"HTTP/1.1 403 No\r\ncontent-length: 2\r\n\r\nno";
+                        while stream.read(&mut [0; 1 << 10]).await.is_ok_and(|read| read > 0) {
+                            stream.write_all(declined).await.unwrap();
+                        }
+                        return;
+                    }
+                    let mut connection = h2::server::handshake(stream).await.unwrap();
+                    while let Some(Ok((request, respond))) = connection.accept().await {
+                        let _ = said.send(request.uri().to_string());
+                        tokio::spawn(fine(0, request, respond));
+                    }
+                });
+            }
+        });
+    });
+    let mut rule = forward_by(Scheme::Https, &[address]);
+    if let Action::Forward(targets) = &mut rule.action {
+        targets[0].address.host = "localhost".to_string();
+    }
+    let bed = bed(rule, &here, None);
+    let mut client = bed.client();
+    let ask = "GET / HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n";
+    client.write_all(ask.as_bytes()).unwrap();
+    let declined = read_until(&mut client, "\r\n\r\nno").unwrap();
+    assert_eq!(status(&declined), 403, "over a connection that nobody else wants");
+    for _ in 0..3 {
+        let answer = bed.raw("GET /x HTTP/1.0\r\n\r\n");
+        assert_eq!(status(&answer), 200, "{answer}");
+        let uri = seen.recv_timeout(PATIENCE).unwrap();
+        assert_eq!(uri, format!("https://localhost:{}/x", address.port()), "RFC 9113 8.3.1");
+    }
+}
+
+#[test]
+fn the_trust_of_one_rule_does_not_extend_to_the_connections_of_another() {
+    let directory = tempfile::tempdir().unwrap();
+    let [own, other] = ["own.pem", "other.pem"].map(|file| {
+        write(directory.path(), file, &["shop.internal"], false);
+        directory.path().join(file)
+    });
+    let ca = |path| Some(TargetTrust::Authorities(std::fs::read_to_string(path).unwrap().into()));
+    let origin = Origin::start(serving(&own, None, &["http/1.1"]));
+    let mut bed = bed(origin.known_as("shop.internal"), &[], None);
+    for (name, trust, expected) in [
+        ("shop.internal", Some(TargetTrust::Any), 200),
+        ("shop.internal", None, 502),
+        ("shop.internal", ca(&own), 200),
+        ("shop.internal", ca(&other), 502),
+        ("blog.internal", Some(TargetTrust::Any), 200),
+        ("blog.internal", ca(&own), 502),
+    ] {
+        let mut rule = Rule { hosts: Vec::new(), ..origin.known_as(name) };
+        rule.filters.extend(trust.clone().map(|trust| Filter::Other(Arc::new(trust))));
+        bed.put("one", rule);
+        let answer = bed.raw("GET / HTTP/1.1\r\nhost: shop.internal\r\nconnection: close\r\n\r\n");
+        assert_eq!(status(&answer), expected, "{name} {trust:?}");
+    }
+}

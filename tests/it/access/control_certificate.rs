@@ -1,0 +1,63 @@
+//! curl can verify the control ports: with `--control-certificate`, or with the cluster's `ca.pem`.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use crate::access::identity::{Cluster, rule};
+use crate::harness::{DEADLINE, RulesNode, eventually, isolated, run};
+
+/// Writes a new self-signed certificate with its key.
+fn write_certificate(file: &Path, name: &str) {
+    let made = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
+    std::fs::write(file, made.cert.pem() + &made.signing_key.serialize_pem()).unwrap();
+}
+
+/// Whether curl gets the dashboard of this port under this name, while it trusts only this file.
+fn verifies(at: SocketAddr, name: &str, trusted: &Path) -> bool {
+    let mut curl = isolated("curl");
+    curl.args(["-sf", "--noproxy", "*", "--connect-to", &format!("::{at}"), "--cacert"])
+        .arg(trusted);
+    curl.arg(format!("https://{name}/")).output().expect("curl is installed").status.success()
+}
+
+#[test]
+fn browsers_get_the_file_and_the_cluster_keeps_its_own_certificates() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("ops.pem");
+    write_certificate(&file, "ops.example");
+    let mut cluster = Cluster::start_with(&["--control-certificate", file.to_str().unwrap()]);
+    let ca = directory.path().join("ca.pem");
+    std::fs::copy(cluster.home.path().join("orchestrator/ca.pem"), &ca).unwrap();
+    cluster.stop_orchestrator();
+    cluster.start_orchestrator();
+    assert!(verifies(cluster.http, "ops.example", &file));
+    assert!(!verifies(cluster.http, "ops.example", &ca));
+    assert!(verifies(cluster.http, "localhost", &ca) && verifies(cluster.http, "127.0.0.1", &ca));
+
+    for name in ["127.0.0.1", "*.ops.example"] {
+        write_certificate(&file, name);
+        let host = name.replace('*', "eu");
+        eventually(DEADLINE, "it is reloaded", || {
+            verifies(cluster.http, &host, &file).then_some(())
+        });
+    }
+    let (_node, peer) = cluster.node("fra1", &cluster.ok(&["join-token", "--id", "fra1"]));
+    eventually(DEADLINE, "fra1 follows", || cluster.live("fra1").then_some(()));
+    assert!(verifies(peer, "node.tradewind.internal", &ca));
+    assert!(!verifies(peer, "localhost", &ca), "a node must not pass for an orchestrator");
+}
+
+#[test]
+fn a_node_without_a_cluster_serves_the_file_and_does_not_start_with_a_missing_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("ops.pem");
+    let flag = ["--control-certificate", file.to_str().unwrap()];
+    let data = directory.path().to_str().unwrap();
+    let refused = run(&[&["node", "--id", "a", "--data", data], &flag[..]].concat());
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success() && said.contains("ops.pem"), "{said}");
+
+    write_certificate(&file, "ops.example");
+    let node = RulesNode::serving_with("a", &rule("a"), &flag, DEADLINE);
+    assert!(verifies(node.peer, "ops.example", &file));
+}

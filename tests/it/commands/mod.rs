@@ -1,0 +1,15 @@
+//! The commands as people and scripts use them.
+
+mod bad_input;
+mod cli;
+pub mod clusters;
+mod documents;
+mod explain;
+mod habits;
+mod maintenance;
+mod rule_changes;
+mod serve;
+mod several_orchestrators;
+mod shares;
+mod site_changes;
+mod sync_prefix;

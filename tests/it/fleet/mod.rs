@@ -1,0 +1,13 @@
+//! What travels between the processes of a fleet, with the orchestrator and without.
+
+pub mod certificates;
+mod conditions;
+pub mod delivery;
+mod following;
+pub mod outages;
+mod pools;
+mod priors;
+mod purges;
+mod rollouts;
+mod shared_limits;
+mod uploads;

@@ -1,0 +1,248 @@
+//! What the pages of the dashboard read and write. `tests/system/clients` shows them in a browser.
+
+use std::net::SocketAddr;
+
+use serde_json::{Value, json};
+
+use crate::access::identity::Cluster;
+use crate::harness::{Answer, DEADLINE, Fleet, eventually, http, http_with, ok};
+
+fn list(at: SocketAddr, query: &str) -> Value {
+    http(at, "GET", &format!("/v1/fleet?{query}"), None).unwrap().json()
+}
+
+fn all<'a>(entries: &'a Value, key: &str) -> Vec<&'a str> {
+    entries.as_array().unwrap().iter().map(|entry| entry[key].as_str().unwrap()).collect()
+}
+
+fn apply(fleet: &Fleet, rules: &str) {
+    let file = fleet.rules_file("rules.yaml", rules);
+    ok(&["apply", "-f", &file, "--wait=all", "--orchestrator", &fleet.url()]);
+}
+
+#[test]
+fn a_selection_reaches_rules_that_the_document_leaves_out_also_without_an_orchestrator() {
+    let mut fleet = Fleet::start(1);
+    let rule = |n| {
+        format!(
+            "- {{ id: r{n:04}, data: {{ match: {{ hosts: [h{n}.example] }}, respond: {{ body: secret }} }} }}\n"
+        )
+    };
+    apply(&fleet, &(0..450).map(rule).collect::<String>());
+    let check = |at| {
+        assert!(!all(&list(at, "")["rules"], "id").contains(&"r0449"));
+        assert_eq!(all(&list(at, "list=rules&name=r0449")["rules"], "id"), ["r0449"]);
+        assert_eq!(all(&list(at, "list=rules&search=+H321.")["rules"], "id"), ["r0321"]);
+        assert_eq!(list(at, "list=rules&name=r044")["total"], 0);
+        assert_eq!(list(at, "list=rules&search=secret")["total"], 0);
+        let sorted = list(at, "list=rules&search=example&sort=-name");
+        let ids = all(&sorted["rules"], "id");
+        assert_eq!((ids[0], ids.len(), sorted["total"].as_u64()), ("r0449", 200, Some(450)));
+        assert_eq!(list(at, "list=rules&sort=region")["code"], "bad_query");
+        assert_eq!(list(at, "list=targets")["code"], "bad_query");
+        assert_eq!(list(at, "sort=any&cachebuster=1")["version"], 1);
+    };
+    check(fleet.http);
+    check(fleet.nodes[0].peer);
+    fleet.orchestrator.take().unwrap().kill();
+    check(fleet.nodes[0].peer);
+}
+
+#[test]
+fn a_node_reports_its_feed_its_neighbours_and_its_latencies() {
+    let mut fleet = Fleet::start(2);
+    let reported = |at, name: &str| {
+        eventually(DEADLINE, "the node has a neighbour and a measured target", || {
+            let node = list(at, &format!("list=nodes&name={name}"))["nodes"][0].take();
+            node["links"]["neighbours"][0]["region"].as_str()?;
+            all(&node["links"]["targets"], "source").contains(&"measured").then_some(node)
+        })
+    };
+    let peer = fleet.nodes[0].peer;
+    for at in [fleet.http, peer] {
+        let node = reported(at, "n2");
+        assert_eq!([&node["feed"], &node["condition"]], ["stream", "live"]);
+        assert_eq!(all(&node["links"]["neighbours"], "name"), ["n1"]);
+    }
+    assert_eq!(
+        all(&list(peer, "list=nodes&search=%5Bfra%5D&sort=-name")["nodes"], "name"),
+        ["n2", "n1"]
+    );
+    reported(fleet.http, "n1");
+    let region = list(fleet.http, "")["regions"][0].take();
+    assert_eq!(
+        json!([region["conditions"], region["current"], region["links"]]),
+        json!([{ "live": 2 }, 2, { "fra": 2 }])
+    );
+
+    fleet.orchestrator.take().unwrap().kill();
+    eventually(DEADLINE, "it says that neighbours feed it", || {
+        (reported(peer, "n1")["feed"] == "neighbour").then_some(())
+    });
+}
+
+#[test]
+fn a_rule_lists_only_the_filters_that_its_requests_can_meet_in_their_order() {
+    let mut fleet = Fleet::prepare(0, None);
+    fleet.start_orchestrator();
+    let file = fleet.rules_file(
+        "rules.yaml",
+        "
+- id: site
+  data:
+    site: {}
+    filters:
+      - compression: {}
+      - cache: {}
+      - access: { deny: [{ path: { prefix: /admin } }] }
+      - { basicAuth: { usersFile: staff }, when: [{ path: { prefix: /admin } }] }
+- { id: root, data: { match: { any: [{ path: { prefix: / } }] }, respond: {} } }
+- { id: below, data: { match: { any: [{ path: { exact: /Admin/users } }] }, respond: {} } }
+- { id: regex, data: { match: { any: [{ path: { regex: '/a.*' } }] }, respond: {} } }
+- { id: similar, data: { match: { any: [{ path: { prefix: /administration } }] }, respond: {} } }
+- id: news
+  data:
+    match: { any: [{ path: { prefix: /news } }] }
+    filters: [{ compression: {} }]
+    retry: { hedge: true }
+    targets: [{ url: 'http://127.0.0.1:1' }]
+",
+    );
+    ok(&["apply", "-f", &file, "--orchestrator", &fleet.url()]);
+    let rule = |id: &str| list(fleet.http, &format!("list=rules&name={id}"))["rules"][0].take();
+    for id in ["root", "below", "regex"] {
+        assert_eq!(all(&rule(id)["protection"], "kind"), ["access", "basicAuth"], "{id}");
+        assert_eq!(
+            all(&rule(id)["filters"], "kind"),
+            ["access", "basicAuth", "compression"],
+            "{id}"
+        );
+    }
+    for id in ["similar", "news"] {
+        assert_eq!(rule(id)["protection"], json!([]), "{id}");
+    }
+    assert_eq!(all(&rule("news")["filters"], "kind"), ["cache", "compression"]);
+    assert_eq!(all(&rule("news")["filters"], "from"), ["site", "news"]);
+}
+
+/// A browser that has logged in at the orchestrator.
+struct Browser {
+    at: SocketAddr,
+    cookie: String,
+    origin: String,
+}
+
+impl Browser {
+    fn log_in(cluster: &Cluster, name: &str, rights: &[&str]) -> Browser {
+        let token = cluster.ok(&[&["token", name, "--role"], rights].concat());
+        let answer = http(cluster.http, "POST", "/login", Some(&format!("token={token}"))).unwrap();
+        let (_, cookie) = answer.head.split_once("set-cookie: ").unwrap();
+        let cookie = cookie.split(';').next().unwrap().to_owned();
+        Browser { at: cluster.http, cookie, origin: format!("http://{}", cluster.http) }
+    }
+
+    fn post(&self, path: &str, status: u16) -> Answer {
+        let body = (path == "purge").then_some(r#"{ "urls": ["http://shop.example/"] }"#);
+        let headers = [("cookie", &*self.cookie), ("origin", &self.origin)];
+        let answer = http_with(self.at, "POST", &format!("/v1/{path}"), &headers, body).unwrap();
+        assert_eq!(answer.status, status, "{path}: {}", answer.body);
+        answer
+    }
+}
+
+#[test]
+fn actions_have_the_rights_and_the_checks_of_their_commands() {
+    let cluster = Cluster::start();
+    let _nodes = ["fra", "sin"].map(|name| {
+        let node = cluster.node(name, &cluster.ok(&["join-token", "--id", name, "--region", name]));
+        eventually(DEADLINE, "the node follows", || cluster.live(name).then_some(()));
+        node
+    });
+    let rules = "
+- { id: bank, data: { match: { hosts: [bank.example] }, respond: {} } }
+- { id: closed, data: { match: { hosts: [a.example, b.example] }, maintenance: {} } }";
+    cluster.ok(&["apply", "-f", &cluster.file("rules.yaml", rules)]);
+    let anna = Browser::log_in(&cluster, "anna", &["operator"]);
+    let reader = Browser::log_in(&cluster, "reader", &["reader"]);
+    let shop = Browser::log_in(&cluster, "shop", &["operator", "--host", "shop.example"]);
+    let other_site =
+        Browser { origin: "http://127.0.0.1:1".to_owned(), cookie: anna.cookie.clone(), ..anna };
+    for path in [
+        "regions/sin/drain",
+        "maintenance/shop.example/on",
+        "maintenance/a.example/off",
+        "rules/bank/rollback?to=0&from=1",
+    ] {
+        for refused in [&reader, &shop, &other_site] {
+            refused.post(path, 403);
+        }
+    }
+    reader.post("purge", 403);
+    other_site.post("purge", 403);
+    shop.post("purge", 200);
+
+    assert!(anna.post("regions/sinn/drain", 404).body.contains("did you mean sin?"));
+    anna.post("regions/sin/drain?message=power+work", 200);
+    assert!(cluster.ok(&["status"]).contains("power work"));
+    assert!(anna.post("regions/fra/drain", 409).body.contains("last region in service"));
+    anna.post("regions/fra/undrain", 409);
+    anna.post("regions/sin/undrain", 200);
+    anna.post("regions/fra/drain", 200);
+
+    anna.post("maintenance/https%3A%2F%2Fbank.example/on", 400);
+    anna.post("maintenance/b.example/on", 409);
+    anna.post("maintenance/Bank.example/on", 200);
+    anna.post("maintenance/a.example/off", 200);
+    anna.post("maintenance/a.example/off", 409);
+    let listed = serde_json::from_str(&cluster.ok(&["maintenance", "list", "-o", "json"])).unwrap();
+    assert_eq!(all(&listed, "host"), ["b.example", "bank.example"]);
+    assert_eq!(all(&listed, "author"), ["anna", "anna"]);
+
+    anna.post("rules/bank/rollback?to=0", 404);
+    anna.post("rules/bank/rollback?to=0&from=2", 409);
+    anna.post("rules/bank/rollback?to=0&from=1", 200);
+    assert!(!cluster.run(&["get", "bank"]).status.success());
+    anna.post("rules/bank/rollback?to=1&from=0", 200);
+    cluster.ok(&["get", "bank"]);
+}
+
+#[test]
+fn a_commit_is_undone_as_a_whole_or_not_at_all() {
+    let cluster = Cluster::start();
+    let anna = Browser::log_in(&cluster, "anna", &["operator"]);
+    let team = Browser::log_in(&cluster, "team", &["writer", "--prefix", "a"]);
+    let commit = |ids: &[&str], body: &str| {
+        let rule = |id| json!({ "id": id, "data": { "respond": { "body": body } } });
+        let rules: Value = ids.iter().map(rule).collect();
+        cluster.ok(&["apply", "-f", &cluster.file("rules.json", &rules.to_string())]);
+        let path = format!("/v1/history?rule={}", ids[0]);
+        let history = http_with(anna.at, "GET", &path, &[("cookie", &anna.cookie)], None).unwrap();
+        format!("revisions/{}/rollback", history.json()["versions"][0]["revision"])
+    };
+    let first = commit(&["a", "c"], "good");
+    let second = commit(&["a", "b"], "bad");
+    assert!(anna.post(&first, 409).body.contains("a has changed again"));
+    team.post(&second, 403);
+    anna.post(&second, 200);
+    assert!(["a", "c"].iter().all(|id| cluster.ok(&["get", id]).contains("good")));
+    assert!(!cluster.run(&["get", "b"]).status.success());
+    anna.post("revisions/999/rollback", 409);
+    anna.post("revisions/0/rollback", 400);
+}
+
+#[test]
+fn a_login_names_its_holder_can_be_ended_and_is_refused_to_a_purger() {
+    let cluster = Cluster::start();
+    let page = |cookie: &str| {
+        http_with(cluster.http, "GET", "/", &[("cookie", cookie)], None).unwrap().body
+    };
+    assert!(page(&Browser::log_in(&cluster, "anna", &["reader"]).cookie).contains("anna <button"));
+    let ended = http(cluster.http, "POST", "/logout", None).unwrap().head;
+    let (cookie, attributes) = ended.split_once("set-cookie: ").unwrap().1.split_once(';').unwrap();
+    assert!(attributes.contains("Max-Age=0") && page(cookie).contains("Log in"), "{ended}");
+    let form =
+        format!("token={}", cluster.ok(&["token", "cms", "--role", "purger", "--host", "*"]));
+    assert!(
+        http(cluster.http, "POST", "/login", Some(&form)).unwrap().body.contains("can only purge")
+    );
+}
