@@ -1,54 +1,28 @@
-//! Which rule and which target a request goes to: no IO, no clock, seeded randomness.
+//! Which rule and which target a request goes to.
+//!
+//! The crate only decides. It does no IO, reads no clock, and takes its randomness as an argument, so
+//! the simulations run the same code as a node. Begin with [`matching`], which finds the rule, and
+//! [`balance`], which chooses the target. The two do not depend on each other.
+//!
+//! | module | decision |
+//! |---|---|
+//! | [`matching`] | Which rule takes a request, and which rules protect it. |
+//! | [`balance`] | Which target gets it, and whether it is retried or hedged. |
+//! | [`cache`] | What may be stored and reused, and which parent a miss goes to. |
+//! | [`pools`] | Which targets a rule has once its pools are filled in. |
+//! | [`rate_limit`] | Whether a client may send another request. |
+//! | [`readiness`] | Whether a node reports that it is ready. |
+//!
+//! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
 
 #![warn(missing_docs)]
 
-pub mod captures;
-pub mod condition;
-pub mod expression;
-pub mod matcher;
-pub mod preflight;
-#[doc(hidden)]
-pub mod protection;
-pub mod table;
-
+pub mod balance;
 pub mod cache;
-
-pub mod attempt;
-pub mod budget;
-mod by_latency;
-mod by_load;
-mod candidate;
-pub mod cell;
-pub mod distance_hints;
-mod draw;
-mod ejection;
-mod eligible;
-pub mod estimate;
-pub mod explain;
-pub mod handicap;
-pub mod hash;
-pub mod hedge;
-mod level_choice;
-pub mod levels;
-pub mod outcome;
-pub mod parents;
-pub mod path_prefix;
-pub mod pick;
-mod places;
+pub mod matching;
 pub mod pools;
-pub mod prior;
 pub mod rate_limit;
 pub mod readiness;
-pub mod readings;
-pub mod regex_sizes;
-pub mod rejected;
-pub mod rule_cells;
-pub mod selector;
-pub mod sets;
-pub mod shadowing;
-pub mod sticky;
 
 #[doc(hidden)]
 pub mod samples;
-#[cfg(test)]
-mod tests;

@@ -5,9 +5,7 @@ use std::time::Duration;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::Outlier;
 
-use super::cell::TargetCell;
-use super::outcome::Outcome;
-use super::selector::Selector;
+use super::balance::{Outcome, Selector, TargetCell};
 
 pub const SUCCESS: Outcome = Outcome::Success;
 

@@ -21,8 +21,8 @@ use tradewind_model::reports::latency::LatencyInfoRow;
 use tradewind_model::rule::Rule;
 use tradewind_proto::error::WireError;
 use tradewind_proto::v1 as proto;
-use tradewind_routing::matcher::MatchInput;
-use tradewind_routing::table::{Route, Table};
+use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_routing::matching::table::{Route, Table};
 use tradewind_rules::wire::document::{
     ParsedRule, decode_rule_data, rule_data_from_json, rule_data_to_json, rule_from_proto,
     rule_to_proto, rule_to_yaml, rules_from_yaml_or_json,

@@ -7,8 +7,8 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 use tradewind_model::moment::WallTime;
-use tradewind_routing::matcher::MatchInput;
-use tradewind_routing::table::{Route, Table};
+use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_routing::matching::table::{Route, Table};
 
 use crate::draft::Draft;
 use crate::missing::Note;

@@ -24,7 +24,7 @@ use tradewind_platform::identity::name::Identity;
 use tradewind_platform::telemetry::histogram::Histogram;
 use tradewind_proxy::routes::table::{RouteChange, RoutesState};
 use tradewind_proxy::upstream::resolve::AddressPolicy;
-use tradewind_routing::distance_hints::expect_distances;
+use tradewind_routing::balance::distance_hints::expect_distances;
 use tradewind_rules::wire::document::decode_rule_data;
 use tradewind_rules::wire::rollout_proto::old_version;
 

@@ -16,7 +16,7 @@ use tradewind_proxy::phases::explain::NodeState;
 use tradewind_proxy::phases::explain::described_request::described_request;
 use tradewind_proxy::phases::explain::json::explanation_document;
 use tradewind_proxy::phases::explain::targets::ExplainedTarget;
-use tradewind_routing::explain::Explained;
+use tradewind_routing::balance::explain::Explained;
 use tradewind_rules::wire::combined_settings::Level;
 use tradewind_rules::wire::explanation::{
     AddressEntry, ExplanationDocument, RelayEntry, RelayProblemEntry, TargetEntry,

@@ -16,7 +16,7 @@ use tradewind_model::reports::latency::LatencyInfoRow;
 use tradewind_model::rule::TargetAddress;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::routes::table::RoutesState;
-use tradewind_routing::prior::{PeerReport, Prior, triangulate};
+use tradewind_routing::balance::prior::{PeerReport, Prior, triangulate};
 
 use super::client::PeerClient;
 use crate::view::View;

@@ -10,7 +10,7 @@ use tradewind_model::protocol::report_details::{MAX_LINKS, NeighbourLink, NodeLi
 use tradewind_model::reports::latency::LatencySource;
 use tradewind_model::reports::traffic::TrafficSummary;
 use tradewind_proxy::routes::sites::Routes;
-use tradewind_routing::handicap::Handicap;
+use tradewind_routing::balance::handicap::Handicap;
 
 use crate::view::View;
 

@@ -27,7 +27,7 @@ use tradewind_proxy::phases::rate_limit::limiter::RateLimiter;
 use tradewind_proxy::routes::active::{ActiveRoute, ActiveRule, RouteTargets, RouteTraffic};
 use tradewind_proxy::routes::auth_sources::AuthSources;
 use tradewind_proxy::routes::sites::Routes;
-use tradewind_routing::cell::Standing;
+use tradewind_routing::balance::Standing;
 
 use super::cache_summary;
 use super::dashboard::FleetPage;

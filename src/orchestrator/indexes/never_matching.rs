@@ -1,7 +1,7 @@
 //! The rules of the ledger that can never match, found anew after each change.
 //!
 //! Reading a large ledger takes a second: a task of its own does that, and readers take what was
-//! found last. What is certain stands in `routing/shadowing.rs`.
+//! found last. What is certain stands in `routing/matching/shadowing.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -18,7 +18,7 @@ use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::lock::Locked;
 use tradewind_model::rule::outline::OutlineReader;
-use tradewind_routing::shadowing::Shadowing;
+use tradewind_routing::matching::shadowing::Shadowing;
 use tradewind_rules::wire::document::decode_rule_data;
 use tradewind_rules::wire::pools::{is_pool, is_same_route};
 use tradewind_rules::wire::protection::StoredRules;

@@ -1,7 +1,7 @@
 //! Which rule and which target a request goes to.
 
 pub mod budget {
-    pub use tradewind_routing::budget::Budget;
+    pub use tradewind_routing::balance::budget::Budget;
 }
 
 pub mod cache {
@@ -58,63 +58,64 @@ pub mod cache {
 }
 
 pub mod captures {
-    pub use tradewind_routing::captures::{Captured, Capturing, SUBDOMAIN, names};
+    pub use tradewind_routing::matching::captures::{Captured, Capturing, SUBDOMAIN, names};
 }
 
 pub mod cell {
-    pub use tradewind_routing::attempt::Attempt;
-    pub use tradewind_routing::cell::{Standing, TTL, TargetCell, Witness};
+    pub use tradewind_routing::balance::{Attempt, Standing, TTL, TargetCell, Witness};
 }
 
 pub mod condition {
-    pub use tradewind_routing::condition::{Condition, Conditions, FurtherMatcher, Unmet};
+    pub use tradewind_routing::matching::condition::{
+        Condition, Conditions, FurtherMatcher, Unmet,
+    };
 }
 
 pub mod estimate {
-    pub use tradewind_routing::estimate::{Cost, Snapshot, TTL, Typical};
+    pub use tradewind_routing::balance::{Cost, Snapshot, TTL, Typical};
 }
 
 pub mod explain {
-    pub use tradewind_routing::explain::{Explained, explain, explain_levels};
+    pub use tradewind_routing::balance::explain::{Explained, explain, explain_levels};
 }
 
 pub mod expression {
-    pub use tradewind_routing::expression::{
+    pub use tradewind_routing::matching::expression::{
         RegexRefused, can_match_a_path, compile, compile_capturing, compile_search, compiled_bytes,
         compiled_search_bytes,
     };
 }
 
 pub mod handicap {
-    pub use tradewind_routing::handicap::Handicap;
+    pub use tradewind_routing::balance::handicap::Handicap;
 }
 
 pub mod hash {
-    pub use tradewind_routing::hash::identity;
+    pub use tradewind_routing::balance::hash::identity;
 }
 
 pub mod levels {
-    pub use tradewind_routing::levels::{LeftOut, Level, Levels, keeps_client, weights};
+    pub use tradewind_routing::balance::levels::{LeftOut, Level, Levels, keeps_client, weights};
 }
 
 pub mod matcher {
-    pub use tradewind_routing::matcher::{
+    pub use tradewind_routing::matching::matcher::{
         Asked, MatchInput, Rank, RegexRefused, allows, compile, covers, normal,
     };
 }
 
 pub mod outcome {
-    pub use tradewind_routing::outcome::Outcome;
+    pub use tradewind_routing::balance::Outcome;
 }
 
 pub mod parents {
-    pub use tradewind_routing::parents::{
+    pub use tradewind_routing::cache::parents::{
         Distances, Legs, NoParent, Placement, RegionChoice, TRIED_PARENTS, rank,
     };
 }
 
 pub mod pick {
-    pub use tradewind_routing::pick::{
+    pub use tradewind_routing::balance::pick::{
         Candidate, ChosenSet, Criteria, How, NoneReady, Picked, Steering, choose_set, pick,
         pick_steered, stops_before_priority, unmeasured, unmeasured_steered,
     };
@@ -125,7 +126,7 @@ pub mod pools {
 }
 
 pub mod prior {
-    pub use tradewind_routing::prior::{PeerReport, PeerWord, Prior, triangulate};
+    pub use tradewind_routing::balance::prior::{PeerReport, PeerWord, Prior, triangulate};
 }
 
 pub mod rate_limit {
@@ -137,33 +138,33 @@ pub mod readiness {
 }
 
 pub mod readings {
-    pub use tradewind_routing::readings::Readings;
+    pub use tradewind_routing::balance::Readings;
 }
 
 pub mod regex_sizes {
-    pub use tradewind_routing::regex_sizes::{RegexSizes, of_rule};
+    pub use tradewind_routing::matching::regex_sizes::{RegexSizes, of_rule};
 }
 
 pub mod rejected {
-    pub use tradewind_routing::rejected::{Mismatch, Rejected, is_for_host, rejected};
+    pub use tradewind_routing::matching::rejected::{Mismatch, Rejected, is_for_host, rejected};
 }
 
 pub mod selector {
-    pub use tradewind_routing::selector::{Selector, SetNumber};
+    pub use tradewind_routing::balance::{Selector, SetNumber};
 }
 
 pub mod sets {
-    pub use tradewind_routing::sets::{SetName, SetNumber, number};
+    pub use tradewind_routing::balance::sets::{SetName, SetNumber, number};
 }
 
 pub mod shadowing {
-    pub use tradewind_routing::shadowing::Shadowing;
+    pub use tradewind_routing::matching::shadowing::Shadowing;
 }
 
 pub mod sticky {
-    pub use tradewind_routing::sticky::{CookieKey, CookieValues, Visit};
+    pub use tradewind_routing::balance::sticky::{CookieKey, CookieValues, Visit};
 }
 
 pub mod table {
-    pub use tradewind_routing::table::{Matched, Route, Table};
+    pub use tradewind_routing::matching::table::{Matched, Route, Table};
 }

@@ -15,7 +15,7 @@ use tradewind_model::reports::cache_traffic::CacheResult;
 use tradewind_routing::cache::credentials::Credentials;
 use tradewind_routing::cache::settings::CacheSettings;
 use tradewind_routing::cache::unstored::Unstored;
-use tradewind_routing::table::Matched;
+use tradewind_routing::matching::table::Matched;
 
 use super::bypass::Bypass;
 use super::parent_query::ParentQuery;

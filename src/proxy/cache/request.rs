@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use http::HeaderMap;
 use tradewind_model::moment::Moment;
+use tradewind_routing::balance::sets::SetNumber;
 use tradewind_routing::cache::credentials::Credentials;
 use tradewind_routing::cache::resource::Resource;
 use tradewind_routing::cache::settings::CacheFilter;
 use tradewind_routing::cache::terms;
-use tradewind_routing::sets::SetNumber;
 
 use super::slice::Slice;
 use super::store::{CacheKey, Source};

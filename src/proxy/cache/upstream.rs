@@ -3,9 +3,9 @@
 use http::{HeaderValue, Response};
 use tradewind_model::ids::NodeId;
 use tradewind_model::protocol::required_purges::RequiredPurges;
+use tradewind_routing::balance::hash;
 use tradewind_routing::cache::credentials::Credentials;
 use tradewind_routing::cache::settings::ParentChoice;
-use tradewind_routing::hash;
 
 use super::parent_query::ParentQuery;
 use super::request::CacheRequest;

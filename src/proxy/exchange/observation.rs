@@ -8,8 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use rand::RngExt;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::RequestOutcome;
-use tradewind_routing::attempt::Attempt;
-use tradewind_routing::cell::{TargetCell, Witness};
+use tradewind_routing::balance::{Attempt, TargetCell, Witness};
 
 use crate::exchange::worker::Worker;
 use crate::routes::active::ActiveRule;

@@ -12,9 +12,9 @@ use http::header::{HeaderMap, HeaderName, HeaderValue};
 use http::{StatusCode, Uri, request};
 use http_body::Body;
 use tokio::time::Instant;
-use tradewind_routing::matcher::MatchInput;
-use tradewind_routing::pick::ChosenSet;
-use tradewind_routing::sticky::Visit;
+use tradewind_routing::balance::pick::ChosenSet;
+use tradewind_routing::balance::sticky::Visit;
+use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_rules::filters::entity_tag::CompressedTag;
 use tradewind_rules::filters::{
     ActiveFilters, Coding, EditHead, FilterInput, ReceivedRequest, Stage, TemplateHeaders,

@@ -11,8 +11,8 @@ use std::time::Duration;
 use http::StatusCode;
 use tokio::time::{Instant, timeout};
 use tradewind_model::reports::outcome::RequestOutcome;
-use tradewind_routing::attempt::remaining_work;
-use tradewind_routing::hedge::{Advance, Hedging};
+use tradewind_routing::balance::hedge::{Advance, Hedging};
+use tradewind_routing::balance::remaining_work;
 
 use crate::exchange::recorder::RequestRecorder;
 use crate::exchange::{Exchange, outcome};

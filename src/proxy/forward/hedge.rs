@@ -1,6 +1,6 @@
 //! `retry.hedge`: sends a copy of a late request to a second target, and takes the first good response.
 //!
-//! `routing/hedge.rs` decides when and where. The caller sees a single attempt, that of the winner, so
+//! `routing/balance/hedge.rs` decides when and where. The caller sees a single attempt, that of the winner, so
 //! neither the client nor the cache gets anything from the loser.
 
 use std::future::poll_fn;
@@ -13,8 +13,8 @@ use http_body::Body;
 use tokio::time::{Instant, timeout};
 use tradewind_model::reports::hedges::HedgeResult;
 use tradewind_model::rule::Balance;
-use tradewind_routing::hedge::Hedging;
-use tradewind_routing::sticky::Visit;
+use tradewind_routing::balance::hedge::Hedging;
+use tradewind_routing::balance::sticky::Visit;
 
 use crate::exchange::Exchange;
 use crate::forward::attempt::TargetAttempt;

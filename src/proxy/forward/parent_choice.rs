@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use tradewind_model::moment::Moment;
+use tradewind_routing::balance::hash;
+use tradewind_routing::cache::parents::{NoParent, Placement, RegionChoice};
 use tradewind_routing::cache::settings::ParentChoice;
-use tradewind_routing::hash;
-use tradewind_routing::parents::{NoParent, Placement, RegionChoice};
 
 use crate::routes::active::{ActiveRoute, RouteTargets};
 use crate::upstream::parents::{Parent, Parents};

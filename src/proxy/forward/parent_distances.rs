@@ -14,7 +14,7 @@ use http::{HeaderMap, Request};
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::timeout;
 use tradewind_model::ids::RuleId;
-use tradewind_routing::parents::Legs;
+use tradewind_routing::cache::parents::Legs;
 
 use crate::exchange::worker::Worker;
 use crate::forward::parent_choice::subject;

@@ -5,11 +5,10 @@
 
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::Balance;
-use tradewind_routing::cell::Standing;
-use tradewind_routing::hedge::Hedging;
-use tradewind_routing::pick;
-use tradewind_routing::pick::{Candidate, Criteria, Picked, Steering};
-use tradewind_routing::sets::SetNumber;
+use tradewind_routing::balance::hedge::Hedging;
+use tradewind_routing::balance::pick::{Candidate, Criteria, Picked, Steering};
+use tradewind_routing::balance::sets::SetNumber;
+use tradewind_routing::balance::{Standing, pick};
 
 use crate::exchange::Exchange;
 use crate::forward::distances::measure_distance;

@@ -1,10 +1,9 @@
 //! Errors that a target answers with: who met them, and whether the same path
-//! works elsewhere. `routing/ejection.rs` says what follows.
+//! works elsewhere. `routing/balance/state/ejection.rs` says what follows.
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use tradewind_routing::cell::Witness;
-use tradewind_routing::hash;
+use tradewind_routing::balance::{Witness, hash};
 
 use crate::exchange::Exchange;
 use crate::routes::active::{ActiveRoute, ActiveRule};

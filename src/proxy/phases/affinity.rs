@@ -2,7 +2,7 @@
 
 use http::header::HeaderValue;
 use tradewind_model::rule::{Balance, HashKey};
-use tradewind_routing::hash;
+use tradewind_routing::balance::hash;
 use tradewind_rules::filters::cookie;
 
 use crate::exchange::Exchange;

@@ -9,7 +9,7 @@ use http::{Method, Response};
 use tradewind_model::network::Network;
 use tradewind_model::protocol::purge::{Purge, PurgeScope};
 use tradewind_model::rule::HostPattern;
-use tradewind_routing::matcher::MatchInput;
+use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_rules::schema::text::host_pattern;
 
 use crate::exchange::Exchange;

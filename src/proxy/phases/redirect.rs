@@ -11,9 +11,9 @@ use http::header::{HeaderValue, LOCATION};
 use http::{Method, Response, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use tradewind_model::rule::{Action, PathRewrite, Redirect};
-use tradewind_routing::matcher::MatchInput;
-use tradewind_routing::table::Matched;
-use tradewind_routing::{matcher, path_prefix};
+use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_routing::matching::table::Matched;
+use tradewind_routing::matching::{matcher, path_prefix};
 use tradewind_rules::filters::FilterInput;
 
 use crate::exchange::body::response::ProxyBody;

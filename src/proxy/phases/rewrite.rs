@@ -5,7 +5,7 @@ use http::header::HeaderValue;
 use http::uri::PathAndQuery;
 use http::{Method, StatusCode, Uri, Version, request, uri};
 use tradewind_model::rule::{Alternative, PathMatch, Rewrite, Rule};
-use tradewind_routing::protection::readings;
+use tradewind_routing::matching::protection::readings;
 use tradewind_rules::filters::kinds::rewrite::{path_for, removes_prefix};
 
 use crate::exchange::url::BadRequest;

@@ -6,7 +6,7 @@
 
 use http::{Method, Uri};
 use tradewind_model::rule::{Rewrite, TemplatePart, UrlTemplates};
-use tradewind_routing::matcher::MatchInput;
+use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_rules::filters::{ActiveFilters, FilterInput};
 
 use crate::exchange::url;

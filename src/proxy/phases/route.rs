@@ -3,9 +3,9 @@
 
 use http::Method;
 use tradewind_model::rule::Action;
-use tradewind_routing::matcher::MatchInput;
-use tradewind_routing::preflight::Preflight;
-use tradewind_routing::table::Matched;
+use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_routing::matching::preflight::Preflight;
+use tradewind_routing::matching::table::Matched;
 
 use crate::exchange::Exchange;
 use crate::exchange::url::RequestUrl;

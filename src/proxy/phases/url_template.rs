@@ -10,9 +10,9 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode, utf8_percent_
 use tradewind_model::rule::{
     PathRewrite, Redirect, RequestValue, Rewrite, TemplatePart, UrlTemplates,
 };
-use tradewind_routing::condition::first_parameter;
-use tradewind_routing::matcher::MatchInput;
-use tradewind_routing::protection::readings;
+use tradewind_routing::matching::condition::first_parameter;
+use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_routing::matching::protection::readings;
 use tradewind_rules::filters::{FilterInput, TemplateHeaders};
 
 use crate::exchange::url;

@@ -22,8 +22,7 @@ use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{
     ActiveHealth, Filter, HostPattern, Probe, Rule, Scheme, Target, TargetAddress,
 };
-use tradewind_routing::cell::TargetCell;
-use tradewind_routing::hash;
+use tradewind_routing::balance::{TargetCell, hash};
 use tradewind_routing::readiness::Usability;
 
 use crate::routes::probe_failure::ProbeFailure;

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::Rule;
-use tradewind_routing::matcher::MatchInput;
-use tradewind_routing::table::{Route, Table};
+use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_routing::matching::table::{Route, Table};
 
 /// How long a version is remembered after it was replaced.
 const RETENTION: Duration = Duration::from_secs(3_600);

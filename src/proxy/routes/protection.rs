@@ -10,12 +10,14 @@ use imbl::OrdSet;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::{Action, Alternative, Filter, Rule};
-use tradewind_routing::matcher::MatchInput;
-use tradewind_routing::protection::conditions::{Expressions, ProtectingConditions, Sense};
-use tradewind_routing::regex_sizes;
-use tradewind_routing::regex_sizes::RegexSizes;
-use tradewind_routing::table::guards::{Guard, Guards, Routed};
-use tradewind_routing::table::{Matched, Table};
+use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_routing::matching::protection::conditions::{
+    Expressions, ProtectingConditions, Sense,
+};
+use tradewind_routing::matching::regex_sizes;
+use tradewind_routing::matching::regex_sizes::RegexSizes;
+use tradewind_routing::matching::table::guards::{Guard, Guards, Routed};
+use tradewind_routing::matching::table::{Matched, Table};
 use tradewind_rules::wire::readable_part::ReadablePart;
 
 use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic};

@@ -12,8 +12,8 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::readiness::{NotReady, NotReadyCause};
 use tradewind_model::rule::Action;
+use tradewind_routing::matching::table::Table;
 use tradewind_routing::readiness::{Hysteresis, Usability};
-use tradewind_routing::table::Table;
 
 use crate::routes::active::{ActiveRoute, ActiveRule};
 use crate::routes::readiness_state::Readiness;

@@ -17,7 +17,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::millis;
 use tradewind_model::rule::Timeouts;
-use tradewind_routing::hash;
+use tradewind_routing::balance::hash;
 
 use crate::routes::active::{ActiveRoute, Upstream};
 use crate::routes::health_report::FailingChecks;

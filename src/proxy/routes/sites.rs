@@ -10,8 +10,8 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use imbl::OrdMap;
-use tradewind_routing::matcher::MatchInput;
-use tradewind_routing::table::{Matched, Table};
+use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_routing::matching::table::{Matched, Table};
 
 use crate::routes::active::{ActiveRoute, ActiveRule};
 use crate::routes::former::FormerRules;

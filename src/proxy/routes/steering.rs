@@ -6,8 +6,8 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use tradewind_model::rule::Rule;
 use tradewind_model::rule::balance::{RegionName, RegionPreference, Sticky};
-use tradewind_routing::levels::{LeftOut, Level, Levels};
-use tradewind_routing::sticky::{CookieKey, CookieValues};
+use tradewind_routing::balance::levels::{LeftOut, Level, Levels};
+use tradewind_routing::balance::sticky::{CookieKey, CookieValues};
 
 /// The levels and the sticky cookie of a rule.
 #[derive(Debug)]

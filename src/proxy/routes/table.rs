@@ -22,13 +22,12 @@ use tradewind_model::reports::outcome_counts::Observed;
 use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{Alternative, Rule, Target, TargetAddress};
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
-use tradewind_routing::cell::{Standing, TargetCell};
-use tradewind_routing::expression::RegexRefused;
-use tradewind_routing::handicap::Handicap;
-use tradewind_routing::prior::Prior;
-use tradewind_routing::sticky::CookieKey;
-use tradewind_routing::table::{Route, Table};
-use tradewind_routing::{hash, levels, sets};
+use tradewind_routing::balance::handicap::Handicap;
+use tradewind_routing::balance::prior::Prior;
+use tradewind_routing::balance::sticky::CookieKey;
+use tradewind_routing::balance::{Standing, TargetCell, hash, levels, sets};
+use tradewind_routing::matching::expression::RegexRefused;
+use tradewind_routing::matching::table::{Route, Table};
 
 use self::pools::PoolState;
 use crate::routes::active::{

@@ -13,8 +13,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::AddressLatency;
-use tradewind_routing::cell::{Standing, TargetCell};
-use tradewind_routing::selector::Selector;
+use tradewind_routing::balance::{Selector, Standing, TargetCell};
 
 /// The addresses of one target.
 #[derive(Debug, Default)]
@@ -197,7 +196,7 @@ const KEPT: Duration = Duration::from_secs(60);
 #[cfg(test)]
 mod tests {
     use tradewind_model::rule::Outlier;
-    use tradewind_routing::outcome::Outcome;
+    use tradewind_routing::balance::Outcome;
 
     use super::*;
 

@@ -14,7 +14,8 @@ use tokio::sync::Notify;
 use tradewind_model::ids::NodeId;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
-use tradewind_routing::{hash, parents};
+use tradewind_routing::balance::hash;
+use tradewind_routing::cache::parents;
 
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::relays::Relay;

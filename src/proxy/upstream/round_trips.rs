@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
-use tradewind_routing::parents::Distances;
+use tradewind_routing::cache::parents::Distances;
 
 /// The round trips to one endpoint; shared by all traffic threads.
 #[derive(Debug, Default)]

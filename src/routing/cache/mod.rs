@@ -21,6 +21,8 @@ pub mod resource;
 mod spelling;
 pub mod stamps;
 
+pub mod parents;
+
 mod fields;
 
 #[cfg(test)]

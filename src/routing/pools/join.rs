@@ -15,8 +15,8 @@ use tradewind_model::rule::pool::{PoolEntry, TargetOrigin, UsedPools};
 use tradewind_model::rule::{Action, Rule, Target, TargetAddress};
 
 use super::members::Pools;
-use crate::hash;
-use crate::sets::SetName;
+use crate::balance::hash;
+use crate::balance::sets::SetName;
 
 /// The largest weight after scaling.
 const MAX_WEIGHT: u64 = 1 << 30;

@@ -11,11 +11,13 @@ use http::{HeaderMap, HeaderName, Method, Response, StatusCode};
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::{Alternative, Filter, Redirect, Rewrite};
 use tradewind_routing::cache::settings::CacheFilter;
-use tradewind_routing::captures::Captured;
-use tradewind_routing::condition::Conditions;
-use tradewind_routing::matcher::MatchInput;
-use tradewind_routing::preflight::Preflight;
-use tradewind_routing::protection::conditions::{Expressions, ProtectingConditions, Sense};
+use tradewind_routing::matching::captures::Captured;
+use tradewind_routing::matching::condition::Conditions;
+use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_routing::matching::preflight::Preflight;
+use tradewind_routing::matching::protection::conditions::{
+    Expressions, ProtectingConditions, Sense,
+};
 
 use super::active_limit::ActiveLimit;
 use super::auth::AuthMethod;

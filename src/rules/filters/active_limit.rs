@@ -11,7 +11,7 @@ use http::header::HeaderValue;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::rate_limit::{BucketId, RateLimit};
 use tradewind_model::rule::{RequestValue, TemplatePart};
-use tradewind_routing::hash;
+use tradewind_routing::balance::hash;
 
 use super::active::Stage;
 use super::received_request::{ReceivedRequest, cookie};

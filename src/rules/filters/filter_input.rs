@@ -1,6 +1,6 @@
 //! What filters know of a request besides its head.
 
-use tradewind_routing::captures::Captured;
+use tradewind_routing::matching::captures::Captured;
 
 /// What filters know of a request besides its head, from when its rule was chosen.
 #[derive(Clone, Debug, Default)]

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use http::header::{COOKIE, HOST, HeaderMap, HeaderValue};
 use http::request;
 use tradewind_model::rule::RequestValue;
-use tradewind_routing::matcher::MatchInput;
+use tradewind_routing::matching::matcher::MatchInput;
 
 use super::filter_input::FilterInput;
 

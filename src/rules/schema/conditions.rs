@@ -10,8 +10,8 @@ use tradewind_model::limits::{CLIENT_ADDRESSES, CONDITIONS, REGEX_BYTES};
 use tradewind_model::network::Network;
 use tradewind_model::rule::condition::{FurtherConditions, TextCondition, TextMatch};
 use tradewind_model::rule::{Alternative, PathMatch};
-use tradewind_routing::expression;
-use tradewind_routing::expression::RegexRefused;
+use tradewind_routing::matching::expression;
+use tradewind_routing::matching::expression::RegexRefused;
 
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::read_state::ReadState;

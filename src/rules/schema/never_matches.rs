@@ -3,7 +3,7 @@
 //!
 //! Only for new rules. One that was accepted before stays in force: its other conditions may match.
 
-use tradewind_routing::expression;
+use tradewind_routing::matching::expression;
 
 use crate::schema::problems::{Flaw, quoted};
 

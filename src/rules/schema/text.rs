@@ -12,7 +12,7 @@ use tradewind_model::limits::{
     FIELD_VALUE_BYTES, HEADER_NAME_BYTES, HOST_BYTES, LABEL_BYTES, PATH_BYTES,
 };
 use tradewind_model::rule::{ClientScheme, HostPattern};
-use tradewind_routing::matcher;
+use tradewind_routing::matching::matcher;
 
 use crate::schema::problems::{Flaw, ProblemCode, quoted};
 use crate::schema::section::Normal;

@@ -8,18 +8,15 @@ use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::{Balance, Outlier, Rule};
-use tradewind_routing::cell::{Standing, TargetCell};
-use tradewind_routing::explain::explain_levels;
-use tradewind_routing::hash::identity;
-use tradewind_routing::levels;
-use tradewind_routing::levels::{LeftOut, Level, Levels, keeps_client};
-use tradewind_routing::outcome::Outcome;
-use tradewind_routing::pick::{
+use tradewind_routing::balance::explain::explain_levels;
+use tradewind_routing::balance::hash::identity;
+use tradewind_routing::balance::levels::{LeftOut, Level, Levels, keeps_client};
+use tradewind_routing::balance::pick::{
     Candidate, ChosenSet, Criteria, Picked, Steering, choose_set, pick_steered,
 };
+use tradewind_routing::balance::sets::{SetNumber, number};
+use tradewind_routing::balance::{Outcome, Selector, Standing, TargetCell, levels};
 use tradewind_routing::samples::{FAILURE, SUCCESS, exchange};
-use tradewind_routing::selector::Selector;
-use tradewind_routing::sets::{SetNumber, number};
 
 use crate::wire::document::rule_data_from_json;
 

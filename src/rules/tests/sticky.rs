@@ -7,8 +7,8 @@ use tradewind_model::ids::ClusterId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::balance::{SameSite, Sticky};
 use tradewind_model::rule::{Scheme, TargetAddress};
+use tradewind_routing::balance::sticky::{CookieKey, CookieValues, Visit};
 use tradewind_routing::samples::{SUCCESS, ms};
-use tradewind_routing::sticky::{CookieKey, CookieValues, Visit};
 
 use super::levels::Node;
 

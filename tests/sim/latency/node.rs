@@ -6,10 +6,8 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::{Balance, Outlier};
-use tradewind_routing::cell::TargetCell;
-use tradewind_routing::pick::{Candidate, Criteria, Picked, pick};
-use tradewind_routing::rule_cells::RuleCells;
-use tradewind_routing::selector::Selector;
+use tradewind_routing::balance::pick::{Candidate, Criteria, Picked, pick};
+use tradewind_routing::balance::{RuleCells, Selector, TargetCell};
 
 use super::target::Target;
 

@@ -11,10 +11,9 @@ use rand_chacha::ChaCha8Rng;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::{Fault, RequestOutcome};
 use tradewind_model::rule::Outlier;
-use tradewind_routing::attempt::Attempt;
-use tradewind_routing::cell::{TargetCell, Witness};
-use tradewind_routing::pick::unmeasured;
-use tradewind_routing::prior::{PeerReport, triangulate};
+use tradewind_routing::balance::pick::unmeasured;
+use tradewind_routing::balance::prior::{PeerReport, triangulate};
+use tradewind_routing::balance::{Attempt, TargetCell, Witness};
 
 use super::node::{Node, Policy};
 use super::target::Target;

@@ -10,7 +10,7 @@ use tradewind_engine::protection::scope::{Scope, SiteIndex};
 use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::{Action, Alternative, Filter, PathMatch, Rule};
-use tradewind_routing::matcher::covers;
+use tradewind_routing::matching::matcher::covers;
 use tradewind_rules::filters;
 use tradewind_rules::filters::condition_text;
 

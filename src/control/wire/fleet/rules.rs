@@ -12,7 +12,7 @@ use tradewind_model::rule::hedge::HedgeSetting;
 use tradewind_model::rule::{
     Action, Alternative, HostPattern, PathMatch, PathRewrite, Redirect, Rule, Target, TargetAddress,
 };
-use tradewind_routing::sets;
+use tradewind_routing::balance::sets;
 use tradewind_rules::filters;
 
 use super::document::rules::{Hedges, Label, RedirectEntry, RuleEntry};

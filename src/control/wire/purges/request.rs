@@ -12,7 +12,7 @@ use tradewind_model::protocol::purge::{Purge, PurgeScope};
 use tradewind_model::protocol::purge_batch::MAX_PURGES;
 use tradewind_model::rule::HostPattern;
 use tradewind_proto::v1 as proto;
-use tradewind_routing::matcher;
+use tradewind_routing::matching::matcher;
 use tradewind_rules::schema::text::host_pattern;
 
 use super::batch_proto::{MAX_HOSTS, MAX_TEXT_BYTES, purge_message, read_purge};

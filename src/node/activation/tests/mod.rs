@@ -13,7 +13,7 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::rule::rollout::{Rollout, Scope, Stage};
 use tradewind_model::rule::{Action, Target};
 use tradewind_proxy::upstream::resolve::AddressPolicy;
-use tradewind_routing::expression::compiled_bytes;
+use tradewind_routing::matching::expression::compiled_bytes;
 use tradewind_rules::wire::document::rules_from_yaml_or_json;
 use tradewind_rules::wire::rollout_proto;
 use tradewind_rules::wire::rollout_proto::StagedData;

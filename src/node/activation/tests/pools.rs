@@ -8,7 +8,7 @@ use tradewind_model::lock::Locked;
 use tradewind_proxy::routes::active::{ActiveRoute, RouteTargets, RouteTraffic};
 use tradewind_proxy::routes::relay_routes::GRACE_PERIOD;
 use tradewind_proxy::routes::sites::Routes;
-use tradewind_routing::matcher::MatchInput;
+use tradewind_routing::matching::matcher::MatchInput;
 
 use super::*;
 

@@ -8,7 +8,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::outline::OutlineReader;
 use tradewind_model::text::plural::plural;
-use tradewind_routing::shadowing::Shadowing;
+use tradewind_routing::matching::shadowing::Shadowing;
 use tradewind_rules::wire::document::{ParsedRule, decode_rule_data};
 use tradewind_rules::wire::protection::StoredRules;
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::rollout::Rollout;
-use tradewind_routing::table::{Route, Table};
+use tradewind_routing::matching::table::{Route, Table};
 use tradewind_rules::wire::document::{decode_rule_data, rule_data_to_json, rule_to_yaml};
 use tradewind_rules::wire::pools::is_same_route;
 use tradewind_rules::wire::yaml::to_yaml;

@@ -7,7 +7,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::{Action, HostPattern, Rule};
 use tradewind_platform::identity::hosts::covers;
-use tradewind_routing::table::{Route, Table};
+use tradewind_routing::matching::table::{Route, Table};
 use tradewind_rules::wire::combined_settings::{Level, Setting, combined};
 use tradewind_rules::wire::document::{decode_rule_data, rule_data_to_json};
 

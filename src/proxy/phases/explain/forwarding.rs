@@ -10,7 +10,7 @@ use tradewind_model::readiness::NotReady;
 use tradewind_model::rule::pool::PoolName;
 use tradewind_model::rule::{Action, Balance, Respond};
 use tradewind_model::text::plural::plural;
-use tradewind_routing::hedge::{Hedging, MIN_RESPONSES};
+use tradewind_routing::balance::hedge::{Hedging, MIN_RESPONSES};
 use tradewind_rules::schema::quantity::show_size;
 
 use super::explanation::{Flow, Step, TARGETS, Trace, Verdict};

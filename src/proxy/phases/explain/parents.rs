@@ -1,8 +1,8 @@
 //! Explains which parent would get a miss of the cache, or why it would go to the target.
 
+use tradewind_routing::balance::hash;
+use tradewind_routing::cache::parents::NoParent;
 use tradewind_routing::cache::settings::ParentChoice;
-use tradewind_routing::hash;
-use tradewind_routing::parents::NoParent;
 
 use super::routed::NodeState;
 use crate::cache::store::CacheKey;

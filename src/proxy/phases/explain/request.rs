@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use http::header::{HeaderName, HeaderValue};
 use http::{HeaderMap, Request, request, uri};
-use tradewind_routing::matcher::MatchInput;
+use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_rules::filters::{AuthMethod, Stage, TemplateHeaders};
 
 use crate::exchange::template_headers::HeaderSources;

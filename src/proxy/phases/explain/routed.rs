@@ -5,9 +5,9 @@ use std::sync::Arc;
 use http::request;
 use tradewind_model::rule::Filter;
 use tradewind_platform::telemetry::clock::Clock;
-use tradewind_routing::matcher::MatchInput;
-use tradewind_routing::protection::evidence;
-use tradewind_routing::protection::evidence::Evidence;
+use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_routing::matching::protection::evidence;
+use tradewind_routing::matching::protection::evidence::Evidence;
 use tradewind_rules::filters;
 use tradewind_rules::filters::{
     ActiveFilters, FilterInput, FilterSource, SourcedStep, condition_text,

@@ -7,12 +7,12 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::AddressLatency;
 use tradewind_model::rule::pool::PoolName;
 use tradewind_model::rule::{Balance, TargetAddress};
-use tradewind_routing::explain;
-use tradewind_routing::explain::Explained;
-use tradewind_routing::handicap::Handicap;
-use tradewind_routing::levels::{LeftOut, Level};
-use tradewind_routing::pick::{Candidate, Criteria};
-use tradewind_routing::sets::SetName;
+use tradewind_routing::balance::explain;
+use tradewind_routing::balance::explain::Explained;
+use tradewind_routing::balance::handicap::Handicap;
+use tradewind_routing::balance::levels::{LeftOut, Level};
+use tradewind_routing::balance::pick::{Candidate, Criteria};
+use tradewind_routing::balance::sets::SetName;
 
 use crate::routes::active::{ActiveRoute, RouteTargets, Upstream};
 

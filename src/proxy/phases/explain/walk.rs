@@ -9,10 +9,10 @@ use http::{Request, StatusCode, request};
 use tradewind_model::ids::RuleId;
 use tradewind_model::protocol::acme;
 use tradewind_model::rule::Alternative;
-use tradewind_routing::matcher::MatchInput;
-use tradewind_routing::protection::evidence;
-use tradewind_routing::protection::evidence::Evidence;
-use tradewind_routing::rejected::{is_for_host, rejected};
+use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_routing::matching::protection::evidence;
+use tradewind_routing::matching::protection::evidence::Evidence;
+use tradewind_routing::matching::rejected::{is_for_host, rejected};
 use tradewind_rules::filters::condition_text;
 
 use super::explanation::{Explanation, Flow, Step, StepResult, TARGETS, Trace, Verdict};

@@ -12,7 +12,7 @@ use tradewind_model::rule::balance::BalanceOptions;
 use tradewind_model::rule::pool::{Pool, PoolEntry, PoolName};
 use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{Action, ActiveHealth, Rule, Target};
-use tradewind_routing::distance_hints::expect_distances;
+use tradewind_routing::balance::distance_hints::expect_distances;
 use tradewind_routing::pools::{PoolUsers, Pools};
 
 use super::{RouteChange, RoutesState};

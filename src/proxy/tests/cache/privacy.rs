@@ -17,10 +17,10 @@ use proptest::test_runner::TestRunner;
 use serde_json::{Value, json};
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::tests::access::auth_bed::{forward_auth, protected};
-use crate::tests::bed::{Bed, Origin, field, read_all, status};
 use crate::jwt::key_set::KeySet;
 use crate::routes::auth_sources::NewSource;
+use crate::tests::access::auth_bed::{forward_auth, protected};
+use crate::tests::bed::{Bed, Origin, field, read_all, status};
 
 /// The fields from which the target learns the user.
 const USER_FIELDS: [&str; 5] = ["remote-user", "authorization", "cookie", "x-token", "x-api-key"];

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::{HostPattern, RetryOn};
-use tradewind_routing::prior::Prior;
+use tradewind_routing::balance::prior::Prior;
 
 use crate::tests::bed::{
     Bed, Origin, closed_port, eventually, field, forward, ok, read_until, silent, status,

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use tradewind_model::network::Network;
 use tradewind_model::rule::{Scheme, TargetAddress};
 use tradewind_platform::telemetry::clock::Clock;
-use tradewind_routing::prior::Prior;
+use tradewind_routing::balance::prior::Prior;
 
 use crate::routes::prober::visit;
 use crate::tests::bed::{Bed, PATIENCE, block_on, forward, status};

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use http::StatusCode;
 use tradewind_model::limits::ALTERNATIVES_PER_RULE;
 use tradewind_model::rule::{Alternative, Filter, FilterSettings, same};
-use tradewind_routing::matcher::MatchInput;
-use tradewind_routing::protection::conditions::{Expressions, ProtectingConditions, Sense};
-use tradewind_routing::protection::evidence;
-use tradewind_routing::protection::evidence::Evidence;
+use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_routing::matching::protection::conditions::{
+    Expressions, ProtectingConditions, Sense,
+};
+use tradewind_routing::matching::protection::evidence;
+use tradewind_routing::matching::protection::evidence::Evidence;
 
 use crate::filters::active::{Activation, Answer, AnswerRequest};
 use crate::filters::condition_text;

@@ -18,8 +18,8 @@ use http::header::{
 use http::{Method, Response, StatusCode};
 use tradewind_model::limits::CONDITIONS;
 use tradewind_model::rule::{Filter, FilterSettings, same};
-use tradewind_routing::matcher::MatchInput;
-use tradewind_routing::preflight::Preflight;
+use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_routing::matching::preflight::Preflight;
 
 use crate::filters::active::{Activation, Answer, AnswerRequest, CrossOrigin};
 use crate::filters::header_removal::remove_matching;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use tradewind_model::rule::{Filter, PathRewrite, Redirect};
-use tradewind_routing::matcher::MatchInput;
+use tradewind_routing::matching::matcher::MatchInput;
 
 use super::rewrite::refuse_prefix;
 use super::url_templates;

@@ -5,7 +5,7 @@
 
 use tradewind_model::limits::{ALTERNATIVES_PER_RULE, HOSTS_PER_RULE};
 use tradewind_model::rule::{Alternative, HostPattern, PathMatch};
-use tradewind_routing::captures;
+use tradewind_routing::matching::captures;
 
 use crate::filters::RuleMatch;
 use crate::schema::problems::Findings;

@@ -1,0 +1,130 @@
+//! Counts the outcome of an attempt for those that it concerns: a failure to connect for all rules of the
+//! target, and any other error for its own rule. The first errors of each rule also count for the address,
+//! so that many quiet rules need not each find the same fault.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use tradewind_model::moment::Moment;
+use tradewind_model::reports::outcome::{Fault, RequestOutcome};
+use tradewind_model::rule::Outlier;
+
+use super::{Attempt, Ending, Stage};
+use crate::balance::state::cell::{Health, TargetCell};
+use crate::balance::state::ejection::Failure;
+
+impl TargetCell {
+    pub(super) fn judge(&self, attempt: &Attempt, outcome: RequestOutcome, at: &Ending<'_>) {
+        let Ending { selector, now, .. } = *at;
+        let cells = match outcome {
+            RequestOutcome::Abandoned => return,
+            RequestOutcome::Good | RequestOutcome::Failed(Fault::Unreachable) => selector.cells(),
+            _ if attempt.is_of_rule => selector.cells_with(self, now),
+            _ => selector.cells(),
+        };
+        let cell = cells.of(self);
+        if attempt.stage != Stage::Responding && cell.health().is_outdated(attempt.begun) {
+            return;
+        }
+        let has_failed = matches!(outcome, RequestOutcome::Failed(_));
+        if !has_failed {
+            self.address.failing_rules.store(0, Relaxed);
+        }
+        self.address.failures.add(has_failed, now);
+        if let Some(place) = at.place {
+            place.failures.add(has_failed, now);
+            place.refusals.add(outcome == RequestOutcome::Refused, now);
+        }
+        match outcome {
+            RequestOutcome::Failed(fault) => cell.failed(attempt, fault, at),
+            RequestOutcome::Refused => cell.refused(now),
+            _ => cell.succeeded(attempt, at),
+        }
+    }
+
+    fn succeeded(&self, attempt: &Attempt, at: &Ending<'_>) {
+        for health in self.healths() {
+            health.errors.add(false, at.now);
+            if health.fails_late.load(Relaxed) {
+                health.fails_late.store(false, Relaxed);
+                health.ejection.succeeded(at.now);
+            }
+        }
+        if let Some(place) = at.place
+            && self.address.is_exploration(attempt.begun)
+            && !place.is_backing_off(at.now)
+        {
+            place.failures.forgive(FORGIVEN_BY_EXPLORATION);
+            place.refusals.forgive(FORGIVEN_BY_EXPLORATION);
+        }
+        if self.has_own_health() && self.health().is_at_rest(at.now) {
+            at.selector.prune_cells(at.now);
+        }
+    }
+
+    /// Clients can cause refusals, so these eject nobody.
+    fn refused(&self, now: Moment) {
+        for health in self.healths() {
+            health.answer(now);
+            health.ejection.succeeded(now);
+        }
+        self.count_error(self.health(), now);
+    }
+
+    fn count_error(&self, health: &Health, now: Moment) {
+        let shared = &self.address.health;
+        health.errors.add(true, now);
+        health.troubled.store(now);
+        if !std::ptr::eq(health, shared) && health.errors.share(now).certain == 0.0 {
+            shared.errors.add(true, now);
+        }
+    }
+
+    fn failed(&self, attempt: &Attempt, fault: Fault, at: &Ending<'_>) {
+        let Ending { selector, outlier, unit, now, .. } = *at;
+        let (address, is_late) = (&self.address, attempt.stage == Stage::Responding);
+        let is_of_rule = self.has_own_health() && fault != Fault::Unreachable;
+        let is_first = is_of_rule && !attempt.spared && !self.health().ejection.has_failures();
+        address.failing_rules.fetch_add(is_first.into(), Relaxed);
+        let is_common = is_of_rule && address.failing_rules.load(Relaxed) >= MANY_RULES;
+        match fault {
+            Fault::Unavailable { .. } | Fault::Application if !is_late => {
+                self.healths().for_each(|health| health.answer(now));
+                if is_of_rule && !is_common {
+                    address.health.ejection.succeeded(now);
+                }
+            }
+            // The response would have taken longer: never a reason to expect it sooner.
+            Fault::TimedOut | Fault::CutShort => {
+                address.add_to_mean(attempt.took_ms(now).max(address.mean_ms.load()), now);
+            }
+            _ => {}
+        }
+        let health = if fault == Fault::Unreachable { &address.health } else { self.health() };
+        // Frequent trials are worth their failures only if no sibling has taken over, or if they are a
+        // tiny share of the requests.
+        let has_sibling =
+            at.place.is_some_and(|it| it.recent.last_quick() > health.troubled.load());
+        let is_urgent = !has_sibling || selector.is_busy();
+        self.count_error(health, now);
+        health.fails_late.store(is_late, Relaxed);
+        if health.is_lost(attempt.begun) && health.ejection.is_half_open(now) {
+            // A later request decides the trial.
+            return;
+        }
+        let pay =
+            || address.is_exploration(attempt.begun) || is_urgent && selector.spend_on_trial();
+        let Attempt { witness, spared, .. } = *attempt;
+        let outlier = if is_common { &Outlier { consecutive: 1, ..*outlier } } else { outlier };
+        let failure = Failure { fault, outlier, unit, witness, spared, pay: &pay };
+        health.ejection.failed(&failure, now);
+        // Each rule counts once, so those that keep failing leave the trial to one that may work.
+        if is_common && is_first {
+            address.health.ejection.failed(&failure, now);
+        }
+    }
+}
+
+/// A target that fails for so many rules, without a success in between, is ejected for all.
+const MANY_RULES: u32 = 5;
+/// The part of a place's errors that a successful exploration makes up for.
+const FORGIVEN_BY_EXPLORATION: f64 = 0.5;

@@ -1,0 +1,144 @@
+//! Chooses among the targets of a place: the one with the least load for its weight.
+//!
+//! A request that waits for its head counts 1 to 4 by its age, and an open body or tunnel counts 1.
+//! A late request still counts for a while after it was given up, because most applications finish it.
+//! Among equals a slow target has a smaller chance. A target with clearly more errors than the others
+//! is idle only because errors are quick, so it gets a fixed part of an equal share instead.
+
+use rand::{Rng, RngExt};
+use smallvec::SmallVec;
+
+use super::draw::draw;
+use super::eligible::Eligible;
+use crate::balance::estimate::durations::Usual;
+use crate::balance::estimate::errors::ErrorShare;
+
+/// One target in one choice. Loads are divided by the weight.
+#[derive(Clone, Copy)]
+struct Loaded {
+    index: usize,
+    load: f64,
+    /// Its transfers, if they are not part of `load`.
+    transfers: f64,
+    errors: ErrorShare,
+}
+
+impl Eligible<'_> {
+    /// One of these targets.
+    pub(crate) fn by_load(
+        &self,
+        targets: &[usize],
+        usual: &Usual,
+        rng: &mut impl Rng,
+    ) -> Option<usize> {
+        let loaded = |index: usize| self.loaded(index, usual);
+        let mut all: SmallVec<[Loaded; SCANNED]> = SmallVec::new();
+        match targets.len() {
+            0 | 1 => return targets.first().copied(),
+            2..=SCANNED => all.extend(targets.iter().copied().map(loaded)),
+            count => all.extend((0..SAMPLED).map(|_| loaded(targets[rng.random_range(0..count)]))),
+        }
+        let errors: f64 = all.iter().map(|one| one.errors.likely).sum();
+        let is_suspect = |one: &&Loaded| is_suspect(one.errors, errors, all.len());
+        let trusted = all.iter().filter(|one| !is_suspect(one));
+        let mut best = self.least(trusted.clone(), rng)?;
+        if best.transfers > 0.0 {
+            // Only two targets are compared by their transfers. A new target beside others with many
+            // idle WebSockets would otherwise get every request.
+            let second = self.least(trusted.filter(|one| one.index != best.index), rng);
+            let is_better = |it: &&Loaded| it.load + it.transfers < best.load + best.transfers;
+            best = second.filter(is_better).unwrap_or(best);
+        }
+        if all.iter().any(|one| is_suspect(&one)) {
+            let drawn = &all[draw(0..all.len(), |at| self.weight(all[at].index), rng)?];
+            if is_suspect(&drawn) && rng.random_bool(drawn.chance_beside(best)) {
+                best = drawn;
+            }
+        }
+        Some(best.index)
+    }
+
+    /// How likely each of these targets is to be chosen while all are idle, up to a common factor.
+    pub(crate) fn chances(&self, targets: &[usize]) -> Vec<f64> {
+        let errors = |index: &usize| self.candidates[*index].cell.errors(self.now);
+        let sum = targets.iter().map(|index| errors(index).likely).sum();
+        let fastest = self.fastest(targets.iter().copied());
+        let chance = |index: &usize| match is_suspect(errors(index), sum, targets.len()) {
+            true => MIN_CHANCE * self.weight(*index),
+            false => self.chance(*index, fastest),
+        };
+        targets.iter().map(chance).collect()
+    }
+
+    fn loaded(&self, index: usize, usual: &Usual) -> Loaded {
+        let (cell, weight) = (self.candidates[index].cell, self.weight(index));
+        let mut load = f64::from(cell.address.health.waiting());
+        let mut transfers = f64::from(cell.transfers());
+        if load > 0.0 {
+            load += cell.address.ages.extra_load(cell.net_ms(), self.now);
+        }
+        if self.now < cell.address.health.occupied.load() {
+            load += GIVEN_UP_LOAD;
+        }
+        if usual.streams() {
+            load += std::mem::take(&mut transfers);
+        }
+        let errors = cell.errors(self.now);
+        Loaded { index, load: load / weight, transfers: transfers / weight, errors }
+    }
+
+    /// Draws one of those with the least load.
+    fn least<'l>(
+        &self,
+        among: impl Iterator<Item = &'l Loaded> + Clone,
+        rng: &mut impl Rng,
+    ) -> Option<&'l Loaded> {
+        let least = among.clone().map(|one| one.load).fold(f64::INFINITY, f64::min);
+        let mut equals = among.filter(|one| one.load <= least);
+        let indexes = equals.clone().map(|one| one.index);
+        let fastest = self.fastest(indexes.clone());
+        let drawn = draw(indexes, |index| self.chance(index, fastest), rng)?;
+        equals.find(|one| one.index == drawn)
+    }
+
+    fn fastest(&self, among: impl Iterator<Item = usize>) -> f64 {
+        among.map(|index| self.slowness(index)).fold(f64::INFINITY, f64::min)
+    }
+
+    fn chance(&self, index: usize, fastest: f64) -> f64 {
+        let slower = self.slowness(index) - fastest - TOLERATED_SLOWNESS;
+        self.weight(index) * (1.0 - slower).clamp(MIN_CHANCE, 1.0)
+    }
+
+    fn slowness(&self, index: usize) -> f64 {
+        self.candidates[index].cell.address.slowness.load()
+    }
+}
+
+impl Loaded {
+    /// The part of an equal share that a target with errors gets. Where the others are busier, one that
+    /// still serves many requests is needed.
+    fn chance_beside(&self, best: &Loaded) -> f64 {
+        let needed = if best.load > self.load { 1.0 - self.errors.likely.powi(2) } else { 0.0 };
+        needed.clamp(MIN_CHANCE, 1.0)
+    }
+}
+
+/// Whether a target has clearly more errors than the others; `sum` includes its own share.
+fn is_suspect(own: ErrorShare, sum: f64, count: usize) -> bool {
+    own.certain > TOLERATED_ERRORS
+        && count > 1
+        && own.certain > (sum - own.likely) / (count - 1) as f64 + TOLERATED_ERRORS
+}
+
+/// Up to so many targets are all compared. Of more, `SAMPLED` random ones are.
+pub(crate) const SCANNED: usize = 32;
+const SAMPLED: usize = 8;
+/// More than a new request, and less than an old one that is known to be in progress.
+const GIVEN_UP_LOAD: f64 = 2.0;
+/// A slow or failing target keeps this part of its chance, so that it can warm up or recover.
+const MIN_CHANCE: f64 = 0.2;
+/// A difference in slowness that costs nothing: the logarithm of about 1.35.
+const TOLERATED_SLOWNESS: f64 = 0.3;
+/// A difference in the share of errors that costs nothing.
+const TOLERATED_ERRORS: f64 = 0.05;

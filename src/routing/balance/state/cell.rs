@@ -1,0 +1,370 @@
+//! One target at one node, as the traffic threads share it.
+//!
+//! A cell is what all rules know about the target (`address`). The cell of a rule that has had errors
+//! there also has a `health` for that rule (`rule_cells`). This file reads both; `attempt` updates them,
+//! and `pick` chooses between cells.
+
+mod address;
+mod ages;
+mod health;
+
+use std::num::NonZeroU16;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::Outlier;
+use tradewind_model::words;
+
+use self::address::Address;
+pub(crate) use self::health::Health;
+use super::ejection::State;
+use super::prior::Prior;
+use super::readings::Readings;
+use crate::balance::estimate::durations::Usual;
+use crate::balance::estimate::errors::ErrorShare;
+use crate::balance::estimate::place::{Location, Place};
+use crate::balance::estimate::shared::{millis, ms_between};
+use crate::balance::estimate::{Estimate, MAX_MS, MIN_MS, Snapshot, TTL};
+
+words! {
+    /// Whether a target may be sent to.
+    pub enum Standing {
+        /// Yes.
+        Ready = "ready",
+        /// Nothing is known of it: one request at a time.
+        Unknown = "unknown",
+        /// Its ejection has ended: the next request decides whether it returns.
+        HalfOpen = "half_open",
+        /// It failed too often.
+        Ejected = "ejected",
+        /// It fails the rule's health check; `TargetCell::standing` never returns this.
+        Down = "down",
+    }
+}
+
+/// The live numbers of one target.
+#[derive(Debug)]
+pub struct TargetCell {
+    pub(crate) address: Arc<Address>,
+    /// Its health for one rule.
+    own: Option<Arc<Health>>,
+}
+
+impl TargetCell {
+    /// A target of which only the hint is known, if there is one.
+    pub fn new(hint: Option<Duration>) -> TargetCell {
+        let cell = TargetCell { address: Arc::default(), own: None };
+        if let Some(hint) = hint {
+            cell.hint(hint);
+        }
+        cell
+    }
+
+    /// Another handle to the same numbers.
+    #[doc(hidden)]
+    pub fn share(&self) -> TargetCell {
+        TargetCell { address: self.address.clone(), own: self.own.clone() }
+    }
+
+    /// The cell of a rule that has its first error at this target.
+    pub(crate) fn with_own_health(&self, now: Moment) -> TargetCell {
+        let (own, shared) = (Health::default(), &self.address.health);
+        own.troubled.store(now);
+        own.ejection.end_slow_start();
+        own.restarted.store(shared.restarted.load());
+        own.quick.store(shared.quick.load());
+        TargetCell { address: self.address.clone(), own: Some(Arc::new(own)) }
+    }
+
+    /// The same for all cells of a target, while any of them exists.
+    pub(crate) fn key(&self) -> usize {
+        Arc::as_ptr(&self.address).addr()
+    }
+
+    pub(crate) fn has_own_health(&self) -> bool {
+        self.own.is_some()
+    }
+
+    /// The most specific health.
+    pub(crate) fn health(&self) -> &Health {
+        self.own.as_deref().unwrap_or(&self.address.health)
+    }
+
+    /// The health for all rules, and that for one rule if there is one.
+    pub(crate) fn healths(&self) -> impl Iterator<Item = &Health> {
+        std::iter::once(&self.address.health).chain(self.own.as_deref())
+    }
+
+    /// A rule says, or says anew, how far away it is.
+    pub fn hint(&self, net: Duration) {
+        self.address.distance.set_hint(net);
+    }
+
+    /// A rule names its region, of which this is a hash. Targets of different regions are different
+    /// places even where a load balancer next to the node hides their distances.
+    #[doc(hidden)]
+    pub fn set_region(&self, region: u32) {
+        self.address.region.store(region, Relaxed);
+    }
+
+    pub(crate) fn location(&self, set: Option<NonZeroU16>) -> Location {
+        Location { set, region: self.address.region.load(Relaxed), net: self.net_ms() as f32 }
+    }
+
+    /// An active health check has passed, which replaces the trial after failures to connect. If the
+    /// check had failed before, all ejections end.
+    #[doc(hidden)]
+    pub fn passed_check(&self, had_failed: bool, now: Moment) {
+        let health = &self.address.health;
+        if had_failed {
+            self.address.recovered.store(now);
+            self.address.failing_rules.store(0, Relaxed);
+            health.answer(now);
+        }
+        if had_failed || health.ejection.is_half_open(now) {
+            health.ejection.end(now);
+            health.errors.forgive(1.0);
+            self.address.failures.forgive(1.0);
+        }
+    }
+
+    /// Whether a health check has recovered since the last error.
+    pub(crate) fn has_recovered(&self) -> bool {
+        self.address.recovered.load() > self.health().troubled.load()
+    }
+
+    /// What a request of a rule is expected to take, apart from errors.
+    pub(crate) fn estimate(&self, place: Option<&Place>, usual: &Usual, now: Moment) -> Estimate {
+        let (net, in_flight) = (self.net_ms(), self.concurrency(usual));
+        let mut estimate = Estimate { net, usual: *usual, in_flight, ..Estimate::USUAL };
+        if let Some(since) = self.hangs_since(now) {
+            estimate.stall = MIN_HANG + ms_between(since, now) / usual.head.max(MIN_MS);
+        }
+        if let Some(place) = place {
+            place.weigh(&mut estimate, now);
+        }
+        if self.address.imported.load(Relaxed) && usual.head > 0.0 {
+            // A peer's mean may be that of other kinds of requests: the first response replaces it.
+            estimate.price = ((self.address.mean_ms.load() - net) / usual.head).max(1.0);
+        }
+        estimate
+    }
+
+    /// The estimate for a caller that names no rule.
+    pub(crate) fn general_estimate(&self, now: Moment) -> Estimate {
+        let place = self.address.place();
+        let ms = place.as_ref().map_or(0.0, |place| place.profile.load().median());
+        let mut estimate = self.estimate(place.as_deref(), &Usual { head: ms, whole: ms }, now);
+        if self.address.slowness.load() > NOTABLE_SLOWNESS {
+            estimate.price = estimate.price.max(self.address.slowness.load().exp());
+        }
+        Estimate { errors: self.address.failures.share(now).certain, ..estimate }
+    }
+
+    /// The requests that the target works on. Open bodies count only for a rule that streams, because
+    /// many idle tunnels would hide a queue of pages.
+    pub(crate) fn concurrency(&self, usual: &Usual) -> u32 {
+        let bodies = if usual.streams() { self.address.bodies.load(Relaxed) } else { 0 };
+        self.address.health.waiting().saturating_add(bodies)
+    }
+
+    /// Its failures and refusals.
+    pub(crate) fn errors(&self, now: Moment) -> ErrorShare {
+        let shares = self.healths().map(|health| health.errors.share(now));
+        shares.max_by(|a, b| a.likely.total_cmp(&b.likely)).unwrap_or_default()
+    }
+
+    pub(crate) fn hangs_since(&self, now: Moment) -> Option<Moment> {
+        self.healths().filter_map(|health| health.hangs_since(now)).min()
+    }
+
+    pub(crate) fn hangs(&self, now: Moment) -> bool {
+        self.healths().any(|health| health.hangs_since(now).is_some())
+    }
+
+    /// Whether it has hung for so long that operators should know, and gets only explorations.
+    #[doc(hidden)]
+    pub fn is_avoided_for_hang(&self, now: Moment) -> bool {
+        let explored = self.address.explored.load();
+        self.hangs_since(now).is_some_and(|since| explored.since(since) >= REPORTED_HANG)
+            && now.since(explored) < HANG_EVIDENCE_TTL
+    }
+
+    /// The next request goes there to find out whether the target is better than its estimate.
+    pub(crate) fn explore(&self, estimate: &Estimate, now: Moment) {
+        self.address.explored.store(now);
+        self.address.explored_ms.store(estimate.net + estimate.usual.head * estimate.slowdown());
+        if estimate.is_stalled() || self.standing(now) == Standing::HalfOpen {
+            self.healths().for_each(|health| health.restart(now));
+            self.address.ages.clear();
+        }
+        if estimate.is_stalled() {
+            // This limits the damage if the target only seems to have recovered.
+            self.health().ejection.slow_start(4);
+        }
+    }
+
+    /// Whether it may be sent to.
+    pub fn standing(&self, now: Moment) -> Standing {
+        let own = self.own.as_ref().map_or(State::InService, |own| own.ejection.state(now));
+        match own.max(self.address.health.ejection.state(now)) {
+            State::Ejected | State::Cleared => Standing::Ejected,
+            State::HalfOpen => Standing::HalfOpen,
+            State::InService if self.is_known(now) => Standing::Ready,
+            State::InService => Standing::Unknown,
+        }
+    }
+
+    /// Whether it is ejected for a fault that all of its visitors would meet.
+    pub(crate) fn fails_for_everybody(&self, now: Moment) -> bool {
+        self.healths().any(|health| health.ejection.concerns_everybody(now))
+    }
+
+    /// What is left of its ejection.
+    pub(crate) fn pause(&self, now: Moment) -> Duration {
+        self.healths().map(|health| health.ejection.pause(now)).max().unwrap_or_default()
+    }
+
+    /// Whether the last attempt failed.
+    pub fn is_failing(&self) -> bool {
+        self.failures_in_a_row() > 0
+    }
+
+    /// How many attempts have failed since the last success or ejection.
+    pub fn failures_in_a_row(&self) -> u32 {
+        self.healths().map(|health| health.ejection.failures_in_a_row.load(Relaxed)).sum()
+    }
+
+    /// Whether it was ejected at some time.
+    pub fn was_ejected(&self) -> bool {
+        self.healths().any(|health| health.ejection.has_happened())
+    }
+
+    /// The path for which the application answers with errors, as far as only one client saw them.
+    pub fn doubted_path(&self) -> Option<u32> {
+        self.health().ejection.doubted_path()
+    }
+
+    /// The same path works elsewhere: its errors are the target's.
+    pub fn confirm_errors(&self) {
+        self.health().ejection.confirm();
+    }
+
+    /// Whether the next request for the doubted path should go to another target, to find out
+    /// whether the path works there. True once for every few errors that do not count yet.
+    pub fn claim_comparison(&self, outlier: &Outlier) -> bool {
+        self.health().ejection.claim_comparison(outlier)
+    }
+
+    /// A body, or a tunnel, begins to flow.
+    pub fn body_begin(&self) {
+        self.address.bodies.fetch_add(1, Relaxed);
+    }
+
+    /// It has ended.
+    pub fn body_done(&self) {
+        self.address.bodies.fetch_sub(1, Relaxed);
+    }
+
+    /// Attempts that wait for a response head.
+    pub fn in_flight(&self) -> u32 {
+        self.address.health.in_flight()
+    }
+
+    /// Whether a target that is unknown or on trial may get a request. A trial for one rule does not
+    /// wait for the requests of others.
+    pub(crate) fn is_free(&self) -> bool {
+        self.health().ejection.is_free(self.health().waiting())
+    }
+
+    /// Whether it has as many requests as it may during its slow start.
+    pub(crate) fn is_full(&self) -> bool {
+        self.healths().any(Health::is_full)
+    }
+
+    /// Attempts, bodies and tunnels: what least_requests, limits and drain count.
+    pub fn open(&self) -> u32 {
+        self.in_flight().saturating_add(self.transfers())
+    }
+
+    /// Uploads, response bodies and tunnels.
+    pub(crate) fn transfers(&self) -> u32 {
+        let Address { bodies, health, .. } = &*self.address;
+        bodies.load(Relaxed).saturating_add(health.ejection.sending.load(Relaxed))
+    }
+
+    /// A connection took this long to open: the wire alone.
+    pub fn observe_connect(&self, rtt: Duration, now: Moment) {
+        self.address.distance.connected(millis(rtt).clamp(MIN_MS, MAX_MS), now);
+        // The request that waited for it reaches the target only now, so responses to later requests
+        // have not overtaken it there.
+        self.address.ended.fetch_add(1, Relaxed);
+    }
+
+    /// Whether there is an estimate or a response that is not too old, or a hint.
+    pub fn is_known(&self, now: Moment) -> bool {
+        self.is_sampled(now)
+            || self.address.distance.hinted().is_some()
+            || self.address.health.answered.age_ms(now) < millis(TTL)
+    }
+
+    /// Whether there is an estimate that is not too old; else peers are asked for theirs.
+    pub fn is_sampled(&self, now: Moment) -> bool {
+        self.address.is_sampled(now)
+    }
+
+    /// Whether its distance may have changed unnoticed: it has had no request for long, though it
+    /// is not forgotten yet.
+    pub fn is_unvisited(&self, now: Moment) -> bool {
+        let is_idle = now.since(self.address.sampled.load()) >= TTL / 2;
+        self.is_sampled(now) && is_idle && self.address.distance.is_old(now)
+    }
+
+    /// How many may be in flight during its slow start; none after it.
+    pub fn cap(&self) -> Option<u32> {
+        self.healths().filter_map(|health| health.ejection.limit()).min()
+    }
+
+    /// The numbers now.
+    pub fn snapshot(&self, now: Moment) -> Snapshot {
+        let Estimate { net, stall, .. } = self.general_estimate(now);
+        let slow = self.readings(now).map_or(net, |readings| readings.latency_ms);
+        Snapshot {
+            net,
+            sb: None,
+            fast: slow + (slow - net).max(0.0) * (stall - 1.0),
+            slow,
+            err: self.address.failures.share(now).likely,
+            decay: 1.0,
+            err_decay: 1.0,
+            in_flight: self.in_flight(),
+            outstanding_ms: self.address.ages.mean_ms(now),
+        }
+    }
+
+    /// The network round trip in milliseconds: measured, reported or hinted, and else 0.
+    pub fn net_ms(&self) -> f64 {
+        self.address.distance.ms()
+    }
+
+    /// Begins with what peers say, unless there are samples of one's own.
+    pub fn import(&self, prior: &Prior, now: Moment) -> bool {
+        self.address.import(prior, now)
+    }
+
+    /// Raw numbers for peers and status pages; none while nothing was measured or reported.
+    pub fn readings(&self, now: Moment) -> Option<Readings> {
+        self.address.readings(now)
+    }
+}
+
+/// A target whose responses take more than three times the median is called slow.
+const NOTABLE_SLOWNESS: f64 = 1.1;
+/// A target that has just begun to hang takes at least so many times as long as usual.
+const MIN_HANG: f64 = 2.0;
+/// A shorter hang may be a pause, or a few reports.
+const REPORTED_HANG: Duration = Duration::from_secs(5);
+/// Without requests, nothing would show that a hang has ended.
+const HANG_EVIDENCE_TTL: Duration = Duration::from_secs(60);

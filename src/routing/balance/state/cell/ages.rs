@@ -1,0 +1,76 @@
+//! The ages of a few requests that wait at a target. An old request probably occupies its worker for
+//! much longer, so it counts as more load than a new one.
+//!
+//! That matters only where a target has few workers, so requests beyond the first few are not held.
+
+use tradewind_model::moment::Moment;
+
+use crate::balance::estimate::shared::{Float, SharedMoment, ms_between};
+
+/// When some requests began, and the median service times of their rules.
+#[derive(Debug, Default)]
+pub(crate) struct Ages {
+    /// `Moment::START` in a free slot.
+    begun: [SharedMoment; SLOTS],
+    median_ms: [Float; SLOTS],
+}
+
+impl Ages {
+    pub(crate) fn add(&self, begun: Moment, median_ms: f64) {
+        if let Some(slot) = self.begun.iter().position(|slot| slot.replace(Moment::START, begun)) {
+            self.median_ms[slot].store(median_ms);
+        }
+    }
+
+    pub(crate) fn remove(&self, begun: Moment) {
+        // The request may not have got a slot.
+        let _ = self.begun.iter().any(|slot| slot.replace(begun, Moment::START));
+    }
+
+    pub(crate) fn clear(&self) {
+        self.begun.iter().for_each(|slot| slot.store(Moment::START));
+    }
+
+    /// What the requests count together, beyond 1 each. It is a mean: when all targets have become slow, a
+    /// sum would make two old requests outweigh the four new ones that leave another target no worker.
+    pub(crate) fn extra_load(&self, net_ms: f64, now: Moment) -> f64 {
+        let extra = |(age_ms, median_ms): (f64, f64)| {
+            ((age_ms - net_ms) / median_ms.max(f64::MIN_POSITIVE)).clamp(1.0, MAX_LOAD) - 1.0
+        };
+        let add = |(sum, count): (f64, f64), extra| (sum + extra, count + 1.0);
+        let (sum, count) = self.held(now).map(extra).fold((0.0, 0.0), add);
+        sum / count.max(1.0)
+    }
+
+    /// Their mean age in ms.
+    pub(crate) fn mean_ms(&self, now: Moment) -> f64 {
+        let sum: f64 = self.held(now).map(|(age_ms, _)| age_ms).sum();
+        sum / self.held(now).count().max(1) as f64
+    }
+
+    fn held(&self, now: Moment) -> impl Iterator<Item = (f64, f64)> {
+        let slots = self.begun.iter().map(SharedMoment::load).zip(&self.median_ms);
+        let held = slots.filter(|(begun, _)| *begun != Moment::START);
+        held.map(move |(begun, median_ms)| (ms_between(begun, now), median_ms.load()))
+    }
+}
+
+const SLOTS: usize = 4;
+/// What one request counts at the most. A long poll must not keep all traffic from its target.
+const MAX_LOAD: f64 = 4.0;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::samples::ms;
+
+    #[test]
+    fn several_old_requests_add_no_more_than_one() {
+        let ages = Ages::default();
+        for begun in [1.0, 2.0, 3.0] {
+            ages.add(Moment::START + ms(begun), 100.0);
+            assert_eq!(ages.extra_load(0.0, Moment::START + ms(100.0)), 0.0);
+            assert_eq!(ages.extra_load(0.0, Moment::START + ms(900.0)), 3.0);
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! What a node knows about its targets (`cell`) and about the traffic of each rule (`selector`).
+//!
+//! The traffic threads share all of it without a lock. `attempt` writes it, and `choose` reads it.
+
+pub(crate) mod cell;
+pub(crate) mod ejection;
+pub(crate) mod readings;
+pub(crate) mod rule_cells;
+pub(crate) mod selector;
+
+pub mod prior;

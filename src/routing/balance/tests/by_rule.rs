@@ -1,0 +1,250 @@
+//! Whom a fault concerns: all rules or one, all visitors or only new ones.
+
+use tradewind_model::reports::outcome::{Fault, RequestOutcome};
+
+use super::*;
+use crate::balance::Witness;
+use crate::balance::choose::levels::keeps_client;
+use crate::balance::explain::explain;
+use crate::balance::handicap::Handicap;
+
+const UNAVAILABLE: Fault = Fault::Unavailable { retry_after: None };
+
+/// A target of two rules.
+struct Shared {
+    cell: TargetCell,
+    rules: [Selector; 2],
+    now: Moment,
+}
+
+impl Shared {
+    fn new() -> Shared {
+        let (cell, _, now) = trained(&[10.0; 20]);
+        Shared { cell, rules: Default::default(), now }
+    }
+
+    fn cell(&self, rule: usize) -> TargetCell {
+        self.rules[rule].cells().of(&self.cell).share()
+    }
+
+    /// A request of the first rule, from this client.
+    fn request(&mut self, client: Option<u64>, has_good_head: bool, outcome: RequestOutcome) {
+        let (cell, rule) = (self.cell(0), &self.rules[0]);
+        let mut attempt = cell.begin_in(rule, None, self.now);
+        self.now = self.now + ms(10.0);
+        client.into_iter().for_each(|client| attempt.witnessed(Witness::new(client, 7)));
+        if has_good_head {
+            cell.respond(&mut attempt, self.now, rule);
+        }
+        cell.end(attempt, self.now, outcome, rule, &Outlier::default(), 0.5);
+    }
+
+    fn eject(&mut self, fault: Fault) {
+        (0..5).for_each(|_| self.request(None, false, RequestOutcome::Failed(fault)));
+    }
+
+    fn standings(&self) -> [Standing; 2] {
+        [0, 1].map(|rule| self.cell(rule).standing(self.now))
+    }
+
+    fn keeps_visitors(&self) -> bool {
+        let cells = [self.cell(0), TargetCell::new(None)];
+        let candidate = |at: usize| Candidate {
+            cell: &cells[at],
+            weight: 1,
+            set: None,
+            identity: 0,
+            down: false,
+        };
+        keeps_client(None, 0, 2, candidate, &Outlier::default(), self.now)
+    }
+}
+
+#[test]
+fn only_failures_to_connect_eject_a_target_for_other_rules() {
+    for fault in
+        [Fault::Unreachable, Fault::NoResponse, Fault::TimedOut, Fault::Application, UNAVAILABLE]
+    {
+        let mut target = Shared::new();
+        target.eject(fault);
+        let other = if fault == Fault::Unreachable { Standing::Ejected } else { Standing::Ready };
+        assert_eq!(target.standings(), [Standing::Ejected, other], "{fault:?}");
+    }
+}
+
+#[test]
+fn a_trial_does_not_wait_for_other_rules_and_the_fault_is_forgotten_after_it() {
+    let mut target = Shared::new();
+    target.eject(UNAVAILABLE);
+    let _busy = target.cell.begin_in(&target.rules[1], None, target.now);
+    target.now = target.now + Duration::from_secs(2);
+    assert!(target.standings()[0] == Standing::HalfOpen && target.cell(0).is_free());
+    for has_own_health in [true, false] {
+        target.request(None, true, RequestOutcome::Good);
+        assert_eq!(target.standings(), [Standing::Ready; 2]);
+        assert_eq!(target.cell(0).has_own_health(), has_own_health);
+        target.now = target.now + Duration::from_secs(61);
+    }
+}
+
+#[test]
+fn failures_after_good_heads_eject_unless_whole_responses_come_between_them() {
+    for (succeeds_too, expected) in [(false, Standing::Ejected), (true, Standing::Ready)] {
+        let mut target = Shared::new();
+        for client in 0..5 {
+            target.request(Some(client), true, RequestOutcome::Failed(Fault::Application));
+            if succeeds_too {
+                target.request(Some(client), true, RequestOutcome::Good);
+            }
+        }
+        assert_eq!(target.standings()[0], expected);
+    }
+}
+
+#[test]
+fn refusals_eject_nobody_and_are_no_latency_samples() {
+    let mut target = Shared { cell: TargetCell::new(None), ..Shared::new() };
+    (0..50).for_each(|client| target.request(Some(client), false, RequestOutcome::Refused));
+    assert_eq!(target.standings(), [Standing::Ready; 2], "it has had its first request");
+    assert_eq!(target.cell.readings(target.now), None);
+}
+
+#[test]
+fn sticky_visitors_leave_an_ejected_target_only_if_it_fails_for_everybody() {
+    for (clients, stay) in [(1, true), (2, true), (5, false)] {
+        let mut target = Shared::new();
+        for request in 0..5 {
+            target.request(Some(request % clients), false, RequestOutcome::Failed(UNAVAILABLE));
+        }
+        assert_eq!((target.standings()[0], target.keeps_visitors()), (Standing::Ejected, stay));
+        target.now = target.now + Duration::from_secs(2);
+        target.request(Some(0), false, RequestOutcome::Failed(UNAVAILABLE));
+        assert_eq!(target.keeps_visitors(), clients == 1, "after a failed trial");
+    }
+    for fault in [Fault::Unreachable, Fault::TimedOut] {
+        let mut target = Shared::new();
+        target.eject(fault);
+        assert!(!target.keeps_visitors(), "{fault:?}");
+    }
+}
+
+#[test]
+fn a_check_that_recovers_ends_an_ejection_and_one_that_never_failed_only_proves_connections() {
+    for fault in [Fault::Unreachable, UNAVAILABLE] {
+        let mut target = Shared::new();
+        target.eject(fault);
+        target.now = target.now + ms(1.0);
+        target.cell.passed_check(false, target.now);
+        assert_eq!(target.standings()[0], Standing::Ejected);
+        target.cell.passed_check(true, target.now);
+        assert_eq!(target.standings()[0], Standing::Ready);
+
+        target.eject(fault);
+        target.now = target.now + Duration::from_secs(5);
+        target.cell.passed_check(false, target.now);
+        assert_eq!(target.standings()[0] == Standing::Ready, fault == Fault::Unreachable);
+    }
+}
+
+#[test]
+fn errors_of_many_quiet_rules_count_for_all_unless_another_rule_succeeds_between_them() {
+    for (succeeds_too, expected) in [(false, Standing::Ejected), (true, Standing::Ready)] {
+        let mut target = Shared::new();
+        for _ in 0..5 {
+            assert_eq!(target.standings()[1], Standing::Ready);
+            target.request(None, false, RequestOutcome::Failed(UNAVAILABLE));
+            target.rules[0] = Selector::default();
+            if succeeds_too {
+                target.request(None, true, RequestOutcome::Good);
+            }
+        }
+        assert_eq!(target.standings()[1], expected);
+    }
+}
+
+#[test]
+fn a_rule_that_keeps_failing_leaves_the_trial_of_the_address_to_the_others() {
+    let mut target = Shared::new();
+    for _ in 0..5 {
+        target.rules[0] = Selector::default();
+        target.request(None, false, RequestOutcome::Failed(UNAVAILABLE));
+    }
+    target.now = target.now + Duration::from_secs(2);
+    target.request(None, false, RequestOutcome::Failed(UNAVAILABLE));
+    assert_eq!(target.standings(), [Standing::Ejected, Standing::HalfOpen]);
+    target.rules.swap(0, 1);
+    target.request(None, true, RequestOutcome::Good);
+    assert_eq!(target.standings(), [Standing::Ready, Standing::Ejected]);
+}
+
+#[test]
+fn refusals_make_a_target_suspect_for_a_new_rule_only_if_several_rules_have_met_them() {
+    for are_several in [false, true] {
+        let mut target = Shared::new();
+        for client in 0..10 {
+            target.request(Some(client), false, RequestOutcome::Refused);
+            if are_several {
+                target.rules[0] = Selector::default();
+            }
+        }
+        assert_eq!(target.cell(1).errors(target.now).certain > 0.0, are_several);
+    }
+}
+
+/// Two targets of a rule that chooses by latency, after 200 requests of 10 ms each.
+fn siblings(first_outcome: RequestOutcome) -> ([TargetCell; 2], Selector, Moment) {
+    let (cells, rule, mut now) = ([None; 2].map(TargetCell::new), Selector::default(), start());
+    for (at, outcome) in [(0, first_outcome), (1, RequestOutcome::Good)].repeat(200) {
+        cells[at].observe_connect(ms(1.0), now);
+        choose(&cells, &[1, 1], &rule, now, 1);
+        let cell = rule.cells().of(&cells[at]).share();
+        let attempt = cell.begin_in(&rule, None, now);
+        now = now + ms(10.0);
+        cell.end(attempt, now, outcome, &rule, &Outlier::default(), 0.5);
+    }
+    (cells, rule, now)
+}
+
+#[test]
+fn visitors_who_give_up_leave_a_hanging_target_but_cancellations_and_long_polls_move_nobody() {
+    for (patience_ms, stay) in [(3_000.0, false), (5.0, true), (30_000.0, true)] {
+        let ([cell, _], rule, now) = siblings(RequestOutcome::Good);
+        let mut target = Shared { cell, rules: [rule, Selector::default()], now };
+        let has_stayed = (0..15).all(|_| {
+            let (cell, rule) = (target.cell(0), &target.rules[0]);
+            let attempt = cell.begin_in(rule, None, target.now);
+            target.now = target.now + ms(patience_ms);
+            cell.end(
+                attempt,
+                target.now,
+                RequestOutcome::Abandoned,
+                rule,
+                &Outlier::default(),
+                0.5,
+            );
+            target.keeps_visitors()
+        });
+        assert_eq!(has_stayed, stay, "{patience_ms} ms");
+    }
+}
+
+#[test]
+fn a_reduced_share_has_a_reason() {
+    for (outcome, reason) in
+        [(RequestOutcome::Good, None), (RequestOutcome::Refused, Some(Handicap::Refusing))]
+    {
+        let (cells, rule, now) = siblings(outcome);
+        let own = rule.cells();
+        let candidates = cells.each_ref().map(|cell| Candidate {
+            cell: own.of(cell),
+            weight: 1,
+            set: None,
+            identity: 0,
+            down: false,
+        });
+        let criteria =
+            Criteria { balance: &Balance::Latency, outlier: &Outlier::default(), key: None };
+        let all = explain(criteria, &candidates, &rule, now);
+        assert_eq!(Handicap::beside_siblings(&all, &candidates, |_, _| true, now), [reason, None]);
+    }
+}

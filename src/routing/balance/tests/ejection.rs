@@ -1,0 +1,280 @@
+//! How a target is taken out of service and returns, and how many of a rule's are out at once.
+
+use std::collections::BTreeSet;
+
+use rand::RngExt;
+use tradewind_model::reports::outcome::Fault;
+
+use super::*;
+use crate::balance::choose::eligible::Eligible;
+use crate::balance::state::ejection::{Ejection, Failure, State, Witness};
+
+/// The states of the machine, and `HalfOpen` with a request under way.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum At {
+    InService,
+    Ejected,
+    Cleared,
+    HalfOpen,
+    OnTrial,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Event {
+    Picked,
+    Aborted,
+    Success,
+    Failure,
+    FailuresInARow,
+    WithRetryAfter,
+    PauseEnds,
+}
+
+/// One target, the requests that it has, and the time.
+struct Target {
+    ejection: Ejection,
+    in_flight: u32,
+    now: Moment,
+}
+
+impl Target {
+    fn new(at: At) -> Target {
+        let mut target = Target { ejection: Ejection::default(), in_flight: 0, now: start() };
+        let events: &[Event] = match at {
+            At::InService => &[],
+            At::Ejected => &[Event::FailuresInARow],
+            At::Cleared => &[Event::FailuresInARow, Event::Success],
+            At::HalfOpen => &[Event::FailuresInARow, Event::PauseEnds],
+            At::OnTrial => &[Event::FailuresInARow, Event::PauseEnds, Event::Picked],
+        };
+        events.iter().for_each(|event| target.apply(*event));
+        assert_eq!(target.at(), at);
+        target
+    }
+
+    fn apply(&mut self, event: Event) {
+        let outlier = &Outlier::default();
+        let fail = |count, retry_after| {
+            let (witness, spared, pay) = (None, false, &|| false);
+            let failure = Failure {
+                fault: Fault::Unavailable { retry_after },
+                outlier,
+                unit: 0.5,
+                witness,
+                spared,
+                pay,
+            };
+            (0..count).for_each(|_| self.ejection.failed(&failure, self.now));
+        };
+        match event {
+            Event::Picked => self.in_flight += 1,
+            Event::Aborted => {}
+            Event::Success => _ = self.ejection.succeeded(self.now),
+            Event::Failure => fail(1, None),
+            Event::FailuresInARow => fail(outlier.consecutive, None),
+            Event::WithRetryAfter => fail(outlier.consecutive, Some(Duration::from_secs(9))),
+            Event::PauseEnds => self.now = self.now + self.ejection.pause(self.now),
+        }
+        if !matches!(event, Event::Picked | Event::PauseEnds) {
+            self.in_flight = self.in_flight.saturating_sub(1);
+        }
+    }
+
+    fn at(&self) -> At {
+        match self.ejection.state(self.now) {
+            State::InService => At::InService,
+            State::Ejected => At::Ejected,
+            State::Cleared => At::Cleared,
+            State::HalfOpen if self.ejection.is_free(self.in_flight) => At::HalfOpen,
+            State::HalfOpen => At::OnTrial,
+        }
+    }
+}
+
+#[test]
+fn every_event_in_every_state_leads_where_the_table_says() {
+    use At::{Cleared, Ejected, HalfOpen, InService, OnTrial};
+    let table = [
+        (Event::Picked, [InService, Ejected, Cleared, OnTrial, OnTrial]),
+        (Event::Aborted, [InService, Ejected, Cleared, HalfOpen, HalfOpen]),
+        (Event::Success, [InService, Cleared, Cleared, InService, InService]),
+        (Event::Failure, [InService, Ejected, Cleared, Ejected, Ejected]),
+        (Event::FailuresInARow, [Ejected, Ejected, Cleared, Ejected, Ejected]),
+        (Event::WithRetryAfter, [Ejected, Ejected, Ejected, Ejected, Ejected]),
+        (Event::PauseEnds, [InService, HalfOpen, InService, HalfOpen, OnTrial]),
+    ];
+    for (event, expected) in table {
+        for (before, after) in [InService, Ejected, Cleared, HalfOpen, OnTrial].iter().zip(expected)
+        {
+            let mut target = Target::new(*before);
+            target.apply(event);
+            assert_eq!(target.at(), after, "{event:?} while {before:?}");
+        }
+    }
+}
+
+#[test]
+fn errors_of_an_application_count_once_more_than_one_client_or_path_has_met_them() {
+    let outlier = Outlier::default();
+    let meets = |ejection: &Ejection, client, path| {
+        let witness = Some(Witness::new(client, path));
+        let failure = Failure {
+            fault: Fault::Application,
+            outlier: &outlier,
+            unit: 0.5,
+            witness,
+            spared: false,
+            pay: &|| false,
+        };
+        ejection.failed(&failure, start());
+        ejection.state(start()) == State::Ejected
+    };
+    let one = Ejection::default();
+    assert!((0..100).all(|_| !meets(&one, 1, 1)), "one visitor reloads a page");
+    assert_eq!(one.doubted_path(), Some(1));
+    assert!(meets(&one, 2, 1), "it fails for somebody else, too");
+
+    let fast = Ejection::default();
+    let met = (1..).take_while(|client| !meets(&fast, *client, 1)).count();
+    assert_eq!(met + 1, outlier.consecutive as usize, "as fast as any other failure");
+    assert_eq!(fast.doubted_path(), None);
+
+    let elsewhere = Ejection::default();
+    assert!((0..9).all(|_| !meets(&elsewhere, 1, 1)));
+    elsewhere.confirm();
+    assert!(meets(&elsewhere, 1, 1), "another target serves the page");
+
+    let mended = Ejection::default();
+    assert!((0..9).all(|_| !meets(&mended, 1, 1)));
+    mended.succeeded(start());
+    assert!(!meets(&mended, 2, 2), "they are not in a row");
+}
+
+#[test]
+fn an_ejected_target_is_tried_again_in_time_and_never_are_more_out_than_allowed() {
+    let mut most_ejected = 0;
+    for seed in 0..100 {
+        println!("seed {seed}");
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let selector = Selector::default();
+        let cells: Vec<TargetCell> =
+            (0..rng.random_range(1..12)).map(|_| TargetCell::new(None)).collect();
+        let outlier = Outlier {
+            consecutive: rng.random_range(1..4),
+            eject_for: Duration::from_secs(rng.random_range(1..40)),
+            max_ejected: rng.random_range(0.0..1.0),
+        };
+        let candidates: Vec<Candidate<'_>> = cells
+            .iter()
+            .map(|cell| Candidate { cell, weight: 1, set: None, identity: 0, down: false })
+            .collect();
+        let usable = |now| -> Vec<usize> {
+            let eligible = Eligible::look(&outlier, &candidates, None, now, &[]);
+            eligible.map(|eligible| eligible.usable().collect()).unwrap_or_default()
+        };
+        let most = ((outlier.max_ejected * cells.len() as f64) as usize).max(1);
+        let mut now = start();
+        for _ in 0..300 {
+            now = now + ms(rng.random_range(0.0..800.0));
+            let cell = &cells[rng.random_range(0..cells.len())];
+            let seconds = Duration::from_secs(rng.random_range(0..60));
+            let outcome = match rng.random_range(0..6) {
+                0 => SUCCESS,
+                1 => Outcome::Aborted,
+                2 => Outcome::ServerFailure { retry_after: Some(seconds) },
+                _ => FAILURE,
+            };
+            let attempt = cell.begin(now);
+            cell.finish(attempt, now, outcome, &selector, &outlier, rng.random_range(0.0..1.0));
+
+            let ejected = |index: &usize| cells[*index].standing(now) == Standing::Ejected;
+            let in_use = usable(now);
+            let out = (0..cells.len()).filter(|index| ejected(index) && !in_use.contains(index));
+            let out = out.count();
+            assert!(out <= most, "{out} of {} for {outlier:?}", cells.len());
+            most_ejected = most_ejected.max(out);
+            let later = now + outlier.eject_for;
+            assert_eq!(usable(later).len(), cells.len(), "all are tried again for {outlier:?}");
+        }
+    }
+    assert!(most_ejected > 5, "{most_ejected}");
+}
+
+const NOW: Moment = Moment::START;
+
+/// A target; ejected for so many seconds where there is a number.
+fn target(seconds: Option<u64>) -> TargetCell {
+    let (cell, selector) = (TargetCell::new(None), Selector::default());
+    let finish = |outcome| {
+        let attempt = cell.begin(NOW);
+        cell.finish(attempt, NOW, outcome, &selector, &Outlier::default(), 0.5);
+    };
+    finish(Outcome::Success);
+    if let Some(seconds) = seconds {
+        let retry_after = Some(Duration::from_secs(seconds));
+        for _ in 0..Outlier::default().consecutive {
+            finish(Outcome::ServerFailure { retry_after });
+        }
+    }
+    cell
+}
+
+/// Which get traffic, where the last `down` fail their check.
+fn served(max_ejected: f64, ejected: &[Option<u64>], down: usize) -> Vec<usize> {
+    let cells: Vec<TargetCell> = ejected.iter().map(|seconds| target(*seconds)).collect();
+    let candidate = |(index, cell)| Candidate {
+        cell,
+        weight: 1,
+        set: None,
+        identity: 0,
+        down: index >= ejected.len() - down,
+    };
+    let candidates: Vec<Candidate<'_>> = cells.iter().enumerate().map(candidate).collect();
+    let (selector, mut rng) = (Selector::default(), ChaCha8Rng::seed_from_u64(1));
+    let outlier = Outlier { max_ejected, ..Outlier::default() };
+    let criteria = Criteria { balance: &Balance::RoundRobin, outlier: &outlier, key: None };
+    let chosen =
+        (0..100).filter_map(|_| match pick(criteria, &candidates, &selector, NOW, &mut rng, &[]) {
+            Picked::Target(index) => Some(index),
+            Picked::NoneReady(_) => None,
+        });
+    chosen.collect::<BTreeSet<usize>>().into_iter().collect()
+}
+
+/// Ten targets, the first of them ejected for so long.
+fn of_ten(max_ejected: f64, ejected: &[u64], down: usize) -> Vec<usize> {
+    let mut all = [None; 10];
+    for (one, seconds) in all.iter_mut().zip(ejected) {
+        *one = Some(*seconds);
+    }
+    served(max_ejected, &all, down)
+}
+
+#[test]
+fn beyond_the_bound_those_ejected_longest_stay_out() {
+    assert_eq!(of_ten(0.3, &[9, 9, 9], 0), [3, 4, 5, 6, 7, 8, 9]);
+    assert_eq!(of_ten(0.3, &[9, 5, 8, 7], 0), [1, 4, 5, 6, 7, 8, 9]);
+    assert_eq!(of_ten(0.3, &[5, 9, 5, 9, 5], 0), [2, 4, 5, 6, 7, 8, 9], "the first of equals");
+    assert_eq!(of_ten(0.35, &[6, 7, 8, 9], 0), [0, 4, 5, 6, 7, 8, 9], "rounded down");
+    assert_eq!(of_ten(0.3, &[5, 6, 7], 1), [3, 4, 5, 6, 7, 8], "a check is no ejection");
+}
+
+#[test]
+fn one_may_always_be_kept_out_but_where_none_shall_be() {
+    assert_eq!(served(0.3, &[Some(9), None, None], 0), [1, 2]);
+    assert_eq!(of_ten(0.01, &[9], 0), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+    assert_eq!(of_ten(0.0, &[9], 0), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
+}
+
+#[test]
+fn above_half_or_the_bound_if_that_is_higher_ejection_is_ignored() {
+    assert_eq!(of_ten(0.5, &[9; 5], 0), [5, 6, 7, 8, 9]);
+    assert_eq!(of_ten(0.5, &[9; 6], 0).len(), 10);
+    assert_eq!(of_ten(0.5, &[9; 3], 3).len(), 7);
+    assert_eq!(of_ten(0.3, &[9; 6], 0).len(), 10);
+    assert_eq!(of_ten(0.7, &[9; 7], 0), [7, 8, 9]);
+    assert_eq!(of_ten(0.7, &[9; 8], 0).len(), 10);
+    assert_eq!(of_ten(1.0, &[9; 9], 0), [9]);
+    assert_eq!(of_ten(1.0, &[9; 4], 5), [4]);
+    assert_eq!(of_ten(1.0, &[9; 10], 0).len(), 10, "better than none");
+}

@@ -1,0 +1,166 @@
+//! What counts as evidence against a target, and how it is put into words.
+
+use super::*;
+use crate::balance::choose::pick::unmeasured;
+use crate::balance::explain::explain;
+use crate::balance::handicap::Handicap;
+
+/// A rule whose requests take 20 ms, with a target next door and one 90 ms away.
+struct Regions {
+    cells: [TargetCell; 2],
+    selector: Selector,
+    now: Moment,
+}
+
+impl Regions {
+    fn new() -> Regions {
+        let cells = [TargetCell::new(None), TargetCell::new(Some(ms(250.0)))];
+        let mut regions = Regions { cells, selector: Selector::default(), now: start() };
+        regions.cells[0].observe_connect(ms(1.0), regions.now);
+        regions.cells[1].observe_connect(ms(90.0), regions.now);
+        for _ in 0..200 {
+            assert_eq!(regions.next(), 0);
+            regions.answer(21.0);
+        }
+        regions
+    }
+
+    fn next(&self) -> usize {
+        match choose(&self.cells, &[1, 1], &self.selector, self.now, 1) {
+            Picked::Target(index) => index,
+            none => panic!("{none:?}"),
+        }
+    }
+
+    /// A request to the near target, which is answered after this time.
+    fn answer(&mut self, took: f64) {
+        let attempt = self.begin(took);
+        self.finish(attempt, SUCCESS);
+    }
+
+    /// Begins a request to the near target, and lets this time pass.
+    fn begin(&mut self, then: f64) -> Attempt {
+        let attempt = self.cells[0].begin_for(&self.selector, self.now);
+        self.now = self.now + ms(then);
+        attempt
+    }
+
+    fn finish(&self, attempt: Attempt, outcome: Outcome) {
+        self.cells[0].finish(attempt, self.now, outcome, &self.selector, &Outlier::default(), 0.5);
+    }
+
+    fn candidates(&self) -> [Candidate<'_>; 2] {
+        let candidate = |cell| Candidate { cell, weight: 1, set: None, identity: 0, down: false };
+        self.cells.each_ref().map(candidate)
+    }
+
+    /// Why requests go to the far target.
+    fn handicap(&self) -> Option<Handicap> {
+        let (balance, outlier) = (&Balance::Latency, &Outlier::default());
+        let criteria = Criteria { balance, outlier, key: None };
+        let all = explain(criteria, &self.candidates(), &self.selector, self.now);
+        let handicaps = Handicap::of_rule(&all, |_, _| true);
+        assert_eq!(handicaps[1], None, "no target is farther");
+        handicaps[0]
+    }
+}
+
+#[test]
+fn old_requests_among_answered_ones_say_nothing() {
+    let mut regions = Regions::new();
+    let polls: Vec<Attempt> = (0..30)
+        .map(|_| {
+            let poll = regions.begin(300.0);
+            regions.answer(21.0);
+            poll
+        })
+        .collect();
+    assert_eq!((regions.next(), regions.handicap()), (0, None));
+    polls.into_iter().for_each(|poll| regions.finish(poll, SUCCESS));
+    assert_eq!(regions.next(), 0, "nor do their responses, all at once");
+}
+
+#[test]
+fn three_overdue_requests_are_a_hang_until_a_later_one_is_answered() {
+    let mut regions = Regions::new();
+    let mut lost = vec![regions.begin(500.0), regions.begin(500.0)];
+    assert_eq!(regions.handicap(), None);
+    lost.push(regions.begin(500.0));
+    assert!(matches!(regions.handicap(), Some(Handicap::Stalled(factor)) if factor > 20.0));
+    let shown = Handicap::of_target(&regions.cells[0], regions.now).unwrap().to_string();
+    assert!(shown.starts_with("it hangs or has become slow"), "{shown}");
+    regions.answer(21.0);
+    assert_eq!(regions.handicap(), None);
+}
+
+#[test]
+fn clients_that_give_up_only_make_a_target_look_worse() {
+    let mut regions = Regions::new();
+    let give_up = |regions: &mut Regions, after| {
+        let attempt = regions.begin(after);
+        regions.finish(attempt, Outcome::Aborted);
+    };
+    (0..50).for_each(|_| give_up(&mut regions, 5.0));
+    assert_eq!(regions.handicap(), None, "they did not wait as long as usual");
+    (0..3).for_each(|_| give_up(&mut regions, 7_000.0));
+    (0..50).for_each(|_| give_up(&mut regions, 5.0));
+    assert!(matches!(regions.handicap(), Some(Handicap::Stalled(_))));
+    assert_eq!(regions.cells[0].standing(regions.now), Standing::Ready, "clients eject nobody");
+}
+
+#[test]
+fn timeouts_of_a_hang_that_is_over_do_not_count() {
+    let mut regions = Regions::new();
+    let lost: Vec<Attempt> = (0..8).map(|_| regions.begin(50.0)).collect();
+    regions.now = regions.now + Duration::from_secs(30);
+    assert_eq!(regions.next(), 0, "an exploration");
+    regions.answer(21.0);
+    lost.into_iter().for_each(|attempt| regions.finish(attempt, Outcome::TimedOut));
+    assert_eq!((regions.next(), regions.handicap()), (0, None));
+    assert_eq!(regions.cells[0].in_flight(), 0);
+}
+
+#[test]
+fn timeouts_of_a_hang_that_goes_on_eject_the_target() {
+    let mut regions = Regions::new();
+    let lost: Vec<Attempt> = (0..8).map(|_| regions.begin(50.0)).collect();
+    regions.now = regions.now + Duration::from_secs(30);
+    assert_eq!(regions.next(), 0, "an exploration");
+    regions.begin(1_000.0);
+    lost.into_iter().for_each(|attempt| regions.finish(attempt, Outcome::TimedOut));
+    assert_eq!(regions.cells[0].standing(regions.now), Standing::Ejected);
+}
+
+#[test]
+fn failures_are_named_as_the_reason() {
+    let mut regions = Regions::new();
+    for (expected, successes) in [(Handicap::Failing, true), (Handicap::Ejected, false)] {
+        for _ in 0..15 {
+            let attempt = regions.begin(1.0);
+            regions.finish(attempt, FAILURE);
+            if successes {
+                regions.answer(21.0);
+            }
+        }
+        assert_eq!(regions.handicap(), Some(expected));
+    }
+}
+
+#[test]
+fn long_requests_over_kept_connections_do_not_make_a_target_far() {
+    let mut regions = Regions::new();
+    (0..100).for_each(|_| regions.answer(10_000.0));
+    assert_eq!(regions.cells[0].net_ms(), 1.0);
+}
+
+#[test]
+fn a_long_distance_is_confirmed_and_all_are_measured_once_in_five_minutes() {
+    let regions = Regions::new();
+    let due = |seconds| {
+        let now = regions.now + Duration::from_secs(seconds);
+        unmeasured(&regions.candidates(), 0, &regions.selector, now)
+    };
+    let confirmations: Vec<_> = (0..250).filter(|second| due(*second) == [1]).collect();
+    assert_eq!(confirmations, [0, 5, 25, 105]);
+    assert_eq!([due(301), due(303), due(406)], [vec![0], vec![], vec![1]]);
+}

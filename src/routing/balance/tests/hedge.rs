@@ -1,0 +1,115 @@
+//! When a request is late, and how much work its copies may add.
+
+use super::*;
+use crate::balance::hedge::Hedging;
+
+/// A rule after so many responses of 100 ms.
+fn warm(responses: usize) -> (TargetCell, Selector, Moment) {
+    warm_at(0.1, responses)
+}
+
+fn warm_at(round_trip_ms: f64, responses: usize) -> (TargetCell, Selector, Moment) {
+    let (cell, selector, mut now) = trained(&[]);
+    cell.observe_connect(ms(round_trip_ms), now);
+    for _ in 0..responses {
+        exchange(&cell, &selector, &mut now, 100.0, SUCCESS);
+        Hedging(&selector).earn(&cell, ms(100.0));
+    }
+    (cell, selector, now)
+}
+
+#[test]
+fn a_request_is_late_after_two_medians_and_losers_do_not_change_that() {
+    let (cell, selector, _) = warm(49);
+    assert_eq!(Hedging(&selector).delay(&cell), None);
+    for (has_lost, expected_ms) in [(true, 180..220), (false, 2_000..3_500)] {
+        let (cell, selector, mut now) = warm(50);
+        for _ in 0..10 {
+            let mut attempt = cell.begin_for(&selector, now);
+            if has_lost {
+                attempt.lose();
+            }
+            now = now + ms(2_000.0);
+            cell.finish(attempt, now, SUCCESS, &selector, &Outlier::default(), 0.5);
+        }
+        let delay = Hedging(&selector).delay(&cell).unwrap();
+        assert!(expected_ms.contains(&delay.as_millis()), "{delay:?}");
+    }
+}
+
+#[test]
+fn copies_add_a_twentieth_of_the_work_however_long_they_take() {
+    for (copy_ms, expected) in
+        [(1.0, 48_000..52_000), (100.0, 48_000..52_000), (4_000.0, 1_250..1_280)]
+    {
+        let (cell, selector, _) = warm(50);
+        let (hedging, mut copies) = (Hedging(&selector), 0);
+        for _ in 0..1_000_000 {
+            hedging.earn(&cell, ms(100.0));
+            if let Some(advance) = hedging.spend() {
+                hedging.settle(advance, &cell, ms(copy_ms));
+                copies += 1;
+            }
+        }
+        assert!(expected.contains(&copies), "{copies} copies of {copy_ms} ms");
+    }
+}
+
+#[test]
+fn a_rare_stall_suspends_hedging_briefly_and_a_recurring_one_is_paid_in_full() {
+    let (cell, selector, _) = warm(2_000);
+    let hedging = Hedging(&selector);
+    let responses_to_recover = |calm_responses| {
+        (0..calm_responses).for_each(|_| hedging.earn(&cell, ms(100.0)));
+        let copies: Vec<_> = std::iter::from_fn(|| hedging.spend()).collect();
+        copies.into_iter().for_each(|advance| hedging.settle(advance, &cell, ms(3_000.0)));
+        assert!(hedging.obstacle().unwrap().contains("budget"));
+        let suspended = (0..).take_while(|_| hedging.obstacle().is_some());
+        suspended.inspect(|_| hedging.earn(&cell, ms(100.0))).count()
+    };
+    assert!(responses_to_recover(0) < 650);
+    assert!(responses_to_recover(20_000) < 650);
+    assert!(responses_to_recover(1_000) > 10_000);
+}
+
+#[test]
+fn pages_earn_their_copies_also_where_most_responses_are_quick_files() {
+    let (cell, selector, mut now) = warm(0);
+    let (hedging, mut copies) = (Hedging(&selector), 0);
+    for service_ms in [2.0, 2.0, 2.0, 200.0].repeat(1_000) {
+        exchange(&cell, &selector, &mut now, service_ms, SUCCESS);
+        hedging.earn(&cell, ms(service_ms));
+        if let Some(advance) = hedging.spend() {
+            hedging.settle(advance, &cell, ms(200.0));
+            copies += 1;
+        }
+    }
+    assert!((48..54).contains(&copies), "{copies} copies for 1,000 pages");
+}
+
+#[test]
+fn savings_are_limited_and_stay_unused_while_all_responses_are_slow() {
+    let (cell, selector, _) = warm(2_000);
+    let hedging = Hedging(&selector);
+    (0..13).for_each(|_| hedging.earn(&cell, ms(400.0)));
+    assert!(hedging.spend().is_none());
+    (0..4).for_each(|_| hedging.earn(&cell, ms(100.0)));
+    assert!((30..=31).contains(&std::iter::from_fn(|| hedging.spend()).count()));
+}
+
+#[test]
+fn a_copy_goes_to_the_least_loaded_healthy_target_nearby() {
+    let (_, selector, now) = warm(50);
+    let cells = [0.1, 0.1, 0.1, 60.0, 0.1].map(|round_trip_ms| warm_at(round_trip_ms, 50).0);
+    let (busy, idle, down) = (1, 2, 4);
+    cells[busy].begin_for(&selector, now);
+    let candidate = |cell| Candidate { cell, weight: 1, set: None, identity: 0, down: false };
+    let mut all = cells.each_ref().map(candidate);
+    all[down].down = true;
+    let rng = &mut ChaCha8Rng::seed_from_u64(1);
+    for expected in [idle, busy] {
+        assert_eq!(Hedging(&selector).second_target(&all, None, 0, now, rng), Some(expected));
+        all[expected].weight = 0;
+    }
+    assert_eq!(Hedging(&selector).second_target(&all, None, 0, now, rng), None);
+}

@@ -1,0 +1,18 @@
+//! Which rule takes a request.
+//!
+//! Begin with [`table::Table`], which finds the rule for a [`matcher::MatchInput`]. The rules that only
+//! protect requests are found separately, in [`table::guards`], by every spelling of the path that a
+//! target might accept ([`protection`]).
+
+pub mod captures;
+pub mod condition;
+pub mod expression;
+pub mod matcher;
+pub mod path_prefix;
+pub mod preflight;
+pub mod protection;
+pub mod table;
+
+pub mod regex_sizes;
+pub mod rejected;
+pub mod shadowing;

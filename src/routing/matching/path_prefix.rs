@@ -1,0 +1,51 @@
+//! The prefix that a rule matched, found again in the path as the client sent it.
+//!
+//! Rules match the normal form of a path; what is sent on keeps every byte behind the prefix.
+
+use crate::matching::matcher;
+
+/// Replaces the prefix that matched, `taken` from the normal path. The rest stays as the client
+/// sent it, byte by byte: the URL may be signed.
+pub fn replace(sent: &str, taken: &str, new: &str) -> String {
+    let rest = &sent[end(sent, taken)..];
+    if rest.is_empty() {
+        return new.to_string();
+    }
+    let below = rest.strip_prefix('/').unwrap_or(rest);
+    format!("{}/{below}", new.trim_end_matches('/'))
+}
+
+/// Where a prefix of the normal path ends in the path as it was sent, which may contain encoded
+/// letters and `.` segments.
+fn end(sent: &str, prefix: &str) -> usize {
+    let mut segments = prefix.bytes().filter(|byte| *byte == b'/').count();
+    let mut end = 0;
+    for segment in sent.split('/').skip(1) {
+        if segments == 0 {
+            break;
+        }
+        end += 1 + segment.len();
+        segments -= usize::from(matcher::normal(segment) != ".");
+    }
+    end
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_is_found_again_in_the_path_that_was_sent() {
+        for (sent, prefix, rest) in [
+            ("/a/b%3ac", "/a", "/b%3ac"),
+            ("/%61pi/./v1/x", "/api", "/./v1/x"),
+            ("/./a/%2e/b/c", "/a/b", "/c"),
+            ("/a", "/a", ""),
+            ("/a/", "/a", "/"),
+            ("/a//b", "/a", "//b"),
+            ("/a/b", "", "/a/b"),
+        ] {
+            assert_eq!(&sent[end(sent, prefix)..], rest, "{sent}");
+        }
+    }
+}

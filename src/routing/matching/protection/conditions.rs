@@ -1,0 +1,221 @@
+//! The conditions of protecting filters and rules, evaluated for all readings of a request.
+//!
+//! Invariant: doubt counts against the request. A condition that closes (`deny`, `when`, the match of a
+//! protected rule) holds if it possibly does, and one that opens (`allow`) only if it certainly does.
+//! `not` swaps the two.
+
+use tradewind_model::rule::condition::{FurtherConditions, TextCondition, TextMatch};
+use tradewind_model::rule::{Alternative, ClientScheme};
+
+use super::path_condition::{CertainPath, PossiblePath};
+use super::readings::{Reading, Readings};
+use crate::matching::condition::{FurtherMatcher, decoded, parameters};
+use crate::matching::matcher;
+use crate::matching::matcher::MatchInput;
+
+/// Alternatives, of which one is enough.
+#[derive(Debug)]
+pub struct ProtectingConditions {
+    alternatives: Vec<ProtectingCondition>,
+    sense: Sense,
+    has_paths: bool,
+}
+
+/// For how many readings of a request a condition has to hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sense {
+    /// For one.
+    Possibly,
+    /// For all.
+    Certainly,
+}
+
+/// Whether the expressions of conditions are compiled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Expressions {
+    /// Each one is evaluated.
+    Compiled,
+    /// There is no memory for them: each one possibly matches, and none certainly does.
+    Omitted,
+}
+
+/// One alternative: everything in it has to hold.
+#[derive(Debug)]
+pub(crate) struct ProtectingCondition {
+    sense: Sense,
+    path: Path,
+    methods: Vec<String>,
+    headers: Vec<(String, String)>,
+    query: Vec<(String, String)>,
+    scheme: Option<ClientScheme>,
+    further: Further,
+    not: Vec<ProtectingCondition>,
+}
+
+#[derive(Debug)]
+enum Path {
+    Any,
+    Possible(PossiblePath),
+    Certain(CertainPath),
+}
+
+/// The further conditions, without `not`.
+#[derive(Debug)]
+enum Further {
+    /// The result for every request.
+    Fixed(bool),
+    Matcher(Box<FurtherMatcher>),
+}
+
+impl ProtectingConditions {
+    /// Compiles the alternatives, of which any one is enough.
+    pub fn new(alternatives: &[Alternative], sense: Sense, expressions: Expressions) -> Self {
+        let compile = |alternative| ProtectingCondition::new(alternative, sense, expressions);
+        let alternatives: Vec<ProtectingCondition> = alternatives.iter().map(compile).collect();
+        let has_paths = alternatives.iter().any(ProtectingCondition::has_path);
+        ProtectingConditions { alternatives, sense, has_paths }
+    }
+
+    /// Whether the request meets one of the alternatives, in one reading or in each.
+    pub fn hold(&self, request: &MatchInput<'_>) -> bool {
+        let holds =
+            |reading: Reading<'_>| self.alternatives.iter().any(|it| it.holds(request, &reading));
+        if !self.has_paths {
+            return holds(Reading::UNUSED);
+        }
+        let Some(readings) = Readings::of(request.path) else {
+            return self.sense == Sense::Possibly;
+        };
+        match self.sense {
+            Sense::Possibly => readings.iter().any(holds),
+            Sense::Certainly => readings.iter().all(holds),
+        }
+    }
+
+    /// Whether there is no alternative.
+    pub fn is_empty(&self) -> bool {
+        self.alternatives.is_empty()
+    }
+}
+
+impl ProtectingCondition {
+    pub(crate) fn new(alternative: &Alternative, sense: Sense, expressions: Expressions) -> Self {
+        let Alternative { path, methods, headers, query, scheme, further } = alternative.clone();
+        let compiles = expressions == Expressions::Compiled;
+        let (path, opposite) = match sense {
+            Sense::Possibly => {
+                (path.map(|it| Path::Possible(PossiblePath::new(&it, compiles))), Sense::Certainly)
+            }
+            Sense::Certainly => {
+                (path.map(|it| Path::Certain(CertainPath::new(&it, compiles))), Sense::Possibly)
+            }
+        };
+        let mut further = further.map(|further| *further).unwrap_or_default();
+        let not = std::mem::take(&mut further.not);
+        ProtectingCondition {
+            sense,
+            path: path.unwrap_or(Path::Any),
+            methods,
+            headers,
+            query,
+            scheme,
+            further: Further::new(further, sense, expressions),
+            not: not.iter().map(|it| ProtectingCondition::new(it, opposite, expressions)).collect(),
+        }
+    }
+
+    /// Whether it holds for a request whose path is read in this way.
+    pub(crate) fn holds(&self, request: &MatchInput<'_>, reading: &Reading<'_>) -> bool {
+        let path = match &self.path {
+            Path::Any => true,
+            Path::Possible(path) => path.holds(reading),
+            Path::Certain(path) => path.holds(reading),
+        };
+        path && self.has_method(request.method)
+            && self.scheme.is_none_or(|scheme| scheme.as_str() == request.scheme)
+            && self.headers.iter().all(|(name, value)| has_header(request, name, value, self.sense))
+            && self
+                .query
+                .iter()
+                .all(|(name, value)| has_parameter(request, name, value, self.sense))
+            && match &self.further {
+                Further::Fixed(holds) => *holds,
+                Further::Matcher(matcher) => {
+                    matcher.unmet(request).is_none()
+                        && (self.sense == Sense::Possibly
+                            || matcher.holds_for_all_parameters(request.query))
+                }
+            }
+            && !self.not.iter().any(|condition| condition.holds(request, reading))
+    }
+
+    pub(super) fn has_path(&self) -> bool {
+        !matches!(self.path, Path::Any) || self.not.iter().any(ProtectingCondition::has_path)
+    }
+
+    /// Flask takes a method in any case, and nearly all frameworks run the handler of GET for HEAD.
+    fn has_method(&self, sent: &str) -> bool {
+        let is_sent = |method: &String| match self.sense {
+            Sense::Certainly => method == sent,
+            Sense::Possibly => {
+                method.eq_ignore_ascii_case(sent)
+                    || method == "GET" && sent.eq_ignore_ascii_case("HEAD")
+            }
+        };
+        self.methods.is_empty() || self.methods.iter().any(is_sent)
+    }
+}
+
+impl Further {
+    fn new(mut conditions: FurtherConditions, sense: Sense, expressions: Expressions) -> Further {
+        if expressions == Expressions::Omitted {
+            let count = conditions.count();
+            let is_plain = |text: &TextMatch| !matches!(text.text, TextCondition::Regex(_));
+            conditions.host = None;
+            conditions.headers.retain(is_plain);
+            conditions.query.retain(is_plain);
+            if sense == Sense::Certainly && conditions.count() < count {
+                return Further::Fixed(false);
+            }
+        }
+        if conditions.is_empty() {
+            return Further::Fixed(true);
+        }
+        match FurtherMatcher::compile(&conditions) {
+            Ok(matcher) => Further::Matcher(Box::new(matcher)),
+            Err(_) => Further::Fixed(sense == Sense::Possibly),
+        }
+    }
+}
+
+/// Whether a request has the `headers` and the `query` of an alternative, whichever value of a repeated
+/// name a target takes.
+pub(crate) fn has_values_certainly(alternative: &Alternative, request: &MatchInput<'_>) -> bool {
+    let Alternative { headers, query, .. } = alternative;
+    headers.iter().all(|(name, value)| has_header(request, name, value, Sense::Certainly))
+        && query.iter().all(|(name, value)| has_parameter(request, name, value, Sense::Certainly))
+}
+
+/// Of a repeated header, some targets take the first value and some the last.
+fn has_header(request: &MatchInput<'_>, name: &str, value: &str, sense: Sense) -> bool {
+    let mut values = request.headers.into_iter().flat_map(|headers| headers.get_all(name));
+    match sense {
+        Sense::Possibly => values.any(|sent| sent == value),
+        Sense::Certainly => {
+            values.next().is_some_and(|sent| sent == value) && values.all(|sent| sent == value)
+        }
+    }
+}
+
+/// The same holds for parameters, which targets also decode.
+fn has_parameter(request: &MatchInput<'_>, name: &str, value: &str, sense: Sense) -> bool {
+    let (decoded_name, decoded_value) = (decoded(name), decoded(value));
+    let mut values = parameters(request.query, &decoded_name);
+    match sense {
+        Sense::Possibly => values.any(|sent| sent == decoded_value),
+        Sense::Certainly => {
+            request.query.and_then(|query| matcher::parameter(query, name)) == Some(value)
+                && values.all(|sent| sent == decoded_value)
+        }
+    }
+}

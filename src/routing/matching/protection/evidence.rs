@@ -1,0 +1,84 @@
+//! Which alternative and which reading of a path decide a protecting condition.
+//!
+//! This serves explanations: it compiles the conditions again, and requests never wait for it.
+
+use tradewind_model::rule::Alternative;
+
+use super::conditions::{Expressions, ProtectingCondition, Sense};
+use super::readings::{Reading, Readings};
+use crate::matching::matcher::MatchInput;
+
+/// Why conditions hold or not. A `reading` is present if it differs from the request's own path.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Evidence {
+    /// An alternative holds.
+    Met {
+        /// Its index.
+        alternative: usize,
+        /// The reading of the path that decides.
+        reading: Option<String>,
+    },
+    /// No alternative holds.
+    Unmet {
+        /// The reading of the path that decides.
+        reading: Option<String>,
+    },
+    /// The path is too long to compare its readings, which counts against the request.
+    TooManyReadings,
+}
+
+/// The evidence for conditions that hold if one reading meets them, such as `deny` and `when`.
+pub fn possibly(alternatives: &[Alternative], request: &MatchInput<'_>) -> Evidence {
+    let conditions = compile(alternatives, Sense::Possibly);
+    let Some(readings) = readings(&conditions, request) else { return Evidence::TooManyReadings };
+    for reading in readings.iter() {
+        let Some(alternative) = first_met(&conditions, request, &reading) else { continue };
+        let as_written = compile(&alternatives[alternative..=alternative], Sense::Certainly);
+        // Otherwise it matches only because case, encoding and a trailing slash are ignored.
+        let is_literal = first_met(&as_written, request, &reading).is_some();
+        let path =
+            if is_literal || reading.folded.is_empty() { reading.path } else { &reading.folded };
+        let differs = conditions[alternative].has_path() && path != request.path;
+        return Evidence::Met { alternative, reading: differs.then(|| path.to_owned()) };
+    }
+    Evidence::Unmet { reading: None }
+}
+
+/// The evidence for conditions that every reading has to meet, such as `allow`.
+pub fn certainly(alternatives: &[Alternative], request: &MatchInput<'_>) -> Evidence {
+    let conditions = compile(alternatives, Sense::Certainly);
+    let Some(readings) = readings(&conditions, request) else { return Evidence::TooManyReadings };
+    let mut met = None;
+    for reading in readings.iter() {
+        match first_met(&conditions, request, &reading) {
+            Some(alternative) => met = met.or(Some(alternative)),
+            // The first reading is the path itself.
+            None => return Evidence::Unmet { reading: met.map(|_| reading.path.to_owned()) },
+        }
+    }
+    match met {
+        Some(alternative) => Evidence::Met { alternative, reading: None },
+        None => Evidence::Unmet { reading: None },
+    }
+}
+
+fn compile(alternatives: &[Alternative], sense: Sense) -> Vec<ProtectingCondition> {
+    let compile = |alternative| ProtectingCondition::new(alternative, sense, Expressions::Compiled);
+    alternatives.iter().map(compile).collect()
+}
+
+fn readings<'r>(
+    conditions: &[ProtectingCondition],
+    request: &MatchInput<'r>,
+) -> Option<Readings<'r>> {
+    let has_paths = conditions.iter().any(ProtectingCondition::has_path);
+    Readings::of(if has_paths { request.path } else { "" })
+}
+
+fn first_met(
+    conditions: &[ProtectingCondition],
+    request: &MatchInput<'_>,
+    reading: &Reading<'_>,
+) -> Option<usize> {
+    conditions.iter().position(|condition| condition.holds(request, reading))
+}

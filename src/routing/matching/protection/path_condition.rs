@@ -1,0 +1,95 @@
+//! A condition on the path, compared with one reading of it.
+
+use regex_automata::meta::Regex;
+use tradewind_model::rule::PathMatch;
+
+use super::lenient_regex;
+use super::readings::{Reading, Steps, fold};
+use crate::matching::{expression, matcher};
+
+/// Holds if some target may take the reading for a path that matches: whatever its case, its encoding
+/// and its trailing slash.
+#[derive(Debug)]
+pub(super) enum PossiblePath {
+    /// The texts are folded.
+    Exact(String),
+    Prefix(String),
+    Regex(Regex),
+    /// In place of an expression that is not compiled.
+    Beginning(String),
+}
+
+/// Holds if the reading matches as the condition is written.
+#[derive(Debug)]
+pub(super) struct CertainPath {
+    condition: PathMatch,
+    /// An expression that is not compiled matches nothing.
+    regex: Option<Regex>,
+    spelled: Steps,
+}
+
+impl PossiblePath {
+    pub(super) fn new(condition: &PathMatch, compiles: bool) -> PossiblePath {
+        match condition {
+            PathMatch::Exact(path) => PossiblePath::Exact(fold(path).into_owned()),
+            PathMatch::Prefix(path) => PossiblePath::Prefix(fold(path).into_owned()),
+            PathMatch::Regex(pattern) => {
+                match compiles.then(|| lenient_regex::compile(pattern)).flatten() {
+                    Some(regex) => PossiblePath::Regex(regex),
+                    None => PossiblePath::Beginning(
+                        fold(&lenient_regex::beginning(pattern)).into_owned(),
+                    ),
+                }
+            }
+        }
+    }
+
+    pub(super) fn holds(&self, reading: &Reading<'_>) -> bool {
+        match self {
+            PossiblePath::Exact(path) => *path == reading.folded,
+            PossiblePath::Prefix(path) => path.is_empty() || matcher::covers(path, &reading.folded),
+            PossiblePath::Beginning(text) => reading.folded.starts_with(text),
+            PossiblePath::Regex(regex) => {
+                let bare = reading.path.trim_end_matches('/');
+                let matches = |bare: &str| regex.is_match(bare) || matches_with_slash(regex, bare);
+                regex.is_match(reading.path)
+                    || matches(bare)
+                    || bare != reading.folded && matches(&reading.folded)
+            }
+        }
+    }
+}
+
+/// Whether an expression matches a path once a slash is added: `/admin/.*` protects `/admin`, too.
+///
+/// An expression such as `.*/` matches the directories at a place whatever their names, and nothing in
+/// them. It tells directories from files, so it does not apply to a file.
+fn matches_with_slash(regex: &Regex, path: &str) -> bool {
+    if !regex.is_match(&[path, "/"].concat()) {
+        return false;
+    }
+    let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
+    let is_for_directories =
+        regex.is_match(&[parent, "/~/"].concat()) && !regex.is_match(&[parent, "/~/~"].concat());
+    !is_for_directories
+}
+
+impl CertainPath {
+    pub(super) fn new(condition: &PathMatch, compiles: bool) -> CertainPath {
+        let regex = match condition {
+            PathMatch::Regex(pattern) if compiles => expression::compile(pattern).ok(),
+            _ => None,
+        };
+        let spelled = Steps::spelled_by(Some(condition));
+        CertainPath { condition: condition.clone(), regex, spelled }
+    }
+
+    pub(super) fn holds(&self, reading: &Reading<'_>) -> bool {
+        let matches = |path: &str| match &self.condition {
+            PathMatch::Exact(exact) => exact == path,
+            PathMatch::Prefix(prefix) => matcher::covers(prefix, path),
+            PathMatch::Regex(_) => self.regex.as_ref().is_some_and(|regex| regex.is_match(path)),
+        };
+        matches(reading.path) || matches(reading.path_without(self.spelled))
+    }
+}

@@ -1,0 +1,163 @@
+//! Claims about readings, and about conditions by themselves. `proxy/tests/access/spellings.rs` compares whole
+//! configurations with models of targets.
+
+use http::{HeaderMap, HeaderValue};
+use tradewind_model::rule::condition::FurtherConditions;
+use tradewind_model::rule::{Alternative, PathMatch};
+
+use super::conditions::{Expressions, ProtectingConditions, Sense};
+use super::readings::{Readings, climbs};
+use crate::matching::matcher::MatchInput;
+
+fn path(condition: &str) -> Alternative {
+    let path = match condition.split_once(' ').unwrap() {
+        ("exact", text) => PathMatch::Exact(text.to_owned()),
+        ("prefix", text) => PathMatch::Prefix(text.to_owned()),
+        (_, text) => PathMatch::Regex(text.to_owned()),
+    };
+    Alternative { path: Some(path), ..Alternative::default() }
+}
+
+fn get(path: &str) -> MatchInput<'_> {
+    MatchInput { method: "GET", path, ..MatchInput::default() }
+}
+
+/// Whether an alternative possibly holds, and whether it certainly does.
+fn senses(alternative: &Alternative, request: &MatchInput<'_>, with: Expressions) -> [bool; 2] {
+    let alternatives = std::slice::from_ref(alternative);
+    [Sense::Possibly, Sense::Certainly]
+        .map(|sense| ProtectingConditions::new(alternatives, sense, with).hold(request))
+}
+
+const NEVER: [bool; 2] = [false, false];
+const POSSIBLY: [bool; 2] = [true, false];
+const CERTAINLY: [bool; 2] = [true, true];
+
+#[test]
+fn a_path_has_a_reading_for_each_thing_that_a_target_may_do() {
+    for (sent, expected) in [
+        ("/a/B.c/", &["/a/B.c/"][..]),
+        ("//a", &["//a", "/a"]),
+        ("/a;x/b;y", &["/a;x/b;y", "/a/b"]),
+        ("/a/..;/b", &["/a/..;/b", "/b"]),
+        ("/%2Fa", &["/%2Fa", "//a", "/a"]),
+        ("/a%3A%C3%A9%25%0A%FF", &["/a%3A%C3%A9%25%0A%FF", "/a:é%25%0A%FF"]),
+    ] {
+        let readings = Readings::of(sent).unwrap();
+        assert_eq!(readings.iter().map(|it| it.path).collect::<Vec<_>>(), expected);
+    }
+}
+
+#[test]
+fn hidden_dot_segments_are_found() {
+    for sent in ["/a/..;/b", "/a/..;x=1", "/a/..%3B/b", "/a%5C..%5Cb", "/a;x%5C..%5Cb"] {
+        assert!(climbs(sent), "{sent}");
+    }
+    for sent in ["/a/...;/b", "/a;../b", "/a..;/b", "/a/.;/b"] {
+        assert!(!climbs(sent), "{sent}");
+    }
+}
+
+#[test]
+fn a_path_matches_possibly_in_any_spelling_and_certainly_in_all() {
+    for (condition, sent, expected) in [
+        ("prefix /admin", "/admin/a%2Fb;c//d%20e", CERTAINLY),
+        ("prefix /admin", "//admin", POSSIBLY),
+        ("prefix /admin", "/ADMIN;x/users", POSSIBLY),
+        ("prefix /admin", "/admin%5Cusers", POSSIBLY),
+        ("prefix /admin", "/admin%3Bx", POSSIBLY),
+        ("prefix /admin", "/admin/..;/public", POSSIBLY),
+        ("prefix /admin", "/public/..;/admin", POSSIBLY),
+        ("prefix /admin", "/administrator", NEVER),
+        ("prefix /admin", "/files/a%2Fadmin", NEVER),
+        ("prefix /Admin", "/admin", POSSIBLY),
+        ("prefix /", "/a/..;/b", CERTAINLY),
+        ("prefix /caf%C3%A9", "/caf%C3%A9/a;b", CERTAINLY),
+        ("prefix /caf%C3%A9", "/CAFÉ", POSSIBLY),
+        ("prefix /a;b", "/a;b/c", CERTAINLY),
+        ("prefix /a;b", "/a;b/..;/c", POSSIBLY),
+        ("exact /metrics", "/metrics/", POSSIBLY),
+        ("exact /metrics/", "/metrics", POSSIBLY),
+        ("exact /metrics", "/metrics/a", NEVER),
+        ("exact /", "//", POSSIBLY),
+        ("exact /a:b", "/a%3Ab", POSSIBLY),
+        ("exact /a%3Ab", "/a:b", POSSIBLY),
+        (r"regex .*\.css", "/a%20b/c.css", CERTAINLY),
+        (r"regex .*\.css", "/admin;.css", POSSIBLY),
+        ("regex /admin/.*", "/admin", POSSIBLY),
+        ("regex /admin/.*", "//Admin/%0A", POSSIBLY),
+        ("regex /Admin/[A-Z]+", "/ADMIN/AB", POSSIBLY),
+        ("regex /a%3Ab@c", "/a:b%40c", POSSIBLY),
+        ("regex /café", "/caf%C3%A9", POSSIBLY),
+        ("regex /files/[^/]+", "/files/a%2Fb", POSSIBLY),
+        ("regex /files/[a-z]+%2F[a-z]+", "/files/a%2Fb", CERTAINLY),
+        // These tell paths apart by just what some targets ignore, and must not match everything.
+        ("regex .*[A-Z].*", "/index", NEVER),
+        ("regex .*/", "/index", NEVER),
+        ("regex /uploads/(.*/)?", "/uploads/a.png", NEVER),
+    ] {
+        let found = senses(&path(condition), &get(sent), Expressions::Compiled);
+        assert_eq!(found, expected, "{condition}: {sent}");
+    }
+}
+
+#[test]
+fn an_exception_holds_only_if_it_does_in_every_reading() {
+    let not = FurtherConditions { not: vec![path("prefix /public")], ..Default::default() };
+    let others = Alternative { further: Some(Box::new(not)), ..Alternative::default() };
+    for (sent, expected) in [
+        ("/public/a", NEVER),
+        ("/public/..;/a", POSSIBLY),
+        ("/PUBLIC", POSSIBLY),
+        ("/a", CERTAINLY),
+    ] {
+        assert_eq!(senses(&others, &get(sent), Expressions::Compiled), expected, "{sent}");
+    }
+}
+
+#[test]
+fn methods_and_repeated_values_are_read_in_every_way() {
+    let check = |alternative: &Alternative, request: MatchInput<'_>| {
+        senses(alternative, &request, Expressions::Compiled)
+    };
+    let methods = Alternative { methods: vec!["GET".to_owned()], ..Alternative::default() };
+    for (method, expected) in
+        [("GET", CERTAINLY), ("get", POSSIBLY), ("HEAD", POSSIBLY), ("POST", NEVER)]
+    {
+        assert_eq!(check(&methods, MatchInput { method, ..get("/") }), expected, "{method}");
+    }
+    let pair = vec![("a".to_owned(), "1".to_owned())];
+    let parameter = Alternative { query: pair.clone(), ..Alternative::default() };
+    for (query, expected) in [
+        ("a=1&b=2", CERTAINLY),
+        ("a=0&a=1", POSSIBLY),
+        ("a=1&%61=0", POSSIBLY),
+        ("%61=%31", POSSIBLY),
+        ("a=2", NEVER),
+    ] {
+        let request = MatchInput { query: Some(query), ..get("/") };
+        assert_eq!(check(&parameter, request), expected, "{query}");
+    }
+    let header = Alternative { headers: pair, ..Alternative::default() };
+    for (values, expected) in [(&["1"][..], CERTAINLY), (&["0", "1"], POSSIBLY), (&[], NEVER)] {
+        let mut headers = HeaderMap::new();
+        for value in values {
+            headers.append("a", HeaderValue::from_static(value));
+        }
+        let request = MatchInput { headers: Some(&headers), ..get("/") };
+        assert_eq!(check(&header, request), expected, "{values:?}");
+    }
+}
+
+#[test]
+fn what_is_not_known_counts_against_the_request() {
+    let expression = path("regex /admin/[0-9]+");
+    for (sent, expected) in [("/admin/1", POSSIBLY), ("//ADMIN/a", POSSIBLY), ("/shop", NEVER)] {
+        assert_eq!(senses(&expression, &get(sent), Expressions::Omitted), expected, "{sent}");
+    }
+    let [usual, excessive] = [100, 1_000].map(|times| "/a;%2F%5C".repeat(times));
+    assert_eq!(senses(&path("prefix /b"), &get(&usual), Expressions::Compiled), NEVER);
+    assert_eq!(senses(&path("prefix /b"), &get(&excessive), Expressions::Compiled), POSSIBLY);
+    let without_path = Alternative::default();
+    assert_eq!(senses(&without_path, &get(&excessive), Expressions::Compiled), CERTAINLY);
+}

@@ -1,0 +1,245 @@
+//! Finds rules that can never match, because other rules take precedence for all their requests.
+//!
+//! Finds what is certain from the conditions alone: an older rule asks for the same, or an exact path
+//! or a prefix without further conditions takes every path of an expression. Not every such rule is
+//! found. Cost: a change costs its own conditions, and a search costs the rules whose conditions
+//! others share; conditions are kept as hashes, 16 bytes each.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::rule::{Action, Alternative, HostPattern, NodeSelector, PathMatch, Rule};
+
+/// The conditions of all rules, kept up to date with them.
+#[derive(Clone, Debug, Default)]
+pub struct Shadowing {
+    rules: BTreeMap<RuleId, Entry>,
+    /// The rules that have the same host, path and further conditions, in the order of precedence.
+    same: BTreeMap<ConditionHash, BTreeSet<Holder>>,
+    /// Rules with expressions: others may take precedence without having the same conditions.
+    with_expressions: BTreeSet<RuleId>,
+}
+
+#[derive(Clone, Debug)]
+struct Entry {
+    holder: Holder,
+    conditions: Vec<Condition>,
+}
+
+/// A rule among others with the same condition.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Holder {
+    /// It is in force at some nodes only, and hides no other rule.
+    partial: bool,
+    created: WallTime,
+    id: RuleId,
+    /// In this region it takes precedence over the rules of other regions.
+    home: Option<Arc<str>>,
+}
+
+/// One host pattern and one alternative of a rule.
+#[derive(Clone, Debug)]
+struct Condition {
+    hash: ConditionHash,
+    /// More specific conditions that would take all of its requests.
+    before: Vec<ConditionHash>,
+}
+
+/// A hash of a host pattern, a path and further conditions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct ConditionHash([u8; 16]);
+
+impl Shadowing {
+    /// Adds a rule, or replaces its last version.
+    pub fn set(&mut self, id: &RuleId, rule: &Rule, created: WallTime) {
+        self.remove(id);
+        if matches!(rule.action, Action::Maintenance(_) | Action::Site) {
+            // Maintenance hides other rules on purpose, and for a time; a site hides none.
+            return;
+        }
+        if matches!(rule.action, Action::Ready(_) | Action::Drain(_) | Action::Pool(_)) {
+            // No ordinary rule hides a `ready` rule, and drains and pools take no request.
+            return;
+        }
+        let hosts: Vec<Option<&HostPattern>> = match rule.hosts.as_slice() {
+            [] => vec![None],
+            hosts => hosts.iter().map(Some).collect(),
+        };
+        let each_host =
+            |alternative| hosts.iter().map(move |host| Condition::of(*host, alternative));
+        let conditions: Vec<Condition> = rule.alternatives.iter().flat_map(each_host).collect();
+        let partial = rule.nodes != NodeSelector::default();
+        let home = rule.home.as_ref().map(|home| home.region.clone());
+        let holder = Holder { partial, created, id: id.clone(), home };
+        for condition in &conditions {
+            self.same.entry(condition.hash).or_default().insert(holder.clone());
+        }
+        if conditions.iter().any(|condition| !condition.before.is_empty()) {
+            self.with_expressions.insert(id.clone());
+        }
+        self.rules.insert(id.clone(), Entry { holder, conditions });
+    }
+
+    /// Whether a rule was added, and can hide others or be hidden.
+    pub fn contains(&self, id: &RuleId) -> bool {
+        self.rules.contains_key(id)
+    }
+
+    /// Removes a rule.
+    pub fn remove(&mut self, id: &RuleId) {
+        let Some(entry) = self.rules.remove(id) else { return };
+        self.with_expressions.remove(id);
+        for condition in entry.conditions {
+            let Some(holders) = self.same.get_mut(&condition.hash) else { continue };
+            holders.remove(&entry.holder);
+            if holders.is_empty() {
+                self.same.remove(&condition.hash);
+            }
+        }
+    }
+
+    /// The rule that takes requests of this one, if this one can never match; the first of several.
+    pub fn shadowed_by(&self, id: &RuleId) -> Option<&RuleId> {
+        let Entry { holder, conditions } = self.rules.get(id)?;
+        let is_older = |by: &&Holder| (by.created, &by.id) < (holder.created, id);
+        let mut first = None;
+        for condition in conditions {
+            let rival = |hash: &ConditionHash| self.first(*hash, id, holder.home.as_ref());
+            let older = rival(&condition.hash).filter(is_older);
+            let by = older.or_else(|| condition.before.iter().find_map(rival));
+            first = first.or(Some(&by?.id));
+        }
+        first
+    }
+
+    /// Every rule that can never match, with the one that takes precedence, by id.
+    pub fn all(&self) -> Vec<(RuleId, RuleId)> {
+        let hides = |holders: &&BTreeSet<Holder>| {
+            holders.len() > 1 && holders.first().is_some_and(|first| !first.partial)
+        };
+        let shared = self.same.values().filter(hides).flatten().map(|holder| &holder.id);
+        let suspects: BTreeSet<&RuleId> = shared.chain(&self.with_expressions).collect();
+        let found = suspects.into_iter().filter_map(|id| Some((id, self.shadowed_by(id)?)));
+        found.map(|(id, by)| (id.clone(), by.clone())).collect()
+    }
+
+    /// The first rule that has this condition at all nodes, apart from `id`. With `home`, the first
+    /// one that has this home or none.
+    fn first(&self, hash: ConditionHash, id: &RuleId, home: Option<&Arc<str>>) -> Option<&Holder> {
+        let is_wanted = |other: &&Holder| {
+            other.id != *id && home.zip(other.home.as_ref()).is_none_or(|(own, other)| own == other)
+        };
+        self.same.get(&hash)?.iter().find(is_wanted).filter(|other| !other.partial)
+    }
+}
+
+impl Condition {
+    fn of(host: Option<&HostPattern>, alternative: &Alternative) -> Condition {
+        let path = alternative.path.as_ref();
+        let before = match path {
+            Some(PathMatch::Regex(pattern)) => {
+                let covering = covering(pattern);
+                covering
+                    .iter()
+                    .map(|path| ConditionHash::of(host, Some(path), &Alternative::default()))
+                    .collect()
+            }
+            _ => Vec::new(),
+        };
+        Condition { hash: ConditionHash::of(host, path, alternative), before }
+    }
+}
+
+impl ConditionHash {
+    fn of(
+        host: Option<&HostPattern>,
+        path: Option<&PathMatch>,
+        further: &Alternative,
+    ) -> ConditionHash {
+        let mut hash = blake3::Hasher::new();
+        let mut part = |kind: u8, text: &str| {
+            hash.update(&[kind]);
+            hash.update(&(text.len() as u64).to_le_bytes());
+            hash.update(text.as_bytes());
+        };
+        match host {
+            None => {}
+            Some(HostPattern::Exact(name)) => part(1, name),
+            Some(HostPattern::Suffix(suffix)) => part(2, suffix),
+        }
+        match path {
+            None => {}
+            // That is every path, as none is.
+            Some(PathMatch::Prefix(path)) if path == "/" => {}
+            Some(PathMatch::Exact(path)) => part(3, path),
+            Some(PathMatch::Prefix(path)) => part(4, path),
+            Some(PathMatch::Regex(pattern)) => part(5, pattern),
+        }
+        let mut methods: Vec<&String> = further.methods.iter().collect();
+        methods.sort();
+        methods.into_iter().for_each(|method| part(6, method));
+        for (kind, pairs) in [(7, &further.headers), (8, &further.query)] {
+            let mut pairs: Vec<&(String, String)> = pairs.iter().collect();
+            pairs.sort();
+            for (name, value) in pairs {
+                part(kind, name);
+                part(kind, value);
+            }
+        }
+        if let Some(scheme) = further.scheme {
+            part(9, scheme.as_str());
+        }
+        if let Some(conditions) = &further.further {
+            part(10, &format!("{conditions:?}"));
+        }
+        let mut short = [0; 16];
+        short.copy_from_slice(&hash.finalize().as_bytes()[..16]);
+        ConditionHash(short)
+    }
+}
+
+/// Exact paths and prefixes, each of which contains every path that an expression matches.
+fn covering(pattern: &str) -> Vec<PathMatch> {
+    let (beginning, is_all) = beginning(pattern);
+    let mut covering = Vec::new();
+    if is_all {
+        covering.push(PathMatch::Exact(beginning.clone()));
+        // `/` stands for every path, and comes after expressions.
+        covering.extend((beginning != "/").then(|| PathMatch::Prefix(beginning.clone())));
+    }
+    let ends = beginning.match_indices('/').map(|(at, _)| at).filter(|at| *at > 0);
+    covering.extend(ends.take(PREFIXES).map(|at| PathMatch::Prefix(beginning[..at].to_owned())));
+    covering
+}
+
+/// The text with which every path begins that an expression matches, and whether that is the whole
+/// path. Short of it where that is hard to tell.
+fn beginning(pattern: &str) -> (String, bool) {
+    let mut text = String::new();
+    if pattern.contains('|') {
+        return (text, false);
+    }
+    let mut rest = pattern.strip_prefix('^').unwrap_or(pattern).chars().peekable();
+    while let Some(next) = rest.next() {
+        let literal = match next {
+            '\\' => rest.next().filter(char::is_ascii_punctuation),
+            '$' if rest.peek().is_none() => return (text, true),
+            '.' | '[' | ']' | '(' | ')' | '{' | '}' | '*' | '+' | '?' | '^' | '$' => None,
+            literal => Some(literal),
+        };
+        let is_repeated = matches!(rest.peek(), Some('*' | '+' | '?' | '{'));
+        match literal.filter(|_| !is_repeated) {
+            Some(literal) => text.push(literal),
+            None => return (text, false),
+        }
+    }
+    (text, true)
+}
+
+/// Prefixes of one expression that are looked for.
+const PREFIXES: usize = 8;
+
+#[cfg(test)]
+mod tests;

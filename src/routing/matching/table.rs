@@ -1,0 +1,392 @@
+//! The route table: which rule takes a request, in one total order.
+//!
+//! Persistent maps all through: a copy is a pointer, and a change touches only the branches of
+//! its hosts. Cost of a look-up: one map look-up per label of the host and segment of the path,
+//! and less than ten cache lines that no other request touches.
+//! Generic over what a rule needs at run time; knows nothing of targets.
+
+/// Implements `Clone` for a type that is generic over the payload of rules: a derived implementation
+/// would ask the same of the payload, which is never cloned.
+macro_rules! impl_clone {
+    ($type:ident { $($field:ident),+ }) => {
+        impl<T> Clone for $type<T> {
+            fn clone(&self) -> Self {
+                $type { $($field: self.$field.clone()),+ }
+            }
+        }
+    };
+}
+
+/// The same for `Default`.
+macro_rules! impl_default {
+    ($type:ident { $($field:ident),+ }) => {
+        impl<T> Default for $type<T> {
+            fn default() -> Self {
+                $type { $($field: Default::default()),+ }
+            }
+        }
+    };
+}
+
+mod branch;
+mod bucket;
+pub mod guards;
+mod hosts;
+mod readiness;
+mod trie;
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use regex_automata::meta::Regex;
+use tradewind_model::ids::RuleId;
+use tradewind_model::limits::REGEX_NODE_BYTES;
+use tradewind_model::moment::WallTime;
+use tradewind_model::rule::{Action, PathMatch, Rule};
+
+use self::hosts::Hosts;
+use self::readiness::ReadinessRules;
+use self::trie::Seed;
+use super::captures::{Captured, Capturing};
+use super::condition::{FurtherMatcher, Unmet};
+use super::expression::{self, RegexRefused};
+use super::matcher::{self, MatchInput};
+use super::regex_sizes::{self, RegexSizes};
+
+/// Rules by what they match.
+#[derive(Debug)]
+pub struct Table<T> {
+    routes: OrdMap<RuleId, Arc<Route<T>>>,
+    hosts: Hosts<T>,
+    seed: Seed,
+    // Rules that take precedence over all others.
+    readiness: ReadinessRules<T>,
+    // How many rules `maintenance` has: as a rule none, and then it costs no look-up.
+    maintained: usize,
+    // Rules that take precedence over all in `hosts`.
+    maintenance: Hosts<T>,
+    // The same for sites, which take no request.
+    sited: usize,
+    sites: Hosts<T>,
+    regex_sizes: RegexSizes,
+}
+
+/// A rule, compiled. In this order, so that the payload begins in the cache line that is read first.
+#[derive(Debug)]
+#[repr(C)]
+pub struct Route<T> {
+    /// What it needs at run time.
+    pub payload: T,
+    /// Which rule.
+    pub id: RuleId,
+    /// What it says.
+    pub rule: Arc<Rule>,
+    /// When it began to live; older rules win ties.
+    pub created: WallTime,
+    regexes: Option<Arc<Regexes>>,
+}
+
+/// Of the alternatives that have expressions or further conditions, in their order.
+#[derive(Debug)]
+struct Regexes {
+    /// For the path.
+    all: Vec<(usize, Regex)>,
+    further: Vec<(usize, FurtherMatcher)>,
+    /// Where the rule uses captured parts.
+    capturing: Option<Capturing>,
+    /// What they take, as `expression::compiled_bytes` estimates it.
+    bytes: usize,
+}
+
+/// A rule that takes a request.
+#[derive(Debug)]
+pub struct Matched<'t, T> {
+    /// The rule.
+    pub route: &'t Arc<Route<T>>,
+    /// Which of its alternatives.
+    pub alternative: usize,
+    /// Bytes of the path that a prefix took.
+    pub prefix: Option<usize>,
+}
+
+impl<T> Route<T> {
+    /// Compiles a rule's expressions; the payload is made once that has come off.
+    pub fn compile(
+        id: RuleId,
+        rule: Arc<Rule>,
+        created: WallTime,
+        payload: impl FnOnce(&Rule) -> T,
+    ) -> Result<Route<T>, RegexRefused> {
+        let regexes = Regexes::compile(&rule)?.map(Arc::new);
+        let payload = payload(&rule);
+        Ok(Route { id, rule, created, payload, regexes })
+    }
+
+    /// Whether it takes precedence over all rules of its hosts that are not for maintenance.
+    pub fn is_maintenance(&self) -> bool {
+        matches!(self.rule.action, Action::Maintenance(_))
+    }
+
+    /// Whether it answers readiness checks, before all other rules.
+    pub fn is_ready_rule(&self) -> bool {
+        matches!(self.rule.action, Action::Ready(_))
+    }
+
+    /// Whether it settles what other rules have in common.
+    pub fn is_site(&self) -> bool {
+        matches!(self.rule.action, Action::Site)
+    }
+
+    /// The same rule with something else that it needs at run time.
+    pub fn with_payload(&self, payload: T) -> Route<T> {
+        let Route { id, rule, created, regexes, .. } = self;
+        let (id, rule, regexes) = (id.clone(), rule.clone(), regexes.clone());
+        Route { id, rule, created: *created, regexes, payload }
+    }
+
+    /// The same route for a rule that differs only in its targets. Nothing is compiled again.
+    pub fn with_targets_of(&self, rule: Arc<Rule>, payload: T) -> Route<T> {
+        Route { rule, ..self.with_payload(payload) }
+    }
+
+    /// What its expressions take, as `expression::compiled_bytes` estimates it.
+    fn regex_bytes(&self) -> usize {
+        self.regexes.as_ref().map_or(0, |regexes| regexes.bytes)
+    }
+
+    /// Whether the expression of this alternative takes a path.
+    pub(super) fn matches(&self, alternative: usize, path: &str) -> bool {
+        self.regexes.as_ref().is_some_and(|regexes| {
+            let all = &regexes.all;
+            let at = all.binary_search_by_key(&alternative, |it| it.0);
+            at.is_ok_and(|at| all[at].1.is_match(path))
+        })
+    }
+
+    /// The parts of a request that this alternative has captured, if the rule uses them.
+    pub fn captured(&self, alternative: usize, request: &MatchInput<'_>) -> Option<Captured> {
+        let capturing = self.regexes.as_ref()?.capturing.as_ref()?;
+        Some(capturing.captured(&self.rule, alternative, request))
+    }
+
+    /// The first further condition of this alternative that a request does not meet.
+    pub(super) fn unmet(&self, alternative: usize, request: &MatchInput<'_>) -> Option<Unmet<'_>> {
+        self.further(alternative)?.unmet(request)
+    }
+
+    /// The further conditions of this alternative, if it has any.
+    pub(super) fn further(&self, alternative: usize) -> Option<&FurtherMatcher> {
+        let further = &self.regexes.as_ref()?.further;
+        let at = further.binary_search_by_key(&alternative, |it| it.0).ok()?;
+        Some(&further[at].1)
+    }
+}
+
+impl Regexes {
+    /// Those of a rule, if it has any.
+    fn compile(rule: &Rule) -> Result<Option<Regexes>, RegexRefused> {
+        let bytes = regex_sizes::of_rule(rule)?;
+        let (mut all, mut further) = (Vec::new(), Vec::new());
+        for (index, alternative) in rule.alternatives.iter().enumerate() {
+            if let Some(PathMatch::Regex(pattern)) = &alternative.path {
+                all.push((index, expression::compile(pattern)?));
+            }
+            if let Some(conditions) = &alternative.further {
+                further.push((index, FurtherMatcher::compile(conditions)?));
+            }
+        }
+        let capturing = rule.uses_captures().then(|| Capturing::compile(rule)).transpose()?;
+        let is_needed = bytes > 0 || !all.is_empty() || !further.is_empty() || capturing.is_some();
+        Ok(is_needed.then_some(Regexes { all, further, capturing, bytes }))
+    }
+}
+
+impl<T> Table<T> {
+    /// No rules. The seed only changes where entries are in memory; it must be secret from those who
+    /// choose hosts and paths.
+    pub fn new(seed: u64) -> Table<T> {
+        Table {
+            routes: OrdMap::new(),
+            hosts: Hosts::default(),
+            seed: Seed::new(seed),
+            readiness: ReadinessRules::default(),
+            maintained: 0,
+            maintenance: Hosts::default(),
+            sited: 0,
+            sites: Hosts::default(),
+            regex_sizes: RegexSizes::new(REGEX_NODE_BYTES),
+        }
+    }
+
+    /// How much memory the expressions of all rules may take, for a node that has little:
+    /// `limits::REGEX_NODE_BYTES` where nothing is said. Rules that are in force stay.
+    pub fn limit_expressions(&mut self, bytes: usize) {
+        self.regex_sizes.set_limit(bytes);
+    }
+
+    /// Puts a rule in force as `insert` does, if its expressions fit beside those of the others
+    /// into the memory that a node has for them.
+    ///
+    /// # Errors
+    /// Says how much they would take. Nothing was changed: the rule's last version stays in force.
+    pub fn try_insert(&mut self, route: Arc<Route<T>>) -> Result<(), RegexRefused> {
+        self.regex_sizes.check(&route.id, route.regex_bytes())?;
+        self.insert(route);
+        Ok(())
+    }
+
+    /// Puts a rule in force, in place of the one with the same id; O(its own conditions).
+    pub fn insert(&mut self, route: Arc<Route<T>>) {
+        self.remove(&route.id);
+        self.regex_sizes.set(&route.id, route.regex_bytes());
+        self.change_hosts(&route, Hosts::insert);
+        self.readiness.insert(&route);
+        self.maintained += usize::from(route.is_maintenance());
+        self.sited += usize::from(route.is_site());
+        self.routes.insert(route.id.clone(), route);
+    }
+
+    /// Takes a rule out of force.
+    pub fn remove(&mut self, id: &RuleId) -> Option<Arc<Route<T>>> {
+        let route = self.routes.remove(id)?;
+        self.regex_sizes.set(id, 0);
+        self.change_hosts(&route, Hosts::remove);
+        self.readiness.remove(id);
+        self.maintained -= usize::from(route.is_maintenance());
+        self.sited -= usize::from(route.is_site());
+        Some(route)
+    }
+
+    /// The rule with this id.
+    pub fn route(&self, id: &RuleId) -> Option<&Arc<Route<T>>> {
+        self.routes.get(id)
+    }
+
+    /// All rules, by id.
+    pub fn routes(&self) -> impl Iterator<Item = &Arc<Route<T>>> {
+        self.routes.values()
+    }
+
+    /// The `ready` rules and the drains, by id.
+    pub fn readiness_rules(&self) -> impl Iterator<Item = &Arc<Route<T>>> {
+        self.readiness.routes.values()
+    }
+
+    /// Whether a `ready` rule may match this path. It is never wrong where it says no.
+    pub fn may_be_readiness_check(&self, path: &str) -> bool {
+        self.readiness.may_match(path)
+    }
+
+    /// How many rules there are.
+    pub fn len(&self) -> usize {
+        self.routes.len()
+    }
+
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.routes.is_empty()
+    }
+
+    /// The rule that takes a request: a `ready` rule, one for maintenance, then the first in the order of
+    /// host, path, method, scheme, headers, query, age and id (Gateway API, HTTPRoute precedence).
+    /// Rules with another region's `home` give way if one with this node's matches for the same host pattern.
+    pub fn find<'t, 'h>(
+        &'t self,
+        request: &MatchInput<'_>,
+        header: &impl Fn(&str) -> Option<&'h str>,
+    ) -> Option<Matched<'t, T>> {
+        self.find_where(request, header, &|_, _| true)
+    }
+
+    /// The same among the rules that are `wanted`, which is called for those that match alone, with
+    /// the bytes of the path that a prefix took.
+    pub fn find_where<'t, 'h>(
+        &'t self,
+        request: &MatchInput<'_>,
+        header: &impl Fn(&str) -> Option<&'h str>,
+        wanted: &impl Fn(&Route<T>, Option<usize>) -> bool,
+    ) -> Option<Matched<'t, T>> {
+        self.find_matched(request, header, &|matched| wanted(matched.route, matched.prefix))
+    }
+
+    /// The same where more than the rule decides whether it is wanted.
+    pub fn find_matched<'t, 'h>(
+        &'t self,
+        request: &MatchInput<'_>,
+        header: &impl Fn(&str) -> Option<&'h str>,
+        wanted: &impl Fn(&Matched<'t, T>) -> bool,
+    ) -> Option<Matched<'t, T>> {
+        let meets = |route: &Route<T>, alternative: usize| {
+            matcher::allows(&route.rule.alternatives[alternative], request, header)
+                && route.unmet(alternative, request).is_none()
+        };
+        self.find_meeting(request, &meets, wanted)
+    }
+
+    /// The same where `meets` checks the conditions of an alternative other than host and path.
+    pub(super) fn find_meeting<'t>(
+        &'t self,
+        request: &MatchInput<'_>,
+        meets: &impl Fn(&Route<T>, usize) -> bool,
+        wanted: &impl Fn(&Matched<'t, T>) -> bool,
+    ) -> Option<Matched<'t, T>> {
+        if self.readiness.may_match(request.path) {
+            let found = self.readiness.hosts.find(self.seed, request, meets, wanted);
+            if found.is_some() {
+                return found;
+            }
+        }
+        if self.maintained > 0 {
+            let found = self.maintenance.find(self.seed, request, meets, wanted);
+            if found.is_some() {
+                return found;
+            }
+        }
+        self.hosts.find(self.seed, request, meets, wanted)
+    }
+
+    /// The sites of a host, the most specific one first. Of several for one pattern it returns the
+    /// oldest; of the others only the protection applies.
+    pub fn sites(&self, host: &str) -> Vec<&Arc<Route<T>>> {
+        if self.sited == 0 { Vec::new() } else { self.sites.levels(self.seed, host) }
+    }
+
+    /// Pairs of rules that only age and id tell apart where both match.
+    pub fn conflicts(&self) -> Vec<(RuleId, RuleId)> {
+        let ties = self.maintenance.ties().chain(self.sites.ties()).chain(self.hosts.ties());
+        let mut pairs: Vec<_> = ties.chain(self.readiness.hosts.ties()).collect();
+        pairs.sort();
+        pairs.dedup();
+        pairs
+    }
+
+    fn change_hosts(
+        &mut self,
+        route: &Arc<Route<T>>,
+        change: impl Fn(&mut Hosts<T>, Seed, &Arc<Route<T>>),
+    ) {
+        let hosts = match route.rule.action {
+            Action::Maintenance(_) => &mut self.maintenance,
+            Action::Site => &mut self.sites,
+            Action::Ready(_) => &mut self.readiness.hosts,
+            Action::Drain(_) | Action::Pool(_) => return,
+            _ => &mut self.hosts,
+        };
+        change(hosts, self.seed, route);
+    }
+}
+
+impl_clone!(Table {
+    routes,
+    hosts,
+    seed,
+    readiness,
+    maintained,
+    maintenance,
+    sited,
+    sites,
+    regex_sizes
+});
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,210 @@
+//! What is in force for one host pattern, by path.
+
+use std::sync::Arc;
+
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::PathMatch;
+
+use super::bucket::{Bucket, Entry};
+use super::trie::{IsEmpty, Seed, Trie};
+use super::{Matched, Route};
+use crate::matching::matcher::MatchInput;
+
+/// Everything for one host pattern. In this order, so that a host whose only rule asks for no path
+/// is one cache line to read.
+#[derive(Debug)]
+#[repr(C)]
+pub(super) struct Branch<T> {
+    any: Bucket<T>,
+    exact: Trie<Bucket<T>>,
+    prefix: Trie<Bucket<T>>,
+    /// A bit for each length of a prefix; the highest stands for all from there on.
+    lengths: u64,
+    rest: Option<Arc<Rest<T>>>,
+}
+
+/// What is seldom looked at.
+#[derive(Debug)]
+struct Rest<T> {
+    regex: Bucket<T>,
+    /// Lengths of prefixes and how many have them, in order; at most as many as bytes in a prefix.
+    lengths: Vec<(usize, usize)>,
+}
+
+impl<T> Branch<T> {
+    /// Takes in every alternative of a rule.
+    pub(super) fn insert(&mut self, seed: Seed, route: &Arc<Route<T>>) {
+        self.each_bucket(seed, route, |bucket, entry| bucket.insert(entry));
+    }
+
+    /// Gives every alternative of a rule away.
+    pub(super) fn remove(&mut self, seed: Seed, route: &Arc<Route<T>>) {
+        self.each_bucket(seed, route, |bucket, entry| bucket.remove(&entry));
+    }
+
+    fn each_bucket(
+        &mut self,
+        seed: Seed,
+        route: &Arc<Route<T>>,
+        change: impl Fn(&mut Bucket<T>, Entry<T>),
+    ) {
+        for (index, alternative) in route.rule.alternatives.iter().enumerate() {
+            let entry = Entry::new(route, index);
+            match &alternative.path {
+                None => change(&mut self.any, entry),
+                // That is every path: it asks for none, as in Gateway API, where it is what stands
+                // for a path that is not given.
+                Some(PathMatch::Prefix(path)) if path == "/" => change(&mut self.any, entry),
+                Some(PathMatch::Regex(_)) => {
+                    self.change_rest(|rest| change(&mut rest.regex, entry));
+                }
+                Some(PathMatch::Exact(path)) => {
+                    self.exact.change(seed, path, |bucket| change(bucket, entry));
+                }
+                Some(PathMatch::Prefix(path)) => {
+                    let before = self.prefix.find(seed, path).is_some();
+                    self.prefix.change(seed, path, |bucket| change(bucket, entry));
+                    let after = self.prefix.find(seed, path).is_some();
+                    if before != after {
+                        self.change_rest(|rest| rest.count(path.len(), after));
+                    }
+                }
+            }
+        }
+        let alone = self.exact.is_empty() && self.prefix.is_empty() && self.rest.is_none();
+        self.any.note_alone(alone);
+    }
+
+    fn change_rest(&mut self, change: impl FnOnce(&mut Rest<T>)) {
+        let rest = Arc::make_mut(self.rest.get_or_insert_default());
+        change(rest);
+        self.lengths = rest.lengths.iter().fold(0, |all, (length, _)| all | bit(*length));
+        if rest.lengths.is_empty() && rest.regex.is_empty() {
+            self.rest = None;
+        }
+    }
+
+    /// The first rule by path that takes the request and is wanted.
+    pub(super) fn find<'t>(
+        &'t self,
+        seed: Seed,
+        request: &MatchInput<'_>,
+        meets: &impl Fn(&Route<T>, usize) -> bool,
+        wanted: &impl Fn(&Matched<'t, T>) -> bool,
+    ) -> Option<Matched<'t, T>> {
+        if self.any.is_alone() {
+            return self.any.find(meets, wanted, None);
+        }
+        let exact = self.exact.find(seed, request.path);
+        if let Some(found) = exact.and_then(|bucket| bucket.find(meets, wanted, None)) {
+            return Some(found);
+        }
+        if let Some(longest) = self.longest() {
+            for prefix in prefixes(request.path, longest) {
+                // What is not there need not be hashed: a path made of slashes is cut very often.
+                if self.has(prefix.len())
+                    && let Some(bucket) = self.prefix.find(seed, prefix)
+                {
+                    let found = bucket.find(meets, wanted, Some(prefix.len()));
+                    if found.is_some() {
+                        return found;
+                    }
+                }
+            }
+        }
+        let matches = |matched: &Matched<'t, T>| {
+            matched.route.matches(matched.alternative, request.path) && wanted(matched)
+        };
+        let regex = self.rest.as_ref().map(|rest| &rest.regex);
+        let by_regex = regex.and_then(|bucket| bucket.find(meets, &matches, None));
+        by_regex.or_else(|| self.any.find(meets, wanted, None))
+    }
+
+    /// The first rule that asks for no path.
+    pub(super) fn first(&self) -> Option<&Arc<Route<T>>> {
+        self.any.first()
+    }
+
+    /// The length of the longest prefix.
+    pub(super) fn longest(&self) -> Option<usize> {
+        let highest = self.lengths.checked_ilog2()? as usize;
+        let counted = || self.rest.as_ref()?.lengths.last().map(|(length, _)| *length);
+        if highest < LAST { Some(highest) } else { counted() }
+    }
+
+    /// Whether there is a prefix of this length.
+    fn has(&self, length: usize) -> bool {
+        let counted = || self.rest.as_ref().is_some_and(|rest| rest.place(length).is_ok());
+        self.lengths & bit(length) != 0 && (length < LAST || counted())
+    }
+
+    /// Pairs of rules that only age and id tell apart.
+    pub(super) fn ties(&self) -> Vec<(RuleId, RuleId)> {
+        let by_path = self.exact.values().into_iter().chain(self.prefix.values());
+        let regex = self.rest.as_ref().map(|rest| &rest.regex);
+        by_path.chain(regex).chain([&self.any]).flat_map(Bucket::ties).collect()
+    }
+}
+
+impl<T> IsEmpty for Branch<T> {
+    fn is_empty(&self) -> bool {
+        self.exact.is_empty()
+            && self.prefix.is_empty()
+            && self.any.is_empty()
+            && self.rest.is_none()
+    }
+}
+
+impl<T> Rest<T> {
+    fn place(&self, length: usize) -> Result<usize, usize> {
+        self.lengths.binary_search_by_key(&length, |(length, _)| *length)
+    }
+
+    /// Counts a prefix of this length that has come, or one that has gone.
+    fn count(&mut self, length: usize, comes: bool) {
+        match (self.place(length), comes) {
+            (Ok(at), true) => self.lengths[at].1 += 1,
+            (Ok(at), false) if self.lengths[at].1 > 1 => self.lengths[at].1 -= 1,
+            (Ok(at), false) => {
+                self.lengths.remove(at);
+            }
+            (Err(at), true) => self.lengths.insert(at, (length, 1)),
+            (Err(_), false) => {}
+        }
+    }
+}
+
+fn bit(length: usize) -> u64 {
+    1 << length.min(LAST)
+}
+
+/// The path and what is left of it as segments are cut off, longest first, without `/`; nothing
+/// over `longest` bytes, so that a path made of slashes costs no more than a usual one.
+pub(super) fn prefixes(path: &str, longest: usize) -> impl Iterator<Item = &str> {
+    let trimmed = if path.len() > 1 { path.strip_suffix('/').unwrap_or(path) } else { path };
+    let rooted = trimmed.starts_with('/');
+    let first = if trimmed.len() <= longest {
+        Some(trimmed)
+    } else {
+        // A cut at `longest` or before it; the slash after the last segment may stand right there.
+        let end = trimmed.as_bytes()[..=longest].iter().rposition(|byte| *byte == b'/');
+        end.filter(|at| *at > 0).map(|at| &trimmed[..at])
+    };
+    let mut next = first.filter(|first| rooted && *first != "/");
+    std::iter::from_fn(move || {
+        let now = next?;
+        next = now.rfind('/').filter(|at| *at > 0).map(|at| &now[..at]);
+        Some(now)
+    })
+}
+
+impl_clone!(Branch { any, exact, prefix, lengths, rest });
+impl_clone!(Rest { regex, lengths });
+impl_default!(Branch { any, exact, prefix, lengths, rest });
+impl_default!(Rest { regex, lengths });
+
+/// Lengths from here on share a bit.
+const LAST: usize = 63;
+
+// With the host's text beside it, an entry is two cache lines.
+const _: () = assert!(size_of::<Branch<u64>>() == 80);

@@ -1,0 +1,193 @@
+//! The alternatives of rules with the same host and path condition, in order.
+//!
+//! Nearly always there is one, which then needs no memory of its own and no look at its rule where
+//! the path alone decides.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::{Alternative, PathMatch};
+
+use super::trie::IsEmpty;
+use super::{Matched, Route};
+use crate::matching::matcher::Rank;
+
+/// Alternatives with the same path condition, in order.
+#[derive(Debug, Default)]
+pub(super) enum Bucket<T> {
+    #[default]
+    None,
+    One(Entry<T>),
+    /// Invariant: two at least.
+    Many(Box<OrdMap<Rank, Entry<T>>>),
+}
+
+/// One alternative of a rule.
+#[derive(Debug)]
+pub(super) struct Entry<T> {
+    route: Arc<Route<T>>,
+    alternative: u32,
+    /// It asks for nothing besides host and path.
+    open: bool,
+    /// There is nothing else for its host: a look-up need not go on to read the rest of the branch.
+    alone: bool,
+}
+
+impl<T> Entry<T> {
+    /// The alternative of this number.
+    pub(super) fn new(route: &Arc<Route<T>>, alternative: usize) -> Entry<T> {
+        let conditions = &route.rule.alternatives[alternative];
+        let open = conditions.methods.is_empty()
+            && conditions.headers.is_empty()
+            && conditions.query.is_empty()
+            && conditions.scheme.is_none()
+            && conditions.further.is_none();
+        // A rule has far fewer (`limits::ALTERNATIVES_PER_RULE`).
+        Entry { route: route.clone(), alternative: alternative as u32, open, alone: false }
+    }
+
+    fn rank(&self) -> Rank {
+        let index = self.alternative as usize;
+        let conditions = &self.route.rule.alternatives[index];
+        Rank::of(conditions, index, self.route.created, &self.route.id)
+    }
+
+    fn takes(&self, meets: &impl Fn(&Route<T>, usize) -> bool) -> bool {
+        self.open || meets(&self.route, self.alternative as usize)
+    }
+}
+
+impl<T> Bucket<T> {
+    /// Takes one in; once more changes nothing.
+    pub(super) fn insert(&mut self, entry: Entry<T>) {
+        match self {
+            Bucket::None => *self = Bucket::One(entry),
+            Bucket::One(other) => {
+                let both = [(other.rank(), other.clone()), (entry.rank(), entry)];
+                let both: OrdMap<_, _> = both.into_iter().collect();
+                if both.len() > 1 {
+                    *self = Bucket::Many(Box::new(both));
+                }
+            }
+            Bucket::Many(many) => {
+                many.insert(entry.rank(), entry);
+            }
+        }
+    }
+
+    /// Gives one away that was taken in.
+    pub(super) fn remove(&mut self, entry: &Entry<T>) {
+        match self {
+            Bucket::None => {}
+            Bucket::One(other) => {
+                if other.rank() == entry.rank() {
+                    *self = Bucket::None;
+                }
+            }
+            Bucket::Many(many) => {
+                many.remove(&entry.rank());
+                if let (1, Some((_, only))) = (many.len(), many.get_min()) {
+                    *self = Bucket::One(only.clone());
+                }
+            }
+        }
+    }
+
+    /// Notes whether the branch holds nothing besides.
+    pub(super) fn note_alone(&mut self, alone: bool) {
+        if let Bucket::One(entry) = self {
+            entry.alone = alone;
+        }
+    }
+
+    /// Whether it is known at one look that the branch holds nothing besides.
+    pub(super) fn is_alone(&self) -> bool {
+        matches!(self, Bucket::One(entry) if entry.alone)
+    }
+
+    /// The first alternative whose conditions the request `meets`, and for which `also` holds.
+    pub(super) fn find<'t>(
+        &'t self,
+        meets: &impl Fn(&Route<T>, usize) -> bool,
+        also: &impl Fn(&Matched<'t, T>) -> bool,
+        prefix: Option<usize>,
+    ) -> Option<Matched<'t, T>> {
+        let matched = |entry: &'t Entry<T>| {
+            let alternative = entry.alternative as usize;
+            let matched = Matched { route: &entry.route, alternative, prefix };
+            (entry.takes(meets) && also(&matched)).then_some(matched)
+        };
+        match self {
+            Bucket::None => None,
+            Bucket::One(entry) => matched(entry),
+            Bucket::Many(many) => many.values().find_map(matched),
+        }
+    }
+
+    /// The rule of the first alternative. Rules of other regions do not count beside one of this region.
+    pub(super) fn first(&self) -> Option<&Arc<Route<T>>> {
+        match self {
+            Bucket::None => None,
+            Bucket::One(entry) => Some(&entry.route),
+            Bucket::Many(many) => {
+                let mut routes = many.values().map(|entry| &entry.route);
+                let has_own = || many.values().any(|entry| entry.route.rule.is_at_home());
+                let first = routes.next()?;
+                if first.rule.is_away() && has_own() {
+                    return routes.find(|route| !route.rule.is_away());
+                }
+                Some(first)
+            }
+        }
+    }
+
+    /// Pairs that only age and id tell apart, from different rules: what comes first in order with
+    /// each that follows.
+    pub(super) fn ties(&self) -> Vec<(RuleId, RuleId)> {
+        let Bucket::Many(many) = self else { return Vec::new() };
+        let entries: Vec<_> = many.iter().collect();
+        let mut pairs = Vec::new();
+        for (at, (a, one)) in entries.iter().enumerate() {
+            for (b, other) in entries[at + 1..].iter().take_while(|(b, _)| a.ties_with(b)) {
+                let one_asks = &one.route.rule.alternatives[a.alternative()];
+                let other_asks = &other.route.rule.alternatives[b.alternative()];
+                if ask_the_same(one_asks, other_asks) && one.route.id != other.route.id {
+                    pairs.push((one.route.id.clone(), other.route.id.clone()));
+                }
+            }
+        }
+        pairs
+    }
+}
+
+/// Whether both take the same requests; a prefix of `/` asks for no path.
+fn ask_the_same(one: &Alternative, other: &Alternative) -> bool {
+    let everything = PathMatch::Prefix("/".to_owned());
+    let normal = |of: &Alternative| {
+        let path = of.path.clone().filter(|path| *path != everything);
+        Alternative { path, ..of.clone() }
+    };
+    normal(one) == normal(other)
+}
+
+impl<T> IsEmpty for Bucket<T> {
+    fn is_empty(&self) -> bool {
+        matches!(self, Bucket::None)
+    }
+}
+
+impl_clone!(Entry { route, alternative, open, alone });
+
+impl<T> Clone for Bucket<T> {
+    fn clone(&self) -> Self {
+        match self {
+            Bucket::None => Bucket::None,
+            Bucket::One(entry) => Bucket::One(entry.clone()),
+            Bucket::Many(many) => Bucket::Many(many.clone()),
+        }
+    }
+}
+
+// With the text beside it, an entry is a cache line.
+const _: () = assert!(size_of::<Bucket<u64>>() == 16);

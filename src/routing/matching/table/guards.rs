@@ -1,0 +1,347 @@
+//! An index of protecting rules and sites, which finds those whose protection a request has to satisfy
+//! although another rule takes it.
+//!
+//! A site applies to every request of its hosts. A rule applies if it may match some reading of the
+//! request (`routing::protection`), unless the rule that takes this reading has precedence over it.
+//! For a host without protection, a look-up costs what the look-up of the host does.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::rule::{Action, HostPattern, PathMatch, Rule};
+
+use super::branch::prefixes;
+use super::trie::{IsEmpty, Seed, Trie};
+use super::{Matched, Table};
+use crate::matching::matcher;
+use crate::matching::matcher::{MatchInput, Rank};
+use crate::matching::protection::conditions::{
+    Expressions, ProtectingCondition, Sense, has_values_certainly,
+};
+use crate::matching::protection::readings::{Reading, Readings, Steps, fold};
+
+/// Guards by host and by folded path. A copy is a few pointers.
+#[derive(Debug)]
+pub struct Guards<T> {
+    by_id: OrdMap<RuleId, Arc<Guard<T>>>,
+    exact: Trie<Paths<T>>,
+    suffix: Trie<Paths<T>>,
+    any: Paths<T>,
+    seed: Seed,
+}
+
+/// The requests that a rule or site protects, and what protects them.
+#[derive(Debug)]
+pub struct Guard<T> {
+    /// The id of the rule or site.
+    pub id: RuleId,
+    /// The protection, as the caller has compiled it.
+    pub payload: T,
+    rule: Arc<Rule>,
+    /// The age of a rule. `None` for a guard over which no rule has precedence.
+    created: Option<WallTime>,
+    /// One for each alternative of the rule.
+    conditions: Vec<ProtectingCondition>,
+}
+
+/// A request with the rule that the table has found for it.
+pub struct Routed<'r, R> {
+    /// The request.
+    pub request: &'r MatchInput<'r>,
+    /// The table in which its rule was looked up.
+    pub table: &'r Table<R>,
+    /// The rule that takes it, if any does.
+    pub taken: Option<&'r Matched<'r, R>>,
+    /// Whether a rule may keep requests from a guard by its precedence.
+    pub is_current: &'r dyn Fn(&RuleId) -> bool,
+}
+
+/// The guards of one host pattern.
+#[derive(Debug)]
+struct Paths<T> {
+    /// Alternatives with an exact path or a prefix, by its folded text.
+    literal: Trie<Entries<T>>,
+    /// No key of `literal` is longer.
+    longest: usize,
+    others: Entries<T>,
+}
+
+/// Guards, each with the number of an alternative.
+#[derive(Debug)]
+struct Entries<T>(Option<Arc<Vec<Entry<T>>>>);
+
+type Entry<T> = (Arc<Guard<T>>, usize);
+
+impl<T> Guard<T> {
+    /// The guard for the hosts and alternatives of `rule`. Without `created` it applies whichever rule
+    /// takes a request.
+    pub fn new(
+        id: RuleId,
+        rule: Arc<Rule>,
+        created: Option<WallTime>,
+        expressions: Expressions,
+        payload: T,
+    ) -> Guard<T> {
+        let compile = |it| ProtectingCondition::new(it, Sense::Possibly, expressions);
+        let conditions = rule.alternatives.iter().map(compile).collect();
+        Guard { id, payload, rule, created, conditions }
+    }
+
+    /// Whether a rule that matches has precedence over this alternative, in the order of `Table::find`.
+    ///
+    /// With `home` this fails closed. No rule of another region lifts the protection of this region's,
+    /// and this region's lifts that of another only if it is at least as specific.
+    fn yields_to<R>(&self, alternative: usize, other: &Matched<'_, R>, host: &str) -> bool {
+        let Some(created) = self.created else { return false };
+        let route = other.route;
+        if self.rule.is_at_home() && route.rule.is_away() {
+            return false;
+        }
+        let (own, theirs) =
+            (&self.rule.alternatives[alternative], &route.rule.alternatives[other.alternative]);
+        let own_order = (host_order(&self.rule, host), path_order(own.path.as_ref()));
+        match (host_order(&route.rule, host), path_order(theirs.path.as_ref())).cmp(&own_order) {
+            Ordering::Greater => true,
+            Ordering::Less => false,
+            Ordering::Equal => {
+                let own_rank = Rank::of(own, alternative, created, &self.id);
+                let rank = Rank::of(theirs, other.alternative, route.created, &route.id);
+                // Age does not decide between `/admin` and `/Admin`: the table never compares them.
+                let is_other_spelling = literal(own.path.as_ref()) != literal(theirs.path.as_ref());
+                if !rank.ties_with(&own_rank) {
+                    return rank < own_rank;
+                }
+                let is_replaced = self.rule.is_away() && route.rule.is_at_home();
+                !is_other_spelling && (is_replaced || rank < own_rank)
+            }
+        }
+    }
+}
+
+impl<T> Guards<T> {
+    /// No guards. The seed is as in `Table::new`.
+    pub fn new(seed: u64) -> Guards<T> {
+        let (exact, suffix, any) = Default::default();
+        Guards { by_id: OrdMap::new(), exact, suffix, any, seed: Seed::new(seed) }
+    }
+
+    /// Whether there is no guard.
+    pub fn is_empty(&self) -> bool {
+        self.by_id.is_empty()
+    }
+
+    /// Adds a guard, in place of the one with the same id.
+    pub fn insert(&mut self, guard: Guard<T>) {
+        self.remove(&guard.id);
+        let guard = Arc::new(guard);
+        self.change(&guard.rule, |entries, alternative| entries.push((guard.clone(), alternative)));
+        self.by_id.insert(guard.id.clone(), guard);
+    }
+
+    /// Removes the guard with this id, if there is one.
+    pub fn remove(&mut self, id: &RuleId) {
+        let Some(guard) = self.by_id.remove(id) else { return };
+        self.change(&guard.rule, |entries, _| entries.retain(|(other, _)| other.id != *id));
+    }
+
+    /// The guards that apply to a request and are `wanted`, by id.
+    pub fn find<'g, R>(
+        &'g self,
+        routed: &Routed<'_, R>,
+        wanted: &dyn Fn(&Guard<T>) -> bool,
+    ) -> Vec<&'g Guard<T>> {
+        let mut found: Vec<&Guard<T>> = Vec::new();
+        let mut readings = None;
+        self.visit_host(routed.request.host, |paths| {
+            // Usually the only guards are the request's own rule and sites, and the path need not be read.
+            if paths.literal.is_empty() && !paths.others.iter().any(|(guard, _)| wanted(guard)) {
+                return;
+            }
+            match readings.get_or_insert_with(|| Readings::of(routed.request.path)) {
+                Some(readings) => {
+                    for reading in readings.iter() {
+                        self.find_in(paths, routed, &reading, wanted, &mut found);
+                    }
+                }
+                // Nothing is known of a path that has too many readings.
+                None => {
+                    let all = paths.literal.values().into_iter().chain([&paths.others]);
+                    let guards = all.flat_map(Entries::iter).map(|(guard, _)| &**guard);
+                    found.extend(guards.filter(|guard| wanted(guard)));
+                }
+            }
+        });
+        found.sort_by(|one, other| one.id.cmp(&other.id));
+        found.dedup_by(|one, other| one.id == other.id);
+        found
+    }
+
+    fn find_in<'g, R>(
+        &self,
+        paths: &'g Paths<T>,
+        routed: &Routed<'_, R>,
+        reading: &Reading<'_>,
+        wanted: &dyn Fn(&Guard<T>) -> bool,
+        found: &mut Vec<&'g Guard<T>>,
+    ) {
+        let literal = prefixes(&reading.folded, paths.longest);
+        let literal = literal.filter_map(|prefix| paths.literal.find(self.seed, prefix));
+        let mut rivals = None;
+        for (guard, alternative) in literal.chain([&paths.others]).flat_map(Entries::iter) {
+            if !wanted(guard) || !guard.conditions[*alternative].holds(routed.request, reading) {
+                continue;
+            }
+            let rivals = rivals.get_or_insert_with(|| routed.rules_for(reading));
+            let host = routed.request.host;
+            if !rivals.iter().flatten().any(|rival| guard.yields_to(*alternative, rival, host)) {
+                found.push(guard);
+            }
+        }
+    }
+
+    /// Visits the guards of each pattern that has this host.
+    fn visit_host<'g>(&'g self, host: &str, mut visit: impl FnMut(&'g Paths<T>)) {
+        if let Some(paths) = self.exact.find(self.seed, host) {
+            visit(paths);
+        }
+        if !self.suffix.is_empty() {
+            let ends = host.match_indices('.').map(|(at, _)| &host[at + 1..]);
+            ends.filter_map(|suffix| self.suffix.find(self.seed, suffix)).for_each(&mut visit);
+        }
+        if !self.any.is_empty() {
+            visit(&self.any);
+        }
+    }
+
+    /// Changes the entries for each host and alternative of a rule.
+    fn change(&mut self, rule: &Rule, change: impl Fn(&mut Vec<Entry<T>>, usize)) {
+        let seed = self.seed;
+        let change_paths = |paths: &mut Paths<T>| {
+            for (index, alternative) in rule.alternatives.iter().enumerate() {
+                let change = |entries: &mut Entries<T>| {
+                    change(Arc::make_mut(entries.0.get_or_insert_default()), index);
+                };
+                match literal(alternative.path.as_ref()).map(fold) {
+                    Some(key) => {
+                        paths.longest = paths.longest.max(key.len());
+                        paths.literal.change(seed, &key, change);
+                    }
+                    None => change(&mut paths.others),
+                }
+            }
+        };
+        if rule.hosts.is_empty() {
+            change_paths(&mut self.any);
+        }
+        for host in &rule.hosts {
+            match host {
+                HostPattern::Exact(name) => self.exact.change(seed, name, change_paths),
+                HostPattern::Suffix(suffix) => self.suffix.change(seed, suffix, change_paths),
+            }
+        }
+    }
+}
+
+impl<'r, R> Routed<'r, R> {
+    /// Current rules that match the request if its path is read in this way: the one that has taken it,
+    /// and the one that the table finds for this reading.
+    fn rules_for(&self, reading: &Reading<'_>) -> [Option<Matched<'r, R>>; 2] {
+        let taken = self.taken.filter(|taken| self.is_certain(taken));
+        let taken = taken.and_then(|&Matched { route, alternative, prefix }| {
+            let condition = route.rule.alternatives[alternative].path.as_ref();
+            let path = reading.path_without(Steps::spelled_by(condition));
+            let still_matches = match condition {
+                None => true,
+                Some(PathMatch::Exact(exact)) => exact == path,
+                Some(PathMatch::Prefix(prefix)) => matcher::covers(prefix, path),
+                Some(PathMatch::Regex(_)) => route.matches(alternative, path),
+            };
+            still_matches.then_some(Matched { route, alternative, prefix })
+        });
+        if taken.is_some() && reading.path == self.request.path {
+            return [taken, None];
+        }
+        let header = |name: &str| self.request.headers?.get(name)?.to_str().ok();
+        let request = MatchInput { path: reading.path, ..*self.request };
+        // A redirect may pass the request on to the next rule.
+        let found = self.table.find_matched(&request, &header, &|found| {
+            self.is_certain(found) && !matches!(found.route.rule.action, Action::Redirect(_))
+        });
+        [taken, found]
+    }
+
+    /// Whether a rule is current, and matches whichever value of a repeated name a target takes.
+    fn is_certain(&self, matched: &Matched<'_, R>) -> bool {
+        let Matched { route, alternative, .. } = *matched;
+        let further = route.further(alternative);
+        (self.is_current)(&route.id)
+            && has_values_certainly(&route.rule.alternatives[alternative], self.request)
+            && further.is_none_or(|further| further.holds_for_all_parameters(self.request.query))
+    }
+}
+
+/// The text of an exact path or a prefix other than `/`.
+fn literal(path: Option<&PathMatch>) -> Option<&str> {
+    match path? {
+        PathMatch::Exact(text) | PathMatch::Prefix(text) if text != "/" => Some(text),
+        _ => None,
+    }
+}
+
+/// How specific the best pattern of a rule is for a host; a greater number has precedence.
+fn host_order(rule: &Rule, host: &str) -> usize {
+    let order = |pattern: &HostPattern| match pattern {
+        HostPattern::Exact(name) => (name == host).then_some(usize::MAX),
+        HostPattern::Suffix(suffix) => {
+            host.strip_suffix(suffix)?.ends_with('.').then_some(suffix.len())
+        }
+    };
+    rule.hosts.iter().filter_map(order).max().unwrap_or(0)
+}
+
+/// The same for a condition on the path. Prefixes compare by segments, which no spelling changes.
+fn path_order(path: Option<&PathMatch>) -> (u8, usize) {
+    match path {
+        Some(PathMatch::Exact(_)) => (3, 0),
+        Some(PathMatch::Prefix(prefix)) if prefix != "/" => (2, prefix.matches('/').count()),
+        Some(PathMatch::Regex(_)) => (1, 0),
+        Some(PathMatch::Prefix(_)) | None => (0, 0),
+    }
+}
+
+impl<T> Entries<T> {
+    fn iter(&self) -> impl Iterator<Item = &Entry<T>> {
+        self.0.as_deref().map_or(&[][..], Vec::as_slice).iter()
+    }
+}
+
+impl<T> IsEmpty for Entries<T> {
+    fn is_empty(&self) -> bool {
+        self.0.as_ref().is_none_or(|entries| entries.is_empty())
+    }
+}
+
+impl<T> IsEmpty for Paths<T> {
+    fn is_empty(&self) -> bool {
+        self.literal.is_empty() && self.others.is_empty()
+    }
+}
+
+impl<T> Clone for Entries<T> {
+    fn clone(&self) -> Self {
+        Entries(self.0.clone())
+    }
+}
+
+impl<T> Default for Entries<T> {
+    fn default() -> Self {
+        Entries(None)
+    }
+}
+
+impl_clone!(Guards { by_id, exact, suffix, any, seed });
+impl_clone!(Paths { literal, longest, others });
+impl_default!(Paths { literal, longest, others });

@@ -1,0 +1,135 @@
+//! Rules by the hosts that they match, from the most specific pattern to none.
+//!
+//! Among the rules of one host pattern, those with the `home` of another region do not count for a request
+//! that a rule of this node's region matches. Rules without `home` always count.
+
+use std::sync::Arc;
+
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::{HostPattern, Rule};
+
+use super::branch::Branch;
+use super::trie::{Seed, Trie};
+use super::{Matched, Route};
+use crate::matching::matcher::MatchInput;
+
+/// What is in force for each host pattern.
+#[derive(Debug)]
+pub(super) struct Hosts<T> {
+    pub(super) exact: Trie<Branch<T>>,
+    pub(super) suffix: Trie<Branch<T>>,
+    pub(super) any: Branch<T>,
+    /// How many rules have this node's region as their `home`. Without any, `home` costs nothing.
+    at_home: usize,
+}
+
+impl<T> Hosts<T> {
+    /// The first rule for the host that matches and is `wanted`.
+    pub(super) fn find<'t>(
+        &'t self,
+        seed: Seed,
+        request: &MatchInput<'_>,
+        meets: &impl Fn(&Route<T>, usize) -> bool,
+        wanted: &impl Fn(&Matched<'t, T>) -> bool,
+    ) -> Option<Matched<'t, T>> {
+        let find = |branch: &'t Branch<T>| {
+            let first = branch.find(seed, request, meets, wanted)?;
+            if self.at_home > 0 && first.route.rule.is_away() {
+                return find_at_home(branch, seed, request, meets, wanted).or(Some(first));
+            }
+            Some(first)
+        };
+        if let Some(found) = self.exact.find(seed, request.host).and_then(find) {
+            return Some(found);
+        }
+        let mut rest = request.host;
+        while !self.suffix.is_empty()
+            && let Some((_, suffix)) = rest.split_once('.')
+        {
+            rest = suffix;
+            if let Some(found) = self.suffix.find(seed, suffix).and_then(find) {
+                return Some(found);
+            }
+        }
+        find(&self.any)
+    }
+
+    /// The first rule of each pattern that has this host, the most specific pattern first.
+    pub(super) fn levels<'t>(&'t self, seed: Seed, host: &str) -> Vec<&'t Arc<Route<T>>> {
+        let mut found: Vec<&Arc<Route<T>>> = Vec::new();
+        let mut add = |branch: &'t Branch<T>| {
+            // One rule may have several of these patterns.
+            if let Some(first) = branch.first()
+                && !found.iter().any(|known| Arc::ptr_eq(known, first))
+            {
+                found.push(first);
+            }
+        };
+        if let Some(branch) = self.exact.find(seed, host) {
+            add(branch);
+        }
+        if !self.suffix.is_empty() {
+            let ends = host.match_indices('.').map(|(at, _)| &host[at + 1..]);
+            ends.filter_map(|suffix| self.suffix.find(seed, suffix)).for_each(&mut add);
+        }
+        add(&self.any);
+        found
+    }
+
+    /// Pairs of rules that only age and id tell apart where both match.
+    pub(super) fn ties(&self) -> impl Iterator<Item = (RuleId, RuleId)> {
+        let by_host = self.exact.values().into_iter().chain(self.suffix.values());
+        by_host.chain([&self.any]).flat_map(Branch::ties)
+    }
+
+    /// Adds a rule that is not there yet.
+    pub(super) fn insert(&mut self, seed: Seed, route: &Arc<Route<T>>) {
+        self.change(seed, route, Branch::insert);
+        self.at_home += usize::from(route.rule.is_at_home());
+    }
+
+    /// Removes a rule that was added.
+    pub(super) fn remove(&mut self, seed: Seed, route: &Arc<Route<T>>) {
+        self.change(seed, route, Branch::remove);
+        self.at_home -= usize::from(route.rule.is_at_home());
+    }
+
+    /// Changes the branch of each of the rule's hosts.
+    fn change(
+        &mut self,
+        seed: Seed,
+        route: &Arc<Route<T>>,
+        change: impl Fn(&mut Branch<T>, Seed, &Arc<Route<T>>),
+    ) {
+        if route.rule.hosts.is_empty() {
+            change(&mut self.any, seed, route);
+        }
+        for host in &route.rule.hosts {
+            let (map, key) = match host {
+                HostPattern::Exact(name) => (&mut self.exact, name),
+                HostPattern::Suffix(suffix) => (&mut self.suffix, suffix),
+            };
+            map.change(seed, key, |branch| change(branch, seed, route));
+        }
+    }
+}
+
+/// The first matching rule that is not of another region, provided that a rule of this region matches.
+#[inline(never)]
+fn find_at_home<'t, T>(
+    branch: &'t Branch<T>,
+    seed: Seed,
+    request: &MatchInput<'_>,
+    meets: &impl Fn(&Route<T>, usize) -> bool,
+    wanted: &impl Fn(&Matched<'t, T>) -> bool,
+) -> Option<Matched<'t, T>> {
+    let first_that = |counts: fn(&Rule) -> bool| {
+        let wanted = |matched: &Matched<'t, T>| counts(&matched.route.rule) && wanted(matched);
+        branch.find(seed, request, meets, &wanted)
+    };
+    let first = first_that(|rule| !rule.is_away())?;
+    (first.route.rule.is_at_home() || first_that(Rule::is_at_home).is_some()).then_some(first)
+}
+
+impl_default!(Hosts { exact, suffix, any, at_home });
+impl_clone!(Hosts { exact, suffix, any, at_home });
