@@ -24,5 +24,7 @@ pub mod pools;
 pub mod rate_limit;
 pub mod readiness;
 
+pub mod compat;
+
 #[doc(hidden)]
 pub mod samples;

@@ -3,21 +3,40 @@
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::outcome::{Fault, RequestOutcome};
 use tradewind_model::rule::Outlier;
 
-use super::balance::{Outcome, Selector, TargetCell};
+use crate::balance::{Selector, TargetCell};
 
-pub const SUCCESS: Outcome = Outcome::Success;
+pub const SUCCESS: RequestOutcome = RequestOutcome::Good;
 
-pub const FAILURE: Outcome = Outcome::ServerFailure { retry_after: None };
+/// A failure that counts for all rules of its target.
+pub const FAILURE: RequestOutcome = RequestOutcome::Failed(Fault::Unreachable);
 
 pub fn ms(milliseconds: f64) -> Duration {
     Duration::from_secs_f64(milliseconds / 1e3)
 }
 
-/// One request that takes this long.
-pub fn exchange(cell: &TargetCell, selector: &Selector, now: &mut Moment, took: f64, out: Outcome) {
-    let attempt = cell.begin_for(selector, *now);
-    *now = *now + ms(took);
-    cell.finish(attempt, *now, out, selector, &Outlier::default(), 0.5);
+/// A target as one rule sees it, with the errors that count only for that rule.
+pub fn seen_by(rule: &Selector, cell: &TargetCell) -> TargetCell {
+    rule.cells().of(cell).share()
+}
+
+/// The median service time of a rule.
+pub fn median_ms(rule: &Selector) -> f64 {
+    rule.profile().median()
+}
+
+/// One request of a rule without sets that takes this long.
+pub fn exchange(
+    cell: &TargetCell,
+    rule: &Selector,
+    now: &mut Moment,
+    took_ms: f64,
+    outcome: RequestOutcome,
+) {
+    let cell = seen_by(rule, cell);
+    let attempt = cell.begin(rule, None, *now);
+    *now = *now + ms(took_ms);
+    cell.end(attempt, *now, outcome, rule, &Outlier::default(), 0.5);
 }

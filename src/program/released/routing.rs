@@ -1,7 +1,7 @@
 //! Which rule and which target a request goes to.
 
 pub mod budget {
-    pub use tradewind_routing::balance::budget::Budget;
+    pub use tradewind_routing::compat::Budget;
 }
 
 pub mod cache {
@@ -62,7 +62,8 @@ pub mod captures {
 }
 
 pub mod cell {
-    pub use tradewind_routing::balance::{Attempt, Standing, TTL, TargetCell, Witness};
+    pub use tradewind_routing::balance::{Standing, TTL};
+    pub use tradewind_routing::compat::{Attempt, TargetCell, Witness};
 }
 
 pub mod condition {
@@ -72,11 +73,13 @@ pub mod condition {
 }
 
 pub mod estimate {
-    pub use tradewind_routing::balance::{Cost, Snapshot, TTL, Typical};
+    pub use tradewind_routing::balance::{Cost, TTL};
+    pub use tradewind_routing::compat::{Snapshot, Typical};
 }
 
 pub mod explain {
-    pub use tradewind_routing::balance::explain::{Explained, explain, explain_levels};
+    pub use tradewind_routing::balance::explain::Explained;
+    pub use tradewind_routing::compat::{explain, explain_levels};
 }
 
 pub mod expression {
@@ -87,7 +90,7 @@ pub mod expression {
 }
 
 pub mod handicap {
-    pub use tradewind_routing::balance::handicap::Handicap;
+    pub use tradewind_routing::compat::Handicap;
 }
 
 pub mod hash {
@@ -95,7 +98,8 @@ pub mod hash {
 }
 
 pub mod levels {
-    pub use tradewind_routing::balance::levels::{LeftOut, Level, Levels, keeps_client, weights};
+    pub use tradewind_routing::balance::levels::{LeftOut, Level, Levels, weights};
+    pub use tradewind_routing::compat::keeps_client;
 }
 
 pub mod matcher {
@@ -105,7 +109,7 @@ pub mod matcher {
 }
 
 pub mod outcome {
-    pub use tradewind_routing::balance::Outcome;
+    pub use tradewind_routing::compat::Outcome;
 }
 
 pub mod parents {
@@ -115,9 +119,10 @@ pub mod parents {
 }
 
 pub mod pick {
-    pub use tradewind_routing::balance::pick::{
-        Candidate, ChosenSet, Criteria, How, NoneReady, Picked, Steering, choose_set, pick,
-        pick_steered, stops_before_priority, unmeasured, unmeasured_steered,
+    pub use tradewind_routing::balance::pick::{ChosenSet, Criteria, NoneReady, Picked, Steering};
+    pub use tradewind_routing::compat::{
+        Candidate, How, choose_set, pick, pick_steered, stops_before_priority, unmeasured,
+        unmeasured_steered,
     };
 }
 
@@ -126,7 +131,8 @@ pub mod pools {
 }
 
 pub mod prior {
-    pub use tradewind_routing::balance::prior::{PeerReport, PeerWord, Prior, triangulate};
+    pub use tradewind_routing::balance::prior::{PeerReport, Prior, triangulate};
+    pub use tradewind_routing::compat::PeerWord;
 }
 
 pub mod rate_limit {
@@ -150,7 +156,8 @@ pub mod rejected {
 }
 
 pub mod selector {
-    pub use tradewind_routing::balance::{Selector, SetNumber};
+    pub use tradewind_routing::balance::SetNumber;
+    pub use tradewind_routing::compat::Selector;
 }
 
 pub mod sets {

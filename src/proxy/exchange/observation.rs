@@ -31,7 +31,7 @@ impl Observation {
         let upstream = &rule.upstreams[index];
         let own = rule.cells().own(&upstream.known.cell).map(TargetCell::share);
         let cell = own.as_ref().unwrap_or(&upstream.known.cell);
-        let attempt = cell.begin_in(&rule.stats.selector, upstream.set, now);
+        let attempt = cell.begin(&rule.stats.selector, upstream.set, now);
         Observation { index, attempt, own, address: None, response: None }
     }
 
@@ -43,15 +43,16 @@ impl Observation {
         now: Moment,
     ) {
         self.leave_address(rule, RequestOutcome::Abandoned, now, 0.0);
-        self.address = address.map(|known| Box::new((known.clone(), known.cell.begin(now))));
+        self.address =
+            address.map(|known| Box::new((known.clone(), known.cell.begin_at_address(now))));
     }
 
     /// Says since when the target owes a response, or that it does not while the client still sends.
     pub(crate) fn set_due(&mut self, rule: &ActiveRule, since: Option<Moment>) {
         let (cell, attempt) = self.at_cell(rule);
         match since {
-            Some(since) => cell.expect_for(attempt, &rule.stats.selector, since),
-            None => cell.postpone_for(attempt, &rule.stats.selector),
+            Some(since) => cell.resume(attempt, &rule.stats.selector, since),
+            None => cell.pause_for_upload(attempt, &rule.stats.selector),
         }
     }
 

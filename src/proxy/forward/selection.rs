@@ -77,19 +77,19 @@ pub(super) fn pick_target(
     let rng = &mut *exchange.worker.rng.borrow_mut();
     let picked = match &upstreams[..] {
         [] => return None,
-        [only] => pick::pick(criteria, &[only.candidate(&rule.cells())], selector, now, rng, tried),
+        [only] => {
+            let cells = rule.cells();
+            let only = [only.candidate(&cells)];
+            pick::pick(criteria, Steering::default(), &only, selector, now, rng, tried)
+        }
         several => with_candidates(rule, |candidates| {
             let of_rule = upstreams.steering();
-            let picked = if of_rule.is_none() && exchange.chosen_set.is_none() {
-                pick::pick(criteria, candidates, selector, now, rng, tried)
-            } else {
-                let steering = Steering {
-                    levels: of_rule.and_then(|it| it.levels.as_ref()),
-                    is_sticky: upstreams.sticky().is_some(),
-                    set: exchange.chosen_set,
-                };
-                pick::pick_steered(criteria, steering, candidates, selector, now, rng, tried)
+            let steering = Steering {
+                levels: of_rule.and_then(|it| it.levels.as_ref()),
+                is_sticky: upstreams.sticky().is_some(),
+                set: exchange.chosen_set,
             };
+            let picked = pick::pick(criteria, steering, candidates, selector, now, rng, tried);
             if let (Balance::Latency, Picked::Target(chosen)) = (criteria.balance, picked) {
                 let unmeasured = match of_rule {
                     None => pick::unmeasured(candidates, chosen, selector, now),

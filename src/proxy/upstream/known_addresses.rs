@@ -195,8 +195,8 @@ const KEPT: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::reports::outcome::{Fault, RequestOutcome};
     use tradewind_model::rule::Outlier;
-    use tradewind_routing::balance::Outcome;
 
     use super::*;
 
@@ -206,10 +206,10 @@ mod tests {
 
     fn fail(known: &KnownAddresses, address: &KnownAddress, times: u32, now: Moment) {
         for _ in 0..times {
-            let outcome = Outcome::ServerFailure { retry_after: None };
-            let attempt = address.cell.begin(now);
+            let outcome = RequestOutcome::Failed(Fault::NoResponse);
+            let attempt = address.cell.begin_at_address(now);
             let outlier = Outlier::default();
-            address.cell.finish(attempt, now, outcome, &known.selector, &outlier, 0.5);
+            address.cell.end(attempt, now, outcome, &known.selector, &outlier, 0.5);
         }
     }
 

@@ -13,17 +13,25 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::{Fault, RequestOutcome};
 use tradewind_model::rule::Outlier;
 
-use super::estimate::durations::{MIN_SERVICE_MS, Profile};
+use super::estimate::durations::{MIN_SERVICE_MS, Profile, late_after};
 use super::estimate::place::{Location, Place};
 use super::estimate::recent::{End, ROUND_TRIPS};
 use super::estimate::shared::{SharedMoment, millis, ms_between};
-use super::estimate::{MAX_MS, MIN_MS, Snapshot};
-use super::outcome::Outcome;
+use super::estimate::{MAX_MS, MIN_MS};
 use super::state::cell::TargetCell;
 use super::state::ejection::{State, Witness};
 use super::state::selector::{Selector, SetNumber};
 
-/// One attempt. End it exactly once, at the cell at which it began.
+/// One attempt of a request at a target.
+///
+/// The methods of [`TargetCell`] move it through its life cycle. Call them all on the same cell, and
+/// with the same selector:
+///
+/// 1. [`begin`](TargetCell::begin), once the target is chosen;
+/// 2. [`pause_for_upload`](TargetCell::pause_for_upload) and [`resume`](TargetCell::resume), whenever
+///    the target waits for the client;
+/// 3. [`respond`](TargetCell::respond), if a response head without an error comes;
+/// 4. [`end`](TargetCell::end), exactly once and whatever has happened.
 #[derive(Clone, Copy, Debug)]
 pub struct Attempt {
     /// Since when the target owes a response.
@@ -41,7 +49,7 @@ pub struct Attempt {
     /// The service time so far, once the head has come.
     service_ms: f32,
     /// Who sees the response.
-    witness: Option<Witness>,
+    pub(crate) witness: Option<Witness>,
     /// Whether it is a sample.
     is_measured: bool,
     /// Whether it belongs to a stall that its rule avoids.
@@ -50,7 +58,7 @@ pub struct Attempt {
     /// target, but not about what is usual for the rule.
     has_lost: bool,
     /// Whether its errors concern only its rule.
-    is_of_rule: bool,
+    pub(crate) is_of_rule: bool,
     /// Whether another address of the target serves requests, so that a failure of this one does not
     /// eject the target.
     spared: bool,
@@ -111,25 +119,21 @@ impl Attempt {
     }
 
     /// Whether the duration of the response body is wanted.
-    #[doc(hidden)]
     pub fn times_body(&self) -> bool {
         self.is_measured && self.place.is_some()
     }
 
     /// The target took this long to send the next part of the body.
-    #[doc(hidden)]
     pub fn waited_for_body(&mut self, time: Duration) {
         self.service_ms += millis(time) as f32;
     }
 
     /// The body is not read to its end, so its duration is unknown.
-    #[doc(hidden)]
     pub fn leave_body(&mut self) {
         self.is_measured = false;
     }
 
     /// Another attempt has answered the request.
-    #[doc(hidden)]
     pub fn lose(&mut self) {
         self.has_lost = true;
     }
@@ -145,34 +149,22 @@ impl Attempt {
 }
 
 impl TargetCell {
-    /// An attempt begins whose rule is not known. It is taken for one of the rule that has last chosen
-    /// the target by latency; `begin_for` is exact.
-    pub fn begin(&self, now: Moment) -> Attempt {
-        let place = self.address.place();
-        let profile = place.as_ref().map(|place| place.profile.load()).unwrap_or_default();
-        let mut attempt = Attempt { is_of_rule: false, ..Attempt::new(profile, true, now) };
-        if let Some(place) = place {
-            self.enter(&mut attempt, &place, self.address.health.waiting());
-        }
-        self.start_waiting(&attempt);
-        attempt
-    }
-
-    /// An attempt of the rule with this selector begins. Its errors count for all rules.
-    pub fn begin_for(&self, selector: &Selector, now: Moment) -> Attempt {
-        let set = self.address.place().and_then(|place| place.location.set);
-        Attempt { is_of_rule: false, ..self.begin_in(selector, set.map(SetNumber), now) }
-    }
-
     /// An attempt of the rule with this selector begins, in which the target belongs to this set.
-    #[doc(hidden)]
-    pub fn begin_in(&self, selector: &Selector, set: Option<SetNumber>, now: Moment) -> Attempt {
+    pub fn begin(&self, selector: &Selector, set: Option<SetNumber>, now: Moment) -> Attempt {
         let profile = selector.profile();
         let mut attempt =
             Attempt::new(profile, is_sample_due(&selector.measured, &profile, now), now);
         if let Some(place) = selector.place(&self.location(set.map(|set| set.0))) {
             self.enter(&mut attempt, &place, self.concurrency(&selector.usual()));
         }
+        self.start_waiting(&attempt);
+        attempt
+    }
+
+    /// An attempt begins at one of the several addresses of a target, of which this is the cell. An
+    /// address has no place, and its errors count for all rules.
+    pub fn begin_at_address(&self, now: Moment) -> Attempt {
+        let attempt = Attempt { is_of_rule: false, ..Attempt::new(Profile::default(), true, now) };
         self.start_waiting(&attempt);
         attempt
     }
@@ -190,40 +182,23 @@ impl TargetCell {
         }
     }
 
-    /// The client still sends the request: that its target is silent says nothing.
-    pub fn postpone(&self, attempt: &mut Attempt) {
-        self.postpone_in(attempt, self.address.place().as_deref());
-    }
-
-    /// The same for an attempt that began with `begin_in`.
-    #[doc(hidden)]
-    pub fn postpone_for(&self, attempt: &mut Attempt, selector: &Selector) {
-        self.postpone_in(attempt, selector.place_at(attempt.place).as_deref());
-    }
-
-    fn postpone_in(&self, attempt: &mut Attempt, place: Option<&Place>) {
+    /// The client still sends the request, so the silence of the target says nothing about it.
+    pub fn pause_for_upload(&self, attempt: &mut Attempt, selector: &Selector) {
         if attempt.is_due() {
-            self.stop_waiting(attempt, place, End::Withdrawn);
+            let place = selector.place_at(attempt.place);
+            self.stop_waiting(attempt, place.as_deref(), End::Withdrawn);
             attempt.stage = Stage::Sending;
             self.healths().for_each(|health| _ = health.ejection.sending.fetch_add(1, Relaxed));
         }
     }
 
-    /// Since then the target has all of it, or keeps the rest from being sent.
-    pub fn expect(&self, attempt: &mut Attempt, since: Moment) {
-        self.expect_in(attempt, self.address.place().as_deref(), since);
-    }
-
-    /// The same for an attempt that began with `begin_in`.
-    #[doc(hidden)]
-    pub fn expect_for(&self, attempt: &mut Attempt, selector: &Selector, since: Moment) {
-        self.expect_in(attempt, selector.place_at(attempt.place).as_deref(), since);
-    }
-
-    fn expect_in(&self, attempt: &mut Attempt, place: Option<&Place>, since: Moment) {
+    /// The target owes a response since this moment: it has the whole request, or does not read the rest.
+    pub fn resume(&self, attempt: &mut Attempt, selector: &Selector, since: Moment) {
         if attempt.stage != Stage::Sending {
             return;
         }
+        let place = selector.place_at(attempt.place);
+        let place = place.as_deref();
         self.stop_waiting(attempt, place, End::Withdrawn);
         let begun = since.max(attempt.begun);
         (attempt.stage, attempt.begun) = (Stage::Waiting, begun);
@@ -268,25 +243,7 @@ impl TargetCell {
         }
     }
 
-    /// An attempt ended with its response head, or without one. `unit` is uniform in [0, 1).
-    pub fn finish(
-        &self,
-        attempt: Attempt,
-        now: Moment,
-        outcome: Outcome,
-        selector: &Selector,
-        outlier: &Outlier,
-        unit: f64,
-    ) {
-        let outcome = outcome.convert(attempt.witness.is_some());
-        self.end(attempt, now, outcome, selector, outlier, unit);
-        if let Some(place) = selector.place_at(attempt.place) {
-            place.profile.store(selector.profile());
-        }
-    }
-
     /// A response head without an error has come. The body decides the outcome.
-    #[doc(hidden)]
     pub fn respond(&self, attempt: &mut Attempt, now: Moment, selector: &Selector) {
         let took = attempt.took_ms(now);
         self.address.distance.responded(took, now);
@@ -319,8 +276,7 @@ impl TargetCell {
         self.address.add_to_mean(took, now);
     }
 
-    /// An attempt has ended. `unit` is uniform in [0, 1).
-    #[doc(hidden)]
+    /// An attempt has ended. `unit` is a random number in [0, 1), which varies the pause of an ejection.
     pub fn end(
         &self,
         mut attempt: Attempt,
@@ -405,7 +361,7 @@ impl TargetCell {
     /// A response that takes longer than this has something wrong with the target.
     fn late_ms(&self, selector: &Selector) -> Option<f64> {
         let (net, profile) = (self.net_ms(), selector.profile());
-        Snapshot::late_after(net, profile.median()).map(|ms| ms.max(net + profile.longest_usual()))
+        late_after(net, profile.median()).map(|ms| ms.max(net + profile.longest_usual()))
     }
 }
 

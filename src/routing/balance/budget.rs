@@ -46,7 +46,6 @@ impl Budget {
     }
 
     /// A request has ended in a timeout after a repeat, or for lack of one.
-    #[doc(hidden)]
     pub fn timed_out(&self, terms: &RetryBudget, now: Moment) {
         self.timeouts[self.place(terms, now)].fetch_add(1, Relaxed);
         self.number.fetch_or(REPEATED, Relaxed);
@@ -54,7 +53,6 @@ impl Budget {
 
     /// Whether there is a repeat left for a timeout. The minimum does not cover those while most attempts
     /// fail: the targets still work on the first attempt, so repeats would keep an overload alive.
-    #[doc(hidden)]
     pub fn allows_timeout(&self, terms: &RetryBudget, now: Moment) -> bool {
         if self.number.load(Relaxed) & REPEATED == 0 {
             return true;

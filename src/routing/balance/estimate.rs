@@ -19,17 +19,16 @@ use std::time::Duration;
 
 mod cost;
 pub(super) mod distance;
-pub(super) mod durations;
+pub(crate) mod durations;
 pub(super) mod errors;
 pub(super) mod place;
 mod queueing;
 pub(super) mod recent;
-pub(super) mod shared;
-mod snapshot;
+pub(crate) mod shared;
 mod speed;
 
+pub use self::cost::Cost;
 pub(super) use self::cost::Estimate;
-pub use self::snapshot::{Cost, Snapshot, Typical};
 
 /// A target without a sample, and without a peer's report, for this long is unknown again.
 pub const TTL: Duration = Duration::from_secs(600);

@@ -33,18 +33,8 @@ pub struct Explained {
     pub in_flight: u32,
 }
 
-/// Each target as it stands.
+/// Each target as it stands. `levels` are those of the rule, where its targets differ in them.
 pub fn explain(
-    criteria: Criteria<'_>,
-    candidates: &[Candidate<'_>],
-    selector: &Selector,
-    now: Moment,
-) -> Vec<Explained> {
-    explain_levels(criteria, None, candidates, selector, now)
-}
-
-/// The same for a rule that may have levels.
-pub fn explain_levels(
     criteria: Criteria<'_>,
     levels: Option<&Levels>,
     candidates: &[Candidate<'_>],
@@ -58,8 +48,7 @@ pub fn explain_levels(
             let place = selector.place(&cell.location(candidate.set.map(|set| set.0)));
             cell.estimate(place.as_deref(), &selector.usual(), now).cost()
         } else {
-            // Other rules collect no evidence, so the mean says more about their targets.
-            cell.snapshot(now).cost(&selector.typical())
+            cell.estimate_by_mean(now).cost()
         };
         let (standing, net_ms) = (candidate.standing(now), cell.net_ms());
         Explained { standing, share: 0.0, cost, net_ms, in_flight: cell.in_flight() }

@@ -14,7 +14,6 @@ use super::state::cell::{Standing, TargetCell};
 
 /// The main reason against a target.
 #[derive(Clone, Copy, Debug, PartialEq)]
-#[non_exhaustive]
 pub enum Handicap {
     /// It fails its health check.
     Down,
@@ -68,7 +67,6 @@ impl Handicap {
 
     /// Of each target of a rule that chooses by latency: why it gets clearly fewer requests for its weight
     /// than another one that is as near.
-    #[doc(hidden)]
     pub fn beside_siblings(
         all: &[Explained],
         candidates: &[Candidate<'_>],

@@ -12,14 +12,12 @@ pub mod handicap;
 pub mod hedge;
 pub mod sticky;
 
-mod outcome;
 #[cfg(test)]
 mod tests;
 
 pub use self::attempt::{Attempt, remaining_work};
 pub use self::choose::{hash, levels, pick, sets};
-pub use self::estimate::{Cost, Snapshot, TTL, Typical};
-pub use self::outcome::Outcome;
+pub use self::estimate::{Cost, TTL};
 pub use self::state::cell::{Standing, TargetCell};
 pub use self::state::ejection::Witness;
 pub use self::state::prior;

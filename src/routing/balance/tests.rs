@@ -7,16 +7,13 @@ use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::{LatencyInfoRow, LatencySource};
+use tradewind_model::reports::outcome::{Fault, RequestOutcome};
 use tradewind_model::rule::{Balance, HashKey, Outlier};
 
-use super::attempt::Attempt;
-use super::choose::pick::{Candidate, Criteria, NoneReady, Picked, pick};
-use super::estimate::{Snapshot, Typical};
-use super::outcome::Outcome;
-use super::state::cell::{Standing, TargetCell};
-use super::state::prior::{PeerReport, triangulate};
-use super::state::selector::Selector;
-use crate::samples::{FAILURE, SUCCESS, exchange, ms};
+use super::pick::{Candidate, Criteria, NoneReady, Picked, Steering};
+use super::prior::{PeerReport, triangulate};
+use super::{Attempt, Selector, Standing, TargetCell};
+use crate::samples::{FAILURE, SUCCESS, exchange, ms, seen_by};
 
 mod by_rule;
 mod ejection;
@@ -26,6 +23,15 @@ mod long_lists;
 mod returning;
 mod sets;
 mod waiting;
+
+const ABANDONED: RequestOutcome = RequestOutcome::Abandoned;
+const CUT_SHORT: RequestOutcome = RequestOutcome::Failed(Fault::CutShort);
+const TIMED_OUT: RequestOutcome = RequestOutcome::Failed(Fault::TimedOut);
+
+/// A 503 that asks for a pause of so many seconds.
+fn retry_after(seconds: u64) -> RequestOutcome {
+    RequestOutcome::Failed(Fault::Unavailable { retry_after: Some(Duration::from_secs(seconds)) })
+}
 
 fn start() -> Moment {
     Moment::START + Duration::from_secs(1)
@@ -39,6 +45,18 @@ fn trained(latencies: &[f64]) -> (TargetCell, Selector, Moment) {
         now = now + ms(10.0);
     }
     (cell, selector, now)
+}
+
+/// A choice for a rule without levels and cookies.
+fn pick(
+    criteria: Criteria<'_>,
+    candidates: &[Candidate<'_>],
+    selector: &Selector,
+    now: Moment,
+    rng: &mut ChaCha8Rng,
+    tried: &[usize],
+) -> Picked {
+    super::pick::pick(criteria, Steering::default(), candidates, selector, now, rng, tried)
 }
 
 fn choose(
@@ -60,11 +78,12 @@ fn pick_with(
     now: Moment,
     rng: &mut ChaCha8Rng,
 ) -> Picked {
+    let of_rule = selector.cells();
     let candidates: Vec<Candidate<'_>> = cells
         .iter()
         .zip(weights)
         .map(|(cell, weight)| Candidate {
-            cell,
+            cell: of_rule.of(cell),
             weight: *weight,
             set: None,
             identity: 0,
@@ -73,30 +92,6 @@ fn pick_with(
         .collect();
     let criteria = Criteria { balance: policy, outlier: &Outlier::default(), key: None };
     pick(criteria, &candidates, selector, now, rng, &[])
-}
-
-fn snapshot() -> impl Strategy<Value = Snapshot> {
-    (0.01..200.0f64, 0.1..500.0f64, 0.1..500.0f64, 0.0..1.0f64, 0u32..50, 0.0..1000.0f64).prop_map(
-        |(net, fast, slow, err, in_flight, age)| Snapshot {
-            net,
-            sb: Some(1.0),
-            fast: net + fast,
-            slow: net + slow,
-            err,
-            decay: 1.0,
-            err_decay: 1.0,
-            in_flight,
-            outstanding_ms: if in_flight == 0 { 0.0 } else { age },
-        },
-    )
-}
-
-fn typical() -> impl Strategy<Value = Typical> {
-    (0.0..10.0f64, 0.0..50.0f64, 0.0..10.0f64).prop_map(|(qbar, svcbar, cv2)| Typical {
-        qbar,
-        svcbar,
-        cv2,
-    })
 }
 
 #[test]
@@ -131,16 +126,16 @@ fn a_caller_without_time_tells_something_only_of_a_target_that_is_late() {
     let (cell, selector, mut now) = trained(&[20.0; 40]);
     let before = cell.readings(now).unwrap();
     for took in [0.01, 1.0, 5.0, 19.0, 99.0] {
-        exchange(&cell, &selector, &mut now, took, Outcome::CutShort);
+        exchange(&cell, &selector, &mut now, took, CUT_SHORT);
     }
     let after = cell.readings(now).unwrap();
     assert_eq!((after.net_ms, after.latency_ms), (before.net_ms, before.latency_ms));
-    assert_eq!((after.err, cell.standing(now)), (0.0, Standing::Ready));
+    assert_eq!((after.err, seen_by(&selector, &cell).standing(now)), (0.0, Standing::Ready));
     for _ in 0..5 {
-        exchange(&cell, &selector, &mut now, 2_000.0, Outcome::CutShort);
+        exchange(&cell, &selector, &mut now, 2_000.0, CUT_SHORT);
     }
     assert!(cell.readings(now).unwrap().err > 0.1, "nobody else waits longer: it hangs");
-    assert_eq!(cell.standing(now), Standing::Ejected);
+    assert_eq!(seen_by(&selector, &cell).standing(now), Standing::Ejected);
 }
 
 #[test]
@@ -148,11 +143,42 @@ fn a_time_out_is_no_reason_to_expect_an_answer_sooner() {
     let (cell, selector, mut now) = trained(&[200.0; 40]);
     let before = cell.readings(now).unwrap();
     for _ in 0..4 {
-        exchange(&cell, &selector, &mut now, 50.0, Outcome::TimedOut);
+        exchange(&cell, &selector, &mut now, 50.0, TIMED_OUT);
     }
     let after = cell.readings(now).unwrap();
     assert!(after.net_ms >= before.net_ms - 1e-9, "{after:?}");
     assert!(after.latency_ms >= before.latency_ms - 1e-9, "{after:?}");
+}
+
+/// What peers with these round trips report leaves all numbers finite, and matters little after four
+/// samples.
+fn assert_priors_fade(rows: &[(LatencyInfoRow, Duration)]) {
+    let reports: Vec<PeerReport<'_>> =
+        rows.iter().map(|(row, rtt)| PeerReport { row, rtt: *rtt }).collect();
+    let (cell, selector) = (TargetCell::new(None), Selector::default());
+    let mut now = start() + Duration::from_secs(3600);
+    if let Some(prior) = triangulate(&reports) {
+        cell.import(&prior, now);
+        selector.import(prior.svc_ms);
+        assert!(cell.standing(now) != Standing::Ejected, "a peer never ejects");
+        let cost = cell.estimate_by_mean(now).cost().total;
+        assert!(cost.is_finite() && cost > 0.0);
+    }
+    let prior = cell.readings(now).map_or(10.0, |readings| readings.latency_ms);
+    for _ in 0..4 {
+        now = now + ms(500.0);
+        exchange(&cell, &selector, &mut now, 10.0, SUCCESS);
+    }
+    let mixed = cell.readings(now).unwrap().latency_ms;
+    assert!(mixed.is_finite());
+    // Rounding to nanoseconds and the decay of idle time move it by hundredths.
+    let most = 0.2 * (prior - 10.0).abs() + 0.1;
+    assert!((mixed - 10.0).abs() <= most, "{mixed} of {prior}");
+}
+
+#[test]
+fn without_reports_of_peers_the_first_samples_decide() {
+    assert_priors_fade(&[]);
 }
 
 proptest! {
@@ -165,63 +191,25 @@ proptest! {
         for end in ends {
             now = now + ms(3.0);
             let outcome = match end {
-                5 => Outcome::CutShort,
+                5 => CUT_SHORT,
                 0 => SUCCESS,
                 1 => FAILURE,
-                2 => Outcome::TimedOut,
-                3 => Outcome::Aborted,
+                2 => TIMED_OUT,
+                3 => ABANDONED,
                 _ => {
-                    open.push(cell.begin(now));
+                    open.push(cell.begin(&selector, None, now));
                     sent += 1;
                     continue;
                 }
             };
             if let Some(attempt) = open.pop() {
-                cell.finish(attempt, now, outcome, &selector, &Outlier::default(), 0.5);
+                cell.end(attempt, now, outcome, &selector, &Outlier::default(), 0.5);
                 done += 1;
             }
         }
         prop_assert_eq!(cell.in_flight(), sent - done);
-        let outstanding = cell.snapshot(now).outstanding_ms;
-        prop_assert!(outstanding.is_finite() && outstanding >= 0.0);
-    }
-
-    #[test]
-    fn cost_is_finite_positive_and_at_least_the_wire(one in snapshot(), typical in typical()) {
-        let cost = one.cost(&typical).total;
-        prop_assert!(cost.is_finite() && cost > 0.0 && cost >= one.net);
-    }
-
-    #[test]
-    fn cost_does_not_fall_with_load_errors_or_latency(one in snapshot(), typical in typical()) {
-        let before = one.cost(&typical).total;
-        let busier = Snapshot { in_flight: one.in_flight + 1, ..one };
-        prop_assert!(busier.cost(&typical).total >= before - 1e-9);
-        let failing = Snapshot { err: (one.err + 0.1).min(1.0), ..one };
-        prop_assert!(failing.cost(&typical).total >= before);
-        let slower = Snapshot { fast: one.fast + 5.0, slow: one.slow + 5.0, ..one };
-        let idle = |snapshot: Snapshot| Snapshot { in_flight: 0, outstanding_ms: 0.0, ..snapshot };
-        let slow = idle(slower).cost(&typical).total;
-        prop_assert!(slow >= idle(one).cost(&typical).total - 1e-9);
-    }
-
-    #[test]
-    fn idle_time_never_raises_cost(one in snapshot(), typical in typical(), decay in 0.0..1.0f64) {
-        let one = Snapshot { in_flight: 0, outstanding_ms: 0.0, ..one };
-        let aged = Snapshot { decay, err_decay: decay.sqrt(), ..one };
-        prop_assert!(aged.cost(&typical).total <= one.cost(&typical).total + 1e-9);
-    }
-
-    #[test]
-    fn of_two_that_differ_in_service_time_the_faster_costs_less(
-        net in 0.1..100.0f64, svc in 1.0..50.0f64, more in 1.0..100.0f64, in_flight in 0u32..20,
-    ) {
-        let typical = Typical { qbar: 1.0, svcbar: 200.0, cv2: 0.5 };
-        let of = |svc: f64| Snapshot {
-            net, sb: None, fast: net + svc, slow: net + svc, err: 0.0, decay: 1.0,
-            err_decay: 1.0, in_flight, outstanding_ms: 0.0,
-        };
-        prop_assert!(of(svc).cost(&typical).total < of(svc + more).cost(&typical).total);
+        let cost = cell.estimate_by_mean(now).cost().total;
+        prop_assert!(cost.is_finite() && cost > 0.0);
     }
 
     #[test]
@@ -229,12 +217,11 @@ proptest! {
         latencies in prop::collection::vec(5.0..50.0f64, 20..40), fast in 0.05..1.0f64,
     ) {
         let (cell, selector, mut now) = trained(&latencies);
-        let before = cell.snapshot(now);
+        let before = cell.estimate_by_mean(now).cost();
         exchange(&cell, &selector, &mut now, fast, FAILURE);
-        let after = cell.snapshot(now);
+        let after = cell.estimate_by_mean(now).cost();
         prop_assert!(after.err > before.err);
-        let times = |one: &Snapshot| (one.fast, one.slow, one.net);
-        prop_assert_eq!(times(&after), times(&before));
+        prop_assert_eq!((after.est, after.svc), (before.est, before.svc));
     }
 
     #[test]
@@ -252,27 +239,7 @@ proptest! {
                 source: LatencySource::Measured,
             }, Duration::from_millis(rtt)))
             .collect();
-        let words: Vec<PeerReport<'_>> =
-            rows.iter().map(|(row, rtt)| PeerReport { row, rtt: *rtt }).collect();
-        let (cell, selector) = (TargetCell::new(None), Selector::default());
-        let mut now = start() + Duration::from_secs(3600);
-        if let Some(prior) = triangulate(&words) {
-            cell.import(&prior, now);
-            selector.import(prior.svc_ms);
-            prop_assert!(cell.standing(now) != Standing::Ejected, "a peer never ejects");
-            let cost = cell.snapshot(now).cost(&selector.typical()).total;
-            prop_assert!(cost.is_finite() && cost > 0.0);
-        }
-        let prior = cell.readings(now).map_or(10.0, |readings| readings.latency_ms);
-        for _ in 0..4 {
-            now = now + ms(500.0);
-            exchange(&cell, &selector, &mut now, 10.0, SUCCESS);
-        }
-        let mixed = cell.readings(now).unwrap().latency_ms;
-        prop_assert!(mixed.is_finite());
-        // Rounding to nanoseconds and the decay of idle time move it by hundredths.
-        let most = 0.2 * (prior - 10.0).abs() + 0.1;
-        prop_assert!((mixed - 10.0).abs() <= most, "{mixed} of {prior}");
+        assert_priors_fade(&rows);
     }
 
     #[test]
@@ -361,8 +328,8 @@ fn exploration_stays_under_half_a_percent_and_finds_a_recovered_target() {
             back_at = Some(now);
         }
         let took = if index == 0 && slow { 300.0 } else { 4.0 + cells[index].net_ms() };
-        let attempt = cells[index].begin(now);
-        cells[index].finish(attempt, now + ms(took), SUCCESS, &selector, &Outlier::default(), 0.5);
+        let attempt = cells[index].begin(&selector, None, now);
+        cells[index].end(attempt, now + ms(took), SUCCESS, &selector, &Outlier::default(), 0.5);
         now = now + ms(10.0);
     }
     assert!(f64::from(to_slow) <= 0.005 * f64::from(sent) + 4.0, "{to_slow} of {sent}");
@@ -500,19 +467,18 @@ fn a_trial_under_way_is_no_reason_to_send_to_who_is_ejected() {
     for cell in [&dead, &healed] {
         exchange(cell, &selector, &mut now, 1.0, SUCCESS);
     }
-    let retry_after = |seconds| Some(Duration::from_secs(seconds));
     for (cell, seconds) in [(&dead, 30), (&healed, 1)] {
-        let failed = Outcome::ServerFailure { retry_after: retry_after(seconds) };
         for _ in 0..5 {
-            exchange(cell, &selector, &mut now, 1.0, failed);
+            exchange(cell, &selector, &mut now, 1.0, retry_after(seconds));
         }
     }
+    let [dead, healed] = [dead, healed].map(|cell| seen_by(&selector, &cell));
     now = now + Duration::from_secs(2);
     assert_eq!(dead.standing(now), Standing::Ejected);
     assert_eq!(healed.standing(now), Standing::HalfOpen);
     let mut rng = ChaCha8Rng::seed_from_u64(1);
     let policies = [Balance::First, Balance::RoundRobin, Balance::LeastRequests, Balance::Latency];
-    let trial = healed.begin(now);
+    let trial = healed.begin(&selector, None, now);
     let cells = [dead, healed];
     for policy in policies {
         for _ in 0..20 {
@@ -520,7 +486,7 @@ fn a_trial_under_way_is_no_reason_to_send_to_who_is_ejected() {
             assert_eq!(picked, Picked::Target(1), "{policy:?}");
         }
     }
-    cells[1].finish(trial, now, SUCCESS, &selector, &Outlier::default(), 0.5);
+    cells[1].end(trial, now, SUCCESS, &selector, &Outlier::default(), 0.5);
 }
 
 #[test]
@@ -530,10 +496,10 @@ fn what_only_a_hint_says_is_near_gets_one_request_at_a_time_until_it_has_answere
     let mut rng = ChaCha8Rng::seed_from_u64(1);
     let mut next = |now| pick_with(&Balance::Latency, &cells, &[1, 1], &selector, now, &mut rng);
     assert_eq!(next(now), Picked::Target(0), "the near one first");
-    let attempt = cells[0].begin(now);
+    let attempt = cells[0].begin(&selector, None, now);
     assert_eq!(next(now), Picked::Target(1), "nobody knows yet how fast it is");
     now = now + ms(2.0);
-    cells[0].finish(attempt, now, SUCCESS, &selector, &Outlier::default(), 0.5);
+    cells[0].end(attempt, now, SUCCESS, &selector, &Outlier::default(), 0.5);
     assert_eq!(next(now), Picked::Target(0));
     cells[0].hint(ms(500.0));
     assert_eq!(next(now), Picked::Target(0), "what was measured counts, and no new hint");
@@ -543,9 +509,9 @@ fn what_only_a_hint_says_is_near_gets_one_request_at_a_time_until_it_has_answere
 fn a_hint_that_a_rule_gives_later_counts_until_there_is_a_measurement() {
     let cell = TargetCell::new(Some(ms(5.0)));
     let now = start();
-    assert!((cell.snapshot(now).net - 5.0).abs() < 1e-9);
+    assert!((cell.net_ms() - 5.0).abs() < 1e-9);
     cell.hint(ms(80.0));
-    assert!((cell.snapshot(now + ms(60.0)).net - 80.0).abs() < 1e-9);
+    assert!((cell.net_ms() - 80.0).abs() < 1e-9);
     let late = TargetCell::new(None);
     assert_eq!(late.standing(now), Standing::Unknown);
     late.hint(ms(80.0));

@@ -7,16 +7,17 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_model::rule::{Balance, Outlier, Rule};
-use tradewind_routing::balance::explain::explain_levels;
+use tradewind_routing::balance::explain::explain;
 use tradewind_routing::balance::hash::identity;
 use tradewind_routing::balance::levels::{LeftOut, Level, Levels, keeps_client};
 use tradewind_routing::balance::pick::{
-    Candidate, ChosenSet, Criteria, Picked, Steering, choose_set, pick_steered,
+    Candidate, ChosenSet, Criteria, Picked, Steering, choose_set, pick,
 };
 use tradewind_routing::balance::sets::{SetNumber, number};
-use tradewind_routing::balance::{Outcome, Selector, Standing, TargetCell, levels};
-use tradewind_routing::samples::{FAILURE, SUCCESS, exchange};
+use tradewind_routing::balance::{Selector, Standing, TargetCell, levels};
+use tradewind_routing::samples::{FAILURE, SUCCESS, ms};
 
 use crate::wire::document::rule_data_from_json;
 
@@ -87,8 +88,7 @@ impl Node {
         let is_sticky = self.rule.sticky().is_some();
         let steering = Steering { levels: self.levels.as_ref(), is_sticky, set };
         let (criteria, all) = (self.criteria(key), self.candidates());
-        let picked =
-            pick_steered(criteria, steering, &all, &self.selector, self.now, &mut rng, tried);
+        let picked = pick(criteria, steering, &all, &self.selector, self.now, &mut rng, tried);
         self.rng = rng;
         if let Picked::Target(index) = picked { Some(index) } else { None }
     }
@@ -102,8 +102,11 @@ impl Node {
         keeps_client(self.levels.as_ref(), index, count, |at| self.candidate(at), outlier, self.now)
     }
 
-    pub(super) fn respond(&mut self, target: usize, took_ms: f64, outcome: Outcome) {
-        exchange(&self.cells[target], &self.selector, &mut self.now, took_ms, outcome);
+    pub(super) fn respond(&mut self, target: usize, took_ms: f64, outcome: RequestOutcome) {
+        let cell = &self.cells[target];
+        let attempt = cell.begin(&self.selector, self.sets[target], self.now);
+        self.now = self.now + ms(took_ms);
+        cell.end(attempt, self.now, outcome, &self.selector, &Outlier::default(), 0.5);
     }
 
     pub(super) fn eject(&mut self, target: usize) {
@@ -196,12 +199,12 @@ fn the_standby_serves_during_a_trial_and_takes_what_a_slow_start_holds_back() {
     let mut node = Node::new("fra", json!([{}, { "priority": 1 }]), &json!({}));
     node.eject(0);
     node.now = node.now + Duration::from_secs(2);
-    let trial = node.cells[0].begin(node.now);
+    let trial = node.cells[0].begin(&node.selector, None, node.now);
     assert_eq!(node.pick(&[]), Some(1));
-    node.cells[0].finish(trial, node.now, SUCCESS, &node.selector, &Outlier::default(), 0.5);
+    node.cells[0].end(trial, node.now, SUCCESS, &node.selector, &Outlier::default(), 0.5);
     for _ in 0..2 {
         assert_eq!(node.pick(&[]), Some(0));
-        node.cells[0].begin(node.now);
+        node.cells[0].begin(&node.selector, None, node.now);
     }
     assert_eq!(node.pick(&[]), Some(1));
     node.now = node.now + Duration::from_secs(3);
@@ -261,7 +264,7 @@ fn a_canary_keeps_its_share_in_another_region_and_whether_or_not_its_set_is_chos
         let counts = node.serve(1_000, |_| 1.0);
         assert!(counts[1] + counts[3] == 0 && (97..=103).contains(&counts[2]), "{counts:?}");
         let (levels, all) = (node.levels.as_ref(), node.candidates());
-        let explained = explain_levels(node.criteria(None), levels, &all, &node.selector, node.now);
+        let explained = explain(node.criteria(None), levels, &all, &node.selector, node.now);
         assert_eq!(explained.iter().map(|it| it.share).collect::<Vec<_>>(), [0.9, 0.0, 0.1, 0.0]);
         let mut canary = 0;
         for _ in 0..1_000 {

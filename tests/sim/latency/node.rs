@@ -6,7 +6,7 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::{Balance, Outlier};
-use tradewind_routing::balance::pick::{Candidate, Criteria, Picked, pick};
+use tradewind_routing::balance::pick::{Candidate, Criteria, Picked, Steering, pick};
 use tradewind_routing::balance::{RuleCells, Selector, TargetCell};
 
 use super::target::Target;
@@ -87,6 +87,7 @@ impl Node {
                 let criteria = Criteria { balance, outlier, key: None };
                 match pick(
                     criteria,
+                    Steering::default(),
                     &self.candidates(&cells, targets),
                     &self.selectors[rule],
                     now,

@@ -255,11 +255,7 @@ impl World {
             Happening::Uploaded(job) => {
                 let Running { attempt, cell, .. } =
                     self.attempts.get_mut(&job.id).expect("uploads have no timeout");
-                cell.expect_for(
-                    attempt,
-                    &self.nodes[job.node].selectors[job.request.rule],
-                    self.now,
-                );
+                cell.resume(attempt, &self.nodes[job.node].selectors[job.request.rule], self.now);
                 attempt.sent(self.now);
                 self.wait(job, Duration::ZERO, self.traffic.timeout);
             }
@@ -302,7 +298,7 @@ impl World {
         let Node { cells, selectors, ewma, .. } = &mut self.nodes[node];
         let selector = &selectors[request.rule];
         let cell = selector.cells().of(&cells[target]).share();
-        let mut attempt = cell.begin_in(selector, None, now);
+        let mut attempt = cell.begin(selector, None, now);
         attempt.sent(now + connecting);
         let may_retry = self.traffic.retries && tried.is_empty();
         let trial = may_retry.then(|| cell.trial(selector, now)).flatten();
@@ -310,7 +306,7 @@ impl World {
         self.sequence += 1;
         let job = Job { id: self.sequence, node, target, request, sent };
         if let Some(upload) = request.upload {
-            cell.postpone_for(&mut attempt, selector);
+            cell.pause_for_upload(&mut attempt, selector);
             self.at(upload, Happening::Uploaded(job));
         } else {
             self.wait(job, connecting, trial.unwrap_or(Duration::MAX).min(self.traffic.timeout));

@@ -56,7 +56,7 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
         running.upstreams.steering().filter(|it| it.levels.is_some() || it.has_left_out());
     let levels = steering.and_then(|steering| steering.levels.as_ref());
     let level = |index: usize| steering.map(|steering| steering.placed[index]);
-    let explained = explain::explain_levels(how, levels, &candidates, &running.stats.selector, now);
+    let explained = explain::explain(how, levels, &candidates, &running.stats.selector, now);
     let is_rival = |own: usize, other: usize| {
         let is_same_level = level(own) == level(other);
         let (own, other) = (&candidates[own], &candidates[other]);

@@ -137,7 +137,7 @@ fn what_peers_find_typical_is_the_mean_over_a_rules_targets_whoever_else_names_t
     let routes = bed.state.published().load_full();
     let typical = |id: &str| {
         let route = routes.route(&RuleId::parse(id).unwrap()).unwrap();
-        route.payload.stats.selector.typical().svcbar
+        tradewind_routing::samples::median_ms(&route.payload.stats.selector)
     };
     assert!((typical("one") - 420.0).abs() < 1e-6, "{}", typical("one"));
     assert!((typical("two") - 30.0).abs() < 1e-6, "{}", typical("two"));

@@ -89,7 +89,6 @@ impl Eligible<'_> {
             places.tolerate(offer, selector);
         }
         let first = in_use.next()?;
-        selector.chose(first.estimate.cost().q);
         if in_use.next().is_none() {
             return Some(first.target);
         }

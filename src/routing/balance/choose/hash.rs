@@ -78,6 +78,7 @@ mod tests {
     use tradewind_model::moment::Moment;
 
     use super::*;
+    use crate::balance::Selector;
     use crate::balance::state::cell::TargetCell;
 
     const KEYS: u64 = 20_000;
@@ -148,7 +149,7 @@ mod tests {
         let first = owner(&all, 7);
         // All of them for one key, and none ends.
         for _ in 0..400 {
-            all[owner(&all, 7)].cell.begin(Moment::START);
+            all[owner(&all, 7)].cell.begin(&Selector::default(), None, Moment::START);
         }
         let open: Vec<u32> = all.iter().map(|one| one.cell.open()).collect();
         assert_eq!(open.iter().sum::<u32>(), 400);
@@ -163,7 +164,7 @@ mod tests {
         let first = owner(&all, 7);
         for _ in 0..8 {
             assert_eq!(owner(&all, 7), first);
-            all[first].cell.begin(Moment::START);
+            all[first].cell.begin(&Selector::default(), None, Moment::START);
         }
     }
 }

@@ -17,10 +17,6 @@ use super::sets::{Position, Sets};
 use crate::balance::state::cell::Standing;
 use crate::balance::state::selector::{Selector, SetNumber};
 
-/// The name of [`Criteria`] in release 0.1.0.
-#[deprecated(note = "now `Criteria`")]
-pub type How<'a> = Criteria<'a>;
-
 /// The choice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Picked {
@@ -30,7 +26,7 @@ pub enum Picked {
     NoneReady(NoneReady),
 }
 
-/// What a choice goes by besides the policy.
+/// What a choice goes by besides the policy. The default suits a rule without levels and cookies.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Steering<'a> {
     /// The levels of the rule's targets, where they differ.
@@ -53,6 +49,7 @@ pub struct ChosenSet {
 /// Chooses a target; `tried` are those that this request was sent to before.
 pub fn pick(
     criteria: Criteria<'_>,
+    steering: Steering<'_>,
     candidates: &[Candidate<'_>],
     selector: &Selector,
     now: Moment,
@@ -66,20 +63,6 @@ pub fn pick(
             return Picked::Target(0);
         }
     }
-    let sets = Sets { criteria, candidates, now, tried, turn: None };
-    without_levels(sets, false, selector, rng)
-}
-
-/// The same for a rule with levels or a sticky cookie, and for a request whose set is chosen.
-pub fn pick_steered(
-    criteria: Criteria<'_>,
-    steering: Steering<'_>,
-    candidates: &[Candidate<'_>],
-    selector: &Selector,
-    now: Moment,
-    rng: &mut impl Rng,
-    tried: &[usize],
-) -> Picked {
     let turn = steering.set.map(|set| set.turn);
     let sets = Sets { criteria, candidates, now, tried, turn };
     let Some(levels) = steering.levels else {

@@ -1,7 +1,25 @@
 //! The cost of a target, from plain numbers: the same numbers give the same cost.
 
 use super::durations::Usual;
-use super::snapshot::Cost;
+
+/// The cost of a target in milliseconds, with what it is made of.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Cost {
+    /// What is compared; lower is better.
+    pub total: f64,
+    /// The expected time to the response head.
+    pub est: f64,
+    /// Service part of the estimate.
+    pub svc: f64,
+    /// Factor for having been slower, or faster, than the rule's other targets for a while.
+    pub price: f64,
+    /// Factor for requests that are overdue together.
+    pub stall: f64,
+    /// The requests in flight that are at the target, and not on the wire.
+    pub q: f64,
+    /// Surcharge for errors, in milliseconds.
+    pub err: f64,
+}
 
 /// The estimate of one target for one rule at one moment.
 #[derive(Clone, Copy, Debug)]

@@ -236,8 +236,18 @@ impl Durations {
     }
 }
 
+/// After which time a response is late, for this round trip and median service time. None while the
+/// median is not known.
+pub(crate) fn late_after(net_ms: f64, median_ms: f64) -> Option<f64> {
+    (median_ms > 0.0).then(|| MIN_LATE_MS.max(LATE * (net_ms + median_ms)))
+}
+
 /// Shorter service times are noise, and count as this.
 pub(crate) const MIN_SERVICE_MS: f64 = 0.25;
+/// A response that takes so many times as long as usual is late.
+const LATE: f64 = 10.0;
+/// A quicker response is never late, because a pause of the machine may be to blame.
+const MIN_LATE_MS: f64 = 100.0;
 /// Four buckets for each doubling.
 const BUCKET_WIDTH: f64 = std::f64::consts::LN_2 / 4.0;
 /// They reach from `MIN_SERVICE_MS` to more than ten minutes.

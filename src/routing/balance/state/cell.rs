@@ -4,7 +4,7 @@
 //! there also has a `health` for that rule (`rule_cells`). This file reads both; `attempt` updates them,
 //! and `pick` chooses between cells.
 
-mod address;
+pub(crate) mod address;
 mod ages;
 mod health;
 
@@ -22,11 +22,11 @@ pub(crate) use self::health::Health;
 use super::ejection::State;
 use super::prior::Prior;
 use super::readings::Readings;
-use crate::balance::estimate::durations::Usual;
+use crate::balance::estimate::durations::{MIN_SERVICE_MS, Usual};
 use crate::balance::estimate::errors::ErrorShare;
 use crate::balance::estimate::place::{Location, Place};
 use crate::balance::estimate::shared::{millis, ms_between};
-use crate::balance::estimate::{Estimate, MAX_MS, MIN_MS, Snapshot, TTL};
+use crate::balance::estimate::{Estimate, MAX_MS, MIN_MS, TTL};
 
 words! {
     /// Whether a target may be sent to.
@@ -63,7 +63,6 @@ impl TargetCell {
     }
 
     /// Another handle to the same numbers.
-    #[doc(hidden)]
     pub fn share(&self) -> TargetCell {
         TargetCell { address: self.address.clone(), own: self.own.clone() }
     }
@@ -104,7 +103,6 @@ impl TargetCell {
 
     /// A rule names its region, of which this is a hash. Targets of different regions are different
     /// places even where a load balancer next to the node hides their distances.
-    #[doc(hidden)]
     pub fn set_region(&self, region: u32) {
         self.address.region.store(region, Relaxed);
     }
@@ -115,7 +113,6 @@ impl TargetCell {
 
     /// An active health check has passed, which replaces the trial after failures to connect. If the
     /// check had failed before, all ejections end.
-    #[doc(hidden)]
     pub fn passed_check(&self, had_failed: bool, now: Moment) {
         let health = &self.address.health;
         if had_failed {
@@ -163,6 +160,14 @@ impl TargetCell {
         Estimate { errors: self.address.failures.share(now).certain, ..estimate }
     }
 
+    /// The estimate by the target's own mean, for rules that collect no evidence about places.
+    pub(crate) fn estimate_by_mean(&self, now: Moment) -> Estimate {
+        let mean_ms = self.readings(now).map_or(0.0, |readings| readings.latency_ms);
+        let ms = (mean_ms - self.net_ms()).max(MIN_SERVICE_MS);
+        let estimate = self.estimate(None, &Usual { head: ms, whole: ms }, now);
+        Estimate { errors: self.errors(now).likely, ..estimate }
+    }
+
     /// The requests that the target works on. Open bodies count only for a rule that streams, because
     /// many idle tunnels would hide a queue of pages.
     pub(crate) fn concurrency(&self, usual: &Usual) -> u32 {
@@ -185,7 +190,6 @@ impl TargetCell {
     }
 
     /// Whether it has hung for so long that operators should know, and gets only explorations.
-    #[doc(hidden)]
     pub fn is_avoided_for_hang(&self, now: Moment) -> bool {
         let explored = self.address.explored.load();
         self.hangs_since(now).is_some_and(|since| explored.since(since) >= REPORTED_HANG)
@@ -325,23 +329,6 @@ impl TargetCell {
     /// How many may be in flight during its slow start; none after it.
     pub fn cap(&self) -> Option<u32> {
         self.healths().filter_map(|health| health.ejection.limit()).min()
-    }
-
-    /// The numbers now.
-    pub fn snapshot(&self, now: Moment) -> Snapshot {
-        let Estimate { net, stall, .. } = self.general_estimate(now);
-        let slow = self.readings(now).map_or(net, |readings| readings.latency_ms);
-        Snapshot {
-            net,
-            sb: None,
-            fast: slow + (slow - net).max(0.0) * (stall - 1.0),
-            slow,
-            err: self.address.failures.share(now).likely,
-            decay: 1.0,
-            err_decay: 1.0,
-            in_flight: self.in_flight(),
-            outstanding_ms: self.address.ages.mean_ms(now),
-        }
     }
 
     /// The network round trip in milliseconds: measured, reported or hinted, and else 0.

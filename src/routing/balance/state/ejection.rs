@@ -74,7 +74,6 @@ impl Witness {
     }
 
     /// The hash of the path.
-    #[doc(hidden)]
     pub fn path(self) -> u32 {
         self.0 as u32
     }

@@ -32,10 +32,6 @@ pub struct PeerReport<'a> {
     pub rtt: Duration,
 }
 
-/// The name of [`PeerReport`] in release 0.1.0.
-#[deprecated(note = "now `PeerReport`")]
-pub type PeerWord<'a> = PeerReport<'a>;
-
 /// Combines what peers report about one target; none when no report is usable.
 pub fn triangulate(reports: &[PeerReport<'_>]) -> Option<Prior> {
     let mut total = 0.0;

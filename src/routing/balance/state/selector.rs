@@ -13,10 +13,10 @@ use tradewind_model::moment::Moment;
 
 use super::cell::TargetCell;
 use super::rule_cells::{RuleCells, SharedRuleCells};
+use crate::balance::estimate::TTL;
 use crate::balance::estimate::durations::{Durations, Moments, Profile, SharedProfile, Usual};
 use crate::balance::estimate::place::{Location, Place};
 use crate::balance::estimate::shared::{Float, SharedMoment};
-use crate::balance::estimate::{TTL, Typical};
 
 /// What one rule has learnt about its traffic as a whole. What every request reads is first.
 #[derive(Debug)]
@@ -32,13 +32,12 @@ pub struct Selector {
     has_places: AtomicBool,
     turn: AtomicU32,
     /// Allocated with the first request: most of very many rules have none.
-    history: OnceLock<Box<History>>,
+    pub(crate) history: OnceLock<Box<History>>,
 }
 
 #[derive(Debug, Default)]
-struct History {
-    durations: Durations,
-    mean_queue: Float,
+pub(crate) struct History {
+    pub(crate) durations: Durations,
     /// When the last request came.
     earned: SharedMoment,
     /// The mean time between requests, in ms.
@@ -92,16 +91,6 @@ impl Default for Selector {
 }
 
 impl Selector {
-    /// The numbers now.
-    pub fn typical(&self) -> Typical {
-        let history = self.history.get();
-        Typical {
-            qbar: history.map_or(0.0, |history| history.mean_queue.load()),
-            svcbar: self.profile().median(),
-            cv2: history.map_or(0.5, |history| history.durations.moments().variance.exp_m1()),
-        }
-    }
-
     /// What its requests usually take.
     pub(crate) fn profile(&self) -> Profile {
         self.profile.load()
@@ -120,11 +109,6 @@ impl Selector {
     /// Of the service times to the end of the response.
     pub(crate) fn moments(&self) -> Moments {
         self.by_latency().durations.moments()
-    }
-
-    /// A target was chosen with this queue.
-    pub(crate) fn chose(&self, q: f64) {
-        self.history().mean_queue.blend(q, 0.02);
     }
 
     /// A request arrived: it earns a little of a token, and more if requests are rare.
@@ -249,7 +233,6 @@ impl Selector {
     }
 
     /// The targets as this rule sees them.
-    #[doc(hidden)]
     #[inline]
     pub fn cells(&self) -> RuleCells {
         if self.has_cells.load(Relaxed) {

@@ -1,7 +1,5 @@
 //! Whom a fault concerns: all rules or one, all visitors or only new ones.
 
-use tradewind_model::reports::outcome::{Fault, RequestOutcome};
-
 use super::*;
 use crate::balance::Witness;
 use crate::balance::choose::levels::keeps_client;
@@ -24,13 +22,13 @@ impl Shared {
     }
 
     fn cell(&self, rule: usize) -> TargetCell {
-        self.rules[rule].cells().of(&self.cell).share()
+        seen_by(&self.rules[rule], &self.cell)
     }
 
     /// A request of the first rule, from this client.
     fn request(&mut self, client: Option<u64>, has_good_head: bool, outcome: RequestOutcome) {
         let (cell, rule) = (self.cell(0), &self.rules[0]);
-        let mut attempt = cell.begin_in(rule, None, self.now);
+        let mut attempt = cell.begin(rule, None, self.now);
         self.now = self.now + ms(10.0);
         client.into_iter().for_each(|client| attempt.witnessed(Witness::new(client, 7)));
         if has_good_head {
@@ -76,7 +74,7 @@ fn only_failures_to_connect_eject_a_target_for_other_rules() {
 fn a_trial_does_not_wait_for_other_rules_and_the_fault_is_forgotten_after_it() {
     let mut target = Shared::new();
     target.eject(UNAVAILABLE);
-    let _busy = target.cell.begin_in(&target.rules[1], None, target.now);
+    let _busy = target.cell.begin(&target.rules[1], None, target.now);
     target.now = target.now + Duration::from_secs(2);
     assert!(target.standings()[0] == Standing::HalfOpen && target.cell(0).is_free());
     for has_own_health in [true, false] {
@@ -197,8 +195,8 @@ fn siblings(first_outcome: RequestOutcome) -> ([TargetCell; 2], Selector, Moment
     for (at, outcome) in [(0, first_outcome), (1, RequestOutcome::Good)].repeat(200) {
         cells[at].observe_connect(ms(1.0), now);
         choose(&cells, &[1, 1], &rule, now, 1);
-        let cell = rule.cells().of(&cells[at]).share();
-        let attempt = cell.begin_in(&rule, None, now);
+        let cell = seen_by(&rule, &cells[at]);
+        let attempt = cell.begin(&rule, None, now);
         now = now + ms(10.0);
         cell.end(attempt, now, outcome, &rule, &Outlier::default(), 0.5);
     }
@@ -212,7 +210,7 @@ fn visitors_who_give_up_leave_a_hanging_target_but_cancellations_and_long_polls_
         let mut target = Shared { cell, rules: [rule, Selector::default()], now };
         let has_stayed = (0..15).all(|_| {
             let (cell, rule) = (target.cell(0), &target.rules[0]);
-            let attempt = cell.begin_in(rule, None, target.now);
+            let attempt = cell.begin(rule, None, target.now);
             target.now = target.now + ms(patience_ms);
             cell.end(
                 attempt,
@@ -244,7 +242,7 @@ fn a_reduced_share_has_a_reason() {
         });
         let criteria =
             Criteria { balance: &Balance::Latency, outlier: &Outlier::default(), key: None };
-        let all = explain(criteria, &candidates, &rule, now);
+        let all = explain(criteria, None, &candidates, &rule, now);
         assert_eq!(Handicap::beside_siblings(&all, &candidates, |_, _| true, now), [reason, None]);
     }
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use rand::RngExt;
-use tradewind_model::reports::outcome::Fault;
 
 use super::*;
 use crate::balance::choose::eligible::Eligible;
@@ -164,11 +163,13 @@ fn an_ejected_target_is_tried_again_in_time_and_never_are_more_out_than_allowed(
             eject_for: Duration::from_secs(rng.random_range(1..40)),
             max_ejected: rng.random_range(0.0..1.0),
         };
-        let candidates: Vec<Candidate<'_>> = cells
-            .iter()
-            .map(|cell| Candidate { cell, weight: 1, set: None, identity: 0, down: false })
-            .collect();
         let usable = |now| -> Vec<usize> {
+            let of_rule = selector.cells();
+            let candidates: Vec<Candidate<'_>> = cells
+                .iter()
+                .map(|cell| of_rule.of(cell))
+                .map(|cell| Candidate { cell, weight: 1, set: None, identity: 0, down: false })
+                .collect();
             let eligible = Eligible::look(&outlier, &candidates, None, now, &[]);
             eligible.map(|eligible| eligible.usable().collect()).unwrap_or_default()
         };
@@ -176,18 +177,20 @@ fn an_ejected_target_is_tried_again_in_time_and_never_are_more_out_than_allowed(
         let mut now = start();
         for _ in 0..300 {
             now = now + ms(rng.random_range(0.0..800.0));
-            let cell = &cells[rng.random_range(0..cells.len())];
-            let seconds = Duration::from_secs(rng.random_range(0..60));
+            let cell = seen_by(&selector, &cells[rng.random_range(0..cells.len())]);
+            let seconds = rng.random_range(0..60);
             let outcome = match rng.random_range(0..6) {
                 0 => SUCCESS,
-                1 => Outcome::Aborted,
-                2 => Outcome::ServerFailure { retry_after: Some(seconds) },
-                _ => FAILURE,
+                1 => ABANDONED,
+                2 => retry_after(seconds),
+                _ => RequestOutcome::Failed(Fault::NoResponse),
             };
-            let attempt = cell.begin(now);
-            cell.finish(attempt, now, outcome, &selector, &outlier, rng.random_range(0.0..1.0));
+            let attempt = cell.begin(&selector, None, now);
+            cell.end(attempt, now, outcome, &selector, &outlier, rng.random_range(0.0..1.0));
 
-            let ejected = |index: &usize| cells[*index].standing(now) == Standing::Ejected;
+            let ejected = |index: &usize| {
+                seen_by(&selector, &cells[*index]).standing(now) == Standing::Ejected
+            };
             let in_use = usable(now);
             let out = (0..cells.len()).filter(|index| ejected(index) && !in_use.contains(index));
             let out = out.count();
@@ -205,18 +208,12 @@ const NOW: Moment = Moment::START;
 /// A target; ejected for so many seconds where there is a number.
 fn target(seconds: Option<u64>) -> TargetCell {
     let (cell, selector) = (TargetCell::new(None), Selector::default());
-    let finish = |outcome| {
-        let attempt = cell.begin(NOW);
-        cell.finish(attempt, NOW, outcome, &selector, &Outlier::default(), 0.5);
-    };
-    finish(Outcome::Success);
+    let request = |outcome| exchange(&cell, &selector, &mut { NOW }, 0.0, outcome);
+    request(SUCCESS);
     if let Some(seconds) = seconds {
-        let retry_after = Some(Duration::from_secs(seconds));
-        for _ in 0..Outlier::default().consecutive {
-            finish(Outcome::ServerFailure { retry_after });
-        }
+        (0..Outlier::default().consecutive).for_each(|_| request(retry_after(seconds)));
     }
-    cell
+    seen_by(&selector, &cell)
 }
 
 /// Which get traffic, where the last `down` fail their check.

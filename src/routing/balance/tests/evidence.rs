@@ -35,18 +35,22 @@ impl Regions {
     /// A request to the near target, which is answered after this time.
     fn answer(&mut self, took: f64) {
         let attempt = self.begin(took);
-        self.finish(attempt, SUCCESS);
+        self.end(attempt, SUCCESS);
     }
 
     /// Begins a request to the near target, and lets this time pass.
     fn begin(&mut self, then: f64) -> Attempt {
-        let attempt = self.cells[0].begin_for(&self.selector, self.now);
+        let attempt = self.cells[0].begin(&self.selector, None, self.now);
         self.now = self.now + ms(then);
         attempt
     }
 
-    fn finish(&self, attempt: Attempt, outcome: Outcome) {
-        self.cells[0].finish(attempt, self.now, outcome, &self.selector, &Outlier::default(), 0.5);
+    fn end(&self, attempt: Attempt, outcome: RequestOutcome) {
+        self.cells[0].end(attempt, self.now, outcome, &self.selector, &Outlier::default(), 0.5);
+    }
+
+    fn standing(&self) -> Standing {
+        seen_by(&self.selector, &self.cells[0]).standing(self.now)
     }
 
     fn candidates(&self) -> [Candidate<'_>; 2] {
@@ -58,7 +62,9 @@ impl Regions {
     fn handicap(&self) -> Option<Handicap> {
         let (balance, outlier) = (&Balance::Latency, &Outlier::default());
         let criteria = Criteria { balance, outlier, key: None };
-        let all = explain(criteria, &self.candidates(), &self.selector, self.now);
+        let cells = self.selector.cells();
+        let candidates = self.candidates().map(|it| Candidate { cell: cells.of(it.cell), ..it });
+        let all = explain(criteria, None, &candidates, &self.selector, self.now);
         let handicaps = Handicap::of_rule(&all, |_, _| true);
         assert_eq!(handicaps[1], None, "no target is farther");
         handicaps[0]
@@ -76,7 +82,7 @@ fn old_requests_among_answered_ones_say_nothing() {
         })
         .collect();
     assert_eq!((regions.next(), regions.handicap()), (0, None));
-    polls.into_iter().for_each(|poll| regions.finish(poll, SUCCESS));
+    polls.into_iter().for_each(|poll| regions.end(poll, SUCCESS));
     assert_eq!(regions.next(), 0, "nor do their responses, all at once");
 }
 
@@ -98,14 +104,14 @@ fn clients_that_give_up_only_make_a_target_look_worse() {
     let mut regions = Regions::new();
     let give_up = |regions: &mut Regions, after| {
         let attempt = regions.begin(after);
-        regions.finish(attempt, Outcome::Aborted);
+        regions.end(attempt, ABANDONED);
     };
     (0..50).for_each(|_| give_up(&mut regions, 5.0));
     assert_eq!(regions.handicap(), None, "they did not wait as long as usual");
     (0..3).for_each(|_| give_up(&mut regions, 7_000.0));
     (0..50).for_each(|_| give_up(&mut regions, 5.0));
     assert!(matches!(regions.handicap(), Some(Handicap::Stalled(_))));
-    assert_eq!(regions.cells[0].standing(regions.now), Standing::Ready, "clients eject nobody");
+    assert_eq!(regions.standing(), Standing::Ready, "clients eject nobody");
 }
 
 #[test]
@@ -115,7 +121,7 @@ fn timeouts_of_a_hang_that_is_over_do_not_count() {
     regions.now = regions.now + Duration::from_secs(30);
     assert_eq!(regions.next(), 0, "an exploration");
     regions.answer(21.0);
-    lost.into_iter().for_each(|attempt| regions.finish(attempt, Outcome::TimedOut));
+    lost.into_iter().for_each(|attempt| regions.end(attempt, TIMED_OUT));
     assert_eq!((regions.next(), regions.handicap()), (0, None));
     assert_eq!(regions.cells[0].in_flight(), 0);
 }
@@ -127,8 +133,8 @@ fn timeouts_of_a_hang_that_goes_on_eject_the_target() {
     regions.now = regions.now + Duration::from_secs(30);
     assert_eq!(regions.next(), 0, "an exploration");
     regions.begin(1_000.0);
-    lost.into_iter().for_each(|attempt| regions.finish(attempt, Outcome::TimedOut));
-    assert_eq!(regions.cells[0].standing(regions.now), Standing::Ejected);
+    lost.into_iter().for_each(|attempt| regions.end(attempt, TIMED_OUT));
+    assert_eq!(regions.standing(), Standing::Ejected);
 }
 
 #[test]
@@ -137,7 +143,7 @@ fn failures_are_named_as_the_reason() {
     for (expected, successes) in [(Handicap::Failing, true), (Handicap::Ejected, false)] {
         for _ in 0..15 {
             let attempt = regions.begin(1.0);
-            regions.finish(attempt, FAILURE);
+            regions.end(attempt, FAILURE);
             if successes {
                 regions.answer(21.0);
             }

@@ -25,12 +25,12 @@ fn a_request_is_late_after_two_medians_and_losers_do_not_change_that() {
     for (has_lost, expected_ms) in [(true, 180..220), (false, 2_000..3_500)] {
         let (cell, selector, mut now) = warm(50);
         for _ in 0..10 {
-            let mut attempt = cell.begin_for(&selector, now);
+            let mut attempt = cell.begin(&selector, None, now);
             if has_lost {
                 attempt.lose();
             }
             now = now + ms(2_000.0);
-            cell.finish(attempt, now, SUCCESS, &selector, &Outlier::default(), 0.5);
+            cell.end(attempt, now, SUCCESS, &selector, &Outlier::default(), 0.5);
         }
         let delay = Hedging(&selector).delay(&cell).unwrap();
         assert!(expected_ms.contains(&delay.as_millis()), "{delay:?}");
@@ -102,7 +102,7 @@ fn a_copy_goes_to_the_least_loaded_healthy_target_nearby() {
     let (_, selector, now) = warm(50);
     let cells = [0.1, 0.1, 0.1, 60.0, 0.1].map(|round_trip_ms| warm_at(round_trip_ms, 50).0);
     let (busy, idle, down) = (1, 2, 4);
-    cells[busy].begin_for(&selector, now);
+    cells[busy].begin(&selector, None, now);
     let candidate = |cell| Candidate { cell, weight: 1, set: None, identity: 0, down: false };
     let mut all = cells.each_ref().map(candidate);
     all[down].down = true;

@@ -5,12 +5,14 @@ use super::*;
 #[test]
 fn who_says_when_to_come_back_is_ejected_no_sooner_than_others_but_for_as_long() {
     let (cell, selector, mut now) = trained(&[10.0; 20]);
-    let failed = Outcome::ServerFailure { retry_after: Some(Duration::from_secs(20)) };
+    let failed = retry_after(20);
     for _ in 0..4 {
         exchange(&cell, &selector, &mut now, 1.0, failed);
-        assert_eq!(cell.standing(now), Standing::Ready, "one caller may be asked to wait");
+        let standing = seen_by(&selector, &cell).standing(now);
+        assert_eq!(standing, Standing::Ready, "one caller may be asked to wait");
     }
     exchange(&cell, &selector, &mut now, 1.0, failed);
+    let cell = seen_by(&selector, &cell);
     assert_eq!(cell.standing(now + Duration::from_secs(19)), Standing::Ejected);
     assert_eq!(cell.standing(now + Duration::from_secs(21)), Standing::HalfOpen);
 }
@@ -19,8 +21,9 @@ fn who_says_when_to_come_back_is_ejected_no_sooner_than_others_but_for_as_long()
 fn clients_that_sent_before_an_ejection_and_still_do_are_no_reason_to_put_off_a_trial() {
     let (cell, selector, mut now) = trained(&[10.0; 20]);
     let sending = |count, now| {
-        let mut calls: Vec<Attempt> = (0..count).map(|_| cell.begin(now)).collect();
-        calls.iter_mut().for_each(|call| cell.postpone(call));
+        let mut calls: Vec<Attempt> =
+            (0..count).map(|_| cell.begin(&selector, None, now)).collect();
+        calls.iter_mut().for_each(|call| cell.pause_for_upload(call, &selector));
         calls
     };
     let calls = sending(9, now);
@@ -33,7 +36,7 @@ fn clients_that_sent_before_an_ejection_and_still_do_are_no_reason_to_put_off_a_
     let later = sending(4, now);
     assert!(!cell.is_free(), "four that came since are enough");
     for call in calls.into_iter().chain(later) {
-        cell.finish(call, now, Outcome::Aborted, &selector, &Outlier::default(), 0.5);
+        cell.end(call, now, ABANDONED, &selector, &Outlier::default(), 0.5);
     }
     assert!(cell.is_free());
     let _more = sending(4, now);
@@ -44,18 +47,19 @@ fn clients_that_sent_before_an_ejection_and_still_do_are_no_reason_to_put_off_a_
 fn who_has_to_show_that_it_is_well_gets_the_time_of_a_late_answer() {
     let (cell, selector, mut now) = trained(&[20.0; 40]);
     cell.address.seen_at(&selector.add_place(cell.location(None), now), now);
-    let explore = |now| cell.explore(&cell.general_estimate(now), now);
-    explore(now);
+    let explore = |cell: &TargetCell, now| cell.explore(&cell.general_estimate(now), now);
+    explore(&cell, now);
     assert_eq!(cell.trial(&selector, now), None, "nothing speaks against it");
     for _ in 0..4 {
-        exchange(&cell, &selector, &mut now, 2_000.0, Outcome::TimedOut);
+        exchange(&cell, &selector, &mut now, 2_000.0, TIMED_OUT);
     }
+    let cell = seen_by(&selector, &cell);
     assert_eq!(cell.trial(&selector, now), None, "that is no exploration");
-    explore(now);
+    explore(&cell, now);
     let late = ms(200.0);
     let given = cell.trial(&selector, now).expect("it was late, and is explored");
     assert!(given >= late && given < 2 * late, "{given:?}");
-    exchange(&cell, &selector, &mut now, 200.0, Outcome::TimedOut);
+    exchange(&cell, &selector, &mut now, 200.0, TIMED_OUT);
     now = now + Duration::from_secs(2);
     assert_eq!(cell.standing(now), Standing::HalfOpen);
     assert!(cell.trial(&selector, now).is_some(), "after an ejection");
@@ -72,13 +76,13 @@ fn least_requests_goes_where_least_is_under_way() {
     let (selector, now) = (Selector::default(), start() + Duration::from_secs(1));
     let mut rng = ChaCha8Rng::seed_from_u64(1);
     for _ in 0..3 {
-        let _ = cells[0].begin(now);
+        let _ = cells[0].begin(&selector, None, now);
     }
     cells[0].body_begin();
     for open in 0..4 {
         let picked = pick_with(&Balance::LeastRequests, &cells, &[1, 1], &selector, now, &mut rng);
         assert_eq!(picked, Picked::Target(1), "{open} beside 4");
-        let _ = cells[1].begin(now);
+        let _ = cells[1].begin(&selector, None, now);
     }
     for _ in 0..20 {
         let picked = pick_with(&Balance::LeastRequests, &cells, &[1, 2], &selector, now, &mut rng);
@@ -101,7 +105,7 @@ fn a_target_that_is_back_is_got_to_know_slowly_by_every_policy_that_spreads() {
         for _ in 0..40 {
             let picked = pick_with(&policy, &cells, &[1, 1], &selector, now, &mut rng);
             let Picked::Target(index) = picked else { panic!("{picked:?}") };
-            let _ = cells[index].begin(now);
+            let _ = cells[index].begin(&selector, None, now);
         }
         let first = cells[0].in_flight();
         assert!((1..=2).contains(&first), "{policy:?}: {first} at once");

@@ -97,9 +97,13 @@ impl World {
         }
     }
 
-    fn finish(&self, target: usize, attempt: Attempt, outcome: Outcome) {
+    fn begin(&self, target: usize) -> Attempt {
+        self.cells[target].begin(&self.selector, self.sets[target], self.now)
+    }
+
+    fn end(&self, target: usize, attempt: Attempt, outcome: RequestOutcome) {
         let (selector, outlier) = (&self.selector, &self.outlier);
-        self.cells[target].finish(attempt, self.now, outcome, selector, outlier, 0.5);
+        self.cells[target].end(attempt, self.now, outcome, selector, outlier, 0.5);
     }
 
     /// So many clients, each of which sends its next request when it has its answer. How many of
@@ -109,7 +113,7 @@ impl World {
         balance: &Balance,
         clients: usize,
         requests: usize,
-        answer: impl Fn(usize, f64) -> (f64, Outcome),
+        answer: impl Fn(usize, f64) -> (f64, RequestOutcome),
     ) -> Vec<usize> {
         let mut counts = vec![0; self.cells.len()];
         let mut under_way = BTreeMap::new();
@@ -118,13 +122,13 @@ impl World {
                 && let Some(((at, _), (target, attempt, outcome))) = under_way.pop_first()
             {
                 self.now = at;
-                self.finish(target, attempt, outcome);
+                self.end(target, attempt, outcome);
             }
             if number < requests {
                 let target = self.target(balance, None, &[]);
                 counts[target] += 1;
                 let (took, outcome) = answer(target, self.rng.random_range(0.5..1.5));
-                let attempt = self.cells[target].begin(self.now);
+                let attempt = self.begin(target);
                 under_way.insert((self.now + ms(took), number), (target, attempt, outcome));
             }
         }
@@ -132,10 +136,11 @@ impl World {
     }
 
     fn eject(&mut self, target: usize, seconds: u64) {
-        let retry_after = Some(Duration::from_secs(seconds));
         for _ in 0..self.outlier.consecutive {
-            let attempt = self.cells[target].begin(self.now);
-            self.finish(target, attempt, Outcome::ServerFailure { retry_after });
+            let attempt = self.begin(target);
+            self.end(target, attempt, retry_after(seconds));
+            // From its first error on, the rule has a cell of its own for the target.
+            self.cells[target] = seen_by(&self.selector, &self.cells[target]);
         }
         assert_eq!(self.cells[target].standing(self.now), Standing::Ejected);
     }
@@ -143,7 +148,7 @@ impl World {
     /// Each target's share, in whole percent.
     fn shares(&self, balance: &Balance) -> Vec<u32> {
         let criteria = Criteria { balance, outlier: &self.outlier, key: None };
-        let all = explain(criteria, &self.candidates(), &self.selector, self.now);
+        let all = explain(criteria, None, &self.candidates(), &self.selector, self.now);
         all.iter().map(|one| (one.share * 100.0).round() as u32).collect()
     }
 }
@@ -213,9 +218,9 @@ fn shares_are_those_of_all_threads_together() {
                         let picked =
                             pick(criteria, &all, &world.selector, world.now, &mut rng, &[]);
                         let Picked::Target(index) = picked else { panic!("{picked:?}") };
-                        let attempt = all[index].cell.begin(world.now);
+                        let attempt = world.begin(index);
                         counts[index].fetch_add(1, Relaxed);
-                        world.finish(index, attempt, SUCCESS);
+                        world.end(index, attempt, SUCCESS);
                     }
                 });
             }
@@ -297,15 +302,15 @@ fn after_an_ejection_a_set_gets_no_more_at_once_than_it_has_shown_to_bear() {
             let targets: Vec<usize> = (0..requests)
                 .map(|_| {
                     let target = world.target(balance, None, &[]);
-                    let _ = world.cells[target].begin(world.now);
+                    let _ = world.begin(target);
                     target
                 })
                 .collect();
             targets.iter().filter(|target| **target == 0).count()
         };
         assert_eq!(begin(&mut world, 20), 1, "{balance:?}: one trial");
-        let attempt = world.cells[0].begin(world.now);
-        world.finish(0, attempt, SUCCESS);
+        let attempt = world.begin(0);
+        world.end(0, attempt, SUCCESS);
         assert_eq!(begin(&mut world, 20), 1, "{balance:?}: two at once after it");
     }
 }
@@ -387,7 +392,7 @@ fn a_client_with_a_key_stays_in_its_set_under_load_too() {
     for _ in 0..200 {
         let target = world.target(&by_address, key(hot as u64), &[]);
         used.insert(target);
-        let _ = world.cells[target].begin(world.now);
+        let _ = world.begin(target);
     }
     assert_eq!(used, BTreeSet::from([2, 3]));
 

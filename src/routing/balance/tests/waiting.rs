@@ -10,20 +10,21 @@ fn a_request_that_is_still_sent_says_nothing_of_its_target() {
     let cost = |now| cell.estimate(Some(&place), &selector.usual(), now).cost().total;
     let later = begun + Duration::from_secs(60);
     let before = cost(begun);
-    let mut upload = cell.begin_for(&selector, begun);
-    cell.postpone(&mut upload);
+    let mut upload = cell.begin(&selector, None, begun);
+    cell.pause_for_upload(&mut upload, &selector);
     assert_eq!((cell.in_flight(), cell.open()), (0, 1));
     assert!(cost(later) <= before, "{} after {before}", cost(later));
-    cell.expect(&mut upload, later);
+    cell.resume(&mut upload, &selector, later);
     assert_eq!((cell.in_flight(), cell.open()), (1, 1));
-    assert!(cell.snapshot(later).outstanding_ms < 1.0, "it is waited for from now on");
+    let ages: Vec<f64> = cell.address.ages.held(later).map(|(age_ms, _)| age_ms).collect();
+    assert_eq!(ages, [0.0], "it is waited for from now on");
     upload.sent(later);
-    cell.finish(upload, later + ms(7.0), SUCCESS, &selector, &outlier, 0.5);
+    cell.end(upload, later + ms(7.0), SUCCESS, &selector, &outlier, 0.5);
     let told = cell.readings(later).unwrap();
-    let mut upload = cell.begin(later);
-    cell.postpone(&mut upload);
+    let mut upload = cell.begin(&selector, None, later);
+    cell.pause_for_upload(&mut upload, &selector);
     let end = later + Duration::from_secs(60);
-    cell.finish(upload, end, Outcome::Aborted, &selector, &outlier, 0.5);
+    cell.end(upload, end, ABANDONED, &selector, &outlier, 0.5);
     assert_eq!((cell.in_flight(), cell.open()), (0, 0));
     assert_eq!(cell.readings(later).unwrap(), told);
     assert!(cost(end) <= before, "{} after {before}", cost(end));
@@ -36,9 +37,9 @@ fn a_target_that_hangs_is_known_for_it_also_where_its_clients_leave_before_the_t
     cells[1].observe_connect(ms(2.0), now);
     let choose = |now| choose(&cells, &[1, 1], &selector, now, 1);
     let leave = |now, after| {
-        let attempt = cells[1].begin_for(&selector, now);
+        let attempt = cells[1].begin(&selector, None, now);
         let left = now + after;
-        cells[1].finish(attempt, left, Outcome::Aborted, &selector, &Outlier::default(), 0.5);
+        cells[1].end(attempt, left, ABANDONED, &selector, &Outlier::default(), 0.5);
         left
     };
     assert_eq!(choose(now), Picked::Target(1), "who is unknown is tried first");
@@ -85,9 +86,9 @@ fn a_target_that_has_to_prove_itself_is_not_sent_every_upload() {
     let choose = || choose(&cells, &[1, 1], &selector, now, 1);
     let mut uploads = 0;
     while choose() == Picked::Target(1) {
-        let mut upload = cells[1].begin(now);
+        let mut upload = cells[1].begin(&selector, None, now);
         assert_eq!(choose(), Picked::Target(0), "one at a time until the client is slow");
-        cells[1].postpone(&mut upload);
+        cells[1].pause_for_upload(&mut upload, &selector);
         uploads += 1;
     }
     assert_eq!(uploads, 4);
@@ -98,13 +99,13 @@ fn a_hang_is_reported_only_while_it_lasts_and_requests_avoid_it() {
     let (cell, selector, begun) = trained(&[7.0; 40]);
     selector.add_place(cell.location(None), begun);
     let after = |seconds| begun + Duration::from_secs(seconds);
-    let [first, ..] = [0; 3].map(|_| cell.begin_for(&selector, begun));
+    let [first, ..] = [0; 3].map(|_| cell.begin(&selector, None, begun));
     for (second, is_reported) in [(2, false), (8, true)] {
         assert!(!cell.is_avoided_for_hang(after(second)), "these may be long polls");
         cell.explore(&cell.general_estimate(after(second)), after(second));
         assert_eq!(cell.is_avoided_for_hang(after(second)), is_reported);
     }
     assert!(!cell.is_avoided_for_hang(after(100)), "nothing is known without requests");
-    cell.finish(first, after(9), SUCCESS, &selector, &Outlier::default(), 0.5);
+    cell.end(first, after(9), SUCCESS, &selector, &Outlier::default(), 0.5);
     assert!(!cell.is_avoided_for_hang(after(9)));
 }

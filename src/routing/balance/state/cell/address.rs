@@ -19,7 +19,7 @@ use crate::balance::estimate::distance::Distance;
 use crate::balance::estimate::errors::Errors;
 use crate::balance::estimate::place::Place;
 use crate::balance::estimate::shared::{Float, SharedMoment, ms_between};
-use crate::balance::estimate::{MIN_MS, Snapshot, TTL};
+use crate::balance::estimate::{MIN_MS, TTL};
 use crate::balance::state::prior::Prior;
 use crate::balance::state::readings::Readings;
 
@@ -100,7 +100,7 @@ impl Address {
             self.health.ejection.slow_start(2);
         }
         let idle = ms_between(self.sampled.load(), now) / 1e3;
-        self.mean_ms.blend(took, Snapshot::weight(idle, self.samples.fetch_add(1, Relaxed)));
+        self.mean_ms.blend(took, mean_weight(idle, self.samples.fetch_add(1, Relaxed)));
         self.sampled.store(now);
         self.imported.store(false, Relaxed);
     }
@@ -142,6 +142,14 @@ impl Address {
     }
 }
 
+/// The weight of a new sample in the mean, so many seconds after the last of so many samples.
+pub(crate) fn mean_weight(idle: f64, samples: u64) -> f64 {
+    (1.0 / MEAN_SAMPLES + idle / (idle + MEAN_SECONDS)).clamp(1.0 / (samples as f64 + 1.0), 1.0)
+}
+
+/// The mean is of about so many samples, or so many seconds.
+const MEAN_SAMPLES: f64 = 92.0;
+const MEAN_SECONDS: f64 = 14.0;
 /// A new target warms up for this time, and until it has sent so many good responses.
 const COLD_MS: f64 = 60_000.0;
 const COLD_RESPONSES: u64 = 64;

@@ -42,13 +42,8 @@ impl Ages {
         sum / count.max(1.0)
     }
 
-    /// Their mean age in ms.
-    pub(crate) fn mean_ms(&self, now: Moment) -> f64 {
-        let sum: f64 = self.held(now).map(|(age_ms, _)| age_ms).sum();
-        sum / self.held(now).count().max(1) as f64
-    }
-
-    fn held(&self, now: Moment) -> impl Iterator<Item = (f64, f64)> {
+    /// The age of each request, and the median service time of its rule, in ms.
+    pub(crate) fn held(&self, now: Moment) -> impl Iterator<Item = (f64, f64)> {
         let slots = self.begun.iter().map(SharedMoment::load).zip(&self.median_ms);
         let held = slots.filter(|(begun, _)| *begun != Moment::START);
         held.map(move |(begun, median_ms)| (ms_between(begun, now), median_ms.load()))

@@ -1,5 +1,5 @@
-//! How an attempt ended at its response head, for programs that use this crate. Nodes use
-//! `RequestOutcome`, which also covers refusals and the response body.
+//! How an attempt ended at its response head. Nodes use `RequestOutcome`, which also covers refusals
+//! and the response body.
 
 use std::time::Duration;
 

@@ -1,7 +1,11 @@
-//! An estimate as plain numbers, for explanations and for programs that use this crate.
+//! The mean latency of a target as plain numbers, and the arithmetic that releases had for them.
 //!
-//! Nodes do not choose by a [`Snapshot`]: it has means, and lacks the distribution of the rule.
-//! Times are in milliseconds and ages in seconds.
+//! Nodes do not choose by a [`Snapshot`]: it lacks the distribution of the rule's times. Times are in
+//! milliseconds and ages in seconds.
+
+use crate::balance::Cost;
+use crate::balance::estimate::durations::late_after;
+use crate::balance::state::cell::address::mean_weight;
 
 /// The numbers of one target at one moment.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -37,25 +41,6 @@ pub struct Typical {
     pub cv2: f64,
 }
 
-/// The cost of a target, with what it is made of.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Cost {
-    /// What is compared; lower is better.
-    pub total: f64,
-    /// The expected time to the response head.
-    pub est: f64,
-    /// Service part of the estimate.
-    pub svc: f64,
-    /// Factor for having been slower, or faster, than the rule's other targets for a while.
-    pub price: f64,
-    /// Factor for requests that are overdue together.
-    pub stall: f64,
-    /// The requests in flight that are at the target, and not on the wire.
-    pub q: f64,
-    /// Surcharge for errors, in milliseconds.
-    pub err: f64,
-}
-
 impl Snapshot {
     /// The expected time to the response head: the higher of the two means.
     pub fn est(&self, _typical: &Typical) -> f64 {
@@ -76,7 +61,7 @@ impl Snapshot {
     /// The short-term and the long-term mean after another sample, so many seconds after the last
     /// of those before it.
     pub fn means(&self, took: f64, idle: f64, samples: u64, typical: &Typical) -> (f64, f64) {
-        let slow_weight = Snapshot::weight(idle, samples);
+        let slow_weight = mean_weight(idle, samples);
         let mean = |old: f64, weight: f64| {
             let old = self.eff(old, typical);
             old + weight * (took - old)
@@ -98,7 +83,7 @@ impl Snapshot {
     /// What takes longer than this, in ms, has something wrong with the target. Nothing while no
     /// service time is known.
     pub fn late(&self, typical: &Typical) -> Option<f64> {
-        Snapshot::late_after(self.net, typical.svcbar.max(self.sb.unwrap_or(0.0)))
+        late_after(self.net, typical.svcbar.max(self.sb.unwrap_or(0.0)))
     }
 
     /// Whether this is longer, in ms.
@@ -111,16 +96,6 @@ impl Snapshot {
         (self.slow - self.net).max(MIN_SVC)
     }
 
-    /// The weight of a new sample in the long-term mean, so many seconds after the last one.
-    pub(crate) fn weight(idle: f64, samples: u64) -> f64 {
-        (1.0 / MEAN_SAMPLES + idle / (idle + MEAN_SECONDS)).clamp(1.0 / (samples as f64 + 1.0), 1.0)
-    }
-
-    /// After which time a response is late, for this round trip and usual service time.
-    pub(crate) fn late_after(net: f64, svc: f64) -> Option<f64> {
-        (svc > 0.0).then(|| LATE_MS.max(LATE * (net + svc)))
-    }
-
     fn priced(&self, latency: f64, err: f64, typical: &Typical) -> Cost {
         let svc = (latency - self.net).max(MIN_SVC);
         let q = f64::from(self.in_flight) * svc / (svc + self.net);
@@ -131,12 +106,5 @@ impl Snapshot {
 
 /// What an error share of 1 costs, in milliseconds.
 const ERROR_MS: f64 = 500.0;
-/// The long-term mean is of about so many samples, or so many seconds.
-const MEAN_SAMPLES: f64 = 92.0;
-const MEAN_SECONDS: f64 = 14.0;
 /// Service times below this many milliseconds are noise.
 const MIN_SVC: f64 = 0.1;
-/// An answer that takes so many times what it usually does is late.
-const LATE: f64 = 10.0;
-/// One that takes no longer is not, in ms: a pause of the machine may be to blame.
-const LATE_MS: f64 = 100.0;

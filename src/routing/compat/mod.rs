@@ -1,0 +1,34 @@
+//! The released signatures of target selection, which only the crate `tradewind` exports.
+//!
+//! Each type wraps the one of the same name in [`balance`](crate::balance), and each function forwards
+//! to it, so the product's own types can change. Nothing else in the workspace imports this module.
+
+mod budget;
+mod cell;
+mod choice;
+mod handicap;
+mod outcome;
+mod selector;
+mod snapshot;
+
+#[cfg(test)]
+mod tests;
+
+pub use self::budget::Budget;
+pub use self::cell::{Attempt, TargetCell, Witness};
+pub use self::choice::{
+    Candidate, choose_set, explain, explain_levels, keeps_client, pick, pick_steered,
+    stops_before_priority, unmeasured, unmeasured_steered,
+};
+pub use self::handicap::Handicap;
+pub use self::outcome::Outcome;
+pub use self::selector::Selector;
+pub use self::snapshot::{Snapshot, Typical};
+
+/// The name of `Criteria` in release 0.1.0.
+#[deprecated(note = "now `Criteria`")]
+pub type How<'a> = crate::balance::pick::Criteria<'a>;
+
+/// The name of `PeerReport` in release 0.1.0.
+#[deprecated(note = "now `PeerReport`")]
+pub type PeerWord<'a> = crate::balance::prior::PeerReport<'a>;
