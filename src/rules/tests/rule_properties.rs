@@ -185,8 +185,41 @@ proptest! {
             let at = at.index(bytes.len());
             bytes[at] = byte;
         }
-        if let (Ok(tree), Ok(message)) = (data_tree(&bytes), proto::RuleData::decode(&bytes[..])) {
-            prop_assert_eq!(tree, data_tree(&message.encode_to_vec()).unwrap());
-        }
+        assert_read_as_protobuf_reads(&bytes);
     }
+}
+
+/// Returns whether both readers accept the bytes.
+fn assert_read_as_protobuf_reads(bytes: &[u8]) -> bool {
+    let (Ok(tree), Ok(message)) = (data_tree(bytes), proto::RuleData::decode(bytes)) else {
+        return false;
+    };
+    assert_eq!(tree, data_tree(&message.encode_to_vec()).unwrap());
+    true
+}
+
+#[test]
+fn a_stray_field_key_at_any_position_is_read_as_protobuf_reads_it() {
+    let condition = json!({
+        "headerText": [{ "contains": "bot", "name": "user-agent" }],
+        "path": { "prefix": "/api" },
+    });
+    let data = json!({
+        "match": { "any": [condition] },
+        "nodes": { "labels": { "a---aa": "edge" } },
+        "targets": [{
+            "group": "0s", "latencyHint": "4ms", "region": "fra", "url": "http://10.1.0.10:8080",
+            "weight": 0,
+        }],
+        "timeouts": { "perTry": "10s", "request": "90s", "total": "0s" },
+    });
+    // Field 9, with a length.
+    let key = 9 << 3 | 2;
+    let whole = read(&data).data;
+    let compared = (0..whole.len()).filter(|at| {
+        let mut bytes = whole.to_vec();
+        bytes[*at] = key;
+        assert_read_as_protobuf_reads(&bytes)
+    });
+    assert!(compared.count() > 0);
 }
