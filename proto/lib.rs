@@ -1,4 +1,9 @@
 //! The code that is generated from the `.proto` files, and its conversions to model types.
+//!
+//! Begin with [`v1`], which has the messages and the gRPC services of a fleet. [`convert`] has the traits
+//! that turn a message into a validated type of `tradewind-model` and back.
+//!
+//! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
 
 pub mod conversions;
 pub mod convert;

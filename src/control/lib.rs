@@ -1,7 +1,9 @@
-//! What nodes, orchestrators and commands share: the messages between them (`wire`), and the
-//! authentication, limits and dashboard of their control ports (`port`).
+//! What nodes, orchestrators and commands share to talk to each other. It has nothing of the traffic path.
 //!
-//! Contains nothing of the traffic path.
+//! Begin with [`wire`], which encodes and validates the messages between them. [`port`] has the
+//! authentication, the limits and the dashboard of their control ports.
+//!
+//! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
 
 pub mod port;
 pub mod wire;

@@ -1,9 +1,11 @@
 //! The proxy process: the tasks, sockets and files around a node's engine.
 //!
-//! `lifecycle` starts and ends a node, and `driver` owns the engine. `subscriber` and `peers` send
-//! requests for it, `peer_server` receives them, `disk` stores its state, and `activation` applies
-//! its rules to traffic. `joining` gets its certificate. There is no global state: tests and the demo
-//! run many nodes in one process.
+//! Begin with [`Node`] and [`NodeOptions`]. [`lifecycle`] starts and ends a node, and `driver` owns the
+//! engine. [`subscriber`] and `peers` send requests for it, `peer_server` receives them, `disk` stores its
+//! state, and `activation` applies its rules to traffic. [`joining`] gets its certificate. There is no
+//! global state: tests and the demo run many nodes in one process.
+//!
+//! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
 
 pub mod lifecycle;
 

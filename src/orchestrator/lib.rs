@@ -1,7 +1,10 @@
-//! Takes writes, orders them, signs and streams them.
+//! The orchestrator, which orders and signs the writes of rules, and streams them to the nodes.
 //!
-//! A write goes through a service to the driver, which decides, stores, signs and publishes it;
-//! every follower's session takes it from there. Several orchestrators may run in one process.
+//! Begin with [`Orchestrator`] and [`OrchestratorOptions`]. A write goes through a gRPC `service` to the
+//! driver in `commit`, which decides, stores, signs and publishes it. The session of each node takes it
+//! from there. [`keeping`] has backup and recovery. Several orchestrators may run in one process.
+//!
+//! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
 
 pub mod keeping;
 pub mod server;

@@ -1,6 +1,10 @@
 //! What every server of Tradewind needs from its machine: sockets, DNS, TLS, files and telemetry.
 //!
-//! Knows neither the rule language nor the protocols of the fleet.
+//! It knows neither the rule language nor the protocols of the fleet. Begin with the module of your
+//! subject: [`net`] and [`tls`] for connections, [`identity`] for the fleet's CA and tokens, [`storage`]
+//! for files, and [`telemetry`] for logs, metrics and traces.
+//!
+//! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
 
 pub mod dns;
 pub mod http_client;

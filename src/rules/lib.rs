@@ -1,6 +1,9 @@
 //! The rule language: its documents, their validation, and the filters that rules can use.
 //!
-//! `wire` reads and writes rules, with the help of `filters` and `schema`. Serves no traffic.
+//! Begin with [`wire::document`], which reads YAML and JSON into validated rules with the help of
+//! [`filters`] and [`schema`]. The crate serves no traffic.
+//!
+//! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
 
 pub mod filters;
 pub mod schema;
