@@ -1,14 +1,23 @@
-//! The crate `tradewind` exports the released paths and no others, and embeds an orchestrator.
+//! The crate `tradewind` exports the released paths and no others. Programs that use only these paths
+//! can embed an orchestrator and choose targets.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use rand_chacha::ChaCha8Rng;
+use tradewind::model::moment::Moment;
 use tradewind::model::release::commit;
+use tradewind::model::rule::{Balance, Outlier};
 use tradewind::orchestrator::{Orchestrator, OrchestratorOptions, keeping};
+use tradewind::routing::cell::{Standing, TargetCell};
+use tradewind::routing::outcome::Outcome;
+use tradewind::routing::pick::{Candidate, Criteria, Picked, pick};
+use tradewind::routing::selector::Selector;
 use tradewind::wire::proto;
 use tradewind::wire::proto::rule_service_client::RuleServiceClient;
 #[expect(unused_imports, reason = "these released paths only have to exist")]
 use tradewind::{cli::main, node, proxy, telemetry, wire::error::WireError};
-use tradewind_test_support::repository_path;
+use tradewind_test_support::{repository_path, seeded};
 
 use crate::harness::http;
 use crate::tidy::words::words;
@@ -74,4 +83,66 @@ fn an_embedded_orchestrator_takes_rules_and_explains_them() {
     let key = orchestrator.public_key();
     runtime.block_on(orchestrator.shutdown());
     assert_eq!(keeping::show_key(data.path()).unwrap(), key);
+}
+
+/// A program that balances its own requests between a far target and a near one.
+struct Balancer {
+    cells: [TargetCell; 2],
+    selector: Selector,
+    now: Moment,
+    rng: ChaCha8Rng,
+}
+
+const FAR: usize = 0;
+const NEAR: usize = 1;
+const ROUND_TRIPS: [Duration; 2] = [Duration::from_millis(80), Duration::from_millis(1)];
+
+impl Balancer {
+    /// Sends 100 requests, which end like this at the near target. Returns how many went there.
+    fn send(&mut self, near_outcome: Outcome) -> usize {
+        (0..100).filter(|_| self.request(near_outcome) == NEAR).count()
+    }
+
+    fn request(&mut self, near_outcome: Outcome) -> usize {
+        let outlier = Outlier::default();
+        let criteria = Criteria { balance: &Balance::Latency, outlier: &outlier, key: None };
+        let candidate = |cell| Candidate { cell, weight: 1, set: None, identity: 0, down: false };
+        let candidates = self.cells.each_ref().map(candidate);
+        let picked = pick(criteria, &candidates, &self.selector, self.now, &mut self.rng, &[]);
+        let Picked::Target(index) = picked else { panic!("{picked:?}") };
+        let cell = &self.cells[index];
+        let attempt = cell.begin(self.now);
+        cell.observe_connect(ROUND_TRIPS[index], self.now);
+        self.now = self.now + ROUND_TRIPS[index] + Duration::from_millis(20);
+        let outcome = if index == NEAR { near_outcome } else { Outcome::Success };
+        cell.finish(attempt, self.now, outcome, &self.selector, &outlier, 0.5);
+        index
+    }
+}
+
+#[test]
+fn a_nearer_target_is_preferred_until_it_is_ejected_and_again_once_it_works() {
+    let mut balancer = Balancer {
+        cells: [None, None].map(TargetCell::new),
+        selector: Selector::default(),
+        now: Moment::START + Duration::from_secs(1),
+        rng: seeded(),
+    };
+    let standing =
+        |balancer: &Balancer, target: usize| balancer.cells[target].standing(balancer.now);
+    assert_eq!(balancer.send(Outcome::Success), 99, "the far target gets only its first request");
+
+    let failure = Outcome::ServerFailure { retry_after: None };
+    let is_ejected = (0..1_000).any(|_| {
+        balancer.request(failure);
+        standing(&balancer, NEAR) == Standing::Ejected
+    });
+    assert!(is_ejected);
+    assert!(balancer.send(failure) < 10, "it gets only trials");
+    assert_eq!(standing(&balancer, FAR), Standing::Ready);
+
+    // Its errors fade within some hundred requests.
+    (0..5).for_each(|_| _ = balancer.send(Outcome::Success));
+    assert_eq!(standing(&balancer, NEAR), Standing::Ready);
+    assert_eq!(balancer.send(Outcome::Success), 100);
 }

@@ -3,6 +3,7 @@
 //! Everything that a lint of rustc or clippy can check is in `Cargo.toml` and `.clippy.toml`.
 
 mod cycles;
+mod folders;
 mod imports;
 pub mod words;
 mod workspace;
@@ -88,6 +89,19 @@ fn generated_types_stay_at_the_edges() {
         .map(|(_, module)| module.file.as_str())
         .collect();
     assert!(wrong.is_empty(), "generated types are named in {}", wrong.join(", "));
+}
+
+#[test]
+fn only_the_released_paths_use_compatibility_code() {
+    let is_compat = |path: &[String]| path.iter().any(|name| name == "compat");
+    let users = MODULES.iter().filter(|(path, _)| {
+        !is_compat(path) && MODULES.named(path).iter().any(|named| is_compat(named))
+    });
+    let (released, wrong): (Vec<&str>, Vec<&str>) = users
+        .map(|(_, module)| module.file.as_str())
+        .partition(|file| file.starts_with("program/released/"));
+    assert!(!released.is_empty(), "the test no longer sees imports of `compat`");
+    assert!(wrong.is_empty(), "`compat` is imported in {}", wrong.join(", "));
 }
 
 #[test]

@@ -116,7 +116,7 @@ impl Modules {
         }
         match path[0].as_str() {
             "crate" if self.is_in_member(module) => Some([&module[..1], &path[1..]].concat()),
-            "crate" | "tradewind" => Some(path[1..].to_vec()),
+            "crate" => Some(path[1..].to_vec()),
             "self" => Some([module, &path[1..]].concat()),
             "super" => Some([&module[..module.len().checked_sub(ups)?], &path[ups..]].concat()),
             _ => {
@@ -126,7 +126,7 @@ impl Modules {
         }
     }
 
-    /// Whether a module belongs to another crate than the root's.
+    /// Whether the first folder of a module is a crate. The samples of the tests may have none.
     fn is_in_member(&self, module: &[String]) -> bool {
         let top = module.get(..1).and_then(|top| self.0.get(top));
         top.is_some_and(|top| top.file.ends_with("/lib.rs"))
@@ -263,7 +263,7 @@ fn module_path(file: &str) -> ItemPath {
     path
 }
 
-fn walk(folder: &Path, files: &mut Vec<std::path::PathBuf>) {
+pub(crate) fn walk(folder: &Path, files: &mut Vec<std::path::PathBuf>) {
     for entry in fs::read_dir(folder).unwrap().flatten() {
         match entry.path() {
             path if path.is_dir() => walk(&path, files),
