@@ -13,8 +13,6 @@ use tradewind_model::ledger::overrides::{AuthorCertificate, Override, OverrideSe
 use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::ledger::trust::Trust;
 
-#[allow(deprecated, reason = "its former path")]
-pub use super::former_names::Keep;
 pub use super::times::Pace;
 
 /// Who the node is and whom it is to know.

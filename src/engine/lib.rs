@@ -24,4 +24,4 @@ pub mod relays;
 pub mod rollout;
 pub mod traffic;
 
-mod former_names;
+pub mod compat;

@@ -22,8 +22,6 @@ use tradewind_model::protocol::follow::{Hello, RejectedRule, Report, Settled, We
 use tradewind_model::protocol::peer::PeerCard;
 use tradewind_model::protocol::purge_batch::PurgeUpdate;
 
-#[allow(deprecated, reason = "its former path")]
-pub use super::former_names::HandWrite;
 use super::purges::port::{PurgeEffect, PurgeInput};
 
 /// Pairs an effect with the input that ends it. Never reused in one life of an engine.

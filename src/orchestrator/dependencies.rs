@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::Problem;
+use tradewind_engine::fleet::problem::Finding;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;
@@ -62,13 +62,12 @@ impl Dependencies {
 
     /// Members of etcd that do not answer while the others do: without a majority there is another
     /// problem, which names its cause.
-    pub(crate) fn silent_members(&self) -> Vec<Problem> {
+    pub(crate) fn silent_members(&self) -> Vec<Finding> {
         let problem = |(member, since): (&String, &Moment)| {
             let text = format!("the member {member} of etcd does not answer");
             let next = "start it again, or replace it before another one fails: \
                         docs/operate/high-availability.md#replace-a-member-of-etcd";
-            let silent = Problem::new(Severity::Error, "etcd_member_gone", text, next.to_owned());
-            Problem { since: Some(*since), ..silent }
+            Finding::new(Severity::Error, "etcd_member_gone", text, next).with_since(*since)
         };
         self.state().silent.iter().map(problem).collect()
     }

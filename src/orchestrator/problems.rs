@@ -22,14 +22,15 @@ use tradewind_engine::problems::readiness::{
     drain_notices, drain_problems, ignored_rule_problems, not_ready_problems,
     refused_check_problems, unreported_nodes,
 };
-use tradewind_engine::problems::refusal_problems::refusal_findings;
+use tradewind_engine::problems::refusal_problems::refusal_problems;
 use tradewind_engine::problems::refused_clients::refused_clients;
 use tradewind_engine::problems::relay_problems::relay_problems;
 use tradewind_engine::problems::releases::mixed_releases;
-use tradewind_engine::problems::traffic_problems::traffic_findings;
+use tradewind_engine::problems::traffic_problems::traffic_problems;
 use tradewind_engine::problems::{fleet_certificates, uploads};
 use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::ledger::Ledger;
 use tradewind_model::moment::Moment;
 use tradewind_platform::identity::token_record::TokenState;
 
@@ -61,18 +62,13 @@ pub(crate) fn problems_with(
     // The trouble says why they were not read.
     let is_told = |fence: &&Fence| trouble.is_none() || **fence != Fence::Unread;
     let mut problems: Vec<Finding> = view.fence.iter().filter(is_told).map(fenced).collect();
-    let mut without_command = Vec::new();
-    match trouble {
-        Some(trouble) => problems.push(store_trouble(&shared.dependencies, trouble)),
-        None => without_command.extend(shared.dependencies.silent_members()),
-    }
+    let store_works = trouble.is_none();
+    problems.extend(trouble.map(|why| store_trouble(&shared.dependencies, why)));
     problems.extend(shared.dependencies.full_disk().map(full_disk));
     problems.extend(shared.others.colleagues().findings(now));
-    without_command.extend(shared.fleet.clocks().problem(now));
     problems.extend(shared.records.pools.problems(&view.ledger, shared.clock.wall()));
     {
         let protection = shared.records.protection.of(&view.ledger);
-        without_command.extend(protection.protected_auth_services(&view.ledger));
         let (followers, head) = (shared.fleet.followers(), view.ledger.position());
         let seen = shared.fleet.observe(&followers, head);
         problems.extend(protection.problems(&followers));
@@ -81,8 +77,6 @@ pub(crate) fn problems_with(
         problems.extend(group_problems(&groups, |id| view.written(id), seen.now, wall));
         let retired = shared.cluster.retired_keys();
         problems.extend(groups.iter().filter_map(|group| group.retired_token_finding(&retired)));
-        without_command.extend(peer_auth_problem(&followers));
-        without_command.extend(mixed_releases(shared.release, &followers));
     }
     {
         let (traffic, wall) = (shared.fleet.traffic(), shared.clock.wall());
@@ -91,9 +85,6 @@ pub(crate) fn problems_with(
             Some(&relay_regions(&shared.fleet.followers())),
             now,
         ));
-        without_command.extend(auth_problems(&traffic, now));
-
-        without_command.extend(refused_clients(&traffic, now));
         let certificates = traffic.nodes(now).map(|(node, of)| (node, &*of.expiring));
         problems.extend(certificate_problems(certificates, wall));
         problems.extend(token_problems(&shared.cluster.token.ending(), wall));
@@ -110,7 +101,6 @@ pub(crate) fn problems_with(
     problems.extend(shared.records.never_matching.problems());
     problems.extend(maintenance(&shared.records));
     problems.extend(readiness(shared, overview, now));
-    without_command.extend(shared.fleet.refusals.recent(now));
     let has_authority = shared.cluster.authority.is_some();
     problems.extend(
         shared.cluster.token.refused_lately().map(|from| without_token(from, has_authority)),
@@ -119,9 +109,12 @@ pub(crate) fn problems_with(
     problems
         .extend(shared.records.store.conflicts(PROBLEMS).iter().flatten().map(Conflict::problem));
     problems.extend(archived(&shared.records));
+    if store_works {
+        problems.extend(shared.dependencies.silent_members());
+    }
+    problems.extend(of_setup(shared, &view.ledger, now));
     let mut found = of_clients(shared, overview, rules, now);
     found.extend(problems);
-    found.extend(without_command.into_iter().map(Finding::from));
     worst_first(&mut found);
     limited(found)
 }
@@ -130,15 +123,21 @@ pub(crate) fn problems_with(
 fn of_clients(shared: &Shared, overview: &Overview, rules: &Rules, now: Moment) -> Vec<Finding> {
     let versions = suspects::versions(&shared.records, &shared.fleet, rules, now);
     let traffic = shared.fleet.traffic();
-    let mut found = traffic_findings(overview, &traffic, rules, &versions, now);
-    {
-        let followers = shared.fleet.followers();
-        let regions = relay_regions(&followers);
-        for one in &mut found {
-            regions.suspect_lost_relays(overview, std::slice::from_mut(&mut one.problem));
-        }
-    }
-    found.extend(refusal_findings(&traffic, &versions, now));
+    let mut found = traffic_problems(overview, &traffic, rules, &versions, now);
+    relay_regions(&shared.fleet.followers()).correct_blame(overview, &mut found);
+    found.extend(refusal_problems(&traffic, &versions, now));
+    found
+}
+
+/// What is wrong with clocks, authentication and releases, and which clients and nodes are refused.
+fn of_setup(shared: &Shared, ledger: &Ledger, now: Moment) -> Vec<Finding> {
+    let mut found = Vec::from_iter(shared.fleet.clocks().finding(now));
+    found.extend(shared.records.protection.of(ledger).protected_auth_services(ledger));
+    found.extend(peer_auth_problem(&shared.fleet.followers()));
+    found.extend(mixed_releases(shared.release, &shared.fleet.followers()));
+    found.extend(auth_problems(&shared.fleet.traffic(), now));
+    found.extend(refused_clients(&shared.fleet.traffic(), now));
+    found.extend(shared.fleet.refusals.recent(now));
     found
 }
 
@@ -185,21 +184,16 @@ fn fleet_certificates(shared: &Shared) -> Vec<Finding> {
         let skipped = status.skipped_hosts();
         let skipped = skipped.iter().filter(|(host, _)| !held.contains_key(*host));
         let causes: Vec<(&str, &str)> = skipped.map(|(host, it)| (&**host, &*it.why)).collect();
-        problems.extend(fleet_certificates::skipped_hosts(&causes).map(Finding::from));
+        problems.extend(fleet_certificates::skipped_hosts(&causes));
     }
     if let Some(account) = account.map(|account| account.value) {
         let directory = status.directory(shared.acme.as_ref(), &account);
         let states = held.values().map(|held| &held.state.value);
         problems.extend(fleet_certificates::of_other_ca(states, directory));
-        problems.extend(
-            status
-                .account_failure()
-                .as_deref()
-                .map(fleet_certificates::account_failure)
-                .map(Finding::from),
-        );
+        problems
+            .extend(status.account_failure().as_deref().map(fleet_certificates::account_failure));
         if let Some(own) = shared.acme.as_ref().filter(|own| own.directory != directory) {
-            problems.push(fleet_certificates::superseded(&own.directory, directory).into());
+            problems.push(fleet_certificates::superseded(&own.directory, directory));
         }
     }
     if held.is_empty() {
@@ -216,7 +210,7 @@ fn fleet_certificates(shared: &Shared) -> Vec<Finding> {
         shared.fleet.followers().get(node).is_some_and(|follower| follower.stream.is_some())
     };
     let older: Vec<&NodeId> = older.iter().filter(connected).collect();
-    problems.extend(fleet_certificates::older_nodes(&older).map(Finding::from));
+    problems.extend(fleet_certificates::older_nodes(&older));
     problems
 }
 
@@ -231,13 +225,12 @@ fn uploaded_certificates(shared: &Shared) -> Vec<Finding> {
     let ordered = names.values().filter_map(|held| held.certificate.as_ref());
     let ordered: Vec<_> = ordered.map(|held| &held.value).collect();
     let mut problems = uploads::expiry_problems(&all, &ordered, shared.clock.wall());
-    problems
-        .extend(uploads::displaced_problem(&all, &ordered, shared.clock.wall()).map(Finding::from));
+    problems.extend(uploads::displaced_problem(&all, &ordered, shared.clock.wall()));
     let keys = UploadKeys::of(&held, &shared.cluster.keys);
     let exposed = all.iter().filter(|upload| keys.is_exposed(upload));
     let exposed: Vec<&str> = exposed.map(|upload| upload.name()).collect();
     problems.extend(uploads::exposed_problem(&exposed));
-    problems.extend(uploads::older_nodes_problem(&shared.fleet.followers()).map(Finding::from));
+    problems.extend(uploads::older_nodes_problem(&shared.fleet.followers()));
     problems
 }
 
@@ -287,13 +280,12 @@ fn readiness(shared: &Shared, overview: &Overview, now: Moment) -> Vec<Finding> 
     let required = |id: &RuleId| view.ledger.record(id)?.body.data().map(required_rule);
     let traffic = shared.fleet.traffic();
     let mut problems = not_ready_problems(&traffic, now);
-    problems.extend(refused_check_problems(&ready, &traffic, now).into_iter().map(Finding::from));
+    problems.extend(refused_check_problems(&ready, &traffic, now));
     let followers = shared.fleet.followers();
     let uncounted = |drained: &_| unreported_nodes(drained, &followers, &traffic, now);
     problems.extend(drain_notices(&drains, overview, uncounted, now, shared.clock.wall()));
     problems.extend(drain_problems(&drains, &ready, &followers));
-    problems
-        .extend(ignored_rule_problems(&ready, required, &followers).into_iter().map(Finding::from));
+    problems.extend(ignored_rule_problems(&ready, required, &followers));
     problems
 }
 

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tradewind_engine::commits::filed::Filed;
-use tradewind_engine::problems::refusal_problems::{Versions, suspects};
+use tradewind_engine::problems::refusal_problems::suspects;
 use tradewind_engine::problems::rule_problems::sources;
-use tradewind_engine::refusals::changes::{BLAME_PERIOD, PastVersion};
+use tradewind_engine::refusals::changes::{BLAME_PERIOD, PastVersion, Versions};
 use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::{Revision, RuleId, Version};
 use tradewind_model::ledger::Ledger;

@@ -9,9 +9,9 @@ use std::time::Duration;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::Problem;
-use tradewind_engine::problems::refusal_problems::{Versions, refusal_problems, suspects};
-use tradewind_engine::refusals::changes::PastVersion;
+use tradewind_engine::fleet::problem::Finding;
+use tradewind_engine::problems::refusal_problems::{refusal_problems, suspects};
+use tradewind_engine::refusals::changes::{PastVersion, Versions};
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::ids::{NodeId, Revision, RuleId, Version};
 use tradewind_model::moment::Moment;
@@ -207,7 +207,7 @@ impl World {
     }
 
     /// One second of traffic, and the problems after it.
-    fn step(&mut self) -> Vec<Problem> {
+    fn step(&mut self) -> Vec<Finding> {
         // The traffic rises and falls by 40 % within the hour.
         let tide = 1.0 + 0.4 * (self.second as f64 * std::f64::consts::TAU / 3_600.0).sin();
         for service in &SERVICES {
@@ -272,12 +272,12 @@ impl World {
                 ..TrafficSummary::default()
             };
             let node = NodeId::parse(&format!("n{number}")).unwrap();
-            self.traffic.heard(&node, "fra", &summary, self.now());
+            self.traffic.add_summary(&node, "fra", &summary, None, self.now());
         }
     }
 
     /// The errors and warnings, found as an orchestrator finds them.
-    fn problems(&self) -> Vec<Problem> {
+    fn problems(&self) -> Vec<Finding> {
         let aged = |(second, version): &(u64, PastVersion)| PastVersion {
             age: Duration::from_secs(self.second - second),
             ..version.clone()
@@ -352,7 +352,7 @@ fn a_commit_that_locks_clients_out_is_named_until_it_is_undone() {
         println!("after {seconds} s: {}", problem.line());
         assert_eq!((problem.severity, problem.revision), (Severity::Error, revision));
         let undo = format!("tradewind rule rollback {subject} --to {}", good.version.get());
-        assert_eq!(problem.command(), Some(undo));
+        assert_eq!(problem.command, Some(undo));
         let named = (0..300).filter(|_| world.step().iter().any(|it| it.revision == revision));
         let named = named.count();
         assert!(named >= 150, "{rule} {cause:?} is named for {named} s of 300");

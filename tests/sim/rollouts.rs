@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tradewind_engine::rollout::decision::{Decision, Situation, decide_by_node};
+use tradewind_engine::rollout::decision::{Decision, Situation, decide};
 use tradewind_engine::rollout::stages::Member;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::ids::{NodeId, Version};
@@ -157,7 +157,7 @@ fn roll_out(seed: u64, fault: Fault) -> Result<(), String> {
                 second,
             );
             let (summary, outcomes) = node.report(&new, version, uses_new);
-            traffic.heard_with(&node.member.node, "", &summary, Some(&outcomes), s(second));
+            traffic.add_summary(&node.member.node, "", &summary, Some(&outcomes), s(second));
         }
         let members: Vec<Member> = nodes.iter().map(|node| node.member.clone()).collect();
         let region =
@@ -171,7 +171,7 @@ fn roll_out(seed: u64, fault: Fault) -> Result<(), String> {
             members,
             rejected: Vec::new(),
         };
-        match decide_by_node(&rollout, &situation, &[by_node]) {
+        match decide(&rollout, &situation, &[by_node]) {
             Decision::Complete => return Ok(()),
             Decision::Revert(why) => return Err(why),
             Decision::Advance(step) => {

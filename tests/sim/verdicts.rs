@@ -10,8 +10,8 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::{Finding, worst_first};
-use tradewind_engine::problems::refusal_problems::refusal_findings;
-use tradewind_engine::problems::traffic_problems::traffic_findings;
+use tradewind_engine::problems::refusal_problems::refusal_problems;
+use tradewind_engine::problems::traffic_problems::traffic_problems;
 use tradewind_engine::refusals::changes::{PastVersion, Versions};
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::{Overview, Rules};
@@ -299,7 +299,7 @@ impl World {
                 ..TrafficSummary::default()
             };
             let node = NodeId::parse(&format!("n{number}")).unwrap();
-            self.traffic.heard_with(&node, "fra", &summary, Some(&all), s(self.second));
+            self.traffic.add_summary(&node, "fra", &summary, Some(&all), s(self.second));
         }
     }
 
@@ -334,8 +334,8 @@ impl World {
     fn problems(&self) -> Vec<Finding> {
         let (now, versions) = (s(self.second), self.versions());
         let overview = Overview::new(&self.traffic, &self.rules, now);
-        let mut found = traffic_findings(&overview, &self.traffic, &self.rules, &versions, now);
-        found.extend(refusal_findings(&self.traffic, &versions, now));
+        let mut found = traffic_problems(&overview, &self.traffic, &self.rules, &versions, now);
+        found.extend(refusal_problems(&self.traffic, &versions, now));
         found.retain(|it| it.severity != Severity::Notice);
         worst_first(&mut found);
         found

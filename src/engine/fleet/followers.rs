@@ -251,18 +251,6 @@ impl Followers {
         Some(entry)
     }
 
-    /// The former name of `hello_via`.
-    #[deprecated(note = "use `hello_via`")]
-    pub fn relayed(
-        &mut self,
-        hello: Hello,
-        via: Arc<str>,
-        age: Duration,
-        now: Moment,
-    ) -> Option<(StreamId, bool)> {
-        self.hello_via(hello, via, age, now)
-    }
-
     /// A node reported. Gives the time since its position was published, if it is news.
     pub fn report(
         &mut self,

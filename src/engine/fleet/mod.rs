@@ -1,8 +1,7 @@
 //! What an orchestrator knows about its nodes, and the form in which it reports a problem.
 
 pub mod followers;
-mod next_command;
-mod next_step;
+pub(crate) mod next_step;
 pub mod node_problems;
 pub mod node_state;
 pub mod problem;

@@ -32,7 +32,7 @@ impl<T: Into<String>> From<T> for Next {
 }
 
 /// The word as a shell needs it.
-pub(super) fn quoted(word: &str) -> String {
+pub(crate) fn quoted(word: &str) -> String {
     let is_plain = word.chars().all(|it| it.is_ascii_alphanumeric() || "-_./:=@,%+".contains(it));
     let inner = word.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\''));
     if is_plain || inner.is_some_and(|inner| !inner.contains('\'')) {

@@ -1,17 +1,14 @@
 //! The form in which everything is reported that needs attention in a fleet.
 
-use std::ops::{Deref, DerefMut};
-
 use tradewind_model::ids::{NodeId, Revision, RuleId};
 use tradewind_model::moment::Moment;
 
-use super::next_command::next_command;
 pub use super::next_step::Next;
 use super::node_state::Severity;
 
 /// Something that needs attention.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
+#[derive(Clone, Debug, PartialEq)]
+pub struct Finding {
     /// How much it matters.
     pub severity: Severity,
     /// A stable word, such as `node_gone`.
@@ -32,36 +29,8 @@ pub struct Problem {
     pub text: String,
     /// What to do about it, for people; may be empty.
     pub next: String,
-}
-
-impl Problem {
-    /// One that is about nothing in particular; fields say more.
-    pub fn new(severity: Severity, kind: &'static str, text: String, next: String) -> Problem {
-        let (node, region, rule, target, since) = (None, None, None, None, None);
-        Problem { severity, kind, node, region, rule, target, revision: None, since, text, next }
-    }
-
-    /// The command in the next step, ready for a shell, if there is exactly one.
-    pub fn command(&self) -> Option<String> {
-        next_command(&self.next)
-    }
-
-    /// Text and next step on one line.
-    pub fn line(&self) -> String {
-        match self.next.as_str() {
-            "" => self.text.clone(),
-            next => format!("{}; next: {next}", self.text),
-        }
-    }
-}
-
-/// A problem with the fields that its released shape has no room for.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Finding {
-    /// What is wrong.
-    pub problem: Problem,
     /// The command of the next step, ready for a shell.
-    pub(crate) command: Option<String>,
+    pub command: Option<String>,
     /// The requests a second that go wrong because of it.
     pub affected: f64,
 }
@@ -75,12 +44,28 @@ impl Finding {
         next: impl Into<Next>,
     ) -> Finding {
         let Next { text: next, command } = next.into();
-        Finding { problem: Problem::new(severity, kind, text, next), command, affected: 0.0 }
+        Finding {
+            severity,
+            kind,
+            node: None,
+            region: None,
+            rule: None,
+            target: None,
+            revision: None,
+            since: None,
+            text,
+            next,
+            command,
+            affected: 0.0,
+        }
     }
 
-    /// The command that it was created with.
-    pub fn command(&self) -> Option<String> {
-        self.command.clone()
+    /// Text and next step on one line.
+    pub fn line(&self) -> String {
+        match self.next.as_str() {
+            "" => self.text.clone(),
+            next => format!("{}; next: {next}", self.text),
+        }
     }
 
     /// Sets `rule`.
@@ -105,27 +90,6 @@ impl Finding {
     pub fn with_since(mut self, since: impl Into<Option<Moment>>) -> Finding {
         self.since = since.into();
         self
-    }
-}
-
-/// For a problem whose next step has no command.
-impl From<Problem> for Finding {
-    fn from(problem: Problem) -> Finding {
-        Finding { command: None, problem, affected: 0.0 }
-    }
-}
-
-impl Deref for Finding {
-    type Target = Problem;
-
-    fn deref(&self) -> &Problem {
-        &self.problem
-    }
-}
-
-impl DerefMut for Finding {
-    fn deref_mut(&mut self) -> &mut Problem {
-        &mut self.problem
     }
 }
 

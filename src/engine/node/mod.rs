@@ -228,12 +228,6 @@ impl Engine {
         StoredState { neighbours: self.neighbourhood.known(), ..self.replica.stored_state() }
     }
 
-    /// The former name of `stored_state`.
-    #[deprecated(note = "use `stored_state`")]
-    pub fn keep(&self) -> StoredState {
-        self.stored_state()
-    }
-
     /// Everything that is held about rules.
     pub fn rule_set(&self) -> &RuleSet {
         &self.replica.set

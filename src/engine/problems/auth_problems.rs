@@ -8,7 +8,7 @@ use tradewind_model::login::{AuthFault, AuthProblem};
 use tradewind_model::moment::Moment;
 
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Problem, named};
+use crate::fleet::problem::{Finding, named};
 use crate::traffic::fleet_traffic::FleetTraffic;
 
 /// One fault of one source, and the nodes that report it.
@@ -18,7 +18,7 @@ pub(super) struct Reported<'a> {
 }
 
 /// The problems that nodes have reported lately.
-pub fn auth_problems(traffic: &FleetTraffic, now: Moment) -> Vec<Problem> {
+pub fn auth_problems(traffic: &FleetTraffic, now: Moment) -> Vec<Finding> {
     reported(traffic, now, |_| true).iter().map(Reported::to_problem).collect()
 }
 
@@ -71,17 +71,17 @@ impl Reported<'_> {
         named(&self.nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>(), "nodes")
     }
 
-    fn to_problem(&self) -> Problem {
+    fn to_problem(&self) -> Finding {
         let (severity, kind) = if self.problem.fault.blocks_requests() {
             (Severity::Error, "auth_unavailable")
         } else {
             (Severity::Warning, "auth_degraded")
         };
         let text = format!("{}: {}", self.node_names(), self.problem);
-        Problem {
+        Finding {
             node: (self.nodes.len() == 1).then(|| self.nodes[0].clone()),
             rule: Some(self.problem.rule.clone()),
-            ..Problem::new(severity, kind, text, self.next_step())
+            ..Finding::new(severity, kind, text, self.next_step())
         }
     }
 }
@@ -106,7 +106,13 @@ mod tests {
         let mut traffic = FleetTraffic::default();
         let mut report = |node: &str, problems: &[AuthProblem]| {
             let summary = TrafficSummary { auth_problems: problems.to_vec(), ..Default::default() };
-            traffic.heard(&NodeId::parse(node).unwrap(), "fra", &summary, Moment::START);
+            traffic.add_summary(
+                &NodeId::parse(node).unwrap(),
+                "fra",
+                &summary,
+                None,
+                Moment::START,
+            );
             auth_problems(&traffic, Moment::START)
         };
         report("a", &reported);

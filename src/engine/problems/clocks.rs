@@ -11,7 +11,7 @@ use tradewind_model::limits;
 use tradewind_model::moment::{Moment, WallTime};
 
 use crate::fleet::node_state::{Severity, span};
-use crate::fleet::problem::{Problem, named};
+use crate::fleet::problem::{Finding, named};
 
 /// The last readings, by who said them.
 #[derive(Clone, Debug, Default)]
@@ -63,7 +63,8 @@ impl Clocks {
     }
 
     /// What is wrong: the own clock, where it differs from most others in the same direction.
-    pub fn problem(&self, now: Moment) -> Option<Problem> {
+    #[doc(hidden)]
+    pub fn finding(&self, now: Moment) -> Option<Finding> {
         let wrong: Vec<(&str, i64)> =
             self.current(now).filter(|(_, ahead)| ahead.unsigned_abs() >= LIMIT_MS).collect();
         let (_, first) = *wrong.first()?;
@@ -83,7 +84,7 @@ impl Clocks {
             (false, _) => format!("the clocks of {others} differ by up to {by}"),
         };
         let next = "let a time server set the clocks: chronyc tracking, or timedatectl".to_owned();
-        Some(Problem::new(Severity::Warning, "clock", text, next))
+        Some(Finding::new(Severity::Warning, "clock", text, next))
     }
 
     fn current(&self, now: Moment) -> impl Iterator<Item = (&str, i64)> {
@@ -125,7 +126,7 @@ mod tests {
 
     fn text(ahead: &[(&str, i64)]) -> Option<String> {
         let (clocks, now) = clocks(ahead);
-        clocks.problem(now).map(|problem| problem.text)
+        clocks.finding(now).map(|problem| problem.text)
     }
 
     #[test]
@@ -157,7 +158,7 @@ mod tests {
             let (mut clocks, now) = clocks(&[("a", by_report)]);
             clocks.heard_of_beacon("a", Some(by_beacon));
             assert_eq!(clocks.largest(now), Duration::from_secs(seconds));
-            assert_eq!(clocks.problem(now).is_some(), seconds > 0);
+            assert_eq!(clocks.finding(now).is_some(), seconds > 0);
         }
     }
 
@@ -169,6 +170,6 @@ mod tests {
         assert_eq!(clocks.largest(later), Duration::from_millis(20));
         clocks.heard("a", WallTime(OWN.0 - 60_000), OWN, later);
         assert_eq!(clocks.largest(later), Duration::from_secs(60), "it was set");
-        assert!(clocks.problem(later + KEPT).is_none(), "it says nothing any more");
+        assert!(clocks.finding(later + KEPT).is_none(), "it says nothing any more");
     }
 }

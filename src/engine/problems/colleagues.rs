@@ -9,7 +9,7 @@ use std::time::Duration;
 use tradewind_model::moment::Moment;
 
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, Problem};
+use crate::fleet::problem::{Finding, Next};
 
 /// What is known of them, by URL.
 #[derive(Clone, Debug, Default)]
@@ -62,11 +62,6 @@ impl Colleagues {
     }
 
     /// What needs attention.
-    pub fn problems(&self, now: Moment) -> Vec<Problem> {
-        self.findings(now).into_iter().map(|found| found.problem).collect()
-    }
-
-    /// The same with commands.
     #[doc(hidden)]
     pub fn findings(&self, now: Moment) -> Vec<Finding> {
         let problem = |(url, held): (&String, &Colleague)| {

@@ -2,7 +2,7 @@
 
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, Problem, named};
+use crate::fleet::problem::{Finding, Next, named};
 
 /// Credentials that a former cluster key has certified, by who uses them.
 pub fn former_key_problem(holders: &[String]) -> Option<Finding> {
@@ -30,7 +30,7 @@ pub fn old_token_problems(holders: &[String]) -> Vec<Finding> {
 }
 
 /// Nodes that would still send the cluster token itself to a peer, though none needs that any more.
-pub fn peer_auth_problem(nodes: &Followers) -> Option<Problem> {
+pub fn peer_auth_problem(nodes: &Followers) -> Option<Finding> {
     let modes = || nodes.iter().map(|node| node.hello.peer_auth.as_str());
     let sends_token = |mode| mode == "compatible";
     if !modes().any(sends_token) || modes().any(str::is_empty) {
@@ -38,7 +38,7 @@ pub fn peer_auth_problem(nodes: &Followers) -> Option<Problem> {
     }
     let text = "all nodes accept signatures in place of the cluster token".to_owned();
     let next = "restart them with --peer-auth signed".to_owned();
-    Some(Problem::new(Severity::Notice, "peer_auth", text, next))
+    Some(Finding::new(Severity::Notice, "peer_auth", text, next))
 }
 
 #[cfg(test)]

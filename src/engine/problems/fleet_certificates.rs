@@ -8,7 +8,7 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::text::plural::plural;
 
 use crate::fleet::node_state::{Severity, span};
-use crate::fleet::problem::{Finding, Next, Problem, named};
+use crate::fleet::problem::{Finding, Next, named};
 
 /// A problem for each name without a certificate, or whose certificate is not renewed in time. `orders` says
 /// whether this orchestrator orders certificates.
@@ -65,40 +65,40 @@ pub fn of_other_ca<'a>(
 }
 
 /// The account cannot be moved to another CA, or cannot get a new key.
-pub fn account_failure(why: &str) -> Problem {
+pub fn account_failure(why: &str) -> Finding {
     let text = format!("the ACME account cannot be updated: {why}");
     let next = "check the CA and the --acme flags; the orchestrator tries again".to_owned();
-    Problem::new(Severity::Warning, "acme_account", text, next)
+    Finding::new(Severity::Warning, "acme_account", text, next)
 }
 
 /// Another orchestrator has moved the fleet from this one's CA to another.
-pub fn superseded(own: &str, of_fleet: &str) -> Problem {
+pub fn superseded(own: &str, of_fleet: &str) -> Finding {
     let text = format!(
         "this orchestrator orders no certificates: it has --acme {own}, and another one has moved the \
          fleet to {of_fleet}"
     );
     let next = "start all orchestrators with the same --acme".to_owned();
-    Problem::new(Severity::Warning, "acme_differs", text, next)
+    Finding::new(Severity::Warning, "acme_differs", text, next)
 }
 
 /// Hosts of rules for which `--acme-rules` orders nothing, each with its cause. That may be intended, as
 /// for a host behind a CDN, so it is a notice.
-pub fn skipped_hosts(causes: &[(&str, &str)]) -> Option<Problem> {
+pub fn skipped_hosts(causes: &[(&str, &str)]) -> Option<Finding> {
     let (_, why) = causes.first()?;
     let hosts: Vec<&str> = causes.iter().map(|(host, _)| *host).collect();
     let text = format!("--acme-rules orders no certificate for {}: {why}", named(&hosts, "hosts"));
     let next = "tradewind certificate list; after a correction, tradewind certificate add NAME";
-    Some(Problem::new(Severity::Notice, "certificates_skipped", text, next.to_owned()))
+    Some(Finding::new(Severity::Notice, "certificates_skipped", text, next.to_owned()))
 }
 
 /// Nodes of earlier releases, which neither answer for the fleet's names nor serve their certificates.
-pub fn older_nodes(nodes: &[&NodeId]) -> Option<Problem> {
+pub fn older_nodes(nodes: &[&NodeId]) -> Option<Finding> {
     let names: Vec<&str> = nodes.iter().map(|node| node.as_str()).collect();
     let at = Some(named(&names, "nodes")).filter(|_| !names.is_empty())?;
     let text =
         format!("an earlier release runs at {at}: it does not serve the fleet's certificates");
     let next = "update the program there".to_owned();
-    Some(Problem::new(Severity::Warning, "certificates_not_served", text, next))
+    Some(Finding::new(Severity::Warning, "certificates_not_served", text, next))
 }
 
 /// One problem for all names that have no certificate because the CA is down.

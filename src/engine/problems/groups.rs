@@ -18,7 +18,7 @@ use super::expiry::{expires, expiry_problem};
 use super::relay_regions::names;
 use crate::fleet::followers::{Follower, Followers};
 use crate::fleet::node_state::{NodeState, Observation, Severity, node_state, span};
-use crate::fleet::problem::{Finding, Next, Problem};
+use crate::fleet::problem::{Finding, Next};
 
 /// How long a group may be without nodes before that is an error. A hand-over, or the switch to another
 /// orchestrator, takes less.
@@ -136,11 +136,6 @@ pub fn groups_with_token_of(followers: &Followers, keys: &[PublicKey]) -> Vec<Gr
 
 impl Group<'_> {
     /// The error that running nodes use a token which one of these retired cluster keys has signed.
-    pub fn retired_token(&self, retired: &[PublicKey]) -> Option<Problem> {
-        self.retired_token_finding(retired).map(|found| found.problem)
-    }
-
-    /// The same with commands.
     #[doc(hidden)]
     pub fn retired_token_finding(&self, retired: &[PublicKey]) -> Option<Finding> {
         let affected = self.running.iter().filter(|(_, token)| retired.contains(&token.token_key));

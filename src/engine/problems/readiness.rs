@@ -15,7 +15,7 @@ use tradewind_model::rule::NodeSelector;
 use crate::detector::second;
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, Problem, named};
+use crate::fleet::problem::{Finding, Next, named};
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::Overview;
 
@@ -219,7 +219,7 @@ pub fn ignored_rule_problems(
     ready: &[ReadyRule],
     required: impl Fn(&RuleId) -> Option<RequiredRule>,
     followers: &Followers,
-) -> Vec<Problem> {
+) -> Vec<Finding> {
     let pairs = ready.iter().flat_map(|ready| ready.rules.iter().map(move |id| (ready, id)));
     let problems = pairs.filter_map(|(ready, id)| {
         let (why, remedy) = match required(id) {
@@ -236,8 +236,8 @@ pub fn ignored_rule_problems(
         };
         let text = format!("rule {} ignores rule {id} in its ready.rules: {id} {why}", ready.id);
         let next = format!("{remedy}, or remove {id} from ready.rules");
-        let problem = Problem::new(Severity::Warning, "ready_rule_ignored", text, next);
-        Some(Problem { rule: Some(ready.id.clone()), ..problem })
+        let problem = Finding::new(Severity::Warning, "ready_rule_ignored", text, next);
+        Some(problem.with_rule(ready.id.clone()))
     });
     problems.take(MAX_WARNINGS).collect()
 }
@@ -249,7 +249,7 @@ pub fn refused_check_problems(
     ready: &[ReadyRule],
     traffic: &FleetTraffic,
     now: Moment,
-) -> Vec<Problem> {
+) -> Vec<Finding> {
     let reasons = traffic.refusal_history().reasons();
     let problems = reasons.filter_map(|(rule, history, reason)| {
         if reason.cause != RefusalCause::Access || !ready.iter().any(|one| one.id == *rule) {
@@ -269,8 +269,8 @@ pub fn refused_check_problems(
             "allow the addresses of your health checkers in {noun} {by}, or exempt their path with \
              the filter's `when`"
         );
-        let problem = Problem::new(Severity::Warning, "ready_checks_refused", text, next);
-        Some(Problem { rule: Some(rule.clone()), ..problem })
+        let problem = Finding::new(Severity::Warning, "ready_checks_refused", text, next);
+        Some(problem.with_rule(rule.clone()))
     });
     problems.take(MAX_WARNINGS).collect()
 }

@@ -17,9 +17,8 @@ use tradewind_model::reports::refusal::{RefusalCause, RefusalReason};
 use super::auth_problems::auth_problems;
 use crate::detector::{NEARLY_ALL, second};
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, Problem, named};
-pub use crate::refusals::changes::Versions;
-use crate::refusals::changes::relevant_changes;
+use crate::fleet::problem::{Finding, Next, named};
+use crate::refusals::changes::{Versions, relevant_changes};
 use crate::refusals::history::{Ongoing, RuleHistory};
 use crate::refusals::rise::{
     RISE_MIN, Rise, are_real_clients, effective_from, find_lockout, find_partial_rise, find_rise,
@@ -80,12 +79,7 @@ pub fn suspects(traffic: &FleetTraffic, now: Moment) -> Vec<RuleId> {
 }
 
 /// The refusals that need attention, the worst first. Without `versions`, no commit is named.
-pub fn refusal_problems(traffic: &FleetTraffic, versions: &Versions, now: Moment) -> Vec<Problem> {
-    refusal_findings(traffic, versions, now).into_iter().map(|found| found.problem).collect()
-}
-
-/// The same with their commands.
-pub fn refusal_findings(traffic: &FleetTraffic, versions: &Versions, now: Moment) -> Vec<Finding> {
+pub fn refusal_problems(traffic: &FleetTraffic, versions: &Versions, now: Moment) -> Vec<Finding> {
     let reasons = traffic.refusal_history().reasons();
     let mut findings: Vec<Judged<'_>> = reasons
         .filter_map(|(rule, history, reason)| {

@@ -7,11 +7,11 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::Problem;
+use crate::fleet::problem::Finding;
 use crate::traffic::fleet_traffic::FleetTraffic;
 
 /// Those with the most requests beyond a limit, at all nodes together.
-pub fn refused_clients(traffic: &FleetTraffic, now: Moment) -> Vec<Problem> {
+pub fn refused_clients(traffic: &FleetTraffic, now: Moment) -> Vec<Finding> {
     let mut found: BTreeMap<(&RuleId, &str, &str, bool), f64> = BTreeMap::new();
     for (_, node) in traffic.nodes(now) {
         for one in &node.refused {
@@ -28,9 +28,9 @@ pub fn refused_clients(traffic: &FleetTraffic, now: Moment) -> Vec<Problem> {
     let problem = |((rule, limit, client, is_dry_run), rate): ((&RuleId, _, _, bool), f64)| {
         let does = if is_dry_run { "would refuse" } else { "refuses" };
         let text = format!("the limit {limit} of {rule} {does} {client}: {rate:.0} requests/s");
-        Problem {
+        Finding {
             rule: Some(rule.clone()),
-            ..Problem::new(Severity::Notice, "rate_limited", text, String::new())
+            ..Finding::new(Severity::Notice, "rate_limited", text, String::new())
         }
     };
     found.into_iter().map(problem).collect()
@@ -64,7 +64,7 @@ mod tests {
                 refused: vec![refused("a", 10), refused("b", 4)],
                 ..TrafficSummary::default()
             };
-            traffic.heard(&NodeId::parse(node).unwrap(), "", &summary, now);
+            traffic.add_summary(&NodeId::parse(node).unwrap(), "", &summary, None, now);
         }
         let texts: Vec<String> =
             refused_clients(&traffic, now).into_iter().map(|it| it.text).collect();

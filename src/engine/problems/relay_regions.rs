@@ -11,7 +11,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::relay_problem::{RelayName, RelayProblem};
 
 use crate::fleet::followers::{Follower, Followers};
-use crate::fleet::problem::{Problem, named};
+use crate::fleet::problem::{Finding, named};
 use crate::traffic::overview::Overview;
 
 /// The regions of a fleet and their relays.
@@ -89,7 +89,8 @@ impl RelayRegions<'_> {
 
     /// Corrects problems that blame a target although no relay of its region is connected. Nodes of
     /// earlier releases do not report that they reach no relay.
-    pub fn suspect_lost_relays(&self, overview: &Overview, problems: &mut [Problem]) {
+    #[doc(hidden)]
+    pub fn correct_blame(&self, overview: &Overview, problems: &mut [Finding]) {
         for problem in problems {
             let Some(blamed) = &problem.target else { continue };
             let mut relayed = overview.targets.keys().filter(|target| target.via.is_some());

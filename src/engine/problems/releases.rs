@@ -6,10 +6,10 @@ use tradewind_model::release::split;
 
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Problem, named};
+use crate::fleet::problem::{Finding, named};
 
 /// A notice if the connected nodes and the orchestrator, which runs `own`, differ in their releases.
-pub fn mixed_releases(own: &str, followers: &Followers) -> Option<Problem> {
+pub fn mixed_releases(own: &str, followers: &Followers) -> Option<Finding> {
     let mut nodes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for follower in followers.iter().filter(|follower| follower.stream.is_some()) {
         let hello = &follower.hello;
@@ -32,7 +32,7 @@ pub fn mixed_releases(own: &str, followers: &Followers) -> Option<Problem> {
         text.push_str(&format!(", and {} more", nodes.len() - LISTED));
     }
     let next = "finish the upgrade, orchestrators first; older nodes lack newer features";
-    Some(Problem::new(Severity::Notice, "mixed_versions", text, next.to_owned()))
+    Some(Finding::new(Severity::Notice, "mixed_versions", text, next.to_owned()))
 }
 
 /// The most releases that the notice names.

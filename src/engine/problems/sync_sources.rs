@@ -77,20 +77,6 @@ impl SyncSources {
     ///
     /// # Errors
     /// The source is new, and there is no room for it.
-    pub fn heard(
-        &mut self,
-        heartbeat: &Heartbeat,
-        markers: &Markers,
-        now: Moment,
-    ) -> Result<(), TooManySources> {
-        self.reported(
-            &SyncReport { heartbeat: heartbeat.clone(), warnings: Vec::new() },
-            markers,
-            now,
-        )
-    }
-
-    /// Like `heard`, for a heartbeat with warnings.
     #[doc(hidden)]
     pub fn reported(
         &mut self,

@@ -10,25 +10,15 @@ use super::rule_problems::Facts;
 use super::target_problems;
 use crate::detector::{Incident, second};
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, Problem, named, worst_first};
+use crate::fleet::problem::{Finding, Next, named, worst_first};
 use crate::refusals::changes::Versions;
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::outcomes::NodeWatch;
 use crate::traffic::overview::{Overview, Rules};
 
-/// Everything that is wrong with traffic, what affects most requests first.
+/// Everything that is wrong with traffic, what affects most requests first. A commit in `versions` is
+/// named if it came just before.
 pub fn traffic_problems(
-    overview: &Overview,
-    traffic: &FleetTraffic,
-    rules: &Rules,
-    now: Moment,
-) -> Vec<Problem> {
-    let found = traffic_findings(overview, traffic, rules, &Versions::new(), now);
-    found.into_iter().map(|found| found.problem).collect()
-}
-
-/// The same with commands, and with the commits in `versions` that came just before.
-pub fn traffic_findings(
     overview: &Overview,
     traffic: &FleetTraffic,
     rules: &Rules,

@@ -9,7 +9,7 @@ use tradewind_model::reports::expiry::is_ending;
 use super::expiry::{expires, expiry_problem};
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, Problem, named};
+use crate::fleet::problem::{Finding, Next, named};
 
 /// Nodes that know this format of rules also serve uploaded certificates.
 const FIRST_FORMAT: u32 = 6;
@@ -44,7 +44,7 @@ pub fn displaced_problem(
     uploads: &[&Upload],
     ordered: &[&FleetCertificate],
     now: WallTime,
-) -> Option<Problem> {
+) -> Option<Finding> {
     let is_valid = |it: &FleetCertificate| (it.begins..it.ends).contains(&now);
     let (manual, secrets): (Vec<&Upload>, Vec<&Upload>) =
         uploads.iter().copied().partition(|upload| upload.is_manual());
@@ -65,7 +65,7 @@ pub fn displaced_problem(
     );
     let next = "take the host out of the object that names the Secret; or, if the Secret is \
                 meant, remove the other certificate: tradewind certificate remove NAME --from SOURCE";
-    Some(Problem::new(Severity::Warning, "certificate_displaced", text, next.to_owned()))
+    Some(Finding::new(Severity::Warning, "certificate_displaced", text, next.to_owned()))
 }
 
 /// One problem for each uploaded certificate that expires soon or has expired. A name is left out if
@@ -122,7 +122,7 @@ pub fn exposed_problem(names: &[&str]) -> Option<Finding> {
 }
 
 /// The connected nodes of earlier releases, which ignore uploaded certificates.
-pub fn older_nodes_problem(followers: &Followers) -> Option<Problem> {
+pub fn older_nodes_problem(followers: &Followers) -> Option<Finding> {
     let connected = followers.iter().filter(|node| node.stream.is_some());
     let older = connected.filter(|node| node.hello.rule_format < FIRST_FORMAT);
     let names: Vec<&str> = older.map(|node| node.hello.node.as_str()).collect();
@@ -132,7 +132,7 @@ pub fn older_nodes_problem(followers: &Followers) -> Option<Problem> {
     let at = named(&names, "nodes");
     let text = format!("an earlier release runs at {at}: it does not serve uploaded certificates");
     let next = "update the program there".to_owned();
-    Some(Problem::new(Severity::Warning, "certificates_not_served", text, next))
+    Some(Finding::new(Severity::Warning, "certificates_not_served", text, next))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::older_nodes::Held;
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Problem, named};
+use crate::fleet::problem::{Finding, named};
 
 /// The first rule format whose nodes find nested claims, and compare scopes word by word.
 const FLEXIBLE_CLAIMS: u32 = 3;
@@ -17,7 +17,7 @@ const FLEXIBLE_CLAIMS: u32 = 3;
 pub fn refused_tokens<'a>(
     rules: impl Iterator<Item = &'a Held>,
     followers: &Followers,
-) -> Vec<Problem> {
+) -> Vec<Finding> {
     // Nodes that are alike are compared with each rule once.
     let mut older: BTreeMap<_, Vec<&str>> = BTreeMap::new();
     for hello in followers.iter().filter(|node| !node.shut_down).map(|node| &node.hello) {
@@ -47,8 +47,8 @@ pub fn refused_tokens<'a>(
              {cause}"
         );
         let next = "update these nodes".to_owned();
-        let problem = Problem::new(Severity::Warning, "jwt_older_release", text, next);
-        Some(Problem { rule: Some(id.clone()), ..problem })
+        let problem = Finding::new(Severity::Warning, "jwt_older_release", text, next);
+        Some(problem.with_rule(id.clone()))
     };
     rules.filter_map(problem).take(MAX_PROBLEMS).collect()
 }

@@ -14,7 +14,7 @@ use tradewind_model::rule::outline::{Outline, RuleChange, host_text};
 
 use crate::fleet::followers::{Follower, Followers};
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Problem, named};
+use crate::fleet::problem::{Finding, named};
 
 /// The first rule format whose nodes answer 503 for protection that they reject, and apply the
 /// protection of all sites of a host.
@@ -137,7 +137,7 @@ pub fn check_sites(
 }
 
 /// An error for each host that a node of an earlier release serves without its protection.
-pub fn open_hosts(rules: &[&Held], followers: &Followers) -> Vec<Problem> {
+pub fn open_hosts(rules: &[&Held], followers: &Followers) -> Vec<Finding> {
     let mut open: BTreeMap<Gap<'_>, Vec<&str>> = BTreeMap::new();
     for nodes in classes(followers.iter().filter(|follower| !follower.shut_down)) {
         for gap in gaps(rules, nodes[0]) {
@@ -150,7 +150,7 @@ pub fn open_hosts(rules: &[&Held], followers: &Followers) -> Vec<Problem> {
         host == first_host && nodes == first_nodes
     });
     let rest = open.split_off(open.len().min(DESCRIBED));
-    let mut problems: Vec<Problem> =
+    let mut problems: Vec<Finding> =
         open.iter().map(|(gap, nodes)| describe(*gap, rules[gap.1], nodes)).collect();
     if !rest.is_empty() {
         let hosts = rest.iter().take(LISTED).map(|((host, ..), _)| host_text(*host));
@@ -159,7 +159,7 @@ pub fn open_hosts(rules: &[&Held], followers: &Followers) -> Vec<Problem> {
             rest.len(),
             hosts.collect::<Vec<_>>().join(", ")
         );
-        problems.push(Problem::new(Severity::Error, KIND, text, "update these nodes".to_owned()));
+        problems.push(Finding::new(Severity::Error, KIND, text, "update these nodes".to_owned()));
     }
     problems
 }
@@ -208,7 +208,7 @@ fn gaps<'a>(rules: &[&'a Held], follower: &Follower) -> Vec<Gap<'a>> {
     gaps
 }
 
-fn describe((host, _, cause): Gap<'_>, rule: &Held, nodes: &[&str]) -> Problem {
+fn describe((host, _, cause): Gap<'_>, rule: &Held, nodes: &[&str]) -> Finding {
     let Held { id, outline, .. } = rule;
     let (why, or) = match cause {
         Cause::NotUnderstood => ("does not understand it".to_owned(), String::new()),
@@ -229,7 +229,7 @@ fn describe((host, _, cause): Gap<'_>, rule: &Held, nodes: &[&str]) -> Problem {
     );
     let node = if let [only] = nodes { NodeId::parse(only) } else { None };
     let next = format!("update these nodes{or}");
-    Problem { rule: Some(id.clone()), node, ..Problem::new(Severity::Error, KIND, text, next) }
+    Finding { rule: Some(id.clone()), node, ..Finding::new(Severity::Error, KIND, text, next) }
 }
 
 fn selects(rule: &Outline, node: &Hello) -> bool {

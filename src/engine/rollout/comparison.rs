@@ -24,30 +24,8 @@ pub enum Verdict {
     Worse(String),
 }
 
-/// Why a new version is worse, for people; none where it is not, or too little is known.
-pub fn worse(groups: &Groups) -> Option<String> {
-    match judge(groups, 1, true) {
-        Verdict::Worse(why) => Some(why),
-        Verdict::Fine | Verdict::Unclear(_) => slower(groups),
-    }
-}
-
-/// Judges by how responses ended. With so many `rules` judged at once, each may be wrong less often.
-///
-/// No node decides alone where others contradict it: one with which the others of its region disagree
-/// is left out, also while they may still do so, unless it is `late`. If one has most of the requests,
-/// the others count by themselves, too.
-pub fn judge(groups: &Groups, rules: usize, late: bool) -> Verdict {
-    Comparison::of(&groups.nodes()).endings(groups, rules, late)
-}
-
-/// Why the requests of a new version take longer, if they do.
-pub fn slower(groups: &Groups) -> Option<String> {
-    Comparison::of(&groups.nodes()).slower()
-}
-
 /// The nodes of one rule.
-pub(super) struct Comparison<'a> {
+pub(crate) struct Comparison<'a> {
     new: Vec<&'a NodeFigures>,
     old: Vec<&'a NodeFigures>,
     /// The old version in the whole fleet, for nodes with too few requests of their own.
@@ -67,7 +45,7 @@ struct Counts {
 }
 
 impl<'a> Comparison<'a> {
-    pub(super) fn of(nodes: &'a [NodeFigures]) -> Comparison<'a> {
+    pub(crate) fn of(nodes: &'a [NodeFigures]) -> Comparison<'a> {
         let (new, old): (Vec<_>, Vec<_>) = nodes.iter().partition(|node| node.uses_new);
         let mut fleet = sum(nodes.iter().map(|node| &node.before));
         if fleet.figures.requests.answered < PREFERRED {
@@ -76,8 +54,12 @@ impl<'a> Comparison<'a> {
         Comparison { new, old, fleet }
     }
 
-    /// As `judge`.
-    pub(super) fn endings(
+    /// Judges by how responses ended. With so many `rules` judged at once, each may be wrong less often.
+    ///
+    /// No node decides alone where others contradict it: one with which the others of its region disagree
+    /// is left out, also while they may still do so, unless it is `late`. If one has most of the requests,
+    /// the others count by themselves, too.
+    pub(crate) fn endings(
         &self,
         Groups { worst, busiest, .. }: &Groups,
         rules: usize,
@@ -108,8 +90,10 @@ impl<'a> Comparison<'a> {
         found
     }
 
+    /// Why the requests of the new version take longer, if they do.
+    ///
     /// Only a node's own baseline counts here, because the others may be nearer to the targets.
-    pub(super) fn slower(&self) -> Option<String> {
+    pub(crate) fn slower(&self) -> Option<String> {
         let has_baseline =
             |node: &&NodeFigures| node.before.figures.latencies.count() >= LEAST_TIMED;
         let [new, old] = [&self.new, &self.old]

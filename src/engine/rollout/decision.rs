@@ -43,24 +43,14 @@ pub enum Decision {
     Revert(String),
 }
 
-/// Decides on one rollout.
-pub fn decide(rollout: &Rollout, situation: &Situation) -> Decision {
-    let nodes: Vec<_> = situation.rules.iter().map(|(_, groups)| groups.nodes()).collect();
-    decide_by_node(rollout, situation, &nodes)
-}
-
 /// Why a person should decide on a rule with these nodes, if its new version changes its protection: a
 /// revert could remove protection that is intended.
 pub fn lockout(nodes: &[NodeFigures]) -> Option<String> {
     Comparison::of(nodes).locks_out()
 }
 
-/// The same as `decide`, with the figures of each node for each rule of the situation.
-pub fn decide_by_node(
-    rollout: &Rollout,
-    situation: &Situation,
-    nodes: &[Vec<NodeFigures>],
-) -> Decision {
+/// Decides on one rollout. `nodes` has the figures of each node, for each rule of the situation.
+pub fn decide(rollout: &Rollout, situation: &Situation, nodes: &[Vec<NodeFigures>]) -> Decision {
     let Situation { elapsed, rules, members, rejected, .. } = situation;
     if let Some((node, rule, why)) = rejected.first() {
         return Decision::Revert(format!("{rule} cannot be activated at {node}: {why}"));

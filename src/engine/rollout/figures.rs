@@ -45,17 +45,17 @@ struct Stage {
 /// The requests of one rule at one node.
 #[derive(Clone, Debug, Default)]
 pub struct NodeFigures {
-    /// None for what `Groups` have added up.
-    pub(super) node: Option<NodeId>,
-    pub(super) uses_new: bool,
+    /// None for the sum of several nodes.
+    pub(crate) node: Option<NodeId>,
+    pub(crate) uses_new: bool,
     /// Since the stage began, and before the rollout.
-    pub(super) now: Observed,
-    pub(super) before: Observed,
-    waiting: u32,
+    pub(crate) now: Observed,
+    pub(crate) before: Observed,
+    pub(crate) waiting: u32,
     /// Whether the node as a whole has lost most of its clients in this stage, as in a drain.
-    pub(super) is_deserted: bool,
+    pub(crate) is_deserted: bool,
     /// Requests in this stage that the old version would have matched, and that no rule matches now.
-    pub(super) unmatched: u64,
+    pub(crate) unmatched: u64,
 }
 
 /// The figures of one rule in the current stage.
@@ -114,12 +114,8 @@ pub enum Others {
 }
 
 impl RolloutTraffic {
-    /// A node sent a summary.
-    pub fn heard(&mut self, node: &NodeId, summary: &TrafficSummary, now: Moment) {
-        self.heard_with(node, summary, None, now);
-    }
-
-    pub(crate) fn heard_with(
+    /// Adds a summary that a node has sent, with its outcomes if the node reports them.
+    pub(crate) fn add_summary(
         &mut self,
         node: &NodeId,
         summary: &TrafficSummary,
@@ -173,23 +169,10 @@ impl RolloutTraffic {
         self.nodes.get(node).map(|reported| reported.requests)
     }
 
-    /// What all nodes report of this version of a rule.
-    pub fn of(&self, rule: &RuleId, version: Version) -> Groups {
-        self.among(rule, version, |_, _| Some(""))
-    }
-
-    /// The same of some nodes: `region` says where a node is, and none if it is not known to use the
-    /// version that it says it uses, the new one or the old one.
-    pub fn among<'a>(
-        &self,
-        rule: &RuleId,
-        version: Version,
-        region: impl Fn(&NodeId, bool) -> Option<&'a str>,
-    ) -> Groups {
-        self.by_node(rule, version, region).0
-    }
-
-    /// The same, and the figures of each of these nodes.
+    /// What some nodes report of this version of a rule: the sums, and the figures of each node.
+    ///
+    /// `region` says where a node is, and none if it is not known to use the version that it says it
+    /// uses, the new one or the old one.
     #[doc(hidden)]
     pub fn by_node<'a>(
         &self,
@@ -272,33 +255,6 @@ impl Reported {
     }
 }
 
-impl Groups {
-    /// Takes the sums apart as far as possible, for the released functions that only get these.
-    pub(super) fn nodes(&self) -> Vec<NodeFigures> {
-        let one = |node: Option<&NodeId>, uses_new, [now, before]: [Figures; 2]| {
-            let [now, before] =
-                [now, before].map(|figures| Observed { figures, ..Observed::default() });
-            NodeFigures { node: node.cloned(), uses_new, now, before, ..NodeFigures::default() }
-        };
-        let (mut nodes, mut rest) = (Vec::<NodeFigures>::new(), self.new.clone());
-        for single in self.worst.iter().chain(&self.busiest) {
-            if nodes.iter().all(|known| known.node.as_ref() != Some(&single.node)) {
-                nodes.push(one(Some(&single.node), true, [single.now, single.before]));
-                rest.remove(single);
-            }
-        }
-        for (group, uses_new) in [(&rest, true), (&self.old, false)] {
-            let none = Figures::default();
-            let mut parts =
-                vec![[group.comparable(), group.before], [group.without_baseline, none]];
-            parts.retain(|part| *part != [none; 2]);
-            parts.resize(group.nodes.max(parts.len()), [none; 2]);
-            nodes.extend(parts.into_iter().map(|part| one(None, uses_new, part)));
-        }
-        nodes
-    }
-}
-
 /// A node with its region and what it reports.
 type Reporting<'a> = (&'a NodeId, &'a str, &'a NodeFigures);
 
@@ -328,18 +284,11 @@ impl Single {
         let (now, before) = (figures.now.figures, figures.before.figures);
         Single { node: (*node).clone(), now, before, others }
     }
-
-    /// As a group of its own.
-    fn group(&self) -> Group {
-        let mut group = Group::default();
-        group.add(&self.now, &self.before);
-        group
-    }
 }
 
 impl Group {
     /// The part of `now` that comes from the same nodes as `before`.
-    pub(super) fn comparable(&self) -> Figures {
+    pub(crate) fn comparable(&self) -> Figures {
         self.now.since(&self.without_baseline)
     }
 
@@ -351,14 +300,6 @@ impl Group {
         if before.requests.answered == 0 {
             self.without_baseline.add(now);
         }
-    }
-
-    /// Leaves out one of its nodes.
-    fn remove(&mut self, one: &Single) {
-        self.nodes = self.nodes.saturating_sub(1);
-        self.now = self.now.since(&one.now);
-        self.before = self.before.since(&one.before);
-        self.without_baseline = self.without_baseline.since(&one.group().without_baseline);
     }
 }
 

@@ -39,7 +39,13 @@ fn fleet(ordered: &[CertificateStatus], nodes: &[Option<FileCertificates>]) -> C
     let mut traffic = FleetTraffic::default();
     for (number, file_certificates) in nodes.iter().cloned().enumerate() {
         let summary = TrafficSummary { file_certificates, ..TrafficSummary::default() };
-        traffic.heard(&NodeId::parse(&format!("n{number}")).unwrap(), "", &summary, Moment::START);
+        traffic.add_summary(
+            &NodeId::parse(&format!("n{number}")).unwrap(),
+            "",
+            &summary,
+            None,
+            Moment::START,
+        );
     }
     CertificateStates::new(ordered.to_vec(), &traffic, Moment::START, day(100))
 }

@@ -29,8 +29,20 @@ fn at(seconds: u64) -> Moment {
 fn summaries_of_all_nodes_add_up_by_region_and_leave_the_window_again() {
     let mut traffic = FleetTraffic::default();
     for second in 100..130 {
-        traffic.heard(&node("fra1"), "fra", &summary(10, 0, TargetCondition::Used), at(second));
-        traffic.heard(&node("iad1"), "iad", &summary(30, 3, TargetCondition::Ejected), at(second));
+        traffic.add_summary(
+            &node("fra1"),
+            "fra",
+            &summary(10, 0, TargetCondition::Used),
+            None,
+            at(second),
+        );
+        traffic.add_summary(
+            &node("iad1"),
+            "iad",
+            &summary(30, 3, TargetCondition::Ejected),
+            None,
+            at(second),
+        );
     }
     let (sums, covered) = traffic.recent(at(130));
     assert_eq!(covered, WINDOW);
@@ -39,7 +51,6 @@ fn summaries_of_all_nodes_add_up_by_region_and_leave_the_window_again() {
     let shop = &sums.rules[&RuleId::parse("shop").unwrap()];
     assert_eq!((shop.requests.answered, shop.failed_with), (400, 502));
     assert_eq!(sums.flows.len(), 2);
-    assert_eq!(traffic.latest_rules(at(130)).values().next().unwrap().answered, 80);
     let troubled = traffic.nodes(at(130)).filter(|(_, node)| !node.troubled.is_empty());
     assert_eq!(troubled.map(|(node, _)| node.as_str()).collect::<Vec<_>>(), ["iad1"]);
     assert_eq!(traffic.recent(at(145)).0.requests.answered, 0);
@@ -51,7 +62,13 @@ fn the_last_hour_has_a_point_for_each_ten_seconds_also_without_a_word() {
     let mut traffic = FleetTraffic::default();
     assert!(traffic.hour(at(0)).is_empty());
     for second in (0..8_000).filter(|second| !(7_000..7_020).contains(second)) {
-        traffic.heard(&node("fra1"), "fra", &summary(1, 0, TargetCondition::Used), at(second));
+        traffic.add_summary(
+            &node("fra1"),
+            "fra",
+            &summary(1, 0, TargetCondition::Used),
+            None,
+            at(second),
+        );
     }
     let hour = traffic.hour(at(8_000));
     assert_eq!(hour.len(), 360);
@@ -69,12 +86,24 @@ fn a_target_is_refused_once_nobody_reaches_it() {
         let is_dead = (10..15).contains(&second);
         let (failed, state) =
             if is_dead { (10, TargetCondition::Ejected) } else { (0, TargetCondition::Used) };
-        traffic.heard(&node("fra1"), "fra", &summary(10, failed, state), at(second));
+        traffic.add_summary(&node("fra1"), "fra", &summary(10, failed, state), None, at(second));
         assert_eq!(refused(&traffic, second), is_dead && second > 10, "after {second} s");
     }
     for second in 20..30 {
-        traffic.heard(&node("iad1"), "iad", &summary(1, 1, TargetCondition::Ejected), at(second));
-        traffic.heard(&node("fra1"), "fra", &summary(5, 0, TargetCondition::Used), at(second));
+        traffic.add_summary(
+            &node("iad1"),
+            "iad",
+            &summary(1, 1, TargetCondition::Ejected),
+            None,
+            at(second),
+        );
+        traffic.add_summary(
+            &node("fra1"),
+            "fra",
+            &summary(5, 0, TargetCondition::Used),
+            None,
+            at(second),
+        );
         assert!(!refused(&traffic, second), "one region reaches it");
     }
 }
@@ -87,7 +116,7 @@ fn a_slow_target_stands_out_for_some_minutes() {
         let latencies = &mut summary.rules[0].targets[0];
         latencies.attempts.succeeded = 5;
         latencies.latencies.add(Latencies::bucket(Duration::from_millis(ms)), 5);
-        traffic.heard(&node("fra1"), "fra", &summary, at(second));
+        traffic.add_summary(&node("fra1"), "fra", &summary, None, at(second));
         let (_, median) = traffic.medians().next().unzip();
         median.map_or(1.0, |median| median.last_ms / median.usual_ms)
     };

@@ -159,7 +159,7 @@ fn a_group_that_lost_all_nodes_stays_an_error_also_after_a_restart() {
 
     let seen = Observation::of(&fleet.followers, at(1), Duration::from_secs(1), s(RETENTION));
     let group = groups(&fleet.followers, &seen).remove(0);
-    let text = |day: u64| group.loss(seen.now, WallTime(day * DAY)).unwrap().problem.text;
+    let text = |day: u64| group.loss(seen.now, WallTime(day * DAY)).unwrap().text;
     assert!(!text(89).contains("token") && text(93).ends_with("their token expired 3 days ago"));
 
     let mut fleet = fleet.restarted();
@@ -223,7 +223,7 @@ fn a_group_depends_on_a_key_until_its_running_nodes_have_a_token_of_another_one(
     let depends = |fleet: &Fleet| !groups_with_token_of(&fleet.followers, &[FIRST_KEY]).is_empty();
     let after_retirement = |fleet: &Fleet| {
         let seen = Observation::of(&fleet.followers, at(1), Duration::from_secs(1), s(1));
-        let problem = groups(&fleet.followers, &seen)[0].retired_token(&[FIRST_KEY]);
+        let problem = groups(&fleet.followers, &seen)[0].retired_token_finding(&[FIRST_KEY]);
         problem.map(|problem| (problem.kind, problem.severity))
     };
     let mut fleet = Fleet::of(&["a"]);

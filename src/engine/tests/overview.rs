@@ -9,9 +9,10 @@ use tradewind_model::samples::{address, forwarding, hello};
 
 use super::*;
 use crate::fleet::followers::Followers;
-use crate::fleet::problem::Problem;
+use crate::fleet::problem::Finding;
 use crate::problems::relay_regions::RelayRegions;
 use crate::problems::traffic_problems::traffic_problems;
+use crate::refusals::changes::Versions;
 
 /// The rule `shop` with one target per weight.
 fn shop(weights: &[u32]) -> Rules {
@@ -36,8 +37,8 @@ fn at(seconds: u64) -> Moment {
 
 fn texts(traffic: &FleetTraffic, rules: &Rules, now: u64) -> Vec<String> {
     let overview = Overview::new(traffic, rules, at(now));
-    let problems = traffic_problems(&overview, traffic, rules, at(now));
-    problems.into_iter().map(|Problem { text, .. }| text).collect()
+    let problems = traffic_problems(&overview, traffic, rules, &Versions::new(), at(now));
+    problems.into_iter().map(|Finding { text, .. }| text).collect()
 }
 
 #[test]
@@ -50,7 +51,7 @@ fn a_dead_target_is_named_within_three_seconds_and_forgotten_when_it_is_back() {
             31..40 => (10, TargetCondition::Ejected),
             _ => (0, TargetCondition::Used),
         };
-        traffic.heard(&node, "fra", &second(0, failed, state), at(now));
+        traffic.add_summary(&node, "fra", &second(0, failed, state), None, at(now));
         let texts = texts(&traffic, &rules, now);
         let cause = "http://10.1.0.10:8080 refuses connections";
         match now {
@@ -70,8 +71,8 @@ fn a_target_that_only_some_nodes_reach_is_a_warning() {
     let (rules, mut traffic) = (shop(&[1, 1, 0]), FleetTraffic::default());
     let [fra, iad] = ["fra1", "iad1"].map(|name| NodeId::parse(name).unwrap());
     for now in 0..20 {
-        traffic.heard(&fra, "fra", &second(0, 0, TargetCondition::Used), at(now));
-        traffic.heard(&iad, "iad", &second(0, 2, TargetCondition::Ejected), at(now));
+        traffic.add_summary(&fra, "fra", &second(0, 0, TargetCondition::Used), None, at(now));
+        traffic.add_summary(&iad, "iad", &second(0, 2, TargetCondition::Ejected), None, at(now));
     }
     let overview = Overview::new(&traffic, &rules, at(20));
     let states: Vec<&str> = overview.targets.values().map(|one| one.state.as_str()).collect();
@@ -91,7 +92,7 @@ fn what_one_rule_knows_of_a_target_is_kept_beside_a_rule_without_requests() {
     (idle.rule, idle.requests) = (other, Requests::default());
     idle.targets[0].attempts = Attempts::default();
     summary.rules.push(idle);
-    traffic.heard(&node, "fra", &summary, at(1));
+    traffic.add_summary(&node, "fra", &summary, None, at(1));
     let overview = Overview::new(&traffic, &rules, at(2));
     let how = Failure::Refusal;
     assert_eq!(overview.targets[&address(8_080)].state, TargetState::Unreachable { how });
@@ -101,7 +102,7 @@ fn what_one_rule_knows_of_a_target_is_kept_beside_a_rule_without_requests() {
 fn places_of_another_version_are_not_taken_for_targets() {
     let (mut rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
     let node = NodeId::parse("fra1").unwrap();
-    traffic.heard(&node, "fra", &second(0, 10, TargetCondition::Ejected), at(1));
+    traffic.add_summary(&node, "fra", &second(0, 10, TargetCondition::Ejected), None, at(1));
     rules.values_mut().for_each(|(version, _)| *version = Version::new(8).unwrap());
     let overview = Overview::new(&traffic, &rules, at(2));
     assert!(overview.flows.is_empty());
@@ -119,7 +120,7 @@ fn failing_behind_relays(nodes: &[&str]) -> (Rules, FleetTraffic) {
     for now in 0..3 {
         for node in nodes {
             let summary = second(0, 10, TargetCondition::Ejected);
-            traffic.heard(&NodeId::parse(node).unwrap(), &node[..3], &summary, at(now));
+            traffic.add_summary(&NodeId::parse(node).unwrap(), &node[..3], &summary, None, at(now));
         }
     }
     (rules, traffic)
@@ -132,7 +133,7 @@ fn a_target_is_not_blamed_for_failures_from_a_region_that_reaches_no_relay() {
         let rule = RuleId::parse("shop").unwrap();
         let relay_problems = vec![RelayProblem::new(RelayFault::Unreachable, "sin", &rule, &[])];
         let summary = TrafficSummary { relay_problems, ..TrafficSummary::default() };
-        traffic.heard(&NodeId::parse("fra2").unwrap(), "fra", &summary, at(2));
+        traffic.add_summary(&NodeId::parse("fra2").unwrap(), "fra", &summary, None, at(2));
         let texts = texts(&traffic, &rules, 3);
         assert!(texts.len() == 1 && texts[0].contains("over relays"), "{texts:?}");
         assert_eq!(texts[0].contains("10.1.0.10"), is_blamed, "{texts:?}");
@@ -152,9 +153,9 @@ fn lost_relays_are_suspected_when_older_nodes_blame_the_target() {
             followers.gone(&relay, stream, at(0));
         }
         let overview = Overview::new(&traffic, &rules, at(3));
-        let mut problems = traffic_problems(&overview, &traffic, &rules, at(3));
+        let mut problems = traffic_problems(&overview, &traffic, &rules, &Versions::new(), at(3));
         let regions = RelayRegions { followers: &followers, closest: |_, _| None };
-        regions.suspect_lost_relays(&overview, &mut problems);
+        regions.correct_blame(&overview, &mut problems);
         assert_eq!(problems[0].next.starts_with("first start sin1"), is_suspected, "{problems:?}");
     }
 }
@@ -181,7 +182,13 @@ fn a_standby_is_a_warning_while_it_gets_requests_and_so_is_a_region_without_targ
     ] {
         let (mut traffic, node) = (FleetTraffic::default(), NodeId::parse("fra1").unwrap());
         for now in 0..5 {
-            traffic.heard(&node, "fra", &second(place, failed, TargetCondition::Used), at(now));
+            traffic.add_summary(
+                &node,
+                "fra",
+                &second(place, failed, TargetCondition::Used),
+                None,
+                at(now),
+            );
         }
         let texts = texts(&traffic, &rules(from, used), 5);
         match expected {
@@ -204,7 +211,9 @@ fn the_target_that_fails_requests_is_named_before_one_that_only_fails_its_check(
             latencies,
             state,
         });
-        (0..5).for_each(|now| traffic.heard(&NodeId::parse("a").unwrap(), "", &summary, at(now)));
+        (0..5).for_each(|now| {
+            traffic.add_summary(&NodeId::parse("a").unwrap(), "", &summary, None, at(now))
+        });
         let text = texts(&traffic, &rules, 5).remove(0);
         assert!(text.contains("refuses connections; ") && text.ends_with("health check"), "{text}");
     }
@@ -220,7 +229,9 @@ fn the_text_about_two_rules_does_not_depend_on_which_one_is_busier() {
         let requests = Requests { answered: requests, failed: requests };
         let other = RuleTraffic { rule, requests, failed_with: 503, ..summary.rules[0].clone() };
         summary.rules.push(other);
-        (0..5).for_each(|now| traffic.heard(&NodeId::parse("a").unwrap(), "", &summary, at(now)));
+        (0..5).for_each(|now| {
+            traffic.add_summary(&NodeId::parse("a").unwrap(), "", &summary, None, at(now))
+        });
         let text = texts(&traffic, &rules, 5).remove(0);
         assert!(text.contains("fail with 502 or fail with 503; "), "{text}");
     }

@@ -51,7 +51,7 @@ fn regions_that_answer_503_are_named_with_their_cause() {
         let failed_rule = (cause == Some(NotReadyCause::NoTarget)).then(|| id("shop"));
         let not_ready = cause.map(|cause| NotReady { rule: id("ready"), cause, failed_rule });
         let summary = TrafficSummary { not_ready, ..TrafficSummary::default() };
-        traffic.heard(&NodeId::parse(node).unwrap(), &node[..3], &summary, NOW);
+        traffic.add_summary(&NodeId::parse(node).unwrap(), &node[..3], &summary, None, NOW);
     }
     let problems = not_ready_problems(&traffic, NOW);
     let severities: Vec<Severity> = problems.iter().map(|problem| problem.severity).collect();
@@ -76,7 +76,7 @@ fn the_notice_of_a_drain_says_no_requests_only_when_none_arrives() {
         let (mut traffic, later) = (FleetTraffic::default(), NOW + Duration::from_secs(5));
         let summary =
             TrafficSummary { total: Requests { answered, failed: 0 }, ..Default::default() };
-        traffic.heard(&NodeId::parse("sin1").unwrap(), "sin", &summary, NOW);
+        traffic.add_summary(&NodeId::parse("sin1").unwrap(), "sin", &summary, None, NOW);
         let overview = Overview::new(&traffic, &Rules::new(), later);
         let followers = fleet(&[("sin1", READINESS_FORMAT), (silent, READINESS_FORMAT)]);
         let uncounted = |drained: &_| unreported_nodes(drained, &followers, &traffic, later);
@@ -134,7 +134,7 @@ fn checks_that_access_keeps_refusing_are_a_warning() {
         let summary = TrafficSummary { refusals, ..Default::default() };
         let mut traffic = FleetTraffic::default();
         for at in (0..seconds).map(|second| NOW + Duration::from_secs(second)) {
-            traffic.heard(&NodeId::parse("fra1").unwrap(), "fra", &summary, at);
+            traffic.add_summary(&NodeId::parse("fra1").unwrap(), "fra", &summary, None, at);
         }
         refused_check_problems(&[ready(&[])], &traffic, NOW + Duration::from_secs(seconds + later))
     };

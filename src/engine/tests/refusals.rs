@@ -17,7 +17,7 @@ use tradewind_model::rule::outline::{Outline, Protection, ProtectionKind};
 
 use super::{Versions, refusal_problems, suspects};
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::Problem;
+use crate::fleet::problem::Finding;
 use crate::refusals::changes::PastVersion;
 use crate::traffic::fleet_traffic::FleetTraffic;
 
@@ -138,7 +138,13 @@ impl Bed {
         }
         summary.refusals = Some(RefusalSummary { rules: vec![rule], ..Default::default() });
         for _ in 0..seconds {
-            self.traffic.heard(&NodeId::parse("fra1").unwrap(), "fra", &summary, self.now());
+            self.traffic.add_summary(
+                &NodeId::parse("fra1").unwrap(),
+                "fra",
+                &summary,
+                None,
+                self.now(),
+            );
             self.second += 1;
         }
     }
@@ -151,7 +157,7 @@ impl Bed {
         }
     }
 
-    fn problem(&self) -> Option<Problem> {
+    fn problem(&self) -> Option<Finding> {
         let aged = self.versions.iter().map(|(second, version)| PastVersion {
             age: version.age + Duration::from_secs(self.second - second),
             ..version.clone()
@@ -174,7 +180,7 @@ impl Bed {
     }
 
     fn command(&self) -> String {
-        self.problem().expect("there is a problem").command().expect("it has a command")
+        self.problem().expect("there is a problem").command.expect("it has a command")
     }
 }
 
@@ -415,7 +421,7 @@ fn a_change_of_the_auth_service_is_blamed() {
         };
         bed.others.insert(id(service), vec![new, old]);
         let problem = bed.problem().unwrap();
-        assert_eq!(problem.command().as_deref(), command);
+        assert_eq!(problem.command.as_deref(), command);
         assert_eq!(problem.revision, command.map(|_| Revision(61)));
     }
 }
@@ -430,7 +436,7 @@ fn a_commit_of_sync_is_corrected_at_its_source() {
     let end = "since revision 42 by the sync with the Docker daemon of vm, which deleted it";
     assert!(problem.text.ends_with(end), "{}", problem.text);
     assert!(problem.next.contains("its container is running"), "{}", problem.next);
-    assert_eq!(problem.command(), None);
+    assert_eq!(problem.command, None);
 }
 
 #[test]

@@ -51,7 +51,7 @@ fn reports(nodes: &[(&str, RelayFault, &[&str])]) -> FleetTraffic {
             unreachable: unreachable.iter().map(relay).collect(),
         };
         let summary = TrafficSummary { relay_problems: vec![problem], ..Default::default() };
-        traffic.heard(&id(node), &node[..3], &summary, NOW);
+        traffic.add_summary(&id(node), &node[..3], &summary, None, NOW);
     }
     traffic
 }
@@ -97,7 +97,7 @@ fn a_region_without_a_relay_is_one_problem_that_names_the_nodes_on_both_sides() 
     assert_eq!((at_node.kind, at_node.severity), ("relay_missing", Severity::Error));
     assert!(at_node.next.contains("--relay sin=ADDRESS:PORT"), "{at_node:?}");
     for node in ["fra1", "fra2"] {
-        traffic.heard(&id(node), "fra", &TrafficSummary::default(), NOW);
+        traffic.add_summary(&id(node), "fra", &TrafficSummary::default(), None, NOW);
     }
     assert!(lines(&traffic, &followers).is_empty());
 }

@@ -18,7 +18,7 @@ use tradewind_model::reports::responses::Responses;
 use tradewind_model::reports::traffic::{Figures, Requests, RolloutFigures, TrafficSummary};
 use tradewind_model::rule::rollout::{Rollout, Scope, Stage, Unclear};
 
-use super::decision::{ABSENCE, Decision, ENOUGH, LEAST_TIME, Situation, decide, decide_by_node};
+use super::decision::{ABSENCE, Decision, ENOUGH, LEAST_TIME, Situation, decide};
 use super::figures::{FEW, NodeFigures, RolloutTraffic};
 use super::stages::{Member, included, next};
 
@@ -161,15 +161,20 @@ impl World {
                 total: Requests { answered: 1_000, failed: 0 },
                 ..TrafficSummary::default()
             };
-            self.traffic.heard(&self.members[node].node, &summary, self.now);
+            self.traffic.add_summary(&self.members[node].node, &summary, None, self.now);
         }
     }
 
-    fn situation(&self) -> Situation {
-        self.by_node().0
+    fn decide(&self) -> Decision {
+        self.decide_on(&self.rollout)
     }
 
-    fn by_node(&self) -> (Situation, Vec<NodeFigures>) {
+    fn decide_on(&self, rollout: &Rollout) -> Decision {
+        let (situation, nodes) = self.situation();
+        decide(rollout, &situation, &nodes)
+    }
+
+    fn situation(&self) -> (Situation, [Vec<NodeFigures>; 1]) {
         let rule = RuleId::parse("shop").unwrap();
         let region = |node: &NodeId, _| {
             let member = self.members.iter().find(|one| one.node == *node)?;
@@ -183,15 +188,14 @@ impl World {
             members: self.members.clone(),
             rejected: Vec::new(),
         };
-        (situation, nodes)
+        (situation, [nodes])
     }
 
     /// Runs to the end: how many nodes had the new version then, and why it was taken back, if so.
     fn run(&mut self) -> (usize, Option<String>) {
         for _ in 0..100_000 {
             let used = included(&self.rollout.id, &self.rollout.scope, &self.members);
-            let (situation, nodes) = self.by_node();
-            match decide_by_node(&self.rollout, &situation, &[nodes]) {
+            match self.decide() {
                 Decision::Complete => return (self.members.len(), None),
                 Decision::Revert(why) => return (used, Some(why)),
                 Decision::Advance(step) => {
@@ -203,7 +207,7 @@ impl World {
                 Decision::Wait(_) | Decision::Unclear(_) => self.second(),
             }
         }
-        panic!("it never ends: {:?}", decide(&self.rollout, &self.situation()));
+        panic!("it never ends: {:?}", self.decide());
     }
 }
 
@@ -256,7 +260,7 @@ fn a_version_of_which_all_is_wrong_is_found_after_eight_requests_however_rare_th
             let why = why.unwrap_or_else(|| panic!("seed {seed}: {expected}: it completed"));
             // Where the first one had no requests, another one has joined it.
             assert!(used <= 3 && why.contains(expected), "seed {seed}: {expected}: {why}");
-            let groups = &world.situation().rules[0].1;
+            let groups = &world.situation().0.rules[0].1;
             let needed = groups.new.now.requests.answered;
             assert!(needed <= 8 || rate > 1.0, "seed {seed}: after {needed}: {why}");
         }
@@ -266,34 +270,33 @@ fn a_version_of_which_all_is_wrong_is_found_after_eight_requests_however_rare_th
 #[test]
 fn with_too_few_requests_a_stage_waits_until_there_are_some_or_until_told() {
     let mut world = World::new(9, 12, 0.0, GOOD);
-    let Decision::Advance(step) = decide(&world.rollout, &world.situation()) else { panic!() };
+    let Decision::Advance(step) = world.decide() else { panic!() };
     (world.rollout.begun, world.rollout.scope) = (step.begun, step.scope);
     (0..3_600).for_each(|_| world.second());
-    let waits = |rollout: &Rollout, world: &World| decide(rollout, &world.situation());
     let unclear = "too few requests to tell: 0 of 10 of shop";
-    assert_eq!(waits(&world.rollout, &world), Decision::Unclear(unclear.to_owned()));
+    assert_eq!(world.decide(), Decision::Unclear(unclear.to_owned()));
     let hour = Duration::from_secs(3_600);
     let told = |unclear| Rollout { unclear, ..world.rollout.clone() };
     let later = hour + LEAST_TIME;
-    assert!(matches!(waits(&told(Unclear::Continue(hour)), &world), Decision::Advance(_)));
-    assert!(matches!(waits(&told(Unclear::Continue(later)), &world), Decision::Unclear(_)));
-    assert_eq!(waits(&told(Unclear::Revert(hour)), &world), Decision::Revert(unclear.to_owned()));
+    assert!(matches!(world.decide_on(&told(Unclear::Continue(hour))), Decision::Advance(_)));
+    assert!(matches!(world.decide_on(&told(Unclear::Continue(later))), Decision::Unclear(_)));
+    assert_eq!(world.decide_on(&told(Unclear::Revert(hour))), Decision::Revert(unclear.to_owned()));
     world.rate = 1.0;
     for _ in 0..FEW {
-        assert!(matches!(waits(&world.rollout, &world), Decision::Unclear(_)));
+        assert!(matches!(world.decide(), Decision::Unclear(_)));
         world.second();
     }
-    assert!(matches!(waits(&world.rollout, &world), Decision::Advance(_)));
+    assert!(matches!(world.decide(), Decision::Advance(_)));
 }
 
 #[test]
 fn a_node_that_gets_no_request_of_the_rule_is_joined_by_one_that_does() {
     let mut world = World::new(10, 12, 1.0, GOOD);
-    let Decision::Advance(step) = decide(&world.rollout, &world.situation()) else { panic!() };
+    let Decision::Advance(step) = world.decide() else { panic!() };
     (world.rollout.begun, world.rollout.scope) = (step.begun, step.scope);
     world.misses = true;
     (0..60).for_each(|_| world.second());
-    let Decision::Advance(step) = decide(&world.rollout, &world.situation()) else { panic!() };
+    let Decision::Advance(step) = world.decide() else { panic!() };
     assert_eq!((step.begun, step.scope.nodes.len()), (1, 2));
 }
 
@@ -323,13 +326,13 @@ fn no_node_decides_alone_by_wrong_figures() {
 fn a_version_that_fails_in_one_region_is_taken_back_although_most_requests_succeed() {
     let mut world = World::new(12, 12, 5.0, GOOD);
     world.rollout.stages = vec![Stage::Share(100)];
-    let Decision::Advance(step) = decide(&world.rollout, &world.situation()) else { panic!() };
+    let Decision::Advance(step) = world.decide() else { panic!() };
     (world.rollout.begun, world.rollout.scope) = (step.begun, step.scope);
     world.members[4].region = "gru".to_owned();
     let nothing_works = Requests { answered: 9, failed: 9 };
     world.liar = Some((4, Figures { requests: nothing_works, ..Figures::default() }));
     (0..60).for_each(|_| world.second());
-    let Decision::Revert(why) = decide(&world.rollout, &world.situation()) else { panic!() };
+    let Decision::Revert(why) = world.decide() else { panic!() };
     assert!(why.starts_with("shop: 100.0 % of 9 requests failed at n4; "), "{why}");
 }
 
@@ -475,13 +478,13 @@ fn stages_add_one_node_then_a_tenth_then_regions_and_never_take_one_away() {
 #[test]
 fn a_stage_waits_for_its_nodes_and_then_takes_another() {
     let mut world = World::new(3, 4, 10.0, GOOD);
-    let Decision::Advance(step) = decide(&world.rollout, &world.situation()) else { panic!() };
+    let Decision::Advance(step) = world.decide() else { panic!() };
     (world.rollout.begun, world.rollout.scope) = (step.begun, step.scope);
     let first = world.rollout.scope.nodes[0].clone();
     world.members.retain(|one| one.node != first);
-    assert!(matches!(decide(&world.rollout, &world.situation()), Decision::Wait(_)));
+    assert!(matches!(world.decide(), Decision::Wait(_)));
     world.now = world.now + ABSENCE;
-    let Decision::Advance(step) = decide(&world.rollout, &world.situation()) else { panic!() };
+    let Decision::Advance(step) = world.decide() else { panic!() };
     assert_eq!((step.begun, step.scope.nodes.len()), (1, 2));
     assert_eq!(step.scope.nodes[0], first, "it is not sent back when it returns");
 }
@@ -489,28 +492,28 @@ fn a_stage_waits_for_its_nodes_and_then_takes_another() {
 #[test]
 fn a_paused_rollout_stays_where_it_is_unless_it_is_worse() {
     let mut world = World::new(4, 4, 500.0, GOOD);
-    let Decision::Advance(step) = decide(&world.rollout, &world.situation()) else { panic!() };
+    let Decision::Advance(step) = world.decide() else { panic!() };
     (world.rollout.begun, world.rollout.scope) = (step.begun, step.scope);
     world.rollout.paused = true;
     (0..10).for_each(|_| world.second());
     assert!(world.now.since(world.since) > LEAST_TIME && 500 * 10 > ENOUGH);
-    assert_eq!(decide(&world.rollout, &world.situation()), Decision::Wait("paused".to_owned()));
+    assert_eq!(world.decide(), Decision::Wait("paused".to_owned()));
     world.new = Quality { failed: 0.5, ..GOOD };
     (0..10).for_each(|_| world.second());
-    assert!(matches!(decide(&world.rollout, &world.situation()), Decision::Revert(_)));
+    assert!(matches!(world.decide(), Decision::Revert(_)));
 }
 
 #[test]
 fn requests_without_a_response_are_noticed_at_the_time_limit() {
     let mut world = World::new(5, 4, 0.0, GOOD);
-    let Decision::Advance(step) = decide(&world.rollout, &world.situation()) else { panic!() };
+    let Decision::Advance(step) = world.decide() else { panic!() };
     (world.rollout.begun, world.rollout.scope) = (step.begun, step.scope);
     world.second();
-    let mut situation = world.situation();
+    let (mut situation, nodes) = world.situation();
     situation.rules[0].1.new.waiting = 40;
-    assert!(matches!(decide(&world.rollout, &situation), Decision::Wait(_)));
+    assert!(matches!(decide(&world.rollout, &situation, &nodes), Decision::Wait(_)));
     situation.elapsed = world.rollout.stage_time;
-    let Decision::Revert(why) = decide(&world.rollout, &situation) else { panic!() };
+    let Decision::Revert(why) = decide(&world.rollout, &situation, &nodes) else { panic!() };
     assert_eq!(why, "shop: 40 requests wait for a response, 0 got one");
 }
 
@@ -518,10 +521,10 @@ fn requests_without_a_response_are_noticed_at_the_time_limit() {
 fn a_version_that_a_node_cannot_use_is_taken_back() {
     let mut world = World::new(6, 4, 0.0, GOOD);
     world.rollout.begun = 1;
-    let mut situation = world.situation();
+    let (mut situation, nodes) = world.situation();
     let (node, rule) = (world.members[0].node.clone(), RuleId::parse("shop").unwrap());
     situation.rejected = vec![(node, rule, "no such file".to_owned())];
-    let Decision::Revert(why) = decide(&world.rollout, &situation) else { panic!() };
+    let Decision::Revert(why) = decide(&world.rollout, &situation, &nodes) else { panic!() };
     assert_eq!(why, "shop cannot be activated at n0: no such file");
 }
 

@@ -28,6 +28,10 @@ fn failing() -> Heartbeat {
     Heartbeat { failure: Some(failure), ..working() }
 }
 
+fn without_warnings(heartbeat: Heartbeat) -> SyncReport {
+    SyncReport { heartbeat, warnings: Vec::new() }
+}
+
 fn owned() -> Markers {
     Markers { owner: Some("own".to_owned()), registered: None }
 }
@@ -51,7 +55,7 @@ fn lines(sources: &SyncSources, markers: &Markers, now: u64) -> Vec<String> {
 #[test]
 fn a_registered_source_is_silent_after_its_timeout_until_it_is_back_or_dismissed() {
     let mut sources = SyncSources::new(at(0));
-    sources.heard(&working(), &registered(), at(100)).unwrap();
+    sources.reported(&without_warnings(working()), &registered(), at(100)).unwrap();
     assert_eq!(lines(&sources, &registered(), 159), [""; 0], "it may be restarting");
     assert_eq!(
         lines(&sources, &registered(), 160),
@@ -63,7 +67,7 @@ fn a_registered_source_is_silent_after_its_timeout_until_it_is_back_or_dismissed
         ]
     );
     assert_eq!(statuses(&sources, &owned(), 160), [], "it is dismissed");
-    sources.heard(&working(), &registered(), at(900)).unwrap();
+    sources.reported(&without_warnings(working()), &registered(), at(900)).unwrap();
     assert_eq!(lines(&sources, &registered(), 900), [""; 0]);
 }
 
@@ -71,7 +75,7 @@ fn a_registered_source_is_silent_after_its_timeout_until_it_is_back_or_dismissed
 fn a_short_run_is_listed_and_then_forgotten_and_an_older_sync_is_not_listed() {
     let mut sources = SyncSources::new(at(0));
     assert_eq!(statuses(&sources, &owned(), 999), []);
-    sources.heard(&failing(), &owned(), at(1_000)).unwrap();
+    sources.reported(&without_warnings(failing()), &owned(), at(1_000)).unwrap();
     assert_eq!(statuses(&sources, &owned(), 1_059)[0].state, SourceState::Live);
     assert_eq!(statuses(&sources, &owned(), 1_060), []);
 }
@@ -90,10 +94,10 @@ fn a_source_that_died_before_the_orchestrator_started_is_missed() {
 #[test]
 fn failures_are_a_problem_when_they_last_for_the_timeout() {
     let mut sources = SyncSources::new(at(0));
-    sources.heard(&working(), &owned(), at(0)).unwrap();
-    sources.heard(&failing(), &owned(), at(59)).unwrap();
+    sources.reported(&without_warnings(working()), &owned(), at(0)).unwrap();
+    sources.reported(&without_warnings(failing()), &owned(), at(59)).unwrap();
     assert_eq!(lines(&sources, &owned(), 59), [""; 0]);
-    sources.heard(&failing(), &owned(), at(60)).unwrap();
+    sources.reported(&without_warnings(failing()), &owned(), at(60)).unwrap();
     let line = lines(&sources, &owned(), 60).remove(0);
     assert!(line.contains("failing for 60 s") && line.ends_with("no socket; next: start Docker"));
     let line = lines(&sources, &registered(), 120).remove(0);
@@ -101,7 +105,7 @@ fn failures_are_a_problem_when_they_last_for_the_timeout() {
         line.contains("its last error was: no socket; next: start Docker; then start"),
         "{line}"
     );
-    sources.heard(&working(), &owned(), at(121)).unwrap();
+    sources.reported(&without_warnings(working()), &owned(), at(121)).unwrap();
     assert_eq!(lines(&sources, &owned(), 121), [""; 0]);
 }
 
@@ -110,7 +114,7 @@ fn one_working_replica_is_enough() {
     let mut sources = SyncSources::new(at(0));
     for now in (0..3_600).step_by(5) {
         let heartbeat = if now % 10 == 0 { working() } else { failing() };
-        sources.heard(&heartbeat, &registered(), at(now)).unwrap();
+        sources.reported(&without_warnings(heartbeat), &registered(), at(now)).unwrap();
         assert_eq!(lines(&sources, &registered(), now + 4), [""; 0], "at {now}");
     }
 }
@@ -118,9 +122,9 @@ fn one_working_replica_is_enough() {
 #[test]
 fn heartbeats_of_another_source_do_not_hide_that_the_owner_is_dead() {
     let mut sources = SyncSources::new(at(0));
-    let other = Heartbeat { source: daemon("other"), ..working() };
-    sources.heard(&other, &Markers::default(), at(90)).unwrap();
-    sources.heard(&other, &registered(), at(100)).unwrap();
+    let other = without_warnings(Heartbeat { source: daemon("other"), ..working() });
+    sources.reported(&other, &Markers::default(), at(90)).unwrap();
+    sources.reported(&other, &registered(), at(100)).unwrap();
     assert_eq!(statuses(&sources, &registered(), 100)[0].state, SourceState::Silent);
 }
 
@@ -130,17 +134,23 @@ fn invented_prefixes_are_bounded_and_leave_room_for_sources_with_rules() {
     let numbered = |number: usize| Heartbeat { prefix: format!("p{number}-"), ..failing() };
     for number in 0..MAX_SOURCES {
         if number == MAX_WITHOUT_RULES {
-            assert_eq!(sources.heard(&numbered(number), &none, at(0)), Err(TooManySources));
+            assert_eq!(
+                sources.reported(&without_warnings(numbered(number)), &none, at(0)),
+                Err(TooManySources)
+            );
         }
         let markers = if number < MAX_WITHOUT_RULES { none.clone() } else { owned() };
-        sources.heard(&numbered(number), &markers, at(0)).unwrap();
+        sources.reported(&without_warnings(numbered(number)), &markers, at(0)).unwrap();
     }
-    assert_eq!(sources.heard(&working(), &owned(), at(59)), Err(TooManySources));
-    sources.heard(&numbered(0), &none, at(59)).unwrap();
+    assert_eq!(
+        sources.reported(&without_warnings(working()), &owned(), at(59)),
+        Err(TooManySources)
+    );
+    sources.reported(&without_warnings(numbered(0)), &none, at(59)).unwrap();
     let problems = lines(&sources, &registered(), 200);
     assert_eq!(problems.len(), MAX_PROBLEMS + 1);
     assert!(problems[MAX_PROBLEMS].starts_with("9981 more sources"), "{problems:?}");
-    sources.heard(&working(), &none, at(60)).unwrap();
+    sources.reported(&without_warnings(working()), &none, at(60)).unwrap();
     assert_eq!(sources.heard.len(), 2, "silent sources have made room");
 }
 
@@ -151,6 +161,6 @@ fn warnings_are_reported_at_once_and_end_with_the_next_heartbeat_without_them() 
     let report = SyncReport { heartbeat: working(), warnings: Vec::from_iter(failing().failure) };
     sources.reported(&report, &markers, at(1)).unwrap();
     assert_eq!(sources.warnings(&statuses(&sources, &markers, 1)).len(), 1);
-    sources.heard(&working(), &markers, at(2)).unwrap();
+    sources.reported(&without_warnings(working()), &markers, at(2)).unwrap();
     assert!(sources.warnings(&statuses(&sources, &markers, 2)).is_empty());
 }

@@ -9,7 +9,7 @@ use tradewind_model::reports::cache_traffic::{CacheRequests, CacheSummary};
 use tradewind_model::reports::traffic::share;
 
 use crate::fleet::node_state::Severity;
-use crate::fleet::problem::{Finding, Next, Problem};
+use crate::fleet::problem::{Finding, Next};
 
 /// Rules that are kept for each second.
 const RULES_MAX: usize = 5_000;
@@ -79,11 +79,6 @@ impl CacheFigures {
 
 impl CacheSums {
     /// The rules whose targets fail while their clients get stale responses, the worst first.
-    pub fn problems(&self) -> Vec<Problem> {
-        self.findings().into_iter().map(|found| found.problem).collect()
-    }
-
-    /// The same with commands.
     #[doc(hidden)]
     pub fn findings(&self) -> Vec<Finding> {
         let mut hiding: Vec<_> = self.rules.iter().filter(|(_, it)| it.hides_failures()).collect();
@@ -159,10 +154,10 @@ mod tests {
         figures.add(&summary(10_000, 20, 0, "private"), 1);
         figures.add(&summary(0, 4, 100, "private"), 2);
         figures.add(&summary(0, 1, 0, "private"), 3);
-        let problems = figures.sums(1..2).problems();
+        let problems = figures.sums(1..2).findings();
         assert_eq!((problems.len(), problems[0].severity), (1, Severity::Warning));
-        assert_eq!(figures.sums(2..3).problems(), [], "most requests reach a target");
-        assert_eq!(figures.sums(3..4).problems(), [], "one failure");
+        assert_eq!(figures.sums(2..3).findings(), [], "most requests reach a target");
+        assert_eq!(figures.sums(3..4).findings(), [], "one failure");
     }
 
     #[test]

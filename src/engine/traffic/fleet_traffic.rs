@@ -16,7 +16,7 @@ use tradewind_model::reports::cache_traffic::{CacheRequests, CacheSize};
 use tradewind_model::reports::expiry::{Expiry, FileCertificates};
 use tradewind_model::reports::hedges::HedgeCounts;
 use tradewind_model::reports::latencies::Latencies;
-use tradewind_model::reports::outcome_counts::{OutcomeSummary, Symptom};
+use tradewind_model::reports::outcome_counts::OutcomeSummary;
 use tradewind_model::reports::relay_problem::RelayProblem;
 use tradewind_model::reports::traffic::{
     Attempts, Figures, RefusedClient, Requests, RuleTraffic, TargetCondition, TargetTraffic,
@@ -36,7 +36,7 @@ use crate::times::TIMES;
 #[derive(Clone, Debug, Default)]
 pub struct FleetTraffic {
     nodes: BTreeMap<NodeId, NodeTraffic>,
-    seconds: VecDeque<(u64, Sums)>,
+    pub(crate) seconds: VecDeque<(u64, Sums)>,
     hour: VecDeque<(u64, Step)>,
     step_details: BTreeMap<u64, StepDetails>,
     pub(crate) outcomes: FleetOutcomes,
@@ -163,14 +163,9 @@ pub struct StepDetails {
 }
 
 impl FleetTraffic {
-    /// A node sent a summary.
-    pub fn heard(&mut self, node: &NodeId, region: &str, summary: &TrafficSummary, now: Moment) {
-        self.heard_with(node, region, summary, None, now);
-    }
-
-    /// The same with the outcomes, if the node reports them.
+    /// Adds a summary that a node has sent, with its outcomes if the node reports them.
     #[doc(hidden)]
-    pub fn heard_with(
+    pub fn add_summary(
         &mut self,
         node: &NodeId,
         region: &str,
@@ -179,7 +174,7 @@ impl FleetTraffic {
         now: Moment,
     ) {
         self.forget_old(now);
-        self.rollouts.heard_with(node, summary, outcomes, now);
+        self.rollouts.add_summary(node, summary, outcomes, now);
         let second = seconds(now);
         if self.seconds.back().is_none_or(|(last, _)| *last < second) {
             self.seconds.push_back((second, Sums::default()));
@@ -283,15 +278,6 @@ impl FleetTraffic {
         self.evidence.retain(|_, of| is_current(of));
     }
 
-    /// Since when too many requests of a rule fail, if they do.
-    pub fn failing_since(&self, rule: &RuleId) -> Option<Moment> {
-        let watch = self.outcomes.rules.get(rule)?;
-        let (newest, _) = self.seconds.back()?;
-        let (_, incident) =
-            watch.incidents(newest + 1).find(|(symptom, _)| *symptom == Symptom::Failed)?;
-        Some(incident.began())
-    }
-
     /// The median latency of each target from each region, where it had requests lately.
     pub fn medians(&self) -> impl Iterator<Item = (&(String, TargetPlace), &Median)> {
         self.medians.iter()
@@ -380,18 +366,6 @@ impl FleetTraffic {
     pub fn recent_unanswered(&self, now: Moment) -> Unanswered {
         let second = seconds(now);
         self.outcomes.unanswered(second.saturating_sub(WINDOW.as_secs())..second)
-    }
-
-    /// The requests of each rule in the last two or three seconds.
-    pub fn latest_rules(&self, now: Moment) -> BTreeMap<&RuleId, Requests> {
-        let from = seconds(now).saturating_sub(2);
-        let mut latest: BTreeMap<&RuleId, Requests> = BTreeMap::new();
-        for (_, sums) in self.seconds.iter().filter(|(at, _)| *at >= from) {
-            for (rule, sums) in &sums.rules {
-                latest.entry(rule).or_default().add(sums.requests);
-            }
-        }
-        latest
     }
 
     /// The last hour in steps of `STEP`, the oldest first; none where nothing was heard. The last

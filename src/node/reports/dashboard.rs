@@ -28,10 +28,11 @@ use tradewind_engine::fleet::node_state::{Severity, correct};
 use tradewind_engine::fleet::problem::{Finding, worst_first};
 use tradewind_engine::problems::auth_problems::auth_problems;
 use tradewind_engine::problems::readiness::{drain_notices, not_ready_problems};
-use tradewind_engine::problems::refusal_problems::{Versions, refusal_findings};
+use tradewind_engine::problems::refusal_problems::refusal_problems;
 use tradewind_engine::problems::refused_clients::refused_clients;
 use tradewind_engine::problems::relay_problems::relay_problems;
-use tradewind_engine::problems::traffic_problems::traffic_findings;
+use tradewind_engine::problems::traffic_problems::traffic_problems;
+use tradewind_engine::refusals::changes::Versions;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::ids::{Epoch, NodeId, PeerAddr, Revision, RuleId};
@@ -138,7 +139,7 @@ impl FleetPage {
     /// Takes in what the requests of this node were like.
     pub(crate) fn note_own(&self, report: &TrafficReport) {
         let mut state = self.state();
-        state.traffic.heard_with(
+        state.traffic.add_summary(
             &self.node,
             &self.region,
             &report.summary,
@@ -264,10 +265,10 @@ impl FleetPage {
         let rules: Rules = listed.collect();
         let overview = Overview::new(&state.traffic, &rules, now);
         let mut problems = relay_problems(&state.traffic, None, now);
-        problems.extend(auth_problems(&state.traffic, now).into_iter().map(Finding::from));
-        problems.extend(traffic_findings(&overview, &state.traffic, &rules, &Versions::new(), now));
-        problems.extend(refusal_findings(&state.traffic, &Versions::new(), now));
-        problems.extend(refused_clients(&state.traffic, now).into_iter().map(Finding::from));
+        problems.extend(auth_problems(&state.traffic, now));
+        problems.extend(traffic_problems(&overview, &state.traffic, &rules, &Versions::new(), now));
+        problems.extend(refusal_problems(&state.traffic, &Versions::new(), now));
+        problems.extend(refused_clients(&state.traffic, now));
         problems.extend(own_problems(&view, &self.rules_file.load()));
         let drains = drained_regions(&routes, &view.status.rule_set);
         problems.extend(not_ready_problems(&state.traffic, now));
@@ -446,7 +447,7 @@ impl FleetPage {
             if let Ok(Ok((number, report))) = answer
                 && numbers.insert(address, number) != Some(number)
             {
-                state.traffic.heard_with(
+                state.traffic.add_summary(
                     &node,
                     &region,
                     &report.summary,

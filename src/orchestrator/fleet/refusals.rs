@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::Problem;
+use tradewind_engine::fleet::problem::Finding;
 use tradewind_model::ids::NodeId;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
@@ -48,13 +48,13 @@ impl Refusals {
     }
 
     /// A notice for each node that was refused within the last minute.
-    pub(crate) fn recent(&self, now: Moment) -> Vec<Problem> {
+    pub(crate) fn recent(&self, now: Moment) -> Vec<Finding> {
         let nodes = self.nodes.locked();
         let recent = nodes.iter().filter(|(_, refusal)| now.since(refusal.at) < RETENTION);
         let notice = |(node, refusal): (&NodeId, &Refusal)| {
             let (text, next) = (format!("refused node {node}: {}", refusal.why), String::new());
-            let about = Problem::new(Severity::Notice, "node_refused", text, next);
-            Problem { node: Some(node.clone()), since: Some(refusal.at), ..about }
+            let about = Finding::new(Severity::Notice, "node_refused", text, next);
+            about.with_node(node.clone()).with_since(refusal.at)
         };
         recent.map(notice).collect()
     }

@@ -113,7 +113,7 @@ impl FleetState {
         if summary.made.0 > 0 {
             self.clocks().heard(node.as_str(), summary.made, self.clock.wall(), now);
         }
-        self.traffic().heard_with(node, region, summary, details.outcomes.as_deref(), now);
+        self.traffic().add_summary(node, region, summary, details.outcomes.as_deref(), now);
     }
 
     /// The rules that the dashboard lists now with the targets of their pools, and their traffic.

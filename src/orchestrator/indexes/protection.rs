@@ -10,7 +10,7 @@ use tradewind_control::wire::rules::scope;
 use tradewind_engine::commits::write::Intent;
 use tradewind_engine::fleet::followers::Followers;
 use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::{Finding, Next, Problem, named};
+use tradewind_engine::fleet::problem::{Finding, Next, named};
 use tradewind_engine::protection::auth_services::{
     REMEDY, auth_service_warning, protected_auth_service,
 };
@@ -112,11 +112,12 @@ impl Protection {
             let problem = Finding::new(Severity::Warning, "protection_unused", text, next);
             Some(problem.with_rule(id.clone()))
         });
-        problems.into_iter().map(Finding::from).chain(unused.take(NAMED)).collect()
+        problems.extend(unused.take(NAMED));
+        problems
     }
 
     /// A notice about `remember`, which applied to all paths in releases before 0.2.0.
-    fn approvals_by_url(&self) -> Option<Problem> {
+    fn approvals_by_url(&self) -> Option<Finding> {
         let rules = self.0.iter().filter(|entry| entry.remembers_by_url);
         let ids: Vec<&str> = rules.filter_map(|entry| Some(entry.newest()?.id.as_str())).collect();
         if ids.is_empty() {
@@ -128,17 +129,17 @@ impl Protection {
             named(&ids, "rules")
         );
         let next = "if a user has the same rights on all paths, add rememberBy".to_owned();
-        Some(Problem::new(Severity::Notice, "approvals_by_url", text, next))
+        Some(Finding::new(Severity::Notice, "approvals_by_url", text, next))
     }
 
     /// Sites that protect the sign-in page of their own auth service.
-    pub(crate) fn protected_auth_services(&self, ledger: &Ledger) -> Vec<Problem> {
+    pub(crate) fn protected_auth_services(&self, ledger: &Ledger) -> Vec<Finding> {
         let outline_of = |id: &RuleId| StoredRules.outline(&newest(held_data(ledger, id)?));
         let problem = |Held { id, outline, .. }: &Held| {
             let text = format!("site {id}: {}", protected_auth_service(outline, outline_of)?);
             let problem =
-                Problem::new(Severity::Warning, "auth_service_protected", text, REMEDY.to_owned());
-            Some(Problem { rule: Some(id.clone()), ..problem })
+                Finding::new(Severity::Warning, "auth_service_protected", text, REMEDY.to_owned());
+            Some(problem.with_rule(id.clone()))
         };
         self.0.iter().filter_map(|entry| entry.newest()).filter_map(problem).take(NAMED).collect()
     }

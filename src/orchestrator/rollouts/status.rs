@@ -1,7 +1,7 @@
 //! A rollout as people see it: for `rollout status` and for the dashboard.
 
 use tradewind_control::wire::fleet::document::changes::RolloutEntry;
-use tradewind_engine::rollout::decision::{Decision, Situation, decide_by_node};
+use tradewind_engine::rollout::decision::{Decision, Situation, decide};
 use tradewind_model::moment::Moment;
 
 use super::controller::situation;
@@ -48,7 +48,7 @@ pub(crate) fn under_way(records: &Records, fleet: &FleetState, now: Moment) -> V
     let status = |group: Group| {
         let (situation, nodes) = situation(fleet, &group, now);
         let rollout = group.rollout();
-        let mut decision = decide_by_node(rollout, &situation, &nodes);
+        let mut decision = decide(rollout, &situation, &nodes);
         let lockout = lockout::reason(records, &group, &nodes);
         if let Some(why) = &lockout {
             let id = &rollout.id;

@@ -72,7 +72,7 @@ pub(super) fn rollout(orchestrator: &Orchestrator, id: &str) -> Option<String> {
 }
 
 fn problems_by_kind(orchestrator: &Orchestrator) -> BTreeMap<&'static str, String> {
-    problems(orchestrator.shared()).into_iter().map(|one| (one.kind, one.problem.text)).collect()
+    problems(orchestrator.shared()).into_iter().map(|one| (one.kind, one.text)).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,7 +7,7 @@ pub mod adoption {
 }
 
 pub mod auth_problems {
-    pub use tradewind_engine::problems::auth_problems::auth_problems;
+    pub use tradewind_engine::compat::problems::auth_problems;
 }
 
 pub mod cache_figures {
@@ -35,18 +35,20 @@ pub mod commits {
 }
 
 pub mod config {
+    pub use tradewind_engine::compat::former_names::Keep;
     pub use tradewind_engine::config::{
-        EngineConfig, Keep, NamedOrchestrators, Pace, Status, StoredState, Topology,
+        EngineConfig, NamedOrchestrators, Pace, Status, StoredState, Topology,
     };
 }
 
 pub mod credentials {
-    pub use crate::released::problems::{former_key_problem, old_token_problems};
-    pub use tradewind_engine::problems::credentials::peer_auth_problem;
+    pub use tradewind_engine::compat::problems::{
+        former_key_problem, old_token_problems, peer_auth_problem,
+    };
 }
 
 pub mod expiry {
-    pub use crate::released::problems::{certificate_problems, token_problems};
+    pub use tradewind_engine::compat::problems::{certificate_problems, token_problems};
 }
 
 pub mod fence {
@@ -58,11 +60,9 @@ pub mod filed {
 }
 
 pub mod fleet_certificates {
-    pub use crate::released::problems::{
-        of_other_ca, ordered_certificate_problems as certificate_problems,
-    };
-    pub use tradewind_engine::problems::fleet_certificates::{
-        account_failure, older_nodes, skipped_hosts, superseded,
+    pub use tradewind_engine::compat::problems::{
+        account_failure, of_other_ca, older_nodes,
+        ordered_certificate_problems as certificate_problems, skipped_hosts, superseded,
     };
 }
 
@@ -79,7 +79,7 @@ pub mod followers {
 }
 
 pub mod groups {
-    pub use crate::released::problems::group_problems;
+    pub use tradewind_engine::compat::problems::group_problems;
     pub use tradewind_engine::problems::groups::{
         Group, RECONNECT_GRACE, departed, groups, groups_with_token_of,
     };
@@ -90,7 +90,7 @@ pub mod known_heads {
 }
 
 pub mod level_problems {
-    pub use crate::released::problems::level_problems;
+    pub use tradewind_engine::compat::problems::level_problems;
     pub use tradewind_engine::problems::level_problems::standbys_in_use;
 }
 
@@ -120,15 +120,16 @@ pub mod overview {
 }
 
 pub mod port {
+    pub use tradewind_engine::compat::former_names::HandWrite;
     pub use tradewind_engine::port::{
-        Changed, Effect, Event, Expected, HandWrite, Input, OverrideWrite, PullWhat, Pulled,
-        StreamMessage, Ticket, WriteRefused, Written,
+        Changed, Effect, Event, Expected, Input, OverrideWrite, PullWhat, Pulled, StreamMessage,
+        Ticket, WriteRefused, Written,
     };
 }
 
 pub mod problems {
-    pub use crate::released::problems::node_problems;
-    pub use tradewind_engine::fleet::problem::Problem;
+    pub use tradewind_engine::compat::problem::Problem;
+    pub use tradewind_engine::compat::problems::node_problems;
 }
 
 pub mod propagation {
@@ -144,13 +145,14 @@ pub mod protection {
     }
 
     pub mod older_jwt {
-        pub use tradewind_engine::protection::older_jwt::refused_tokens;
+        pub use tradewind_engine::compat::problems::refused_tokens;
         pub use tradewind_model::rule::outline::is_compared_differently;
     }
 
     pub mod older_nodes {
+        pub use tradewind_engine::compat::problems::open_hosts;
         pub use tradewind_engine::protection::older_nodes::{
-            Held, NodesTooOld, check_formats, check_sites, has_older_nodes, open_hosts,
+            Held, NodesTooOld, check_formats, check_sites, has_older_nodes,
         };
     }
 
@@ -203,10 +205,12 @@ pub mod purges {
 }
 
 pub mod readiness {
-    pub use crate::released::problems::{drain_notices, drain_problems, not_ready_problems};
+    pub use tradewind_engine::compat::problems::{
+        drain_notices, drain_problems, ignored_rule_problems, not_ready_problems,
+        refused_check_problems,
+    };
     pub use tradewind_engine::problems::readiness::{
-        DrainedRegion, NotReadyNodes, ReadyRule, RequiredRule, ignored_rule_problems,
-        not_ready_regions, refused_check_problems, unreported_nodes,
+        DrainedRegion, NotReadyNodes, ReadyRule, RequiredRule, not_ready_regions, unreported_nodes,
     };
 }
 
@@ -217,9 +221,9 @@ pub mod recovery {
 }
 
 pub mod refusal_problems {
-    pub use tradewind_engine::problems::refusal_problems::{
-        ERROR_PERIOD, Versions, refusal_problems, suspects,
-    };
+    pub use tradewind_engine::compat::problems::refusal_problems;
+    pub use tradewind_engine::problems::refusal_problems::{ERROR_PERIOD, suspects};
+    pub use tradewind_engine::refusals::changes::Versions;
 }
 
 pub mod refusals {
@@ -240,11 +244,11 @@ pub mod refusals {
 }
 
 pub mod refused_clients {
-    pub use tradewind_engine::problems::refused_clients::refused_clients;
+    pub use tradewind_engine::compat::problems::refused_clients;
 }
 
 pub mod relay_problems {
-    pub use crate::released::problems::{relay_problems, relay_problems_of_rule};
+    pub use tradewind_engine::compat::problems::{relay_problems, relay_problems_of_rule};
 }
 
 pub mod relay_regions {
@@ -285,18 +289,20 @@ pub mod relays {
 }
 
 pub mod releases {
-    pub use tradewind_engine::problems::releases::mixed_releases;
+    pub use tradewind_engine::compat::problems::mixed_releases;
 }
 
 pub mod rollout {
 
     pub mod comparison {
-        pub use tradewind_engine::rollout::comparison::{Verdict, judge, slower, worse};
+        pub use tradewind_engine::compat::rollout::{judge, slower, worse};
+        pub use tradewind_engine::rollout::comparison::Verdict;
     }
 
     pub mod decision {
+        pub use tradewind_engine::compat::rollout::decide;
         pub use tradewind_engine::rollout::decision::{
-            ABSENCE, Decision, ENOUGH, LEAST_TIME, Situation, decide,
+            ABSENCE, Decision, ENOUGH, LEAST_TIME, Situation,
         };
     }
 
@@ -318,7 +324,7 @@ pub mod rollout {
 }
 
 pub mod sync_sources {
-    pub use crate::released::problems::source_problems;
+    pub use tradewind_engine::compat::problems::source_problems;
     pub use tradewind_engine::problems::sync_sources::{
         SourceState, SourceStatus, SyncSources, TooManySources,
     };
@@ -329,12 +335,13 @@ pub mod times {
 }
 
 pub mod traffic_problems {
-    pub use tradewind_engine::problems::traffic_problems::traffic_problems;
+    pub use tradewind_engine::compat::problems::traffic_problems;
 }
 
 pub mod uploads {
-    pub use crate::released::problems::{expiry_problems, exposed_problem};
-    pub use tradewind_engine::problems::uploads::{displaced_problem, older_nodes_problem};
+    pub use tradewind_engine::compat::problems::{
+        displaced_problem, expiry_problems, exposed_problem, older_nodes_problem,
+    };
 }
 
 pub mod usage {

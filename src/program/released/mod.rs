@@ -8,7 +8,6 @@
 pub mod engine;
 pub mod model;
 pub mod orchestrator;
-mod problems;
 pub mod routing;
 
 /// The protobuf messages and services.

@@ -139,7 +139,7 @@ pub fn problem_message(problem: &Finding, since: Option<WallTime>) -> proto::Pro
         since_ms: since.map_or(0, |since| since.0),
         text: problem.text.clone(),
         next: problem.next.clone(),
-        command: problem.command().unwrap_or_default(),
+        command: problem.command.clone().unwrap_or_default(),
         revision: problem.revision.map_or(0, |revision| revision.0),
     }
 }

@@ -72,7 +72,7 @@ fn problem(problem: &Finding, facts: &FleetFacts<'_>) -> ProblemEntry {
         region: problem.region.clone(),
         rule: problem.rule.as_ref().map(RuleId::to_string),
         target: problem.target.clone(),
-        command: problem.command(),
+        command: problem.command.clone(),
         revision: problem.revision.map(|revision| revision.0),
         since: problem.since.map(|since| facts.wall_at(since)),
     }

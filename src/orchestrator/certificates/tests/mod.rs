@@ -90,7 +90,7 @@ async fn problem(shared: &Shared, kind: &str) -> String {
         problems.find(|problem| problem.kind == kind)
     };
     eventually(kind, || find().is_some()).await;
-    find().unwrap().problem.text
+    find().unwrap().text
 }
 
 async fn add_name(shared: &Shared) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tradewind_engine::problems::traffic_problems::traffic_findings;
+use tradewind_engine::problems::traffic_problems::traffic_problems;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::ids::{Epoch, Revision, Version};
@@ -75,7 +75,7 @@ fn document(traffic: &FleetTraffic, nodes: usize, now: Moment) -> Value {
 
 fn document_of(rules: &Rules, traffic: &FleetTraffic, nodes: usize, now: Moment) -> Value {
     let overview = Overview::new(traffic, rules, now);
-    let problems = traffic_findings(&overview, traffic, rules, &Default::default(), now);
+    let problems = traffic_problems(&overview, traffic, rules, &Default::default(), now);
     let node = |number: usize| NodeRow {
         fed_by: None,
         feed: None,
@@ -117,7 +117,7 @@ fn document_of(rules: &Rules, traffic: &FleetTraffic, nodes: usize, now: Moment)
 fn the_requests_of_older_nodes_do_not_dilute_the_refused_share() {
     let [old, new] = ["fra1", "fra2"].map(|name| NodeId::parse(name).unwrap());
     let mut traffic = FleetTraffic::default();
-    (0..20).for_each(|second| traffic.heard(&old, "fra", &summary(0), at(second)));
+    (0..20).for_each(|second| traffic.add_summary(&old, "fra", &summary(0), None, at(second)));
     let shown = document(&traffic, 2, at(20));
     assert!(!shown.to_string().contains("refusedShare"), "{shown}");
 
@@ -125,8 +125,8 @@ fn the_requests_of_older_nodes_do_not_dilute_the_refused_share() {
     let refusals = Some(RefusalSummary { refused: 40, by_status, ..RefusalSummary::default() });
     let counting = TrafficSummary { refusals, ..summary(0) };
     for second in 20..30 {
-        traffic.heard(&old, "fra", &summary(0), at(second));
-        traffic.heard(&new, "fra", &counting, at(second));
+        traffic.add_summary(&old, "fra", &summary(0), None, at(second));
+        traffic.add_summary(&new, "fra", &counting, None, at(second));
     }
     let shown = document(&traffic, 2, at(30));
     assert_eq!(shown["traffic"]["refusedShare"], 0.4);
@@ -139,7 +139,7 @@ fn the_requests_of_older_nodes_do_not_dilute_the_refused_share() {
 fn the_document_answers_the_questions_of_the_page() {
     let mut traffic = FleetTraffic::default();
     let fra1 = NodeId::parse("fra1").unwrap();
-    (0..60).for_each(|second| traffic.heard(&fra1, "fra", &summary(0), at(second)));
+    (0..60).for_each(|second| traffic.add_summary(&fra1, "fra", &summary(0), None, at(second)));
     let shown = document(&traffic, 1_000, at(60));
     assert_eq!(shown["healthy"], true, "{shown}");
     assert_eq!(shown["traffic"]["requestsPerSecond"], 100.0);
@@ -192,7 +192,7 @@ fn a_failing_rule_makes_it_unhealthy_and_has_a_time_and_a_next_step() {
     let fra1 = NodeId::parse("fra1").unwrap();
     for second in 0..60 {
         let failed = if second < 50 { 0 } else { 90 };
-        traffic.heard(&fra1, "fra", &summary(failed), at(second));
+        traffic.add_summary(&fra1, "fra", &summary(failed), None, at(second));
     }
     let shown = document(&traffic, 1, at(60));
     assert_eq!(shown["healthy"], false);

@@ -1,8 +1,8 @@
-//! Finds the command in the text of a next step, only for the released `Problem::command`.
+//! Finds the command in the text of a next step, for `Problem::command`.
 //!
 //! A command stands at the beginning of the text, after a colon, or between backticks.
 
-use super::next_step::quoted;
+use crate::fleet::next_step::quoted;
 
 /// The command of a next step, ready for a shell. There is none if the step has several commands, or
 /// one with a placeholder such as `NAME`.

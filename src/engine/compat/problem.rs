@@ -1,0 +1,76 @@
+//! `Problem`: the released form of a `Finding`, without its command and the affected requests.
+
+use tradewind_model::ids::{NodeId, Revision, RuleId};
+use tradewind_model::moment::Moment;
+
+use super::next_command::next_command;
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::Finding;
+
+/// Something that needs attention.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// How much it matters.
+    pub severity: Severity,
+    /// A stable word, such as `node_gone`.
+    pub kind: &'static str,
+    /// The node, where it is about one.
+    pub node: Option<NodeId>,
+    /// The region, where it is about one.
+    pub region: Option<String>,
+    /// The rule, where it is about one.
+    pub rule: Option<RuleId>,
+    /// The URL of the target, where it is about one.
+    pub target: Option<String>,
+    /// The commit that caused it, where that is known.
+    pub revision: Option<Revision>,
+    /// Since when, where that is known.
+    pub since: Option<Moment>,
+    /// Subject, cause and evidence, for people.
+    pub text: String,
+    /// What to do about it, for people; may be empty.
+    pub next: String,
+}
+
+impl Problem {
+    /// One that is about nothing in particular; fields say more.
+    pub fn new(severity: Severity, kind: &'static str, text: String, next: String) -> Problem {
+        let (node, region, rule, target, since) = (None, None, None, None, None);
+        Problem { severity, kind, node, region, rule, target, revision: None, since, text, next }
+    }
+
+    /// The command in the next step, ready for a shell, if there is exactly one.
+    pub fn command(&self) -> Option<String> {
+        next_command(&self.next)
+    }
+
+    /// Text and next step on one line.
+    pub fn line(&self) -> String {
+        self.to_finding().line()
+    }
+
+    pub(super) fn of(found: Finding) -> Problem {
+        let Finding {
+            severity, kind, node, region, rule, target, revision, since, text, next, ..
+        } = found;
+        Problem { severity, kind, node, region, rule, target, revision, since, text, next }
+    }
+
+    pub(super) fn list(findings: Vec<Finding>) -> Vec<Problem> {
+        findings.into_iter().map(Problem::of).collect()
+    }
+
+    pub(super) fn to_finding(&self) -> Finding {
+        let Problem { severity, kind, node, region, rule, target, revision, since, text, next } =
+            self.clone();
+        Finding {
+            node,
+            region,
+            rule,
+            target,
+            revision,
+            since,
+            ..Finding::new(severity, kind, text, next)
+        }
+    }
+}

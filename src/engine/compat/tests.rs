@@ -1,0 +1,119 @@
+//! The released functions agree with those of the engine.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tradewind_model::ids::{NodeId, Revision};
+use tradewind_model::moment::WallTime;
+use tradewind_model::reports::traffic::{
+    Figures, Requests, RolloutFigures, RuleTraffic, TrafficSummary,
+};
+use tradewind_model::rule::rollout::{Rollout, Scope, Stage, Unclear};
+use tradewind_model::samples::{forwarding, id, node, s, version};
+
+use super::problem::Problem;
+use super::problems::traffic_problems;
+use super::rollout::{decide, judge, slower, worse};
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::{Finding, Next};
+use crate::rollout::comparison::Verdict;
+use crate::rollout::decision::{Decision, Situation};
+use crate::rollout::figures::{Groups, RolloutTraffic};
+use crate::traffic::fleet_traffic::FleetTraffic;
+use crate::traffic::overview::{Overview, Rules};
+
+#[test]
+fn a_problem_has_all_fields_of_its_finding_and_finds_the_command_in_its_text() {
+    let next = Next::advise("if that is not intended", "tradewind rollback 7 --yes");
+    let found = Finding::new(Severity::Error, "rule_fails", "shop fails".to_owned(), next);
+    let found = found.with_node(node()).with_region("fra".to_owned()).with_rule(id("shop"));
+    let found = Finding {
+        target: Some("http://10.0.0.1".to_owned()),
+        revision: Some(Revision(7)),
+        ..found.with_since(s(3))
+    };
+    let problem = Problem::of(found.clone());
+    assert_eq!(problem.command(), found.command);
+    assert_eq!(problem.line(), found.line());
+    assert_eq!(problem.to_finding(), Finding { command: None, ..found });
+}
+
+#[test]
+fn summaries_without_outcomes_show_a_failing_rule() {
+    let rules = Rules::from([(id("shop"), (version(1), Arc::new(forwarding(&[1]))))]);
+    let mut traffic = FleetTraffic::default();
+    for second in 0..40 {
+        let requests = Requests { answered: 10, failed: if second < 30 { 0 } else { 10 } };
+        let rule = RuleTraffic {
+            rule: id("shop"),
+            version: Some(version(1)),
+            requests,
+            failed_with: 502,
+            targets: Vec::new(),
+        };
+        let summary = TrafficSummary { total: requests, rules: vec![rule], ..Default::default() };
+        traffic.heard(&node(), "fra", &summary, s(second));
+        if second < 30 {
+            assert_eq!(traffic.failing_since(&id("shop")), None);
+        }
+    }
+    let problems =
+        traffic_problems(&Overview::new(&traffic, &rules, s(40)), &traffic, &rules, s(40));
+    assert_eq!((problems[0].kind, problems[0].since), ("rule_fails", Some(s(30))));
+    assert_eq!(traffic.failing_since(&id("shop")), Some(s(30)));
+    assert_eq!(traffic.latest_rules(s(40))[&id("shop")], Requests { answered: 20, failed: 20 });
+}
+
+/// The sums of five nodes with 100 requests each. The first ones use the new version, with these failures.
+fn groups(failures: &[u64]) -> Groups {
+    let figures =
+        |failed| Figures { requests: Requests { answered: 100, failed }, ..Figures::default() };
+    let mut traffic = RolloutTraffic::default();
+    for number in 0..5 {
+        let failed = failures.get(number).copied();
+        let rollout = RolloutFigures {
+            rule: id("shop"),
+            version: version(2),
+            uses_new: failed.is_some(),
+            now: figures(failed.unwrap_or(0)),
+            before: figures(0),
+            waiting: 0,
+        };
+        let summary =
+            TrafficSummary { rollouts: vec![rollout], takes_rollouts: true, ..Default::default() };
+        traffic.heard(&NodeId::parse(&format!("n{number}")).unwrap(), &summary, s(1));
+    }
+    traffic.of(&id("shop"), version(2))
+}
+
+#[test]
+fn sums_show_a_worse_version_unless_the_other_nodes_contradict_the_failing_one() {
+    let why = worse(&groups(&[50, 50, 50])).unwrap();
+    assert!(why.starts_with("50.0 % of "), "{why}");
+    for good in [groups(&[0, 0, 0]), groups(&[100, 0, 0])] {
+        assert_eq!((judge(&good, 1, true), slower(&good)), (Verdict::Fine, None));
+    }
+}
+
+#[test]
+fn a_rollout_is_decided_by_sums() {
+    let rollout = Rollout {
+        id: "r1".to_owned(),
+        next: bytes::Bytes::new(),
+        stages: Stage::usual(),
+        begun: 1,
+        scope: Scope::default(),
+        paused: true,
+        stage_time: Duration::from_secs(60),
+        unclear: Unclear::Wait,
+        began: WallTime(0),
+        author: String::new(),
+        message: String::new(),
+    };
+    let with = |failed| {
+        let rules = vec![(id("shop"), groups(&[failed]))];
+        decide(&rollout, &Situation { rules, ..Situation::default() })
+    };
+    assert_eq!(with(0), Decision::Wait("paused".to_owned()));
+    assert!(matches!(with(50), Decision::Revert(_)));
+}
