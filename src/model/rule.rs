@@ -5,8 +5,8 @@
 
 pub mod balance;
 pub mod condition;
+pub mod extensions;
 pub mod given;
-pub mod hedge;
 pub mod outline;
 pub mod pool;
 pub mod rate_limit;
@@ -43,7 +43,8 @@ pub struct Rule {
     pub hosts: Vec<HostPattern>,
     /// Any one is enough. Invariant: never empty; "everything" is one empty alternative.
     pub alternatives: Vec<Alternative>,
-    /// Invariant: no kind twice without conditions.
+    /// Invariant: no kind twice without conditions. One entry may hold the rule's settings that have no
+    /// field here.
     pub filters: Vec<Filter>,
     /// What answers.
     pub action: Action,

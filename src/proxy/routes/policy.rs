@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
 use tradewind_model::ids::RuleId;
+use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::given::Given;
-use tradewind_model::rule::hedge::HedgeSetting;
 use tradewind_model::rule::{Balance, Buffering, Filter, Limits, Outlier, Retry, Rule, Timeouts};
 use tradewind_rules::filters;
 use tradewind_rules::filters::ActiveFilters;
@@ -74,7 +74,7 @@ impl RulePolicy {
             timeouts: rule.timeouts.clone(),
             retry: rule.retry.clone(),
             has_default_retry_on: rule.given.as_ref().is_none_or(|given| given.retry.on.is_empty()),
-            hedge: HedgeSetting::of(rule),
+            hedge: RuleExtensions::of(rule).hedge,
             outlier: rule.health.outlier.clone(),
             limits: rule.limits.clone(),
             buffering: rule.buffering.clone(),

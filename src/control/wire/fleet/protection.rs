@@ -49,7 +49,10 @@ impl SiteSummary {
         }
         let index =
             SiteIndex::new(listed.iter().map(|(id, site)| ((*id).clone(), Scope::of(site))));
-        let site = |rule: &Rule| Site { filters: rule.filters.to_vec(), rules_affected: 0 };
+        let site = |rule: &Rule| Site {
+            filters: rule.listed_filters().cloned().collect(),
+            rules_affected: 0,
+        };
         let mut sites: BTreeMap<RuleId, Site> =
             listed.into_iter().map(|(id, rule)| (id.clone(), site(rule))).collect();
         for rule in rules {
@@ -100,7 +103,7 @@ impl SiteSummary {
         rule: &'a Rule,
         sites: &'a [&RuleId],
     ) -> impl Iterator<Item = Applied<'a>> {
-        let own = rule.filters.iter().map(move |filter| Applied {
+        let own = rule.listed_filters().map(move |filter| Applied {
             filter,
             from: id,
             has_all_hosts: true,
@@ -146,9 +149,7 @@ fn in_order<'a>(applied: impl Iterator<Item = Applied<'a>>) -> Vec<FilterEntry> 
     let mut replaced = Vec::new();
     for one in applied {
         let entry = one.entry();
-        // Settings such as `retry.hedge` are stored among the filters.
-        let is_filter = filters::names().any(|name| name == entry.kind);
-        if !is_filter || replaced.contains(&entry.kind) {
+        if replaced.contains(&entry.kind) {
             continue;
         }
         let applies_always = one.has_all_hosts && one.filter.parts().1.is_empty();

@@ -8,7 +8,7 @@ use tradewind_engine::traffic::overview::Overview;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::reports::hedges::HedgeCounts;
 use tradewind_model::reports::traffic::share;
-use tradewind_model::rule::hedge::HedgeSetting;
+use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::{
     Action, Alternative, HostPattern, PathMatch, PathRewrite, Redirect, Rule, Target, TargetAddress,
 };
@@ -111,7 +111,7 @@ pub fn search_text(id: &RuleId, rule: &Rule) -> String {
     parts.extend(rule.alternatives.iter().filter_map(path));
     parts.extend(rule.targets().iter().map(|target| target.address.to_string()));
     parts.extend(rule.pool_names().map(|name| name.as_str().to_owned()));
-    parts.extend(rule.filters.iter().map(|filter| filters::describe(filter).0.to_owned()));
+    parts.extend(rule.listed_filters().map(|filter| filters::describe(filter).0.to_owned()));
     if let Action::Pool(pool) = &rule.action {
         parts.push(pool.name.as_str().to_owned());
         parts.extend(pool.targets.iter().map(|target| target.address.to_string()));
@@ -121,7 +121,7 @@ pub fn search_text(id: &RuleId, rule: &Rule) -> String {
 
 /// Present for a rule that has had late requests, or has `retry.hedge` itself.
 fn hedges(id: &RuleId, rule: &Rule, facts: &FleetFacts<'_>) -> Option<Hedges> {
-    let is_on = HedgeSetting::of(rule) == Some(true) && rule.action != Action::Site;
+    let is_on = RuleExtensions::of(rule).hedge == Some(true) && rule.action != Action::Site;
     let counts = facts.traffic.recent_hedges(id, facts.now).or(is_on.then(HedgeCounts::default));
     counts.map(|HedgeCounts([won, lost, withheld])| Hedges { won, lost, withheld })
 }

@@ -92,7 +92,8 @@ fn site_levels(sites: &Table<Level>, host: &str) -> Vec<Level> {
     };
     let protection = |site: &Arc<Route<Level>>| {
         let shown = site.payload.data["filters"].as_array().into_iter().flatten();
-        let protecting = shown.zip(&site.rule.filters).filter(|(_, it)| it.parts().0.protects());
+        let protecting =
+            shown.zip(site.rule.listed_filters()).filter(|(_, it)| it.parts().0.protects());
         let filters: Vec<&Value> = protecting.map(|(shown, _)| shown).collect();
         Level { id: site.payload.id.clone(), data: json!({ "filters": filters }) }
     };

@@ -14,6 +14,7 @@ mod policies;
 mod pools;
 mod readiness;
 
+use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::given::Given;
 use tradewind_model::rule::pool::UsedPools;
 use tradewind_model::rule::{Action, Health, Probe, Rule, Scheme, Target};
@@ -57,9 +58,10 @@ pub(crate) fn read_data(
         readiness::check_ready(&data, &matching.alternatives, findings);
     }
     let (balance, balance_options) = balance::read(&mut data, findings);
+    let mut extensions = RuleExtensions::NONE;
     let given = Given {
         timeouts: policies::timeouts(&mut data, findings),
-        retry: policies::retry(&mut data, &mut filters, findings),
+        retry: policies::retry(&mut data, &mut extensions, findings),
     };
     let health = policies::health(&mut data, findings);
     let limits = policies::limits(&mut data, findings);
@@ -75,6 +77,7 @@ pub(crate) fn read_data(
             balance::check_regions(&data, &options.regions, targets, findings);
         }
     }
+    filters.extend(extensions.into_entry());
     Some(Rule {
         hosts: matching.hosts,
         alternatives: matching.alternatives,

@@ -3,16 +3,15 @@
 //! Reads only; what is not given keeps the default of its model type.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tradewind_model::limits::{
     BUFFER_BYTES, CONDITIONS, LABEL_BYTES, RETRY_ATTEMPTS, SELECTORS, TIMEOUT_SECONDS,
 };
+use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::given::{GivenRetry, GivenTimeouts};
-use tradewind_model::rule::hedge::HedgeSetting;
 use tradewind_model::rule::{
-    ActiveHealth, Buffering, Filter, Health, Limits, NodeSelector, Outlier, Probe, RetryOn,
+    ActiveHealth, Buffering, Health, Limits, NodeSelector, Outlier, Probe, RetryOn,
 };
 
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
@@ -31,10 +30,10 @@ pub(super) fn timeouts(data: &mut Section<'_>, findings: &mut Findings) -> Given
     GivenTimeouts { connect, per_try, request, idle, total }
 }
 
-/// Reads `retry`, and appends its `hedge` to the rule's filters.
+/// Reads `retry`, of which `hedge` belongs to the extensions.
 pub(super) fn retry(
     data: &mut Section<'_>,
-    filters: &mut Vec<Filter>,
+    extensions: &mut RuleExtensions,
     findings: &mut Findings,
 ) -> GivenRetry {
     let Some(mut section) = data.section("retry", findings) else { return GivenRetry::default() };
@@ -44,9 +43,7 @@ pub(super) fn retry(
         let flaw = Flaw::new("names no failure").hint("attempts: 1 says that nothing is repeated");
         findings.add(&section.place("on"), flaw);
     }
-    if let Some(is_on) = section.flag("hedge", findings) {
-        filters.push(Filter::Other(Arc::new(HedgeSetting(is_on))));
-    }
+    extensions.hedge = section.flag("hedge", findings);
     let Some(mut budget) = section.section("budget", findings) else {
         return GivenRetry { attempts, on, ..GivenRetry::default() };
     };
