@@ -36,4 +36,4 @@ pub mod words;
 #[doc(hidden)]
 pub mod samples;
 
-mod former_names;
+pub mod compat;

@@ -2,9 +2,6 @@
 
 use std::time::Duration;
 
-#[allow(deprecated, reason = "its former path")]
-pub use super::former_names::COURTESY;
-
 /// Rotations in a chain: one a week for twenty years.
 pub const KEY_LINKS: usize = 1_024;
 

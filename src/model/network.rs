@@ -7,9 +7,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// An address range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Network {
-    base: IpAddr,
+    pub(crate) base: IpAddr,
     // Invariant: at most 32 for IPv4, at most 128 for IPv6.
-    bits: u8,
+    pub(crate) bits: u8,
 }
 
 /// Any number of networks, in which an address is found by a binary search.
@@ -42,12 +42,6 @@ impl Network {
             }
             _ => false,
         }
-    }
-
-    /// Whether it reaches this machine's own addresses.
-    pub fn covers_loopback(self) -> bool {
-        // Only 127.0.0.0/8 and ::1 are decided on; other ranges are allowed anyway.
-        self.base.is_loopback() || self.bits == 0
     }
 
     /// All addresses, of both kinds.

@@ -17,18 +17,6 @@ use crate::text::hex::hex;
 /// The longest lifetime of a credential, and some days more.
 const MAX_CREDENTIAL_AGE: Duration = Duration::from_secs(400 * 86_400);
 
-/// Whether an id names a record that is not a rule.
-#[deprecated(note = "use `RecordKind::of`")]
-pub fn is_mark(id: &str) -> bool {
-    RecordKind::of(id) != RecordKind::Rule
-}
-
-/// Whether an id names a record about certificates.
-#[deprecated(note = "use `RecordKind::of`")]
-pub fn is_certificate(id: &str) -> bool {
-    RecordKind::of(id) == RecordKind::Certificate
-}
-
 /// The id of the record that revokes what was issued to a person or a program before it was written.
 pub fn revocation_of_person(name: &str) -> Option<RuleId> {
     RuleId::parse(&format!("{REVOKED}person.{name}"))
