@@ -1,7 +1,22 @@
-//! The engines of a node and of an orchestrator: deterministic state machines.
+//! The decisions of nodes and orchestrators, as deterministic state machines.
 //!
-//! No IO, no clock, no tasks; randomness is seeded. The shells (`node`, `orchestrator`, the
-//! simulator) feed inputs and carry out effects.
+//! It has no IO, clock or tasks, and its randomness is seeded. The node, the orchestrator and the
+//! simulator pass in what happened and when, and carry out the results.
+//!
+//! Begin with [`Engine`], which keeps the rules of one node current and has an example. For an
+//! orchestrator, begin with [`commits::sequencer::Commits`], which turns writes into history.
+//!
+//! | module | subject |
+//! |---|---|
+//! | [`config`], [`port`], [`times`] | The settings, the inputs and effects, and the timers of an [`Engine`]. |
+//! | [`commits`], [`merge`] | How writes become history, and how two histories become one. |
+//! | [`protection`] | The checks of writes that change who may reach a host. |
+//! | [`rollout`] | Whether a new version of a rule goes on to more nodes. |
+//! | [`purges`], [`relays`] | How cache purges reach every node, and which relays a node uses. |
+//! | [`fleet`], [`traffic`], [`refusals`] | The states of nodes, and the sums of their reports. |
+//! | [`problems`] | What needs attention, as [findings](fleet::problem::Finding) for `tradewind check`. |
+//!
+//! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
 
 #![warn(missing_docs)]
 

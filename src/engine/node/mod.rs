@@ -43,7 +43,69 @@ use super::config::{EngineConfig, Status, StoredState, Topology};
 use super::port::{Changed, Effect, Event, Input, Ticket, WriteRefused};
 use super::times::TIMES;
 
-/// The engine of one node.
+/// The engine of one node: it decides whom to ask for rules, which to accept, and whom to pass them to.
+///
+/// Its caller does all IO in a loop. It passes each [`Input`] to [`handle`](Engine::handle), carries
+/// out each [`Effect`] of [`poll`](Engine::poll) until there is none, and then waits for the next
+/// input, or until [`deadline`](Engine::deadline).
+///
+/// # Example
+///
+/// This node's orchestrator refuses all connections. Time is only an argument, so a minute of
+/// retries passes at once.
+///
+/// ```
+/// # use std::time::Duration;
+/// # use tradewind_engine::Engine;
+/// # use tradewind_engine::config::{EngineConfig, Pace, StoredState, Topology};
+/// # use tradewind_engine::port::{Effect, Input};
+/// # use tradewind_model::ids::{NodeId, PeerAddr};
+/// # use tradewind_model::ledger::key::PrivateKey;
+/// # use tradewind_model::moment::Moment;
+/// let config = EngineConfig {
+///     node: NodeId::parse("fra1").unwrap(),
+///     orchestrators: vec!["http://127.0.0.1:7400".to_owned()],
+///     topology: Topology::Fixed(Vec::new()),
+///     // ...
+/// #   region: "fra".to_owned(),
+/// #   labels: Default::default(),
+/// #   peer_address: PeerAddr(([127, 0, 0, 1], 7500).into()),
+/// #   traffic_addresses: Vec::new(),
+/// #   program_version: String::new(),
+/// #   key: PrivateKey::from_seed([1; 32]),
+/// #   trusted: Vec::new(),
+/// #   seeds: Vec::new(),
+/// #   pace: Pace::default(),
+/// };
+/// let seed = 7;
+/// let mut now = Moment::START;
+/// let mut engine = Engine::new(config, StoredState::default(), seed, now);
+///
+/// let mut attempts = Vec::new();
+/// while now.since(Moment::START) < Duration::from_secs(60) {
+///     while let Some(effect) = engine.poll() {
+///         // An effect that starts work has an input that ends it.
+///         match effect {
+///             Effect::Activate { .. } => {
+///                 engine.handle(now, Input::Activated { position: None, rejected: Vec::new() });
+///             }
+///             Effect::OpenStream { ticket, .. } => {
+///                 attempts.push(now);
+///                 engine.handle(now, Input::StreamClosed { ticket });
+///             }
+///             _ => {}
+///         }
+///     }
+///     // A real node sleeps until then, unless an input arrives first.
+///     now = engine.deadline().unwrap();
+///     engine.handle(now, Input::Tick);
+/// }
+///
+/// // The engine has tried at once, and then with growing pauses.
+/// let pauses: Vec<Duration> = attempts.windows(2).map(|two| two[1].since(two[0])).collect();
+/// assert_eq!(attempts[0], Moment::START);
+/// assert!(pauses.first() < pauses.last());
+/// ```
 pub struct Engine {
     config: EngineConfig,
     /// Takes the place of `config` when a provisional node is certified.
