@@ -83,7 +83,7 @@ pub enum HostPattern {
 
 impl HostPattern {
     /// The pattern as a rule writes it, such as `*.shop.example`.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn text(&self) -> String {
         match self {
             HostPattern::Exact(name) => name.clone(),

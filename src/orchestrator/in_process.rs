@@ -15,7 +15,6 @@ use super::service::identity::NODE_CERTIFICATE;
 
 impl Orchestrator {
     /// The first key of the cluster, from which a node can follow every rotation.
-    #[doc(hidden)]
     pub fn first_key(&self) -> PublicKey {
         self.shared()
             .cluster
@@ -27,14 +26,12 @@ impl Orchestrator {
     }
 
     /// Whether the ledger has this record, such as a revocation.
-    #[doc(hidden)]
     pub fn has_record(&self, id: &RuleId) -> bool {
         self.shared().records.view().written(id).is_some()
     }
 
     /// Issues a certificate for the node with this P-256 key. That writes nothing, so it also works while
     /// the orchestrator takes no writes.
-    #[doc(hidden)]
     pub fn certify_node(
         &self,
         node: &NodeId,
@@ -59,7 +56,6 @@ impl Orchestrator {
     }
 
     /// Records that this node has joined, unless the ledger says so, so that no other gets its name.
-    #[doc(hidden)]
     pub async fn record_join(&self, node: &Identity) -> Result<(), String> {
         let shared = self.shared();
         let written = |id: Option<RuleId>| Some(shared.records.view().ledger.record(&id?)?.created);
@@ -73,7 +69,6 @@ impl Orchestrator {
 
     /// Orders certificates for these hosts of rules now, and renews them while a rule has the host.
     /// A wildcard is renewed until an operator removes it.
-    #[doc(hidden)]
     pub async fn order_certificates(&self, hosts: Vec<String>) -> Result<(), String> {
         let (wildcards, exact): (Vec<String>, Vec<String>) =
             hosts.into_iter().partition(|host| host.starts_with('*'));

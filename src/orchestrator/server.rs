@@ -89,7 +89,7 @@ pub struct OrchestratorOptions {
     /// The time between two beacons.
     pub beacon_interval: Duration,
     /// Where traces of writes go; none exports none.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub traces: Option<TraceOptions>,
     /// Where other machines reach this one, `HOST` or `HOST:PORT`: creates a CA, and serves
     /// with TLS.
@@ -97,16 +97,16 @@ pub struct OrchestratorOptions {
     /// Which rules are rolled out in stages without being asked for.
     pub rollouts: Vec<RolloutSetting>,
     /// Where certificates for the fleet are ordered; none orders none.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub acme: Option<AcmeSettings>,
     /// The program's version, with its commit if that is known.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub release: &'static str,
     /// What answers `GET /v1/explain`; without it, that endpoint does not exist.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub explain: Option<Explain>,
     /// Certificates of both ports, for browsers and other clients.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub control_certificates: Option<Arc<Certificates>>,
 }
 
@@ -188,7 +188,6 @@ impl Orchestrator {
     }
 
     /// Starts with sockets that listen already, and closes those that it does not use.
-    #[doc(hidden)]
     pub async fn start_with(
         options: OrchestratorOptions,
         mut inherited: Inherited,

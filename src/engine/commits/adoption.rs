@@ -72,7 +72,7 @@ impl Commits {
     }
 
     /// Remembers what another orchestrator has settled, or this one before its start.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn remember_settled(&mut self, filed: &Filed) {
         if let (Some(node), FiledKind::Adopted | FiledKind::Conflict) = (&filed.node, filed.kind) {
             self.settled_before(&filed.record, node.as_str());

@@ -45,7 +45,7 @@ impl Filed {
     }
 
     /// Whether it lost a conflict that a person should look at.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn needs_decision(&self) -> bool {
         self.kind == FiledKind::Conflict && self.note.message() != SUPERSEDED
     }

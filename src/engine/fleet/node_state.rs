@@ -103,13 +103,13 @@ impl Observation {
     }
 
     /// Whether a node in this state belongs to a group, and not even its neighbours hear of it.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn has_lost(&self, node: &Follower, state: NodeState) -> bool {
         is_lost(node, state) && node.fed(self.now).is_none()
     }
 
     /// What neighbours know of a node whose own stream shows it as gone, silent or behind.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn fed<'a>(&self, node: &'a Follower, state: NodeState) -> Option<&'a Fed> {
         node.fed(self.now)
             .filter(|_| matches!(state, NodeState::Gone | NodeState::Silent | NodeState::Behind))

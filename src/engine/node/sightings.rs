@@ -22,7 +22,7 @@ pub(super) type Sightings = BTreeMap<NodeId, (Sighting, Moment)>;
 impl Engine {
     /// Takes the sightings of a digest or a reply that has this head. Earlier releases send none, so
     /// their head counts as an unconfirmed one.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn hear_sightings(
         &mut self,
         from: PeerAddr,
@@ -58,13 +58,13 @@ impl Engine {
     }
 
     /// The sightings for a report.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn sightings(&self, now: Moment) -> Vec<Sighting> {
         limited(self.heard(now))
     }
 
     /// The sightings for a digest or a reply. `has_alarm` is for what only the caller knows.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn sightings_for_peers(&self, has_alarm: bool, now: Moment) -> Vec<Sighting> {
         let Some(position) = self.active.filter(|_| self.needs_witness(now)) else {
             return Vec::new();

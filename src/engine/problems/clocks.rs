@@ -44,7 +44,7 @@ impl Clocks {
     }
 
     /// A node's clock was so many milliseconds ahead of a beacon when that arrived.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn heard_of_beacon(&mut self, who: &str, ahead: Option<i64>) {
         if let Some(held) = self.read.get_mut(who) {
             held.ahead_of_beacon = ahead;
@@ -63,7 +63,7 @@ impl Clocks {
     }
 
     /// What is wrong: the own clock, where it differs from most others in the same direction.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn finding(&self, now: Moment) -> Option<Finding> {
         let wrong: Vec<(&str, i64)> =
             self.current(now).filter(|(_, ahead)| ahead.unsigned_abs() >= LIMIT_MS).collect();

@@ -62,7 +62,7 @@ impl Colleagues {
     }
 
     /// What needs attention.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn findings(&self, now: Moment) -> Vec<Finding> {
         let problem = |(url, held): (&String, &Colleague)| {
             if let Some(since) = held.silent_since(now) {

@@ -136,7 +136,7 @@ pub fn groups_with_token_of(followers: &Followers, keys: &[PublicKey]) -> Vec<Gr
 
 impl Group<'_> {
     /// The error that running nodes use a token which one of these retired cluster keys has signed.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn retired_token_finding(&self, retired: &[PublicKey]) -> Option<Finding> {
         let affected = self.running.iter().filter(|(_, token)| retired.contains(&token.token_key));
         let nodes: Vec<&Follower> = affected.map(|(node, _)| *node).collect();

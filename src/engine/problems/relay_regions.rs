@@ -89,7 +89,7 @@ impl RelayRegions<'_> {
 
     /// Corrects problems that blame a target although no relay of its region is connected. Nodes of
     /// earlier releases do not report that they reach no relay.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn correct_blame(&self, overview: &Overview, problems: &mut [Finding]) {
         for problem in problems {
             let Some(blamed) = &problem.target else { continue };

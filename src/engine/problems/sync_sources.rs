@@ -77,7 +77,7 @@ impl SyncSources {
     ///
     /// # Errors
     /// The source is new, and there is no room for it.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn reported(
         &mut self,
         report: &SyncReport,
@@ -105,7 +105,7 @@ impl SyncSources {
     }
 
     /// The warnings of the live sources. Those of the others may be out of date.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn warnings(&self, statuses: &[SourceStatus]) -> Vec<Finding> {
         let mut findings = Vec::new();
         for status in statuses.iter().filter(|status| status.state == SourceState::Live) {

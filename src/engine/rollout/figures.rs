@@ -173,7 +173,7 @@ impl RolloutTraffic {
     ///
     /// `region` says where a node is, and none if it is not known to use the version that it says it
     /// uses, the new one or the old one.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn by_node<'a>(
         &self,
         rule: &RuleId,

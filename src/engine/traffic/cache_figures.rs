@@ -79,7 +79,7 @@ impl CacheFigures {
 
 impl CacheSums {
     /// The rules whose targets fail while their clients get stale responses, the worst first.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn findings(&self) -> Vec<Finding> {
         let mut hiding: Vec<_> = self.rules.iter().filter(|(_, it)| it.hides_failures()).collect();
         hiding.sort_by_key(|(_, rule)| std::cmp::Reverse(rule.requests.hidden_failures));

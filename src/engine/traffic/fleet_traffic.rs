@@ -164,7 +164,7 @@ pub struct StepDetails {
 
 impl FleetTraffic {
     /// Adds a summary that a node has sent, with its outcomes if the node reports them.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn add_summary(
         &mut self,
         node: &NodeId,
@@ -348,7 +348,7 @@ impl FleetTraffic {
     }
 
     /// The rules of which too many requests go wrong.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn rules_with_incidents(&self, now: Moment) -> impl Iterator<Item = &RuleId> {
         let all = self.outcomes.rules.iter();
         all.filter(move |(_, watch)| watch.incidents(seconds(now)).next().is_some())
@@ -356,13 +356,13 @@ impl FleetTraffic {
     }
 
     /// The late requests of a rule in the last minute, if there were any.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn recent_hedges(&self, rule: &RuleId, now: Moment) -> Option<HedgeCounts> {
         self.outcomes.rules.get(rule)?.hedges(seconds(now))
     }
 
     /// The requests without a response in the time that `recent` covers.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn recent_unanswered(&self, now: Moment) -> Unanswered {
         let second = seconds(now);
         self.outcomes.unanswered(second.saturating_sub(WINDOW.as_secs())..second)
@@ -396,7 +396,7 @@ impl FleetTraffic {
     }
 
     /// The cache and the number of nodes in each step of `hour`.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn detailed_hour(&self, now: Moment) -> Vec<Option<&StepDetails>> {
         self.step_numbers(now).map(|number| self.step_details.get(&number)).collect()
     }

@@ -48,14 +48,14 @@ impl CommitNote {
     }
 
     /// The same note for an edit that was adopted from a node.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     #[must_use]
     pub fn with_origin(self, origin: Option<EditOrigin>) -> CommitNote {
         CommitNote { origin, ..self }
     }
 
     /// None for other commits, and for those that a release before 0.3.0 has adopted.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn origin(&self) -> Option<EditOrigin> {
         self.origin
     }

@@ -38,7 +38,7 @@ impl FilterSettings for RuleExtensions {
 
 impl Rule {
     /// The filters that the rule's document lists, in that order.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn listed_filters(&self) -> impl Iterator<Item = &Filter> {
         self.filters.iter().filter(|entry| entry.settings::<RuleExtensions>().is_none())
     }

@@ -114,7 +114,7 @@ impl Outline {
 
 impl ProtectionKind {
     /// `access control and authentication`.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn list(kinds: impl Iterator<Item = ProtectionKind>) -> String {
         let names: BTreeSet<&str> = kinds.map(ProtectionKind::as_str).collect();
         names.into_iter().collect::<Vec<_>>().join(" and ")

@@ -45,7 +45,7 @@ pub struct UrlTemplates {
 
 impl TemplatePart {
     /// Whether it is a header or a query parameter.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn is_named_value(&self) -> bool {
         matches!(self, TemplatePart::Header(_) | TemplatePart::Parameter(_))
     }
@@ -53,7 +53,7 @@ impl TemplatePart {
 
 impl UrlTemplates {
     /// The parts of both templates.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn parts(&self) -> impl Iterator<Item = &TemplatePart> {
         self.host.iter().chain(&self.path).flatten()
     }
@@ -74,7 +74,7 @@ impl Rule {
 
 impl Filter {
     /// The parts of its templates for headers and URLs.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn template_parts(&self) -> Box<dyn Iterator<Item = &TemplatePart> + '_> {
         use super::HeaderText;
         match self.parts().0 {

@@ -41,7 +41,7 @@ impl Fed {
 
 impl Followers {
     /// Takes the details of a node's report.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn report_details(
         &mut self,
         node: &NodeId,
@@ -77,38 +77,38 @@ impl Followers {
 
 impl Follower {
     /// What neighbours know of it, if that is more than its own stream has brought.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn fed(&self, now: Moment) -> Option<&Fed> {
         self.newer_sighting().filter(|fed| now.since(fed.at) < SIGHTING_TTL)
     }
 
     /// Whether it can be expected to say that a commit is in force, by itself or through neighbours.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn confirms_commits(&self, now: Moment) -> bool {
         self.stream.is_some() || self.fed(now).is_some_and(Fed::is_confirmed)
     }
 
     /// Its last known revision.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn position(&self) -> Option<Position> {
         self.newer_sighting().map(|fed| fed.sighting.position).or(self.reported_position())
     }
 
     /// The rules that it is last known to reject.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn rejected(&self) -> &[RejectedRule] {
         let sighted = self.newer_sighting().and_then(|fed| fed.sighting.rejected.as_deref());
         sighted.or(self.report.as_ref().map(|report| &report.rejected[..])).unwrap_or_default()
     }
 
     /// Whether it stays drained after a restart; none if its release cannot.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn keeps_drain(&self) -> Option<bool> {
         self.keeps_drain
     }
 
     /// The neighbours and targets that it reported last, and when that was.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn links(&self) -> Option<&(Moment, Arc<NodeLinks>)> {
         self.links.as_ref()
     }
