@@ -18,7 +18,7 @@ use tradewind_model::ledger::marks::retirement_of_key;
 use tradewind_model::ledger::trust::Trust;
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::network::without_brackets;
-use tradewind_platform::identity::authority::{Authority, SKEW, Voucher};
+use tradewind_platform::identity::authority::{Authority, SKEW, Voucher, is_cluster_ca};
 use tradewind_platform::identity::grant::Grant;
 use tradewind_platform::identity::name::{Identity, Role, revocation};
 use tradewind_platform::identity::tls::ControlTls;
@@ -49,9 +49,24 @@ impl OwnIdentity {
         let own = own(&authority, cluster, advertised, issued)?;
         let tls = ControlTls::new(of.trust().keys(), Some(own)).map_err(io::Error::other)?;
         write_local_token(data, listen, (cluster, key), (issued, now))?;
-        deferred::write(&data.join("ca.pem"), authority.pem.as_bytes());
+        write_ca(&data.join(CA_FILE), &authority, &of.trust().keys());
         Ok(OwnIdentity { authority: Arc::new(authority), tls })
     }
+}
+
+/// Writes the certificate of the CA, unless the file belongs to the user. Its name is a common one,
+/// and `--target-ca` or `--acme-ca` may refer to it.
+fn write_ca(path: &Path, authority: &Authority, keys: &[PublicKey]) {
+    let exists = path.symlink_metadata().is_ok();
+    if exists && !std::fs::read(path).is_ok_and(|file| is_cluster_ca(&file, keys)) {
+        tracing::warn!(
+            file = %path.display(),
+            "this file holds something other than the fleet's CA, and is left as it is; to get the \
+             fleet's CA for curl or Prometheus, rename the file and restart"
+        );
+        return;
+    }
+    deferred::write(path, authority.pem.as_bytes());
 }
 
 /// Writes the token of the commands on this machine.
@@ -244,6 +259,8 @@ fn is_due((from, _): (u64, u64), now: WallTime) -> bool {
 pub(super) const LOCAL: &str = "local";
 /// In the data directory, readable for its owner only.
 const LOCAL_TOKEN_FILE: &str = "operator.token";
+/// The certificate of the CA in the data directory, for programs such as curl.
+const CA_FILE: &str = "ca.pem";
 const DAY: Duration = Duration::from_secs(86_400);
 /// How often the age of the certificate and revocations are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -253,7 +270,59 @@ const LOCAL_TOKEN: Duration = Duration::from_secs(365 * 86_400);
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
+    use tradewind_model::ids::Epoch;
+    use tradewind_model::ledger::key::KeyLink;
+
     use super::*;
+
+    fn keys(seed: u8) -> ClusterKeys {
+        ClusterKeys::first(PrivateKey::from_seed([seed; 32]))
+    }
+
+    /// Starts with a new CA, and returns its certificate.
+    fn start(data: &Path, keys: &ClusterKeys) -> String {
+        let key_directory = tempfile::tempdir().unwrap();
+        let addresses = ("127.0.0.1:1", SocketAddr::from(([127, 0, 0, 1], 1)));
+        let times = (WallTime(1), WallTime(1));
+        let own = OwnIdentity::open((data, key_directory.path()), addresses, keys, times);
+        own.unwrap().authority.pem.clone()
+    }
+
+    #[test]
+    fn a_ca_file_of_the_user_is_never_replaced() {
+        let data = tempfile::tempdir().unwrap();
+        let path = data.path().join(CA_FILE);
+        let of_other_fleet = start(data.path(), &keys(2));
+        fs::remove_file(&path).unwrap();
+        let own = start(data.path(), &keys(1));
+        let private = rcgen::generate_simple_self_signed(["ca.test".to_owned()]).unwrap();
+        let (certificate, key) = (private.cert.pem(), private.signing_key.serialize_pem());
+        let bundles = [format!("{own}{certificate}"), format!("{own}{key}")];
+        for content in bundles.into_iter().chain([certificate, of_other_fleet, "text".to_owned()]) {
+            fs::write(&path, &content).unwrap();
+            start(data.path(), &keys(1));
+            assert_eq!(fs::read_to_string(&path).unwrap(), content);
+        }
+
+        fs::remove_file(&path).unwrap();
+        std::os::unix::fs::symlink("not-mounted/ca.pem", &path).unwrap();
+        start(data.path(), &keys(1));
+        assert!(path.is_symlink());
+    }
+
+    #[test]
+    fn the_ca_file_of_this_fleet_is_replaced_also_after_a_rotation() {
+        let data = tempfile::tempdir().unwrap();
+        let (first, mut rotated) = (keys(1), keys(2));
+        let place = (first.cluster(), 1, Epoch(9));
+        rotated.links.push(KeyLink::sign(&first.key, rotated.key.public(), place));
+        for keys in [&first, &first, &rotated] {
+            let written = start(data.path(), keys);
+            assert_eq!(fs::read_to_string(data.path().join(CA_FILE)).unwrap(), written);
+        }
+    }
 
     #[test]
     fn a_certificate_is_renewed_each_day_and_after_the_clock_was_wrong() {

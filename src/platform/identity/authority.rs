@@ -22,6 +22,7 @@ use tradewind_model::text::hex::hex;
 use super::name::{Identity, SCHEME};
 use super::tls::Credentials;
 use crate::storage::private_file;
+use crate::tls::pem::Pem;
 
 /// The authority with its private key.
 pub struct Authority {
@@ -162,6 +163,15 @@ pub fn finish_renewal(directory: &Path, voucher: Voucher<'_>) -> io::Result<()> 
         true => std::fs::rename(next, directory.join(FILE)),
         false => std::fs::remove_file(next),
     }
+}
+
+/// Whether a PEM file holds one CA that one of these cluster keys has certified, and nothing else.
+pub fn is_cluster_ca(file: &[u8], keys: &[PublicKey]) -> bool {
+    let Ok(pem) = Pem::read(file) else { return false };
+    let [certificate] = &pem.certificates[..] else { return false };
+    let is_alone = pem.keys.is_empty() && !pem.has_encrypted_key && pem.others.is_empty();
+    let certificate = webpki::EndEntityCert::try_from(certificate);
+    is_alone && certificate.is_ok_and(|certificate| certified(&certificate, keys).is_some())
 }
 
 /// What the cluster key signs of an authority.
