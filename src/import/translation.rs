@@ -32,6 +32,7 @@ pub struct Translation {
     pub(super) missing_choices: BTreeSet<MissingChoice>,
     pub(super) is_incomplete: bool,
     pub(super) has_nginx_class: bool,
+    pub(super) lacks_nginx_config_map: bool,
 }
 
 /// A rule and what could not be expressed of its source.
@@ -65,6 +66,8 @@ pub struct Import {
     pub is_incomplete: bool,
     /// Whether an Ingress relies on the defaults of ingress-nginx.
     pub has_nginx_class: bool,
+    /// Whether the ConfigMap of an nginx class is not known, so that HSTS stays as it is published.
+    pub lacks_nginx_config_map: bool,
 }
 
 impl Translation {
@@ -123,6 +126,7 @@ impl Translation {
             summary: Summary::default(),
             is_incomplete: self.is_incomplete,
             has_nginx_class: self.has_nginx_class,
+            lacks_nginx_config_map: self.lacks_nginx_config_map,
         };
         import.summary = Summary::of(routes.iter().map(String::as_str), import.all_notes());
         import

@@ -37,6 +37,7 @@ pub use self::contents::needed_contents;
 pub use self::gateways::{Gateways, is_for_http, is_named};
 pub use self::listener_settings::has_unknown_parameters;
 pub use self::listeners::{Condition, Parent};
+pub use self::nginx::hsts_of_rule;
 pub use self::objects::{Cluster, GATEWAY_GROUP, Key, Object, list};
 pub use self::published::Published;
 pub use self::routes::RouteState;

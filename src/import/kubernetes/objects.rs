@@ -39,7 +39,9 @@ pub struct Cluster {
     pub(crate) has_traefik: bool,
     /// The kinds that the API server refuses to show. What is known of them may be incomplete.
     pub unreadable: BTreeSet<&'static str>,
-    /// The rules that the fleet had when `sync` started.
+    /// Whether a needed ConfigMap is listed, but its content could not be read.
+    pub has_unread_config_map: bool,
+    /// The rules that the fleet had when `sync` last read them.
     pub published: Published,
     /// Whether routes of an API server may lead to ExternalName Services.
     pub allows_external_names: bool,

@@ -1,7 +1,8 @@
 //! What an earlier `sync` has published, as far as the fleet's rules show it.
 //!
 //! A new process keeps serving those routes where it would not begin to: beside a second Gateway,
-//! at another port, or without the right to read what admits them.
+//! at another port, or without the right to read what admits them. It also keeps their HSTS while
+//! the ConfigMap of ingress-nginx is not known.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +14,9 @@ pub struct Published {
     pub prefix: String,
     /// The hosts of each rule by its id; none for all hosts.
     pub rules: BTreeMap<String, Vec<String>>,
+    /// The `Strict-Transport-Security` of each host that has a rule, even a closed one. The empty
+    /// name stands for rules without hosts.
+    pub hsts: BTreeMap<String, Option<String>>,
 }
 
 impl Published {

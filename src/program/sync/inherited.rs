@@ -8,13 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use tradewind_import::deny_all;
-use tradewind_import::kubernetes::list;
+use tradewind_import::kubernetes::{Published, hsts_of_rule, list};
 use tradewind_import::translation::Import;
 use tradewind_model::ids::RuleId;
 use tradewind_rules::wire::document::rule_data_to_json;
 use tradewind_rules::wire::pools::is_pool;
 
 use super::fallbacks::{edited, without_addresses};
+use super::node_writer::Documents;
 use crate::console::client::{Stored, Write};
 
 /// The filters that the settings of a whole controller can add to a route.
@@ -96,9 +97,23 @@ fn uses_tls(data: &Value) -> bool {
     data["pool"].is_null() && list(&data["targets"]).iter().any(has_tls)
 }
 
-/// The hosts of a rule in its JSON form; none if the rule is closed.
-pub(super) fn published_hosts(data: &Value) -> Option<Vec<String>> {
-    let is_closed = list(&data["filters"]).iter().any(|filter| filter["access"] == deny_all());
-    let hosts = list(&data["match"]["hosts"]).iter().filter_map(Value::as_str);
-    (!is_closed).then(|| hosts.map(str::to_owned).collect())
+/// What the rules of a prefix serve.
+pub(super) fn published(prefix: &str, documents: Documents) -> Published {
+    let mut published = Published { prefix: prefix.to_owned(), ..Published::default() };
+    for (id, data) in documents {
+        let hosts = list(&data["match"]["hosts"]).iter().filter_map(Value::as_str);
+        let hosts: Vec<String> = hosts.map(str::to_owned).collect();
+        let is_for_all_hosts = hosts.is_empty() && data["pool"].is_null();
+        for host in hosts.iter().cloned().chain(is_for_all_hosts.then(String::new)) {
+            let hsts = published.hsts.entry(host).or_default();
+            if hsts.is_none() {
+                *hsts = hsts_of_rule(&data).map(str::to_owned);
+            }
+        }
+        let is_closed = list(&data["filters"]).iter().any(|filter| filter["access"] == deny_all());
+        if !is_closed {
+            published.rules.insert(id, hosts);
+        }
+    }
+    published
 }

@@ -25,7 +25,7 @@ use super::fallbacks::{Plan, Refusal};
 use super::former_prefixes;
 use super::health::Health;
 use super::held_rules::HeldRules;
-use super::inherited::{Inherited, published_hosts};
+use super::inherited::{Inherited, published};
 use super::node_writer::{Documents, NodeWriter};
 use super::refusals::Refusals;
 use super::releases::Releases;
@@ -390,10 +390,8 @@ impl Prefix {
 
     /// The routes that the prefix serves now.
     pub(super) async fn published(&mut self) -> Result<Published, Failure> {
-        let documents = self.documents().await?.into_iter();
-        let rules =
-            documents.filter_map(|(id, data)| Some((id, published_hosts(&data)?))).collect();
-        Ok(Published { prefix: self.shared.text.clone(), rules })
+        let documents = self.documents().await?;
+        Ok(published(&self.shared.text, documents))
     }
 
     async fn documents(&mut self) -> Result<Documents, Failure> {

@@ -69,7 +69,7 @@ impl Annotations {
         regions::read(ingress, &mut template);
         let canary = Canary::read(&mut settings);
         if canary.is_none() {
-            global.apply(&mut settings, &mut template);
+            global.apply(ingress, cluster, &mut settings, &mut template);
         }
         access::networks(&mut settings, &mut template);
         access::passwords(&mut settings, ingress, global, cluster, &mut template);

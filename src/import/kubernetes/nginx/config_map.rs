@@ -8,7 +8,7 @@ use super::default_headers::DefaultHeaders;
 use super::settings::{Settings, is_listed, is_off};
 use super::untranslated::{ignored, no_such_setting};
 use crate::draft::Draft;
-use crate::kubernetes::objects::Object;
+use crate::kubernetes::objects::{Cluster, Object};
 use crate::kubernetes::own_filters::OwnFilters;
 use crate::missing::{Missing, Note};
 use crate::translation::Translation;
@@ -72,12 +72,9 @@ pub(crate) struct Global {
 }
 
 impl Global {
-    /// What ingress-nginx applies if its ConfigMap is empty.
-    pub(super) fn of_nginx() -> Global {
-        Global {
-            headers: Some(DefaultHeaders::read(&mut Settings::default())),
-            ..Global::default()
-        }
+    /// The settings of an nginx class whose ConfigMap is not in the input.
+    pub(super) fn without_config_map(headers: DefaultHeaders) -> Global {
+        Global { headers: Some(headers), ..Global::default() }
     }
 
     pub(super) fn is_for_nginx(&self) -> bool {
@@ -133,7 +130,13 @@ impl Global {
     }
 
     /// Adds the defaults to the annotations of an Ingress, and the rest to its draft.
-    pub(super) fn apply(&self, settings: &mut Settings, draft: &mut Draft) {
+    pub(super) fn apply(
+        &self,
+        ingress: &Object,
+        cluster: &Cluster,
+        settings: &mut Settings,
+        draft: &mut Draft,
+    ) {
         let has_allow_list = settings.values.contains_key("whitelist-source-range");
         for (name, value) in &self.defaults {
             if !(has_allow_list && name == "allowlist-source-range") {
@@ -148,7 +151,7 @@ impl Global {
             draft.filters.add("access", json!({ "deny": self.blocked }));
         }
         if let Some(headers) = &self.headers {
-            headers.apply(draft);
+            headers.apply(ingress, &cluster.published, draft);
         }
         self.own_filters.apply(draft);
         for note in &self.closing_notes {

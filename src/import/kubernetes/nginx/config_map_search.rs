@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::config_map::Global;
+use super::default_headers::DefaultHeaders;
 use super::settings::is_listed;
 use crate::choices::Choices;
 use crate::kubernetes::objects::{Cluster, Key, Object};
@@ -74,14 +75,19 @@ impl<'a> ConfigMaps<'a> {
                 if self.cluster.is_live() || self.is_named {
                     self.report_missing(name, all);
                 }
-                Global::of_nginx()
+                if self.is_named || self.is_unreadable() {
+                    Global::without_config_map(DefaultHeaders::unknown())
+                } else {
+                    Global::without_config_map(DefaultHeaders::assumed())
+                }
             }
             [first, ..] if own.iter().all(|one| one.body["data"] == first.body["data"]) => {
                 Global::read(first, all)
             }
             _ => {
                 let what = "there are several ConfigMaps of ingress-nginx, and any may apply";
-                let mut global = Global::of_nginx();
+                all.lacks_nginx_config_map = true;
+                let mut global = Global::without_config_map(DefaultHeaders::unknown());
                 global.closing_notes.push(Note::closing(what, "name one with --nginx-config-map"));
                 global
             }
@@ -105,9 +111,14 @@ impl<'a> ConfigMaps<'a> {
         if own.is_empty() && may_be_nginx { trusted } else { own }
     }
 
+    fn is_unreadable(&self) -> bool {
+        self.cluster.unreadable.contains("ConfigMap") || self.cluster.has_unread_config_map
+    }
+
     fn report_missing(&self, class: &str, all: &mut Translation) {
+        all.lacks_nginx_config_map = true;
         let place = format!("ingress class {class}");
-        if self.cluster.unreadable.contains("ConfigMap") {
+        if self.is_unreadable() {
             return all.note_gap(&place, "the ConfigMap of ingress-nginx cannot be read", ALLOW);
         }
         let instead = match &all.choices.nginx_config_map {

@@ -1,16 +1,24 @@
 //! The headers that ingress-nginx adds without being asked.
+//!
+//! Invariant: while the ConfigMap is not known, no published host begins to send HSTS, because
+//! browsers keep that header for up to a year.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::settings::Settings;
 use crate::draft::Draft;
+use crate::kubernetes::objects::{Object, list};
+use crate::kubernetes::published::Published;
 
 /// The default of `hsts-max-age`: one year.
 const HSTS_SECONDS: u64 = 31_536_000;
+const HSTS_HEADER: &str = "strict-transport-security";
 
 pub(super) struct DefaultHeaders {
     /// The value of `Strict-Transport-Security`.
     hsts: Option<String>,
+    /// Without the ConfigMap, `hsts` applies only to hosts that are not published yet.
+    is_assumed: bool,
 }
 
 impl DefaultHeaders {
@@ -24,10 +32,21 @@ impl DefaultHeaders {
         if settings.flag("hsts-preload") == Some(true) {
             hsts.push_str("; preload");
         }
-        DefaultHeaders { hsts: (settings.flag("hsts") != Some(false)).then_some(hsts) }
+        let hsts = (settings.flag("hsts") != Some(false)).then_some(hsts);
+        DefaultHeaders { hsts, is_assumed: false }
     }
 
-    pub(super) fn apply(&self, draft: &mut Draft) {
+    /// For a class that seems to have no ConfigMap: new hosts get the defaults.
+    pub(super) fn assumed() -> DefaultHeaders {
+        DefaultHeaders { is_assumed: true, ..DefaultHeaders::read(&mut Settings::default()) }
+    }
+
+    /// For a class whose ConfigMap may say anything: new hosts get no HSTS.
+    pub(super) fn unknown() -> DefaultHeaders {
+        DefaultHeaders { hsts: None, is_assumed: true }
+    }
+
+    pub(super) fn apply(&self, ingress: &Object, published: &Published, draft: &mut Draft) {
         for (scheme, port) in [("http", "80"), ("https", "443")] {
             let set = json!({ "set": [
                 { "name": "x-real-ip", "template": "{clientAddress}" },
@@ -35,9 +54,30 @@ impl DefaultHeaders {
             ] });
             draft.filters.add_when("requestHeaders", set, json!([{ "scheme": scheme }]));
         }
-        if let Some(hsts) = &self.hsts {
-            let set = json!({ "set": [{ "name": "strict-transport-security", "value": hsts }] });
+        let kept = if self.is_assumed { published_hsts(ingress, published) } else { None };
+        if let Some(hsts) = kept.unwrap_or(&self.hsts) {
+            let set = json!({ "set": [{ "name": HSTS_HEADER, "value": hsts }] });
             draft.filters.add_when("responseHeaders", set, json!([{ "scheme": "https" }]));
         }
     }
+}
+
+/// The HSTS that a ConfigMap has added to a rule or a site in its JSON form.
+pub fn hsts_of_rule(data: &Value) -> Option<&str> {
+    list(&data["filters"]).iter().find_map(|filter| {
+        let [header] = list(&filter["responseHeaders"]["set"]) else { return None };
+        let is_hsts =
+            header["name"] == HSTS_HEADER && filter["when"] == json!([{ "scheme": "https" }]);
+        if is_hsts { header["value"].as_str() } else { None }
+    })
+}
+
+/// What the published hosts of an Ingress send; none if it has no such host. One value applies to
+/// all its hosts, because different filters would split its rules and change their ids.
+fn published_hsts<'a>(ingress: &Object, published: &'a Published) -> Option<&'a Option<String>> {
+    let rules = list(&ingress.spec()["rules"]);
+    let host = |rule: &Value| rule["host"].as_str().unwrap_or_default().to_ascii_lowercase();
+    let hosts = rules.iter().map(host).chain(rules.is_empty().then(String::new));
+    // A host without HSTS sorts first.
+    hosts.filter_map(|host| published.hsts.get(&host)).min()
 }

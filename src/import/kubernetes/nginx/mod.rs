@@ -20,3 +20,4 @@ mod untranslated;
 pub(super) use annotations::{Annotations, secret_references};
 pub(super) use canary::Canary;
 pub(super) use config_map_search::ConfigMaps;
+pub use default_headers::hsts_of_rule;

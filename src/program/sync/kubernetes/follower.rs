@@ -31,6 +31,8 @@ struct Follower {
     objects: Objects,
     entrances: Entrances,
     knows_published: bool,
+    /// `Import::lacks_nginx_config_map` of the last translation.
+    lacked_config_map: bool,
     duties: RunningDuties,
     statuses: Sender<Vec<Patch>>,
     events: Sender<Events>,
@@ -98,6 +100,7 @@ impl Kubernetes {
             objects: Objects::new(cluster, &watched),
             entrances: Entrances::new(self.choices.clone()),
             knows_published: false,
+            lacked_config_map: false,
             duties: self.duties.start(&self.api, prefix.shared(), changes, now, tasks),
             statuses,
             events,
@@ -128,6 +131,12 @@ impl Follower {
         else {
             return Ok(RETRY_INTERVAL);
         };
+        // The routes that this process has published keep their HSTS, too.
+        let lacks_config_map = outcome.import.lacks_nginx_config_map;
+        if std::mem::replace(&mut self.lacked_config_map, lacks_config_map) != lacks_config_map {
+            self.knows_published = false;
+            return Ok(Duration::ZERO);
+        }
         let is_in_force = write_rules(prefix, outcome).await?;
         self.duties.update(cluster, outcome);
         let now = (self.now)();

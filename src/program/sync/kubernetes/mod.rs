@@ -81,3 +81,7 @@ mod duty_tests;
 #[cfg(test)]
 #[path = "../tests/statuses.rs"]
 mod status_tests;
+
+#[cfg(test)]
+#[path = "../tests/hsts.rs"]
+mod hsts_tests;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use http::StatusCode;
 use tradewind_import::choices::Choices;
-use tradewind_import::kubernetes::{Cluster, Published, needed_contents};
+use tradewind_import::kubernetes::{Cluster, Key, Published, needed_contents};
 
 use super::contents::Contents;
 use super::resources::{Resource, is_fetched};
@@ -72,6 +72,16 @@ impl Objects {
         let needed = needed_contents(&self.cluster, &self.contents.index, choices);
         for change in self.contents.changes(api, &needed).await {
             self.change_cluster(change);
+        }
+        let is_unread = |(kind, namespace, name): &Key| {
+            kind == "ConfigMap"
+                && self.contents.index.get(kind, namespace, name).is_some()
+                && self.cluster.get(kind, namespace, name).is_none()
+        };
+        let has_unread_config_map = needed.iter().any(is_unread);
+        if self.cluster.has_unread_config_map != has_unread_config_map {
+            self.cluster.has_unread_config_map = has_unread_config_map;
+            self.translator = Translator::default();
         }
         let failure = self.contents.failure();
         self.has_contents |= failure.is_none_or(|it| it.status == Some(StatusCode::FORBIDDEN));
