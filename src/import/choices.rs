@@ -19,19 +19,13 @@ pub struct Choices {
     pub are_final: bool,
     /// The ports of the Gateway listeners that are served; empty for 80 and 443.
     pub listener_ports: Vec<u16>,
+    /// The Gateways that `sync` has seen listening both at port 80 or 443 and at another port, as
+    /// `NAMESPACE/NAME`. Their other ports may be private, even once they are the only ones.
+    pub mixed_gateways: BTreeSet<String>,
     /// The namespace and name of the ConfigMap with the settings of ingress-nginx.
     pub nginx_config_map: Option<(String, String)>,
     /// How the targets behind these entrances are written.
     pub placement: Placement,
-}
-
-impl Choices {
-    /// Whether the fleet takes the clients of a Gateway's listener at its port.
-    pub fn serves_port(&self, listener: &serde_json::Value) -> bool {
-        let ports =
-            if self.listener_ports.is_empty() { &[80, 443] } else { &self.listener_ports[..] };
-        listener["port"].is_null() || ports.iter().any(|port| listener["port"] == *port)
-    }
 }
 
 /// A kind of entrance.

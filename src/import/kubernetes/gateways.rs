@@ -76,6 +76,19 @@ impl Gateways {
         self.choices.gateways.iter().any(|chosen| is_named(gateway, chosen))
     }
 
+    /// Whether a listener of a Gateway takes new routes, which are served at the public ports of
+    /// the nodes. A Gateway that has only other ports is taken to be behind a port mapping.
+    pub fn serves_port(&self, listener: &Value, gateway: &Object, cluster: &Cluster) -> bool {
+        let named = &self.choices.listener_ports;
+        let is_chosen = |listener: &Value| {
+            if named.is_empty() { has_default_port(listener) } else { has_port(listener, named) }
+        };
+        let may_be_mapped = !cluster.is_live()
+            || named.is_empty() && !self.choices.mixed_gateways.contains(&gateway.full_name());
+        is_chosen(listener)
+            || may_be_mapped && !list(&gateway.spec()["listeners"]).iter().any(is_chosen)
+    }
+
     pub(super) fn needs_choice(&self) -> bool {
         self.is_open() && self.names.len() > 1
     }
@@ -146,6 +159,15 @@ impl<'a> ParentGateway<'a> {
 /// Whether a listener accepts HTTPRoutes and GRPCRoutes.
 pub fn is_for_http(listener: &Value) -> bool {
     matches!(listener["protocol"].as_str(), None | Some("HTTP" | "HTTPS"))
+}
+
+/// Whether a listener has a port that is served without `--listener-port`.
+pub fn has_default_port(listener: &Value) -> bool {
+    has_port(listener, &[80, 443])
+}
+
+fn has_port(listener: &Value, ports: &[u16]) -> bool {
+    listener["port"].is_null() || ports.iter().any(|port| listener["port"] == *port)
 }
 
 /// Whether a value of `--gateway` names the Gateway with this `NAMESPACE/NAME`.

@@ -199,17 +199,14 @@ impl Attachment {
     }
 }
 
-/// Why a listener takes no new routes: they would be served at the public ports of the nodes. In
-/// manifests, a Gateway that has only other ports is taken to be behind a port mapping.
+/// Why a listener takes no new routes: they would be served at the public ports of the nodes.
 fn port_obstacle(
     listener: &Value,
     gateway: &Object,
     surroundings: &Surroundings<'_>,
 ) -> Option<Note> {
-    let is_served = |listener: &Value| surroundings.gateways.choices.serves_port(listener);
-    let is_mapped = !surroundings.cluster.is_live()
-        && !list(&gateway.spec()["listeners"]).iter().any(is_served);
-    (!is_served(listener) && !is_mapped).then(|| {
+    let Surroundings { cluster, gateways, .. } = surroundings;
+    (!gateways.serves_port(listener, gateway, cluster)).then(|| {
         let what = format!("this fleet does not serve the listener at port {}", listener["port"]);
         Note::new(what, "name each port whose routes are public with --listener-port")
     })

@@ -34,7 +34,7 @@ mod unreadable;
 
 pub use self::backends::refresh_pools;
 pub use self::contents::needed_contents;
-pub use self::gateways::{Gateways, is_for_http, is_named};
+pub use self::gateways::{Gateways, has_default_port, is_for_http, is_named};
 pub use self::listener_settings::has_unknown_parameters;
 pub use self::listeners::{Condition, Parent};
 pub use self::nginx::hsts_of_rule;

@@ -19,7 +19,8 @@ pub(crate) struct KubernetesEntrances {
     /// A Gateway that this fleet serves; needed if there are several
     #[arg(long, env = "TRADEWIND_GATEWAY", value_name = "[NAMESPACE/]NAME", value_delimiter = ',')]
     gateway: Vec<String>,
-    /// A port of Gateway listeners whose routes this fleet serves (repeatable) [default: 80 and 443]
+    /// A port of Gateway listeners whose routes this fleet serves (repeatable) [default: 80 and
+    /// 443, or all ports of a Gateway that has neither]
     #[arg(long, env = "TRADEWIND_LISTENER_PORT", value_name = "PORT", value_delimiter = ',')]
     listener_port: Vec<u16>,
     /// The ConfigMap with the settings of ingress-nginx, for all served Ingresses [default: for

@@ -2,20 +2,24 @@
 //!
 //! Flags decide. Without them, or if one of them names nothing, what is published already stays in
 //! service, or else the only entrance that there is. Invariant: neither a further entrance nor the
-//! deletion of the served one publishes anything.
+//! deletion of the served one publishes anything, nor does the removal of a listener.
 
 use std::collections::BTreeSet;
 
 use tradewind_import::choices::Choices;
-use tradewind_import::kubernetes::{Cluster, Gateways, Object, Served, is_named};
+use tradewind_import::kubernetes::{
+    Cluster, Gateways, Object, Served, has_default_port, is_for_http, is_named, list,
+};
 
-use super::gateway_status::was_not_chosen;
+use super::gateway_status::{has_private_mark, was_not_chosen};
 
 /// The entrances that this process serves.
 pub(super) struct Entrances {
     flags: Choices,
     gateways: Selection,
     classes: Selection,
+    /// See `Choices::mixed_gateways`. A Gateway stays here while it is deleted and created again.
+    mixed_gateways: BTreeSet<String>,
 }
 
 /// The choice among the entrances of one kind.
@@ -28,12 +32,18 @@ struct Selection {
 
 impl Entrances {
     pub(super) fn new(flags: Choices) -> Entrances {
-        Entrances { flags, gateways: Selection::default(), classes: Selection::default() }
+        Entrances {
+            flags,
+            gateways: Selection::default(),
+            classes: Selection::default(),
+            mixed_gateways: BTreeSet::new(),
+        }
     }
 
     /// The choices for the cluster as it is now.
     pub(super) fn update(&mut self, cluster: &Cluster) -> Choices {
-        let Entrances { flags, gateways, classes } = self;
+        self.update_mixed_gateways(cluster);
+        let Entrances { flags, gateways, classes, mixed_gateways } = self;
         let marked = cluster.of_kind("Gateway").filter(|gateway| was_not_chosen(gateway));
         let marked = marked.map(Object::full_name).collect();
         let is_ours =
@@ -54,6 +64,7 @@ impl Entrances {
                 || Served::published_classes(cluster),
             ),
             are_final: true,
+            mixed_gateways: mixed_gateways.clone(),
             ..flags.clone()
         }
     }
@@ -63,6 +74,17 @@ impl Entrances {
         [&self.gateways, &self.classes]
             .iter()
             .any(|it| it.served.is_empty() && !it.left_out.is_empty())
+    }
+
+    fn update_mixed_gateways(&mut self, cluster: &Cluster) {
+        for gateway in cluster.of_kind("Gateway").filter(|gateway| cluster.has_gateway(gateway)) {
+            let listeners = list(&gateway.spec()["listeners"]);
+            if !listeners.iter().any(|it| is_for_http(it) && !has_default_port(it)) {
+                self.mixed_gateways.remove(&gateway.full_name());
+            } else if listeners.iter().any(has_default_port) || has_private_mark(gateway) {
+                self.mixed_gateways.insert(gateway.full_name());
+            }
+        }
     }
 }
 

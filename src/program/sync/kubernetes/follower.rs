@@ -1,6 +1,7 @@
 //! The loop of `sync kubernetes`: it reads changes, writes the rules, and reports what became of the
 //! objects.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -31,14 +32,22 @@ struct Follower {
     objects: Objects,
     entrances: Entrances,
     knows_published: bool,
-    /// `Import::lacks_nginx_config_map` of the last translation.
-    lacked_config_map: bool,
+    /// That of the last translation.
+    reliance: Reliance,
     duties: RunningDuties,
     statuses: Sender<Vec<Patch>>,
     events: Sender<Events>,
     /// Since when nodes are awaited.
     pending: Option<WallTime>,
     now: fn() -> WallTime,
+}
+
+/// What makes a translation rely on the published rules. When it changes, they are read again, so
+/// that they include the routes that this process has added.
+#[derive(Default, PartialEq)]
+struct Reliance {
+    lacks_nginx_config_map: bool,
+    mixed_gateways: BTreeSet<String>,
 }
 
 impl Kubernetes {
@@ -100,7 +109,7 @@ impl Kubernetes {
             objects: Objects::new(cluster, &watched),
             entrances: Entrances::new(self.choices.clone()),
             knows_published: false,
-            lacked_config_map: false,
+            reliance: Reliance::default(),
             duties: self.duties.start(&self.api, prefix.shared(), changes, now, tasks),
             statuses,
             events,
@@ -131,9 +140,12 @@ impl Follower {
         else {
             return Ok(RETRY_INTERVAL);
         };
-        // The routes that this process has published keep their HSTS, too.
-        let lacks_config_map = outcome.import.lacks_nginx_config_map;
-        if std::mem::replace(&mut self.lacked_config_map, lacks_config_map) != lacks_config_map {
+        let reliance = Reliance {
+            lacks_nginx_config_map: outcome.import.lacks_nginx_config_map,
+            mixed_gateways: choices.mixed_gateways,
+        };
+        if reliance != self.reliance {
+            self.reliance = reliance;
             self.knows_published = false;
             return Ok(Duration::ZERO);
         }

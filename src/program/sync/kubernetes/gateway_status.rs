@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use tradewind_import::kubernetes::{
-    Cluster, Condition, GATEWAY_GROUP, Gateways, Object, RouteState, Served,
+    Cluster, Condition, GATEWAY_GROUP, Gateways, Object, RouteState, Served, has_default_port,
     has_unknown_parameters, is_for_http, list,
 };
 
@@ -18,6 +18,10 @@ pub(super) const NOT_CHOSEN: (&str, &str) = (
     "the Gateway is not served, because it may be private",
     "name each Gateway that the fleet serves with --gateway (sync.gateways in the chart)",
 );
+
+/// The condition of a listener at another port than 80 and 443 whose Gateway has, or has had, one
+/// of those ports. It is how later processes know of a listener that has been removed.
+const MAY_BE_PRIVATE: &str = "tradewind.dev/MayBePrivate";
 
 /// The number of routes for each Gateway and name of a listener.
 type AttachedRoutes<'a> = BTreeMap<(&'a str, &'a str), usize>;
@@ -59,6 +63,12 @@ pub(super) fn not_chosen() -> Condition {
 /// Whether a `sync` has marked a Gateway as not chosen.
 pub(super) fn was_not_chosen(gateway: &Object) -> bool {
     list(&gateway.body["status"]["conditions"]).iter().any(|one| one["reason"] == NOT_CHOSEN_REASON)
+}
+
+/// Whether a `sync` has marked a listener of a Gateway as possibly private.
+pub(super) fn has_private_mark(gateway: &Object) -> bool {
+    let listeners = list(&gateway.body["status"]["listeners"]).iter();
+    listeners.flat_map(|it| list(&it["conditions"])).any(|one| one["type"] == MAY_BE_PRIVATE)
 }
 
 /// Whether neither this fleet nor another one serves a Gateway. A fleet that does so writes the
@@ -108,13 +118,22 @@ impl Context<'_> {
         };
         let mut all = list(&gateway.body["status"]["listeners"]).iter();
         let held = all.find(|held| held["name"] == listener["name"]).unwrap_or(&Value::Null);
-        let conditions =
-            [("Accepted", accepted), ("ResolvedRefs", resolved), ("Programmed", programmed)];
+        let mut conditions =
+            vec![("Accepted", accepted), ("ResolvedRefs", resolved), ("Programmed", programmed)];
+        let is_mixed = self.outcome.gateways.choices.mixed_gateways.contains(&gateway.full_name());
+        let may_be_private = is_mixed && is_for_http(listener) && !has_default_port(listener);
+        if may_be_private {
+            let message = "this port takes new routes only if --listener-port names it".to_owned();
+            let mark = Condition { holds: true, reason: "BesideDefaultPort", message };
+            conditions.push((MAY_BE_PRIVATE, mark));
+        }
+        let mut conditions = merged(gateway, held, &conditions, self.now);
+        conditions.retain(|one| may_be_private || one["type"] != MAY_BE_PRIVATE);
         json!({
             "name": listener["name"],
             "supportedKinds": kinds,
             "attachedRoutes": self.routes(gateway, listener),
-            "conditions": merged(gateway, held, &conditions, self.now),
+            "conditions": conditions,
         })
     }
 
@@ -122,7 +141,7 @@ impl Context<'_> {
         if !is_for_http(listener) {
             return Condition::fails("UnsupportedProtocol", "rules are for HTTP and HTTPS");
         }
-        if !self.outcome.gateways.choices.serves_port(listener)
+        if !self.outcome.gateways.serves_port(listener, gateway, self.cluster)
             && self.routes(gateway, listener) == 0
         {
             return Condition::fails(

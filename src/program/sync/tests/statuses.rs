@@ -198,7 +198,7 @@ fn an_invalid_listener_has_its_reason() {
             "False UnsupportedProtocol",
             "False ListenersNotValid",
         ),
-        ("port", json!(8080), "Accepted", "False PortUnavailable", "False ListenersNotValid"),
+        ("port", json!(8080), "Programmed", "True Programmed", "True Accepted"),
         ("allowedRoutes", other_kind, "ResolvedRefs", "False InvalidRouteKinds", "True Accepted"),
         ("port", json!(443), "Programmed", "True Programmed", "True Accepted"),
     ] {
@@ -212,12 +212,81 @@ fn an_invalid_listener_has_its_reason() {
     }
 }
 
+/// Replaces the listeners and the status of the Gateway `public`.
+fn listen_at(cluster: &mut Cluster, ports: &[u16], status: &Value) {
+    let listener = |port| json!({ "name": format!("at-{port}"), "port": port, "protocol": "HTTP" });
+    let listeners: Vec<Value> = ports.iter().map(listener).collect();
+    let spec = json!({ "gatewayClassName": "edge", "listeners": listeners });
+    put(cluster, "Gateway", "public", json!({ "spec": spec, "status": status }));
+}
+
+fn route_at(port: u16) -> Value {
+    let mut route = route(&["public"]);
+    route["spec"]["parentRefs"][0]["port"] = json!(port);
+    route
+}
+
+#[test]
+fn a_gateway_with_only_other_ports_takes_new_routes_unless_the_flag_names_another_port() {
+    let mut cluster = cluster();
+    listen_at(&mut cluster, &[8000, 8443], &Value::Null);
+    put(&mut cluster, "HTTPRoute", "web", route_at(8000));
+    for (listener_ports, accepted) in [
+        (vec![], "True Accepted"),
+        (vec![8000], "True Accepted"),
+        (vec![8443], "False PortUnavailable"),
+        (vec![80, 443], "False PortUnavailable"),
+    ] {
+        let flags = Choices { listener_ports, ..Choices::default() };
+        let choices = Entrances::new(flags).update(&cluster);
+        let status = gateway_status(&cluster, &choices, "public");
+        assert_eq!(state(&status["listeners"][0], "Accepted"), accepted, "{choices:?}");
+        assert_eq!(rules(&cluster, &choices).contains("id:"), accepted == "True Accepted");
+    }
+}
+
+#[test]
+fn removing_the_listener_at_port_80_publishes_no_other_one() {
+    let mut cluster = cluster();
+    listen_at(&mut cluster, &[80, 9000], &Value::Null);
+    put(&mut cluster, "HTTPRoute", "admin", route_at(9000));
+    // A published route keeps the listener accepted, so that condition cannot serve as the mark.
+    put(&mut cluster, "HTTPRoute", "web", route_at(9000));
+    cluster.published.rules.insert("default.web.01".into(), Vec::new());
+    let serves_admin = |cluster: &Cluster, sync: &mut Entrances| {
+        rules(cluster, &sync.update(cluster)).contains("id: default.admin.01")
+    };
+    let mut running = Entrances::new(Choices::default());
+    assert!(!serves_admin(&cluster, &mut running));
+    let status = gateway_status(&cluster, &running.update(&cluster), "public");
+
+    listen_at(&mut cluster, &[9000], &Value::Null);
+    assert!(!serves_admin(&cluster, &mut running), "even if it may not write statuses");
+    listen_at(&mut cluster, &[9000], &status);
+    let mut restarted = Entrances::new(Choices::default());
+    assert!(!serves_admin(&cluster, &mut restarted));
+    let status = gateway_status(&cluster, &restarted.update(&cluster), "public");
+    listen_at(&mut cluster, &[9000], &status);
+    assert!(!serves_admin(&cluster, &mut Entrances::new(Choices::default())), "the mark stays");
+    let flags = Choices { listener_ports: vec![9000], ..Choices::default() };
+    assert!(serves_admin(&cluster, &mut Entrances::new(flags)));
+}
+
+#[test]
+fn a_gateway_that_moves_from_port_80_to_another_one_takes_new_routes() {
+    let mut cluster = cluster();
+    put(&mut cluster, "HTTPRoute", "web", route_at(8000));
+    let mut running = Entrances::new(Choices::default());
+    let status = gateway_status(&cluster, &running.update(&cluster), "public");
+    listen_at(&mut cluster, &[8000], &status);
+    assert!(rules(&cluster, &running.update(&cluster)).contains("id: default.web.01"));
+}
+
 #[test]
 fn a_listener_at_another_port_keeps_only_the_hosts_that_are_published() {
     let mut cluster = cluster();
-    let spec = json!({ "gatewayClassName": "edge", "listeners": [{ "port": 8080 }] });
-    put(&mut cluster, "Gateway", "public", json!({ "spec": spec }));
-    let mut web = route(&["public"]);
+    listen_at(&mut cluster, &[80, 8080], &Value::Null);
+    let mut web = route_at(8080);
     web["spec"]["hostnames"] = json!(["old.example", "new.example"]);
     put(&mut cluster, "HTTPRoute", "web", web);
     assert!(!rules(&cluster, &Choices::default()).contains("id:"));
