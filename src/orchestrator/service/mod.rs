@@ -24,6 +24,7 @@ mod status;
 mod strict;
 mod sync;
 mod token_limits;
+mod token_names;
 mod tokens;
 mod uploads;
 mod write_trace;

@@ -123,6 +123,11 @@ impl Identities {
         u32::try_from(meant.count()).unwrap_or(u32::MAX)
     }
 
+    /// Whether revoking this name would revoke a node.
+    pub(super) fn is_node_name(&self, name: &NodeId, tokens: &[TokenRecord]) -> bool {
+        self.known_names(tokens).look_up(name).is_node
+    }
+
     fn known_names(&self, tokens: &[TokenRecord]) -> KnownNames {
         let mut known = KnownNames::default();
         for record in self.records.view().ledger.records_from("", JOINED) {

@@ -92,12 +92,13 @@ impl Identities {
         Ok(Some(issuer))
     }
 
-    /// Stores and logs the record of a new token.
+    /// Stores and logs the record of a new token, if its issuer may use that name.
     pub(super) async fn record_token(
         &self,
         record: &TokenRecord,
         caller: Option<&Caller>,
     ) -> Result<(), Status> {
+        self.check_name(record)?;
         let token = token_message(record, TokenState::Valid);
         let message = format!("issued a token for {} {}", token.role, token.holder);
         let note = CommitNote::new(&record.issuer, &message);
@@ -105,6 +106,14 @@ impl Identities {
         let written = self.records.write(Write { intents, note, ..Write::default() }).await;
         written.map_err(|error| status::failed(&error))?;
         self.check_caller(caller)?;
+        // Another call, perhaps at another orchestrator, may have taken the name meanwhile.
+        if let Err(refusal) = self.check_name(record) {
+            let note = CommitNote::new("", "removes the record of a refused token");
+            let intents = vec![intent(record, Body::Retired)];
+            let removed = self.records.write(Write { intents, note, ..Write::default() }).await;
+            removed.map_err(|error| status::failed(&error))?;
+            return Err(refusal);
+        }
         tracing::info!(
             holder = token.holder, role = token.role, issuer = token.issuer, serial = token.serial,
             prefixes = ?token.prefixes, hosts = ?token.hosts, pools = ?token.pools,

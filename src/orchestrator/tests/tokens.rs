@@ -14,7 +14,9 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::marks::revocation_of_writer;
 use tradewind_platform::identity::grant::Grant;
 use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
-use tradewind_proto::v1::{CreateTokenRequest, ListTokensRequest, RevokeRequest};
+use tradewind_proto::v1::{
+    CreateGroupTokenRequest, CreateTokenRequest, ListTokensRequest, RevokeRequest,
+};
 use tradewind_rules::wire::document::rules_from_yaml_or_json;
 use tradewind_test_support::seeds;
 
@@ -72,6 +74,10 @@ fn operator(name: &str, valid_ms: u64) -> CreateTokenRequest {
         valid_ms,
         ..Default::default()
     }
+}
+
+fn limited(name: &str) -> CreateTokenRequest {
+    CreateTokenRequest { write: vec!["shop-".to_owned()], ..operator(name, HOUR_MS) }
 }
 
 fn random_request(rng: &mut ChaCha8Rng) -> CreateTokenRequest {
@@ -230,10 +236,6 @@ async fn all_pages_list_each_token_once_and_expired_records_are_removed() {
 #[tokio::test]
 async fn a_chain_of_tokens_is_bounded_and_its_signatures_at_nodes_end_with_its_first_holder() {
     let cluster = Cluster::start().await;
-    let limited = |name: &str| CreateTokenRequest {
-        write: vec!["shop-".to_owned()],
-        ..operator(name, HOUR_MS)
-    };
     let mut token = cluster.operator.clone();
     for name in "a a a b c d e f g h i".split(' ') {
         token = issue(&cluster, &token, limited(name)).await.unwrap();
@@ -263,4 +265,61 @@ async fn a_token_that_a_revoked_operator_made_at_a_restored_store_is_an_error() 
     let [finding] = &found()[..] else { panic!("{:?}", found()) };
     assert!(finding.text.contains("for cleo"), "{finding:?}");
     assert!(revoke(&cluster, "cleo").await && found().is_empty());
+}
+
+#[tokio::test]
+async fn a_limited_operator_cannot_take_the_name_of_a_node_or_of_another_issuers_token() {
+    let cluster = Cluster::start().await;
+    let make = async |by: &str, name: &str| issue(&cluster, by, limited(name)).await;
+    let shop = make(&cluster.operator, "shop").await.unwrap();
+    let bank = make(&cluster.operator, "bank").await.unwrap();
+    let intern = make(&shop, "intern").await.unwrap();
+    make(&bank, "ci").await.unwrap();
+    let for_node = |name| CreateTokenRequest { role: "node".to_owned(), ..operator(name, HOUR_MS) };
+    issue(&cluster, &cluster.operator, for_node("invited")).await.unwrap();
+    let join_token = issue(&cluster, &cluster.operator, for_node("fra1")).await.unwrap();
+    cluster.join(&join_token).await.unwrap();
+    let group =
+        CreateGroupTokenRequest { group: "edge".into(), valid_ms: HOUR_MS, ..Default::default() };
+    let of_group = cluster.join(&cluster.token(group).await.unwrap()).await.unwrap();
+    let of_group = cluster.identity(&of_group).name;
+
+    let records = token_records(&cluster.ledger(), "").count();
+    for name in ["ci", "bank", "fra1", "invited", &of_group] {
+        assert_eq!(make(&shop, name).await.unwrap_err().code(), Code::AlreadyExists, "{name}");
+    }
+    assert_eq!(make(&intern, "shop").await.unwrap_err().code(), Code::AlreadyExists);
+    assert_eq!(token_records(&cluster.ledger(), "").count(), records);
+}
+
+#[tokio::test]
+async fn a_limited_operator_renews_its_tokens_and_may_use_a_name_that_is_free_again() {
+    let cluster = Cluster::start().await;
+    let make = async |by: &str, name: &str| issue(&cluster, by, limited(name)).await.unwrap();
+    let shop = make(&cluster.operator, "shop").await;
+    let bank = make(&cluster.operator, "bank").await;
+    let ci = make(&shop, "ci").await;
+    make(&ci, "ci").await;
+    // An operator without limits may use any name, which does not stop the renewals.
+    make(&cluster.operator, "ci").await;
+    for renewed in [make(&shop, "shop").await, make(&cluster.operator, "shop").await] {
+        make(&renewed, "ci").await;
+    }
+
+    assert!(revoke(&cluster, "ci").await);
+    make(&bank, "ci").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_two_teams_that_ask_for_one_name_at_once_only_one_gets_it() {
+    let cluster = Cluster::start().await;
+    let shop = issue(&cluster, &cluster.operator, limited("shop")).await.unwrap();
+    let bank = issue(&cluster, &cluster.operator, limited("bank")).await.unwrap();
+    for name in NAMES {
+        let ask = |team| issue(&cluster, team, limited(name));
+        let (of_shop, of_bank) = tokio::join!(ask(&shop), ask(&bank));
+        assert_ne!(of_shop.is_ok(), of_bank.is_ok(), "{of_shop:?} {of_bank:?}");
+        let ledger = cluster.ledger();
+        assert_eq!(token_records(&ledger, "").filter(|it| it.identity.name == name).count(), 1);
+    }
 }

@@ -127,8 +127,11 @@ fn a_limited_token_takes_no_host_and_no_rule_of_others() {
         for arguments in [&for_node[..], &["revoke", "fra1"], &["drain", "fra1"]] {
             shop.may_not(arguments, "affects all hosts");
         }
-        shop.may(&["token", "ci", "--role", "writer", "--prefix", "shop-"]);
     }
+    let for_pipeline = |name| ["token", name, "--role", "writer", "--prefix", "shop-"];
+    by_prefix.may(&for_pipeline("ci"));
+    by_host.may_not(&for_pipeline("ci"), "choose another name, such as b-ci");
+    by_host.may(&for_pipeline("b-ci"));
     let bank = Holder::new(&cluster, "c", &["--host", "bank.example"]);
     bank.may(&["rollout", "abort", "bank"]);
     bank.may(&["rule", "restore", "bank"]);

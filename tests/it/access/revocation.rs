@@ -28,7 +28,8 @@ fn tokens_are_listed_and_those_of_a_limited_operator_end_with_it() {
     let anna = cluster.ok(&["token", "anna", "--role", "operator"]);
     let lead = with(&cluster, &anna, "token lead --role operator --host shop.test --valid 1h");
     let spare = with(&cluster, &lead, "token spare --valid 365d");
-    let namesake = with(&cluster, &lead, "token anna");
+    let namesake = with(&cluster, &lead, "token bert");
+    let bert = with(&cluster, &anna, "token bert");
     let deploy = with(&cluster, &anna, "token deploy --role writer --pool prod/*");
 
     let listed: Vec<Value> = serde_json::from_str(&cluster.ok(&["tokens", "-o", "json"])).unwrap();
@@ -55,6 +56,7 @@ fn tokens_are_listed_and_those_of_a_limited_operator_end_with_it() {
     assert!(said.contains("revoked too") && said.contains("spare"), "{said}");
     status_is(&spare, 401);
     status_is(&namesake, 401);
+    status_is(&bert, 200);
     status_is(&anna, 200);
 
     let misspelt = cluster.run(&["revoke", "ana"]);

@@ -1,0 +1,58 @@
+//! Keeps a limited operator from giving a token a name that belongs to somebody else.
+//!
+//! A revocation applies to a name. If two teams shared one, revoking the token of one team would
+//! stop the other. Invariant: an issuer can always renew its own token, and the valid ones that
+//! it has made.
+
+use tonic::Status;
+use tradewind_platform::identity::name::Identity;
+use tradewind_platform::identity::token_record::{TokenRecord, TokenState};
+
+use super::identity::Identities;
+use super::token_limits::holder_name;
+
+impl Identities {
+    /// Refuses a token of a limited operator that has the name of a node, or of another issuer's
+    /// valid token. Once the token has a record, later records are ignored, so the first one wins.
+    pub(super) fn check_name(&self, new: &TokenRecord) -> Result<(), Status> {
+        let Identity { name, issuers, .. } = &new.identity;
+        if issuers.is_empty() || new.issuer == *name {
+            return Ok(());
+        }
+        let recorded = self.written(&new.id());
+        let mut tokens = self.tokens();
+        tokens.retain(|token| token.serial != new.serial);
+        tokens.retain(|token| recorded.is_none() || self.written(&token.id()) <= recorded);
+        let owners: Vec<Vec<&str>> = tokens
+            .iter()
+            .filter(|token| !token.is_of_group())
+            .filter_map(|token| Some((token, issuers_of(name, &token.identity)?)))
+            .filter(|(token, _)| self.token_state(token) == TokenState::Valid)
+            .map(|(_, issuers)| issuers)
+            .collect();
+        let own: Vec<&str> = issuers.iter().map(|issuer| issuer.name.as_str()).collect();
+        if owners.contains(&own) {
+            return Ok(());
+        }
+        // The token of an issuer has no record if a release before 0.3.0 made it.
+        let is_taken = !owners.is_empty()
+            || own.contains(&name.as_str())
+            || self.is_node_name(&holder_name(name)?, &tokens);
+        if is_taken {
+            return Err(Status::already_exists(format!(
+                "the name {name} belongs to a node or to a token of another issuer, and `tradewind \
+                 revoke {name}` would revoke both: choose another name, such as {}-{name}",
+                new.issuer
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// The limited operators through whom a token has got this name, as that of its holder or of one
+/// of its issuers. None if revoking the name would not revoke the token.
+fn issuers_of<'a>(name: &str, token: &'a Identity) -> Option<Vec<&'a str>> {
+    let issuers = token.issuers.iter().map(|issuer| issuer.name.as_str());
+    let before: Vec<&str> = issuers.take_while(|issuer| *issuer != name).collect();
+    (before.len() < token.issuers.len() || token.name == name).then_some(before)
+}
