@@ -1,6 +1,6 @@
 //! Real processes of the binary on free ports, and the little that tests need to talk to them.
 
-use std::fs::File;
+use std::fs::{DirEntry, File};
 use std::io::{BufRead, BufReader, Read, Seek, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
@@ -15,6 +15,9 @@ use serde_json::Value;
 /// How long a test waits for something that must happen. It only ends a test that would hang:
 /// claims about speed belong in simulations and benchmarks.
 pub const DEADLINE: Duration = Duration::from_secs(60);
+
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A process that ends with the test; of one that fails, the last words are shown.
 pub struct Process {
@@ -81,10 +84,21 @@ impl Process {
         self.child.wait().expect("it is gone");
     }
 
-    /// A signal by its name.
+    /// A signal by its name. After `STOP` the process is frozen when this returns.
     pub fn signal(&self, name: &str) {
         let pid = self.child.id().to_string();
         Command::new("kill").args(["-s", name, &pid]).status().expect("kill is there");
+        if name == "STOP" {
+            // The other threads go on until one of them has been scheduled to take the signal.
+            eventually(DEADLINE, "all threads stop", || self.is_stopped().then_some(()));
+        }
+    }
+
+    fn is_stopped(&self) -> bool {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.child.id()));
+        let status = |thread: DirEntry| std::fs::read_to_string(thread.path().join("status")).ok();
+        let mut statuses = threads.expect("Linux says").flatten().filter_map(status);
+        statuses.all(|status| status.contains("State:\tT"))
     }
 
     /// Waits until it ends by itself; its exit code.
@@ -184,11 +198,13 @@ const LAST_WORDS: usize = 20;
 pub fn eventually<T>(most: Duration, what: &str, mut claim: impl FnMut() -> Option<T>) -> T {
     let begun = Instant::now();
     loop {
+        let asked = Instant::now();
         if let Some(found) = claim() {
             return found;
         }
         assert!(begun.elapsed() < most, "not within {most:?}: {what}");
-        std::thread::sleep(Duration::from_millis(10));
+        // Many claims run a command, and must leave the processor to the servers and other tests.
+        std::thread::sleep((4 * asked.elapsed()).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
     }
 }
 
