@@ -38,9 +38,11 @@ fn hedged(target: &Value) -> (Value, Arc<AtomicUsize>) {
 }
 
 fn assert_one_copy_wins(bed: &Bed, attempts: &AtomicUsize) {
-    // The last responses are quicker than the median, also on a busy machine.
-    let usual = (0..MIN_RESPONSES).map(|number| format!("usual/{number}"));
-    let quick = (0..12).map(|number| format!("quick/{number}"));
+    // The last responses are quicker than the median, also on a busy machine. Hedging begins only
+    // after them, so a pause of the machine cannot spend the budget on another copy.
+    const QUICK: u16 = 12;
+    let usual = (0..MIN_RESPONSES - QUICK).map(|number| format!("usual/{number}"));
+    let quick = (0..QUICK).map(|number| format!("quick/{number}"));
     with_runtime(async {
         let client = connect(bed, &h2::client::Builder::new()).await;
         for path in usual.chain(quick).chain(["late".to_owned(), "beside-the-loser".to_owned()]) {
