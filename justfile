@@ -12,11 +12,12 @@ list:
 [group('checks')]
 check: lint test
 
-# Formatting, Clippy, ruff, mypy and shellcheck
+# Formatting, Clippy, rustdoc, ruff, mypy and shellcheck
 [group('checks')]
 lint:
     cargo fmt --check
     cargo clippy --all-targets --all-features -- -D warnings
+    RUSTDOCFLAGS="-D warnings" cargo doc --no-deps
     .ci/lint
 
 # Unit tests, integration tests and simulations; `just test -p tradewind-proxy` tests one crate
