@@ -1,7 +1,7 @@
 # One image for every role: the static binary, two folders to mount over, nothing else.
 #
 #   docker build .                               builds the binary inside, with packaging/pgo.sh
-#   docker build --build-arg PROFILE=release .   builds it once with this Cargo profile, as Compose does
+#   docker build --build-arg PROFILE=release .   builds it once with this Cargo profile
 #   docker build --target prebuilt .             takes the one in dist/image/ (see packaging/image.sh)
 #
 # Plain instructions only, so that the classic builder and BuildKit give the same image.

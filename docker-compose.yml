@@ -4,7 +4,8 @@
 #   docker-compose exec orchestrator tradewind token --show       prints the token
 #   docker-compose run --rm cli status                            runs any command against the fleet
 #
-# docs/start/demo.md has a tour. TRADEWIND_IMAGE names an image that is there already.
+# docs/start/demo.md has a tour. TRADEWIND_IMAGE names an image that is there already. The image that
+# this file builds optimises only the request path; TRADEWIND_PROFILE=release optimises everything.
 #
 # All ports listen beyond loopback inside the network, so every control port requires the cluster
 # token, which the first service creates. Ports are published on this machine's loopback:
@@ -63,7 +64,7 @@ services:
       context: .
       args:
         BASE: ${TRADEWIND_BASE:-rust:1.95-bookworm}
-        PROFILE: ${TRADEWIND_PROFILE:-release}
+        PROFILE: ${TRADEWIND_PROFILE:-compose}
     command: ["token", "--out", "/run/tradewind/token"]
     healthcheck: { disable: true }
     volumes: ["token:/run/tradewind"]

@@ -8,7 +8,7 @@
 # token: docker-compose -f docs/examples/ha.yml exec orchestrator1 tradewind token --show
 
 x-tradewind: &tradewind
-  image: ${TRADEWIND_IMAGE:-tradewind:local}
+  image: ${TRADEWIND_IMAGE:-tradewind:dist}
   mem_limit: 512m
   pids_limit: 256
   read_only: true

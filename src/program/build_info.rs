@@ -30,12 +30,16 @@ pub(crate) fn local_orchestrator(data: impl Into<PathBuf>) -> OrchestratorOption
     complete(OrchestratorOptions::local(data))
 }
 
-/// The warning of servers and benchmarks in a build without optimisation; none in other builds.
+/// The warning of servers and benchmarks in the profiles `dev` and `compose`; none in other builds.
 pub(crate) fn unoptimised_warning() -> Option<&'static str> {
-    (env!("TRADEWIND_OPT_LEVEL") == "0").then_some(
+    let warning = if cfg!(debug_assertions) {
         "this build is not optimised, and is many times slower than a release: for production \
-         and benchmarks, run `cargo install --locked --profile dist --path .`",
-    )
+         and benchmarks, run `cargo install --locked --profile dist --path .`"
+    } else {
+        "this build is not optimised outside the request path: for production and benchmarks, \
+         build the image with `docker build .`"
+    };
+    (env!("TRADEWIND_OPT_LEVEL") == "0").then_some(warning)
 }
 
 /// Sets up the log of a server, and warns in it if this build is not optimised.
