@@ -1,5 +1,7 @@
 //! Attaches a route to the listeners of the Gateways that this fleet serves.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use super::gateways::{Gateways, ParentGateway, is_for_http};
@@ -57,6 +59,8 @@ pub(super) struct Attachment {
     pub(super) hosts: Vec<ServedHost>,
     /// Why a listener or a parent does not serve the route.
     pub(super) notes: Vec<Note>,
+    /// The ports of the listeners that serve it.
+    ports: BTreeSet<u64>,
 }
 
 impl Attachment {
@@ -80,7 +84,23 @@ impl Attachment {
             }
             attachment.serve(common_hosts(route, None), false, &notes);
         }
+        if cluster.is_live() {
+            attachment.note_excluded_port(&gateways.choices.listener_ports);
+        }
         attachment
+    }
+
+    /// A published route stays so although the flag excludes its port, because the flag may only be
+    /// incomplete. The operator has to learn that the route is public.
+    fn note_excluded_port(&mut self, named: &[u16]) {
+        let Some(port) = self.ports.first() else { return };
+        if !named.is_empty() && !named.iter().any(|it| self.ports.contains(&u64::from(*it))) {
+            self.notes.push(Note::fault(
+                format!("it is still public, although --listener-port leaves out its port {port}"),
+                "add that port to --listener-port; or, to withdraw the route, stop sync, delete \
+                 its rules with `tradewind rule delete`, and start sync again",
+            ));
+        }
     }
 
     fn add_gateway(
@@ -174,6 +194,7 @@ impl Attachment {
             notes.extend(listener_settings::notes(object, listener));
             notes.extend(listener_settings::policy_notes(gateway, name, policies));
             self.serve(hosts, listener["protocol"] == "HTTPS", &notes);
+            self.ports.extend(listener["port"].as_u64());
             parent.listeners.push(name.unwrap_or_default().to_owned());
         }
         if parent.listeners.is_empty() {

@@ -10,6 +10,7 @@ use super::status::{Patch, patches};
 use super::status_writer::StatusWriter;
 use super::tests::{serve, state};
 use super::translator::outcome;
+use super::warnings::Warnings;
 
 const CONTROLLER: &str = "example.com/edge";
 
@@ -295,6 +296,26 @@ fn a_listener_at_another_port_keeps_only_the_hosts_that_are_published() {
     assert!(kept.contains("old.example") && !kept.contains("new.example"), "{kept}");
     let named = Choices { listener_ports: vec![8080], ..Choices::default() };
     assert!(rules(&cluster, &named).contains("new.example"));
+}
+
+#[test]
+fn check_names_a_route_that_stays_public_at_a_port_that_the_flag_leaves_out() {
+    let mut cluster = cluster();
+    listen_at(&mut cluster, &[80, 9000], &Value::Null);
+    cluster.published.rules.insert("default.web.01".into(), Vec::new());
+    for (web, listener_ports, is_named) in [
+        (route_at(9000), vec![80, 443], true),
+        (route_at(9000), vec![80, 9000], false),
+        (route_at(9000), vec![], false),
+        (route(&["public"]), vec![80], false),
+    ] {
+        put(&mut cluster, "HTTPRoute", "web", web);
+        let choices = Choices { listener_ports, ..Choices::default() };
+        assert!(rules(&cluster, &choices).contains("id: default.web.01"));
+        let warnings = Warnings::of(&cluster, &outcome(&cluster, &choices, "")).for_check();
+        let is_about_port = |cause: &str| cause.contains("still public") && cause.contains("9000");
+        assert_eq!(warnings.iter().any(|it| is_about_port(&it.cause)), is_named, "{choices:?}");
+    }
 }
 
 #[test]
