@@ -12,8 +12,9 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::protocol::follow::Hello;
 use tradewind_model::record_kind::RecordKind;
+use tradewind_model::rule::RULE_FORMAT;
 use tradewind_model::rule::outline::OutlineReader;
-use tradewind_rules::wire::balance_use::{HEDGE_FORMAT, StickyUse, balance_field, sticky_use};
+use tradewind_rules::wire::balance_use::{StickyUse, balance_field, sticky_use};
 use tradewind_rules::wire::protection::{StoredRules, newest};
 
 /// A rule has a field for the choice of targets, which some nodes do not know. Nothing was written.
@@ -36,7 +37,7 @@ pub(crate) fn check_formats(
     followers: &Followers,
 ) -> Result<(), BalanceUnknown> {
     let nodes = followers.iter().map(|follower| &follower.hello);
-    let older: Vec<&Hello> = nodes.filter(|node| node.rule_format < HEDGE_FORMAT).collect();
+    let older: Vec<&Hello> = nodes.filter(|node| node.rule_format < RULE_FORMAT).collect();
     if older.is_empty() {
         return Ok(());
     }

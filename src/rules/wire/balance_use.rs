@@ -16,7 +16,7 @@ const BALANCE_FORMAT: u32 = 6;
 /// The one that introduced `targetTls`.
 const TARGET_TLS_FORMAT: u32 = 8;
 /// The one that introduced `retry.hedge`.
-pub const HEDGE_FORMAT: u32 = 9;
+const HEDGE_FORMAT: u32 = 9;
 
 /// The sticky cookie of a rule.
 #[derive(Debug)]
