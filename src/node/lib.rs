@@ -1,9 +1,11 @@
 //! The proxy process: the tasks, sockets and files around a node's engine.
 //!
-//! Begin with [`Node`] and [`NodeOptions`]. [`lifecycle`] starts and ends a node, and `driver` owns the
-//! engine. [`subscriber`] and `peers` send requests for it, `peer_server` receives them, `disk` stores its
-//! state, and `activation` applies its rules to traffic. [`joining`] gets its certificate. There is no
-//! global state: tests and the demo run many nodes in one process.
+//! Begin with [`Node`] and [`NodeOptions`]. [`lifecycle`] starts and ends a node, [`joining`] gets its
+//! certificate, and [`subscriber`] follows its orchestrator. There is no global state: tests and the
+//! demo run many nodes in one process.
+//!
+//! The rest is private, so read its source. `driver` owns the engine, `peers` sends requests for it,
+//! `peer_server` receives them, `disk` stores its state, and `activation` applies its rules to traffic.
 //!
 //! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
 

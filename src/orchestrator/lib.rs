@@ -1,8 +1,10 @@
 //! The orchestrator, which orders and signs the writes of rules, and streams them to the nodes.
 //!
-//! Begin with [`Orchestrator`] and [`OrchestratorOptions`]. A write goes through a gRPC `service` to the
-//! driver in `commit`, which decides, stores, signs and publishes it. The session of each node takes it
-//! from there. [`keeping`] has backup and recovery. Several orchestrators may run in one process.
+//! Begin with [`Orchestrator`] and [`OrchestratorOptions`]. [`keeping`] has backup and recovery. Several
+//! orchestrators may run in one process.
+//!
+//! The rest is private, so read its source. A write goes through a gRPC `service` to the driver in
+//! `commit`, which decides, stores, signs and publishes it. The session of each node takes it from there.
 //!
 //! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
 

@@ -1,4 +1,9 @@
 //! Which rule and which target a request goes to.
+//!
+//! To find the rule, put each [`table::Route`] into a [`table::Table`], and look up a
+//! [`matcher::MatchInput`]. To choose a target, keep a [`cell::TargetCell`] for each target and a
+//! [`selector::Selector`] for each rule. Call [`pick::pick`], and then report the attempt with
+//! [`begin_for`](cell::TargetCell::begin_for) and [`finish`](cell::TargetCell::finish).
 
 pub mod budget {
     pub use tradewind_routing::compat::Budget;

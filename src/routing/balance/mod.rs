@@ -42,13 +42,16 @@
 //! Only the latency policy notices a hang, and it needs no timeout for that. Under other policies a
 //! target loses its traffic only when timeouts eject it, or when its health check fails.
 //!
-//! 1. From the third overdue request on, the other targets of its place get all ordinary requests.
+//! 1. Each waiting request is load, so the other targets of its place take over from the first one on.
+//!    With little traffic, that may be all that happens. From the third overdue request on, the target
+//!    gets no ordinary requests while its place has another one.
 //! 2. If all targets of the place hang, its cost grows with the duration of the hang. Requests move to a
 //!    farther place as soon as that costs less.
 //! 3. The requests that already wait stay there until their timeout, unless [`hedge`] sends a copy. The
 //!    hang itself ejects nothing, but timeouts are failures, and several in a row do.
-//! 4. Explorations still go to the target. One that can be retried elsewhere gets only the short time of
-//!    [`TargetCell::trial`].
+//! 4. Explorations still go to the target, and by default their clients wait for the rule's whole
+//!    timeout. If the rule retries timeouts (`"504"` in `retry.on`), an exploration gets only the short
+//!    time of [`TargetCell::trial`], and is then retried elsewhere.
 //! 5. Any response ends the hang. The target returns with a slow start, which limits its requests at first.
 //!
 //! # Example
