@@ -115,7 +115,7 @@ impl Freshness {
     }
 
     /// The freshness of a response with this status under a rule's `staleWhileRevalidate` and `errorTtl`.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     #[must_use]
     pub fn under_rule(
         mut self,

@@ -135,7 +135,7 @@ impl Stamps {
 
     /// Shrinks the table towards `size` bytes. The hosts whose purges take the most memory get one hard
     /// purge of everything in their place, with the same limit to rules.
-    #[doc(hidden)]
+    #[cfg_attr(not(doc), doc(hidden))]
     pub fn shrink_to(&mut self, size: usize) {
         let mut excess = self.size.saturating_sub(size);
         let all = scope_key(&PurgeScope::All);
