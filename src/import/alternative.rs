@@ -104,7 +104,7 @@ pub(super) fn negations(alternative: &Alternative) -> impl Iterator<Item = &Alte
     list(alternative, "not").iter().filter_map(Value::as_object)
 }
 
-/// Decides between rules with the same host and path, as `routing::matcher::Rank` does: the greater one
+/// Decides between rules with the same host and path, as `routing::matching::matcher::Rank` does: the greater one
 /// takes a request. The second part is the number of further conditions, which each `not` raises.
 pub(super) fn condition_rank(alternative: &Alternative) -> ((bool, bool, usize, usize), usize) {
     let count = |key: &str| match alternative.get(key) {

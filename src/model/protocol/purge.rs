@@ -27,7 +27,7 @@ pub struct Purge {
 }
 
 /// Which responses of a host a purge covers. Paths are those that clients send, in the form of
-/// `routing::matcher::normal`.
+/// `routing::matching::matcher::normal`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PurgeScope {
     /// One path.
@@ -53,7 +53,7 @@ pub struct PurgeSubject<'a> {
     pub rule: &'a str,
     /// In lower case, without port and trailing dot.
     pub host: &'a str,
-    /// In the form of `routing::matcher::normal`.
+    /// In the form of `routing::matching::matcher::normal`.
     pub path: &'a str,
     /// Without its `?`.
     pub query: Option<&'a str>,

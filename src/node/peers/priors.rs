@@ -1,6 +1,6 @@
 //! Imports latency estimates from neighbours for targets that this node has not measured yet.
 //!
-//! Asks a few neighbours at distinct distances, the nearest first. `routing::prior` limits and
+//! Asks a few neighbours at distinct distances, the nearest first. `routing::balance::prior` limits and
 //! weights their estimates. The task is active only while there are targets without measurements.
 
 use std::collections::{BTreeMap, HashMap};

@@ -19,7 +19,7 @@ pub struct Identity {
     /// Of a node; empty when it has none.
     pub region: String,
     /// Beginnings of the ids of rules that it may write; none means any. For a node of a group the
-    /// first one names the group instead (`model::group`).
+    /// first one names the group instead (`model::protocol::group`).
     pub writes: Vec<String>,
     /// Hosts that its rules may be for; none means any (`hosts`). Its pools are here, too (`pools`).
     pub hosts: Vec<String>,

@@ -1,4 +1,4 @@
-//! Applies `routing::parents` to one target of a rule, for fetches and for `explain`.
+//! Applies `routing::cache::parents` to one target of a rule, for fetches and for `explain`.
 
 use std::sync::Arc;
 

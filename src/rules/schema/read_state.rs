@@ -1,7 +1,7 @@
 //! What the reader keeps from one rule of a document to the next: whether the rules are new, how
 //! much memory their path expressions take once compiled, and how much work hints have taken.
 //!
-//! Only counts; `routing::expression` says what an expression takes. Once a limit is exceeded,
+//! Only counts; `routing::matching::expression` says what an expression takes. Once a limit is exceeded,
 //! nothing more is compiled: a document within every other limit could otherwise take hours.
 
 use std::sync::Arc;

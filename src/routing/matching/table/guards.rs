@@ -2,7 +2,7 @@
 //! although another rule takes it.
 //!
 //! A site applies to every request of its hosts. A rule applies if it may match some reading of the
-//! request (`routing::protection`), unless the rule that takes this reading has precedence over it.
+//! request (`routing::matching::protection`), unless the rule that takes this reading has precedence over it.
 //! For a host without protection, a look-up costs what the look-up of the host does.
 
 use std::cmp::Ordering;
