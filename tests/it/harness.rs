@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use tokio::net::TcpSocket;
 
 /// How long a test waits for something that must happen. It only ends a test that would hang:
 /// claims about speed belong in simulations and benchmarks.
@@ -186,9 +187,26 @@ pub fn free_ports(count: usize) -> Vec<SocketAddr> {
     let next = || 20_000 + first.wrapping_add(GIVEN.fetch_add(1, Relaxed)) % 12_000;
     std::iter::repeat_with(next)
         .map(|port| SocketAddr::from(([127, 0, 0, 1], port as u16)))
-        .filter(|at| TcpListener::bind(at).is_ok())
+        .filter(|at| probe_port(*at).is_ok())
         .take(count)
         .collect()
+}
+
+/// Binds a port without listening. A process that another test starts meanwhile holds a copy of the
+/// socket until it executes its program, and a listening copy would keep the port from its user.
+fn probe_port(address: SocketAddr) -> std::io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    Ok(socket)
+}
+
+#[test]
+fn a_probe_finds_a_listener_but_blocks_none() {
+    let address = free_ports(1)[0];
+    let _copy_in_another_process = probe_port(address).unwrap();
+    let _listener = TcpListener::bind(address).unwrap();
+    assert!(probe_port(address).is_err());
 }
 
 /// Lines of a process's log that are shown when its test fails.
