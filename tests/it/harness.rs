@@ -182,7 +182,7 @@ pub fn skip(reason: &str) {
 /// those who ask for any: between this and the listening other tests go on.
 pub fn free_ports(count: usize) -> Vec<SocketAddr> {
     static GIVEN: AtomicU32 = AtomicU32::new(0);
-    // Another run of the tests begins elsewhere.
+    // Another run of the tests begins elsewhere. `demo` and `bench` choose ports below this range.
     let first = std::process::id().wrapping_mul(97);
     let next = || 20_000 + first.wrapping_add(GIVEN.fetch_add(1, Relaxed)) % 12_000;
     std::iter::repeat_with(next)

@@ -44,8 +44,8 @@ static NEXT: LazyLock<Mutex<u16>> =
     LazyLock::new(|| Mutex::new(rand::random_range(LOWEST..HIGHEST)));
 /// Above the well-known ports.
 const LOWEST: u16 = 10_000;
-/// The start of the range from which Linux assigns ports (ip_local_port_range).
-const HIGHEST: u16 = 32_768;
+/// The tests that run a demo or a benchmark choose their own ports from here on.
+const HIGHEST: u16 = 20_000;
 
 #[cfg(test)]
 mod tests {
