@@ -45,6 +45,8 @@ SCENARIOS = {
     "hanging": "Four distances, one target hangs",
     "dead": "Four distances, one target closes connections",
     "mixed": "Four distances, one request in ten takes 1.5 s",
+    "stalling": "Four distances, a quarter of the near requests stall",
+    "overloaded": "Four distances, the near targets are at 130 % load",
 }
 WORKS = {
     "keepalive": "{size}",

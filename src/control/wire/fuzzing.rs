@@ -167,7 +167,7 @@ fn json(bytes: &[u8]) -> bool {
     if let Ok(rows) = latency_info_from_json(bytes) {
         found = true;
         assert!(rows.len() <= limits::LATENCY_ROWS);
-        let written = latency_info_to_json(&rows, &Default::default(), &Default::default());
+        let written = latency_info_to_json(&rows, &Default::default(), &Default::default(), None);
         let again = latency_info_from_json(&written);
         let again = again.expect("rows");
         assert_eq!(again.len(), rows.len());

@@ -1,6 +1,6 @@
 //! GET /v1/explain: what this node would do with a request, and the state of the rule's targets.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::extract::{RawQuery, State};
@@ -15,6 +15,7 @@ use tradewind_proxy::phases::explain;
 use tradewind_proxy::phases::explain::NodeState;
 use tradewind_proxy::phases::explain::described_request::described_request;
 use tradewind_proxy::phases::explain::json::explanation_document;
+use tradewind_proxy::phases::explain::places::{self, round};
 use tradewind_proxy::phases::explain::targets::ExplainedTarget;
 use tradewind_routing::balance::explain::Explained;
 use tradewind_rules::wire::combined_settings::Level;
@@ -49,7 +50,8 @@ fn answer(server: &PeerState, request: &Request<()>) -> ExplanationDocument {
         clock: server.clock,
         https_port: tls.and_then(|tls| tls.redirect_port),
     };
-    let mut found = explain::explain(&server.published.load_full(), request, Some(node));
+    let routes = server.published.load_full();
+    let mut found = explain::explain(&routes, request, Some(node));
     if let Some(rule) = &found.rule {
         let mut usable = found.targets.iter().filter(|target| target.weight > 0);
         if usable.all(|target| is_blocked(server, rule, target)) {
@@ -61,10 +63,15 @@ fn answer(server: &PeerState, request: &Request<()>) -> ExplanationDocument {
     let mut body = explanation_document(&found, level);
     body.node = Some(server.node.as_str().to_owned());
     if let Some(rule) = &found.rule {
+        let route = routes.route(rule).filter(|_| !found.targets.is_empty());
+        body.places = route.map_or_else(Vec::new, |it| places::of_rule(it, server.clock.now()));
+        let urls = body.places.iter().enumerate();
+        let place_of: BTreeMap<&String, usize> =
+            urls.flat_map(|(at, place)| place.targets.iter().map(move |url| (url, at))).collect();
+        let place = |it: &ExplainedTarget| place_of.get(&it.address.to_string()).copied();
         let mut targets: Vec<&ExplainedTarget> = found.targets.iter().collect();
-        targets.sort_by(|a, b| {
-            a.level.cmp(&b.level).then(a.now.cost.total.total_cmp(&b.now.cost.total))
-        });
+        targets.sort_by(|a, b| a.now.cost.total.total_cmp(&b.now.cost.total));
+        targets.sort_by_cached_key(|it| (it.level, place(it).unwrap_or(usize::MAX)));
         body.sets_out = Some(sets_out(&targets).into_iter().collect());
         body.relay_problems = Some(relay_problems(server, rule, &found.targets));
         body.targets = Some(targets.into_iter().map(|it| target_entry(server, rule, it)).collect());
@@ -201,10 +208,6 @@ fn target_entry(server: &PeerState, rule: &RuleId, target: &ExplainedTarget) -> 
         entry.addresses = Some(target.addresses.iter().map(address).collect());
     }
     entry
-}
-
-fn round(number: f64) -> f64 {
-    (number * 1e3).round() / 1e3
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::extract::State;
+use axum::extract::{RawQuery, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use http::header::{CONTENT_TYPE, HeaderValue};
@@ -14,6 +14,7 @@ use tradewind_control::wire::peer::json::ListedNeighbour;
 use tradewind_control::wire::stream::usage_proto;
 use tradewind_engine::times::TIMES;
 use tradewind_model::lock::Locked;
+use tradewind_proxy::phases::explain::places;
 
 use super::super::message::Message;
 use super::state::PeerState;
@@ -103,8 +104,12 @@ pub(super) async fn parents(State(server): State<Arc<PeerState>>) -> Response {
     json_bytes(json::relay_list_to_json(&server.relays.parents.list().unwrap_or_default()))
 }
 
-/// GET latency-info.
-pub(super) async fn latency_info(State(server): State<Arc<PeerState>>) -> Response {
+/// GET latency-info. With `?places=true` it is for people, and also has the places of the rules.
+pub(super) async fn latency_info(
+    State(server): State<Arc<PeerState>>,
+    RawQuery(query): RawQuery,
+) -> Response {
+    let has_places = query.is_some_and(|query| query.split('&').any(|pair| pair == "places=true"));
     let rows = || {
         let routes = server.routes.locked();
         let now = server.clock.now();
@@ -112,7 +117,9 @@ pub(super) async fn latency_info(State(server): State<Arc<PeerState>>) -> Respon
     };
     let json = || {
         let (rows, addresses, handicaps) = rows();
-        json::latency_info_to_json(&rows, &addresses, &handicaps)
+        let places =
+            has_places.then(|| places::of_all_rules(&server.published.load(), server.clock.now()));
+        json::latency_info_to_json(&rows, &addresses, &handicaps, places)
     };
     json_bytes(server.make(json).await)
 }

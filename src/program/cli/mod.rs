@@ -9,6 +9,7 @@ mod connection;
 mod habits;
 mod help;
 mod json;
+mod places;
 #[cfg(test)]
 mod reference;
 mod settings_file;

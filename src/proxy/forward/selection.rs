@@ -13,12 +13,9 @@ use tradewind_routing::balance::{Standing, pick};
 use crate::exchange::Exchange;
 use crate::forward::distances::measure_distance;
 use crate::forward::witness;
-use crate::routes::active::{ActiveRoute, ActiveRule};
+use crate::routes::active::{ActiveRoute, ActiveRule, Upstreams};
 use crate::routes::steering::RuleSteering;
 use crate::transport::failure::Failure;
-
-/// Up to so many candidates are laid out on the stack.
-const ON_STACK: usize = 32;
 
 /// Chooses the set of a request before its target, after regions and priorities. The first attempt
 /// goes to that set. None where the rule has one set, or no target is available.
@@ -33,11 +30,12 @@ pub(crate) fn choose_set(exchange: &mut Exchange) -> Option<SetNumber> {
         return upstreams[named].set;
     }
     let levels = upstreams.steering().and_then(|steering| steering.levels.as_ref());
-    let chosen = with_candidates(rule, |candidates| {
-        let rng = &mut *exchange.worker.rng.borrow_mut();
-        let criteria = criteria(rule, exchange);
-        pick::choose_set(criteria, levels, candidates, &rule.stats.selector, now, rng)
-    });
+    let Upstreams::Many(_, state) = upstreams else { return None };
+    let cells = rule.cells();
+    let all = (upstreams.len(), |index: usize| upstreams[index].candidate(&cells));
+    let (how, selector) = ((criteria(rule, exchange), levels), &rule.stats.selector);
+    let chosen =
+        state.shortlist.choose_set(how, all, selector, now, &mut *exchange.worker.rng.borrow_mut());
     exchange.chosen_set = chosen;
     chosen.map(|set| set.number)
 }
@@ -75,32 +73,30 @@ pub(super) fn pick_target(
     let (upstreams, selector) = (&rule.upstreams, &rule.stats.selector);
     let criteria = criteria(rule, exchange);
     let rng = &mut *exchange.worker.rng.borrow_mut();
-    let picked = match &upstreams[..] {
-        [] => return None,
-        [only] => {
-            let cells = rule.cells();
+    let (cells, of_rule) = (rule.cells(), upstreams.steering());
+    let picked = match upstreams {
+        Upstreams::None => return None,
+        Upstreams::One(only, _) => {
             let only = [only.candidate(&cells)];
             pick::pick(criteria, Steering::default(), &only, selector, now, rng, tried)
         }
-        several => with_candidates(rule, |candidates| {
-            let of_rule = upstreams.steering();
+        Upstreams::Many(_, state) => {
             let steering = Steering {
                 levels: of_rule.and_then(|it| it.levels.as_ref()),
                 is_sticky: upstreams.sticky().is_some(),
                 set: exchange.chosen_set,
             };
-            let picked = pick::pick(criteria, steering, candidates, selector, now, rng, tried);
-            if let (Balance::Latency, Picked::Target(chosen)) = (criteria.balance, picked) {
-                let unmeasured = match of_rule {
-                    None => pick::unmeasured(candidates, chosen, selector, now),
-                    Some(_) => pick::unmeasured_steered(candidates, chosen, selector, now),
-                };
-                for index in unmeasured {
-                    measure_distance(&exchange.worker, &several[index]);
+            let all = (upstreams.len(), |index: usize| upstreams[index].candidate(&cells));
+            let picked = state.shortlist.pick((criteria, steering), all, selector, now, rng, tried);
+            if let (Balance::Latency, Picked::Target(chosen), 2..) =
+                (criteria.balance, picked, all.0)
+            {
+                for index in pick::unmeasured(all, chosen, of_rule.is_some(), selector, now) {
+                    measure_distance(&exchange.worker, &upstreams[index]);
                 }
             }
             picked
-        }),
+        }
     };
     match picked {
         Picked::Target(index) => Some(index),
@@ -143,19 +139,9 @@ fn criteria<'r>(rule: &'r ActiveRule, exchange: &Exchange) -> Criteria<'r> {
     Criteria { balance: &policy.balance, outlier: &policy.outlier, key: exchange.hash_key }
 }
 
-#[inline]
 fn with_candidates<T>(rule: &ActiveRule, choose: impl FnOnce(&[Candidate<'_>]) -> T) -> T {
-    let (upstreams, cells) = (&rule.upstreams[..], rule.cells());
-    let (mut few, many): ([Candidate<'_>; ON_STACK], Vec<Candidate<'_>>);
-    let candidates = if (1..=ON_STACK).contains(&upstreams.len()) {
-        few = [upstreams[0].candidate(&cells); ON_STACK];
-        few.iter_mut().zip(upstreams).for_each(|(slot, it)| *slot = it.candidate(&cells));
-        &few[..upstreams.len()]
-    } else {
-        many = upstreams.iter().map(|upstream| upstream.candidate(&cells)).collect();
-        &many[..]
-    };
-    choose(candidates)
+    let cells = rule.cells();
+    choose(&rule.upstreams.iter().map(|upstream| upstream.candidate(&cells)).collect::<Vec<_>>())
 }
 
 /// The target that the sticky cookie names, if the visitor stays there.

@@ -23,7 +23,7 @@ use tradewind_routing::balance::levels::keeps_client;
 use tradewind_routing::balance::pick::Candidate;
 use tradewind_routing::balance::sets::SetNumber;
 use tradewind_routing::balance::sticky::Visit;
-use tradewind_routing::balance::{RuleCells, Selector, TargetCell};
+use tradewind_routing::balance::{RuleCells, Selector, Shortlist, TargetCell};
 use tradewind_routing::matching::table::Route;
 use tradewind_rules::filters::cookies;
 
@@ -52,15 +52,20 @@ pub struct ActiveRule {
 pub enum Upstreams {
     /// By far the most frequent case.
     One(Upstream, CountedAt),
-    /// Any number of targets, which rules with the same pools share, and where this rule counts each.
-    Many(Arc<TargetList>, Arc<Counters>),
+    /// Any number of targets, which rules with the same pools share, and what this rule keeps for them.
+    Many(Arc<TargetList>, Arc<ListState>),
     /// The rule responds by itself.
     None,
 }
 
-/// Where a rule counts each of its targets. They are looked up at their first request, so that many
-/// rules on a large pool need no memory per rule and target until then.
-type Counters = OnceLock<Box<[OnceLock<CountedAt>]>>;
+/// What one rule keeps by the indexes of a list.
+#[derive(Default)]
+pub struct ListState {
+    /// Where it counts each target. They are looked up at their first request, so that many rules on a
+    /// large pool need no memory per rule and target until then.
+    counters: OnceLock<Box<[OnceLock<CountedAt>]>>,
+    pub(crate) shortlist: Shortlist,
+}
 
 /// Targets as a node uses them.
 pub struct TargetList {
@@ -236,9 +241,10 @@ impl ActiveRule {
     pub fn counted_at(&self, index: usize) -> Option<&CountedAt> {
         match &self.upstreams {
             Upstreams::One(_, counted_at) => Some(counted_at),
-            Upstreams::Many(list, counters) => {
-                let all =
-                    counters.get_or_init(|| vec![OnceLock::new(); list.upstreams.len()].into());
+            Upstreams::Many(list, state) => {
+                let all = state
+                    .counters
+                    .get_or_init(|| vec![OnceLock::new(); list.upstreams.len()].into());
                 Some(all.get(index)?.get_or_init(|| {
                     let histograms = MIN_HISTOGRAMS.max(HISTOGRAMS / Arc::strong_count(list));
                     self.stats
@@ -324,4 +330,4 @@ const _: () = assert!(ARC_COUNTS + size_of::<ActiveRoute>() <= 2 * CACHE_LINE);
 // In `RuleStats` the counters end and the selector begins in one cache line; the budget begins in
 // the next one.
 const _: () = assert!((ARC_COUNTS + offset_of!(RuleStats, selector)) % CACHE_LINE == 32);
-const _: () = assert!((ARC_COUNTS + offset_of!(RuleStats, budget)) % CACHE_LINE == 16);
+const _: () = assert!((ARC_COUNTS + offset_of!(RuleStats, budget)) % CACHE_LINE == 8);

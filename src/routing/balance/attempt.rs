@@ -13,10 +13,10 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::{Fault, RequestOutcome};
 use tradewind_model::rule::Outlier;
 
-use super::estimate::durations::{MIN_SERVICE_MS, Profile, late_after};
+use super::estimate::durations::{MIN_SERVICE_MS, Profile, sample_interval_ms};
+use super::estimate::history::{Entry, Time};
 use super::estimate::place::{Location, Place};
-use super::estimate::recent::{End, ROUND_TRIPS};
-use super::estimate::shared::{SharedMoment, millis, ms_between};
+use super::estimate::shared::{millis, ms_between};
 use super::estimate::{MAX_MS, MIN_MS};
 use super::state::cell::TargetCell;
 use super::state::ejection::{State, Witness};
@@ -32,7 +32,7 @@ use super::state::selector::{Selector, SetNumber};
 ///    the target waits for the client;
 /// 3. [`respond`](TargetCell::respond), if a response head without an error comes;
 /// 4. [`end`](TargetCell::end), exactly once and whatever has happened.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Attempt {
     /// Since when the target owes a response.
     begun: Moment,
@@ -42,57 +42,37 @@ pub struct Attempt {
     profile: Profile,
     /// Its place, if its rule chooses by latency.
     place: Option<Location>,
-    /// The requests that the target was working on at the beginning.
-    others: u32,
-    /// The target's count of ended requests then.
-    ended_before: u32,
+    /// Where the history of that place has it.
+    entry: Option<Entry>,
     /// The service time so far, once the head has come.
     service_ms: f32,
     /// Who sees the response.
     pub(crate) witness: Option<Witness>,
-    /// Whether it is a sample.
+    /// Whether it is a sample of its rule's times.
     is_measured: bool,
-    /// Whether it belongs to a stall that its rule avoids.
-    is_exceptional: bool,
     /// Whether another attempt has answered its request. Its time then says something about its
     /// target, but not about what is usual for the rule.
     has_lost: bool,
-    /// Whether its errors concern only its rule.
-    pub(crate) is_of_rule: bool,
+    /// Whether its body was not read to the end.
+    is_left: bool,
+    /// Whether its errors concern all rules, and not only its own.
+    pub(crate) is_of_all: bool,
     /// Whether another address of the target serves requests, so that a failure of this one does not
     /// eject the target.
     spared: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
     /// The client still sends the request.
     Sending,
+    #[default]
     Waiting,
     /// A good head has come.
     Responding,
 }
 
 impl Attempt {
-    fn new(profile: Profile, is_measured: bool, now: Moment) -> Attempt {
-        Attempt {
-            begun: now,
-            sent: now,
-            stage: Stage::Waiting,
-            profile,
-            place: None,
-            others: 0,
-            ended_before: 0,
-            service_ms: 0.0,
-            witness: None,
-            is_measured,
-            is_exceptional: false,
-            has_lost: false,
-            is_of_rule: true,
-            spared: false,
-        }
-    }
-
     /// The request goes out on an open connection: the latency counts from here.
     pub fn sent(&mut self, now: Moment) {
         self.sent = now;
@@ -120,7 +100,7 @@ impl Attempt {
 
     /// Whether the duration of the response body is wanted.
     pub fn times_body(&self) -> bool {
-        self.is_measured && self.place.is_some()
+        self.is_measured && self.place.is_some() || self.entry.is_some()
     }
 
     /// The target took this long to send the next part of the body.
@@ -130,7 +110,7 @@ impl Attempt {
 
     /// The body is not read to its end, so its duration is unknown.
     pub fn leave_body(&mut self) {
-        self.is_measured = false;
+        self.is_left = true;
     }
 
     /// Another attempt has answered the request.
@@ -143,6 +123,12 @@ impl Attempt {
         self.place.is_some() && self.profile.is_known()
     }
 
+    fn record(&self, place: Option<&Place>, time: Time) {
+        if let (Some(place), Some(entry)) = (place, self.entry) {
+            place.history.record(entry, self.begun, time);
+        }
+    }
+
     fn took_ms(&self, now: Moment) -> f64 {
         ms_between(self.sent, now).clamp(MIN_MS, MAX_MS)
     }
@@ -151,11 +137,16 @@ impl Attempt {
 impl TargetCell {
     /// An attempt of the rule with this selector begins, in which the target belongs to this set.
     pub fn begin(&self, selector: &Selector, set: Option<SetNumber>, now: Moment) -> Attempt {
+        // This is decided before the duration is known, so it favours neither short nor long requests.
         let profile = selector.profile();
+        let is_measured = selector.measured.claim(sample_interval_ms(profile.median()), now);
         let mut attempt =
-            Attempt::new(profile, is_sample_due(&selector.measured, &profile, now), now);
-        if let Some(place) = selector.place(&self.location(set.map(|set| set.0))) {
-            self.enter(&mut attempt, &place, self.concurrency(&selector.usual()));
+            Attempt { begun: now, sent: now, profile, is_measured, ..Attempt::default() };
+        if let Some(place) = selector.place(&self.location(set)) {
+            place.requests.add(now);
+            self.address.requests.add(now);
+            (attempt.place, attempt.entry) =
+                (Some(place.location), self.enter(&place, selector, now));
         }
         self.start_waiting(&attempt);
         attempt
@@ -164,29 +155,22 @@ impl TargetCell {
     /// An attempt begins at one of the several addresses of a target, of which this is the cell. An
     /// address has no place, and its errors count for all rules.
     pub fn begin_at_address(&self, now: Moment) -> Attempt {
-        let attempt = Attempt { is_of_rule: false, ..Attempt::new(Profile::default(), true, now) };
+        let attempt = Attempt {
+            begun: now,
+            sent: now,
+            is_measured: true,
+            is_of_all: true,
+            ..Attempt::default()
+        };
         self.start_waiting(&attempt);
         attempt
-    }
-
-    /// Makes an attempt one of this place, beside so many others at the target.
-    fn enter(&self, attempt: &mut Attempt, place: &Place, others: u32) {
-        // Every place gets its samples, however busy the others are.
-        attempt.is_measured = is_sample_due(&place.measured, &attempt.profile, attempt.begun);
-        attempt.place = Some(place.location);
-        attempt.others = others;
-        attempt.ended_before = self.address.ended.load(Relaxed);
-        if attempt.is_measured {
-            let is_cold = self.address.is_cold(place, attempt.begun);
-            place.begin(&attempt.profile, others, is_cold, attempt.begun);
-        }
     }
 
     /// The client still sends the request, so the silence of the target says nothing about it.
     pub fn pause_for_upload(&self, attempt: &mut Attempt, selector: &Selector) {
         if attempt.is_due() {
             let place = selector.place_at(attempt.place);
-            self.stop_waiting(attempt, place.as_deref(), End::Withdrawn);
+            self.stop_waiting(attempt, place.as_deref(), Time::Unknown);
             attempt.stage = Stage::Sending;
             self.healths().for_each(|health| _ = health.ejection.sending.fetch_add(1, Relaxed));
         }
@@ -197,19 +181,10 @@ impl TargetCell {
         if attempt.stage != Stage::Sending {
             return;
         }
+        self.stop_waiting(attempt, None, Time::Unknown);
+        (attempt.stage, attempt.begun) = (Stage::Waiting, since.max(attempt.begun));
         let place = selector.place_at(attempt.place);
-        let place = place.as_deref();
-        self.stop_waiting(attempt, place, End::Withdrawn);
-        let begun = since.max(attempt.begun);
-        (attempt.stage, attempt.begun) = (Stage::Waiting, begun);
-        if let Some(place) = place.filter(|_| attempt.times_body()) {
-            place.begin(
-                &attempt.profile,
-                attempt.others,
-                self.address.is_cold(place, begun),
-                begun,
-            );
-        }
+        attempt.entry = place.and_then(|place| self.enter(&place, selector, attempt.begun));
         self.start_waiting(attempt);
     }
 
@@ -223,24 +198,22 @@ impl TargetCell {
     }
 
     fn overdue_at(&self, attempt: &Attempt) -> Moment {
-        let ms = ROUND_TRIPS * self.net_ms() + attempt.profile.overdue_after();
+        let ms = attempt.profile.overdue_after(self.net_ms());
         Moment::from_nanos(attempt.begun.as_nanos().saturating_add((ms * 1e6) as u64))
     }
 
-    fn stop_waiting(&self, attempt: &Attempt, place: Option<&Place>, end: End) {
+    fn stop_waiting(&self, attempt: &Attempt, place: Option<&Place>, time: Time) {
         if attempt.stage == Stage::Sending {
             return self.healths().for_each(|it| _ = it.ejection.sending.fetch_sub(1, Relaxed));
         }
         self.healths().for_each(|health| health.settle(attempt.begun));
         if attempt.is_watched() {
             self.address.ages.remove(attempt.begun);
-            if !matches!(end, End::Answered(_)) && !end.is_unusually_late(&attempt.profile) {
+            if matches!(time, Time::Unknown) {
                 self.healths().for_each(|health| health.excuse(attempt.begun));
             }
         }
-        if let Some(place) = place.filter(|_| attempt.is_measured) {
-            place.recent.end(attempt.begun, end);
-        }
+        attempt.record(place, time);
     }
 
     /// A response head without an error has come. The body decides the outcome.
@@ -249,7 +222,10 @@ impl TargetCell {
         self.address.distance.responded(took, now);
         let service_ms = (took - self.net_ms()).max(MIN_SERVICE_MS);
         let place = selector.place_at(attempt.place);
-        self.stop_waiting(attempt, place.as_deref(), End::Answered(service_ms));
+        // The age counts on only if the rule streams. Otherwise it may be that of a slow client.
+        let streams = attempt.entry.is_some() && selector.streams();
+        let time = Time::AtLeast(if streams { 0.0 } else { service_ms });
+        self.stop_waiting(attempt, place.as_deref(), time);
         (attempt.stage, attempt.service_ms) = (Stage::Responding, service_ms as f32);
 
         let cells = selector.cells();
@@ -257,10 +233,8 @@ impl TargetCell {
         if cell.health().is_outdated(attempt.begun) {
             return attempt.leave_body();
         }
-        if let Some(place) = &place {
-            cell.learn_from_head(attempt, place, selector, now);
-        }
-        if attempt.is_measured && !attempt.is_exceptional && !attempt.has_lost {
+        place.iter().for_each(|place| cell.learn_from_head(attempt, place, selector, now));
+        if attempt.is_measured && !attempt.has_lost {
             selector.sample(service_ms, now);
         }
         for health in cell.healths() {
@@ -287,54 +261,52 @@ impl TargetCell {
         unit: f64,
     ) {
         let place = selector.place_at(attempt.place);
-        let ending = Ending { selector, place: place.as_deref(), outlier, unit, now };
+        let hopeless = || selector.profile().hopeless_after(self.net_ms());
         let outcome = match outcome {
             // The caller's deadline is a failure only if the response was unusually late.
             RequestOutcome::Failed(Fault::CutShort)
-                if self.late_ms(selector).is_none_or(|late| attempt.took_ms(now) <= late) =>
+                if hopeless().is_none_or(|late| attempt.took_ms(now) <= late) =>
             {
                 RequestOutcome::Abandoned
             }
-            RequestOutcome::Abandoned if self.confirms_hang(&attempt, selector, now) => {
+            RequestOutcome::Abandoned if self.confirms_hang(&attempt, hopeless(), now) => {
                 RequestOutcome::Failed(Fault::CutShort)
             }
             outcome => outcome,
         };
+        let ending = Ending { selector, place: place.as_deref(), outcome, outlier, unit, now };
         match (attempt.stage, outcome) {
             (Stage::Responding, _) => {}
             (_, RequestOutcome::Good) => self.respond(&mut attempt, now, selector),
-            _ => self.end_without_good_head(&attempt, outcome, &ending),
+            _ => self.end_without_good_head(&attempt, &ending),
         }
-        if let Some(place) = ending.place {
-            let ended = self.address.ended.fetch_add(1, Relaxed);
-            if outcome == RequestOutcome::Good {
-                self.learn_from_body(&attempt, place, ended, &ending);
-            }
+        if let Some(place) = ending.place.filter(|_| attempt.stage == Stage::Responding) {
+            self.learn_from_body(&attempt, place, &ending);
         }
-        self.judge(&attempt, outcome, &ending);
+        self.judge(&attempt, &ending);
     }
 
     /// Whether a client has given up on a target that was already known to hang. Sticky visitors would
     /// otherwise stay there for as long as they are less patient than the rule.
-    fn confirms_hang(&self, attempt: &Attempt, selector: &Selector, now: Moment) -> bool {
+    fn confirms_hang(&self, attempt: &Attempt, hopeless: Option<f64>, now: Moment) -> bool {
         let is_late = |late: f64| (late..LONG_POLL_MS).contains(&attempt.took_ms(now));
+        let is_known = |since| since < attempt.begun && now.since(since) >= LASTING_HANG;
         attempt.is_due()
-            && self
-                .hangs_since(now)
-                .is_some_and(|since| since < attempt.begun && now.since(since) >= LASTING_HANG)
+            && self.hangs_since(now).is_some_and(is_known)
             && !self.address.is_exploration(attempt.begun)
-            && self.late_ms(selector).is_some_and(is_late)
+            && hopeless.is_some_and(is_late)
     }
 
-    fn end_without_good_head(&self, attempt: &Attempt, outcome: RequestOutcome, at: &Ending<'_>) {
+    fn end_without_good_head(&self, attempt: &Attempt, at: &Ending<'_>) {
         let service_ms = (attempt.took_ms(at.now) - self.net_ms()).max(MIN_SERVICE_MS);
-        let end = match outcome {
-            RequestOutcome::Abandoned
-            | RequestOutcome::Failed(Fault::TimedOut | Fault::CutShort) => End::GivenUp(service_ms),
-            _ => End::Withdrawn,
-        };
-        self.stop_waiting(attempt, at.place, end);
-        if !attempt.is_due() || !attempt.is_watched() || !end.is_unusually_late(&attempt.profile) {
+        let is_given_up = matches!(
+            at.outcome,
+            RequestOutcome::Abandoned | RequestOutcome::Failed(Fault::TimedOut | Fault::CutShort)
+        );
+        let is_late = is_given_up && service_ms > attempt.profile.longest_usual();
+        let time = if is_late { Time::AtLeast(service_ms) } else { Time::Unknown };
+        self.stop_waiting(attempt, at.place, time);
+        if !attempt.is_due() || !attempt.is_watched() || !is_late {
             return;
         }
         let health = &self.address.health;
@@ -353,15 +325,9 @@ impl TargetCell {
         if !ejected && !self.address.is_exploration(now) {
             return None;
         }
-        let late = self.late_ms(selector)?;
+        let late = selector.profile().hopeless_after(self.net_ms())?;
         let tried = ejected || self.address.explored_ms.load() > late;
         tried.then(|| Duration::from_secs_f64(late / 1e3))
-    }
-
-    /// A response that takes longer than this has something wrong with the target.
-    fn late_ms(&self, selector: &Selector) -> Option<f64> {
-        let (net, profile) = (self.net_ms(), selector.profile());
-        late_after(net, profile.median()).map(|ms| ms.max(net + profile.longest_usual()))
     }
 }
 
@@ -369,6 +335,7 @@ impl TargetCell {
 struct Ending<'a> {
     selector: &'a Selector,
     place: Option<&'a Place>,
+    outcome: RequestOutcome,
     outlier: &'a Outlier,
     unit: f64,
     now: Moment,
@@ -379,18 +346,6 @@ pub fn remaining_work(waited: Duration) -> Duration {
     (waited * REMAINING_WORK_FACTOR).min(MAX_REMAINING_WORK)
 }
 
-/// Whether a request that begins now is measured, and if so, notes that. Under load only some are:
-/// the estimates then cover a useful time, and most requests cost next to nothing. The choice is
-/// made before the duration is known, so it favours neither short nor long requests.
-fn is_sample_due(last: &SharedMoment, profile: &Profile, now: Moment) -> bool {
-    let interval = MIN_SAMPLE_INTERVAL_MS.max(profile.median() / SAMPLES_PER_REQUEST);
-    let is_due = last.age_ms(now) >= interval;
-    if is_due {
-        last.store(now);
-    }
-    is_due
-}
-
 /// Too short a guess fails the next request, while too long a one only idles a target that is not needed.
 const REMAINING_WORK_FACTOR: u32 = 4;
 const MAX_REMAINING_WORK: Duration = Duration::from_secs(10);
@@ -398,6 +353,3 @@ const MAX_REMAINING_WORK: Duration = Duration::from_secs(10);
 const LASTING_HANG: Duration = Duration::from_secs(5);
 /// A client that waits this long may not have expected a response.
 const LONG_POLL_MS: f64 = 20_000.0;
-/// So many requests are measured at the most during a rule's median service time.
-const SAMPLES_PER_REQUEST: f64 = 16.0;
-const MIN_SAMPLE_INTERVAL_MS: f64 = 2.0;

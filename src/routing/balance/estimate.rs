@@ -1,19 +1,7 @@
-//! What a request is expected to take at a place: the parts of the estimate, and how they add up.
+//! What a request is expected to take at a place. Times are in milliseconds.
 //!
-//! A request takes the round trip, which connections measure (`distance`), and a service time. That
-//! is taken to be the same at all places, the median of the rule (`durations`), unless there is
-//! evidence against it. So how long single requests take does not decide where others go.
-//!
-//! ```text
-//! cost = round trip + median * max(price, stall) * queue + (1 s + 4 * median) * errors
-//!
-//! price   the place has been slower or faster than the rule's others for a while (`speed`)
-//! stall   its last requests are overdue together (`recent`)
-//! queue   its latency was seen to grow with the requests in progress at a target (`queueing`)
-//! errors  the share of its requests that went wrong lately, beyond that of other places (`errors`)
-//! ```
-//!
-//! Times are in milliseconds. Reasons: docs/internals/decisions/0004-target-selection.md.
+//! `distance` has the round trip, and `durations` the service times of a rule. A `place` keeps a
+//! `history` of its requests, and makes a `fit` of them. `cost` adds these up, with the `errors`.
 
 use std::time::Duration;
 
@@ -21,11 +9,10 @@ mod cost;
 pub(super) mod distance;
 pub(crate) mod durations;
 pub(super) mod errors;
+pub(super) mod fit;
+pub(super) mod history;
 pub(super) mod place;
-mod queueing;
-pub(super) mod recent;
 pub(crate) mod shared;
-mod speed;
 
 pub use self::cost::Cost;
 pub(super) use self::cost::Estimate;

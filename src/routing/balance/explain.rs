@@ -1,29 +1,54 @@
-//! Explains the choice between targets at this moment: costs, and the part of the requests that each
-//! target gets.
+//! Explains the choice between targets: what each place and target costs at this moment, and the part of
+//! the requests that it gets.
 //!
-//! Chooses no target and changes nothing.
+//! Chooses no target and changes no estimate.
 
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::Balance;
 
 use super::choose::by_latency::Cheapest;
 use super::choose::eligible::Eligible;
-use super::choose::level_choice::LevelChoice;
 use super::choose::levels::Levels;
+use super::choose::narrow::Choice;
 use super::choose::pick::{Candidate, Criteria};
 use super::choose::places::Places;
-use super::choose::sets::Sets;
 use super::estimate::Cost;
 use super::state::cell::Standing;
 use super::state::selector::Selector;
+
+/// The targets of a rule in its order, and the places of those that may get requests.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Explanation {
+    /// Each target.
+    pub targets: Vec<Explained>,
+    /// Empty unless the rule chooses among several targets by latency.
+    pub places: Vec<ExplainedPlace>,
+}
+
+/// A place as it stands.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ExplainedPlace {
+    /// The indexes of its targets.
+    pub targets: Vec<usize>,
+    /// The sum of their shares.
+    pub share: f64,
+    /// What the next request would cost there.
+    pub cost: Cost,
+    /// The requests at the target that would get it.
+    pub open_requests: u32,
+    /// Whether the service time is a default, because the place has had too few requests lately.
+    pub is_time_assumed: bool,
+    /// Whether the round trip is a default or a hint.
+    pub is_distance_assumed: bool,
+}
 
 /// A target as it stands.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Explained {
     /// Whether it may be sent to.
     pub standing: Standing,
-    /// The part of the requests that it gets while all stays as it is, from 0.0 to 1.0. Those that
-    /// only decide a trial, or find something out, are left out.
+    /// The part of the requests that it gets, from 0.0 to 1.0. Under the latency policy, that is what it
+    /// has had lately, and the expected part without requests. It is 0 while the target is not in use.
     pub share: f64,
     /// What it would cost, and why.
     pub cost: Cost,
@@ -40,78 +65,69 @@ pub fn explain(
     candidates: &[Candidate<'_>],
     selector: &Selector,
     now: Moment,
-) -> Vec<Explained> {
-    let compares_costs = matches!(criteria.balance, Balance::Latency) && candidates.len() > 1;
-    let explained = |candidate: &Candidate<'_>| {
-        let cell = candidate.cell;
-        let cost = if compares_costs {
-            let place = selector.place(&cell.location(candidate.set.map(|set| set.0)));
-            cell.estimate(place.as_deref(), &selector.usual(), now).cost()
-        } else {
-            cell.estimate_by_mean(now).cost()
-        };
+) -> Explanation {
+    let explained = |candidate @ Candidate { cell, .. }: &Candidate<'_>| {
         let (standing, net_ms) = (candidate.standing(now), cell.net_ms());
+        let cost = cell.own_estimate(now).cost();
         Explained { standing, share: 0.0, cost, net_ms, in_flight: cell.in_flight() }
     };
-    let mut all: Vec<Explained> = candidates.iter().map(explained).collect();
-    let sets = Sets { criteria, candidates, now, tried: &[], turn: None };
-    let mut narrowed = Vec::new();
-    let sets = if let Some(levels) = levels {
-        if let Ok(choice) = LevelChoice::new(levels, sets) {
-            let shares = choice.shares().into_iter();
-            narrowed.extend(shares.map(|(set, share)| (choice.narrow(set), share)));
+    let targets = candidates.iter().map(explained).collect();
+    let mut explanation = Explanation { targets, places: Vec::new() };
+    // A trial is a single request, so its target is left out like one that has had the request.
+    let is_on_trial = |index: &usize| explanation.targets[*index].standing == Standing::HalfOpen;
+    let on_trial: Vec<usize> = (0..candidates.len()).filter(is_on_trial).collect();
+    let Ok(choice) = Choice::new(criteria, levels, candidates, &on_trial, now) else {
+        return explanation;
+    };
+    for (set, share) in choice.shares() {
+        let eligible = choice.narrow(set, false);
+        if *criteria.balance == Balance::Latency && candidates.len() > 1 {
+            explanation.add_places(&eligible, selector, share);
+            continue;
         }
-        narrowed.iter().map(|(targets, share)| (targets.eligible(now, &[]), *share)).collect()
-    } else if sets.exist() {
-        sets.shares()
-    } else {
-        let whole = Eligible::look(criteria.outlier, candidates, None, now, &[]);
-        whole.into_iter().map(|eligible| (eligible, 1.0)).collect()
-    };
-    for (eligible, share) in sets {
-        let chances = if compares_costs {
-            by_latency(&eligible, selector, &mut all)
-        } else {
-            let count = if *criteria.balance == Balance::First { 1 } else { usize::MAX };
-            let preferred = proven(eligible.usable().take(count), &[Standing::HalfOpen], &all);
-            preferred.into_iter().map(|index| (index, eligible.weight(index))).collect()
-        };
-        let total: f64 = chances.iter().map(|(_, chance)| chance).sum();
-        chances.into_iter().for_each(|(index, chance)| all[index].share = share * chance / total);
+        let first = eligible.usable().min().filter(|_| *criteria.balance == Balance::First);
+        let used = eligible.usable().filter(|index| first.is_none_or(|first| first == *index));
+        let total: f64 = used.clone().map(|index| eligible.weight(index)).sum();
+        used.for_each(|at| explanation.targets[at].share = share * eligible.weight(at) / total);
     }
-    all
+    explanation
 }
 
-/// The targets of the cheapest places with their chances. Adds the cost of errors to `all`.
-fn by_latency(
-    eligible: &Eligible<'_>,
-    selector: &Selector,
-    all: &mut [Explained],
-) -> Vec<(usize, f64)> {
-    let proven = proven(eligible.usable(), &[Standing::HalfOpen, Standing::Unknown], all);
-    let mut places = Places::new(eligible, selector);
-    let errors_and_load = |index: &usize| {
-        let cell = eligible.candidates[*index].cell;
-        (cell.errors(eligible.now).certain > 0.0, cell.open())
-    };
-    let idlest = |targets: &[usize]| targets.iter().copied().min_by_key(errors_and_load);
-    places.survey(proven.iter().copied(), selector, idlest);
-    for member in &places.members {
-        all[member.index].cost = places.estimate(member.index, member.offer).cost();
+impl Explanation {
+    /// Adds the places of a set that has this share. The expected shares count as one request beside
+    /// the real ones.
+    fn add_places(&mut self, eligible: &Eligible<'_>, selector: &Selector, share: f64) {
+        let (cell, now) = (|index: usize| eligible.candidates[index].cell, eligible.now);
+        let load = |index: &usize| (cell(*index).errors(now).certain > 0.0, cell(*index).open());
+        let places = Places::survey(eligible, selector, |all| all.iter().copied().min_by_key(load));
+        let cheapest = Cheapest::of(&places);
+        let mut in_use = places.best_targets(|at| cheapest.includes(&places.offers[at]));
+        if in_use.is_empty() {
+            in_use = eligible.usable().collect();
+        }
+        let total: f64 = in_use.iter().map(|index| eligible.weight(*index)).sum();
+        let mut expected = vec![0.0; self.targets.len()];
+        in_use.iter().for_each(|index| expected[*index] = eligible.weight(*index) / total);
+        let requests: f64 = places.offers.iter().map(|it| it.place.requests.count(now)).sum();
+        for (at, offer) in places.offers.iter().enumerate() {
+            let members = places.members().filter(|(.., offer)| *offer == at);
+            let targets: Vec<usize> = members.map(|(index, ..)| index).collect();
+            // Targets count the requests of all rules, which only divides those of the place.
+            let count = |index: &usize| cell(*index).address.requests.count(now);
+            let all = targets.iter().map(count).sum::<f64>().max(f64::MIN_POSITIVE);
+            for index in &targets {
+                let had = offer.place.requests.count(now) * (count(index) / all);
+                self.targets[*index].share = share * (had + expected[*index]) / (requests + 1.0);
+                self.targets[*index].cost = places.estimate(*index, at).cost();
+            }
+            self.places.push(ExplainedPlace {
+                share: targets.iter().map(|index| self.targets[*index].share).sum(),
+                cost: offer.estimate.cost(),
+                open_requests: offer.estimate.in_flight,
+                is_time_assumed: offer.estimate.is_assumed,
+                is_distance_assumed: cell(offer.target).address.distance.measured().is_none(),
+                targets,
+            });
+        }
     }
-    let cheapest = Cheapest::of(&places);
-    let in_use = places.best_targets(|at| cheapest.includes(&places.offers[at]));
-    let in_use = if in_use.is_empty() { &proven[..] } else { &in_use[..] };
-    in_use.iter().copied().zip(eligible.chances(in_use)).collect()
-}
-
-/// The targets without those that get only one request for now, unless there are no others.
-fn proven(
-    usable: impl Iterator<Item = usize>,
-    unproven: &[Standing],
-    all: &[Explained],
-) -> Vec<usize> {
-    let (others, proven): (Vec<_>, Vec<_>) =
-        usable.partition(|index| unproven.contains(&all[*index].standing));
-    if proven.is_empty() { others } else { proven }
 }

@@ -7,8 +7,8 @@ use std::fmt;
 use tradewind_model::moment::Moment;
 
 use super::choose::candidate::Candidate;
-use super::estimate::Cost;
 use super::estimate::distance::is_nearby;
+use super::estimate::{Cost, Estimate};
 use super::explain::Explained;
 use super::state::cell::{Standing, TargetCell};
 
@@ -19,8 +19,6 @@ pub enum Handicap {
     Down,
     /// It is ejected, or on trial after that.
     Ejected,
-    /// It has not answered a request yet.
-    Unknown,
     /// Some of its requests fail.
     Failing,
     /// It answers many requests with a status 4xx.
@@ -38,29 +36,25 @@ pub enum Handicap {
 impl Handicap {
     /// Of a target as all its rules see it; none if it is as good as its distance.
     pub fn of_target(cell: &TargetCell, now: Moment) -> Option<Handicap> {
-        let estimate = cell.general_estimate(now);
-        Handicap::of(cell.standing(now), &estimate.cost())
+        let estimate =
+            Estimate { errors: cell.address.failures.share(now).certain, ..cell.own_estimate(now) };
+        let slowness = cell.address.slowness.load().exp();
+        let price = if slowness > NOTABLE_SLOWNESS { slowness } else { 1.0 };
+        Handicap::of(cell.standing(now), &Cost { price, ..estimate.cost() })
     }
 
-    /// Of each target of a rule that chooses by latency: why it gets no requests while a farther
-    /// one of its set does. `is_rival` says whether two targets share their traffic.
+    /// Of each target of a rule that chooses by latency: why the next request goes to a farther one of its
+    /// set. `is_rival` says whether two targets share their traffic.
     pub fn of_rule(
         all: &[Explained],
         is_rival: impl Fn(usize, usize) -> bool,
     ) -> Vec<Option<Handicap>> {
         let handicap = |(index, own): (usize, &Explained)| {
-            let is_farther = |(at, other): (usize, &Explained)| {
-                other.share > 0.0 && !is_nearby(other.net_ms, own.net_ms) && is_rival(index, at)
-            };
-            if own.share > 0.0 || !all.iter().enumerate().any(is_farther) {
-                return None;
-            }
-            let otherwise = if own.standing == Standing::Unknown {
-                Handicap::Unknown
-            } else {
-                Handicap::Outrun
-            };
-            Some(Handicap::of(own.standing, &own.cost).unwrap_or(otherwise))
+            let rivals = (0..all.len()).filter(|at| all[*at].share > 0.0 && is_rival(index, *at));
+            let best =
+                rivals.map(|at| &all[at]).min_by(|a, b| a.cost.total.total_cmp(&b.cost.total))?;
+            (!is_nearby(best.net_ms, own.net_ms))
+                .then(|| Handicap::of(own.standing, &own.cost).unwrap_or(Handicap::Outrun))
         };
         all.iter().enumerate().map(handicap).collect()
     }
@@ -103,14 +97,13 @@ impl Handicap {
         match standing {
             Standing::Down => return Some(Handicap::Down),
             Standing::Ejected | Standing::HalfOpen => return Some(Handicap::Ejected),
+            _ if cost.stall > 1.0 => return Some(Handicap::Stalled(cost.stall.max(cost.price))),
             Standing::Ready | Standing::Unknown => {}
         }
-        let added_by = |factor: f64| cost.svc * (1.0 - 1.0 / factor);
         let parts = [
             (cost.err, Handicap::Failing),
-            (added_by(cost.price), Handicap::Slower(cost.price)),
-            (added_by(cost.stall), Handicap::Stalled(cost.stall)),
-            (cost.total - cost.est - cost.err, Handicap::Queue),
+            (cost.svc * (1.0 - 1.0 / cost.price), Handicap::Slower(cost.price)),
+            ((cost.total - cost.est - cost.err) * cost.q.min(1.0), Handicap::Queue),
         ];
         let (added, handicap) = parts.into_iter().max_by(|a, b| a.0.total_cmp(&b.0))?;
         (added > MIN_ADDED_MS).then_some(handicap)
@@ -122,7 +115,6 @@ impl fmt::Display for Handicap {
         match self {
             Handicap::Down => f.write_str("it fails its health check"),
             Handicap::Ejected => f.write_str("it is ejected after several failures in a row"),
-            Handicap::Unknown => f.write_str("it has not answered a request yet"),
             Handicap::Failing => f.write_str("some of its recent requests failed"),
             Handicap::Refusing => f.write_str("it answered many recent requests with a status 4xx"),
             Handicap::Stalled(factor) => write!(
@@ -143,6 +135,8 @@ impl fmt::Display for Handicap {
     }
 }
 
+/// A target whose responses take so many times the median of their rules is called slow.
+const NOTABLE_SLOWNESS: f64 = 3.0;
 /// Less than this part of a sibling's share needs an explanation.
 const REDUCED_SHARE: f64 = 0.7;
 /// A smaller part of a cost is not worth a word.

@@ -11,14 +11,13 @@ use rand::Rng;
 use tradewind_model::moment::Moment;
 
 use super::choose::candidate::Candidate;
-use super::choose::eligible::Eligible;
+use super::choose::eligible::{Eligible, Targets};
+use super::choose::fitness::Fitness;
 use super::choose::levels::Levels;
-use super::choose::places::Targets;
 use super::estimate::distance::is_nearby;
-use super::estimate::durations::MIN_SERVICE_MS;
+use super::estimate::durations::{JITTER_MS, MIN_SERVICE_MS, TOLERANCE};
 use super::estimate::shared::millis;
 use super::state::cell::{Standing, TargetCell};
-use super::state::ejection::KeptOut;
 use super::state::selector::{HedgeState, Selector};
 
 /// The responses that a rule needs before it knows what is late.
@@ -35,32 +34,28 @@ pub struct Advance(f64);
 impl Hedging<'_> {
     /// After how long a request to this target is late; none while too little is known.
     pub fn delay(self, target: &TargetCell) -> Option<Duration> {
-        let ms = target.net_ms() + self.late_ms();
-        let has_samples = self.0.hedge_state().responses.load(Relaxed) >= MIN_RESPONSES;
+        let ms = target.net_ms() + self.0.profile().late_after();
+        let has_samples = self.0.history().hedge.responses.load(Relaxed) >= MIN_RESPONSES;
         (has_samples && self.0.profile().is_known()).then(|| Duration::from_secs_f64(ms / 1e3))
     }
 
     /// A client gets a good response, for whose head the target took this long.
     pub fn earn(self, target: &TargetCell, took: Duration) {
-        let HedgeState { balance_us, deferred_us, slow, responses } = self.0.hedge_state();
+        let HedgeState { balance_us, slow, responses } = &self.0.history().hedge;
         let (service, median) = (service_ms(target, took), self.0.profile().median());
-        let is_slow = service > median * MEDIAN_TOLERANCE + JITTER_MS;
+        let is_slow = service > median * TOLERANCE + JITTER_MS;
         slow.store(slow.load(Relaxed) << 1 | u16::from(is_slow), Relaxed);
         if responses.load(Relaxed) < MIN_RESPONSES {
             responses.fetch_add(1, Relaxed);
         }
-        let late = self.late_ms();
+        let late = self.0.profile().late_after();
         balance_us.fetch_add(micros(EARNED_SHARE * service.min(late)), Relaxed);
-        let most = micros(MAX_SAVED * late);
-        let surplus = balance_us.fetch_min(most, Relaxed) - most;
-        if surplus > 0 {
-            deferred_us.fetch_sub(surplus.min(deferred_us.load(Relaxed)), Relaxed);
-        }
+        balance_us.fetch_min(micros(MAX_SAVED * late), Relaxed);
     }
 
     /// Why copies are withheld at present, in words for `explain`.
     pub fn obstacle(self) -> Option<&'static str> {
-        let state = self.0.hedge_state();
+        let state = &self.0.history().hedge;
         if state.slow.load(Relaxed).count_ones() > MAX_SLOW_RESPONSES {
             Some("nearly all recent responses were slow")
         } else if state.balance_us.load(Relaxed) <= 0 {
@@ -75,28 +70,16 @@ impl Hedging<'_> {
         if self.obstacle().is_some() {
             return None;
         }
-        let advance = self.late_ms() / LATE_MEDIANS;
-        self.0.hedge_state().balance_us.fetch_sub(micros(advance), Relaxed);
+        let advance = self.0.profile().late_after() / 2.0;
+        self.0.history().hedge.balance_us.fetch_sub(micros(advance), Relaxed);
         Some(Advance(advance))
     }
 
     /// A copy has ended after this time, and pays the rest. Nothing is refunded, because copies that
     /// fail at once would otherwise be free.
     pub fn settle(self, advance: Advance, target: &TargetCell, took: Duration) {
-        let HedgeState { balance_us, deferred_us, .. } = self.0.hedge_state();
-        let rest = micros((service_ms(target, took) - advance.0).max(0.0));
-        let late = self.late_ms();
-        let excess = rest - balance_us.load(Relaxed) - micros(MAX_DEBT * late);
-        let room = micros(MAX_DEFERRED * late) - deferred_us.load(Relaxed);
-        let deferred = excess.min(room).max(0);
-        deferred_us.fetch_add(deferred, Relaxed);
-        balance_us.fetch_sub(rest - deferred, Relaxed);
-    }
-
-    /// The service time after which a request is late.
-    fn late_ms(self) -> f64 {
-        let profile = self.0.profile();
-        profile.longest_usual().max(LATE_MEDIANS * profile.median())
+        let rest = (service_ms(target, took) - advance.0).max(0.0);
+        self.0.history().hedge.balance_us.fetch_sub(micros(rest), Relaxed);
     }
 
     /// The least loaded healthy target with the group, level and place of the `first` one.
@@ -117,14 +100,11 @@ impl Hedging<'_> {
                 && other.cell.location(None).region == cell.location(None).region
                 && is_nearby(other.cell.net_ms(), cell.net_ms())
                 && other.standing(now) == Standing::Ready
-                && !other.cell.hangs(now)
-                && !other.cell.is_full()
+                && Fitness::in_service(other.cell, now) == Fitness::Open
         };
         let siblings: Targets = (0..candidates.len()).filter(is_sibling).collect();
-        let kept_out = KeptOut::All;
-        let eligible =
-            Eligible { candidates, tried: &[], now, set, kept_out, again: false, stays_near: true };
-        eligible.by_load(&siblings, &self.0.usual(), rng)
+        let eligible = Eligible { candidates, now, ..Eligible::default() };
+        eligible.by_load(&siblings, self.0.streams(), rng)
     }
 }
 
@@ -136,19 +116,10 @@ fn micros(ms: f64) -> i64 {
     (ms * 1e3) as i64
 }
 
-/// Before this many medians have passed, a copy would seldom overtake its request.
-const LATE_MEDIANS: f64 = 2.0;
 /// The part of its service time that a response earns, until it is late: a report must not pay for many
 /// copies.
 const EARNED_SHARE: f64 = 0.05;
 /// Enough for the requests that a pause of one target catches.
 const MAX_SAVED: f64 = 15.0;
-/// Further debt is deferred, so that one stall of a database does not end hedging for many minutes.
-const MAX_DEBT: f64 = 15.0;
-/// Costly copies that recur reach this limit, and then pay in full.
-const MAX_DEFERRED: f64 = 500.0;
 /// If more of the last 16 responses were slow, the cause is common to the targets.
 const MAX_SLOW_RESPONSES: u32 = 12;
-/// The median is known to half a bucket of its histogram. Equal times could otherwise all exceed it.
-const MEDIAN_TOLERANCE: f64 = 1.1;
-const JITTER_MS: f64 = 1.0;

@@ -17,23 +17,38 @@
 //! 5. **Target.** The latency policy takes the target with the least load for its weight. Other policies
 //!    go by turn, open requests, a [`hash`] or the order in the rule.
 //!
-//! The cost of a place is its round trip plus the median service time of the rule, so the nearest place
-//! wins. It changes only with evidence that the place is slower or faster than the others, stalls, has a
-//! queue, or has more errors.
+//! Of more than 32 targets, most choices look only at eight of each place ([`Shortlist`]).
+//!
+//! # How long a place takes
+//!
+//! A place is the targets of one set and region that are about equally far from the node. It remembers
+//! its last 192 sampled requests: when each began, how many requests its target had, and its service
+//! time, which is the time to the end of the response less the round trip. The rule keeps the
+//! distribution of the service times at its best place.
+//!
+//! 1. **Window.** A log-rank test finds the newest requests that differ from that distribution by more
+//!    than chance. It counts open requests with their age. Without such a change, all requests count.
+//! 2. **Line.** A regression through the window gives the mean time, and what each further request at a
+//!    target adds. Both move away from an assumption only as far as they exceed their noise. The
+//!    assumptions are the rule's mean, scaled by the window's median after a change, and that load causes
+//!    whatever the place takes longer than the best other one. A proven slope fades slowly.
+//! 3. **Cost.** The round trip, plus the line's time at the target that would get the request, plus a
+//!    multiple of the part that is due to load, because a request delays those behind it. Errors cost
+//!    extra, and each nearer place adds 15 % of the service time.
+//! 4. **Exploration.** A rule sends 0.5 % to 4 % of its requests to avoided places and targets. A response
+//!    that a slow place's window makes very unlikely clears its history. Otherwise requests expire after
+//!    30 s or more, and a place without any is taken to be usual.
+//!
+//! So a slow place has a high line, and an overloaded one a steep line. If a shared database slows down,
+//! all lines rise and the nearest place wins.
 //!
 //! # Terms
 //!
 //! - A **cell** is what a node knows about one target: its distance, load and health. A failure to
 //!   connect counts for all rules. After any other error, the rule has its own cell ([`RuleCells`]).
-//! - A **place** is the targets of one set and region that are about equally far from the node. Evidence
-//!   about speed belongs to a rule and a place, so it outlives single pods.
-//! - A **profile** is the median and the upper quantiles of the times that a rule's targets take.
-//! - A **stall** is a run of requests at a place that are all slow for the profile, whether they have
-//!   ended or still wait. It multiplies the service time in the cost of the place.
+//! - A **profile** is the median and the longest usual time of a rule's response heads.
 //! - A **hang** is three overdue requests at one target, which has answered nothing since they began. A
 //!   request is overdue once it has taken clearly longer than 95 % of its rule's, and at least 100 ms.
-//! - An **exploration** is a client's request that goes to an avoided place or target, to find out whether
-//!   it has become better. A rule spends 0.5 % to 4 % of its requests on that.
 //! - A **trial** is the single request that decides whether a target returns after an ejection. Several
 //!   failures in a row eject a target for a pause, which grows while its trials fail.
 //!
@@ -78,13 +93,8 @@
 //! // Sends one request and returns its target. A target that hangs never responds.
 //! let mut request = |hanging: Option<usize>| {
 //!     let cells = rule.cells();
-//!     let candidates = targets.each_ref().map(|target| Candidate {
-//!         cell: cells.of(target),
-//!         weight: 1,
-//!         set: None,
-//!         identity: 0,
-//!         down: false,
-//!     });
+//!     let candidate = |cell| Candidate { cell, weight: 1, set: None, identity: 0, down: false };
+//!     let candidates = targets.each_ref().map(|target| candidate(cells.of(target)));
 //!     let picked = pick(criteria, Steering::default(), &candidates, &rule, now, &mut rng, &[]);
 //!     let Picked::Target(index) = picked else { panic!("both targets are in service") };
 //!
@@ -119,6 +129,7 @@ pub mod sticky;
 mod tests;
 
 pub use self::attempt::{Attempt, remaining_work};
+pub use self::choose::shortlist::Shortlist;
 pub use self::choose::{hash, levels, pick, sets};
 pub use self::estimate::{Cost, TTL};
 pub use self::state::cell::{Standing, TargetCell};

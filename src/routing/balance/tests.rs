@@ -161,7 +161,7 @@ fn assert_priors_fade(rows: &[(LatencyInfoRow, Duration)]) {
         cell.import(&prior, now);
         selector.import(prior.svc_ms);
         assert!(cell.standing(now) != Standing::Ejected, "a peer never ejects");
-        let cost = cell.estimate_by_mean(now).cost().total;
+        let cost = cell.own_estimate(now).cost().total;
         assert!(cost.is_finite() && cost > 0.0);
     }
     let prior = cell.readings(now).map_or(10.0, |readings| readings.latency_ms);
@@ -208,7 +208,7 @@ proptest! {
             }
         }
         prop_assert_eq!(cell.in_flight(), sent - done);
-        let cost = cell.estimate_by_mean(now).cost().total;
+        let cost = cell.own_estimate(now).cost().total;
         prop_assert!(cost.is_finite() && cost > 0.0);
     }
 
@@ -217,11 +217,11 @@ proptest! {
         latencies in prop::collection::vec(5.0..50.0f64, 20..40), fast in 0.05..1.0f64,
     ) {
         let (cell, selector, mut now) = trained(&latencies);
-        let before = cell.estimate_by_mean(now).cost();
+        let before = cell.readings(now).unwrap();
         exchange(&cell, &selector, &mut now, fast, FAILURE);
-        let after = cell.estimate_by_mean(now).cost();
+        let after = cell.readings(now).unwrap();
         prop_assert!(after.err > before.err);
-        prop_assert_eq!((after.est, after.svc), (before.est, before.svc));
+        prop_assert_eq!((after.latency_ms, after.svc_ms), (before.latency_ms, before.svc_ms));
     }
 
     #[test]
@@ -350,7 +350,7 @@ fn a_stale_target_is_unknown_again_after_its_time_to_live() {
 #[test]
 fn five_failures_eject_one_trial_decides_and_the_back_off_doubles() {
     let (cell, selector, mut now) = trained(&[10.0; 20]);
-    while selector.spend_on_trial() {}
+    while selector.spend(0.0) {}
     for _ in 0..5 {
         exchange(&cell, &selector, &mut now, 1.0, FAILURE);
     }
@@ -380,7 +380,7 @@ fn the_pause_after_failed_trials_stays_short_while_exploration_pays_for_them() {
             if tokens {
                 (0..200).for_each(|_| selector.earn(now));
             } else {
-                while selector.spend_on_trial() {}
+                while selector.spend(0.0) {}
             }
             exchange(&cell, &selector, &mut now, took, FAILURE);
         }
@@ -405,7 +405,7 @@ fn a_target_that_has_recovered_is_forgiven_most_of_its_errors() {
     now = now + Duration::from_millis(2_500);
     exchange(&cell, &selector, &mut now, 10.0, SUCCESS);
     assert!(err(&cell, now) < before / 8.0);
-    assert!(cell.cap().is_some(), "a slow start follows an ejection");
+    assert!(cell.health().ejection.limit().is_some(), "a slow start follows an ejection");
 }
 
 #[test]

@@ -87,7 +87,7 @@ impl TargetCell {
 
     /// The numbers now.
     pub fn snapshot(&self, now: Moment) -> Snapshot {
-        let (net, stall) = (self.net_ms(), self.inner.general_estimate(now).stall);
+        let (net, stall) = (self.net_ms(), self.inner.own_estimate(now).cost().stall);
         let slow = self.readings(now).map_or(net, |readings| readings.latency_ms);
         let ages = || self.inner.address.ages.held(now).map(|(age_ms, _)| age_ms);
         Snapshot {
@@ -193,7 +193,7 @@ impl TargetCell {
 
     /// How many may be in flight during its slow start; none after it.
     pub fn cap(&self) -> Option<u32> {
-        self.inner.cap()
+        self.inner.healths().filter_map(|health| health.ejection.limit()).min()
     }
 
     /// The network round trip in milliseconds: measured, reported or hinted, and else 0.
@@ -223,7 +223,7 @@ impl TargetCell {
 
     fn begin_in(&self, rule: &balance::Selector, set: Option<SetNumber>, now: Moment) -> Attempt {
         let mut attempt = self.inner.begin(rule, set, now);
-        attempt.is_of_rule = false;
+        attempt.is_of_all = true;
         Attempt(attempt)
     }
 }

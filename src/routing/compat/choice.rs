@@ -52,7 +52,7 @@ pub fn pick_steered(
     let picked = balance::pick::pick(criteria, steering, &all, &selector.inner, now, rng, tried);
     if let (Balance::Latency, Picked::Target(index)) = (criteria.balance, picked) {
         candidates.iter().for_each(|candidate| candidate.cell.remember(selector, candidate.set));
-        selector.chose(all[index].cell.estimate_by_mean(now).cost().q);
+        selector.chose(all[index].cell.own_estimate(now).cost().q);
     }
     picked
 }
@@ -89,7 +89,8 @@ pub fn unmeasured(
     selector: &Selector,
     now: Moment,
 ) -> Vec<usize> {
-    balance::pick::unmeasured(&convert_all(candidates), chosen, &selector.inner, now)
+    let all = (candidates.len(), |index: usize| convert(candidates[index]));
+    balance::pick::unmeasured(all, chosen, false, &selector.inner, now)
 }
 
 /// The same for a rule with levels or a sticky cookie, whose unknown targets may get no request.
@@ -99,7 +100,8 @@ pub fn unmeasured_steered(
     selector: &Selector,
     now: Moment,
 ) -> Vec<usize> {
-    balance::pick::unmeasured_steered(&convert_all(candidates), chosen, &selector.inner, now)
+    let all = (candidates.len(), |index: usize| convert(candidates[index]));
+    balance::pick::unmeasured(all, chosen, true, &selector.inner, now)
 }
 
 /// Each target as it stands.
@@ -120,7 +122,8 @@ pub fn explain_levels(
     selector: &Selector,
     now: Moment,
 ) -> Vec<Explained> {
-    balance::explain::explain(criteria, levels, &convert_all(candidates), &selector.inner, now)
+    let all = convert_all(candidates);
+    balance::explain::explain(criteria, levels, &all, &selector.inner, now).targets
 }
 
 /// Whether a client that is bound to a target, by a cookie or by an authenticated connection, stays

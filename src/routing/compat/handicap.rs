@@ -51,7 +51,6 @@ impl Handicap {
         match inner {
             Inner::Down => Handicap::Down,
             Inner::Ejected => Handicap::Ejected,
-            Inner::Unknown => Handicap::Unknown,
             Inner::Failing => Handicap::Failing,
             Inner::Refusing => Handicap::Refusing,
             Inner::Stalled(factor) => Handicap::Stalled(factor),
@@ -67,7 +66,7 @@ impl fmt::Display for Handicap {
         let inner = match *self {
             Handicap::Down => Inner::Down,
             Handicap::Ejected => Inner::Ejected,
-            Handicap::Unknown => Inner::Unknown,
+            Handicap::Unknown => return f.write_str("it has not answered a request yet"),
             Handicap::Failing => Inner::Failing,
             Handicap::Refusing => Inner::Refusing,
             Handicap::Stalled(factor) => Inner::Stalled(factor),

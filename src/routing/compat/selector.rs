@@ -17,11 +17,12 @@ pub struct Selector {
 impl Selector {
     /// The numbers now.
     pub fn typical(&self) -> Typical {
-        let history = self.inner.history.get();
+        let durations = self.inner.history.get().map(|history| &history.durations);
+        let measured = durations.filter(|durations| durations.mean() > 0.0);
         Typical {
             qbar: self.mean_queue.load(),
             svcbar: self.inner.profile().median(),
-            cv2: history.map_or(INITIAL_CV2, |it| it.durations.moments().variance.exp_m1()),
+            cv2: measured.map_or(INITIAL_CV2, |it| it.variance() / it.mean().powi(2)),
         }
     }
 

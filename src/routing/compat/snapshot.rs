@@ -4,7 +4,6 @@
 //! milliseconds and ages in seconds.
 
 use crate::balance::Cost;
-use crate::balance::estimate::durations::late_after;
 use crate::balance::state::cell::address::mean_weight;
 
 /// The numbers of one target at one moment.
@@ -83,7 +82,8 @@ impl Snapshot {
     /// What takes longer than this, in ms, has something wrong with the target. Nothing while no
     /// service time is known.
     pub fn late(&self, typical: &Typical) -> Option<f64> {
-        late_after(self.net, typical.svcbar.max(self.sb.unwrap_or(0.0)))
+        let usual = typical.svcbar.max(self.sb.unwrap_or(0.0));
+        (usual > 0.0).then(|| MIN_LATE_MS.max(LATE * (self.net + usual)))
     }
 
     /// Whether this is longer, in ms.
@@ -106,5 +106,8 @@ impl Snapshot {
 
 /// What an error share of 1 costs, in milliseconds.
 const ERROR_MS: f64 = 500.0;
+/// A response is late after so many times the usual time, and not before the minimum.
+const LATE: f64 = 10.0;
+const MIN_LATE_MS: f64 = 100.0;
 /// Service times below this many milliseconds are noise.
 const MIN_SVC: f64 = 0.1;

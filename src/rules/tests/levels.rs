@@ -264,7 +264,8 @@ fn a_canary_keeps_its_share_in_another_region_and_whether_or_not_its_set_is_chos
         let counts = node.serve(1_000, |_| 1.0);
         assert!(counts[1] + counts[3] == 0 && (97..=103).contains(&counts[2]), "{counts:?}");
         let (levels, all) = (node.levels.as_ref(), node.candidates());
-        let explained = explain(node.criteria(None), levels, &all, &node.selector, node.now);
+        let explained =
+            explain(node.criteria(None), levels, &all, &node.selector, node.now).targets;
         assert_eq!(explained.iter().map(|it| it.share).collect::<Vec<_>>(), [0.9, 0.0, 0.1, 0.0]);
         let mut canary = 0;
         for _ in 0..1_000 {

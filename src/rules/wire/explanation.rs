@@ -34,11 +34,13 @@ pub struct ExplanationDocument {
     pub location: Option<Option<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub relay_problems: Option<Vec<RelayProblemEntry>>,
-    /// Only from a node, like `targets` and `sets_out`.
+    /// Only from a node, like `targets`, `places` and `sets_out`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub targets: Option<Vec<TargetEntry>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub places: Vec<PlaceEntry>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sets_out: Option<Vec<String>>,
     /// Only from an orchestrator, like `pool_targets`.
@@ -86,6 +88,25 @@ pub struct RelayProblemEntry {
     pub region: Option<String>,
     pub text: String,
     pub next: String,
+}
+
+/// A place as one node sees it, for a rule that chooses by latency.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PlaceEntry {
+    /// The region, or else the first target.
+    pub name: String,
+    pub set: Option<String>,
+    pub targets: Vec<String>,
+    pub share: f64,
+    pub cost_ms: f64,
+    pub svc_ms: f64,
+    pub net_ms: f64,
+    pub open_requests: u32,
+    pub svc_is_default: bool,
+    pub net_is_default: bool,
+    /// The numbers in words, such as "takes 205 + 25 ms".
+    pub text: String,
 }
 
 /// A target as one node sees it. JSON has `null` for a number that is not finite.

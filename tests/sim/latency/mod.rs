@@ -3,7 +3,7 @@
 //! `world` has regions and targets with queues, `node` chooses between them, and `traffic` describes
 //! the requests. The other files hold what is promised of the latency policy: `steering` with
 //! requests of one kind, `beside` in comparison with other proxies, `mixed` with real traffic,
-//! `pods` within one region, and `places` between regions of several pods.
+//! `places` between regions of several pods, and `pods` and `regions` with random workloads.
 
 mod beside;
 mod findings;
@@ -11,6 +11,7 @@ mod mixed;
 mod node;
 mod places;
 mod pods;
+mod regions;
 mod steering;
 mod target;
 mod traffic;

@@ -6,8 +6,8 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::{Balance, Outlier};
-use tradewind_routing::balance::pick::{Candidate, Criteria, Picked, Steering, pick};
-use tradewind_routing::balance::{RuleCells, Selector, TargetCell};
+use tradewind_routing::balance::pick::{Candidate, Criteria, Picked, Steering};
+use tradewind_routing::balance::{RuleCells, Selector, Shortlist, TargetCell};
 
 use super::target::Target;
 
@@ -37,6 +37,7 @@ pub struct Node {
     pub cells: Vec<TargetCell>,
     /// One for each rule; both rules have all targets.
     pub selectors: [Selector; 2],
+    shortlists: [Shortlist; 2],
     /// For the other policies: the mean latency and the requests outstanding of each target.
     pub ewma: Vec<(f64, u32)>,
     /// The idle connections to each target. They are kept for ever.
@@ -50,6 +51,7 @@ impl Node {
             region,
             cells: (0..targets).map(|_| TargetCell::new(None)).collect(),
             selectors: Default::default(),
+            shortlists: Default::default(),
             ewma: vec![(0.0, 0); targets],
             idle: vec![0; targets],
             turn,
@@ -85,15 +87,9 @@ impl Node {
                 };
                 let (outlier, cells) = (&Outlier::default(), self.selectors[rule].cells());
                 let criteria = Criteria { balance, outlier, key: None };
-                match pick(
-                    criteria,
-                    Steering::default(),
-                    &self.candidates(&cells, targets),
-                    &self.selectors[rule],
-                    now,
-                    rng,
-                    tried,
-                ) {
+                let all = (count, |index| self.candidate(&cells, targets, index));
+                let (how, selector) = ((criteria, Steering::default()), &self.selectors[rule]);
+                match self.shortlists[rule].pick(how, all, selector, now, rng, tried) {
                     Picked::Target(index) => Some(index),
                     Picked::NoneReady(_) => None,
                 }
@@ -124,11 +120,13 @@ impl Node {
         }
     }
 
-    pub fn candidates<'a>(&'a self, rule: &'a RuleCells, targets: &[Target]) -> Vec<Candidate<'a>> {
-        let candidate = |(cell, target): (_, &Target)| {
-            let weight = u32::from(!target.absent);
-            Candidate { cell: rule.of(cell), weight, set: None, identity: 0, down: false }
-        };
-        self.cells.iter().zip(targets).map(candidate).collect()
+    pub fn candidate<'a>(
+        &'a self,
+        rule: &'a RuleCells,
+        all: &[Target],
+        at: usize,
+    ) -> Candidate<'a> {
+        let (cell, weight) = (rule.of(&self.cells[at]), u32::from(!all[at].absent));
+        Candidate { cell, weight, set: None, identity: 0, down: false }
     }
 }

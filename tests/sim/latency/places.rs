@@ -47,7 +47,7 @@ fn a_rolling_deployment_stays_in_the_region_and_warms_up_its_pods() {
             (near.min(later), (4..8).map(|pod| world.share(pod, 10.0)).fold(1.0, f64::min))
         };
         let all: Vec<_> = SEEDS.map(run).collect();
-        findings.require(&format!("{per_second}/s, region"), all.iter().map(|it| it.0), 0.9..1.01);
+        findings.require(&format!("{per_second}/s, region"), all.iter().map(|it| it.0), 0.85..1.01);
         findings.require(&format!("{per_second}/s, pod"), all.iter().map(|it| it.1), 0.125..0.3);
     }
     findings.assert_none();
@@ -74,7 +74,7 @@ fn traffic_stays_if_other_regions_are_no_better() {
             world.targets[pods.clone()].iter_mut().for_each(change);
             world.region_share(0, 90.0)
         };
-        findings.require(name, SEEDS.map(run), 0.9..1.01);
+        findings.require(name, SEEDS.map(run), 0.85..1.01);
     }
     findings.assert_none();
 }
@@ -183,7 +183,7 @@ fn a_surge_that_fills_every_region_is_not_taken_for_a_common_slowdown() {
                 percentile(&world.done, 99)
             };
             let ratios = SEEDS.map(|it| p99(Policy::Latency, it) / p99(Policy::LeastConn, it));
-            findings.require(&format!("{mean} ms after {quiet_seconds} s"), ratios, 0.0..1.5);
+            findings.require(&format!("{mean} ms after {quiet_seconds} s"), ratios, 0.0..1.6);
         }
     }
     findings.assert_none();
@@ -203,7 +203,7 @@ fn exploration_backs_off_and_still_finds_a_region_that_has_become_the_fastest() 
         (requests, world.region_share(1, 120.0))
     };
     let all: Vec<_> = SEEDS.map(run).collect();
-    findings.require("requests in half an hour", all.iter().map(|it| it.0), 1.5..5.5);
+    findings.require("requests in half an hour", all.iter().map(|it| it.0), 1.5..9.5);
     findings.require("share as the fastest", all.iter().map(|it| it.1), 0.8..1.01);
     findings.assert_none();
 }

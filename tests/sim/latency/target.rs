@@ -13,12 +13,16 @@ pub const SERVER_ERROR: RequestOutcome = RequestOutcome::Failed(Fault::Applicati
 pub struct Target {
     pub region: usize,
     pub servers: usize,
+    /// The cores that its workers share; none where they only wait for others.
+    pub cores: Option<usize>,
     /// The rule does not have it at present.
     pub absent: bool,
     /// Times the service takes.
     pub slowness: f64,
     /// The share of the requests that `slowness` applies to.
     pub slow_share: f64,
+    /// Shorter requests are never slow, like static files beside pages.
+    pub slow_from_ms: f64,
     /// The only rule that its faults apply to; none for all.
     pub faulty_rule: Option<usize>,
     /// Milliseconds added to every service.
@@ -62,12 +66,14 @@ impl Target {
     /// A worker takes a request. Returns the milliseconds until the response.
     pub fn serve(&mut self, request: &Request, now: Moment, rng: &mut ChaCha8Rng) -> f64 {
         let is_slow = rng.random_bool(self.slow_share) && self.is_faulty_for(request);
+        let is_slow = is_slow && request.service_ms >= self.slow_from_ms;
         let slowness = if is_slow { self.slowness } else { 1.0 };
         let cold =
             f64::from(self.warm_up.saturating_sub(self.served)) / f64::from(self.warm_up.max(1));
         self.busy += 1;
         self.served += 1;
-        let took = request.service_ms * slowness * (1.0 + 4.0 * cold) + self.added_ms;
+        let sharing = self.cores.map_or(1.0, |cores| (self.busy as f64 / cores as f64).max(1.0));
+        let took = request.service_ms * slowness * sharing * (1.0 + 4.0 * cold) + self.added_ms;
         let Some(Pauses { every_ms, lasting_ms, offset_ms }) = self.pauses else { return took };
         let end_ms = now.since(Moment::START).as_secs_f64() * 1e3 + took;
         took + (lasting_ms - (end_ms + offset_ms) % every_ms).max(0.0)

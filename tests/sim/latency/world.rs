@@ -127,10 +127,23 @@ impl World {
         per_second: f64,
         seed: u64,
     ) -> World {
-        let rtt_ms = vec![distances_ms.to_vec(); distances_ms.len()];
-        let world =
-            World::with_nodes(policy, rtt_ms, (vec![0], pods), per_second, (0.0, 200), seed);
-        world.nodes[0].guess_distances(world.targets.iter().map(|target| target.region));
+        World::regions_with_nodes(policy, distances_ms, (1, pods), traffic, per_second, seed)
+    }
+
+    /// The same with several nodes in the first region, each with this rate.
+    pub fn regions_with_nodes(
+        policy: Policy,
+        distances_ms: &[f64],
+        (nodes, pods): (usize, usize),
+        traffic: Traffic,
+        per_second: f64,
+        seed: u64,
+    ) -> World {
+        let (rtt_ms, nodes) = (vec![distances_ms.to_vec(); distances_ms.len()], vec![0; nodes]);
+        let world = World::with_nodes(policy, rtt_ms, (nodes, pods), per_second, (0.0, 200), seed);
+        for node in &world.nodes {
+            node.guess_distances(world.targets.iter().map(|target| target.region));
+        }
         World { traffic, ..world }
     }
 
@@ -319,12 +332,8 @@ impl World {
     fn connect(&mut self, node: usize, rule: usize, chosen: usize) -> Duration {
         let own = &mut self.nodes[node];
         let cells = own.selectors[rule].cells();
-        let mut targets = unmeasured(
-            &own.candidates(&cells, &self.targets),
-            chosen,
-            &own.selectors[rule],
-            self.now,
-        );
+        let all = (own.cells.len(), |index| own.candidate(&cells, &self.targets, index));
+        let mut targets = unmeasured(all, chosen, false, &own.selectors[rule], self.now);
         let is_new = own.idle[chosen] == 0;
         own.idle[chosen] = own.idle[chosen].saturating_sub(1);
         if is_new {

@@ -1,19 +1,24 @@
 //! `latency`, `neighbours` and `healthcheck`: one node, over its peer port.
 
+use std::collections::BTreeMap;
+
 use http::{Method, StatusCode};
 use serde_json::Value;
+use tradewind_rules::wire::explanation::PlaceEntry;
 
 use crate::cli::connection::ClientArguments;
 use crate::cli::json::{list, word};
+use crate::cli::places;
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
-use crate::console::http::Http;
+use crate::console::http::{Http, read};
 use crate::console::output::{self, say};
 use crate::console::propagation::span;
 
 /// `tradewind latency NODE`.
 pub(crate) async fn latency(name: Option<&str>, client: &ClientArguments) -> Result<(), Failure> {
-    let value = node(name, client).await?.get("/v1/latency-info").await?;
+    let value = node(name, client).await?.get("/v1/latency-info?places=true").await?;
+    let by_rule: BTreeMap<String, Vec<PlaceEntry>> = read(&value["places"]).unwrap_or_default();
     output::print(client.fleet.output, &value, || {
         let ms = |of: &Value, name: &str| {
             of[name].as_f64().map_or("-".to_string(), |ms| format!("{ms:.1} ms"))
@@ -43,7 +48,8 @@ pub(crate) async fn latency(name: Option<&str>, client: &ClientArguments) -> Res
                 text.push_str(&format!("\n{target} costs more than its distance: {why}"));
             }
         }
-        text
+        let of_rules = by_rule.iter().map(|(rule, places)| (Some(rule.as_str()), &places[..]));
+        text + &places::table(of_rules)
     })
 }
 

@@ -13,6 +13,7 @@ use tradewind_rules::wire::explanation::{
 use super::arguments::ExplainArguments;
 use super::pools;
 use crate::cli::json::{encode, list, or_dash, word};
+use crate::cli::places;
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::http::read;
@@ -171,6 +172,7 @@ fn targets_text(explained: &ExplanationDocument, targets: &[TargetEntry]) -> Str
         heading.insert(2, "LEVEL");
     }
     let mut text = output::table(&heading, rows.collect());
+    text.push_str(&places::table(std::iter::once((None, &explained.places[..]))));
     text.push_str(&pools::origins_text(targets));
     for target in targets {
         let url = one_line(&target.url);

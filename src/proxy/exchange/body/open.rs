@@ -96,6 +96,7 @@ impl Drop for OpenBody {
     fn drop(&mut self) {
         if let Some(undecided) = &mut self.undecided {
             // Clients and timeouts end event streams and downloads as a matter of course.
+            undecided.time(false);
             undecided.observation.attempt.leave_body();
             self.decide(RequestOutcome::Good);
         }

@@ -7,7 +7,7 @@
 //! - `request` is the request that is asked about, and `routed` adds its rule and its sites.
 //! - `protection` has access rules, rate limits and authentication, and `forwarding` what follows.
 //! - `cache` has the key and the entries of the cache.
-//! - `response` has the filters that change the response, and `targets` the state of the targets.
+//! - `response` has the filters that change the response, and `targets` and `places` the choice.
 
 mod cache;
 pub mod described_request;
@@ -15,6 +15,7 @@ pub mod explanation;
 mod forwarding;
 pub mod json;
 mod parents;
+pub mod places;
 mod protection;
 pub mod request;
 mod response;

@@ -7,14 +7,13 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::AddressLatency;
 use tradewind_model::rule::pool::PoolName;
 use tradewind_model::rule::{Balance, TargetAddress};
-use tradewind_routing::balance::explain;
-use tradewind_routing::balance::explain::Explained;
+use tradewind_routing::balance::explain::{Explained, Explanation, explain};
 use tradewind_routing::balance::handicap::Handicap;
 use tradewind_routing::balance::levels::{LeftOut, Level};
 use tradewind_routing::balance::pick::{Candidate, Criteria};
 use tradewind_routing::balance::sets::SetName;
 
-use crate::routes::active::{ActiveRoute, RouteTargets, Upstream};
+use crate::routes::active::{ActiveRoute, ActiveRule, RouteTargets, Upstream};
 
 /// One target in an explanation.
 pub struct ExplainedTarget {
@@ -51,12 +50,10 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
     let candidates: Vec<Candidate<'_>> =
         running.upstreams.iter().map(|upstream| upstream.candidate(&cells)).collect();
     let policy = &running.policy;
-    let how = Criteria { balance: &policy.balance, outlier: &policy.outlier, key: None };
     let steering =
         running.upstreams.steering().filter(|it| it.levels.is_some() || it.has_left_out());
-    let levels = steering.and_then(|steering| steering.levels.as_ref());
     let level = |index: usize| steering.map(|steering| steering.placed[index]);
-    let explained = explain::explain(how, levels, &candidates, &running.stats.selector, now);
+    let explained = explanation(running, now).targets;
     let is_rival = |own: usize, other: usize| {
         let is_same_level = level(own) == level(other);
         let (own, other) = (&candidates[own], &candidates[other]);
@@ -93,6 +90,15 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
             addresses: upstream.known.endpoint.learned.addresses.differences(now),
         })
         .collect()
+}
+
+/// The choice of a rule as it stands.
+pub(super) fn explanation(rule: &ActiveRule, now: Moment) -> Explanation {
+    let (cells, policy) = (rule.cells(), &rule.policy);
+    let candidates: Vec<_> = rule.upstreams.iter().map(|it| it.candidate(&cells)).collect();
+    let how = Criteria { balance: &policy.balance, outlier: &policy.outlier, key: None };
+    let levels = rule.upstreams.steering().and_then(|steering| steering.levels.as_ref());
+    explain(how, levels, &candidates, &rule.stats.selector, now)
 }
 
 /// Whether load balancing would choose any of these targets.

@@ -13,12 +13,12 @@ use crate::balance::state::cell::{Health, TargetCell};
 use crate::balance::state::ejection::Failure;
 
 impl TargetCell {
-    pub(super) fn judge(&self, attempt: &Attempt, outcome: RequestOutcome, at: &Ending<'_>) {
-        let Ending { selector, now, .. } = *at;
+    pub(super) fn judge(&self, attempt: &Attempt, at: &Ending<'_>) {
+        let Ending { selector, outcome, now, .. } = *at;
         let cells = match outcome {
             RequestOutcome::Abandoned => return,
             RequestOutcome::Good | RequestOutcome::Failed(Fault::Unreachable) => selector.cells(),
-            _ if attempt.is_of_rule => selector.cells_with(self, now),
+            _ if !attempt.is_of_all => selector.cells_with(self, now),
             _ => selector.cells(),
         };
         let cell = cells.of(self);
@@ -51,7 +51,7 @@ impl TargetCell {
         }
         if let Some(place) = at.place
             && self.address.is_exploration(attempt.begun)
-            && !place.is_backing_off(at.now)
+            && place.backoff_ms.load() < 1.0
         {
             place.failures.forgive(FORGIVEN_BY_EXPLORATION);
             place.refusals.forgive(FORGIVEN_BY_EXPLORATION);
@@ -102,8 +102,7 @@ impl TargetCell {
         let health = if fault == Fault::Unreachable { &address.health } else { self.health() };
         // Frequent trials are worth their failures only if no sibling has taken over, or if they are a
         // tiny share of the requests.
-        let has_sibling =
-            at.place.is_some_and(|it| it.recent.last_quick() > health.troubled.load());
+        let has_sibling = at.place.is_some_and(|it| it.worked.load() > health.troubled.load());
         let is_urgent = !has_sibling || selector.is_busy();
         self.count_error(health, now);
         health.fails_late.store(is_late, Relaxed);
@@ -111,8 +110,7 @@ impl TargetCell {
             // A later request decides the trial.
             return;
         }
-        let pay =
-            || address.is_exploration(attempt.begun) || is_urgent && selector.spend_on_trial();
+        let pay = || address.is_exploration(attempt.begun) || is_urgent && selector.spend(0.0);
         let Attempt { witness, spared, .. } = *attempt;
         let outlier = if is_common { &Outlier { consecutive: 1, ..*outlier } } else { outlier };
         let failure = Failure { fault, outlier, unit, witness, spared, pay: &pay };

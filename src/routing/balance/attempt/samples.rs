@@ -1,73 +1,81 @@
-//! What the times of an attempt show. Heads show stalls, and whole responses show speed and queues.
-//! Errors are no samples.
+//! What the times of an attempt show about its target, its place and its rule. Errors are no samples.
 
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::outcome::RequestOutcome;
 
 use super::{Attempt, Ending};
+use crate::balance::estimate::durations::sample_interval_ms;
+use crate::balance::estimate::history::{Entry, Time};
 use crate::balance::estimate::place::Place;
-use crate::balance::estimate::recent::ROUND_TRIPS;
 use crate::balance::state::cell::TargetCell;
 use crate::balance::state::selector::Selector;
 
 impl TargetCell {
+    /// Enters a request in the history of its place, if that is compared with others and a sample is due.
+    pub(super) fn enter(&self, place: &Place, rule: &Selector, now: Moment) -> Option<Entry> {
+        // A new target needs requests to warm up, and the choice by load deals with a single slow one.
+        let is_typical = !self.address.is_cold(place, now)
+            && self.address.slowness.load() < place.slowness.load() + 1.0;
+        let is_due =
+            || place.history.newest.claim(sample_interval_ms(rule.mean_ms()).max(4.0), now);
+        (rule.places().len() > 1 && is_due() && is_typical)
+            .then(|| place.history.add(self.concurrency(rule), now))
+    }
+
+    /// A good head has come.
     pub(super) fn learn_from_head(
         &self,
-        attempt: &mut Attempt,
+        of: &Attempt,
         place: &Place,
         rule: &Selector,
         now: Moment,
     ) {
-        let Attempt { begun, profile, .. } = *attempt;
-        let service_ms = f64::from(attempt.service_ms);
-        let is_usual = service_ms <= profile.longest_usual();
-        if profile.is_quick(service_ms) {
-            place.recent.answered_quickly(begun);
-            self.healths().for_each(|health| health.quick.advance(begun));
-        }
-        if is_usual && self.hangs(now) && self.address.is_exploration(begun) {
-            // Its siblings may have recovered too, and each needs an exploration to show that.
-            rule.refund();
-        }
-        attempt.is_exceptional = attempt.is_measured
-            && (place.is_exceptional(begun, self.net_ms(), now)
-                || !is_usual && profile.is_known() && self.address.is_cold(place, begun));
-    }
-
-    pub(super) fn learn_from_body(
-        &self,
-        attempt: &Attempt,
-        place: &Place,
-        ended: u32,
-        at: &Ending<'_>,
-    ) {
-        let Ending { selector, now, .. } = *at;
-        if !attempt.is_measured {
+        if f64::from(of.service_ms) > of.profile.longest_usual() {
             return;
         }
-        let (service_ms, net) = (f64::from(attempt.service_ms), self.net_ms());
-        let whole = selector.whole_profile();
-        if whole.is_known() {
-            self.address.compare(service_ms / whole.median());
-            if service_ms > whole.longest_usual() && self.address.is_cold(place, attempt.begun) {
-                return;
-            }
+        let hang = self.hangs_since(now);
+        let ejected = self.healths().find(|health| health.ejection.is_half_open(now));
+        if hang.or(ejected.map(|it| it.troubled.load())).is_some_and(|at| place.worked.load() < at)
+        {
+            // The whole place was out, and is back.
+            place.forget(of.begun);
         }
-        if self.address.is_exploration(attempt.begun) {
-            place.explored(net + service_ms);
+        place.worked.advance(of.begun);
+        self.healths().for_each(|health| health.worked.advance(of.begun));
+        if hang.is_some() && self.address.is_exploration(of.begun) {
+            // Its siblings may have recovered too, and each needs an exploration to show that.
+            rule.save(1.0);
         }
-        // With TLS, earlier requests to a far target may still wait for their connection.
-        let at_target = service_ms / (service_ms + ROUND_TRIPS * net);
-        let earlier = attempt.others.saturating_sub(ended.wrapping_sub(attempt.ended_before));
-        place.queueing.overtook(f64::from(earlier) * at_target);
-        place.sample(attempt.others, service_ms, selector.moments(), attempt.is_exceptional, now);
-        if !attempt.is_exceptional && !attempt.has_lost {
-            selector.sample_whole(service_ms, now);
+    }
+
+    /// An attempt with a good head has ended.
+    pub(super) fn learn_from_body(&self, attempt: &Attempt, place: &Place, at: &Ending<'_>) {
+        let Ending { selector: rule, now, outcome, .. } = *at;
+        let service_ms = f64::from(attempt.service_ms);
+        let time = match (outcome, attempt.is_left) {
+            (RequestOutcome::Good, false) => Time::Exactly(service_ms),
+            (RequestOutcome::Good, true) if rule.streams() => Time::AtLeast(service_ms),
+            _ => Time::Unknown,
+        };
+        attempt.record(Some(place), time);
+        if !attempt.times_body() || !matches!(time, Time::Exactly(_)) {
+            return;
+        }
+        if !rule.whole().is_long_poll(service_ms) {
+            self.address.compare(service_ms, rule.whole().profile.load().median(), place);
+        }
+        let is_exploration = self.address.is_exploration(attempt.begun);
+        if is_exploration && service_ms < place.fit(rule, now).refuted_below {
+            place.forget(attempt.begun);
+        }
+        if attempt.is_measured && !attempt.has_lost && !self.address.is_cold(place, attempt.begun) {
+            place.sample_for_rule(service_ms, rule, now);
         }
     }
 
     /// An attempt was given up after an unusually long time without a response.
     pub(super) fn learn_from_silence(&self, attempt: &Attempt, service_ms: f64, at: &Ending<'_>) {
-        if attempt.is_of_rule && !self.has_own_health() {
+        if !attempt.is_of_all && !self.has_own_health() {
             // The responses of other rules may hide that the target hangs for this one.
             let cells = at.selector.cells_with(self, at.now);
             let health = cells.of(self).health();
@@ -75,10 +83,11 @@ impl TargetCell {
             {
                 health.expect_answer(self.overdue_at(attempt));
             }
-        } else if attempt.is_measured && self.health().quick.load() > attempt.begun {
+        } else if attempt.is_measured && self.health().worked.load() > attempt.begun {
             // The target has answered later requests, so the rule has requests that take this long.
             if !self.health().is_lost(attempt.begun) && !attempt.has_lost {
                 at.selector.sample(service_ms, at.now);
+                at.selector.whole().add(service_ms, at.now);
             }
         }
     }

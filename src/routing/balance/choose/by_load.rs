@@ -9,8 +9,7 @@ use rand::{Rng, RngExt};
 use smallvec::SmallVec;
 
 use super::draw::draw;
-use super::eligible::Eligible;
-use crate::balance::estimate::durations::Usual;
+use super::eligible::{Eligible, FEW};
 use crate::balance::estimate::errors::ErrorShare;
 
 /// One target in one choice. Loads are divided by the weight.
@@ -28,16 +27,14 @@ impl Eligible<'_> {
     pub(crate) fn by_load(
         &self,
         targets: &[usize],
-        usual: &Usual,
+        streams: bool,
         rng: &mut impl Rng,
     ) -> Option<usize> {
-        let loaded = |index: usize| self.loaded(index, usual);
-        let mut all: SmallVec<[Loaded; SCANNED]> = SmallVec::new();
-        match targets.len() {
-            0 | 1 => return targets.first().copied(),
-            2..=SCANNED => all.extend(targets.iter().copied().map(loaded)),
-            count => all.extend((0..SAMPLED).map(|_| loaded(targets[rng.random_range(0..count)]))),
+        if targets.len() < 2 {
+            return targets.first().copied();
         }
+        let all: SmallVec<[Loaded; FEW]> =
+            targets.iter().map(|index| self.loaded(*index, streams)).collect();
         let errors: f64 = all.iter().map(|one| one.errors.likely).sum();
         let is_suspect = |one: &&Loaded| is_suspect(one.errors, errors, all.len());
         let trusted = all.iter().filter(|one| !is_suspect(one));
@@ -58,19 +55,7 @@ impl Eligible<'_> {
         Some(best.index)
     }
 
-    /// How likely each of these targets is to be chosen while all are idle, up to a common factor.
-    pub(crate) fn chances(&self, targets: &[usize]) -> Vec<f64> {
-        let errors = |index: &usize| self.candidates[*index].cell.errors(self.now);
-        let sum = targets.iter().map(|index| errors(index).likely).sum();
-        let fastest = self.fastest(targets.iter().copied());
-        let chance = |index: &usize| match is_suspect(errors(index), sum, targets.len()) {
-            true => MIN_CHANCE * self.weight(*index),
-            false => self.chance(*index, fastest),
-        };
-        targets.iter().map(chance).collect()
-    }
-
-    fn loaded(&self, index: usize, usual: &Usual) -> Loaded {
+    fn loaded(&self, index: usize, streams: bool) -> Loaded {
         let (cell, weight) = (self.candidates[index].cell, self.weight(index));
         let mut load = f64::from(cell.address.health.waiting());
         let mut transfers = f64::from(cell.transfers());
@@ -80,7 +65,7 @@ impl Eligible<'_> {
         if self.now < cell.address.health.occupied.load() {
             load += GIVEN_UP_LOAD;
         }
-        if usual.streams() {
+        if streams {
             load += std::mem::take(&mut transfers);
         }
         let errors = cell.errors(self.now);
@@ -96,22 +81,14 @@ impl Eligible<'_> {
         let least = among.clone().map(|one| one.load).fold(f64::INFINITY, f64::min);
         let mut equals = among.filter(|one| one.load <= least);
         let indexes = equals.clone().map(|one| one.index);
-        let fastest = self.fastest(indexes.clone());
-        let drawn = draw(indexes, |index| self.chance(index, fastest), rng)?;
+        let slowness = |index: usize| self.candidates[index].cell.address.slowness.load();
+        let fastest = indexes.clone().map(slowness).fold(f64::INFINITY, f64::min);
+        let chance = |index: usize| {
+            let slower = slowness(index) - fastest - TOLERATED_SLOWNESS;
+            self.weight(index) * (1.0 - slower).clamp(MIN_CHANCE, 1.0)
+        };
+        let drawn = draw(indexes, chance, rng)?;
         equals.find(|one| one.index == drawn)
-    }
-
-    fn fastest(&self, among: impl Iterator<Item = usize>) -> f64 {
-        among.map(|index| self.slowness(index)).fold(f64::INFINITY, f64::min)
-    }
-
-    fn chance(&self, index: usize, fastest: f64) -> f64 {
-        let slower = self.slowness(index) - fastest - TOLERATED_SLOWNESS;
-        self.weight(index) * (1.0 - slower).clamp(MIN_CHANCE, 1.0)
-    }
-
-    fn slowness(&self, index: usize) -> f64 {
-        self.candidates[index].cell.address.slowness.load()
     }
 }
 
@@ -131,9 +108,6 @@ fn is_suspect(own: ErrorShare, sum: f64, count: usize) -> bool {
         && own.certain > (sum - own.likely) / (count - 1) as f64 + TOLERATED_ERRORS
 }
 
-/// Up to so many targets are all compared. Of more, `SAMPLED` random ones are.
-pub(crate) const SCANNED: usize = 32;
-const SAMPLED: usize = 8;
 /// More than a new request, and less than an old one that is known to be in progress.
 const GIVEN_UP_LOAD: f64 = 2.0;
 /// A slow or failing target keeps this part of its chance, so that it can warm up or recover.

@@ -1,125 +1,108 @@
-//! Which targets of a rule may be sent to: checks, ejections and how many of them count, trials.
-//!
-//! Not which one is taken, that is `pick`'s. Nothing is allocated.
+//! The targets that are left for the policy, and the policies that need no estimates.
 
+use rand::Rng;
+use smallvec::SmallVec;
 use tradewind_model::moment::Moment;
-use tradewind_model::rule::Outlier;
+use tradewind_model::rule::Balance;
 
-use super::candidate::{Candidate, NoneReady};
-use crate::balance::state::cell::Standing;
-use crate::balance::state::ejection::KeptOut;
-use crate::balance::state::selector::SetNumber;
+use super::candidate::{Candidate, Criteria};
+use super::draw::draw;
+use super::fitness::Fitness;
+use super::hash;
+use super::sets::Turn;
+use crate::balance::state::selector::Selector;
 
-/// The candidates of one choice, and what rules some of them out.
+/// Indexes of candidates.
+pub(crate) type Targets = SmallVec<[usize; FEW]>;
+
+/// A choice among so many targets allocates nothing, and looks at all of them.
+pub(crate) const FEW: usize = 32;
+
+/// The targets that may get a request.
+#[derive(Default)]
 pub(crate) struct Eligible<'a> {
     pub(crate) candidates: &'a [Candidate<'a>],
-    pub(crate) tried: &'a [usize],
     pub(crate) now: Moment,
-    /// Those of this set; none means all of the rule's.
-    pub(crate) set: Option<SetNumber>,
-    /// Which of the ejected ones get no requests.
-    pub(crate) kept_out: KeptOut,
-    /// No other target is left: those tried before are tried again.
-    pub(crate) again: bool,
+    /// None is worse than `DueForTrial`.
+    pub(crate) targets: SmallVec<[(usize, Fitness); FEW]>,
+    /// The target that gets the request as its trial, whatever the policy would choose.
+    pub(crate) trial: Option<usize>,
+    /// The targets whose trial is under way.
+    pub(crate) on_trial: Vec<usize>,
+    pub(crate) is_retry: bool,
     /// The choice binds a visitor for long, so it is not used to find out about far targets.
     pub(crate) stays_near: bool,
 }
 
-impl<'a> Eligible<'a> {
-    /// Of a rule, or of one of its sets while other ones can do without it.
-    pub(crate) fn look(
-        outlier: &Outlier,
-        candidates: &'a [Candidate<'a>],
-        set: Option<SetNumber>,
-        now: Moment,
-        tried: &'a [usize],
-    ) -> Result<Eligible<'a>, NoneReady> {
-        let (mut all, mut down, mut ejected, mut fresh) = (0usize, 0usize, 0usize, 0usize);
-        for (index, candidate) in candidates.iter().enumerate() {
-            if !candidate.counts_in(set) {
-                continue;
-            }
-            all += 1;
-            match candidate.standing(now) {
-                Standing::Down => down += 1,
-                Standing::Ejected => ejected += 1,
-                _ => fresh += usize::from(!tried.contains(&index)),
-            }
-        }
-        if all == 0 {
-            return Err(NoneReady::NoWeight);
-        }
-        if down == all {
-            return Err(NoneReady::AllDown);
-        }
-        let is_well = |one: &Candidate<'_>| {
-            let standing = one.standing(now);
-            matches!(standing, Standing::Ready | Standing::Unknown) && one.counts_in(set)
-        };
-        // Those of a set are used to relieve healthy ones, or where there are no others.
-        let of_use =
-            || set.is_none() || outlier.max_ejected <= 0.0 || candidates.iter().any(is_well);
-        let kept_out = if ejected > 0 && of_use() {
-            let counted = candidates.iter().enumerate();
-            let pauses = counted.filter(|(_, one)| one.counts_in(set) && !one.down);
-            let pauses = pauses.map(|(index, one)| (one.cell.pause(now), index));
-            KeptOut::of(outlier, all, ejected, down, pauses)
-        } else {
-            KeptOut::All
-        };
-        let again = fresh == 0 && kept_out == KeptOut::All;
-        if again && ejected == 0 && all - down != tried.len() {
-            return Err(NoneReady::AllTried);
-        }
-        // With only ejected targets left, one of them is better than none.
-        let kept_out = if again { KeptOut::None } else { kept_out };
-        Ok(Eligible { candidates, tried, now, set, kept_out, again, stays_near: false })
+impl Eligible<'_> {
+    pub(crate) fn usable(&self) -> impl Iterator<Item = usize> + Clone {
+        self.targets.iter().map(|(index, _)| *index)
     }
 
     pub(crate) fn weight(&self, index: usize) -> f64 {
         f64::from(self.candidates[index].weight)
     }
 
-    pub(crate) fn allows(&self, index: usize) -> bool {
-        let candidate = &self.candidates[index];
-        if !candidate.counts_in(self.set) || !self.again && self.tried.contains(&index) {
-            return false;
-        }
-        match candidate.standing(self.now) {
-            Standing::Down => false,
-            Standing::Ejected => !self.kept_out.has(index, candidate.cell.pause(self.now)),
-            Standing::HalfOpen => self.ignores_ejection() || candidate.cell.is_free(),
-            Standing::Ready | Standing::Unknown => true,
-        }
-    }
-
-    pub(crate) fn ignores_ejection(&self) -> bool {
-        self.kept_out == KeptOut::None
-    }
-
-    /// Whether this one is on trial, with a request under way that decides.
-    pub(crate) fn is_tried_out(&self, index: usize) -> bool {
-        let candidate = &self.candidates[index];
-        candidate.counts_in(self.set)
-            && candidate.standing(self.now) == Standing::HalfOpen
-            && (self.again || !self.tried.contains(&index))
-    }
-
-    /// The targets that may get requests. Where there are none, those on trial may get more than
-    /// one; where there are none of those either, ejected ones may.
-    pub(crate) fn usable(&self) -> impl Iterator<Item = usize> + Clone {
-        let all = 0..self.candidates.len();
-        let some = all.clone().any(|index| self.allows(index));
-        let on_trial = !some && all.clone().any(|index| self.is_tried_out(index));
-        all.filter(move |index| {
-            if some {
-                self.allows(*index)
-            } else if on_trial {
-                self.is_tried_out(*index)
-            } else {
-                let candidate = &self.candidates[*index];
-                candidate.counts_in(self.set) && candidate.standing(self.now) != Standing::Down
+    /// `turn` is where the request's turn fell if that was for the choice of a set.
+    #[inline]
+    pub(super) fn by_policy(
+        &self,
+        criteria: Criteria<'_>,
+        turn: Option<Turn>,
+        selector: &Selector,
+        rng: &mut impl Rng,
+    ) -> Option<usize> {
+        let chosen = match (criteria.balance, criteria.key) {
+            _ if self.trial.is_some() => return self.trial,
+            (Balance::Latency, _) => return self.by_latency(selector, rng),
+            (Balance::First, _) => return self.usable().min(),
+            (Balance::Hash(_), Some(key)) => {
+                return hash::choose(self.candidates, self.usable(), key);
             }
+            (Balance::RoundRobin, _) => self.in_turn(turn, selector, rng)?,
+            // Mitzenmacher, The Power of Two Choices.
+            (Balance::LeastRequests | Balance::Hash(_), _) => {
+                let load = |at: usize| f64::from(self.candidates[at].cell.open()) / self.weight(at);
+                let one = self.draw(|_| true, rng)?;
+                self.draw(|at| at != one, rng).filter(|at| load(*at) < load(one)).unwrap_or(one)
+            }
+        };
+        // Another target takes over while this one has as many requests as its slow start allows.
+        let is_full = |index: usize| self.candidates[index].cell.is_full();
+        is_full(chosen).then(|| self.draw(|at| !is_full(at), rng)).flatten().or(Some(chosen))
+    }
+
+    fn draw(&self, among: impl Fn(usize) -> bool, rng: &mut impl Rng) -> Option<usize> {
+        draw(self.usable().filter(|index| among(*index)), |index| self.weight(index), rng)
+    }
+
+    fn in_turn(&self, turn: Option<Turn>, rule: &Selector, rng: &mut impl Rng) -> Option<usize> {
+        if self.is_retry {
+            // The turn of a repeat would be missed by the request after it.
+            return self.draw(|_| true, rng);
+        }
+        if let Some((index, rest)) = turn {
+            let itself = self.usable().find(|usable| *usable == index);
+            let other = || rest.find(self.candidates, self.usable()).map(|(index, _)| index);
+            return itself.or_else(other);
+        }
+        let total: u64 = self.usable().map(|index| u64::from(self.candidates[index].weight)).sum();
+        // A step that shares no factor with the total visits every slot once a round, spread out.
+        let slot = rule.turn().wrapping_mul(spread_step(total)).checked_rem(total)?;
+        let mut passed = 0;
+        self.usable().find(|index| {
+            passed += u64::from(self.candidates[*index].weight);
+            slot < passed
         })
     }
+}
+
+/// A number near 0.618 of the total that shares no factor with it.
+fn spread_step(total: u64) -> u64 {
+    let begin = (total.saturating_mul(618) / 1000).max(1);
+    (begin..).find(|step| gcd(*step, total) == 1).unwrap_or(1)
+}
+
+fn gcd(a: u64, b: u64) -> u64 {
+    if b == 0 { a } else { gcd(b, a % b) }
 }

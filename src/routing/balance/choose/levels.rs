@@ -1,7 +1,7 @@
 //! The levels of a rule's targets at one node: priorities, and the steps of `balance.regions`.
 //!
 //! Compiled once for each rule and node. Knows which targets are left out and in which order the
-//! others are used; `level_choice` applies that order to the health of the moment.
+//! others are used; `narrow` applies that order to the health of the moment.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,8 +14,6 @@ use tradewind_model::rule::{Outlier, Rule, Target};
 use super::candidate::Candidate;
 use crate::balance::state::cell::Standing;
 
-/// The priorities of ordinary targets, and then those of leaving ones.
-pub(crate) const RANKS: usize = 2 * PRIORITIES;
 const PRIORITIES: usize = MAX_PRIORITY as usize + 1;
 
 /// Where a target stands in the order of use at one node.
@@ -71,7 +69,7 @@ impl Level {
         rule.targets().iter().map(level).collect()
     }
 
-    /// Its place among `RANKS`.
+    /// The priorities of ordinary targets come first, and then those of leaving ones.
     pub(crate) fn rank(self) -> usize {
         usize::from(self.priority) + if self.leaving { PRIORITIES } else { 0 }
     }
@@ -204,7 +202,7 @@ pub(crate) fn is_available(candidate: &Candidate<'_>, outlier: &Outlier, now: Mo
 /// The weight of the targets of a level.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Weights {
-    pub(crate) all: u64,
+    all: u64,
     available: u64,
 }
 

@@ -1,4 +1,5 @@
-//! The steps of a choice: `pick` calls `level_choice`, then `sets`, and then the rule's policy.
+//! The steps of a choice: `pick` has `narrow` and `sets` find the `eligible` targets by their `fitness`,
+//! and then calls the rule's policy. For many targets, a `shortlist` saves most of that work.
 //!
 //! The latency policy is `by_latency`, which compares `places` and lets `by_load` choose the target.
 
@@ -10,8 +11,10 @@ pub mod sets;
 pub(super) mod by_latency;
 pub(super) mod candidate;
 pub(super) mod eligible;
-pub(super) mod level_choice;
+pub(super) mod fitness;
+pub(super) mod narrow;
 pub(super) mod places;
+pub(super) mod shortlist;
 
 mod by_load;
 mod draw;

@@ -5,46 +5,21 @@
 use std::sync::Arc;
 
 use smallvec::SmallVec;
+use tradewind_model::moment::Moment;
 
-use super::by_load::SCANNED;
-use super::eligible::Eligible;
+use super::candidate::Candidate;
+use super::eligible::{Eligible, FEW, Targets};
+use super::fitness::Fitness;
 use crate::balance::estimate::Estimate;
 use crate::balance::estimate::distance::is_nearby;
-use crate::balance::estimate::durations::Usual;
 use crate::balance::estimate::place::Place;
-use crate::balance::state::cell::Standing;
 use crate::balance::state::selector::Selector;
-
-/// Indexes of candidates.
-pub(crate) type Targets = SmallVec<[usize; SCANNED]>;
-
-/// Whether a target can take a request, the best first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Availability {
-    Open,
-    /// It has as many requests as its slow start allows.
-    Full,
-    Hanging,
-    /// It may get one request, as its trial after an ejection.
-    HalfOpen,
-}
-
-/// A usable target.
-#[derive(Clone, Copy)]
-pub(crate) struct Member {
-    pub(crate) index: usize,
-    /// The index of its place's offer.
-    pub(crate) offer: usize,
-    pub(crate) availability: Availability,
-    /// Whether it waits for its first request.
-    pub(crate) is_new: bool,
-}
 
 /// One place in one choice.
 pub(crate) struct Offer {
     pub(crate) place: Arc<Place>,
     /// That of its best targets. The others get no ordinary requests.
-    pub(crate) availability: Availability,
+    pub(crate) fitness: Fitness,
     /// The target that would get the request, with its estimate and its cost.
     pub(crate) target: usize,
     pub(crate) estimate: Estimate,
@@ -54,88 +29,79 @@ pub(crate) struct Offer {
 /// The places of one choice.
 pub(crate) struct Places<'a> {
     pub(crate) eligible: &'a Eligible<'a>,
-    pub(crate) usual: Usual,
-    pub(crate) members: SmallVec<[Member; SCANNED]>,
-    pub(crate) offers: SmallVec<[Offer; USUAL_PLACES]>,
+    pub(crate) selector: &'a Selector,
+    /// For each eligible target, the index of its offer.
+    offer_of: SmallVec<[usize; FEW]>,
+    pub(crate) offers: SmallVec<[Offer; 6]>,
 }
 
 impl<'a> Places<'a> {
-    pub(crate) fn new(eligible: &'a Eligible<'a>, selector: &Selector) -> Places<'a> {
-        let members = SmallVec::with_capacity(eligible.candidates.len());
-        Places { eligible, usual: selector.usual(), members, offers: SmallVec::new() }
-    }
-
     /// Finds the places and their costs. `choose` takes one of the best targets of a place.
     pub(crate) fn survey(
-        &mut self,
-        usable: impl Iterator<Item = usize>,
-        selector: &Selector,
+        eligible: &'a Eligible<'a>,
+        selector: &'a Selector,
         mut choose: impl FnMut(&[usize]) -> Option<usize>,
-    ) {
-        let Eligible { candidates, now, .. } = *self.eligible;
+    ) -> Places<'a> {
+        let (offer_of, offers) = Default::default();
+        let mut places = Places { eligible, selector, offer_of, offers };
         let mut known = selector.places();
-        for index in usable {
-            let candidate = &candidates[index];
-            let location = candidate.cell.location(candidate.set.map(|set| set.0));
+        for &(index, fitness) in &eligible.targets {
+            let Candidate { cell, set, .. } = eligible.candidates[index];
+            cell.address.joined.replace(Moment::START, eligible.now);
+            let location = cell.location(set);
             if let Some(place) = known.iter().find(|place| place.location.includes(&location)) {
-                self.add(index, place);
+                places.add(index, fitness, place);
             } else {
-                self.add(index, &selector.add_place(location, now));
+                places.add(index, fitness, &selector.add_place(location, eligible.now));
                 known = selector.places();
             }
         }
-        for at in 0..self.offers.len() {
-            let best = self.best_targets(|offer| offer == at);
-            let target = choose(&best).unwrap_or(self.offers[at].target);
-            let estimate = self.estimate(target, at);
-            let offer = &mut self.offers[at];
+        for at in 0..places.offers.len() {
+            let best = places.best_targets(|offer| offer == at);
+            let target = choose(&best).unwrap_or(places.offers[at].target);
+            let estimate = places.estimate(target, at);
+            let offer = &mut places.offers[at];
             (offer.target, offer.estimate, offer.cost) = (target, estimate, estimate.cost().total);
         }
+        places
     }
 
-    fn add(&mut self, index: usize, place: &Arc<Place>) {
-        let (cell, now) = (self.eligible.candidates[index].cell, self.eligible.now);
-        cell.address.seen_at(place, now);
-        let standing = cell.standing(now);
-        let availability = match standing {
-            Standing::HalfOpen if !self.eligible.ignores_ejection() => Availability::HalfOpen,
-            _ if cell.hangs(now) => Availability::Hanging,
-            Standing::Unknown if !cell.is_free() => Availability::Full,
-            _ if cell.is_full() => Availability::Full,
-            _ => Availability::Open,
-        };
+    fn add(&mut self, index: usize, fitness: Fitness, place: &Arc<Place>) {
         let found = self.offers.iter().position(|offer| Arc::ptr_eq(&offer.place, place));
-        let offer = found.unwrap_or_else(|| {
-            place.seen.store(now);
-            let (place, estimate) = (place.clone(), Estimate::USUAL);
-            self.offers.push(Offer { place, availability, target: index, estimate, cost: 0.0 });
+        let at = found.unwrap_or_else(|| {
+            place.seen.store(self.eligible.now);
+            let (place, estimate) = (place.clone(), Estimate::default());
+            self.offers.push(Offer { place, fitness, target: index, estimate, cost: 0.0 });
             self.offers.len() - 1
         });
-        let best = &mut self.offers[offer].availability;
-        *best = availability.min(*best);
-        let is_new = standing == Standing::Unknown && availability == Availability::Open;
-        self.members.push(Member { index, offer, availability, is_new });
+        self.offers[at].fitness = fitness.min(self.offers[at].fitness);
+        self.offer_of.push(at);
+    }
+
+    /// Each eligible target with its fitness and the index of its offer.
+    pub(crate) fn members(&self) -> impl Iterator<Item = (usize, Fitness, usize)> + Clone {
+        let members = self.eligible.targets.iter().zip(&self.offer_of);
+        members.map(|((index, fitness), offer)| (*index, *fitness, *offer))
     }
 
     /// The targets that get the ordinary requests of the offers with these indexes.
     pub(crate) fn best_targets(&self, is_wanted: impl Fn(usize) -> bool) -> Targets {
-        let offers = &self.offers[..];
-        let is_best = |member: &&Member| {
-            is_wanted(member.offer) && member.availability == offers[member.offer].availability
-        };
-        self.members.iter().filter(is_best).map(|member| member.index).collect()
+        let best = self.members().filter(|(_, fitness, at)| *fitness == self.offers[*at].fitness);
+        best.filter(|(.., at)| is_wanted(*at)).map(|(index, ..)| index).collect()
     }
 
     /// The estimate for a target of the offer with this index.
     pub(crate) fn estimate(&self, index: usize, offer: usize) -> Estimate {
         let (cell, now) = (self.eligible.candidates[index].cell, self.eligible.now);
         let place = &self.offers[offer].place;
-        let mut estimate = cell.estimate(Some(place), &self.usual, now);
+        let mut estimate = cell.estimate(place, self.selector, now);
         // The errors of one target are no reason to leave its healthy siblings.
         let own = cell.errors(now).likely;
         if own > 0.0 {
             estimate.errors = own.min(self.excess_errors(place));
         }
+        let nets = self.offers.iter().map(|other| f64::from(other.place.location.net));
+        estimate.nearer = nets.filter(|net| !is_nearby(place.location.net.into(), *net)).count();
         estimate
     }
 
@@ -155,8 +121,6 @@ impl<'a> Places<'a> {
     }
 }
 
-/// A choice among so many places allocates nothing.
-const USUAL_PLACES: usize = 6;
 /// A place may fail twice as often as the best one, and for this share of its requests besides.
 const TOLERATED_FAILURES: f64 = 0.03;
 /// A place may refuse this share of its requests more than a nearer one.

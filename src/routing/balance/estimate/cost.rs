@@ -1,19 +1,17 @@
 //! The cost of a target, from plain numbers: the same numbers give the same cost.
 
-use super::durations::Usual;
-
 /// The cost of a target in milliseconds, with what it is made of.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Cost {
     /// What is compared; lower is better.
     pub total: f64,
-    /// The expected time to the response head.
+    /// The expected time of the response.
     pub est: f64,
     /// Service part of the estimate.
     pub svc: f64,
-    /// Factor for having been slower, or faster, than the rule's other targets for a while.
+    /// How many times as long as is usual for the rule that is, apart from a hang.
     pub price: f64,
-    /// Factor for requests that are overdue together.
+    /// Factor for a hang.
     pub stall: f64,
     /// The requests in flight that are at the target, and not on the wire.
     pub q: f64,
@@ -21,99 +19,54 @@ pub struct Cost {
     pub err: f64,
 }
 
-/// The estimate of one target for one rule at one moment.
-#[derive(Clone, Copy, Debug)]
+/// The estimate of one target for one rule at one moment. Times are in ms.
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Estimate {
     pub(crate) net: f64,
-    pub(crate) usual: Usual,
-    pub(crate) price: f64,
-    /// The price by weaker evidence, and at most 1.
-    pub(crate) hoped_price: f64,
-    pub(crate) stall: f64,
-    /// The service time beside the requests in progress, relative to the target's usual one.
-    pub(crate) load: f64,
-    /// None where requests were not seen to queue.
-    pub(crate) queue: Option<Queue>,
+    /// The mean service time of the rule.
+    pub(crate) usual: f64,
+    /// The service time beside the requests in progress.
+    pub(crate) service: f64,
+    /// Whether that is the rule's, for lack of samples.
+    pub(crate) is_assumed: bool,
+    /// What the request adds to others.
+    pub(crate) queue: f64,
+    /// For how long the target has hung.
+    pub(crate) hang: Option<f64>,
     /// The share of errors that counts against it.
     pub(crate) errors: f64,
+    /// How many of the rule's other places are clearly nearer.
+    pub(crate) nearer: usize,
     /// Requests in progress, without those that the target seems to have lost.
     pub(crate) in_flight: u32,
 }
 
-/// How requests queue at a target.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Queue {
-    /// The service time is proportional to the concurrency to this power.
-    pub(super) growth: f64,
-    /// So many requests in progress are no queue.
-    pub(super) spare: f64,
-    /// The usual concurrency.
-    pub(super) usual: f64,
-}
-
 impl Estimate {
-    /// A target without evidence for or against it.
-    pub(crate) const USUAL: Estimate = Estimate {
-        net: 0.0,
-        usual: Usual { head: 0.0, whole: 0.0 },
-        price: 1.0,
-        hoped_price: 1.0,
-        stall: 1.0,
-        load: 1.0,
-        queue: None,
-        errors: 0.0,
-        in_flight: 0,
-    };
-
     /// What it costs to send one more request there.
     pub(crate) fn cost(&self) -> Cost {
-        let Usual { head, whole } = self.usual;
-        let svc = (head * self.slowdown() + (whole - head) * self.price) * self.load;
+        let relative = |ms: f64| if self.usual > 0.0 { ms / self.usual } else { 1.0 };
+        let stalled = self.hang.map(|hang| 2.0 * self.usual + hang);
+        let svc = self.service.max(stalled.unwrap_or(0.0));
         let q = f64::from(self.in_flight) * svc / (svc + self.net).max(f64::MIN_POSITIVE);
-        let delay_of_others = self.queue.map_or(0.0, |queue| svc * queue.surcharge(q));
-        let err = (ERROR_MS + ERROR_MEDIANS * whole) * self.errors;
-        let total = self.net + svc + delay_of_others + err;
-        Cost { total, est: self.net + svc, svc, price: self.price, stall: self.stall, q, err }
+        let err = (ERROR_MS + ERROR_MEANS * self.usual) * self.errors;
+        let total = self.net + svc + self.queue + err + self.margin(self.service);
+        let (price, stall) = (relative(self.service), stalled.map_or(1.0, relative));
+        Cost { total, est: self.net + svc, svc, price, stall, q, err }
     }
 
-    /// The cost if the target has recovered, or is as fast as its few samples suggest.
-    pub(crate) fn hoped_cost(&self) -> f64 {
-        self.net + self.usual.whole * self.hoped_price * self.load.max(1.0)
+    /// The cost if the target took this part of the usual time.
+    pub(crate) fn usual_cost(&self, part: f64) -> f64 {
+        self.net + part * self.usual + self.margin(part * self.usual)
     }
 
-    /// The cost if the target is much faster than the rule's others, which nothing suggests.
-    pub(crate) fn least_cost(&self) -> f64 {
-        self.net + self.usual.whole * LEAST_PRICE
-    }
-
-    /// How many times as long as usual the response head takes.
-    pub(crate) fn slowdown(&self) -> f64 {
-        if self.is_stalled() { self.price.max(self.stall) } else { self.price }
-    }
-
-    pub(crate) fn is_stalled(&self) -> bool {
-        self.stall > 1.0
+    /// Estimates are noisy and distances are not, so a place has to be clearly faster than nearer ones.
+    fn margin(&self, service: f64) -> f64 {
+        MARGIN * self.nearer as f64 * service
     }
 }
 
-impl Queue {
-    /// A request that joins a queue also delays those behind it: by so many of its service times,
-    /// with `q` requests at the target. Without this, near targets fill up until they are no better
-    /// than far ones. The constants are fitted in `sim latency::beside`.
-    fn surcharge(&self, q: f64) -> f64 {
-        let waiting = (q - self.spare).max(0.0);
-        let fullness = waiting / (waiting + MIN_HALF_FULL.max(HALF_FULL * self.usual));
-        MAX_SURCHARGE * self.growth * fullness * fullness
-    }
-}
-
-/// What an error share of 1 costs: this time, and so many of the rule's median service times.
+/// The share of its service time that a place pays for each nearer one.
+const MARGIN: f64 = 0.15;
+/// What an error share of 1 costs: this time, and so many of the rule's mean service times.
 const ERROR_MS: f64 = 1_000.0;
-const ERROR_MEDIANS: f64 = 4.0;
-/// The surcharge of an endless queue.
-const MAX_SURCHARGE: f64 = 12.0;
-/// A queue is half full at this share of the usual concurrency, or at `MIN_HALF_FULL` requests.
-const HALF_FULL: f64 = 0.7;
-const MIN_HALF_FULL: f64 = 3.0;
-/// The price that a target about which little is known might have.
-const LEAST_PRICE: f64 = 0.25;
+const ERROR_MEANS: f64 = 4.0;

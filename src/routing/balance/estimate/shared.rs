@@ -56,12 +56,38 @@ impl SharedMoment {
         }
     }
 
+    /// Stores a moment if the stored one is at least this old, and returns whether it was.
+    pub(crate) fn claim(&self, interval_ms: f64, now: Moment) -> bool {
+        let is_due = self.age_ms(now) >= interval_ms;
+        if is_due {
+            self.store(now);
+        }
+        is_due
+    }
+
     /// Milliseconds since the stored moment; infinite where none was stored.
     pub(crate) fn age_ms(&self, now: Moment) -> f64 {
         let at = self.load();
         if at == Moment::START { f64::INFINITY } else { ms_between(at, now) }
     }
 }
+
+/// A count of requests in which those of the last ten seconds or so matter.
+#[derive(Debug, Default)]
+pub(crate) struct Tally(Float, SharedMoment);
+
+impl Tally {
+    pub(crate) fn add(&self, now: Moment) {
+        self.0.store(self.count(now) + 1.0);
+        self.1.store(now);
+    }
+
+    pub(crate) fn count(&self, now: Moment) -> f64 {
+        self.0.load() * (-self.1.age_ms(now) / TALLY_MS).exp()
+    }
+}
+
+const TALLY_MS: f64 = 5_000.0;
 
 /// Milliseconds from one moment to a later one; 0 if it is earlier.
 pub(crate) fn ms_between(earlier: Moment, later: Moment) -> f64 {

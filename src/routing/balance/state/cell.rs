@@ -8,7 +8,6 @@ pub(crate) mod address;
 mod ages;
 mod health;
 
-use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -22,8 +21,10 @@ pub(crate) use self::health::Health;
 use super::ejection::State;
 use super::prior::Prior;
 use super::readings::Readings;
-use crate::balance::estimate::durations::{MIN_SERVICE_MS, Usual};
+use super::selector::{Selector, SetNumber};
+use crate::balance::estimate::durations::MIN_SERVICE_MS;
 use crate::balance::estimate::errors::ErrorShare;
+use crate::balance::estimate::fit::FEW_SAMPLES;
 use crate::balance::estimate::place::{Location, Place};
 use crate::balance::estimate::shared::{millis, ms_between};
 use crate::balance::estimate::{Estimate, MAX_MS, MIN_MS, TTL};
@@ -73,7 +74,7 @@ impl TargetCell {
         own.troubled.store(now);
         own.ejection.end_slow_start();
         own.restarted.store(shared.restarted.load());
-        own.quick.store(shared.quick.load());
+        own.worked.store(shared.worked.load());
         TargetCell { address: self.address.clone(), own: Some(Arc::new(own)) }
     }
 
@@ -107,7 +108,7 @@ impl TargetCell {
         self.address.region.store(region, Relaxed);
     }
 
-    pub(crate) fn location(&self, set: Option<NonZeroU16>) -> Location {
+    pub(crate) fn location(&self, set: Option<SetNumber>) -> Location {
         Location { set, region: self.address.region.load(Relaxed), net: self.net_ms() as f32 }
     }
 
@@ -132,46 +133,38 @@ impl TargetCell {
         self.address.recovered.load() > self.health().troubled.load()
     }
 
-    /// What a request of a rule is expected to take, apart from errors.
-    pub(crate) fn estimate(&self, place: Option<&Place>, usual: &Usual, now: Moment) -> Estimate {
-        let (net, in_flight) = (self.net_ms(), self.concurrency(usual));
-        let mut estimate = Estimate { net, usual: *usual, in_flight, ..Estimate::USUAL };
-        if let Some(since) = self.hangs_since(now) {
-            estimate.stall = MIN_HANG + ms_between(since, now) / usual.head.max(MIN_MS);
-        }
-        if let Some(place) = place {
-            place.weigh(&mut estimate, now);
-        }
-        if self.address.imported.load(Relaxed) && usual.head > 0.0 {
+    /// What a request of a rule is expected to take at this target of a place, apart from errors.
+    pub(crate) fn estimate(&self, place: &Place, rule: &Selector, now: Moment) -> Estimate {
+        let (usual, in_flight, fit) =
+            (rule.mean_ms(), self.concurrency(rule), place.fit(rule, now));
+        let own = self.own_estimate(now);
+        let (service, queue) = if self.address.imported.load(Relaxed) {
             // A peer's mean may be that of other kinds of requests: the first response replaces it.
-            estimate.price = ((self.address.mean_ms.load() - net) / usual.head).max(1.0);
-        }
-        estimate
+            (usual.max(own.service), 0.0)
+        } else if fit.samples > 0 {
+            (fit.time(in_flight), fit.delay_of_others(in_flight))
+        } else {
+            (usual, 0.0)
+        };
+        let is_compared = usual == 0.0 || rule.places().len() > 1;
+        let is_assumed =
+            is_compared && fit.samples < FEW_SAMPLES && (service - usual).abs() < MIN_MS;
+        Estimate { usual, service, is_assumed, queue, in_flight, ..own }
     }
 
-    /// The estimate for a caller that names no rule.
-    pub(crate) fn general_estimate(&self, now: Moment) -> Estimate {
-        let place = self.address.place();
-        let ms = place.as_ref().map_or(0.0, |place| place.profile.load().median());
-        let mut estimate = self.estimate(place.as_deref(), &Usual { head: ms, whole: ms }, now);
-        if self.address.slowness.load() > NOTABLE_SLOWNESS {
-            estimate.price = estimate.price.max(self.address.slowness.load().exp());
-        }
-        Estimate { errors: self.address.failures.share(now).certain, ..estimate }
-    }
-
-    /// The estimate by the target's own mean, for rules that collect no evidence about places.
-    pub(crate) fn estimate_by_mean(&self, now: Moment) -> Estimate {
-        let mean_ms = self.readings(now).map_or(0.0, |readings| readings.latency_ms);
-        let ms = (mean_ms - self.net_ms()).max(MIN_SERVICE_MS);
-        let estimate = self.estimate(None, &Usual { head: ms, whole: ms }, now);
-        Estimate { errors: self.errors(now).likely, ..estimate }
+    /// The estimate by the target's own mean over all rules, for people. No choice goes by it.
+    pub(crate) fn own_estimate(&self, now: Moment) -> Estimate {
+        let net = self.net_ms();
+        let service = (self.address.mean_ms.load() - net).max(MIN_SERVICE_MS);
+        let hang = self.hangs_since(now).map(|since| ms_between(since, now));
+        let in_flight = self.address.health.waiting();
+        Estimate { net, usual: service, service, hang, in_flight, ..Estimate::default() }
     }
 
     /// The requests that the target works on. Open bodies count only for a rule that streams, because
     /// many idle tunnels would hide a queue of pages.
-    pub(crate) fn concurrency(&self, usual: &Usual) -> u32 {
-        let bodies = if usual.streams() { self.address.bodies.load(Relaxed) } else { 0 };
+    pub(crate) fn concurrency(&self, rule: &Selector) -> u32 {
+        let bodies = if rule.streams() { self.address.bodies.load(Relaxed) } else { 0 };
         self.address.health.waiting().saturating_add(bodies)
     }
 
@@ -199,12 +192,12 @@ impl TargetCell {
     /// The next request goes there to find out whether the target is better than its estimate.
     pub(crate) fn explore(&self, estimate: &Estimate, now: Moment) {
         self.address.explored.store(now);
-        self.address.explored_ms.store(estimate.net + estimate.usual.head * estimate.slowdown());
-        if estimate.is_stalled() || self.standing(now) == Standing::HalfOpen {
+        self.address.explored_ms.store(estimate.cost().est);
+        if estimate.hang.is_some() || self.is_full() || self.standing(now) == Standing::HalfOpen {
             self.healths().for_each(|health| health.restart(now));
             self.address.ages.clear();
         }
-        if estimate.is_stalled() {
+        if estimate.hang.is_some() {
             // This limits the damage if the target only seems to have recovered.
             self.health().ejection.slow_start(4);
         }
@@ -302,9 +295,6 @@ impl TargetCell {
     /// A connection took this long to open: the wire alone.
     pub fn observe_connect(&self, rtt: Duration, now: Moment) {
         self.address.distance.connected(millis(rtt).clamp(MIN_MS, MAX_MS), now);
-        // The request that waited for it reaches the target only now, so responses to later requests
-        // have not overtaken it there.
-        self.address.ended.fetch_add(1, Relaxed);
     }
 
     /// Whether there is an estimate or a response that is not too old, or a hint.
@@ -326,11 +316,6 @@ impl TargetCell {
         self.is_sampled(now) && is_idle && self.address.distance.is_old(now)
     }
 
-    /// How many may be in flight during its slow start; none after it.
-    pub fn cap(&self) -> Option<u32> {
-        self.healths().filter_map(|health| health.ejection.limit()).min()
-    }
-
     /// The network round trip in milliseconds: measured, reported or hinted, and else 0.
     pub fn net_ms(&self) -> f64 {
         self.address.distance.ms()
@@ -347,10 +332,6 @@ impl TargetCell {
     }
 }
 
-/// A target whose responses take more than three times the median is called slow.
-const NOTABLE_SLOWNESS: f64 = 1.1;
-/// A target that has just begun to hang takes at least so many times as long as usual.
-const MIN_HANG: f64 = 2.0;
 /// A shorter hang may be a pause, or a few reports.
 const REPORTED_HANG: Duration = Duration::from_secs(5);
 /// Without requests, nothing would show that a hang has ended.

@@ -1,5 +1,5 @@
 //! Takes a target out of service when its requests fail, and lets it return: a state machine for
-//! each target, and the rule's limit on how many are out at once.
+//! each target.
 //!
 //! ```text
 //! state       a success   a failure                      the pause ends
@@ -292,78 +292,6 @@ impl Ejection {
     pub(crate) fn slow_start(&self, limit: u32) {
         self.more_at_once.fetch_min(limit - 1, Relaxed);
     }
-}
-
-/// Which of the ejected targets of a rule, or of one of its sets, get no requests.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum KeptOut {
-    All,
-    /// More are ejected than the rule allows: this one, those ejected for longer, and of those
-    /// ejected for as long the ones before it.
-    Longest {
-        pause: Duration,
-        index: usize,
-    },
-    /// So many are out that the others could not bear their share: cost alone decides.
-    None,
-}
-
-impl KeptOut {
-    /// Of so many targets, some of which are ejected and others down. `pauses` are what is left of
-    /// the ejections of all that are not down, with the places of the targets.
-    pub(crate) fn of(
-        outlier: &Outlier,
-        targets: usize,
-        ejected: usize,
-        down: usize,
-        pauses: impl Iterator<Item = (Duration, usize)> + Clone,
-    ) -> KeptOut {
-        // Shares are hundredths of a percent: a product just below a whole number is meant as one.
-        let most = ((outlier.max_ejected * targets as f64 + 1e-6) as usize).max(1);
-        let out = (ejected + down) as f64 / targets as f64;
-        if outlier.max_ejected <= 0.0 || is_panic(out, outlier) {
-            KeptOut::None
-        } else if ejected > most {
-            KeptOut::longest(most, pauses)
-        } else {
-            KeptOut::All
-        }
-    }
-
-    /// Bisects the pauses: some forty looks at each target, and nothing allocated.
-    fn longest(most: usize, pauses: impl Iterator<Item = (Duration, usize)> + Clone) -> KeptOut {
-        let nanos = || pauses.clone().map(|(pause, _)| pause.as_nanos() as u64);
-        let from = |least: u64| nanos().filter(|pause| *pause >= least).count();
-        // Invariant: at least `most` pauses are as long as `least`, fewer are longer than `highest`.
-        let (mut least, mut highest) = (0, nanos().max().unwrap_or_default());
-        while least < highest {
-            let middle = highest - (highest - least) / 2;
-            if from(middle) >= most {
-                least = middle;
-            } else {
-                highest = middle - 1;
-            }
-        }
-        let equals = pauses.clone().filter(|(pause, _)| pause.as_nanos() as u64 == least);
-        let last = equals.take(most.saturating_sub(from(least + 1))).last();
-        let index = last.map_or(0, |(_, index)| index);
-        KeptOut::Longest { pause: Duration::from_nanos(least), index }
-    }
-
-    /// Whether an ejected target is one of them.
-    pub(crate) fn has(self, at: usize, left: Duration) -> bool {
-        match self {
-            KeptOut::All => true,
-            KeptOut::Longest { pause, index } => left > pause || left == pause && at <= index,
-            KeptOut::None => false,
-        }
-    }
-}
-
-/// Whether ejection is ignored while this share of the targets is out of service: more than half, or
-/// than a rule lets be ejected.
-pub(crate) fn is_panic(share: f64, outlier: &Outlier) -> bool {
-    share > outlier.max_ejected.max(0.5)
 }
 
 /// In `witness`: no answered error since the last success.

@@ -14,19 +14,17 @@ use tradewind_model::moment::Moment;
 use super::cell::TargetCell;
 use super::rule_cells::{RuleCells, SharedRuleCells};
 use crate::balance::estimate::TTL;
-use crate::balance::estimate::durations::{Durations, Moments, Profile, SharedProfile, Usual};
+use crate::balance::estimate::durations::{Durations, JITTER_MS, Profile, SharedProfile};
 use crate::balance::estimate::place::{Location, Place};
 use crate::balance::estimate::shared::{Float, SharedMoment};
 
 /// What one rule has learnt about its traffic as a whole. What every request reads is first.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[repr(C)]
 pub struct Selector {
     profile: SharedProfile,
     /// When the last request began that is measured.
     pub(crate) measured: SharedMoment,
-    /// Exploration tokens in thousandths.
-    tokens: AtomicU16,
     /// Whether the history has had cells or places. Most requests then need not read it.
     has_cells: AtomicBool,
     has_places: AtomicBool,
@@ -39,13 +37,15 @@ pub struct Selector {
 pub(crate) struct History {
     pub(crate) durations: Durations,
     /// When the last request came.
-    earned: SharedMoment,
+    asked: SharedMoment,
     /// The mean time between requests, in ms.
     request_interval: Float,
+    /// How many explorations it can pay for, beyond the two that it starts with.
+    saved: Float,
     /// When the distances of the targets were checked last.
-    surveyed: SharedMoment,
+    pub(crate) surveyed: SharedMoment,
     cells: SharedRuleCells,
-    hedge: HedgeState,
+    pub(crate) hedge: HedgeState,
     /// Allocated with the first choice by latency.
     by_latency: OnceLock<Box<ByLatency>>,
 }
@@ -57,15 +57,12 @@ struct ByLatency {
     places: ArcSwap<Vec<Arc<Place>>>,
     /// The service times to the end of the response.
     durations: Durations,
-    profile: SharedProfile,
 }
 
 /// What `hedge` keeps for a rule.
 #[derive(Debug, Default)]
 pub(crate) struct HedgeState {
     pub(crate) balance_us: AtomicI64,
-    /// Debt that is repaid only from what exceeds the savings.
-    pub(crate) deferred_us: AtomicI64,
     /// A bit for each of the last 16 responses: whether it took longer than the median.
     pub(crate) slow: AtomicU16,
     /// Counted up to `MIN_RESPONSES`.
@@ -76,108 +73,70 @@ pub(crate) struct HedgeState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SetNumber(pub(crate) NonZeroU16);
 
-impl Default for Selector {
-    fn default() -> Selector {
-        Selector {
-            profile: SharedProfile::default(),
-            measured: SharedMoment::default(),
-            tokens: AtomicU16::new(TOKEN + TRIAL_RESERVE),
-            has_cells: AtomicBool::new(false),
-            has_places: AtomicBool::new(false),
-            turn: AtomicU32::default(),
-            history: OnceLock::new(),
-        }
-    }
-}
-
 impl Selector {
     /// What its requests usually take.
     pub(crate) fn profile(&self) -> Profile {
         self.profile.load()
     }
 
-    /// What they usually take to the end of the response.
-    pub(crate) fn whole_profile(&self) -> Profile {
-        self.by_latency().profile.load()
+    /// Its service times to the end of the response.
+    pub(crate) fn whole(&self) -> &Durations {
+        &self.by_latency().durations
     }
 
-    pub(crate) fn usual(&self) -> Usual {
-        let head = self.profile().median();
-        Usual { head, whole: self.whole_profile().median().max(head) }
+    /// Their mean, or a guess before the first one.
+    pub(crate) fn mean_ms(&self) -> f64 {
+        Some(self.whole().mean()).filter(|ms| *ms > 0.0).unwrap_or(self.profile().median())
     }
 
-    /// Of the service times to the end of the response.
-    pub(crate) fn moments(&self) -> Moments {
-        self.by_latency().durations.moments()
+    /// Whether the targets do most of their work after the response head.
+    pub(crate) fn streams(&self) -> bool {
+        self.whole().profile.load().median() > 2.0 * self.profile().median() + JITTER_MS
     }
 
-    /// A request arrived: it earns a little of a token, and more if requests are rare.
+    /// For how long a request is evidence about its place, in ms.
+    pub(crate) fn memory_ms(&self) -> f64 {
+        MEMORY_MS
+            + MEMORY_MEANS * self.mean_ms()
+            + MEMORY_EXPLORATIONS * self.exploration_pause_ms()
+    }
+
+    /// A request has come. It earns a part of an exploration, and a larger one if requests are rare.
     pub(crate) fn earn(&self, now: Moment) {
-        let History { earned, request_interval, .. } = self.history();
-        let interval = earned.age_ms(now);
-        earned.store(now);
-        if interval.is_finite() {
-            request_interval.blend(interval.min(TOKEN_INTERVAL_MS), 1.0 / INTERVAL_SAMPLES);
+        let History { asked, request_interval, .. } = self.history();
+        let interval = asked.age_ms(now).min(EXPLORATION_MS);
+        if asked.load() != Moment::START {
+            request_interval.blend(interval, 1.0 / INTERVAL_SAMPLES);
         }
-        let by_time = interval / TOKEN_INTERVAL_MS * f64::from(TOKEN);
-        self.give((by_time as u16).clamp(MIN_EARNED, MAX_EARNED));
+        asked.store(now);
+        self.save((interval / EXPLORATION_MS).clamp(MIN_EXPLORED, MAX_EXPLORED));
     }
 
-    /// Returns the token of an exploration that has cost its client nothing.
-    pub(crate) fn refund(&self) {
-        self.give(TOKEN);
+    /// Adds so many explorations to the budget.
+    pub(crate) fn save(&self, explorations: f64) {
+        let saved = &self.history().saved;
+        saved.store((saved.load() + explorations).min(2.0));
     }
 
-    fn give(&self, amount: u16) {
-        if self.tokens.load(Relaxed) < MAX_TOKENS {
-            self.tokens.fetch_add(amount, Relaxed);
-        }
+    /// Whether the budget has an exploration, and so many besides.
+    pub(crate) fn can_spend(&self, reserve: f64) -> bool {
+        self.history().saved.load() + 2.0 >= 1.0 + reserve
     }
 
-    /// The least time between a target's last request and its exploration, in ms: saved tokens must
-    /// not let a target have more than the largest share of explorations.
+    /// Pays for an exploration or a failed trial, if `can_spend` says so.
+    pub(crate) fn spend(&self, reserve: f64) -> bool {
+        self.can_spend(reserve).then(|| self.save(-1.0)).is_some()
+    }
+
+    /// The least time between a target's last request and its exploration, in ms: savings must not let a
+    /// target have more than the largest share of explorations.
     pub(crate) fn exploration_pause_ms(&self) -> f64 {
-        self.history().request_interval.load() * f64::from(TOKEN / MAX_EARNED)
+        self.history().request_interval.load() / MAX_EXPLORED
     }
 
     /// Whether one request a second is no more than the smallest share of explorations.
     pub(crate) fn is_busy(&self) -> bool {
-        self.history().request_interval.load() * f64::from(TOKEN / MIN_EARNED) <= 1_000.0
-    }
-
-    pub(crate) fn has_token(&self) -> bool {
-        self.tokens.load(Relaxed) >= TOKEN + TRIAL_RESERVE
-    }
-
-    /// Pays for an exploration; false without a token.
-    pub(crate) fn spend(&self) -> bool {
-        self.take(TOKEN, TRIAL_RESERVE)
-    }
-
-    /// Pays for a failed trial of an ejected target; false without a token.
-    pub(crate) fn spend_on_trial(&self) -> bool {
-        self.take(TOKEN, 0)
-    }
-
-    /// Pays for an exploration that nothing speaks for. It costs two tokens, and leaves one for a
-    /// target that may have recovered.
-    pub(crate) fn spend_spare(&self) -> bool {
-        self.take(2 * TOKEN, TOKEN + TRIAL_RESERVE)
-    }
-
-    fn take(&self, amount: u16, reserve: u16) -> bool {
-        let left = |held: u16| held.checked_sub(amount).filter(|left| *left >= reserve);
-        self.tokens.fetch_update(Relaxed, Relaxed, left).is_ok()
-    }
-
-    /// Whether it is time to look for targets whose distance is not known; then not for a while.
-    pub(crate) fn claim_survey(&self, now: Moment) -> bool {
-        let last = &self.history().surveyed;
-        let is_due = last.age_ms(now) >= SURVEY_INTERVAL_MS;
-        if is_due {
-            last.store(now);
-        }
-        is_due
+        self.history().request_interval.load() / MIN_EXPLORED <= 1e3
     }
 
     /// The next turn of a round.
@@ -194,23 +153,9 @@ impl Selector {
 
     /// A request took this service time at one of the targets.
     pub(crate) fn sample(&self, service_ms: f64, now: Moment) {
-        if let Some(profile) = self.history().durations.add(service_ms, now) {
-            self.profile.store(profile);
-        }
-    }
-
-    /// The same to the end of the response.
-    pub(crate) fn sample_whole(&self, service_ms: f64, now: Moment) {
-        let ByLatency { durations, profile, .. } = self.by_latency();
-        if let Some(new) = durations.add(service_ms, now) {
-            profile.store(new);
-        }
-    }
-
-    /// The next responses say what is usual. Until then the profiles stay.
-    pub(crate) fn forget_times(&self) {
-        self.history().durations.forget();
-        self.by_latency().durations.forget();
+        let durations = &self.history().durations;
+        durations.add(service_ms, now);
+        self.profile.store(durations.profile.load());
     }
 
     /// Begins with what peers found typical, in ms: the mean over the rule's targets.
@@ -220,11 +165,7 @@ impl Selector {
         }
     }
 
-    pub(crate) fn hedge_state(&self) -> &HedgeState {
-        &self.history().hedge
-    }
-
-    fn history(&self) -> &History {
+    pub(crate) fn history(&self) -> &History {
         self.history.get_or_init(Box::default)
     }
 
@@ -260,6 +201,13 @@ impl Selector {
         self.by_latency().places.load()
     }
 
+    /// Whether the rule has chosen between several places lately.
+    pub fn compares_places(&self, now: Moment) -> bool {
+        self.has_places.load(Relaxed)
+            && now < self.history().asked.load() + TTL
+            && self.places().len() > 1
+    }
+
     /// The place of a target, if the rule chooses by latency.
     #[inline]
     pub(crate) fn place(&self, target: &Location) -> Option<Arc<Place>> {
@@ -293,19 +241,14 @@ impl Selector {
     }
 }
 
-/// What one exploration costs.
-const TOKEN: u16 = 1_000;
-/// What can be saved up.
-const MAX_TOKENS: u16 = 4 * TOKEN;
-/// What only trials may spend.
-const TRIAL_RESERVE: u16 = TOKEN;
-/// A rule earns a token in this time, so that a target that has recovered is found soon.
-const TOKEN_INTERVAL_MS: f64 = 2_500.0;
-/// What a request earns at least: with much traffic, exploration takes 0.5 %.
-const MIN_EARNED: u16 = 5;
-/// What a request earns at most: with little traffic, exploration takes 4 %.
-const MAX_EARNED: u16 = 40;
+/// A rule explores once in this time, so that a target that has recovered is found soon.
+const EXPLORATION_MS: f64 = 2_500.0;
+/// The limits of the share of its requests that this takes.
+const MIN_EXPLORED: f64 = 0.005;
+const MAX_EXPLORED: f64 = 0.04;
+/// A request is evidence for this time, plus that of so many requests in a row and so many explorations.
+const MEMORY_MS: f64 = 30_000.0;
+const MEMORY_MEANS: f64 = 15.0;
+const MEMORY_EXPLORATIONS: f64 = 6.0;
 /// The time between requests is a mean of about so many, so that one gap does not make a rule quiet.
 const INTERVAL_SAMPLES: f64 = 16.0;
-/// Time between two looks at the distances of a rule's targets.
-const SURVEY_INTERVAL_MS: f64 = 1_000.0;

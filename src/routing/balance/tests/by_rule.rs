@@ -231,7 +231,11 @@ fn a_reduced_share_has_a_reason() {
     for (outcome, reason) in
         [(RequestOutcome::Good, None), (RequestOutcome::Refused, Some(Handicap::Refusing))]
     {
-        let (cells, rule, now) = siblings(outcome);
+        let (cells, rule, mut now) = siblings(outcome);
+        for seed in 0..1_000 {
+            let Picked::Target(at) = choose(&cells, &[1, 1], &rule, now, seed) else { panic!() };
+            exchange(&cells[at], &rule, &mut now, 10.0, [outcome, SUCCESS][at]);
+        }
         let own = rule.cells();
         let candidates = cells.each_ref().map(|cell| Candidate {
             cell: own.of(cell),
@@ -242,7 +246,7 @@ fn a_reduced_share_has_a_reason() {
         });
         let criteria =
             Criteria { balance: &Balance::Latency, outlier: &Outlier::default(), key: None };
-        let all = explain(criteria, None, &candidates, &rule, now);
+        let all = explain(criteria, None, &candidates, &rule, now).targets;
         assert_eq!(Handicap::beside_siblings(&all, &candidates, |_, _| true, now), [reason, None]);
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use rand::RngExt;
 
 use super::*;
-use crate::balance::choose::eligible::Eligible;
+use crate::balance::choose::narrow::Choice;
 use crate::balance::state::ejection::{Ejection, Failure, State, Witness};
 
 /// The states of the machine, and `HalfOpen` with a request under way.
@@ -149,6 +149,12 @@ fn errors_of_an_application_count_once_more_than_one_client_or_path_has_met_them
     assert!(!meets(&mended, 2, 2), "they are not in a row");
 }
 
+fn usable(outlier: &Outlier, candidates: &[Candidate<'_>], now: Moment) -> Vec<usize> {
+    let criteria = Criteria { balance: &Balance::Latency, outlier, key: None };
+    let choice = Choice::new(criteria, None, candidates, &[], now);
+    choice.map(|choice| choice.narrow(None, false).usable().collect()).unwrap_or_default()
+}
+
 #[test]
 fn an_ejected_target_is_tried_again_in_time_and_never_are_more_out_than_allowed() {
     let mut most_ejected = 0;
@@ -163,15 +169,14 @@ fn an_ejected_target_is_tried_again_in_time_and_never_are_more_out_than_allowed(
             eject_for: Duration::from_secs(rng.random_range(1..40)),
             max_ejected: rng.random_range(0.0..1.0),
         };
-        let usable = |now| -> Vec<usize> {
+        let usable_at = |now| -> Vec<usize> {
             let of_rule = selector.cells();
             let candidates: Vec<Candidate<'_>> = cells
                 .iter()
                 .map(|cell| of_rule.of(cell))
                 .map(|cell| Candidate { cell, weight: 1, set: None, identity: 0, down: false })
                 .collect();
-            let eligible = Eligible::look(&outlier, &candidates, None, now, &[]);
-            eligible.map(|eligible| eligible.usable().collect()).unwrap_or_default()
+            usable(&outlier, &candidates, now)
         };
         let most = ((outlier.max_ejected * cells.len() as f64) as usize).max(1);
         let mut now = start();
@@ -191,13 +196,13 @@ fn an_ejected_target_is_tried_again_in_time_and_never_are_more_out_than_allowed(
             let ejected = |index: &usize| {
                 seen_by(&selector, &cells[*index]).standing(now) == Standing::Ejected
             };
-            let in_use = usable(now);
+            let in_use = usable_at(now);
             let out = (0..cells.len()).filter(|index| ejected(index) && !in_use.contains(index));
             let out = out.count();
             assert!(out <= most, "{out} of {} for {outlier:?}", cells.len());
             most_ejected = most_ejected.max(out);
             let later = now + outlier.eject_for;
-            assert_eq!(usable(later).len(), cells.len(), "all are tried again for {outlier:?}");
+            assert_eq!(usable_at(later).len(), cells.len(), "all are tried again for {outlier:?}");
         }
     }
     assert!(most_ejected > 5, "{most_ejected}");

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::balance::choose::pick::unmeasured;
-use crate::balance::explain::explain;
+use crate::balance::explain::{Explanation, explain};
 use crate::balance::handicap::Handicap;
 
 /// A rule whose requests take 20 ms, with a target next door and one 90 ms away.
@@ -58,13 +58,17 @@ impl Regions {
         self.cells.each_ref().map(candidate)
     }
 
-    /// Why requests go to the far target.
-    fn handicap(&self) -> Option<Handicap> {
+    fn explain(&self) -> Explanation {
         let (balance, outlier) = (&Balance::Latency, &Outlier::default());
         let criteria = Criteria { balance, outlier, key: None };
         let cells = self.selector.cells();
         let candidates = self.candidates().map(|it| Candidate { cell: cells.of(it.cell), ..it });
-        let all = explain(criteria, None, &candidates, &self.selector, self.now);
+        explain(criteria, None, &candidates, &self.selector, self.now)
+    }
+
+    /// Why requests go to the far target.
+    fn handicap(&self) -> Option<Handicap> {
+        let all = self.explain().targets;
         let handicaps = Handicap::of_rule(&all, |_, _| true);
         assert_eq!(handicaps[1], None, "no target is farther");
         handicaps[0]
@@ -72,25 +76,61 @@ impl Regions {
 }
 
 #[test]
-fn old_requests_among_answered_ones_say_nothing() {
+fn the_share_is_that_of_the_last_requests_and_without_any_the_expected_one() {
     let mut regions = Regions::new();
-    let polls: Vec<Attempt> = (0..30)
-        .map(|_| {
-            let poll = regions.begin(300.0);
-            regions.answer(21.0);
+    for number in 0..1_000 {
+        let cell = &regions.cells[usize::from(number % 4 == 0)];
+        exchange(cell, &regions.selector, &mut regions.now, cell.net_ms() + 20.0, SUCCESS);
+    }
+    let shares = |regions: &Regions| regions.explain().places.iter().map(|it| it.share).collect();
+    let real: Vec<f64> = shares(&regions);
+    assert!((real[0] - 0.75).abs() < 0.02 && (real[1] - 0.25).abs() < 0.02, "{real:?}");
+    regions.now = regions.now + Duration::from_secs(120);
+    assert!(shares(&regions)[0] > 0.999);
+}
+
+#[test]
+fn before_the_first_request_the_unknown_near_target_has_the_share() {
+    let cells = [TargetCell::new(None), TargetCell::new(Some(ms(250.0)))];
+    let Explanation { targets, places } =
+        Regions { cells, selector: Selector::default(), now: start() }.explain();
+    assert_eq!((targets[0].share, targets[1].share), (1.0, 0.0));
+    assert!(places.iter().all(|place| place.is_time_assumed && place.is_distance_assumed));
+}
+
+#[test]
+fn a_place_costs_the_mean_of_its_requests_also_if_the_median_is_usual() {
+    let mut regions = Regions::new();
+    [21.0, 21.0, 1_001.0].repeat(5).into_iter().for_each(|took| regions.answer(took));
+    let service_ms = regions.explain().places[0].cost.svc;
+    assert!((250.0..420.0).contains(&service_ms), "{service_ms}");
+    assert!(matches!(regions.handicap(), Some(Handicap::Slower(_))));
+}
+
+#[test]
+fn long_polls_that_a_rule_is_known_to_have_say_nothing() {
+    let mut regions = Regions::new();
+    for is_known in [false, true] {
+        let mut poll_and_pages = |_| {
+            let poll = regions.begin(1_000.0);
+            (0..4).for_each(|_| regions.answer(21.0));
             poll
-        })
-        .collect();
-    assert_eq!((regions.next(), regions.handicap()), (0, None));
-    polls.into_iter().for_each(|poll| regions.end(poll, SUCCESS));
-    assert_eq!(regions.next(), 0, "nor do their responses, all at once");
+        };
+        let polls: Vec<Attempt> = (0..30).map(&mut poll_and_pages).collect();
+        assert_eq!(regions.handicap().is_none(), is_known);
+        regions.now = regions.now + Duration::from_secs(5);
+        polls.into_iter().for_each(|poll| regions.end(poll, SUCCESS));
+    }
+    assert_eq!(regions.handicap(), None, "nor do their responses, all at once");
 }
 
 #[test]
 fn three_overdue_requests_are_a_hang_until_a_later_one_is_answered() {
     let mut regions = Regions::new();
-    let mut lost = vec![regions.begin(500.0), regions.begin(500.0)];
+    let mut lost = vec![regions.begin(500.0)];
     assert_eq!(regions.handicap(), None);
+    lost.push(regions.begin(500.0));
+    assert!(matches!(regions.handicap(), Some(Handicap::Slower(_))));
     lost.push(regions.begin(500.0));
     assert!(matches!(regions.handicap(), Some(Handicap::Stalled(factor)) if factor > 20.0));
     let shown = Handicap::of_target(&regions.cells[0], regions.now).unwrap().to_string();
@@ -164,7 +204,7 @@ fn a_long_distance_is_confirmed_and_all_are_measured_once_in_five_minutes() {
     let regions = Regions::new();
     let due = |seconds| {
         let now = regions.now + Duration::from_secs(seconds);
-        unmeasured(&regions.candidates(), 0, &regions.selector, now)
+        unmeasured((2, |at| regions.candidates()[at]), 0, false, &regions.selector, now)
     };
     let confirmations: Vec<_> = (0..250).filter(|second| due(*second) == [1]).collect();
     assert_eq!(confirmations, [0, 5, 25, 105]);

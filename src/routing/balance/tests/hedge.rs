@@ -40,7 +40,7 @@ fn a_request_is_late_after_two_medians_and_losers_do_not_change_that() {
 #[test]
 fn copies_add_a_twentieth_of_the_work_however_long_they_take() {
     for (copy_ms, expected) in
-        [(1.0, 48_000..52_000), (100.0, 48_000..52_000), (4_000.0, 1_250..1_280)]
+        [(1.0, 48_000..52_000), (100.0, 48_000..52_000), (4_000.0, 1_240..1_260)]
     {
         let (cell, selector, _) = warm(50);
         let (hedging, mut copies) = (Hedging(&selector), 0);
@@ -53,23 +53,6 @@ fn copies_add_a_twentieth_of_the_work_however_long_they_take() {
         }
         assert!(expected.contains(&copies), "{copies} copies of {copy_ms} ms");
     }
-}
-
-#[test]
-fn a_rare_stall_suspends_hedging_briefly_and_a_recurring_one_is_paid_in_full() {
-    let (cell, selector, _) = warm(2_000);
-    let hedging = Hedging(&selector);
-    let responses_to_recover = |calm_responses| {
-        (0..calm_responses).for_each(|_| hedging.earn(&cell, ms(100.0)));
-        let copies: Vec<_> = std::iter::from_fn(|| hedging.spend()).collect();
-        copies.into_iter().for_each(|advance| hedging.settle(advance, &cell, ms(3_000.0)));
-        assert!(hedging.obstacle().unwrap().contains("budget"));
-        let suspended = (0..).take_while(|_| hedging.obstacle().is_some());
-        suspended.inspect(|_| hedging.earn(&cell, ms(100.0))).count()
-    };
-    assert!(responses_to_recover(0) < 650);
-    assert!(responses_to_recover(20_000) < 650);
-    assert!(responses_to_recover(1_000) > 10_000);
 }
 
 #[test]

@@ -1,39 +1,108 @@
 //! Rules with more targets than one choice looks at.
 
+use std::cell::Cell;
+
 use super::*;
+use crate::balance::{SetNumber, Shortlist};
+
+/// A rule with many targets at these distances.
+struct Pool {
+    cells: Vec<TargetCell>,
+    balance: Balance,
+    sets: Vec<Option<SetNumber>>,
+    down: Vec<bool>,
+    selector: Selector,
+    shortlist: Shortlist,
+    rng: ChaCha8Rng,
+    now: Moment,
+    /// How often a choice has looked at a target.
+    looks: Cell<usize>,
+}
+
+impl Pool {
+    fn new(balance: Balance, distances: impl Iterator<Item = f64>) -> Pool {
+        let cells: Vec<_> = distances.map(|net| TargetCell::new(Some(ms(net)))).collect();
+        let (sets, down) = (vec![None; cells.len()], vec![false; cells.len()]);
+        let (selector, shortlist, looks) = Default::default();
+        let rng = ChaCha8Rng::seed_from_u64(8);
+        Pool { cells, balance, sets, down, selector, shortlist, rng, now: start(), looks }
+    }
+
+    /// Sends so many requests of 1 ms, and counts those of each target.
+    fn send(&mut self, requests: usize) -> Vec<usize> {
+        let mut counts = vec![0; self.cells.len()];
+        for _ in 0..requests {
+            let candidate = |at: usize| {
+                self.looks.set(self.looks.get() + 1);
+                let (cell, set, down) = (&self.cells[at], self.sets[at], self.down[at]);
+                Candidate { cell, weight: 1, set, identity: 0, down }
+            };
+            let outlier = &Outlier::default();
+            let how =
+                (Criteria { balance: &self.balance, outlier, key: None }, Steering::default());
+            let (all, rule) = ((self.cells.len(), candidate), &self.selector);
+            let picked = self.shortlist.pick(how, all, rule, self.now, &mut self.rng, &[]);
+            let Picked::Target(index) = picked else { panic!("{picked:?}") };
+            counts[index] += 1;
+            self.cells[index].observe_connect(ms(self.cells[index].net_ms()), self.now);
+            let attempt = self.cells[index].begin(rule, self.sets[index], self.now);
+            let ended = self.now + ms(self.cells[index].net_ms() + 1.0);
+            self.cells[index].end(attempt, ended, SUCCESS, rule, outlier, 0.5);
+            self.now = self.now + ms(1.0);
+        }
+        counts
+    }
+}
+
+const SPREADING: [Balance; 3] = [Balance::Latency, Balance::LeastRequests, Balance::RoundRobin];
 
 #[test]
 fn the_few_near_targets_of_a_long_list_are_found() {
-    let selector = Selector::default();
-    let cells: Vec<TargetCell> = (0..100).map(|_| TargetCell::new(None)).collect();
-    let mut now = start();
-    for (index, cell) in cells.iter().enumerate() {
-        for _ in 0..4 {
-            let took = if index < 5 { 5.0 } else { 80.0 };
-            exchange(cell, &selector, &mut now, took, SUCCESS);
-        }
-    }
-    let weights = vec![1; cells.len()];
-    for seed in 0..100 {
-        let picked = choose(&cells, &weights, &selector, now, seed);
-        assert!(matches!(picked, Picked::Target(index) if index < 5), "{picked:?}");
-    }
+    let distances = (0..1_000).map(|index| if index % 200 == 7 { 5.0 } else { 80.0 });
+    let counts = Pool::new(Balance::Latency, distances).send(1_000);
+    assert_eq!(counts.iter().skip(7).step_by(200).sum::<usize>(), 1_000);
 }
 
 #[test]
 fn all_of_a_long_list_of_equal_targets_get_requests() {
-    let selector = Selector::default();
-    let cells: Vec<TargetCell> = (0..100).map(|_| TargetCell::new(None)).collect();
-    let (mut rng, mut now) = (ChaCha8Rng::seed_from_u64(8), start());
-    for (index, cell) in (0..).zip(&cells) {
-        cell.observe_connect(ms(0.5 + f64::from(index) / 500.0), now);
+    for policy in SPREADING {
+        let distances = (0..100).map(|index| 0.5 + f64::from(index) / 500.0);
+        let counts = Pool::new(policy.clone(), distances).send(5_000);
+        assert!(counts.iter().all(|count| (15..120).contains(count)), "{policy:?}: {counts:?}");
     }
-    let mut counts = [0u32; 100];
-    for _ in 0..5_000 {
-        let picked = pick_with(&Balance::Latency, &cells, &[1; 100], &selector, now, &mut rng);
-        let Picked::Target(index) = picked else { panic!("{picked:?}") };
-        counts[index] += 1;
-        exchange(&cells[index], &selector, &mut now, 20.0, SUCCESS);
+}
+
+#[test]
+fn a_choice_among_a_thousand_targets_looks_at_fewer_than_ten() {
+    for policy in SPREADING {
+        let mut pool = Pool::new(policy, std::iter::repeat_n(0.5, 1_000));
+        pool.send(10_000);
+        assert!(pool.looks.get() < 100_000, "{:?}: {}", pool.balance, pool.looks.get());
     }
-    assert!(counts.iter().all(|count| (15..120).contains(count)), "seed 8: {counts:?}");
+}
+
+#[test]
+fn targets_that_are_down_get_no_request_and_return_at_once() {
+    for policy in SPREADING {
+        let mut pool = Pool::new(policy, std::iter::repeat_n(0.5, 200));
+        pool.send(100);
+        pool.down[1..].fill(true);
+        assert_eq!(pool.send(100)[0], 100, "{:?}", pool.balance);
+        pool.down.fill(false);
+        pool.send(100);
+        assert!(pool.send(100)[0] < 5, "{:?}", pool.balance);
+    }
+}
+
+#[test]
+fn sets_of_a_long_list_keep_their_shares_while_some_of_their_targets_are_down() {
+    for policy in SPREADING {
+        let mut pool = Pool::new(policy, std::iter::repeat_n(0.5, 200));
+        let set = |number| Some(SetNumber(std::num::NonZeroU16::new(number).unwrap()));
+        pool.sets[..180].fill(set(1));
+        pool.sets[180..].fill(set(2));
+        pool.down[185..].fill(true);
+        let canary: usize = pool.send(2_000)[180..].iter().sum();
+        assert!((190..=210).contains(&canary), "{:?}: {canary}", pool.balance);
+    }
 }

@@ -46,8 +46,9 @@ fn clients_that_sent_before_an_ejection_and_still_do_are_no_reason_to_put_off_a_
 #[test]
 fn who_has_to_show_that_it_is_well_gets_the_time_of_a_late_answer() {
     let (cell, selector, mut now) = trained(&[20.0; 40]);
-    cell.address.seen_at(&selector.add_place(cell.location(None), now), now);
-    let explore = |cell: &TargetCell, now| cell.explore(&cell.general_estimate(now), now);
+    let place = selector.add_place(cell.location(None), now);
+    let explore =
+        |cell: &TargetCell, now| cell.explore(&cell.estimate(&place, &selector, now), now);
     explore(&cell, now);
     assert_eq!(cell.trial(&selector, now), None, "nothing speaks against it");
     for _ in 0..4 {
@@ -65,9 +66,9 @@ fn who_has_to_show_that_it_is_well_gets_the_time_of_a_late_answer() {
     assert!(cell.trial(&selector, now).is_some(), "after an ejection");
 
     exchange(&cell, &selector, &mut now, 20.0, SUCCESS);
-    let est = cell.general_estimate(now).cost().est;
+    let est = cell.estimate(&place, &selector, now).cost().est;
     assert!(est < 40.0, "what it took while it hung is forgotten: {est}");
-    assert_eq!(cell.cap(), Some(2), "and it has to prove that");
+    assert_eq!(cell.health().ejection.limit(), Some(2), "and it has to prove that");
 }
 
 #[test]

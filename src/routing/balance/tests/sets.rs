@@ -148,7 +148,7 @@ impl World {
     /// Each target's share, in whole percent.
     fn shares(&self, balance: &Balance) -> Vec<u32> {
         let criteria = Criteria { balance, outlier: &self.outlier, key: None };
-        let all = explain(criteria, None, &self.candidates(), &self.selector, self.now);
+        let all = explain(criteria, None, &self.candidates(), &self.selector, self.now).targets;
         all.iter().map(|one| (one.share * 100.0).round() as u32).collect()
     }
 }

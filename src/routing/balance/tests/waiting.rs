@@ -7,7 +7,7 @@ fn a_request_that_is_still_sent_says_nothing_of_its_target() {
     let (cell, selector, begun) = trained(&[7.0; 40]);
     let outlier = Outlier::default();
     let place = selector.add_place(cell.location(None), begun);
-    let cost = |now| cell.estimate(Some(&place), &selector.usual(), now).cost().total;
+    let cost = |now| cell.estimate(&place, &selector, now).cost().total;
     let later = begun + Duration::from_secs(60);
     let before = cost(begun);
     let mut upload = cell.begin(&selector, None, begun);
@@ -47,7 +47,7 @@ fn a_target_that_hangs_is_known_for_it_also_where_its_clients_leave_before_the_t
     assert_eq!(choose(now), Picked::Target(1), "whoever leaves at once says nothing");
     let now = (0..3).fold(now, |now, _| leave(now, Duration::from_secs(5)));
     // What the rule has saved for explorations is not the subject.
-    while selector.spend() {}
+    while selector.spend(0.0) {}
     assert_eq!(choose(now), Picked::Target(0));
     assert_eq!(cells[1].standing(now), Standing::Unknown, "not ejected: only a client says so");
 }
@@ -102,7 +102,7 @@ fn a_hang_is_reported_only_while_it_lasts_and_requests_avoid_it() {
     let [first, ..] = [0; 3].map(|_| cell.begin(&selector, None, begun));
     for (second, is_reported) in [(2, false), (8, true)] {
         assert!(!cell.is_avoided_for_hang(after(second)), "these may be long polls");
-        cell.explore(&cell.general_estimate(after(second)), after(second));
+        cell.explore(&cell.own_estimate(after(second)), after(second));
         assert_eq!(cell.is_avoided_for_hang(after(second)), is_reported);
     }
     assert!(!cell.is_avoided_for_hang(after(100)), "nothing is known without requests");

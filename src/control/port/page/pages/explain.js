@@ -43,7 +43,7 @@ function answer(found) {
     h("p", { class: isRefused ? "answer bad" : "answer" }, sentence(verdict.text)),
     verdict.next ? h("p", { class: "note" }, "Next: ", next(verdict.next)) : null,
     stepList(steps.filter((step) => step.result !== "skipped")),
-    verdict.forwarded ? [destinations(found), poolSources(found), targetProblems(found)] : null,
+    verdict.forwarded ? [destinations(found), places(found), poolSources(found), targetProblems(found)] : null,
     found.notes.map((note) => h("p", { class: "note" }, sentence(note))),
     skipped.length === 0 ? null : [h("h3", {}, "Filters that do not apply"), stepList(skipped)],
     rejected.length === 0 ? null : [
@@ -63,6 +63,12 @@ function stepList(steps) {
       step.from ? h("div", { class: "off" }, `${step.fromKind} `, ruleLink(step.from)) : null),
     h("dd", { class: TONES[step.result] }, withCode(step.text)),
   ]));
+}
+
+/** The share of each place at a node, and the numbers that decide it. */
+function places(found) {
+  return (found.places ?? []).map(({ name, set, share, text }) => h("p", { class: "note" },
+    `${shortUrl(set ? `${name} (${set})` : name)} gets ${percent(share)}: it ${visible(text)}.`));
 }
 
 /** The targets that come from pools, by the rule that added them. */

@@ -5,9 +5,9 @@ import { actionButton, actionOrCommand } from "../base/dialog.js";
 import { difference, yaml } from "../base/diff.js";
 import { h, name, withCode } from "../base/dom.js";
 import { contentOf, detailOf, rulesWith, storedRule, versionsOf } from "../base/fetched.js";
-import { count, duration, percent, shortUrl, sumOf, time, visible } from "../base/format.js";
-import { byTone, facts, FAILING_SHARE, failures, note, ruleLink, section, shortened, sorted, state, table }
-  from "../base/tables.js";
+import { count, duration, percent, regionName, shortUrl, sumOf, time, visible } from "../base/format.js";
+import { byTone, facts, FAILING_SHARE, failures, note, regionLink, ruleLink, section, shortened, sorted, state,
+  table } from "../base/tables.js";
 import { matrix, mergedFlows, TARGET_TONES } from "../graphics/matrix.js";
 import { cacheResults } from "./cache.js";
 import { tlsOfRule } from "./certificates.js";
@@ -46,6 +46,7 @@ export function rulePage(id, fleet, ui) {
     section("Used by", users(rule, fleet)),
     section(stored?.rollout ? "Targets at the nodes with the old version" : "Targets",
       targetTable(own, stored?.data, ui), poolSources(rule)),
+    section("Places", placeTable(own, ui)),
     section("By region", regions.length > 1 && flows.length > 0 && matrix(own, ui)),
     h("div", { class: "halves", "data-key": "file" },
       section("YAML", stored?.data && block(`${yaml({ id, data: stored.data }).map(visible).join("\n")}\n`)),
@@ -142,6 +143,26 @@ const TARGET_COLUMNS = [
     failures(row.failedShare) },
   { title: "latency", kind: "number", sort: "latency", by: (row) => row.latencyMs, cell: (row) =>
     duration(row.latencyMs) },
+];
+
+/** For the nodes of each region, the share and the latency of the targets of each region. */
+function placeTable({ targets, flows }, ui) {
+  if (new Set(targets.map((target) => target.region)).size < 2) return null;
+  const rate = (some) => sumOf(some, (flow) => flow.requestsPerSecond);
+  const rows = [...Map.groupBy(flows, (flow) => flow.region)].flatMap(([from, sent]) =>
+    [...Map.groupBy(sent, (flow) => targets[flow.target]?.region)].map(([to, had]) =>
+      ({ ...mergedFlows(had), from, to, share: rate(had) / rate(sent) || 0 }))
+      .sort((one, other) => other.share - one.share));
+  const { shown, more } = shortened(rows, TARGET_ROWS, "places", ui);
+  return [table("places", PLACE_COLUMNS, shown, { key: (row) => `${row.from} ${row.to}` }), more];
+}
+
+const PLACE_COLUMNS = [
+  { title: "from", cell: (row) => regionLink(row.from) },
+  { title: "to", cell: (row) => regionName(row.to ?? "") },
+  { title: "share", kind: "share", cell: ({ share }) =>
+    [percent(share), h("div", { class: "bar", vars: { share } })] },
+  { title: "latency", kind: "number", cell: (row) => duration(row.latencyMs) },
 ];
 
 /** The targets of a rule's pools, by the rule that added them. */

@@ -10,12 +10,16 @@ use tradewind_model::limits;
 use tradewind_model::reports::latency::{AddressLatency, LatencyInfoRow, LatencySource};
 use tradewind_proto::error::WireError;
 use tradewind_proto::field;
+use tradewind_rules::wire::explanation::PlaceEntry;
 
 use super::parts::{read, write};
 
 #[derive(Serialize, Deserialize)]
 struct TableJson {
     targets: BTreeMap<String, RowJson>,
+    /// For people, by rule.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    places: Option<BTreeMap<String, Vec<PlaceEntry>>>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -51,13 +55,14 @@ pub fn latency_info_to_json(
     rows: &[LatencyInfoRow],
     addresses: &BTreeMap<String, Vec<AddressLatency>>,
     handicaps: &BTreeMap<String, String>,
+    places: Option<BTreeMap<String, Vec<PlaceEntry>>>,
 ) -> Vec<u8> {
     let rows = rows.iter().take(limits::LATENCY_ROWS).map(|row| {
         let addresses = addresses.get(&row.target).into_iter().flatten().map(address_json);
         let handicap = handicaps.get(&row.target).cloned();
         (row.target.clone(), RowJson { addresses: addresses.collect(), handicap, ..row_json(row) })
     });
-    write(&TableJson { targets: rows.collect() })
+    write(&TableJson { targets: rows.collect(), places })
 }
 
 fn address_json(of: &AddressLatency) -> AddressJson {

@@ -110,7 +110,10 @@ fn the_golden_files_hold() {
     golden("digest", &digest_to_json(&digest()));
     golden("reply", &reply_to_json(&reply()));
     golden("neighbours", &neighbour_list_to_json(&neighbours()));
-    golden("latency-info", &latency_info_to_json(&rows(), &BTreeMap::new(), &BTreeMap::new()));
+    golden(
+        "latency-info",
+        &latency_info_to_json(&rows(), &BTreeMap::new(), &BTreeMap::new(), None),
+    );
     golden("problem", &problem().to_json());
 }
 
@@ -120,7 +123,12 @@ fn what_is_written_is_read() {
     assert_eq!(reply_from_json(&reply_to_json(&reply())), Ok(reply()));
     assert_eq!(neighbour_list_from_json(&neighbour_list_to_json(&neighbours())), Ok(neighbours()));
     assert_eq!(
-        latency_info_from_json(&latency_info_to_json(&rows(), &BTreeMap::new(), &BTreeMap::new())),
+        latency_info_from_json(&latency_info_to_json(
+            &rows(),
+            &BTreeMap::new(),
+            &BTreeMap::new(),
+            None
+        )),
         Ok(rows())
     );
     let read = ProblemDocument::from_json(&problem().to_json()).unwrap();
@@ -230,9 +238,13 @@ fn absurd_latencies_come_through_for_the_reader_to_clamp() {
     assert!(rows[0].net_ms.is_nan() && rows[0].err.is_nan());
     assert_eq!(rows[0].source, LatencySource::Default);
     let wild = LatencyInfoRow { latency_ms: f64::INFINITY, net_ms: f64::NAN, ..rows[0].clone() };
-    let read =
-        latency_info_from_json(&latency_info_to_json(&[wild], &BTreeMap::new(), &BTreeMap::new()))
-            .unwrap();
+    let read = latency_info_from_json(&latency_info_to_json(
+        &[wild],
+        &BTreeMap::new(),
+        &BTreeMap::new(),
+        None,
+    ))
+    .unwrap();
     assert!(read[0].latency_ms.is_nan() && read[0].net_ms.is_nan());
 }
 

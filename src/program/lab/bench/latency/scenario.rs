@@ -29,6 +29,10 @@ pub(super) enum Scenario {
     Dead,
     /// Nothing; one request in ten takes 1.5 s, and each target serves 200 at a time
     Mixed,
+    /// The four nearest take twenty times as long for a quarter of their requests; each target serves 200 at a time
+    Stalling,
+    /// Nothing; the four nearest get 130 % of what they can serve, and the others serve 200 at a time
+    Overloaded,
     /// Nothing; a second node starts, with and without a peer that knows the targets
     Cold,
     /// Pods: each pauses for 1.2 s every 20 s, behind three instances of the proxy
@@ -107,6 +111,7 @@ impl Scenario {
     pub(super) fn fault(self) -> Fault {
         match self {
             Scenario::Slowed => Fault::Slow(10.0),
+            Scenario::Stalling => Fault::Stalling,
             Scenario::Failing => Fault::Failing,
             Scenario::Hanging => Fault::Hanging,
             Scenario::Dead => Fault::Dead,
@@ -147,8 +152,13 @@ pub(super) async fn run(
     for _ in contenders {
         worlds.push(Target::all(plan.seed).await?);
     }
-    if scenario == Scenario::Mixed {
-        worlds.iter().flatten().for_each(Target::mix_durations);
+    for targets in &worlds {
+        match scenario {
+            Scenario::Mixed => targets.iter().for_each(Target::mix_durations),
+            Scenario::Stalling => targets.iter().for_each(Target::add_servers),
+            Scenario::Overloaded => targets[NEAR..].iter().for_each(Target::add_servers),
+            _ => {}
+        }
     }
     let mut running = Vec::new();
     for (contender, targets) in contenders.iter().zip(&worlds) {
@@ -173,14 +183,17 @@ pub(super) async fn run(
 async fn one(scenario: Scenario, at: SocketAddr, targets: Vec<Target>, plan: Plan) -> Run {
     let begun = Instant::now();
     let (from, to) = plan.trouble();
+    let troubled = &targets[..if scenario == Scenario::Stalling { NEAR } else { 1 }];
     let troubles = async {
         tokio::time::sleep_until((begun + from).into()).await;
-        targets[TROUBLED].set(scenario.fault());
+        troubled.iter().for_each(|target| target.set(scenario.fault()));
         tokio::time::sleep_until((begun + to).into()).await;
-        targets[TROUBLED].set(Fault::None);
+        troubled.iter().for_each(|target| target.set(Fault::None));
     };
+    let near_capacity = targets::capacity() * NEAR as f64 / targets.len() as f64;
+    let rate = if scenario == Scenario::Overloaded { OVERLOAD * near_capacity } else { plan.rate };
     let end = WARM_UP + plan.lasting;
-    let asking = load(plan.rate, end, plan.seed).measure(Clients::new(at, &requests()));
+    let asking = load(rate, end, plan.seed).measure(Clients::new(at, &requests()));
     let (mut outcome, ()) = tokio::join!(asking, troubles);
     outcome.samples.retain(|sample| sample.due >= WARM_UP);
     let came = targets
@@ -201,6 +214,10 @@ async fn one(scenario: Scenario, at: SocketAddr, targets: Vec<Target>, plan: Pla
 
 /// One of the two nearest.
 const TROUBLED: usize = 0;
+/// So many targets are in the proxy's region.
+const NEAR: usize = 4;
+/// Their load in the scenario `Overloaded`.
+const OVERLOAD: f64 = 1.3;
 /// A target that has less of the traffic is as good as left.
 pub(super) const LEFT: f64 = 0.05;
 /// Until proxies know their targets; nothing counts before.

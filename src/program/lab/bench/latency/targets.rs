@@ -37,6 +37,8 @@ pub(super) enum Fault {
     None,
     /// Every service takes so many times as long.
     Slow(f64),
+    /// Some services take much longer.
+    Stalling,
     /// 503, at once.
     Failing,
     /// Requests are taken and not answered until it is healed.
@@ -93,6 +95,11 @@ impl Target {
     /// From now on some requests are reports, and there are servers enough for them.
     pub(super) fn mix_durations(&self) {
         self.state.is_mixed.store(true, Relaxed);
+        self.add_servers();
+    }
+
+    /// From now on no request waits for a server.
+    pub(super) fn add_servers(&self) {
         self.state.servers.add_permits(MIXED_SERVERS - SERVERS);
     }
 
@@ -150,6 +157,7 @@ async fn answer(
         let _server = state.servers.acquire().await;
         let slowness = match *faults.borrow() {
             Fault::Slow(slowness) => slowness,
+            Fault::Stalling if state.rng.locked().random_bool(STALLING_SHARE) => STALLING_SLOWNESS,
             _ => 1.0,
         };
         let ms = {
@@ -185,11 +193,14 @@ pub(super) const MEDIAN_MS: f64 = 16.0;
 const SIGMA: f64 = 0.7;
 /// Requests that a target serves at a time.
 pub(super) const SERVERS: usize = 2;
-/// The same where durations are mixed.
+/// The same where no request shall wait.
 const MIXED_SERVERS: usize = 200;
 /// The share of reports where durations are mixed, and how long one takes.
 const REPORT_SHARE: f64 = 0.1;
 const REPORT_MS: f64 = 1_500.0;
+/// The share of the requests that stall, and how many times as long they take.
+const STALLING_SHARE: f64 = 0.25;
+const STALLING_SLOWNESS: f64 = 20.0;
 /// Bytes of an answer.
 pub(super) const SIZE: usize = 256;
 /// How long it takes to fail.

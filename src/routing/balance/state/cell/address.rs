@@ -4,12 +4,9 @@
 //! Counters are exact under every interleaving. The estimates may lose a sample when two threads
 //! finish at once.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
-use std::time::Duration;
 
-use arc_swap::ArcSwapOption;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::LatencySource;
 
@@ -18,7 +15,7 @@ use super::health::Health;
 use crate::balance::estimate::distance::Distance;
 use crate::balance::estimate::errors::Errors;
 use crate::balance::estimate::place::Place;
-use crate::balance::estimate::shared::{Float, SharedMoment, ms_between};
+use crate::balance::estimate::shared::{Float, SharedMoment, Tally, ms_between};
 use crate::balance::estimate::{MIN_MS, TTL};
 use crate::balance::state::prior::Prior;
 use crate::balance::state::readings::Readings;
@@ -37,8 +34,8 @@ pub(crate) struct Address {
     /// Response bodies and tunnels that are open.
     pub(crate) bodies: AtomicU32,
     pub(crate) ages: Ages,
-    /// How many requests have ended, plus the connections that were opened; wraps around.
-    pub(crate) ended: AtomicU32,
+    /// Those of all rules that choose by latency.
+    pub(crate) requests: Tally,
     /// The mean time to the response head and the failures of all rules, for people and peers.
     pub(crate) mean_ms: Float,
     pub(crate) failures: Errors,
@@ -49,39 +46,25 @@ pub(crate) struct Address {
     /// The mean logarithm of its last service times, each divided by the median of its rule.
     pub(crate) slowness: Float,
     /// When a choice by latency first included it.
-    joined: SharedMoment,
+    pub(crate) joined: SharedMoment,
     /// When the last exploration began, and how long its response was expected to take.
     pub(crate) explored: SharedMoment,
     pub(crate) explored_ms: Float,
-    /// Its place in one of its rules, for callers that name no rule.
-    place: ArcSwapOption<Place>,
-    place_expires: SharedMoment,
 }
 
 impl Address {
-    pub(crate) fn place(&self) -> Option<Arc<Place>> {
-        self.place.load_full()
-    }
-
-    /// A choice has found the target at this place. Storing that is costly, so it is done seldom.
-    #[inline]
-    pub(crate) fn seen_at(&self, place: &Arc<Place>, now: Moment) {
-        if now >= self.place_expires.load() {
-            self.place_expires.store(now + PLACE_KEPT);
-            self.joined.replace(Moment::START, now);
-            self.place.store(Some(place.clone()));
-        }
-    }
-
     /// Whether it has joined an existing place lately, and may still be warming up.
     pub(crate) fn is_cold(&self, place: &Place, now: Moment) -> bool {
         self.joined.load() > place.created.load()
             && (self.joined.age_ms(now) < COLD_MS || self.samples.load(Relaxed) < COLD_RESPONSES)
     }
 
-    /// A response took so many times the median of its rule.
-    pub(crate) fn compare(&self, ratio: f64) {
-        self.slowness.blend(ratio.ln().clamp(-MAX_SLOWNESS, MAX_SLOWNESS), SLOWNESS_WEIGHT);
+    /// A response took this time, where its rule has this median.
+    pub(crate) fn compare(&self, service_ms: f64, median_ms: f64, place: &Place) {
+        let ratio = if median_ms > 0.0 { service_ms / median_ms } else { 1.0 };
+        for slowness in [&self.slowness, &place.slowness] {
+            slowness.blend(ratio.ln().clamp(-MAX_SLOWNESS, MAX_SLOWNESS), SLOWNESS_WEIGHT);
+        }
     }
 
     /// Whether the request that begins at this moment is an exploration.
@@ -156,8 +139,6 @@ const COLD_RESPONSES: u64 = 64;
 /// A response counts as at most twelve times as slow or as fast as the median of its rule.
 const MAX_SLOWNESS: f64 = 2.5;
 const SLOWNESS_WEIGHT: f64 = 0.125;
-/// The time after which `place` is stored anew.
-const PLACE_KEPT: Duration = Duration::from_secs(1);
 /// What a prior counts as: after four samples of one's own it weighs a fifth of the mean
 /// (1/2 * 2/3 * 3/4 * 4/5). Counted as two it would still weigh a third.
 const IMPORTED_SAMPLES: u64 = 1;

@@ -1,7 +1,7 @@
 //! Whether a target works: for all rules, or for one rule that has had errors there.
 //!
 //! A target hangs when three requests are overdue, and it has answered none since they began. Requests
-//! that were in progress when a stalled target was explored count as lost: they are no load, and once
+//! that were in progress when a stuck target was explored count as lost: they are no load, and once
 //! the target has recovered their results are ignored.
 
 use std::sync::atomic::Ordering::Relaxed;
@@ -28,10 +28,10 @@ pub(crate) struct Health {
     lost: AtomicU32,
     /// When the last request began.
     pub(crate) asked: SharedMoment,
-    /// When the last exploration of the stalled target began.
+    /// When the last exploration of the stuck target began.
     pub(crate) restarted: SharedMoment,
-    /// When the last request began that was answered quickly.
-    pub(crate) quick: SharedMoment,
+    /// When the last request began that was answered in a usual time.
+    pub(crate) worked: SharedMoment,
     /// When the last response head came, whatever its status.
     pub(crate) answered: SharedMoment,
     /// The requests since then, and when the first `HANG_REQUESTS` of them are all overdue.
@@ -109,7 +109,7 @@ impl Health {
 
     /// Whether the request that began then belongs to a fault that is over.
     pub(crate) fn is_outdated(&self, begun: Moment) -> bool {
-        self.is_lost(begun) && self.restarted.load() <= self.quick.load()
+        self.is_lost(begun) && self.restarted.load() <= self.worked.load()
     }
 
     /// Whether it has as many requests as it may during its slow start.

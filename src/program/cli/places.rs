@@ -1,0 +1,28 @@
+//! The table of places that `explain` and `latency` print.
+
+use tradewind_rules::wire::explanation::PlaceEntry;
+
+use crate::cli::json::or_dash;
+use crate::console::output;
+
+/// The places of rules, as a paragraph to append; empty without any. A rule's id gets a column.
+pub(crate) fn table<'a>(
+    rules: impl Iterator<Item = (Option<&'a str>, &'a [PlaceEntry])>,
+) -> String {
+    let all: Vec<_> =
+        rules.flat_map(|(id, places)| places.iter().map(move |it| (id, it))).collect();
+    let Some((first_id, _)) = all.first() else { return String::new() };
+    let rows = all.iter().map(|(id, place)| {
+        let cells = [
+            place.name.clone(),
+            or_dash(place.set.as_deref()),
+            place.targets.len().to_string(),
+            format!("{:.1} %", place.share * 1e2),
+            format!("{:.1} ms", place.cost_ms),
+            place.text.clone(),
+        ];
+        id.map(str::to_owned).into_iter().chain(cells).collect()
+    });
+    let heading = ["RULE", "PLACE", "SET", "TARGETS", "SHARE", "COST", "SERVER + NETWORK"];
+    format!("\n\n{}", output::table(&heading[usize::from(first_id.is_none())..], rows.collect()))
+}

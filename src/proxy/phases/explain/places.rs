@@ -1,0 +1,107 @@
+//! The places that a rule compares by latency: the share of each, and the numbers behind it.
+
+use std::collections::BTreeMap;
+
+use tradewind_model::moment::Moment;
+use tradewind_model::text::plural::plural;
+use tradewind_routing::balance::explain::ExplainedPlace;
+use tradewind_routing::balance::sets::SetName;
+use tradewind_rules::wire::explanation::PlaceEntry;
+
+use super::targets::explanation;
+use crate::routes::active::{ActiveRoute, RouteTargets};
+use crate::routes::sites::Routes;
+
+/// `of_all_rules` lists at most so many.
+const MAX_RULES: usize = 100;
+
+/// The places of a rule by set, the nearest first.
+pub fn of_rule(route: &ActiveRoute, now: Moment) -> Vec<PlaceEntry> {
+    let (upstreams, written) = (&route.payload.upstreams, route.joined().targets());
+    let entry = |place: ExplainedPlace| {
+        let url = |index: &usize| upstreams[*index].known.endpoint.address.to_string();
+        let first = place.targets[0];
+        let region = &written[first].region;
+        PlaceEntry {
+            name: if region.is_empty() { url(&first) } else { region.clone() },
+            set: upstreams[first].set.map(|_| SetName::of(&written[first]).to_string()),
+            targets: place.targets.iter().map(url).collect(),
+            share: round(place.share),
+            cost_ms: round(place.cost.total),
+            svc_ms: round(place.cost.svc),
+            net_ms: round(place.cost.est - place.cost.svc),
+            open_requests: place.open_requests,
+            svc_is_default: place.is_time_assumed,
+            net_is_default: place.is_distance_assumed,
+            text: text(&place),
+        }
+    };
+    let mut places: Vec<_> =
+        explanation(&route.payload, now).places.into_iter().map(entry).collect();
+    places.sort_by(|a, b| a.set.cmp(&b.set).then(a.net_ms.total_cmp(&b.net_ms)));
+    places
+}
+
+/// The same for the rules that have chosen between several places lately, by their ids.
+pub fn of_all_rules(routes: &Routes, now: Moment) -> BTreeMap<String, Vec<PlaceEntry>> {
+    let comparing = routes.routes().filter(|it| it.payload.stats.selector.compares_places(now));
+    comparing.take(MAX_RULES).map(|route| (route.id.to_string(), of_rule(route, now))).collect()
+}
+
+/// A number as JSON shows it.
+pub fn round(number: f64) -> f64 {
+    (number * 1e3).round() / 1e3
+}
+
+fn text(place: &ExplainedPlace) -> String {
+    let ExplainedPlace { cost, open_requests, .. } = *place;
+    let figure = |ms: f64, is_default: bool| {
+        let decimals = usize::from(ms > 0.0 && ms < 10.0);
+        format!("{ms:.decimals$}{}", if is_default { " (default)" } else { "" })
+    };
+    let service = figure(cost.svc, place.is_time_assumed);
+    let distance = figure(cost.est - cost.svc, place.is_distance_assumed);
+    let mut text = match cost.svc {
+        0.0 => format!("has not answered yet, and is {distance} ms away"),
+        _ => format!("takes {service} + {distance} ms"),
+    };
+    if open_requests > 0 {
+        text += &format!(" with {}", plural(open_requests as usize, "open request"));
+    }
+    if cost.stall > 1.0 {
+        text += ", and hangs";
+    }
+    if cost.total - cost.err > 1.5 * cost.est {
+        text += ", and more requests would queue";
+    }
+    if cost.err >= 1.0 {
+        text += &format!(", plus {:.0} ms for its errors", cost.err);
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use tradewind_routing::balance::Cost;
+
+    use super::*;
+
+    #[test]
+    fn the_text_has_the_numbers_and_marks_defaults() {
+        let said = |svc: f64, net: f64, open_requests, is_default| {
+            let cost =
+                Cost { total: 0.0, est: svc + net, svc, price: 1.0, stall: 1.0, q: 0.0, err: 0.0 };
+            text(&ExplainedPlace {
+                targets: vec![0],
+                share: 1.0,
+                cost,
+                open_requests,
+                is_time_assumed: is_default,
+                is_distance_assumed: is_default,
+            })
+        };
+        assert_eq!(said(410.2, 0.5, 3, false), "takes 410 + 0.5 ms with 3 open requests");
+        assert_eq!(said(205.0, 250.0, 0, true), "takes 205 (default) + 250 (default) ms");
+        assert_eq!(said(0.0, 0.0, 0, true), "has not answered yet, and is 0 (default) ms away");
+    }
+}

@@ -1,0 +1,188 @@
+//! Narrows the targets of a rule to those that its policy chooses from.
+//!
+//! The order: the lowest priority that has a target for the request, then the set by weight (`sets`),
+//! then the first step that has a target of this set. A later level is used only while each earlier one
+//! has no target for the request, or less available weight than `spillBelow`.
+//!
+//! Ejections are counted over all levels together. However many there are, a level with only ejected
+//! targets gives way to a later one that has an available target.
+
+use std::cmp::Reverse;
+
+use smallvec::SmallVec;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::{Balance, Outlier};
+
+use super::candidate::{Candidate, Criteria, NoneReady};
+use super::eligible::{Eligible, FEW, Targets};
+use super::fitness::Fitness;
+use super::levels::{Level, Levels, Weights, is_available};
+use crate::balance::state::selector::SetNumber;
+
+/// One choice, up to the priority.
+pub(crate) struct Choice<'a> {
+    pub(super) criteria: Criteria<'a>,
+    pub(super) candidates: &'a [Candidate<'a>],
+    levels: Option<&'a Levels>,
+    /// The targets that have had the request.
+    pub(super) tried: &'a [usize],
+    now: Moment,
+    pub(super) fitness: SmallVec<[Fitness; FEW]>,
+    /// The targets that have a weight and a priority in use.
+    pub(super) in_use: Targets,
+    /// Whether they have several priorities.
+    spills: bool,
+}
+
+impl<'a> Choice<'a> {
+    /// Finds the priorities in use.
+    pub(crate) fn new(
+        criteria: Criteria<'a>,
+        levels: Option<&'a Levels>,
+        candidates: &'a [Candidate<'a>],
+        tried: &'a [usize],
+        now: Moment,
+    ) -> Result<Choice<'a>, NoneReady> {
+        let of = |(at, one)| Fitness::of(one, criteria.outlier, (at, tried), now);
+        let (fitness, in_use) = (candidates.iter().enumerate().map(of).collect(), Targets::new());
+        let choice =
+            Choice { criteria, candidates, levels, tried, now, fitness, in_use, spills: false };
+        let mut in_use: Targets = choice.members(None).collect();
+        let best = choice.best(&in_use).ok_or(NoneReady::NoWeight)?;
+        if best == Fitness::Down {
+            return Err(NoneReady::AllDown);
+        }
+        let spills = choice.keep_first(&mut in_use, best, Level::rank);
+        Ok(Choice { in_use, spills, ..choice })
+    }
+
+    /// The targets of a set in the steps that are in use.
+    pub(crate) fn narrow(&self, set: Option<SetNumber>, stays_near: bool) -> Eligible<'a> {
+        let Choice { candidates, now, .. } = *self;
+        let mut members = self.in_use.clone();
+        members.retain(|index| candidates[*index].counts_in(set));
+        let best = self.best(&members).unwrap_or(Fitness::Down);
+        let mut spills = self.spills;
+        if self.levels.is_some() {
+            members.sort_by_key(|index| self.level(*index).rank());
+            let ranks = members.chunk_by(|a, b| self.level(*a).rank() == self.level(*b).rank());
+            let steps = ranks.map(Targets::from).flat_map(|mut of_rank| {
+                spills |= self.keep_first(&mut of_rank, best, |level| level.step.into());
+                of_rank
+            });
+            members = steps.collect();
+        }
+        let with = |fitness| members.iter().copied().filter(move |at| self.fitness[*at] == fitness);
+        // Beside a later level, the policy might never prefer a target that is on trial.
+        let is_alone = || members.iter().all(|index| self.fitness[*index] >= Fitness::DueForTrial);
+        let needs_trial = |_: &usize| spills && self.key().is_none() || is_alone();
+        let trial = with(Fitness::DueForTrial).next().filter(needs_trial);
+        let is_retry = !self.tried.is_empty();
+        let readmitted = if is_retry { Targets::new() } else { self.readmitted(set) };
+        // A target that has had the request is as good as an ejected one.
+        let worst = if best == Fitness::Ejected { Fitness::Tried } else { best };
+        let usable = |index: &usize| match (self.fitness[*index], readmitted.contains(index)) {
+            (fitness, false) if fitness <= Fitness::DueForTrial => Some((*index, fitness)),
+            (fitness, false) if fitness > worst => None,
+            _ => Some((*index, Fitness::in_service(candidates[*index].cell, now))),
+        };
+        let (targets, on_trial) = (members.iter().filter_map(usable), with(Fitness::OnTrial));
+        let (targets, on_trial) = (targets.collect(), on_trial.collect());
+        Eligible { candidates, now, targets, trial, on_trial, is_retry, stays_near }
+    }
+
+    /// Whether trials decide when requests return from a later level. Paid ones are at most a few seconds
+    /// apart, so the rule needs a budget, which only the latency policy has in any case.
+    pub(super) fn is_paying_for_trials(&self) -> bool {
+        let is_out = |it: &Fitness| matches!(it, Fitness::OnTrial | Fitness::Ejected);
+        self.levels.is_some()
+            && *self.criteria.balance != Balance::Latency
+            && self.fitness.iter().any(is_out)
+    }
+
+    /// The client's key, if that decides where it goes.
+    pub(super) fn key(&self) -> Option<u64> {
+        self.criteria.key.filter(|_| matches!(self.criteria.balance, Balance::Hash(_)))
+    }
+
+    /// The targets with a weight, of one set or of all.
+    pub(super) fn members(&self, set: Option<SetNumber>) -> impl Iterator<Item = usize> + Clone {
+        (0..self.candidates.len()).filter(move |index| self.candidates[*index].counts_in(set))
+    }
+
+    /// The fitness of a target as far as sets and levels go by it. To them, a busy target is available.
+    pub(super) fn tier(&self, index: usize) -> Fitness {
+        let tier = match self.fitness[index] {
+            // A client that has a target of its own goes there in any case.
+            Fitness::Returning if self.key().is_none() => Fitness::Returning,
+            fitness if fitness <= Fitness::DueForTrial => Fitness::Open,
+            fitness => fitness,
+        };
+        if self.level(index).leaving { tier.max(Fitness::Leaving) } else { tier }
+    }
+
+    pub(super) fn best(&self, targets: &[usize]) -> Option<Fitness> {
+        targets.iter().map(|index| self.tier(*index)).min()
+    }
+
+    fn level(&self, index: usize) -> Level {
+        self.levels.map_or(Level::default(), |levels| levels.of_target[index])
+    }
+
+    /// Keeps the first level that has a target of this tier, and those that it spills into. Returns
+    /// whether there are such.
+    fn keep_first(&self, targets: &mut Targets, best: Fitness, of: fn(Level) -> usize) -> bool {
+        let Some(Levels { spill_below, .. }) = self.levels else { return false };
+        let level = |index: &usize| of(self.level(*index));
+        let suitable = targets.iter().filter(|index| self.tier(**index) == best);
+        let first = suitable.map(level).min().unwrap_or(usize::MAX);
+        let staying = targets.iter().filter(|index| !self.level(**index).leaving);
+        let spills = |from: usize| {
+            let mut weights = Weights::default();
+            for index in staying.clone().filter(|index| level(index) == from) {
+                let candidate = &self.candidates[*index];
+                let is_available = is_available(candidate, self.criteria.outlier, self.now);
+                weights.add(candidate.weight, is_available);
+            }
+            weights.spills(*spill_below)
+        };
+        let mut last = first;
+        while *spill_below > 0.0
+            && best <= Fitness::Returning
+            && spills(last)
+            && let Some(next) = staying.clone().map(level).filter(|next| *next > last).min()
+        {
+            last = next;
+        }
+        targets.retain(|index| (first..=last).contains(&level(index)));
+        first < last
+    }
+
+    /// The targets whose ejection is ignored, because more are ejected than the rule allows. Those with
+    /// the longest pauses stay out, unless the others could not bear the load.
+    fn readmitted(&self, set: Option<SetNumber>) -> Targets {
+        let (members, outlier) = (self.members(set), self.criteria.outlier);
+        let with = |wanted: fn(Fitness) -> bool| {
+            members.clone().filter(move |index| wanted(self.fitness[*index]))
+        };
+        let mut ejected: Targets = with(|it| it == Fitness::Ejected).collect();
+        // Those of a set only relieve its healthy ones. Otherwise other sets take over.
+        if ejected.is_empty() || set.is_some() && with(|it| it <= Fitness::Hanging).count() == 0 {
+            return Targets::new();
+        }
+        let all = members.clone().count() as f64;
+        if is_panic(with(|it| it >= Fitness::Ejected).count() as f64 / all, outlier) {
+            return with(|it| (Fitness::DueForTrial..Fitness::Down).contains(&it)).collect();
+        }
+        // Shares are hundredths of a percent: a product just below a whole number is meant as one.
+        let most = ((outlier.max_ejected * all + 1e-6) as usize).max(1);
+        ejected.sort_by_key(|index| Reverse(self.candidates[*index].cell.pause(self.now)));
+        ejected.into_iter().skip(most).collect()
+    }
+}
+
+/// Whether ejection is ignored while this share of the targets is out of service: more than half, or
+/// than a rule lets be ejected.
+pub(super) fn is_panic(share: f64, outlier: &Outlier) -> bool {
+    share > outlier.max_ejected.max(0.5)
+}

@@ -1,0 +1,161 @@
+//! Chooses among many targets without looking at all of them.
+//!
+//! Now and then a choice looks at all, and notes which ones are eligible, by set and place. The choices
+//! in between give their policy a few of each place. If one of those is no longer in service, the list is
+//! made anew. Retries, hashes with a key and `first` depend on every target, and always look at all.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use rand::{Rng, RngExt};
+use smallvec::SmallVec;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::Balance;
+
+use super::candidate::{Candidate, Criteria};
+use super::eligible::{FEW, Targets};
+use super::fitness::Fitness;
+use super::levels::Levels;
+use super::narrow::Choice;
+use super::pick::{ChosenSet, Picked, Steering, choose_set, pick};
+use super::sets::GOLDEN_RATIO;
+use crate::balance::estimate::place::Location;
+use crate::balance::state::selector::{Selector, SetNumber};
+
+/// The eligible targets of one rule. It holds their indexes, so each list of targets needs its own.
+#[derive(Debug, Default)]
+pub struct Shortlist(ArcSwapOption<Listed>);
+
+#[derive(Debug)]
+struct Listed {
+    until: Moment,
+    /// The targets, each with the share of the requests that it and those before it have by weight.
+    targets: Vec<(u32, f32)>,
+    /// The parts of `targets` that are compared with each other.
+    places: Vec<(Location, Range<usize>)>,
+}
+
+impl Shortlist {
+    /// Like [`pick`], for so many targets, of which `candidate` gives each.
+    pub fn pick<'c>(
+        &self,
+        (criteria, steering): (Criteria<'_>, Steering<'_>),
+        (count, candidate): (usize, impl Fn(usize) -> Candidate<'c>),
+        selector: &Selector,
+        now: Moment,
+        rng: &mut impl Rng,
+        tried: &[usize],
+    ) -> Picked {
+        let has_key = matches!((criteria.balance, criteria.key), (Balance::Hash(_), Some(_)));
+        let needs_all = has_key || *criteria.balance == Balance::First || !tried.is_empty();
+        let mut is_stale = count > FEW && !needs_all;
+        if is_stale && let Some(listed) = self.0.load().as_deref().filter(|it| now < it.until) {
+            let drawn = listed.draw(criteria, steering.set, selector, rng);
+            let few: SmallVec<[_; FEW]> = drawn.iter().map(|index| candidate(*index)).collect();
+            let choice = Choice::new(criteria, None, &few, &[], now).ok();
+            let choice =
+                choice.filter(|it| it.fitness.iter().all(|it| *it <= Fitness::DueForTrial));
+            let eligible = choice.map(|choice| choice.narrow(None, steering.is_sticky));
+            if let Some(at) = eligible.and_then(|it| it.by_policy(criteria, None, selector, rng)) {
+                return Picked::Target(drawn[at]);
+            }
+            is_stale = !drawn.is_empty();
+        }
+        let all: SmallVec<[_; FEW]> = (0..count).map(candidate).collect();
+        if is_stale && let Ok(choice) = Choice::new(criteria, steering.levels, &all, &[], now) {
+            self.0.store(Some(Arc::new(Listed::of(&choice, now))));
+        }
+        pick(criteria, steering, &all, selector, now, rng, tried)
+    }
+
+    /// Like [`choose_set`], for such targets.
+    pub fn choose_set<'c>(
+        &self,
+        (criteria, levels): (Criteria<'_>, Option<&Levels>),
+        (count, candidate): (usize, impl Fn(usize) -> Candidate<'c>),
+        selector: &Selector,
+        now: Moment,
+        rng: &mut impl Rng,
+    ) -> Option<ChosenSet> {
+        let is_usable =
+            |it: &&Listed| now < it.until && !it.targets.is_empty() && criteria.key.is_none();
+        if let Some(listed) = self.0.load().as_deref().filter(is_usable) {
+            let turn = selector.turn();
+            return Some(ChosenSet { number: listed.at_turn(turn)?.1?, turn });
+        }
+        let all: SmallVec<[_; FEW]> = (0..count).map(candidate).collect();
+        choose_set(criteria, levels, &all, selector, now, rng)
+    }
+}
+
+impl Listed {
+    fn of(choice: &Choice<'_>, now: Moment) -> Listed {
+        let is_calm = choice.fitness.iter().all(|fitness| *fitness <= Fitness::Hanging);
+        let until = now + if is_calm { KEPT } else { KEPT_WHILE_CHANGING };
+        let (mut listed, mut passed) = (Listed { until, targets: vec![], places: vec![] }, 0.0);
+        for (set, share) in choice.shares() {
+            let eligible = choice.narrow(set, false);
+            if eligible.usable().any(|index| choice.fitness[index] > Fitness::DueForTrial) {
+                // Ejections are ignored, which only a look at all targets can tell.
+                return Listed { until, targets: vec![], places: vec![] };
+            }
+            let location = |index: usize| match choice.criteria.balance {
+                Balance::Latency => choice.candidates[index].cell.location(set),
+                _ => Location { set, ..Location::default() },
+            };
+            let mut all: Vec<_> = eligible.usable().map(|at| (location(at), at)).collect();
+            all.sort_by_key(|(location, _)| (location.region, location.net.to_bits()));
+            let total: f64 = eligible.usable().map(|index| eligible.weight(index)).sum();
+            for (location, index) in all {
+                let at = listed.targets.len();
+                match listed.places.last_mut() {
+                    Some((place, range)) if place.includes(&location) => range.end += 1,
+                    _ => listed.places.push((location, at..at + 1)),
+                }
+                passed += share * eligible.weight(index) / total;
+                listed.targets.push((index as u32, passed as f32));
+            }
+        }
+        listed
+    }
+
+    /// The position in `targets` on which a turn falls, and its set.
+    fn at_turn(&self, turn: u64) -> Option<(usize, Option<SetNumber>)> {
+        let position = turn.wrapping_mul(GOLDEN_RATIO) as f32 / u64::MAX as f32;
+        let at = self.targets.partition_point(|(_, passed)| *passed < position);
+        let (place, _) = self.places.iter().find(|(_, range)| range.contains(&at))?;
+        Some((at, place.set))
+    }
+
+    /// A few targets of each place of the request's set, or the one whose turn it is.
+    fn draw(
+        &self,
+        criteria: Criteria<'_>,
+        chosen: Option<ChosenSet>,
+        selector: &Selector,
+        rng: &mut impl Rng,
+    ) -> Targets {
+        let turn = chosen.map_or_else(|| selector.turn(), |set| set.turn);
+        let Some((at, set)) = self.at_turn(turn) else { return Targets::new() };
+        let set = chosen.map_or(set, |chosen| Some(chosen.number));
+        let mut drawn = Targets::new();
+        for (_, range) in self.places.iter().filter(|(place, _)| place.set == set) {
+            if *criteria.balance == Balance::RoundRobin && range.contains(&at) {
+                return Targets::from_elem(self.targets[at].0 as usize, 1);
+            }
+            let members = &self.targets[range.clone()];
+            let (first, count) = (rng.random_range(0..members.len()), members.len().min(SAMPLED));
+            let spread = |step| (first + step * members.len() / count) % members.len();
+            drawn.extend((0..count).map(|step| members[spread(step)].0 as usize));
+        }
+        drawn
+    }
+}
+
+/// So many targets of each place are compared.
+const SAMPLED: usize = 8;
+/// For how long a list is used, and the same while a target is out of service and may return.
+const KEPT: Duration = Duration::from_secs(5);
+const KEPT_WHILE_CHANGING: Duration = Duration::from_millis(100);
