@@ -65,11 +65,13 @@ impl TargetCell {
             self.address.compare(service_ms, rule.whole().profile.load().median(), place);
         }
         let is_exploration = self.address.is_exploration(attempt.begun);
-        if is_exploration && service_ms < place.fit(rule, now).refuted_below {
+        if is_exploration
+            && service_ms < place.fit(rule.by_latency(), rule.memory_ms(), now).refuted_below
+        {
             place.forget(attempt.begun);
         }
         if attempt.is_measured && !attempt.has_lost && !self.address.is_cold(place, attempt.begun) {
-            place.sample_for_rule(service_ms, rule, now);
+            place.sample_for_rule(service_ms, rule.by_latency(), now);
         }
     }
 

@@ -3,6 +3,7 @@
 //! A place costs what a request is expected to take at the target that would get it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use smallvec::SmallVec;
 use tradewind_model::moment::Moment;
@@ -10,9 +11,11 @@ use tradewind_model::moment::Moment;
 use super::candidate::Candidate;
 use super::eligible::{Eligible, FEW, Targets};
 use super::fitness::Fitness;
-use crate::balance::estimate::Estimate;
 use crate::balance::estimate::distance::is_nearby;
+use crate::balance::estimate::fit::FEW_SAMPLES;
 use crate::balance::estimate::place::Place;
+use crate::balance::estimate::{Estimate, MIN_MS};
+use crate::balance::state::cell::TargetCell;
 use crate::balance::state::selector::Selector;
 
 /// One place in one choice.
@@ -118,6 +121,37 @@ impl<'a> Places<'a> {
         }
         (place.failures.share(now).certain - failures).max(0.0)
             + (place.refusals.share(now).certain - refusals).max(0.0)
+    }
+}
+
+impl TargetCell {
+    /// What a request of a rule is expected to take at this target of a place, apart from errors.
+    pub(crate) fn estimate(&self, place: &Place, rule: &Selector, now: Moment) -> Estimate {
+        let (usual, in_flight, fit) = (
+            rule.mean_ms(),
+            self.concurrency(rule),
+            place.fit(rule.by_latency(), rule.memory_ms(), now),
+        );
+        let own = self.own_estimate(now);
+        let (service, queue) = if self.address.imported.load(Relaxed) {
+            // A peer's mean may be that of other kinds of requests: the first response replaces it.
+            (usual.max(own.service), 0.0)
+        } else if fit.samples > 0 {
+            (fit.time(in_flight), fit.delay_of_others(in_flight))
+        } else {
+            (usual, 0.0)
+        };
+        let is_compared = usual == 0.0 || rule.places().len() > 1;
+        let is_assumed =
+            is_compared && fit.samples < FEW_SAMPLES && (service - usual).abs() < MIN_MS;
+        Estimate { usual, service, is_assumed, queue, in_flight, ..own }
+    }
+
+    /// The requests that the target works on. Open bodies count only for a rule that streams, because
+    /// many idle tunnels would hide a queue of pages.
+    pub(crate) fn concurrency(&self, rule: &Selector) -> u32 {
+        let bodies = if rule.streams() { self.address.bodies.load(Relaxed) } else { 0 };
+        self.address.health.waiting().saturating_add(bodies)
     }
 }
 

@@ -4,6 +4,7 @@
 //! The evidence outlives single targets. The load of a request is that at its target, so the evidence
 //! also holds when their number changes.
 
+use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,12 +12,24 @@ use arc_swap::ArcSwap;
 use tradewind_model::moment::Moment;
 
 use super::distance::is_nearby;
-use super::durations::{TOLERANCE, sample_interval_ms};
+use super::durations::{Durations, TOLERANCE, sample_interval_ms};
 use super::errors::Errors;
 use super::fit::{CHANGE_EVIDENCE, FEW_SAMPLES, Fit, since_change};
 use super::history::History;
 use super::shared::{Float, SharedMoment, Tally};
-use crate::balance::state::selector::{Selector, SetNumber};
+
+/// The number of a set of targets within its rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SetNumber(pub(crate) NonZeroU16);
+
+/// What the latency policy knows about one rule.
+#[derive(Debug, Default)]
+pub(crate) struct RulePlaces {
+    /// The nearest first.
+    pub(crate) places: ArcSwap<Vec<Arc<Place>>>,
+    /// The service times to the end of the response.
+    pub(crate) durations: Durations,
+}
 
 /// Where a target or a place is.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -66,27 +79,26 @@ impl Place {
         place
     }
 
-    /// How long it takes now. The result is kept while two samples arrive.
-    pub(crate) fn fit(&self, rule: &Selector, now: Moment) -> Fit {
+    /// How long it takes now. Samples last for `memory_ms`, and the result while two arrive.
+    pub(crate) fn fit(&self, rule: &RulePlaces, memory_ms: f64, now: Moment) -> Fit {
         let (mut before, elapsed_ms) = (**self.fit.load(), self.fitted.age_ms(now));
         let (usual, has_samples) =
-            (rule.whole().mean(), self.history.newest.load() > Moment::START);
+            (rule.durations.mean(), self.history.newest.load() > Moment::START);
         if usual == 0.0
             || !has_samples
             || !self.fitted.claim(2.0 * sample_interval_ms(usual).max(4.0), now)
         {
             return before;
         }
+        before.proven_slope *= (-elapsed_ms / (memory_ms / 3.0)).exp();
         // It takes many explorations to prove a place faster, and a wrong hope is soon corrected.
-        let memory_ms =
-            rule.memory_ms() * if self.may_be_fastest(&before, usual) { 3.0 } else { 1.0 };
-        before.proven_slope *= (-elapsed_ms / (rule.memory_ms() / 3.0)).exp();
+        let memory_ms = memory_ms * if self.may_be_fastest(&before, usual) { 3.0 } else { 1.0 };
         let samples = self.history.samples(self.location.net.into(), memory_ms, now);
-        let (count, evidence) = since_change(&samples, rule.whole());
+        let (count, evidence) = since_change(&samples, &rule.durations);
         let has_changed = evidence > CHANGE_EVIDENCE;
         let (newer, older) = samples.split_at(if has_changed { count } else { samples.len() });
         let elsewhere = self.best_other(rule).unwrap_or(usual);
-        let mut fit = Fit::of((newer, has_changed), rule.whole(), elsewhere, &before);
+        let mut fit = Fit::of((newer, has_changed), &rule.durations, elsewhere, &before);
         // A young rule has seen only its short requests end.
         let is_settled = self.created.age_ms(now) > 20.0 * usual;
         fit.is_undecided = is_settled
@@ -111,20 +123,20 @@ impl Place {
     }
 
     /// Adds a service time to those of its rule, which shall be the times of the best place.
-    pub(crate) fn sample_for_rule(&self, service_ms: f64, rule: &Selector, now: Moment) {
+    pub(crate) fn sample_for_rule(&self, service_ms: f64, rule: &RulePlaces, now: Moment) {
         let Fit { level, is_undecided, .. } = **self.fit.load();
         let weight = match self.best_other(rule) {
-            Some(other) if has_common_cause(level, other, rule.whole().mean()) => 6,
+            Some(other) if has_common_cause(level, other, rule.durations.mean()) => 6,
             Some(other) if level > TOLERANCE * other => 0,
             // A rule with few samples would take a change for usual before it was proven.
             _ => usize::from(!is_undecided),
         };
-        (0..weight).for_each(|_| rule.whole().add(service_ms, now));
+        (0..weight).for_each(|_| rule.durations.add(service_ms, now));
     }
 
     /// The lowest level among the measured places that it competes with.
-    fn best_other(&self, rule: &Selector) -> Option<f64> {
-        let (places, own) = (rule.places(), self.location);
+    fn best_other(&self, rule: &RulePlaces) -> Option<f64> {
+        let (places, own) = (rule.places.load(), self.location);
         let others = places.iter().filter(|it| it.location != own && it.location.set == own.set);
         let fits = others.map(|other| other.fit.load()).filter(|fit| fit.samples >= FEW_SAMPLES);
         fits.map(|fit| fit.level).min_by(f64::total_cmp)

@@ -21,11 +21,9 @@ pub(crate) use self::health::Health;
 use super::ejection::State;
 use super::prior::Prior;
 use super::readings::Readings;
-use super::selector::{Selector, SetNumber};
 use crate::balance::estimate::durations::MIN_SERVICE_MS;
 use crate::balance::estimate::errors::ErrorShare;
-use crate::balance::estimate::fit::FEW_SAMPLES;
-use crate::balance::estimate::place::{Location, Place};
+use crate::balance::estimate::place::{Location, SetNumber};
 use crate::balance::estimate::shared::{millis, ms_between};
 use crate::balance::estimate::{Estimate, MAX_MS, MIN_MS, TTL};
 
@@ -133,25 +131,6 @@ impl TargetCell {
         self.address.recovered.load() > self.health().troubled.load()
     }
 
-    /// What a request of a rule is expected to take at this target of a place, apart from errors.
-    pub(crate) fn estimate(&self, place: &Place, rule: &Selector, now: Moment) -> Estimate {
-        let (usual, in_flight, fit) =
-            (rule.mean_ms(), self.concurrency(rule), place.fit(rule, now));
-        let own = self.own_estimate(now);
-        let (service, queue) = if self.address.imported.load(Relaxed) {
-            // A peer's mean may be that of other kinds of requests: the first response replaces it.
-            (usual.max(own.service), 0.0)
-        } else if fit.samples > 0 {
-            (fit.time(in_flight), fit.delay_of_others(in_flight))
-        } else {
-            (usual, 0.0)
-        };
-        let is_compared = usual == 0.0 || rule.places().len() > 1;
-        let is_assumed =
-            is_compared && fit.samples < FEW_SAMPLES && (service - usual).abs() < MIN_MS;
-        Estimate { usual, service, is_assumed, queue, in_flight, ..own }
-    }
-
     /// The estimate by the target's own mean over all rules, for people. No choice goes by it.
     pub(crate) fn own_estimate(&self, now: Moment) -> Estimate {
         let net = self.net_ms();
@@ -159,13 +138,6 @@ impl TargetCell {
         let hang = self.hangs_since(now).map(|since| ms_between(since, now));
         let in_flight = self.address.health.waiting();
         Estimate { net, usual: service, service, hang, in_flight, ..Estimate::default() }
-    }
-
-    /// The requests that the target works on. Open bodies count only for a rule that streams, because
-    /// many idle tunnels would hide a queue of pages.
-    pub(crate) fn concurrency(&self, rule: &Selector) -> u32 {
-        let bodies = if rule.streams() { self.address.bodies.load(Relaxed) } else { 0 };
-        self.address.health.waiting().saturating_add(bodies)
     }
 
     /// Its failures and refusals.

@@ -3,19 +3,19 @@
 //! Counters are exact; the means may lose a sample when two threads write at once, which moves
 //! them by less than one sample does. Per-target state is `cell`'s.
 
-use std::num::NonZeroU16;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU32};
 use std::sync::{Arc, OnceLock};
 
-use arc_swap::{ArcSwap, Guard};
+use arc_swap::Guard;
 use tradewind_model::moment::Moment;
 
 use super::cell::TargetCell;
 use super::rule_cells::{RuleCells, SharedRuleCells};
 use crate::balance::estimate::TTL;
 use crate::balance::estimate::durations::{Durations, JITTER_MS, Profile, SharedProfile};
-use crate::balance::estimate::place::{Location, Place};
+pub use crate::balance::estimate::place::SetNumber;
+use crate::balance::estimate::place::{Location, Place, RulePlaces};
 use crate::balance::estimate::shared::{Float, SharedMoment};
 
 /// What one rule has learnt about its traffic as a whole. What every request reads is first.
@@ -47,16 +47,7 @@ pub(crate) struct History {
     cells: SharedRuleCells,
     pub(crate) hedge: HedgeState,
     /// Allocated with the first choice by latency.
-    by_latency: OnceLock<Box<ByLatency>>,
-}
-
-/// What only the latency policy needs.
-#[derive(Debug, Default)]
-struct ByLatency {
-    /// The nearest first.
-    places: ArcSwap<Vec<Arc<Place>>>,
-    /// The service times to the end of the response.
-    durations: Durations,
+    by_latency: OnceLock<Box<RulePlaces>>,
 }
 
 /// What `hedge` keeps for a rule.
@@ -68,10 +59,6 @@ pub(crate) struct HedgeState {
     /// Counted up to `MIN_RESPONSES`.
     pub(crate) responses: AtomicU16,
 }
-
-/// The number of a set of targets within its rule.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SetNumber(pub(crate) NonZeroU16);
 
 impl Selector {
     /// What its requests usually take.
@@ -169,7 +156,7 @@ impl Selector {
         self.history.get_or_init(Box::default)
     }
 
-    fn by_latency(&self) -> &ByLatency {
+    pub(crate) fn by_latency(&self) -> &RulePlaces {
         self.history().by_latency.get_or_init(Box::default)
     }
 
