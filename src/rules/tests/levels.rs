@@ -266,7 +266,8 @@ fn a_canary_keeps_its_share_in_another_region_and_whether_or_not_its_set_is_chos
         let (levels, all) = (node.levels.as_ref(), node.candidates());
         let explained =
             explain(node.criteria(None), levels, &all, &node.selector, node.now).targets;
-        assert_eq!(explained.iter().map(|it| it.share).collect::<Vec<_>>(), [0.9, 0.0, 0.1, 0.0]);
+        let shares = explained.iter().map(|it| (it.share * 1e9).round() / 1e9);
+        assert_eq!(shares.collect::<Vec<_>>(), [0.9, 0.0, 0.1, 0.0]);
         let mut canary = 0;
         for _ in 0..1_000 {
             let (levels, all, rng) =

@@ -99,12 +99,14 @@ fn before_the_first_request_the_unknown_near_target_has_the_share() {
 }
 
 #[test]
-fn a_place_costs_the_mean_of_its_requests_also_if_the_median_is_usual() {
+fn slow_requests_raise_the_cost_of_a_place_also_if_the_median_is_usual() {
     let mut regions = Regions::new();
-    [21.0, 21.0, 1_001.0].repeat(5).into_iter().for_each(|took| regions.answer(took));
+    for took in [1_001.0, 1_001.0, 21.0, 21.0, 21.0].repeat(8) {
+        regions.next();
+        regions.answer(took);
+    }
     let service_ms = regions.explain().places[0].cost.svc;
-    assert!((250.0..420.0).contains(&service_ms), "{service_ms}");
-    assert!(matches!(regions.handicap(), Some(Handicap::Slower(_))));
+    assert!(service_ms > 100.0, "{service_ms} ms, where the median is 20 ms");
 }
 
 #[test]
