@@ -241,7 +241,8 @@ impl Comparison<'_> {
     /// requests, so it finds the clients of a quiet rule.
     fn has_served_nobody(&self) -> bool {
         let Comparison { ongoing, before, during, since_change, .. } = self;
-        if since_change.served() >= 0.5 || before.refused_share() >= 0.5 {
+        // A second in which exactly half were refused still lies before the onset.
+        if since_change.served() >= 0.5 || before.refused_share() > 0.5 {
             return false;
         }
         let is_usual_traffic = during.seconds >= QUIET_SECONDS_MIN

@@ -455,6 +455,17 @@ fn one_request_a_minute_is_enough() {
 }
 
 #[test]
+fn a_lockout_in_the_first_second_of_a_rule_is_found_however_that_second_is_divided() {
+    for refused in [5, 10, 20] {
+        let mut bed = Bed::new(RefusalCause::Access);
+        bed.commit(access("office"));
+        bed.run(1, 10, refused, LOAD_BALANCER);
+        bed.run(20, 0, 50, LOAD_BALANCER);
+        assert_eq!(bed.severity(), Some(Severity::Error), "10 served and {refused} refused");
+    }
+}
+
+#[test]
 fn a_scanner_on_a_quiet_rule_is_not_taken_for_its_clients() {
     let mut bed = Bed::new(RefusalCause::Access);
     bed.run_quietly(30, false);

@@ -26,6 +26,13 @@ impl Shop {
         let shop = Shop { fleet, visits: AtomicU16::new(0) };
         shop.apply(&shop.rule("shop.example", filters));
         shop.wait_until_served();
+        // On a busy machine, their summary could otherwise arrive long after the next commit.
+        eventually(TIMEOUT, "the orchestrator knows of the served requests", || {
+            let document = http(shop.fleet.http, "GET", "/v1/fleet", None)?.json();
+            let series = document["history"]["byStatus"]["2xx"].as_array()?;
+            let mut rates = series.iter().chain([&document["traffic"]["requestsPerSecond"]]);
+            rates.any(|rate| rate.as_f64() > Some(0.0)).then_some(())
+        });
         shop
     }
 
