@@ -4,7 +4,6 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::RequestOutcome;
 
 use super::{Attempt, Ending};
-use crate::balance::estimate::durations::sample_interval_ms;
 use crate::balance::estimate::history::{Entry, Time};
 use crate::balance::estimate::place::Place;
 use crate::balance::state::cell::TargetCell;
@@ -16,8 +15,7 @@ impl TargetCell {
         // A new target needs requests to warm up, and the choice by load deals with a single slow one.
         let is_typical = !self.address.is_cold(place, now)
             && self.address.slowness.load() < place.slowness.load() + 1.0;
-        let is_due =
-            || place.history.newest.claim(sample_interval_ms(rule.mean_ms()).max(4.0), now);
+        let is_due = || place.history.newest.claim(rule.by_latency().interval_ms(), now);
         (rule.places().len() > 1 && is_due() && is_typical)
             .then(|| place.history.add(self.concurrency(rule), now))
     }

@@ -45,6 +45,13 @@ pub struct Criteria<'a> {
     pub key: Option<u64>,
 }
 
+impl Criteria<'_> {
+    /// The client's key, if that decides where it goes.
+    pub(super) fn hash_key(&self) -> Option<u64> {
+        self.key.filter(|_| matches!(self.balance, Balance::Hash(_)))
+    }
+}
+
 /// Why no target may be sent to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoneReady {

@@ -15,7 +15,7 @@ use crate::balance::state::selector::Selector;
 /// Indexes of candidates.
 pub(crate) type Targets = SmallVec<[usize; FEW]>;
 
-/// A choice among so many targets allocates nothing, and looks at all of them.
+/// A choice among so many targets keeps its lists on the stack, and looks at all of them.
 pub(crate) const FEW: usize = 32;
 
 /// The targets that may get a request.

@@ -75,7 +75,7 @@ impl<'a> Choice<'a> {
         let with = |fitness| members.iter().copied().filter(move |at| self.fitness[*at] == fitness);
         // Beside a later level, the policy might never prefer a target that is on trial.
         let is_alone = || members.iter().all(|index| self.fitness[*index] >= Fitness::DueForTrial);
-        let needs_trial = |_: &usize| spills && self.key().is_none() || is_alone();
+        let needs_trial = |_: &usize| spills && self.criteria.hash_key().is_none() || is_alone();
         let trial = with(Fitness::DueForTrial).next().filter(needs_trial);
         let is_retry = !self.tried.is_empty();
         let readmitted = if is_retry { Targets::new() } else { self.readmitted(set) };
@@ -100,11 +100,6 @@ impl<'a> Choice<'a> {
             && self.fitness.iter().any(is_out)
     }
 
-    /// The client's key, if that decides where it goes.
-    pub(super) fn key(&self) -> Option<u64> {
-        self.criteria.key.filter(|_| matches!(self.criteria.balance, Balance::Hash(_)))
-    }
-
     /// The targets with a weight, of one set or of all.
     pub(super) fn members(&self, set: Option<SetNumber>) -> impl Iterator<Item = usize> + Clone {
         (0..self.candidates.len()).filter(move |index| self.candidates[*index].counts_in(set))
@@ -114,7 +109,7 @@ impl<'a> Choice<'a> {
     pub(super) fn tier(&self, index: usize) -> Fitness {
         let tier = match self.fitness[index] {
             // A client that has a target of its own goes there in any case.
-            Fitness::Returning if self.key().is_none() => Fitness::Returning,
+            Fitness::Returning if self.criteria.hash_key().is_none() => Fitness::Returning,
             fitness if fitness <= Fitness::DueForTrial => Fitness::Open,
             fitness => fitness,
         };

@@ -120,7 +120,7 @@ impl Choice<'_> {
             return (None, None);
         }
         let (takes, in_use) = (self.takers(), self.in_use.iter().copied());
-        let position = match (self.key(), self.tried.last()) {
+        let position = match (self.criteria.hash_key(), self.tried.last()) {
             (_, Some(last)) if takes(last) => return (self.candidates[*last].set, None),
             (Some(key), _) => Position::Key(key),
             (None, None) => {

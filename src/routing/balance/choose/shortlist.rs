@@ -48,7 +48,7 @@ impl Shortlist {
         rng: &mut impl Rng,
         tried: &[usize],
     ) -> Picked {
-        let has_key = matches!((criteria.balance, criteria.key), (Balance::Hash(_), Some(_)));
+        let has_key = criteria.hash_key().is_some();
         let needs_all = has_key || *criteria.balance == Balance::First || !tried.is_empty();
         let mut is_stale = count > FEW && !needs_all;
         if is_stale && let Some(listed) = self.0.load().as_deref().filter(|it| now < it.until) {

@@ -62,6 +62,13 @@ pub(crate) struct Place {
     pub(crate) backoff_ms: Float,
 }
 
+impl RulePlaces {
+    /// The least time between two samples of a place.
+    pub(crate) fn interval_ms(&self) -> f64 {
+        sample_interval_ms(self.durations.mean()).max(4.0)
+    }
+}
+
 impl Location {
     /// Whether a target belongs to the place at this location.
     pub(crate) fn includes(&self, target: &Location) -> bool {
@@ -84,10 +91,7 @@ impl Place {
         let (mut before, elapsed_ms) = (**self.fit.load(), self.fitted.age_ms(now));
         let (usual, has_samples) =
             (rule.durations.mean(), self.history.newest.load() > Moment::START);
-        if usual == 0.0
-            || !has_samples
-            || !self.fitted.claim(2.0 * sample_interval_ms(usual).max(4.0), now)
-        {
+        if usual == 0.0 || !has_samples || !self.fitted.claim(2.0 * rule.interval_ms(), now) {
             return before;
         }
         before.proven_slope *= (-elapsed_ms / (memory_ms / 3.0)).exp();
