@@ -26,7 +26,7 @@ use self::balance::{RegionPreference, Sticky};
 use self::condition::FurtherConditions;
 use self::given::Given;
 use self::pool::{Home, Pool, UsedPools};
-pub use self::target::{Scheme, Target, TargetAddress};
+pub use self::target::{NAME_OF_HOST, Scheme, Target, TargetAddress};
 pub use self::template::{RequestValue, TemplatePart, UrlTemplates};
 use crate::ids::RuleId;
 use crate::readiness::Drain;
@@ -34,7 +34,7 @@ use crate::words;
 
 /// The rule format of this release, which nodes report. It rises with each release that adds fields to
 /// rules; `rules/wire/format.rs` has the format of each field.
-pub const RULE_FORMAT: u32 = 9;
+pub const RULE_FORMAT: u32 = 10;
 
 /// What a rule decides: which requests it takes, what it changes about them, and what answers them.
 #[derive(Clone, Debug, PartialEq)]

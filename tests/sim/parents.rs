@@ -234,9 +234,10 @@ impl World<'_> {
             self.counts.parent_hits += u64::from(key.as_parent);
             return self.respond(&waiter, Some(response));
         }
-        let is_unchecked = key.as_parent && self.without == Some(Safeguard::WaitersCheckAtParent);
+        let is_last_resort = key.as_parent && self.without == Some(Safeguard::WaitersCheckAtParent);
         let joined = self.fetches.iter().find(|(_, fetch)| {
-            fetch.key == key && (is_unchecked || self.verdict(key, fetch.stamp) == Verdict::Current)
+            fetch.key == key
+                && (is_last_resort || self.verdict(key, fetch.stamp) == Verdict::Current)
         });
         if let Some(id) = joined.map(|(id, _)| *id) {
             return self.fetches.get_mut(&id).unwrap().waiters.push(waiter);

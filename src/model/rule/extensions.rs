@@ -6,22 +6,53 @@
 
 use std::sync::Arc;
 
-use crate::rule::{Filter, FilterSettings, Rule, same};
+use crate::rule::{ClientScheme, Filter, FilterSettings, Rule, same};
 
 /// The later fields of a rule or site, as it gives them itself.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RuleExtensions {
     /// `retry.hedge`.
     pub hedge: Option<bool>,
+    /// `retry.methods`.
+    pub retry_methods: Vec<String>,
+    /// The codes of `retry.grpcStatuses`.
+    pub grpc_statuses: Vec<u16>,
+    /// The later fields of `health.active`.
+    pub check: CheckOptions,
+}
+
+/// Where an active health check is sent, and what passes it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CheckOptions {
+    /// None means the port of the target.
+    pub port: Option<u16>,
+    /// None means the scheme of the target.
+    pub scheme: Option<ClientScheme>,
+    /// The first and the last status of each range. None means 200 to 399.
+    pub statuses: Vec<(u16, u16)>,
+}
+
+impl CheckOptions {
+    /// Whether a response with this status passes the check.
+    pub fn passes(&self, status: u16) -> bool {
+        let ranges = if self.statuses.is_empty() { &[(200, 399)] } else { &self.statuses[..] };
+        ranges.iter().any(|(first, last)| (*first..=*last).contains(&status))
+    }
 }
 
 impl RuleExtensions {
     /// Those of a rule that gives none of the fields.
-    pub const NONE: RuleExtensions = RuleExtensions { hedge: None };
+    pub const NONE: RuleExtensions = RuleExtensions {
+        hedge: None,
+        retry_methods: Vec::new(),
+        grpc_statuses: Vec::new(),
+        check: CheckOptions { port: None, scheme: None, statuses: Vec::new() },
+    };
 
     /// Those of this rule.
     pub fn of(rule: &Rule) -> &RuleExtensions {
-        rule.filters.iter().find_map(Filter::settings).unwrap_or(&RuleExtensions::NONE)
+        static NONE: RuleExtensions = RuleExtensions::NONE;
+        rule.filters.iter().find_map(Filter::settings).unwrap_or(&NONE)
     }
 
     /// The entry for `Rule::filters`. Most rules need none.
@@ -54,7 +85,7 @@ mod tests {
     fn extensions_are_found_at_any_position_and_are_not_listed_as_a_filter() {
         let listed =
             [Filter::Rewrite(Default::default()), Filter::Other(Arc::new(TargetTrust::Any))];
-        let hedged = RuleExtensions { hedge: Some(false) };
+        let hedged = RuleExtensions { hedge: Some(false), ..RuleExtensions::NONE };
         for position in 0..=listed.len() {
             let mut rule = Rule { filters: listed.to_vec(), ..forwarding(&[1]) };
             assert_eq!(RuleExtensions::of(&rule), &RuleExtensions::NONE);

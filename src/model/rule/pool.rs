@@ -40,8 +40,8 @@ pub struct Pool {
 /// The pools that a rule uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UsedPools {
-    /// The entries of `targets` that name a pool, in their order. Invariant: never empty, and no
-    /// name twice.
+    /// The entries of `targets` that name a pool, in their order. Invariant: no name twice, and
+    /// never empty in a rule that was read.
     pub entries: Vec<PoolEntry>,
     /// Where each of the rule's targets comes from. It is empty until the pools are joined.
     pub origins: Vec<TargetOrigin>,

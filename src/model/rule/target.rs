@@ -6,13 +6,17 @@ use std::time::Duration;
 
 use crate::words;
 
+/// The `server_name` that stands for the name in the `Host` that the target gets.
+pub const NAME_OF_HOST: &str = "{host}";
+
 /// An upstream address that a rule forwards to.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Target {
     /// Where it listens; also its identity.
     pub address: TargetAddress,
     /// The name that its certificate must have and that it is told (RFC 6066, section 3); none
-    /// means the address's host. Invariant: lower case, no trailing dot; only where it is `Https`.
+    /// means the address's host, and `{host}` that of each request. Invariant: lower case, no trailing
+    /// dot; only where it is `Https`.
     pub server_name: Option<Arc<str>>,
     /// Share of the traffic; 0 means none.
     pub weight: u32,

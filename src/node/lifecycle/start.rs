@@ -18,11 +18,11 @@ use tradewind_engine::config::{EngineConfig, StoredState, Topology};
 use tradewind_engine::port::Input;
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::ledger::key::PrivateKey;
-use tradewind_model::lock::Locked;
 use tradewind_platform::net::sockets::{Inherited, Sockets};
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::client_purges::PurgeQueue;
 use tradewind_proxy::listener::threads::ProxyHandle;
+use tradewind_proxy::routes::prober::first_results;
 use tradewind_proxy::routes::sites::Routes;
 
 use super::hand_over::OldProcess;
@@ -232,8 +232,7 @@ async fn rules_active(
         // Fails only while the node ends.
         let _ = settled.await;
     }
-    let unseen = server.routes.locked().unseen_checks();
-    tokio::join!(unseen.looked_at(FIRST_CHECKS), server.auth_sources.first_loads());
+    tokio::join!(first_results(&server.routes, FIRST_CHECKS), server.auth_sources.first_loads());
 }
 
 /// Whether requests find rules, waiting for those of the orchestrator or of a peer if there are none.

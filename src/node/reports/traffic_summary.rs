@@ -24,10 +24,12 @@ use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_proxy::cache::store::CacheStore;
 use tradewind_proxy::phases::rate_limit::limiter::RateLimiter;
-use tradewind_proxy::routes::active::{ActiveRoute, ActiveRule, RouteTargets, RouteTraffic};
+use tradewind_proxy::routes::active::{
+    ActiveRoute, ActiveRule, RouteTargets, RouteTraffic, Upstream,
+};
 use tradewind_proxy::routes::auth_sources::AuthSources;
 use tradewind_proxy::routes::sites::Routes;
-use tradewind_routing::balance::Standing;
+use tradewind_routing::balance::{Standing, TargetCell};
 
 use super::cache_summary;
 use super::dashboard::FleetPage;
@@ -220,10 +222,13 @@ impl Summarizer {
         for (id, readings) in &self.before {
             let Some(route) = routes.route(id) else { continue };
             for Reading { index, target, .. } in readings {
-                let upstream = &route.payload.upstreams[*index];
-                if failing.len() < MAX_LISTED && upstream.is_down() {
+                let upstreams = &route.payload.upstreams;
+                let replicas = upstreams.replicas_of(*index);
+                if failing.len() < MAX_LISTED && upstreams[replicas].iter().all(Upstream::is_down) {
                     failing.extend(
-                        upstream.check_failure().map(|reason| (target.to_string(), reason)),
+                        upstreams[*index]
+                            .check_failure()
+                            .map(|reason| (target.to_string(), reason)),
                     );
                 }
             }
@@ -295,7 +300,7 @@ impl Summarizer {
 
 fn readings(route: &ActiveRoute, relays: &RelayProblems) -> Vec<Reading> {
     let ActiveRule { upstreams, stats, .. } = &route.payload;
-    let mut indexes: Vec<usize> = (0..upstreams.len()).collect();
+    let mut indexes: Vec<usize> = upstreams.by_name().map(|replicas| replicas.start).collect();
     if indexes.len() > TARGETS && route.rule.pools.is_some() {
         // The targets of the node's own region have no hint of distance, and get most requests.
         indexes.sort_by_key(|index| route.joined().targets()[*index].latency_hint);
@@ -320,7 +325,6 @@ fn targets(
     let mut found: Vec<TargetTraffic> = Vec::new();
     let cells = route.payload.cells();
     for reading in readings {
-        let upstream = &route.payload.upstreams[reading.index];
         let same = earlier.iter().find(|earlier| earlier.target == reading.target);
         let mut attempts =
             same.map_or(reading.attempts, |same| reading.attempts.since(same.attempts));
@@ -332,15 +336,11 @@ fn targets(
             attempts.unconnected = 0;
             attempts.timed_out = 0;
         }
-        let cell = cells.of(&upstream.known.cell);
-        let state = match cell.standing(now) {
-            _ if is_hidden => TargetCondition::Used,
-            _ if upstream.is_down() => TargetCondition::Down,
-            Standing::Ejected | Standing::HalfOpen => TargetCondition::Ejected,
-            _ if cell.is_avoided_for_hang(now) => TargetCondition::Ejected,
-            _ if cell.is_failing() => TargetCondition::Failing,
-            _ => TargetCondition::Used,
-        };
+        let upstreams = &route.payload.upstreams;
+        let replicas = upstreams[upstreams.replicas_of(reading.index)].iter();
+        let conditions = replicas.map(|it| condition(it, cells.of(&it.known.cell), now));
+        let best = CONDITIONS.into_iter().find(|best| conditions.clone().any(|it| it == *best));
+        let state = best.filter(|_| !is_hidden).unwrap_or(TargetCondition::Used);
         if attempts.total() > 0 || state != TargetCondition::Used {
             let place = route.joined().place_of(reading.index);
             found.push(TargetTraffic { place, attempts, latencies, state });
@@ -353,6 +353,23 @@ fn targets(
     found
 }
 
+fn condition(upstream: &Upstream, cell: &TargetCell, now: Moment) -> TargetCondition {
+    match cell.standing(now) {
+        _ if upstream.is_down() => TargetCondition::Down,
+        Standing::Ejected | Standing::HalfOpen => TargetCondition::Ejected,
+        _ if cell.is_avoided_for_hang(now) => TargetCondition::Ejected,
+        _ if cell.is_failing() => TargetCondition::Failing,
+        _ => TargetCondition::Used,
+    }
+}
+
+/// The best first. A name has the condition of its best replica.
+const CONDITIONS: [TargetCondition; 4] = [
+    TargetCondition::Used,
+    TargetCondition::Failing,
+    TargetCondition::Ejected,
+    TargetCondition::Down,
+];
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// Above it, summaries are made less often: reading so many rules takes about 5 ms.
 const RULES_PER_SECOND: u32 = 25_000;

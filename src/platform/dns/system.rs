@@ -25,6 +25,13 @@ pub async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     Ok(addresses)
 }
 
+/// Whether a lookup has failed because the name has no address, and not because the resolver does not work.
+/// The standard library keeps only the text of the error, which is that of glibc, musl or macOS.
+pub fn is_unknown_name(error: &io::Error) -> bool {
+    let texts = ["not known", "No address associated", "does not resolve", "no usable address"];
+    texts.iter().any(|text| error.to_string().contains(text))
+}
+
 /// Limits the threads for lookups, for a process that may have only few threads or descriptors.
 pub fn limit_threads(threads: usize) {
     LOOKUPS.set_max_threads(threads.min(MAX_THREADS));

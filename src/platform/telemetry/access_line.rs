@@ -200,6 +200,10 @@ fn write_results(record: &RequestRecord, line: &mut Vec<u8>) {
             string(Some(reason.as_bytes()), line);
         }
     }
+    if let Some(replica) = record.replica {
+        line.extend_from_slice(b",\"replica\":");
+        string(Some(replica.to_string().as_bytes()), line);
+    }
     if let Some(hedge) = record.hedge {
         line.extend_from_slice(b",\"hedge\":");
         string(Some(hedge.as_str().as_bytes()), line);

@@ -50,6 +50,8 @@ pub struct RequestRecord {
     pub sticky: Option<StickyResult>,
     /// Present if the request was late under a rule with `retry.hedge`.
     pub hedge: Option<HedgeResult>,
+    /// The address of the last target, if its URL has a host name.
+    pub replica: Option<std::net::IpAddr>,
 }
 
 /// How a request ended.
@@ -115,6 +117,7 @@ impl RequestRecord {
             cache: None,
             sticky: None,
             hedge: None,
+            replica: None,
         }
     }
 

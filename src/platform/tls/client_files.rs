@@ -28,19 +28,32 @@ pub struct ClientFiles {
     watch: Mutex<Option<FileWatch>>,
 }
 
+/// The protocols that a connection offers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Alpn {
+    /// HTTP/2 and HTTP/1.1.
+    Any,
+    /// Only HTTP/1.1.
+    Http1,
+    /// Only HTTP/2.
+    Http2,
+}
+
 /// The TLS configuration of one moment.
 pub struct Configs {
     /// Offers HTTP/2 and HTTP/1.1.
     pub any: Arc<ClientConfig>,
     /// Offers only HTTP/1.1, for exchanges that HTTP/2 cannot carry.
     pub http1: Arc<ClientConfig>,
+    /// Offers only HTTP/2, for gRPC.
+    http2: Arc<ClientConfig>,
     /// Also trusts the public CAs, and has neither ALPN nor a client certificate.
     pub issuers: Arc<ClientConfig>,
     /// The digest of the files.
     content: blake3::Hash,
     /// The configurations for rules with `targetTls`, by the arguments of `for_target`. Each has
     /// its own sessions, because a resumed session is not verified again.
-    of_rules: Mutex<HashMap<(TargetTrust, bool), Arc<ClientConfig>>>,
+    of_rules: Mutex<HashMap<(TargetTrust, Alpn), Arc<ClientConfig>>>,
 }
 
 /// The files as read.
@@ -107,12 +120,16 @@ impl ClientFiles {
     pub fn for_target(
         &self,
         trust: Option<&TargetTrust>,
-        http1_only: bool,
+        alpn: Alpn,
     ) -> Result<Arc<ClientConfig>, UnusableFile> {
         let configs = self.current.load();
-        let usual = if http1_only { &configs.http1 } else { &configs.any };
+        let usual = match alpn {
+            Alpn::Any => &configs.any,
+            Alpn::Http1 => &configs.http1,
+            Alpn::Http2 => &configs.http2,
+        };
         let Some(trust) = trust else { return Ok(usual.clone()) };
-        let key = (trust.clone(), http1_only);
+        let key = (trust.clone(), alpn);
         let mut known = configs.of_rules.locked();
         if let Some(config) = known.get(&key) {
             return Ok(config.clone());
@@ -157,13 +174,16 @@ impl Configs {
             client::config_with(trust.clone().with_public(), None, key_exchange)
                 .map_err(unusable)?,
         );
-        let mut any = client::config_with(trust, identity, key_exchange).map_err(unusable)?;
-        any.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        let mut http1 = any.clone();
-        http1.alpn_protocols = vec![b"http/1.1".to_vec()];
+        let config = client::config_with(trust, identity, key_exchange).map_err(unusable)?;
+        let offering = |protocols: &[&str]| {
+            let mut config = config.clone();
+            config.alpn_protocols = protocols.iter().map(|it| it.as_bytes().to_vec()).collect();
+            Arc::new(config)
+        };
         Ok(Configs {
-            any: Arc::new(any),
-            http1: Arc::new(http1),
+            any: offering(&["h2", "http/1.1"]),
+            http1: offering(&["http/1.1"]),
+            http2: offering(&["h2"]),
             issuers,
             content: contents.digest(),
             of_rules: Mutex::default(),

@@ -95,8 +95,15 @@ pub(crate) fn trailers_of(error: &BodyError) -> HeaderMap {
     ])
 }
 
+/// The status of a call that has ended with its response head. A client takes some statuses of HTTP for
+/// UNAVAILABLE.
+pub(crate) fn status_of_head(status: StatusCode, headers: &HeaderMap) -> Option<u16> {
+    let stated = headers.get(GRPC_STATUS).and_then(|code| code.to_str().ok()?.parse().ok());
+    stated.or(matches!(status.as_u16(), 429 | 502..=504).then_some(UNAVAILABLE))
+}
+
 /// The gRPC status for a failure.
-fn status(failure: Failure, overdue: bool) -> u16 {
+pub(crate) fn status(failure: Failure, overdue: bool) -> u16 {
     match failure {
         Failure::ResponseTimeout => DEADLINE_EXCEEDED,
         // Otherwise nothing was sent, and callers retry what is unavailable.

@@ -2,7 +2,6 @@
 //!
 //! It outlives the response head, because trailers or a broken body may still make it a failure.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use rand::RngExt;
@@ -12,7 +11,6 @@ use tradewind_routing::balance::{Attempt, TargetCell, Witness};
 
 use crate::exchange::worker::Worker;
 use crate::routes::active::ActiveRule;
-use crate::upstream::known_addresses::KnownAddress;
 
 /// One attempt at a target of a rule. All methods take that rule.
 pub(crate) struct Observation {
@@ -20,8 +18,6 @@ pub(crate) struct Observation {
     pub(crate) attempt: Attempt,
     /// The cell at which it began, if the rule had its own for the target.
     own: Option<TargetCell>,
-    /// The same attempt at the address that it went to, where the target has several.
-    address: Option<Box<(Arc<KnownAddress>, Attempt)>>,
     /// Who sees the response, and whether its status is 2xx.
     response: Option<(Witness, bool)>,
 }
@@ -32,19 +28,7 @@ impl Observation {
         let own = rule.cells().own(&upstream.known.cell).map(TargetCell::share);
         let cell = own.as_ref().unwrap_or(&upstream.known.cell);
         let attempt = cell.begin(&rule.stats.selector, upstream.set, now);
-        Observation { index, attempt, own, address: None, response: None }
-    }
-
-    /// The request goes to this one of the target's several addresses now.
-    pub(crate) fn reach(
-        &mut self,
-        rule: &ActiveRule,
-        address: Option<&Arc<KnownAddress>>,
-        now: Moment,
-    ) {
-        self.leave_address(rule, RequestOutcome::Abandoned, now, 0.0);
-        self.address =
-            address.map(|known| Box::new((known.clone(), known.cell.begin_at_address(now))));
+        Observation { index, attempt, own, response: None }
     }
 
     /// Says since when the target owes a response, or that it does not while the client still sends.
@@ -60,20 +44,12 @@ impl Observation {
     pub(crate) fn witnessed(&mut self, witness: Witness, is_2xx: bool) {
         self.response = Some((witness, is_2xx));
         self.attempt.witnessed(witness);
-        if let Some(address) = &mut self.address {
-            address.1.witnessed(witness);
-        }
     }
 
     /// A good response head has come.
     pub(crate) fn respond(&mut self, rule: &ActiveRule, now: Moment) {
         let (cell, attempt) = self.at_cell(rule);
         cell.respond(attempt, now, &rule.stats.selector);
-        if let Some((address, attempt)) = self.address.as_deref_mut() {
-            let addresses = &rule.upstreams[self.index].known.endpoint.learned.addresses;
-            attempt.sent(self.attempt.last_sent());
-            address.cell.respond(attempt, now, &addresses.selector);
-        }
     }
 
     /// Reports the outcome. Call it exactly once.
@@ -86,7 +62,6 @@ impl Observation {
     ) {
         let has_failed = matches!(outcome, RequestOutcome::Failed(_));
         let unit = if has_failed { worker.rng.borrow_mut().random_range(0.0..1.0) } else { 0.0 };
-        self.leave_address(rule, outcome, now, unit);
         let (cell, attempt) = self.at_cell(rule);
         cell.end(*attempt, now, outcome, &rule.stats.selector, &rule.policy.outlier, unit);
         let doubts = &rule.stats.doubts;
@@ -104,41 +79,16 @@ impl Observation {
     fn at_cell<'a>(&'a mut self, rule: &'a ActiveRule) -> (&'a TargetCell, &'a mut Attempt) {
         (self.own.as_ref().unwrap_or(&rule.upstreams[self.index].known.cell), &mut self.attempt)
     }
-
-    #[inline]
-    fn leave_address(
-        &mut self,
-        rule: &ActiveRule,
-        outcome: RequestOutcome,
-        now: Moment,
-        unit: f64,
-    ) {
-        let Some((address, mut attempt)) = self.address.take().map(|both| *both) else { return };
-        let addresses = &rule.upstreams[self.index].known.endpoint.learned.addresses;
-        let outlier = &rule.policy.outlier;
-        attempt.sent(self.attempt.last_sent());
-        address.cell.end(attempt, now, outcome, &addresses.selector, outlier, unit);
-        if matches!(outcome, RequestOutcome::Failed(_))
-            && addresses.spare_target(outlier.consecutive, now)
-        {
-            self.attempt.spare_target();
-        }
-    }
 }
 
-/// This path has worked, so the targets and addresses at which it fails are to blame. Returns whether
+/// This path has worked, so the targets at which it fails are to blame. Returns whether
 /// errors of other paths are still in doubt.
 fn confirm_errors(rule: &ActiveRule, path: u32) -> bool {
-    let mut left = false;
-    let mut compare = |cell: &TargetCell| match cell.doubted_path() {
-        Some(doubted) if doubted == path => cell.confirm_errors(),
-        doubted => left |= doubted.is_some(),
-    };
-    let cells = rule.cells();
-    for upstream in rule.upstreams.iter() {
-        compare(cells.of(&upstream.known.cell));
-        for address in upstream.known.endpoint.learned.addresses.several() {
-            compare(&address.cell);
+    let (mut left, cells) = (false, rule.cells());
+    for cell in rule.upstreams.iter().map(|upstream| cells.of(&upstream.known.cell)) {
+        match cell.doubted_path() {
+            Some(doubted) if doubted == path => cell.confirm_errors(),
+            doubted => left |= doubted.is_some(),
         }
     }
     left

@@ -31,7 +31,7 @@ use tradewind_platform::telemetry::request_record::{Outcome, RequestRecord, Stic
 use crate::exchange::outcome;
 use crate::exchange::trace::RequestTrace;
 use crate::exchange::worker::Worker;
-use crate::routes::active::{ActiveRoute, RouteTraffic, TargetState};
+use crate::routes::active::{ActiveRoute, RouteTraffic, TargetState, Upstream};
 use crate::transport::activity::Activity;
 use crate::transport::body::Progress;
 use crate::transport::failure::Failure;
@@ -51,6 +51,8 @@ pub(crate) struct RequestRecorder {
     limited: Cell<bool>,
     /// The target of the last attempt, as a place among those of the rule.
     target: Cell<usize>,
+    /// Whether the request avoids its own target, to show whether its path works at another one.
+    pub(crate) is_comparison: Cell<bool>,
     record: RefCell<RequestRecord>,
     /// Counts the bytes of the request's body; `None` where it has none.
     pub(crate) upload: Cell<Option<Rc<Progress>>>,
@@ -111,6 +113,7 @@ impl RequestRecorder {
             route: OnceCell::new(),
             limited: Cell::new(false),
             target: Cell::new(0),
+            is_comparison: Cell::new(false),
             record: RefCell::new(record),
             upload: Cell::new(None),
             texts: Cell::new(None),
@@ -153,19 +156,9 @@ impl RequestRecorder {
         self.relay.set(attempt.relay.take());
     }
 
-    /// The attempts since the last call.
-    pub(crate) fn take_attempts(&self) -> u32 {
-        std::mem::take(&mut self.record.borrow_mut().attempts)
-    }
-
     /// The request was late, with this result so far.
     pub(crate) fn hedged(&self, result: HedgeResult) {
         self.record.borrow_mut().hedge = Some(result);
-    }
-
-    /// Whether this records an attempt of which a copy was sent.
-    pub(crate) fn has_copy(&self) -> bool {
-        self.role.get() == Role::Attempt && self.record.borrow().hedge.is_some()
     }
 
     /// Shows the attempts of a fetch as those of this request, which has waited for it.
@@ -176,6 +169,7 @@ impl RequestRecorder {
         record.overhead = fetched.overhead;
         record.responded = fetched.responded;
         self.target.set(fetch.target.get());
+        self.is_comparison.set(fetch.is_comparison.get());
         self.relay.set(fetch.relay.take());
         self.role.set(Role::Client);
     }
@@ -421,9 +415,12 @@ impl RequestRecorder {
         let counters =
             rule.map_or(&self.worker.metrics.unrouted, |rule| &rule.stats.counters).symptoms();
         counters.count(symptom, record.status);
-        let had_choice = record.attempts > 0 && rule.is_some_and(|rule| rule.upstreams.len() > 1);
-        if symptom == Symptom::Rejected && had_choice {
-            counters.rejected_at(self.target.get());
+        let upstreams = rule.map(|rule| &rule.upstreams).filter(|_| record.attempts > 0);
+        if let Some(upstreams) = upstreams.filter(|_| symptom == Symptom::Rejected)
+            && let replicas = upstreams.replicas_of(self.target.get())
+            && replicas.len() < upstreams.len()
+        {
+            counters.rejected_at(replicas.start);
         }
     }
 
@@ -433,15 +430,12 @@ impl RequestRecorder {
     fn has_former_target(&self, record: &RequestRecord) -> bool {
         let (routes, route) = (self.worker.routes.load(), self.route.get());
         let current = route.and_then(|route| routes.route(&route.id));
-        current.zip(target(route, record.attempts, self.target.get())).is_some_and(
-            |(current, used)| {
-                current
-                    .payload
-                    .upstreams
-                    .iter()
-                    .all(|it| it.known.endpoint.address != used.endpoint.address)
-            },
-        )
+        let Some((current, used)) = current.zip(target(route, record.attempts, self.target.get()))
+        else {
+            return false;
+        };
+        let is_other = |it: &Upstream| it.known.endpoint.address != used.endpoint.address;
+        !used.endpoint.is_current() || current.payload.upstreams.iter().all(is_other)
     }
 
     /// Passes the record to everything that reads finished requests.
@@ -478,7 +472,8 @@ impl RequestRecorder {
             if let Some(id) = self.refused_by.take() {
                 texts.add_refused_by(id.as_str().as_bytes());
             }
-            access_log.send(record, texts);
+            let replica = target.and_then(|target| target.endpoint.ip());
+            access_log.send(&RequestRecord { replica, ..*record }, texts);
         }
         if let Some(trace) = self.trace.get() {
             trace.finish(self.method.as_str(), self.route.get(), record);

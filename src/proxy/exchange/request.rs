@@ -13,7 +13,7 @@ use http::{StatusCode, Uri, request};
 use http_body::Body;
 use tokio::time::Instant;
 use tradewind_routing::balance::pick::ChosenSet;
-use tradewind_routing::balance::sticky::Visit;
+use tradewind_routing::balance::sticky::{ReplicaTag, Visit};
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_rules::filters::entity_tag::CompressedTag;
 use tradewind_rules::filters::{
@@ -84,6 +84,8 @@ pub(crate) struct Exchange {
     pub(crate) hash_key: Option<u64>,
     /// What the sticky cookies of the request say.
     pub(crate) sticky: Visit,
+    /// The replica that they name.
+    pub(crate) replica_tag: ReplicaTag,
     /// The set of targets, where it was chosen before the target.
     pub(crate) chosen_set: Option<ChosenSet>,
     /// The target of the first attempt, if it is available.
@@ -162,6 +164,7 @@ impl Exchange {
             precompressed: None,
             hash_key: None,
             sticky: Visit::default(),
+            replica_tag: ReplicaTag::default(),
             chosen_set: None,
             preferred_target: None,
             parent: None,
@@ -214,6 +217,7 @@ impl Exchange {
             chosen_set: self.chosen_set,
             preferred_target: self.preferred_target,
             sticky: self.sticky,
+            replica_tag: self.replica_tag,
             head_timeout: self.head_timeout,
             deadline: self.deadline,
             ..Exchange::new(worker, client, recorder, self.parts.clone(), ClientBody::Empty)

@@ -25,7 +25,6 @@ use crate::transport::body::{Progress, RequestBody};
 use crate::transport::failure::Failure;
 use crate::transport::header_presence::HeaderPresence;
 use crate::transport::parent_headers::ParentResult;
-use crate::upstream::known_addresses::KnownAddress;
 use crate::upstream::pool::Lease;
 
 /// An attempt at a target; it counts as cancelled unless it is finished.
@@ -83,6 +82,15 @@ pub(crate) struct FailedAttempt {
     pub(crate) body: Option<RequestBody>,
     /// The target refused the request without processing it.
     pub(crate) refused: bool,
+    /// A kept connection has broken. The target may have closed it just before the request, but it may
+    /// also have processed that.
+    pub(crate) is_stale: bool,
+}
+
+impl FailedAttempt {
+    pub(crate) fn new(failure: Failure, body: Option<RequestBody>) -> FailedAttempt {
+        FailedAttempt { failure, body, refused: false, is_stale: false }
+    }
 }
 
 impl<'r> TargetAttempt<'r> {
@@ -172,22 +180,17 @@ impl<'r> TargetAttempt<'r> {
         self.longest = trial.unwrap_or(Duration::MAX);
     }
 
-    /// Counts this attempt as over and begins another one at the same target. That a target closes
-    /// a connection which it was not using is no failure of its own.
-    pub(crate) fn begin_again(&mut self, now: Moment) {
-        self.end(AttemptEnd::Failure, RequestOutcome::Abandoned, now);
-        self.observation = Some(Observation::begin(&self.route.payload, self.index, now));
-        self.is_counted = false;
+    /// Ends the attempt without blame: that a target closes a connection which it was not using is no
+    /// failure of its own.
+    pub(crate) fn excuse(&mut self) {
+        self.end(AttemptEnd::Failure, RequestOutcome::Abandoned, self.worker.clock.now());
     }
 
-    /// The request is sent to this address; its latency counts from here.
-    pub(crate) fn sent(&mut self, address: Option<&Arc<KnownAddress>>, at: Moment) {
-        let has_several = self.target().endpoint.learned.addresses.are_several();
-        let Some(observation) = &mut self.observation else { return };
-        if has_several {
-            observation.reach(&self.route.payload, address, at);
+    /// The request is sent; its latency counts from here.
+    pub(crate) fn sent(&mut self, at: Moment) {
+        if let Some(observation) = &mut self.observation {
+            observation.attempt.sent(at);
         }
-        observation.attempt.sent(at);
     }
 
     /// There is no response yet. The target is expected to respond once it has the whole request

@@ -4,16 +4,16 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use http::{Response, StatusCode, Version};
+use http::{Response, Version};
 use http_body::Body;
-use tokio::time::Instant;
 use tradewind_model::moment::Moment;
 
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
-use crate::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
+use crate::forward::attempt::{TargetAttempt, TargetResponse};
+use crate::forward::next_attempt::{LastAttempt, after_failure, next_target};
 use crate::forward::retry::Retries;
-use crate::forward::selection::{first_target, no_target, pick_target};
+use crate::forward::selection::{first_target, no_target};
 use crate::forward::take_in::take_in;
 use crate::forward::{response, retry};
 use crate::routes::active::ActiveRoute;
@@ -28,11 +28,10 @@ pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBod
     let body = exchange.body.take().unwrap_or(ClientBody::Empty);
     let Exchange { worker, recorder, .. } = &*exchange;
     let route = exchange.route.as_ref().ok_or(Failure::NoRoute)?;
-    let bodiless = body.is_end_stream();
     let progress = Progress::new(worker.clock, exchange.begun());
     let mut body = request_body(route, exchange, body, &progress)?;
     let mut now = recorder.begun_at();
-    if !bodiless && !recorder.is_limit_reached() {
+    if !body.is_end_stream() && !recorder.is_limit_reached() {
         // Boxed, as most requests have no body.
         body = Box::pin(take_in(body, exchange, route.payload.policy.buffering.request)).await?;
         now = worker.clock.now();
@@ -40,7 +39,7 @@ pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBod
     if let Err(full) = recorder.enter_limit() {
         return Err(read_unsent_body(body, exchange, full).await);
     }
-    let mut retries = Retries::begin(route, &exchange.parts.method, &body);
+    let mut retries = Retries::begin(route, &exchange.parts, &body);
     let Some(mut target) = first_target(route, exchange, now) else {
         return Err(read_unsent_body(body, exchange, no_target(route)).await);
     };
@@ -59,7 +58,8 @@ pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBod
                 let status = response.head.status();
                 recorder.attempt_ended(Ok(status.as_u16()));
                 let mut next = None;
-                if retries.allows_status(status) || attempt.may_improve_on_stale(&retries) {
+                let is_refused = retries.allows_response(&response.head);
+                if is_refused || attempt.may_improve_on_stale(&retries) {
                     attempt.respond(exchange, &response.head, worker.clock.now());
                     let last = LastAttempt { target: attempt.index, status, may_return: true };
                     next = next_target(exchange, &mut retries, last, &mut waited).await;
@@ -139,81 +139,6 @@ pub(crate) fn request_body(
         policy.room(exchange.worker.bounds.body),
         progress.clone(),
     )
-}
-
-/// The target for another attempt after one without a response, if there is to be one.
-async fn after_failure(
-    attempt: &TargetAttempt<'_>,
-    failed: &FailedAttempt,
-    exchange: &Exchange,
-    retries: &mut Retries<'_>,
-    waited: &mut Duration,
-) -> Option<usize> {
-    exchange.recorder.attempt_ended(Err(failed.failure));
-    let mut next = replace_down_target(attempt, failed, exchange, retries);
-    let is_named = retries.allows(failed);
-    // A connection that is not accepted adds no load, so it is no timeout for the budget.
-    let status =
-        if failed.body.is_some() { StatusCode::BAD_GATEWAY } else { failed.failure.status() };
-    if next.is_none() && (is_named || retries.repeats_by_default(failed.failure)) {
-        let last = LastAttempt { target: attempt.index, status, may_return: is_named };
-        next = next_target(exchange, retries, last, waited).await;
-    }
-    if next.is_none() {
-        retries.end(status, exchange.worker.clock.now());
-    }
-    next
-}
-
-/// The target in place of one that its relays have just reported as down. This uses no retry.
-fn replace_down_target(
-    attempt: &TargetAttempt<'_>,
-    failed: &FailedAttempt,
-    exchange: &Exchange,
-    retries: &mut Retries<'_>,
-) -> Option<usize> {
-    let is_unsent = attempt.is_reported_down(failed.failure) && failed.body.is_some();
-    if !is_unsent || !retries.may_replace_target() {
-        return None;
-    }
-    pick_target(attempt.route, exchange, retries.tried(), exchange.worker.clock.now())
-}
-
-/// The target for another attempt, after the pause that this takes; none where no time, no
-/// budget or no target is left.
-async fn next_target(
-    exchange: &Exchange,
-    retries: &mut Retries<'_>,
-    last: LastAttempt,
-    waited: &mut Duration,
-) -> Option<usize> {
-    retries.failed_at(last.target);
-    let target =
-        pick_target(retries.route, exchange, retries.tried(), exchange.worker.clock.now())?;
-    if !last.may_return && retries.tried().contains(&target) {
-        return None;
-    }
-    let pause = retries.backoff(target, &mut *exchange.worker.rng.borrow_mut());
-    // Without time left, the next target would be blamed for the slowness of the last one.
-    let latest = exchange.begun() + exchange.head_timeout;
-    let latest = exchange.deadline.map_or(latest, |until| until.min(latest));
-    if Instant::now() + pause >= latest || !retries.spend(last.status, exchange.worker.clock.now())
-    {
-        return None;
-    }
-    if !pause.is_zero() {
-        tokio::time::sleep(pause).await;
-        *waited += pause;
-    }
-    Some(target)
-}
-
-/// The attempt before a retry.
-struct LastAttempt {
-    target: usize,
-    status: StatusCode,
-    /// Whether the retry may go to a target that has had the request, if there is no other.
-    may_return: bool,
 }
 
 /// A response that the rule does not accept as the last one, while another target is tried.

@@ -53,7 +53,7 @@ impl TargetAttempt<'_> {
             match self.ask(&parent, exchange, retries, waited).await {
                 Asked::Ended(Ok(response)) => return Ok(response),
                 Asked::Ended(Err(failure)) => {
-                    return Err(FailedAttempt { failure, body: None, refused: false });
+                    return Err(FailedAttempt::new(failure, None));
                 }
                 Asked::Failed => continue,
                 Asked::TargetUnreachable => cut_off = Some(parent),

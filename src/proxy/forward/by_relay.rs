@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use http::header::HeaderValue;
 use tokio::time::Instant;
+use tradewind_routing::balance::sticky::ReplicaTag;
 
 use crate::exchange::Exchange;
 use crate::exchange::worker::Worker;
@@ -111,7 +112,7 @@ impl TargetAttempt<'_> {
             {
                 Ok(mut response) => match RelayFailure::of(response.head.headers()) {
                     None => {
-                        self.learn_waited(&mut response);
+                        self.read_relay_fields(&mut response);
                         return Ok(response);
                     }
                     Some(reported) => {
@@ -130,7 +131,7 @@ impl TargetAttempt<'_> {
                 Err(failed) => return Err(failed),
             };
             // A relay that broke off may have passed the request on.
-            let again = || retries.body_again(self.progress).filter(|_| retries.may_repeat());
+            let again = || retries.may_repeat().then(|| retries.body_again(self.progress))?;
             let is_over = Instant::now() >= exchange.begun() + exchange.head_timeout;
             match failed.body.or_else(again) {
                 Some(again) if !is_over => body = again,
@@ -141,7 +142,7 @@ impl TargetAttempt<'_> {
             }
         }
         // From here the target cannot be reached, so that others of the rule are better.
-        Err(FailedAttempt { failure: Failure::NoRelay, body: Some(body), refused: false })
+        Err(FailedAttempt::new(Failure::NoRelay, Some(body)))
     }
 
     /// Puts a relay whose connection has failed back among the `untried`, or makes all threads avoid it.
@@ -193,7 +194,7 @@ impl TargetAttempt<'_> {
             () = lost, if may_move => {}
         }
         *waited += begun.elapsed();
-        Err(FailedAttempt { failure: Failure::ConnectionEnded, body: None, refused: false })
+        Err(FailedAttempt::new(Failure::ConnectionEnded, None))
     }
 
     /// The failure that a relay has reported in place of a response.
@@ -201,35 +202,43 @@ impl TargetAttempt<'_> {
         &self,
         reported: RelayFailure,
         mut response: TargetResponse,
-        retries: &Retries<'_>,
+        retries: &mut Retries<'_>,
     ) -> FailedAttempt {
         let (failure, unsent) = match reported {
             RelayFailure::Relay => (Failure::Refused, true),
             RelayFailure::Target { failure, unsent } => (failure, unsent),
         };
-        let kept = response.lease.http2().and_then(Stream::take_refused);
-        let body = kept.or_else(|| retries.body_again(self.progress)).filter(|_| unsent);
+        let body = if unsent {
+            let kept = response.lease.http2().and_then(Stream::take_body);
+            kept.or_else(|| retries.body_again(self.progress))
+        } else {
+            retries.take_body(&mut response.lease);
+            None
+        };
         if response.lease.is_end_stream() {
             response.lease.give_back();
         }
-        FailedAttempt { failure, body, refused: unsent }
+        FailedAttempt { refused: unsent, ..FailedAttempt::new(failure, body) }
     }
 
-    /// Keeps how much of the latency is between relay and target.
-    fn learn_waited(&self, response: &mut TargetResponse) {
+    /// Keeps how much of the latency is between relay and target, and which replica has responded.
+    fn read_relay_fields(&self, response: &mut TargetResponse) {
         let headers = response.head.headers_mut();
-        let waited = headers.get(relay_headers::WAITED).and_then(|value| value.to_str().ok());
-        if let Some(waited) = waited.and_then(|text| text.parse().ok()) {
+        if let Some(waited) = relay_headers::number(headers, &relay_headers::WAITED) {
             self.target().endpoint.learned.behind_relay.set(waited);
         }
+        let tag = relay_headers::number(headers, &relay_headers::REPLICA).map(ReplicaTag);
         relay_headers::remove_all(headers);
+        if let Some(tag) = tag {
+            response.head.extensions_mut().insert(tag);
+        }
     }
 
     /// The fields that tell a relay what to do, if the request goes to one.
     pub(crate) fn relay_fields(
         &self,
         exchange: &Exchange,
-    ) -> Option<[(http::HeaderName, HeaderValue); 5]> {
+    ) -> Option<impl Iterator<Item = (http::HeaderName, HeaderValue)>> {
         let (Way::Relay(_) | Way::Parent(_)) = &self.way else { return None };
         let begun = exchange.begun().max(self.progress.moved());
         let millis = |end: Instant| end.saturating_duration_since(Instant::now()).as_millis();
@@ -239,13 +248,19 @@ impl TargetAttempt<'_> {
         }
         let settings = format!("{:x}", settings_digest(self.route, self.index));
         let repeatable = if self.is_repeatable { "1" } else { "0" };
-        Some([
+        let tag = Some(exchange.replica_tag.0).filter(|tag| *tag > 0);
+        let affinity = [
+            tag.map(|tag| (relay_headers::REPLICA, tag.into())),
+            exchange.hash_key.map(|key| (relay_headers::KEY, key.into())),
+        ];
+        let fields = [
             (relay_headers::TARGET, HeaderValue::from_str(&self.target().text).ok()?),
             (relay_headers::RULE, HeaderValue::from_str(self.route.id.as_str()).ok()?),
             (relay_headers::SETTINGS, HeaderValue::try_from(settings).ok()?),
             (relay_headers::DEADLINE, HeaderValue::try_from(deadline).ok()?),
             (relay_headers::REPEATABLE, HeaderValue::from_static(repeatable)),
-        ])
+        ];
+        Some(fields.into_iter().chain(affinity.into_iter().flatten()))
     }
 }
 

@@ -74,7 +74,7 @@ impl DetachedAttempt {
             let body = RequestBody::empty(&progress);
             let (mut retries, mut waited) = match charge {
                 Some(_) => (Retries::none(&route), begun - own.begun()),
-                None => (Retries::begin(&route, &own.parts.method, &body), Duration::ZERO),
+                None => (Retries::begin(&route, &own.parts, &body), Duration::ZERO),
             };
             let result = attempt.run(&own, &mut retries, body, &mut waited).await;
             if let Some(charge) = &mut charge {

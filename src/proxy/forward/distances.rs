@@ -23,7 +23,7 @@ pub(crate) fn measure_distance(worker: &Worker, upstream: &Upstream) {
     let (pool, clock) = (worker.pool.clone(), worker.clock);
     spawn_local(async move {
         // Without a connection the estimate stays as it is.
-        if let Ok(Ok(rtt)) = timeout(CONNECT_TIMEOUT, pool.reach(&endpoint, None)).await {
+        if let Ok(Ok(rtt)) = timeout(CONNECT_TIMEOUT, pool.reach(&endpoint)).await {
             known.cell.observe_connect(rtt, clock.now());
         }
     });

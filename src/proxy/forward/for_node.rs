@@ -1,20 +1,25 @@
 //! Sends the request of another node to the one target that it names, as a relay or as a parent.
 //!
-//! The other node has chosen the target, and tries again where that is right.
+//! The other node has chosen the target, and tries again where that is right. This node chooses among the
+//! replicas of the target.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderName, Response};
 use tradewind_model::ids::RuleId;
+use tradewind_routing::balance::Standing;
+use tradewind_routing::balance::sticky::Visit;
 
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
-use crate::forward::attempt::TargetAttempt;
+use crate::forward::attempt::{TargetAttempt, TargetResponse};
+use crate::forward::next_attempt::after_connection_failure;
 use crate::forward::retry::Retries;
+use crate::forward::selection::pick_replica;
 use crate::forward::way::Way;
 use crate::forward::{attempts, response};
-use crate::routes::active::ActiveRoute;
+use crate::routes::active::{ActiveRoute, Upstream};
 use crate::transport::body::Progress;
 use crate::transport::client_body::ClientBody;
 use crate::transport::failure::Failure;
@@ -39,47 +44,86 @@ pub(crate) fn named_target(exchange: &Exchange, route: &ActiveRoute) -> Option<u
     })
 }
 
-/// Sends the request; a second time only if a kept connection has broken and the sender allows it.
-/// Returns the response, and how long the target was waited for.
+/// Sends the request; a second time only if a connection has failed, and the target has not processed the
+/// request or the sender allows it. Returns the response, and how long the target was waited for.
 pub(crate) async fn send(
     exchange: &Exchange,
     route: &Arc<ActiveRoute>,
     target: usize,
     body: ClientBody,
 ) -> Result<(Response<ProxyBody>, Duration), RelayFailure> {
-    if route.payload.upstreams[target].is_down() {
+    let Some(mut index) = first_replica(exchange, route, target).await else {
         return Err(RelayFailure::Target { failure: Failure::NoTarget, unsent: true });
-    }
+    };
     let Exchange { worker, recorder, .. } = exchange;
     let own = |failure| RelayFailure::Target { failure, unsent: false };
     let progress = Progress::new(worker.clock, recorder.begun);
-    let body = attempts::request_body(route, exchange, body, &progress).map_err(own)?;
-    let now = recorder.begun_at();
+    let mut body = attempts::request_body(route, exchange, body, &progress).map_err(own)?;
     let mut retries = if text(exchange, &relay_headers::REPEATABLE) == Some("1") {
-        Retries::begin(route, &exchange.parts.method, &body)
+        Retries::begin(route, &exchange.parts, &body)
     } else {
         Retries::none(route)
     };
-    recorder.attempt(target);
-    let mut attempt = TargetAttempt::begin(worker, route, target, &progress, now);
-    attempt.way = Way::Relayed;
     let mut waited = Duration::ZERO;
-    match attempt.send(exchange, &mut retries, body, &mut waited).await {
-        Ok(answered) => {
-            recorder.attempt_ended(Ok(answered.head.status().as_u16()));
-            let mut response = response::for_client(attempt, answered, exchange).map_err(own)?;
-            relay_headers::remove_all(response.headers_mut());
-            Ok((response, waited))
-        }
-        Err(failed) => {
-            let (failure, unsent) = (failed.failure, failed.body.is_some());
-            recorder.attempt_ended(Err(failure));
-            attempt.fail(failure);
-            let is_own = matches!(failure, Failure::Overloaded | Failure::Internal);
+    loop {
+        recorder.attempt(index);
+        let mut attempt = TargetAttempt::begin(worker, route, index, &progress, worker.clock.now());
+        attempt.way = Way::Relayed;
+        let failed = match attempt.send(exchange, &mut retries, body, &mut waited).await {
+            Ok(answered) => {
+                return Ok((respond(attempt, answered, exchange).map_err(own)?, waited));
+            }
+            Err(failed) => failed,
+        };
+        let (failure, unsent) = (failed.failure, failed.body.is_some());
+        recorder.attempt_ended(Err(failure));
+        attempt.fail(failure);
+        let pick =
+            |tried: &[usize]| pick_replica(route, exchange, index, tried, worker.clock.now());
+        let next = after_connection_failure(&attempt, &failed, exchange, &mut retries, pick);
+        let Some(again) = next.zip(failed.body.or_else(|| retries.body_again(&progress))) else {
+            let is_own = unsent && matches!(failure, Failure::Overloaded | Failure::Internal);
             let failure = RelayFailure::Target { failure, unsent };
-            Err(if is_own && unsent { RelayFailure::Relay } else { failure })
-        }
+            return Err(if is_own { RelayFailure::Relay } else { failure });
+        };
+        (index, body) = again;
     }
+}
+
+/// The replica for the first attempt; none if the target is down.
+async fn first_replica(exchange: &Exchange, route: &ActiveRoute, target: usize) -> Option<usize> {
+    let (rule, now) = (&route.payload, exchange.recorder.begun_at());
+    let is_in_service = |index: &usize| {
+        let (upstream, cells) = (&rule.upstreams[*index], rule.cells());
+        !upstream.is_down() && cells.of(&upstream.known.cell).standing(now) != Standing::Ejected
+    };
+    let bound = rule.bound_target(target, Visit::default(), exchange.replica_tag);
+    let index =
+        bound.filter(is_in_service).or_else(|| pick_replica(route, exchange, target, &[], now))?;
+    // The other node cannot know that a target is unchecked. It has a better one if this one fails.
+    let has_passed = |other: &Upstream| other.check.as_ref().is_some_and(|it| it.has_passed());
+    if let Some(check) = rule.upstreams[index].check.as_ref().filter(|it| it.is_unchecked())
+        && rule.upstreams.iter().any(has_passed)
+    {
+        Box::pin(check.first_result()).await;
+        return pick_replica(route, exchange, index, &[], exchange.worker.clock.now());
+    }
+    Some(index)
+}
+
+/// The response for the other node, which needs the tag of the replica for its sticky cookie.
+fn respond(
+    attempt: TargetAttempt<'_>,
+    answered: TargetResponse,
+    exchange: &Exchange,
+) -> Result<Response<ProxyBody>, Failure> {
+    exchange.recorder.attempt_ended(Ok(answered.head.status().as_u16()));
+    let sticky = attempt.route.payload.upstreams.sticky();
+    let tag = sticky.map(|it| it.values.load().tag(attempt.index).0).filter(|tag| *tag > 0);
+    let mut response = response::for_client(attempt, answered, exchange)?;
+    relay_headers::remove_all(response.headers_mut());
+    response.headers_mut().extend(tag.map(|tag| (relay_headers::REPLICA, tag.into())));
+    Ok(response)
 }
 
 fn text<'e>(exchange: &'e Exchange, name: &HeaderName) -> Option<&'e str> {

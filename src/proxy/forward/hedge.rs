@@ -43,6 +43,8 @@ pub(crate) fn exclusion(
         Some("the method is neither GET nor HEAD")
     } else if sends_data {
         Some("the request has a body or asks for an upgrade")
+    } else if may_end_sign_in(parts) {
+        Some("the request may end a sign-in, whose code works only once")
     } else if rule.policy.retry.attempts < 2 {
         Some("retry.attempts is 1")
     } else if rule.upstreams.len() < 2 {
@@ -55,6 +57,16 @@ pub(crate) fn exclusion(
     } else {
         None
     }
+}
+
+/// Whether a browser comes from elsewhere, as from an identity provider or a link in a mail, or the query is
+/// that of an OAuth callback (RFC 6749, section 4.1.2).
+fn may_end_sign_in(parts: &request::Parts) -> bool {
+    let says = |name, value: &str| parts.headers.get(name).is_some_and(|it| it == value);
+    let parameters = parts.uri.query().unwrap_or_default().split('&');
+    let has = |name| parameters.clone().any(|it| it.split('=').next() == Some(name));
+    says("sec-fetch-mode", "navigate") && !says("sec-fetch-site", "same-origin")
+        || has("code") && has("state")
 }
 
 impl<'r> TargetAttempt<'r> {
@@ -101,17 +113,16 @@ impl<'r> TargetAttempt<'r> {
         let interim = exchange.interim.as_ref().map(|_| Rc::default());
         let own = Exchange { interim, parent: exchange.parent.clone(), ..exchange.for_attempt() };
         let mut first = DetachedAttempt::start(self, own, None);
-        if let Ok(ended) = timeout(delay, self.wait_alone(&mut first, exchange, retries)).await {
+        if let Ok(ended) = timeout(delay, self.wait_alone(&mut first, exchange)).await {
             return ended;
         }
         let rule = &self.route.payload;
         let mut late = LateRequest { exchange, rule, result: HedgeResult::Withheld };
         let Some(copy) = self.start_copy(exchange, retries) else {
             drop(late);
-            return self.wait_alone(&mut first, exchange, retries).await;
+            return self.wait_alone(&mut first, exchange).await;
         };
         late.result = HedgeResult::Lost;
-        first.exchange.recorder.hedged(late.result);
         let ended = self.race(first, copy, exchange, retries).await;
         if ended.attempt.index != self.index {
             late.result = HedgeResult::Won;
@@ -119,22 +130,16 @@ impl<'r> TargetAttempt<'r> {
         ended
     }
 
-    /// Waits for the first attempt while it has no copy. Passes on its early hints, and counts its
-    /// retries after a closed connection.
+    /// Waits for the first attempt while it has no copy. Passes on its early hints.
     async fn wait_alone(
         &self,
         first: &mut DetachedAttempt,
         exchange: &Exchange,
-        retries: &mut Retries<'_>,
     ) -> EndedAttempt<'r> {
         poll_fn(|cx| {
             let polled = first.poll(self, cx);
             if let (Some(client), Some(hints)) = (&exchange.interim, &first.exchange.interim) {
                 client.take_from(hints);
-            }
-            for _ in 0..first.exchange.recorder.take_attempts() {
-                retries.count_attempt();
-                exchange.recorder.attempt(self.index);
             }
             polled
         })

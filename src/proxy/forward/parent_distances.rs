@@ -58,8 +58,8 @@ pub(super) fn measure(
 pub(crate) async fn round_trip(worker: &Worker, endpoint: &Endpoint) -> Option<Duration> {
     // The shorter of two, because a busy thread notices a connection late.
     let shortest = async {
-        let first = worker.pool.reach(endpoint, None).await.ok()?;
-        Some(first.min(worker.pool.reach(endpoint, None).await.unwrap_or(first)))
+        let first = worker.pool.reach(endpoint).await.ok()?;
+        Some(first.min(worker.pool.reach(endpoint).await.unwrap_or(first)))
     };
     let measure = async { timeout(CONNECT_TIMEOUT, shortest).await.ok().flatten() };
     endpoint.learned.round_trips().own(worker.clock.now(), measure).await

@@ -1,26 +1,27 @@
 //! Whether a failed request is sent again: the policy of the rule, the request and the budget
 //! decide.
 //!
-//! A request may be retried when no target has processed it, or when it has no body and its method
-//! is idempotent (RFC 9110, section 9.2.2). Another target is tried at once, the same target only
-//! where there is no other, and after a pause. A request that goes to the same target again without
-//! a pause, because the target closed the connection, is the business of `send`.
+//! A request may be retried when no target has processed it, or when its body was kept and it is safe to
+//! repeat: its method is idempotent (RFC 9110, section 9.2.2), or the rule says so. `next_attempt` decides
+//! where it goes.
 
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::time::Duration;
 
-use http::{Method, StatusCode};
+use http::{Method, Response, StatusCode, request};
 use http_body::Body;
 use rand::{Rng, RngExt};
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::RetryOn;
 
+use crate::exchange::grpc;
 use crate::forward::attempt::FailedAttempt;
 use crate::routes::active::{ActiveRoute, ActiveRule};
 use crate::transport::body::{Progress, RequestBody};
 use crate::transport::failure::Failure;
 use crate::transport::replay::Replay;
+use crate::upstream::http2::connection::Exchange as Stream;
 use crate::upstream::pool::Lease;
 
 /// The retries that a request has left.
@@ -32,10 +33,20 @@ pub(crate) struct Retries<'r> {
     tried: Vec<usize>,
     /// The body, if it can be sent again; none where it is empty.
     body: Option<Option<Box<Replay>>>,
+    /// The body of a call, as it was taken back from the last attempt.
+    taken: Option<Box<RequestBody>>,
     /// Sending the request twice has the effect of sending it once.
     idempotent: bool,
-    /// It is a GET, HEAD or OPTIONS without a body.
+    /// It is a GET, HEAD or OPTIONS without a body, or the rule names its method.
     is_read: bool,
+    /// It is a gRPC call that may be repeated. Its body is kept while it is sent, because it may be a stream.
+    pub(super) is_call: bool,
+    /// A connection has broken. Other kept ones may be as stale, so they are not used.
+    pub(super) needs_new_connection: bool,
+    /// The attempt in progress repeats the request at the target of the last one.
+    pub(super) is_at_same_target: bool,
+    /// What the failed connections to the replicas of one name have used of their allowance.
+    pub(super) replica_failures: u8,
     /// Targets that were replaced because relays reported them as down.
     replaced: u16,
 }
@@ -44,13 +55,17 @@ impl<'r> Retries<'r> {
     /// The first attempt, with this body, is about to be made.
     pub(crate) fn begin(
         route: &'r ActiveRoute,
-        method: &Method,
+        parts: &request::Parts,
         body: &RequestBody,
     ) -> Retries<'r> {
-        let left = route.payload.policy.retry.attempts.saturating_sub(1);
-        let is_read =
-            body.is_end_stream() && matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS);
-        let idempotent = is_idempotent(method);
+        let (policy, method) = (&route.payload.policy, &parts.method);
+        let left = policy.retry.attempts.saturating_sub(1);
+        let is_named = policy.retry_methods.iter().any(|name| name == method.as_str());
+        let is_call = (is_named || !policy.grpc_statuses.is_empty()) && grpc::is_call(parts);
+        let is_read = is_named
+            || body.is_end_stream()
+                && matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS);
+        let idempotent = is_idempotent(method) || is_named || is_call;
         let body = if body.is_end_stream() {
             Some(None)
         } else if left > 0 {
@@ -58,7 +73,7 @@ impl<'r> Retries<'r> {
         } else {
             None
         };
-        Retries { route, left, tried: Vec::new(), body, idempotent, is_read, replaced: 0 }
+        Retries { left, body, idempotent, is_read, is_call, ..Retries::none(route) }
     }
 
     /// No retries: another node decides on them.
@@ -68,15 +83,20 @@ impl<'r> Retries<'r> {
             left: 0,
             tried: Vec::new(),
             body: None,
+            taken: None,
             idempotent: false,
             is_read: false,
+            is_call: false,
+            needs_new_connection: false,
+            is_at_same_target: false,
+            replica_failures: 0,
             replaced: 0,
         }
     }
 
-    /// Whether a response with this status is discarded for another attempt.
-    pub(crate) fn allows_status(&self, status: StatusCode) -> bool {
-        self.may_repeat() && self.names(status)
+    /// Whether this response is discarded for another attempt.
+    pub(crate) fn allows_response<B>(&self, head: &Response<B>) -> bool {
+        self.may_repeat() && self.names_response(head)
     }
 
     /// Whether another target would be tried if the next one did not respond in time.
@@ -84,7 +104,7 @@ impl<'r> Retries<'r> {
         let ActiveRule { policy, stats, upstreams, .. } = &self.route.payload;
         let left = || stats.budget.allows_timeout(&policy.retry.budget, now);
         let has_other = || upstreams.iter().filter(|it| it.weight > 0).nth(1).is_some();
-        self.allows_status(Failure::ResponseTimeout.status()) && has_other() && left()
+        self.may_repeat() && self.names(Failure::ResponseTimeout.status()) && has_other() && left()
     }
 
     /// Whether another attempt follows this failure. A status that the rule names also stands for
@@ -94,31 +114,37 @@ impl<'r> Retries<'r> {
         let status = failed.failure.status();
         let named = on.contains(&RetryOn::ConnectFailure)
             || failed.refused && on.contains(&RetryOn::RefusedStream);
+        let names_grpc = || self.names_grpc(grpc::status(failed.failure, false));
         let again = self.may_repeat() && status.is_server_error();
-        self.left > 0 && failed.body.is_some() && named || again && self.names(status)
+        self.left > 0 && failed.body.is_some() && named
+            || again && (self.names(status) || names_grpc())
     }
 
     /// Whether a rule without `retry.on` sends the request again after this failure, as nginx does.
     pub(crate) fn repeats_by_default(&self, failure: Failure) -> bool {
         failure == Failure::ConnectionEnded
             && self.is_read
-            && self.left > 0
+            && self.may_repeat()
             && self.route.payload.policy.has_default_retry_on
     }
 
-    /// The body to send again after a kept connection broke. The target may have closed the
-    /// connection just before, but it may also have processed the request.
-    pub(crate) fn after_stale_connection(&self, progress: &Rc<Progress>) -> Option<RequestBody> {
-        if self.may_repeat() { self.body_again(progress) } else { None }
+    /// Takes the body of a call back from an exchange that has failed, if no more of it was sent than is kept.
+    pub(super) fn take_body(&mut self, lease: &mut Lease) {
+        if self.is_call && self.left > 0 && self.taken.is_none() {
+            self.taken = lease.http2().and_then(Stream::take_body).map(Box::new);
+        }
     }
 
     /// Whether the request may be sent again although a target may have processed it.
     pub(crate) fn may_repeat(&self) -> bool {
-        self.left > 0 && self.idempotent && self.body.is_some()
+        self.left > 0 && self.idempotent && (self.body.is_some() || self.taken.is_some())
     }
 
-    /// The body to send again, if there is none or it was received completely before.
-    pub(crate) fn body_again(&self, progress: &Rc<Progress>) -> Option<RequestBody> {
+    /// The body to send again, if there is none or it was kept.
+    pub(crate) fn body_again(&mut self, progress: &Rc<Progress>) -> Option<RequestBody> {
+        if let Some(taken) = self.taken.take() {
+            return Some(*taken);
+        }
         Some(match self.body.as_ref()? {
             None => RequestBody::empty(progress),
             Some(copy) => RequestBody::again(Replay::clone(copy), progress),
@@ -133,7 +159,14 @@ impl<'r> Retries<'r> {
             && (status != StatusCode::GATEWAY_TIMEOUT || budget.allows_timeout(terms, now))
             && budget.spend(terms, now);
         self.left = if granted { self.left - 1 } else { 0 };
+        self.is_at_same_target = false;
         granted
+    }
+
+    /// Returns the last retry if it has found its target gone, so that another target can be tried.
+    pub(super) fn refund(&mut self, failed: &FailedAttempt) {
+        self.left +=
+            u32::from(std::mem::take(&mut self.is_at_same_target) && failed.body.is_some());
     }
 
     /// Whether the rule allows another attempt.
@@ -184,6 +217,16 @@ impl<'r> Retries<'r> {
         let doublings = self.route.payload.policy.retry.attempts.saturating_sub(self.left + 1);
         let longest = FIRST_PAUSE.saturating_mul(1 << doublings.min(8)).min(LONGEST_PAUSE);
         longest.mul_f64(rng.random_range(0.0..1.0))
+    }
+
+    /// Whether `retry.on` or `retry.grpcStatuses` has the status of this response.
+    pub(super) fn names_response<B>(&self, head: &Response<B>) -> bool {
+        let of_call = || grpc::status_of_head(head.status(), head.headers());
+        self.names(head.status()) || self.is_call && of_call().is_some_and(|it| self.names_grpc(it))
+    }
+
+    fn names_grpc(&self, code: u16) -> bool {
+        self.is_call && self.route.payload.policy.grpc_statuses.contains(&code)
     }
 
     /// Whether `retry.on` has this status.

@@ -21,7 +21,7 @@ struct Mapping<'r> {
     requested: &'r str,
     /// The prefix of the target's paths, and the one of the client's paths in its place.
     prefix: Option<(&'r str, &'r str)>,
-    /// Whether relative paths, and the paths of cookies, are mapped, too.
+    /// Whether relative URLs, those of the requested host and the paths of cookies are mapped, too.
     relative: bool,
 }
 
@@ -94,7 +94,9 @@ impl<'r> Mapping<'r> {
         if url.starts_with('/') && !url.starts_with("//") {
             return self.relative.then(|| self.path(url).into_owned());
         }
-        let (scheme, rest) = url.split_once("://")?;
+        let without_scheme = url.strip_prefix("//").filter(|_| self.relative);
+        let (scheme, rest) =
+            without_scheme.map(|rest| (self.scheme, rest)).or(url.split_once("://"))?;
         let default = match scheme.to_ascii_lowercase().as_str() {
             "http" => 80,
             "https" => 443,
@@ -102,11 +104,30 @@ impl<'r> Mapping<'r> {
         };
         let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
         let (authority, path) = rest.split_at(end);
-        if !self.names_target(authority, default) {
+        // A redirect from HTTP to HTTPS must stay one.
+        let is_upgrade = default == 443 && self.scheme == "http";
+        let (scheme, authority) = if self.names_target(authority, default) {
+            (self.scheme, self.requested)
+        } else if self.relative && self.names_requested(authority, default) {
+            if is_upgrade { (scheme, authority) } else { (self.scheme, self.requested) }
+        } else {
             return None;
-        }
-        let path = if path.starts_with('/') { self.path(path) } else { Cow::Borrowed(path) };
-        Some(format!("{}://{}{path}", self.scheme, self.requested))
+        };
+        let path = match self.prefix {
+            _ if path.starts_with('/') => self.path(path),
+            Some(_) if self.relative => self.path(&format!("/{path}")).into_owned().into(),
+            _ => Cow::Borrowed(path),
+        };
+        Some(format!("{scheme}://{authority}{path}"))
+    }
+
+    /// Whether an authority has the requested host, and no other port than the requested or the default one.
+    fn names_requested(&self, authority: &str, default: u16) -> bool {
+        let (Ok(named), Ok(requested)) = (url::parse(authority), url::parse(self.requested)) else {
+            return false;
+        };
+        named.host == requested.host
+            && named.port().is_none_or(|port| port == default || Some(port) == requested.port())
     }
 
     /// Whether an authority is the target's: its address, the Host that it saw, or the requested host
@@ -229,6 +250,26 @@ mod tests {
         for (url, expected) in cases {
             assert_eq!(mapping.url(url).as_deref(), expected, "{url}");
         }
+    }
+
+    #[test]
+    fn map_paths_also_maps_urls_of_the_requested_host() {
+        let target = target();
+        let mapping = Mapping { relative: true, ..mapping(&target, Some(("", "/docs"))) };
+        for (url, expected) in [
+            ("http://shop.example:8443/a/", Some("https://shop.example:8443/docs/a/")),
+            ("http://Shop.Example/a?b", Some("https://shop.example:8443/docs/a?b")),
+            ("https://shop.example:8443/docs/a", Some("https://shop.example:8443/docs/a")),
+            ("//shop.example:8443/a", Some("https://shop.example:8443/docs/a")),
+            ("http://shop.example?a", Some("https://shop.example:8443/docs/?a")),
+            ("https://shop.example:7443/a", None),
+            ("https://login.example/a", None),
+        ] {
+            assert_eq!(mapping.url(url).as_deref(), expected, "{url}");
+        }
+        let plain = Mapping { scheme: "http", requested: "shop.example:8080", ..mapping };
+        let upgrade = plain.url("https://shop.example/a");
+        assert_eq!(upgrade.as_deref(), Some("https://shop.example/docs/a"), "no redirect loop");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! `routing` decides. This file adds what binds a client to a target, and starts the measurements of
 //! distances that a choice asks for.
 
+use rand::Rng;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::Balance;
 use tradewind_routing::balance::hedge::Hedging;
@@ -20,13 +21,14 @@ use crate::transport::failure::Failure;
 /// Chooses the set of a request before its target, after regions and priorities. The first attempt
 /// goes to that set. None where the rule has one set, or no target is available.
 pub(crate) fn choose_set(exchange: &mut Exchange) -> Option<SetNumber> {
-    let rule = &exchange.route.as_deref()?.payload;
+    let route = exchange.route.as_deref()?;
+    let rule = &route.payload;
     let upstreams = &rule.upstreams;
     if upstreams.first()?.set.is_none() || rule.policy.balance == Balance::First {
         return None;
     }
     let now = exchange.recorder.begun_at();
-    if let Some(named) = named_by_cookie(rule, exchange, now) {
+    if let Some(named) = named_by_cookie(route, exchange, now) {
         return upstreams[named].set;
     }
     let levels = upstreams.steering().and_then(|steering| steering.levels.as_ref());
@@ -52,13 +54,14 @@ pub(super) fn first_target(route: &ActiveRoute, exchange: &Exchange, now: Moment
     if let Some(preferred) = exchange.preferred_target.filter(is_available) {
         return Some(preferred);
     }
-    let chosen = match named_by_cookie(&route.payload, exchange, now) {
+    let chosen = match named_by_cookie(route, exchange, now) {
         Some(named) => named,
         None => pick_target(route, exchange, &[], now)?,
     };
     let Some(avoided) = witness::compare_elsewhere(route, exchange, chosen) else {
         return Some(chosen);
     };
+    exchange.recorder.is_comparison.set(true);
     pick_target(route, exchange, &avoided, now).or(Some(chosen))
 }
 
@@ -99,7 +102,52 @@ pub(super) fn pick_target(
         }
     };
     match picked {
+        // `first` goes by the order of the names.
+        Picked::Target(index)
+            if upstreams[index].has_siblings && *criteria.balance == Balance::First =>
+        {
+            pick_among_siblings(rule, exchange, index, tried, now, rng)
+        }
         Picked::Target(index) => Some(index),
+        Picked::NoneReady(_) => None,
+    }
+}
+
+/// One of the replicas of the same name as the target with this index, unless all are down.
+pub(super) fn pick_replica(
+    route: &ActiveRoute,
+    exchange: &Exchange,
+    index: usize,
+    tried: &[usize],
+    now: Moment,
+) -> Option<usize> {
+    let (rule, upstream) = (&route.payload, &route.payload.upstreams[index]);
+    if !upstream.has_siblings {
+        return (!upstream.is_down()).then_some(index);
+    }
+    pick_among_siblings(rule, exchange, index, tried, now, &mut *exchange.worker.rng.borrow_mut())
+}
+
+fn pick_among_siblings(
+    rule: &ActiveRule,
+    exchange: &Exchange,
+    index: usize,
+    tried: &[usize],
+    now: Moment,
+    rng: &mut impl Rng,
+) -> Option<usize> {
+    let (replicas, cells) = (rule.upstreams.replicas_of(index), rule.cells());
+    // A relay also serves targets that its own clients do not use.
+    let candidate = |at: usize| Candidate { weight: 1, ..rule.upstreams[at].candidate(&cells) };
+    let candidates: Vec<_> = replicas.clone().map(candidate).collect();
+    let tried = tried.iter().filter(|at| replicas.contains(at)).map(|at| at - replicas.start);
+    let (tried, mut how) = (tried.collect::<Vec<_>>(), criteria(rule, exchange));
+    if *how.balance == Balance::First {
+        how.balance = &Balance::LeastRequests;
+    }
+    let selector = &rule.stats.selector;
+    match pick::pick(how, Steering::default(), &candidates, selector, now, rng, &tried) {
+        Picked::Target(at) => Some(replicas.start + at),
         Picked::NoneReady(_) => None,
     }
 }
@@ -144,9 +192,15 @@ fn with_candidates<T>(rule: &ActiveRule, choose: impl FnOnce(&[Candidate<'_>]) -
     choose(&rule.upstreams.iter().map(|upstream| upstream.candidate(&cells)).collect::<Vec<_>>())
 }
 
-/// The target that the sticky cookie names, if the visitor stays there.
-fn named_by_cookie(rule: &ActiveRule, exchange: &Exchange, now: Moment) -> Option<usize> {
-    exchange.sticky.target.filter(|index| rule.keeps_client(*index, now))
+/// The target that the sticky cookie names, if the visitor stays there. In place of a replica that is gone
+/// or out of service, it is another one of the same name.
+#[inline]
+fn named_by_cookie(route: &ActiveRoute, exchange: &Exchange, now: Moment) -> Option<usize> {
+    let (named, rule) = (exchange.sticky.target?, &route.payload);
+    let keeps_client = |index: &usize| rule.keeps_client(*index, now);
+    let bound = rule.bound_target(named, exchange.sticky, exchange.replica_tag);
+    let sibling = || pick_replica(route, exchange, named, &[], now).filter(keeps_client);
+    bound.filter(keeps_client).or_else(sibling)
 }
 
 /// The target to which the client has a connection that it may be authenticated on: at another one it

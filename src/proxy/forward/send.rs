@@ -1,19 +1,18 @@
 //! Sends a request to one target and waits for the head of the response.
 //!
-//! The request goes to the same target again where that has not processed it, or had closed the
-//! kept connection that it was sent over. Whether another target is tried is decided in `retry`.
+//! The request goes to the same target again only where that has not processed it. Everything else is
+//! another attempt, which `next_attempt` decides on.
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
-use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use http::{HeaderMap, Method, Response, StatusCode, Version};
 use tokio::time::{Instant, timeout_at};
-use tradewind_model::rule::Timeouts;
+use tradewind_model::rule::{Scheme, Timeouts};
 
-use crate::exchange::{Exchange, grpc, spliced};
+use crate::exchange::{Exchange, grpc, spliced, url};
 use crate::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
 use crate::forward::retry::Retries;
 use crate::forward::way::Way;
@@ -27,17 +26,12 @@ use crate::transport::{headers, read_ahead};
 use crate::upstream::connection_auth;
 use crate::upstream::http1::request::BodyFraming;
 use crate::upstream::http2::connection::Exchange as Stream;
-use crate::upstream::pool::Lease;
+use crate::upstream::pool::{Endpoint, Lease};
 
 /// How the request was sent to the same target again so far.
-#[derive(Default)]
 struct Resent {
     /// Over a new connection: the kept one was closed.
     fresh: bool,
-    /// The target may have processed it: the next time is another attempt of the rule.
-    counts: bool,
-    /// The visitor has a session at this target, which gets a second chance before any other one.
-    is_sticky: bool,
     /// How often the target refused it.
     refusals: u32,
 }
@@ -57,30 +51,21 @@ impl TargetAttempt<'_> {
         let (connect, per_try) = (connect.min(self.longest), per_try.min(self.longest));
         // The first attempt has all the time that there is.
         let since = if waited.is_zero() { exchange.begun() } else { Instant::now() };
-        let is_sticky = exchange.sticky.target == Some(self.index);
-        let mut resent = Resent { is_sticky, ..Resent::default() };
+        let mut resent = Resent { fresh: retries.needs_new_connection, refusals: 0 };
         loop {
             let (mut lease, mut begun) =
                 match self.connect(exchange, resent.fresh, retries.may_repeat(), waited).await {
                     Ok(connected) => connected,
                     Err(failure) => {
                         self.cut_short = since.elapsed() < connect.min(self.allowed(exchange));
-                        return Err(FailedAttempt { failure, body: Some(body), refused: false });
+                        return Err(FailedAttempt::new(failure, Some(body)));
                     }
                 };
-            if std::mem::take(&mut resent.counts) && !self.retry_here(exchange, retries) {
-                lease.give_back();
-                let failure = Failure::ConnectionEnded;
-                return Err(FailedAttempt { failure, body: None, refused: false });
-            }
             if lease.is_http2() && read_ahead::is_useful(&body, exchange.parts.version) {
                 // Boxed, as most requests have no body.
                 let read = Box::pin(read_ahead::read(body)).await;
-                body = read.ok_or_else(|| FailedAttempt {
-                    failure: classify(&ExchangeError::Ended, progress),
-                    body: None,
-                    refused: false,
-                })?;
+                let failed = || FailedAttempt::new(classify(&ExchangeError::Ended, progress), None);
+                body = read.ok_or_else(failed)?;
             }
             self.begin_exchange(&mut lease, exchange, body);
             // The wait for other requests does not count as latency of the target.
@@ -88,7 +73,7 @@ impl TargetAttempt<'_> {
                 begun = Instant::now();
             }
             let sent = self.worker.clock.at(begun.into_std());
-            self.sent(lease.address(), sent);
+            self.sent(sent);
             let deadlines = Deadlines { per_try, idle, exchange, begun, progress };
             let result = {
                 let response = poll_fn(|cx| self.poll_head(&mut lease, exchange, cx));
@@ -102,15 +87,19 @@ impl TargetAttempt<'_> {
                     if head.body().www_authenticate && connection_auth::is_offered(head.headers()) {
                         self.keep_for_client(&mut lease, exchange);
                     }
+                    if retries.is_call && retries.names_response(&head) {
+                        retries.take_body(&mut lease);
+                    }
                     let at = self.worker.clock.at(ended.into_std());
                     return Ok(TargetResponse { head, lease, at });
                 }
                 Some(Err(broken)) => {
-                    body = resent.after(&broken, &mut lease, retries, progress)?;
+                    body = self.after_break(&mut resent, &broken, &mut lease, retries)?;
                 }
                 None => {
                     let had = ended.saturating_duration_since(since.max(progress.moved()));
                     self.cut_short = had < per_try.min(self.allowed(exchange));
+                    retries.take_body(&mut lease);
                     return Err(self.time_out(&mut lease));
                 }
             }
@@ -129,22 +118,6 @@ impl TargetAttempt<'_> {
             self.expect_response(lease.is_http2(), cx);
         }
         polled
-    }
-
-    /// Makes another attempt of the rule at the same target, if the rule grants one.
-    fn retry_here(&mut self, exchange: &Exchange, retries: &mut Retries<'_>) -> bool {
-        if matches!(self.way, Way::Relay(_) | Way::Parent(_)) {
-            // Only the connection to the relay was closed.
-            return true;
-        }
-        let now = self.worker.clock.now();
-        // A copy has taken the place of this retry.
-        let granted = !exchange.recorder.has_copy() && retries.spend(StatusCode::BAD_GATEWAY, now);
-        if granted {
-            self.begin_again(now);
-            exchange.recorder.attempt(self.index);
-        }
-        granted
     }
 
     /// Keeps a connection for the client that may be authenticated on it. All clients of another node share a
@@ -171,7 +144,7 @@ impl TargetAttempt<'_> {
             lease.record_timeout();
         }
         let failure = if clients { Failure::SlowRequest } else { Failure::ResponseTimeout };
-        FailedAttempt { failure, body: None, refused: false }
+        FailedAttempt::new(failure, None)
     }
 
     /// A connection to the target, and when it was there.
@@ -188,6 +161,9 @@ impl TargetAttempt<'_> {
             Way::Relay(relay) | Way::Parent(relay) => &relay.endpoint,
             Way::Direct | Way::Relayed => &upstream.known.endpoint,
         };
+        let special =
+            if to.address.scheme == Scheme::Https { for_request(to, exchange) } else { None };
+        let to = special.as_deref().unwrap_or(to);
         let tunnel = self.carries_tunnel(exchange);
         let begun = Instant::now();
         if let Some(own) = exchange.client.known_bound_connections()
@@ -251,22 +227,21 @@ impl TargetAttempt<'_> {
             lease.splice_request(upload);
         }
     }
-}
 
-impl Resent {
-    /// The body to send again after an exchange broke, where sending again is right.
-    fn after(
+    /// The body to send again after an exchange broke, where that is no new attempt.
+    fn after_break(
         &mut self,
+        resent: &mut Resent,
         broken: &ExchangeError,
         lease: &mut Lease,
-        retries: &Retries<'_>,
-        progress: &Rc<Progress>,
+        retries: &mut Retries<'_>,
     ) -> Result<RequestBody, FailedAttempt> {
+        let progress = self.progress;
         let refused = progress.failure().is_none()
             && lease.http2().is_some_and(|stream| stream.is_refused(broken));
         let mut body = lease.take_unsent();
         if body.is_none() && refused {
-            let sent = lease.http2().and_then(Stream::take_refused);
+            let sent = lease.http2().and_then(Stream::take_body);
             body = sent.or_else(|| retries.body_again(progress));
         }
         if broken.ends_connection() {
@@ -276,33 +251,40 @@ impl Resent {
         if refused {
             // A target that closes a connection in order refuses the requests that were on their
             // way. That costs it nothing, so neither attempts nor budget of the rule are used.
+            let failure = if body.is_some() { failure } else { Failure::Refused };
+            resent.refusals += 1;
             return match body {
-                Some(body) if self.refusals < MAX_REFUSALS => {
-                    self.refusals += 1;
-                    Ok(body)
-                }
-                Some(body) => Err(FailedAttempt { failure, body: Some(body), refused }),
-                None => Err(FailedAttempt { failure: Failure::Refused, body, refused }),
+                Some(body) if resent.refusals <= MAX_REFUSALS => Ok(body),
+                body => Err(FailedAttempt { refused, ..FailedAttempt::new(failure, body) }),
             };
         }
+        retries.take_body(lease);
         // Neither a response nor the reset of one stream means that the connection was stale.
-        let stale = lease.reused && (body.is_some() || broken.ends_connection());
-        let keeps_session = self.is_sticky && retries.repeats_by_default(failure);
-        if (stale || keeps_session) && !self.fresh {
-            if stale {
-                lease.closed_while_idle();
+        let is_stale =
+            lease.reused && !resent.fresh && (body.is_some() || broken.ends_connection());
+        if is_stale {
+            lease.closed_while_idle();
+            resent.fresh = true;
+            // If only the connection to another node was closed, the rule is not asked.
+            let is_free =
+                matches!(self.way, Way::Relay(_) | Way::Parent(_)) && retries.may_repeat();
+            if let Some(body) =
+                body.take().or_else(|| is_free.then(|| retries.body_again(progress))?)
+            {
+                return Ok(body);
             }
-            self.fresh = true;
-            if let Some(unsent) = body {
-                return Ok(unsent);
-            }
-            if let Some(empty) = retries.after_stale_connection(progress) {
-                self.counts = true;
-                return Ok(empty);
+            if retries.may_repeat() {
+                self.excuse();
             }
         }
-        Err(FailedAttempt { failure, body, refused })
+        Err(FailedAttempt { is_stale, ..FailedAttempt::new(failure, body) })
     }
+}
+
+/// The endpoint of an HTTPS target for this request, if that needs one of its own.
+fn for_request(to: &Endpoint, exchange: &Exchange) -> Option<Box<Endpoint>> {
+    let host = exchange.outgoing.host.as_ref().and_then(|host| host.to_str().ok());
+    to.for_request(host.map(|host| url::split_port(host).0), grpc::is_call(&exchange.parts))
 }
 
 /// How long to wait for the head of a response.

@@ -343,7 +343,6 @@ fn pool(config: &ProxyConfig, tally: Arc<Tally>) -> Rc<Pool> {
         tls: config.target_tls.clone(),
         descriptors: config.bounds.descriptors,
         room: config.shedding.room.clone(),
-        clock: config.clock,
         relaying: config.relaying.clone(),
     };
     Pool::new(dialer, IdleBudget::new(config.bounds.idle_connections, tally))

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::cache_traffic::CacheResult;
 use tradewind_platform::telemetry::request_record::Outcome;
+use tradewind_routing::balance::sticky::ReplicaTag;
 
 use crate::cache::Cache;
 use crate::cache::bypass::Bypass;
@@ -135,6 +136,10 @@ fn prepare(exchange: &mut Exchange, route: &Arc<ActiveRoute>) {
     (exchange.head_timeout, exchange.deadline) =
         deadlines(&exchange.parts.headers, exchange.begun());
     exchange.outgoing = outgoing_url(&exchange.parts);
+    let headers = &exchange.parts.headers;
+    exchange.hash_key = relay_headers::number(headers, &relay_headers::KEY);
+    exchange.replica_tag =
+        ReplicaTag(relay_headers::number(headers, &relay_headers::REPLICA).unwrap_or(0));
 }
 
 /// Sends a request to its target without the cache.

@@ -5,6 +5,7 @@
 use http::Response;
 use http::header::{HeaderValue, SET_COOKIE};
 use tradewind_platform::telemetry::request_record::StickyResult;
+use tradewind_routing::balance::sticky::ReplicaTag;
 
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
@@ -14,7 +15,7 @@ use crate::phases::auth::make_private;
 pub(crate) fn read_cookie(exchange: &mut Exchange) {
     let Some(route) = &exchange.route else { return };
     if route.payload.upstreams.sticky().is_some() {
-        exchange.sticky =
+        (exchange.sticky, exchange.replica_tag) =
             route.payload.visit(&exchange.parts.headers, exchange.recorder.begun_at());
     }
 }
@@ -24,8 +25,24 @@ pub(crate) fn set_cookie(exchange: &Exchange, response: &mut Response<ProxyBody>
     let Some(route) = &exchange.route else { return };
     let Some(sticky) = route.payload.upstreams.sticky() else { return };
     let Some(target) = exchange.recorder.responding_target() else { return };
-    let visit = exchange.sticky;
-    let result = if visit.target == Some(target) {
+    let (rule, visit, values) = (&route.payload, exchange.sticky, sticky.values.load());
+    let (clock, named_tag) = (exchange.worker.clock, exchange.replica_tag);
+    let bound = visit.target.and_then(|named| rule.bound_target(named, visit, named_tag));
+    // Neither a comparison nor an error shows that the visitor is better off at the other target.
+    let is_no_better = exchange.recorder.is_comparison.get() || response.status().is_server_error();
+    if is_no_better && bound.is_some_and(|own| own != target && rule.keeps_client(own, clock.now()))
+    {
+        // The other target would replace the visitor's session with a new one.
+        response.headers_mut().remove(SET_COOKIE);
+        return exchange.recorder.sticky(StickyResult::Kept);
+    }
+    let is_same_name =
+        visit.target.is_some_and(|at| rule.upstreams.replicas_of(at).contains(&target));
+    let tag = match response.extensions().get().copied().unwrap_or_else(|| values.tag(target)) {
+        ReplicaTag(0) if is_same_name => named_tag,
+        tag => tag,
+    };
+    let result = if is_same_name && (named_tag == tag || named_tag == ReplicaTag(0)) {
         StickyResult::Kept
     } else if visit.has_cookie {
         StickyResult::Moved
@@ -33,13 +50,13 @@ pub(crate) fn set_cookie(exchange: &Exchange, response: &mut Response<ProxyBody>
         StickyResult::New
     };
     exchange.recorder.sticky(result);
-    let clock = exchange.worker.clock;
     let is_old = |max_age| visit.needs_renewal(max_age, clock.wall());
-    if result == StickyResult::Kept && !sticky.settings.max_age.is_some_and(is_old) {
+    if is_same_name && named_tag == tag && !sticky.settings.max_age.is_some_and(is_old) {
         return;
     }
     let is_https = exchange.scheme() == "https";
-    let cookie = sticky.values.load().set_cookie(&sticky.settings, target, is_https, clock.wall());
+    let cookie =
+        values.set_cookie_with_tag(&sticky.settings, (target, tag), is_https, clock.wall());
     // The name and the path were validated with the rule.
     let Ok(cookie) = HeaderValue::try_from(cookie) else { return };
     response.headers_mut().append(SET_COOKIE, cookie);

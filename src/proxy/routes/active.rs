@@ -6,13 +6,15 @@
 //! do not have.
 
 use std::mem::offset_of;
-use std::ops::Deref;
+use std::net::IpAddr;
+use std::ops::{Deref, Range};
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, OnceLock};
 
 use http::HeaderMap;
 use tradewind_model::ids::Version;
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::latency::AddressLatency;
 use tradewind_model::reports::outcome_counts::Observed;
 use tradewind_model::reports::traffic::Figures;
 use tradewind_model::rule::{Rule, TargetAddress};
@@ -22,16 +24,18 @@ use tradewind_routing::balance::budget::Budget;
 use tradewind_routing::balance::levels::keeps_client;
 use tradewind_routing::balance::pick::Candidate;
 use tradewind_routing::balance::sets::SetNumber;
-use tradewind_routing::balance::sticky::Visit;
-use tradewind_routing::balance::{RuleCells, Selector, Shortlist, TargetCell};
+use tradewind_routing::balance::sticky::{ReplicaTag, Visit};
+use tradewind_routing::balance::{RuleCells, Selector, Shortlist, Standing, TargetCell};
 use tradewind_routing::matching::table::Route;
+use tradewind_routing::pools::Expanded;
 use tradewind_rules::filters::cookies;
 
-use crate::routes::checks::Check;
+use crate::routes::checks::HostCheck;
 use crate::routes::policy::RulePolicy;
 use crate::routes::relay_routes::TlsDigests;
 use crate::routes::steering::{RuleSteering, StickyCookie};
 use crate::upstream::endpoint::Endpoint;
+use crate::upstream::names::Name;
 
 /// An active rule with its match conditions.
 pub type ActiveRoute = Route<ActiveRule>;
@@ -47,7 +51,7 @@ pub struct ActiveRule {
     pub version: Option<Version>,
 }
 
-/// The targets of a rule, in the rule's order.
+/// The targets of a rule, in the rule's order. Each replica of a host name is a target of its own.
 #[derive(Clone)]
 pub enum Upstreams {
     /// By far the most frequent case.
@@ -74,19 +78,28 @@ pub struct TargetList {
     pub(super) steering: Option<Box<RuleSteering>>,
     /// One of the rules that use the list, joined with its pools.
     pub(super) joined: Option<Box<Rule>>,
-    /// In their own order.
+    /// The same with a target for each replica, if a name has several.
+    pub(super) expanded: Option<Box<Expanded>>,
+    /// The host names of the targets, with the replicas that they had when the list was made.
+    pub(super) names: Box<[ResolvedName]>,
+    /// In their own order, each once.
     pub(super) addresses: Box<[Arc<TargetAddress>]>,
 }
+
+/// A name and its replicas at some time.
+pub(super) type ResolvedName = (Arc<Name>, Arc<[IpAddr]>);
 
 /// One target of a list.
 #[derive(Clone)]
 pub struct Upstream {
     pub known: Arc<TargetState>,
     /// The active health check, if the rule has one.
-    pub(crate) check: Option<Arc<Check>>,
+    pub(crate) check: Option<Arc<HostCheck>>,
     /// 0 also for a target that `balance.regions` leaves out at this node.
     pub weight: u32,
     pub(crate) set: Option<SetNumber>,
+    /// Whether it is one of several replicas of a name.
+    pub(crate) has_siblings: bool,
 }
 
 /// The state of a target, which all rules with this target share.
@@ -96,7 +109,9 @@ pub struct TargetState {
     pub endpoint: Endpoint,
     /// The address as the access log shows it.
     pub text: Box<str>,
+    /// A hash of `text`, and one that also covers the address of the replica.
     pub(crate) identity: u64,
+    pub(super) replica_identity: u64,
     /// Computed for the first relayed request.
     pub(super) tls_digests: OnceLock<TlsDigests>,
     pub cell: TargetCell,
@@ -143,7 +158,7 @@ impl TargetList {
 impl Upstreams {
     /// Makes these the targets of the rule with these counters.
     pub(super) fn new(list: Arc<TargetList>, stats: &RuleStats) -> Upstreams {
-        stats.counters.set_targets(list.upstreams.len(), |address| list.includes(address));
+        stats.counters.set_targets(list.addresses.len(), |address| list.includes(address));
         if list.upstreams.first().is_some_and(|upstream| upstream.set.is_some()) {
             stats.selector.start_at(rand::random());
         }
@@ -161,6 +176,36 @@ impl Upstreams {
             Upstreams::Many(list, _) => Some(list),
             Upstreams::One(..) | Upstreams::None => None,
         }
+    }
+
+    /// The indexes of all replicas of the same name as the target with this index.
+    pub fn replicas_of(&self, index: usize) -> Range<usize> {
+        if !self[index].has_siblings {
+            return index..index + 1;
+        }
+        let is_sibling = |it: &&Upstream| it.known.identity == self[index].known.identity;
+        let before = self[..index].iter().rev().take_while(is_sibling).count();
+        index - before..index + self[index..].iter().take_while(is_sibling).count()
+    }
+
+    /// The indexes of the replicas of each target that the rule or its pools name. Documents and metrics
+    /// have one row for these.
+    pub fn by_name(&self) -> impl Iterator<Item = Range<usize>> {
+        let from = |index: usize| (index < self.len()).then(|| self.replicas_of(index));
+        std::iter::successors(from(0), move |last| from(last.end))
+    }
+
+    /// The weight that these replicas have together, in the units of the rule.
+    pub(crate) fn weight_of(&self, replicas: Range<usize>) -> u32 {
+        let factor = self.list().and_then(|list| list.expanded.as_ref()).map_or(1, |it| it.factor);
+        (self[replicas].iter().map(|it| u64::from(it.weight)).sum::<u64>() / factor) as u32
+    }
+
+    /// The host names of the targets in use, once for each replica.
+    pub(super) fn names(&self) -> impl Iterator<Item = &Arc<Name>> {
+        let has_none = self.list().is_some_and(|list| list.names.is_empty());
+        let upstreams = if has_none { &[] } else { &self[..] };
+        upstreams.iter().filter_map(|it| Some(&it.known.endpoint.replica.as_ref()?.name))
     }
 
     /// None for a rule without levels, left-out targets and sticky cookie.
@@ -188,23 +233,24 @@ pub trait RouteTraffic {
 
 /// The targets of an [`ActiveRoute`]. Its `rule` lacks those of pools, because rules share them.
 pub trait RouteTargets {
-    /// A rule that has all of its targets and their origins. The other settings may be another rule's.
+    /// A rule that has all of its targets and their origins, in the order of its upstreams. The other
+    /// settings may be another rule's.
     fn joined(&self) -> &Rule;
 
-    /// Its own rule with all targets, which is a copy if it uses pools.
+    /// Its own rule with the targets of its pools, which is a copy if it uses any.
     fn rule_with_targets(&self) -> Arc<Rule>;
 }
 
 impl RouteTargets for ActiveRoute {
     fn joined(&self) -> &Rule {
-        self.payload.upstreams.list().and_then(|list| list.joined.as_deref()).unwrap_or(&self.rule)
+        let Some(list) = self.payload.upstreams.list() else { return &self.rule };
+        let expanded = list.expanded.as_ref().map(|expanded| &expanded.rule);
+        expanded.or(list.joined.as_deref()).unwrap_or(&self.rule)
     }
 
     fn rule_with_targets(&self) -> Arc<Rule> {
-        if self.rule.pools.is_none() {
-            return self.rule.clone();
-        }
-        let Rule { action, pools, .. } = self.joined();
+        let joined = self.payload.upstreams.list().and_then(|list| list.joined.as_deref());
+        let Some(Rule { action, pools, .. }) = joined else { return self.rule.clone() };
         Arc::new(Rule { action: action.clone(), pools: pools.clone(), ..Rule::clone(&self.rule) })
     }
 }
@@ -271,10 +317,44 @@ impl ActiveRule {
     }
 
     /// What the sticky cookies of a request say; nothing for a rule without such a cookie.
-    pub(crate) fn visit(&self, headers: &HeaderMap, now: Moment) -> Visit {
-        let Some(sticky) = self.upstreams.sticky() else { return Visit::default() };
+    pub(crate) fn visit(&self, headers: &HeaderMap, now: Moment) -> (Visit, ReplicaTag) {
+        let Some(sticky) = self.upstreams.sticky() else { return Default::default() };
         let values = cookies(headers, &sticky.settings.cookie);
-        sticky.values.load().read(values, |index| self.keeps_client(index, now))
+        sticky.values.load().read_with_tag(values, |index| self.keeps_client(index, now))
+    }
+
+    /// The replica to which a sticky cookie binds its visitor, among those of the same name as this target.
+    pub(crate) fn bound_target(
+        &self,
+        index: usize,
+        visit: Visit,
+        tag: ReplicaTag,
+    ) -> Option<usize> {
+        if visit.target == Some(index) && !self.upstreams[index].has_siblings {
+            return Some(index);
+        }
+        let values =
+            self.upstreams.sticky().filter(|_| tag != ReplicaTag::default())?.values.load();
+        self.upstreams.replicas_of(index).find(|at| values.tag(*at) == tag)
+    }
+
+    /// How each of these replicas of one name stands; nothing if there is only one.
+    pub(crate) fn replica_rows(&self, replicas: Range<usize>, now: Moment) -> Vec<AddressLatency> {
+        let cells = self.cells();
+        let row = |upstream: &Upstream| {
+            let cell = cells.of(&upstream.known.cell);
+            let standing = match cell.standing(now) {
+                _ if upstream.is_down() => Standing::Down,
+                _ if cell.is_avoided_for_hang(now) => Standing::Ejected,
+                standing => standing,
+            };
+            Some(AddressLatency {
+                address: upstream.known.endpoint.ip().filter(|_| upstream.has_siblings)?,
+                state: standing.as_str(),
+                latency_ms: cell.readings(now).map(|readings| readings.latency_ms),
+            })
+        };
+        self.upstreams[replicas].iter().filter_map(row).collect()
     }
 
     /// The limits of requests at once that apply, with how many there are: its own and those of its
@@ -296,9 +376,17 @@ impl ActiveRule {
 impl Upstream {
     /// The target as a candidate for load balancing.
     pub(crate) fn candidate<'a>(&'a self, cells: &'a RuleCells) -> Candidate<'a> {
-        let TargetState { cell, identity, .. } = &*self.known;
-        let Upstream { weight, set, .. } = *self;
-        Candidate { cell: cells.of(cell), weight, set, identity: *identity, down: self.is_down() }
+        let (known, Upstream { weight, set, has_siblings, .. }) = (&*self.known, self);
+        Candidate {
+            cell: cells.of(&known.cell),
+            weight: *weight,
+            set: *set,
+            // Nodes that do not expand names agree on the owner of a key, if the name has one address.
+            identity: if *has_siblings { known.replica_identity } else { known.identity },
+            down: self.is_down(),
+            is_last_resort: self.check.as_ref().is_some_and(|check| check.is_unchecked())
+                || known.endpoint.replica.as_ref().is_some_and(|it| it.name.is_gone()),
+        }
     }
 
     /// Whether its health check fails.

@@ -23,7 +23,7 @@ pub(crate) struct HealthReport(BTreeSet<u64>);
 
 /// The checks of a relay that have failed. Those that pass again or have ended are removed lazily.
 #[derive(Default)]
-pub(crate) struct FailingChecks(Mutex<BTreeMap<u64, Weak<Check>>>);
+pub(crate) struct FailingChecks(Mutex<BTreeMap<usize, Weak<Check>>>);
 
 impl HealthReport {
     /// Whether the check with this id fails at the relay.
@@ -48,15 +48,24 @@ impl FailingChecks {
     pub(crate) fn note(&self, check: &Arc<Check>) {
         if check.is_down() && check.endpoint.address.via.is_some() {
             let mut failing = self.0.locked();
-            failing.insert(check.id, Arc::downgrade(check));
+            failing.insert(Arc::as_ptr(check).addr(), Arc::downgrade(check));
         }
     }
 
-    /// The checks that fail now.
+    /// The checks that fail now at all replicas of their target.
     pub(crate) fn report(&self) -> HealthReport {
         self.prune();
-        let failing = self.0.locked();
-        HealthReport(failing.keys().copied().collect())
+        let (mut replicas, mut report) = (BTreeMap::<u64, usize>::new(), HealthReport::default());
+        let failing: Vec<_> = self.0.locked().values().filter_map(Weak::upgrade).collect();
+        for check in failing.iter().filter(|check| check.endpoint.is_current()) {
+            let all = check.endpoint.replica_count();
+            for host in check.hosts() {
+                let failing = replicas.entry(host.id).or_default();
+                *failing += 1;
+                report.0.extend((*failing >= all).then_some(host.id));
+            }
+        }
+        report
     }
 
     /// Removes the checks that pass again or have ended.

@@ -27,6 +27,9 @@ pub struct RulePolicy {
     pub(crate) has_default_retry_on: bool,
     /// `retry.hedge`, if the rule or one of its sites has it.
     pub(crate) hedge: Option<bool>,
+    /// `retry.methods` and the codes of `retry.grpcStatuses`, likewise.
+    pub(crate) retry_methods: Vec<String>,
+    pub(crate) grpc_statuses: Vec<u16>,
     pub(crate) outlier: Outlier,
     pub(crate) limits: Limits,
     pub(crate) buffering: Buffering,
@@ -68,13 +71,16 @@ pub(crate) struct RecentPolicies(VecDeque<Weak<RulePolicy>>);
 impl RulePolicy {
     /// The policy of a rule.
     fn of(id: &RuleId, rule: &Rule, sources: &AuthSources) -> RulePolicy {
-        let filters = filters::activate(id, &rule.filters);
+        let (filters, extensions) =
+            (filters::activate(id, &rule.filters), RuleExtensions::of(rule));
         RulePolicy {
             balance: rule.balance.clone(),
             timeouts: rule.timeouts.clone(),
             retry: rule.retry.clone(),
             has_default_retry_on: rule.given.as_ref().is_none_or(|given| given.retry.on.is_empty()),
-            hedge: RuleExtensions::of(rule).hedge,
+            hedge: extensions.hedge,
+            retry_methods: extensions.retry_methods.clone(),
+            grpc_statuses: extensions.grpc_statuses.clone(),
             outlier: rule.health.outlier.clone(),
             limits: rule.limits.clone(),
             buffering: rule.buffering.clone(),
@@ -143,6 +149,8 @@ impl RulePolicy {
             retry: given.retry.complete(),
             has_default_retry_on: given.retry.on.is_empty(),
             hedge: levels.iter().find_map(|level| level.hedge),
+            retry_methods: first_given(levels.iter().map(|level| &level.retry_methods)),
+            grpc_statuses: first_given(levels.iter().map(|level| &level.grpc_statuses)),
             outlier: first.outlier.clone(),
             limits: Limits {
                 max_in_flight: own.and_then(|own| own.limits.max_in_flight),
@@ -162,6 +170,11 @@ impl RulePolicy {
     pub(crate) fn room(&self, node_limit: u64) -> u64 {
         self.limits.max_request_body.map_or(node_limit, |limit| limit.min(node_limit))
     }
+}
+
+/// The first list that is not empty.
+fn first_given<'l, T: Clone + 'l>(mut lists: impl Iterator<Item = &'l Vec<T>>) -> Vec<T> {
+    lists.find(|list| !list.is_empty()).cloned().unwrap_or_default()
 }
 
 impl PolicyLevel {

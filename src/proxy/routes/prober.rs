@@ -1,45 +1,30 @@
-//! Sends the probes of active health checks, and measures the round trip to targets without
-//! traffic. Has a thread of its own, so that no request waits for a probe.
+//! Runs the active health checks, follows the host names of targets, and measures the round trip to
+//! targets without traffic. Has a thread of its own, so that no request waits for any of that.
 //!
-//! A probe is a GET, a request of grpc.health.v1, or a TCP connection, always over a new
-//! connection. A probe that takes longer than its timeout has failed. The address policy applies as
-//! for requests. Probes are no latency samples, and connections that measure the round trip carry
-//! no request. Checks of targets in other regions are handed to `report_poller`.
+//! Connections that measure the round trip carry no request. Checks of targets in other regions are
+//! handed to `report_poller`.
 
-use std::future::poll_fn;
-use std::net::{IpAddr, SocketAddr};
 use std::os::fd::RawFd;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
-use http::header::{ACCEPT, CONTENT_TYPE, HOST, TE, USER_AGENT};
-use http::{HeaderMap, Method, Request, StatusCode};
 use rand::RngExt;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, LocalSet};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
-use tradewind_model::rule::Probe;
 use tradewind_platform::telemetry::clock::Clock;
 
 use crate::routes::checks::Check;
-use crate::routes::grpc_health;
-use crate::routes::probe_failure::ProbeFailure;
+use crate::routes::probe::probe;
 use crate::routes::relay_routes::RelayRoutes;
 use crate::routes::report_poller::ReportPoller;
 use crate::routes::table::RoutesState;
-use crate::transport::body::{Progress, RequestBody};
-use crate::transport::failure::Failure;
-use crate::transport::header_presence::HeaderPresence;
 use crate::upstream::dial::{Dialer, Distance};
-use crate::upstream::endpoint::Endpoint;
-use crate::upstream::http1::request;
-use crate::upstream::http1::request::BodyFraming;
-use crate::upstream::http2;
 use crate::upstream::idle_budget::IdleBudget;
-use crate::upstream::pool::{Lease, Pool};
+use crate::upstream::pool::Pool;
 use crate::upstream::relays::Relaying;
 use crate::upstream::resolve::{AddressPolicy, Resolver};
 use crate::upstream::tls::TargetTls;
@@ -67,6 +52,8 @@ impl Prober {
     }
 
     async fn run(self, mut last_served: watch::Receiver<()>) {
+        let resolver = Resolver::new(self.policy.clone());
+        tokio::task::spawn_local(follow_names(self.routes.clone(), resolver));
         let dialer = Dialer {
             resolver: Resolver::new(self.policy),
             distance: self.distance,
@@ -74,7 +61,6 @@ impl Prober {
             // The prober may use the descriptors that are reserved for the control side.
             descriptors: RawFd::MAX,
             room: Arc::default(),
-            clock: self.clock,
             relaying: self.relaying.clone(),
         };
         let pool = Pool::new(dialer, IdleBudget::unlimited());
@@ -89,12 +75,14 @@ impl Prober {
         let mut poller = ReportPoller::new(pool.clone(), self.relaying.clone(), self.clock);
         loop {
             let new = routes().new_checks();
-            for check in new.iter().filter_map(Weak::upgrade) {
+            let gap = START_GAP.min(MAX_START_DELAY / (new.len() as u32).max(1));
+            for (number, check) in (0..).zip(new.iter().filter_map(Weak::upgrade)) {
                 if let Some(region) = self.relaying.elsewhere(&check.endpoint.address) {
                     poller.follow(region, &check);
                 } else {
                     let (check, pool) = (Arc::downgrade(&check), pool.clone());
-                    let probing = run_check(check, pool, self.clock, relay_routes.clone());
+                    let probing =
+                        run_check(check, gap * number, pool, self.clock, relay_routes.clone());
                     tokio::task::spawn_local(probing);
                 }
             }
@@ -106,10 +94,37 @@ impl Prober {
     }
 }
 
+/// Waits until the replicas of watched names are known and each check has a result, for `limit` at the most.
+pub async fn first_results(routes: &Mutex<RoutesState>, limit: Duration) {
+    let names = routes.locked().watched_names();
+    let resolved = async {
+        for name in names {
+            name.settled().await;
+        }
+    };
+    // Later results take effect while there is traffic.
+    let _ = timeout(FIRST_NAMES, resolved).await;
+    routes.locked().follow_names(Instant::now());
+    let pending = routes.locked().unseen_checks();
+    pending.looked_at(limit).await;
+}
+
+/// Resolves the watched names, and applies the changes of all names to the routes.
+async fn follow_names(routes: Arc<Mutex<RoutesState>>, resolver: Resolver) {
+    let changes = routes.locked().name_changes();
+    loop {
+        routes.locked().follow_names(Instant::now());
+        let watched = routes.locked().watched_names();
+        watched.into_iter().for_each(|name| resolver.refresh(&name));
+        sleep(NAMES_PAUSE).await;
+        let _ = timeout(SWEEP_INTERVAL, changes.notify.notified()).await;
+    }
+}
+
 /// Drops the replaced versions of rules, and the failing checks, that a relay no longer needs.
 async fn sweep_relay_routes(relay_routes: Arc<RelayRoutes>) {
     loop {
-        tokio::time::sleep(SWEEP_INTERVAL).await;
+        sleep(SWEEP_INTERVAL).await;
         relay_routes.expire(Instant::now());
         relay_routes.failing.prune();
     }
@@ -118,7 +133,7 @@ async fn sweep_relay_routes(relay_routes: Arc<RelayRoutes>) {
 /// Measures targets without recent traffic, periodically.
 async fn measure_unvisited(routes: Arc<Mutex<RoutesState>>, pool: Rc<Pool>, clock: Clock) {
     loop {
-        tokio::time::sleep(MEASURE_INTERVAL).await;
+        sleep(MEASURE_INTERVAL).await;
         visit(&routes, &pool, clock.now()).await;
     }
 }
@@ -133,7 +148,7 @@ pub(crate) async fn visit(routes: &Mutex<RoutesState>, pool: &Rc<Pool>, now: Mom
         let pool = pool.clone();
         visiting.spawn_local(async move {
             // Without a connection the estimate stays as it is.
-            if let Ok(Ok(rtt)) = timeout(CONNECT_TIMEOUT, pool.reach(&known.endpoint, None)).await {
+            if let Ok(Ok(rtt)) = timeout(CONNECT_TIMEOUT, pool.reach(&known.endpoint)).await {
                 known.cell.observe_connect(rtt, now);
             }
         });
@@ -144,6 +159,7 @@ pub(crate) async fn visit(routes: &Mutex<RoutesState>, pool: &Rc<Pool>, now: Mom
 /// Sends the probes of a check for as long as an active rule uses it.
 async fn run_check(
     check: Weak<Check>,
+    delay: Duration,
     pool: Rc<Pool>,
     clock: Clock,
     relay_routes: Option<Arc<RelayRoutes>>,
@@ -153,10 +169,12 @@ async fn run_check(
             relay_routes.failing.note(check);
         }
     };
+    // An edited check may be down before its first probe.
+    check.upgrade().iter().for_each(report);
+    sleep(delay).await;
+    let mut turn = 0;
     while let Some(held) = check.upgrade() {
-        // An edited check may be down before its first probe.
-        report(&held);
-        let probed = probe(&held, &pool, clock).await;
+        let probed = probe(&held, &mut turn, &pool, clock).await;
         // A probe that this node could not send is no result.
         let changed = probed.filter(|healthy| held.record(*healthy));
         if probed == Some(true) {
@@ -165,153 +183,29 @@ async fn run_check(
         if let Some(healthy) = changed {
             report(&held);
             let (url, check) = (&held.endpoint.address, &held.health.probe);
+            let ip = held.endpoint.ip().map(tracing::field::display);
             if healthy {
-                tracing::info!(%url, %check, "the target passes its health check");
+                tracing::info!(%url, ip, %check, "the target passes its health check");
             } else {
                 let reason = held.failure().map(tracing::field::display);
-                tracing::warn!(%url, %check, reason, "the target fails its health check");
+                tracing::warn!(%url, ip, %check, reason, "the target fails its health check");
             }
         }
         // Jitter, so that probes that began together are spread over time.
         let next = held.health.interval.mul_f64(rand::rng().random_range(0.9..1.1));
         drop(held);
-        tokio::time::sleep(next).await;
+        sleep(next).await;
     }
 }
 
-/// Probes each address of the target. The target is healthy if one of them is; `None` where this node
-/// lacks the resources for a probe.
-async fn probe(check: &Arc<Check>, pool: &Rc<Pool>, clock: Clock) -> Option<bool> {
-    let longest = check.health.timeout;
-    let found = match timeout(longest, pool.addresses(&check.endpoint)).await {
-        Ok(Ok(found)) => found,
-        Ok(Err(failure)) => return is_healthy(check, Err(failure.into())),
-        Err(_) => return is_healthy(check, Err(Failure::NameUnknown.into())),
-    };
-    let mut probes = JoinSet::new();
-    for &address in &found {
-        let (check, pool) = (check.clone(), pool.clone());
-        probes.spawn_local(async move {
-            let probed = timeout(longest, probe_address(&check, address, &pool, clock)).await;
-            let probed = probed.unwrap_or(Err(ProbeFailure::TimedOut(longest)));
-            Some((address.ip(), is_healthy(&check, probed)?))
-        });
-    }
-    let results: Vec<(IpAddr, bool)> = probes.join_all().await.into_iter().flatten().collect();
-    let of_several = if found.len() > 1 { &results[..] } else { &[] };
-    for (ip, healthy) in check.record_addresses(of_several) {
-        let (url, check) = (&check.endpoint.address, &check.health.probe);
-        if healthy {
-            tracing::info!(%url, %ip, %check, "an address of the target passes its health check");
-        } else {
-            tracing::warn!(%url, %ip, %check, "an address of the target fails its health check");
-        }
-    }
-    let healthy = results.iter().any(|(_, healthy)| *healthy);
-    (healthy || results.len() == found.len()).then_some(healthy)
-}
-
-/// Notes the reason of a failure at the check.
-fn is_healthy(check: &Check, probed: Result<(), ProbeFailure>) -> Option<bool> {
-    match probed {
-        Ok(()) => Some(true),
-        Err(ProbeFailure::NoResponse(Failure::Overloaded)) => None,
-        Err(failure) => {
-            *check.last_failure.locked() = Some(failure);
-            Some(false)
-        }
-    }
-}
-
-/// Probes one address.
-async fn probe_address(
-    check: &Check,
-    address: SocketAddr,
-    pool: &Rc<Pool>,
-    clock: Clock,
-) -> Result<(), ProbeFailure> {
-    let endpoint = &check.endpoint;
-    let progress = Progress::new(clock, Instant::now().into());
-    match &check.health.probe {
-        Probe::Tcp => Ok(pool.reach(endpoint, Some(address)).await.map(drop)?),
-        Probe::Http(path) => {
-            let request = request(check, Method::GET, path).header(ACCEPT, "*/*");
-            let request = request.body(RequestBody::empty(&progress));
-            let (status, _) = send(endpoint, address, request, pool).await?;
-            if (200..400).contains(&status.as_u16()) {
-                Ok(())
-            } else {
-                Err(ProbeFailure::Status(status))
-            }
-        }
-        Probe::Grpc(service) => {
-            let body = grpc_health::question(service);
-            let request = request(check, Method::POST, grpc_health::METHOD)
-                .header(CONTENT_TYPE, "application/grpc")
-                .header(TE, "trailers")
-                .body(RequestBody::own(body, &progress));
-            let (status, lease) = send(endpoint, address, request, pool).await?;
-            if status != StatusCode::OK {
-                return Err(ProbeFailure::Status(status));
-            }
-            if is_serving(lease).await == Some(true) {
-                Ok(())
-            } else {
-                Err(ProbeFailure::NotServing)
-            }
-        }
-    }
-}
-
-fn request(check: &Check, method: Method, path: &str) -> http::request::Builder {
-    let agent = concat!("tradewind/", env!("CARGO_PKG_VERSION"), " (health check)");
-    let authority = check.health.host.clone().unwrap_or_else(|| check.endpoint.authority());
-    Request::builder().method(method).uri(path).header(HOST, authority).header(USER_AGENT, agent)
-}
-
-/// Sends a request; returns the response's status, and its body with the lease. An invalid request
-/// is an internal error, since rules are validated.
-async fn send(
-    endpoint: &Endpoint,
-    address: SocketAddr,
-    request: http::Result<Request<RequestBody>>,
-    pool: &Rc<Pool>,
-) -> Result<(StatusCode, Lease), Failure> {
-    let mut request = request.map_err(|_| Failure::Internal)?;
-    let mut lease = pool.open_apart(endpoint, address).await?;
-    if lease.is_http2() {
-        // The request sets TE itself.
-        http2::rewrite(&mut request, &HeaderMap::new(), endpoint.address.scheme);
-        lease.begin_http2(request);
-    } else {
-        let (parts, body) = request.into_parts();
-        let announced = BodyFraming::of(&body, &parts.headers, HeaderPresence::of(&parts.headers));
-        let head = |out: &mut Vec<u8>| {
-            request::line(&parts.method, &parts.uri, out);
-            request::fields(&parts.headers, out);
-        };
-        lease.begin_http1(head, false, announced, body);
-    }
-    let response = poll_fn(|cx| lease.poll_head(cx)).await;
-    let response = response.map_err(|_| Failure::ConnectionEnded)?;
-    Ok((response.status(), lease))
-}
-
-/// Whether a gRPC response is successful and reports SERVING; `None` where it is incomplete.
-async fn is_serving(mut lease: Lease) -> Option<bool> {
-    let (mut message, mut trailers) = (Vec::new(), HeaderMap::new());
-    while let Some(frame) = poll_fn(|cx| lease.poll_frame(cx)).await {
-        match frame.ok()?.into_data() {
-            Ok(data) if message.len() + data.len() > grpc_health::MOST_BYTES => return None,
-            Ok(data) => message.extend_from_slice(&data),
-            Err(frame) => trailers = frame.into_trailers().unwrap_or_default(),
-        }
-    }
-    let ok = trailers.get("grpc-status").is_some_and(|status| status == "0");
-    Some(ok && grpc_health::is_serving(&message))
-}
-
-/// Time between two sweeps of a relay's routes.
+/// Time between the first probes of checks that begin together, and for all of them.
+const START_GAP: Duration = Duration::from_millis(1);
+const MAX_START_DELAY: Duration = Duration::from_secs(1);
+/// How long a starting node waits for the watched names.
+const FIRST_NAMES: Duration = Duration::from_secs(1);
+/// Changes of names within this time are applied together.
+const NAMES_PAUSE: Duration = Duration::from_millis(20);
+/// Time between two sweeps of a relay's routes, and of the watched names.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between measurements of targets without traffic.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(30);

@@ -140,7 +140,9 @@ impl Region {
         let mut checks = self.checks.borrow_mut();
         checks.retain(|check| check.strong_count() > 0);
         let intervals = checks.iter().filter_map(Weak::upgrade).map(|check| {
-            let reported = reports.iter().map(|(relay, report)| (relay, report.fails(check.id)));
+            let hosts = check.hosts();
+            let fails = |report: &HealthReport| hosts.iter().any(|host| report.fails(host.id));
+            let reported = reports.iter().map(|(relay, report)| (relay, fails(report)));
             check.follow_relays(now, |verdicts| {
                 verdicts.reported(reported, now);
                 unsupported.iter().for_each(|relay| verdicts.unreported_by(relay, now));

@@ -9,6 +9,8 @@ use tradewind_model::rule::balance::{RegionName, RegionPreference, Sticky};
 use tradewind_routing::balance::levels::{LeftOut, Level, Levels};
 use tradewind_routing::balance::sticky::{CookieKey, CookieValues};
 
+use crate::upstream::endpoint::Endpoint;
+
 /// The levels and the sticky cookie of a rule.
 #[derive(Debug)]
 pub(crate) struct RuleSteering {
@@ -28,8 +30,9 @@ pub(crate) struct StickyCookie {
 }
 
 impl RuleSteering {
-    /// For the nodes of a region. None for a rule without any of these settings.
-    pub(super) fn of(rule: &Rule, region: &str, key: &CookieKey) -> Option<RuleSteering> {
+    /// For the nodes of a region, as yet without the values of its cookie. None for a rule without any of
+    /// these settings.
+    pub(super) fn of(rule: &Rule, region: &str) -> Option<RuleSteering> {
         let has_ranks = rule.targets().iter().any(|target| target.priority > 0 || target.leaving);
         if rule.balance_options.is_none() && !has_ranks {
             return None;
@@ -37,7 +40,7 @@ impl RuleSteering {
         let placed = Level::of_targets(rule, region);
         let sticky = rule.sticky().map(|settings| StickyCookie {
             settings: settings.clone(),
-            values: ArcSwap::from_pointee(cookie_values(rule, key)),
+            values: ArcSwap::from_pointee(CookieValues::new(&CookieKey::of(None), [].iter())),
         });
         Some(RuleSteering { levels: Levels::compile(rule, &placed), placed: placed.into(), sticky })
     }
@@ -49,9 +52,14 @@ impl RuleSteering {
 }
 
 impl StickyCookie {
-    /// Makes the values of its rule with another key.
-    pub(super) fn set_key(&self, rule: &Rule, key: &CookieKey) {
-        self.values.store(Arc::new(cookie_values(rule, key)));
+    /// Makes the values for the targets of its rule.
+    pub(super) fn set_values<'e>(
+        &self,
+        targets: impl Iterator<Item = &'e Endpoint>,
+        key: &CookieKey,
+    ) {
+        let targets = targets.map(|endpoint| (&*endpoint.address, endpoint.ip()));
+        self.values.store(Arc::new(CookieValues::of_replicas(key, targets)));
     }
 }
 
@@ -63,8 +71,4 @@ pub(super) fn is_used_from_elsewhere(entries: &[RegionPreference], region: &str)
         RegionName::Named(named) => named.eq_ignore_ascii_case(region),
     };
     entries.iter().any(|entry| entry.steps.iter().flatten().any(names_it))
-}
-
-fn cookie_values(rule: &Rule, key: &CookieKey) -> CookieValues {
-    CookieValues::new(key, rule.targets().iter().map(|target| &target.address))
 }

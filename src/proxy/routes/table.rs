@@ -1,14 +1,18 @@
 //! The routing table: an immutable snapshot for the traffic threads, and the state from which the
 //! control side builds the next one.
 //!
-//! A change costs O(changed rules). The state of a target is kept by its address and TLS server
+//! A change costs O(changed rules). The state of a target is kept by its address, replica and TLS server
 //! name: results for one name say nothing about another. It is kept when rules change, and dropped
 //! with the last rule that has the target.
 
+mod names;
 mod pools;
+mod readings;
+mod targets;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
@@ -16,23 +20,18 @@ use std::time::Instant;
 use arc_swap::ArcSwap;
 use tokio::sync::Notify;
 use tradewind_model::ids::{ClusterId, RuleId, Version};
-use tradewind_model::moment::{Moment, WallTime};
-use tradewind_model::reports::latency::{AddressLatency, LatencyInfoRow};
+use tradewind_model::moment::WallTime;
 use tradewind_model::reports::outcome_counts::Observed;
-use tradewind_model::rule::target_trust::TargetTrust;
-use tradewind_model::rule::{Alternative, Rule, Target, TargetAddress};
+use tradewind_model::rule::{Alternative, Rule};
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
-use tradewind_routing::balance::handicap::Handicap;
-use tradewind_routing::balance::prior::Prior;
 use tradewind_routing::balance::sticky::CookieKey;
-use tradewind_routing::balance::{Standing, TargetCell, hash, levels, sets};
 use tradewind_routing::matching::expression::RegexRefused;
 use tradewind_routing::matching::table::{Route, Table};
 
+use self::names::NameState;
 use self::pools::PoolState;
 use crate::routes::active::{
-    ActiveRoute, ActiveRule, RouteTargets, RouteTraffic, RuleStats, TargetList, TargetState,
-    Upstream, Upstreams,
+    ActiveRoute, ActiveRule, RouteTraffic, RuleStats, TargetState, Upstreams,
 };
 use crate::routes::auth_sources::AuthSources;
 use crate::routes::checks::{Check, Checks, Pending};
@@ -42,8 +41,7 @@ use crate::routes::protection::{Protection, RejectedVersion};
 use crate::routes::readiness_state::Readiness;
 use crate::routes::relay_routes::RelayRoutes;
 use crate::routes::sites::Routes;
-use crate::routes::steering::{RuleSteering, is_used_from_elsewhere};
-use crate::upstream::endpoint::Endpoint;
+use crate::upstream::endpoint::TargetKey;
 
 /// A rule to be activated, replaced or removed.
 pub struct RouteChange {
@@ -60,6 +58,7 @@ pub struct RoutesState {
     protection: Protection,
     former: FormerRulesState,
     pools: PoolState,
+    names: NameState,
     targets: BTreeMap<TargetKey, Weak<TargetState>>,
     policies: RecentPolicies,
     checks: Checks,
@@ -67,6 +66,8 @@ pub struct RoutesState {
     /// Targets at which unused ones are removed: amortised O(1) per change.
     sweep_at: usize,
     published: Arc<ArcSwap<Routes>>,
+    /// Whether rules have changed since then. The change may be incomplete until it is published.
+    is_changing: AtomicBool,
     metrics: Arc<RequestMetrics>,
     /// The region of this node.
     region: Arc<str>,
@@ -77,9 +78,6 @@ pub struct RoutesState {
     cluster: Option<ClusterId>,
     cookie_key: CookieKey,
 }
-
-/// An address, the TLS server name, whether the target is limited to HTTP/1.1, and its trusted CAs.
-type TargetKey = (Arc<TargetAddress>, Option<Arc<str>>, bool, Option<TargetTrust>);
 
 impl RoutesState {
     pub fn new(metrics: Arc<RequestMetrics>) -> RoutesState {
@@ -104,6 +102,8 @@ impl RoutesState {
             protection,
             former,
             pools: PoolState::default(),
+            names: NameState::default(),
+            is_changing: AtomicBool::new(false),
             metrics,
             region: Arc::default(),
             relay_routes: None,
@@ -128,7 +128,8 @@ impl RoutesState {
         self.cookie_key = CookieKey::of(cluster);
         for route in self.table.routes() {
             if let Some(sticky) = route.payload.upstreams.sticky() {
-                sticky.set_key(route.joined(), &self.cookie_key);
+                let targets = route.payload.upstreams.iter().map(|it| &it.known.endpoint);
+                sticky.set_values(targets, &self.cookie_key);
             }
         }
     }
@@ -163,6 +164,7 @@ impl RoutesState {
     /// Changes the next snapshot; returns the rules that could not be activated, with the reasons.
     /// Their last versions stay active.
     pub fn apply(&mut self, mut changes: Vec<RouteChange>) -> Vec<(RuleId, String)> {
+        self.is_changing.store(true, Relaxed);
         self.pools.take_pools(&mut changes);
         let mut rejected = Vec::new();
         for change in changes {
@@ -171,6 +173,7 @@ impl RoutesState {
                     if let Some(removed) = self.table.remove(&change.id) {
                         self.former.replaced(&removed, has_requests(&removed), None);
                         self.protection.set_active(&change.id, None);
+                        self.names.remove_active(&change.id);
                         self.metrics.forget(&change.id);
                         if let Some(relay_routes) = &self.relay_routes {
                             relay_routes.set_active(&change.id, None, Instant::now());
@@ -192,6 +195,7 @@ impl RoutesState {
         self.join_changed_pools();
         if self.targets.len() >= self.sweep_at {
             self.targets.retain(|_, known| known.strong_count() > 0);
+            self.names.sweep();
             self.sweep_at = SWEEP_MIN.max(self.targets.len() * 2);
         }
         rejected
@@ -201,7 +205,7 @@ impl RoutesState {
     /// have only targets of its region, and take no requests of its own clients.
     pub fn set_other_versions(&mut self, id: &RuleId, version: Option<Version>, rules: &[Rule]) {
         let Some(relay_routes) = self.relay_routes() else { return };
-        let rules = self.pools.set_relayed(id, version, rules, &self.region);
+        let joined = self.pools.set_relayed(id, version, rules, &self.region);
         let route = |rule: &Rule| {
             // The sender has matched and filtered the request: a relay needs no expressions or keys.
             let alternatives = vec![Alternative::default()];
@@ -212,7 +216,9 @@ impl RoutesState {
             let payload = ActiveRule { upstreams, stats, policy, version };
             Route::compile(id.clone(), bare, WallTime(0), |_| payload).ok().map(Arc::new)
         };
-        relay_routes.set_others(id, rules.iter().filter_map(route).collect(), Instant::now());
+        let routes: Vec<_> = joined.iter().filter_map(route).collect();
+        self.names.set_relayed(id, &routes, || (version, rules.to_vec()));
+        relay_routes.set_others(id, routes, Instant::now());
     }
 
     /// Records in the next snapshot that the newest version of a rule is rejected, so that the requests
@@ -237,15 +243,19 @@ impl RoutesState {
 
     /// Publishes the snapshot to the traffic threads: one swap.
     pub fn publish(&self) {
+        self.is_changing.store(false, Relaxed);
+        self.published.store(Arc::new(self.snapshot()));
+    }
+
+    fn snapshot(&self) -> Routes {
         let (table, protection) = (self.table.clone(), self.protection.clone());
-        let routes = Routes::new(
+        Routes::new(
             table,
             protection,
             self.former.rules(),
             self.relay_routes(),
             self.readiness.clone(),
-        );
-        self.published.store(Arc::new(routes));
+        )
     }
 
     fn insert(
@@ -271,6 +281,7 @@ impl RoutesState {
     /// Passes a route that was put into the table to the indexes beside the table.
     fn announce(&mut self, route: &Arc<ActiveRoute>) {
         self.protection.set_active(&route.id, Some(route));
+        self.names.set_active(route);
         if let Some(relay_routes) = &self.relay_routes {
             relay_routes.set_active(&route.id, Some(route), Instant::now());
         }
@@ -291,129 +302,6 @@ impl RoutesState {
         ActiveRule { upstreams, stats, policy, version }
     }
 
-    /// The list of a rule that has all of its targets.
-    fn compile_targets(&mut self, id: &RuleId, rule: &Rule) -> TargetList {
-        let steering = RuleSteering::of(rule, &self.region, &self.cookie_key);
-        let weights = steering.as_ref().map(|it| levels::weights(rule, &it.placed));
-        // A relay also checks the targets that only other nodes use, and reports the results.
-        let serves_others = self.relay_routes.is_some()
-            && is_used_from_elsewhere(rule.region_preferences(), &self.region);
-        let sets = sets::number(rule.targets());
-        let rule_hash = hash::identity(id.as_str().as_bytes());
-        let mut upstreams = Vec::with_capacity(sets.len());
-        for (index, (target, set)) in rule.targets().iter().zip(sets).enumerate() {
-            let is_used = steering.as_ref().is_none_or(|it| it.placed[index].is_ok());
-            let is_relayed = serves_others && target.address.via.as_ref() == Some(&self.region);
-            let (known, check) = if is_used || is_relayed {
-                let known = self.known(target, TargetTrust::of(rule));
-                if !target.region.is_empty() {
-                    known.cell.set_region(hash::quick(target.region.to_lowercase().as_bytes()));
-                }
-                known.endpoint.learned.rule.store(rule_hash, Relaxed);
-                let check = self.checks.of_rule(rule, target, &known.endpoint, &known.cell);
-                (known, check)
-            } else {
-                // It is not among `targets`, so that nothing probes it or asks peers about it.
-                (new_state(target, Arc::new(target.address.clone()), None), None)
-            };
-            let weight = weights.as_ref().map_or(target.weight, |weights| weights[index]);
-            upstreams.push(Upstream { known, check, weight, set });
-        }
-        let mut addresses: Box<[_]> =
-            upstreams.iter().map(|it| it.known.endpoint.address.clone()).collect();
-        addresses.sort();
-        TargetList {
-            upstreams: upstreams.into(),
-            steering: steering.map(Box::new),
-            joined: None,
-            addresses,
-        }
-    }
-
-    fn known(&mut self, target: &Target, trust: Option<&TargetTrust>) -> Arc<TargetState> {
-        let address = Arc::new(target.address.clone());
-        let key = (address, target.server_name.clone(), target.http1_only, trust.cloned());
-        if let Some(known) = self.targets.get(&key).and_then(Weak::upgrade) {
-            known.endpoint.learned.idle_limit.state(target.idle_timeout);
-            if let Some(hint) = target.latency_hint {
-                known.cell.hint(hint);
-            }
-            return known;
-        }
-        let known = new_state(target, key.0.clone(), trust);
-        self.targets.insert(key, Arc::downgrade(&known));
-        known
-    }
-
-    /// The latency estimates of all targets, one row per address.
-    pub fn latency_rows(&self, now: Moment) -> Vec<LatencyInfoRow> {
-        let mut rows: Vec<LatencyInfoRow> = self
-            .targets
-            .iter()
-            .filter_map(|((address, ..), known)| Some((address, known.upgrade()?)))
-            .filter_map(|(address, known)| Some((address, known.cell.readings(now)?)))
-            .map(|(address, readings)| readings.row(address.to_string()))
-            .collect();
-        // For an address with several server names the one with the most samples is reported.
-        rows.dedup_by(|next, kept| {
-            let same = next.target == kept.target;
-            if same && next.samples > kept.samples {
-                std::mem::swap(next, kept);
-            }
-            same
-        });
-        rows
-    }
-
-    /// The addresses of targets, where they differ, by the target.
-    pub fn address_rows(&self, now: Moment) -> BTreeMap<String, Vec<AddressLatency>> {
-        let row = |known: Arc<TargetState>| {
-            let addresses = known.endpoint.learned.addresses.differences(now);
-            (!addresses.is_empty()).then(|| (known.endpoint.address.to_string(), addresses))
-        };
-        self.targets.values().filter_map(Weak::upgrade).filter_map(row).collect()
-    }
-
-    /// What speaks against targets, in plain words, by the target.
-    pub fn handicaps(&self, now: Moment) -> BTreeMap<String, String> {
-        let mut handicaps = BTreeMap::new();
-        self.for_each_cell(|address, cell| {
-            if let Some(handicap) = Handicap::of_target(cell, now) {
-                handicaps.insert(address.to_string(), handicap.to_string());
-            }
-        });
-        handicaps
-    }
-
-    /// The targets that are ejected for any rule, or on trial after that; in order, once per address.
-    pub fn ejected(&self, now: Moment) -> Vec<Arc<TargetAddress>> {
-        let mut ejected = BTreeSet::new();
-        self.for_each_cell(|address, cell| {
-            if matches!(cell.standing(now), Standing::Ejected | Standing::HalfOpen) {
-                ejected.insert(address.clone());
-            }
-        });
-        ejected.into_iter().collect()
-    }
-
-    /// Visits each target as all rules see it, and then as those see it that have ejected it.
-    fn for_each_cell(&self, mut visit: impl FnMut(&Arc<TargetAddress>, &TargetCell)) {
-        for known in self.targets.values().filter_map(Weak::upgrade) {
-            visit(&known.endpoint.address, &known.cell);
-        }
-        for route in self.table.routes() {
-            let cells = route.payload.cells();
-            if !cells.has_ejected() {
-                continue;
-            }
-            for Upstream { known, .. } in route.payload.upstreams.iter() {
-                if let Some(own) = cells.own(&known.cell) {
-                    visit(&known.endpoint.address, own);
-                }
-            }
-        }
-    }
-
     /// Notified of each new health check.
     pub(crate) fn checks_added(&self) -> Arc<Notify> {
         self.checks.added()
@@ -425,7 +313,7 @@ impl RoutesState {
     }
 
     /// The health checks without a result.
-    pub fn unseen_checks(&self) -> Pending {
+    pub(crate) fn unseen_checks(&self) -> Pending {
         self.checks.pending()
     }
 
@@ -434,81 +322,11 @@ impl RoutesState {
         self.checks.verdicts()
     }
 
-    /// The remaining retry budget of each rule that has used some of it recently; `limit` rules at
-    /// the most.
-    pub fn retry_budgets(&self, limit: usize, now: Moment) -> Vec<(RuleId, f64)> {
-        let left = |route: &Arc<ActiveRoute>| {
-            let policy = &route.rule.retry.budget;
-            Some((route.id.clone(), route.payload.stats.budget.remaining(policy, now)?))
-        };
-        self.table.routes().filter_map(left).take(limit).collect()
-    }
-
     /// The number of kept targets, including those that no rule has any more.
     #[cfg(test)]
     pub(crate) fn known_targets(&self) -> usize {
         self.targets.len()
     }
-
-    /// Targets without a recent sample of this node; in order, once per server name.
-    pub fn unknown_targets(&self, now: Moment) -> Vec<Arc<TargetAddress>> {
-        let unknown = |known: Arc<TargetState>| !known.cell.is_sampled(now);
-        self.targets
-            .iter()
-            .filter(|(_, known)| known.upgrade().is_some_and(unknown))
-            .map(|((address, ..), _)| address.clone())
-            .collect()
-    }
-
-    /// Targets without recent traffic; `limit` at the most.
-    pub(crate) fn unvisited(&self, limit: usize, now: Moment) -> Vec<Arc<TargetState>> {
-        let known = self.targets.values().filter_map(Weak::upgrade);
-        let is_here =
-            |known: &Arc<TargetState>| known.endpoint.address.is_reached_from(&self.region);
-        known.filter(is_here).filter(|known| known.cell.is_unvisited(now)).take(limit).collect()
-    }
-
-    /// Uses the estimates of peers for targets without samples here; returns for how many.
-    pub fn import(&self, priors: &BTreeMap<Arc<TargetAddress>, Prior>, now: Moment) -> usize {
-        let mut taken = 0;
-        if priors.is_empty() {
-            // The usual case, in which the loop over all rules is skipped.
-            return taken;
-        }
-        for route in self.table.routes() {
-            let ActiveRule { upstreams, stats, .. } = &route.payload;
-            let (mut told, mut sum) = (0u32, 0.0);
-            for Upstream { known, .. } in upstreams.iter() {
-                if let Some(prior) = priors.get(&known.endpoint.address) {
-                    taken += usize::from(known.cell.import(prior, now));
-                    (told, sum) = (told + 1, sum + prior.svc_ms);
-                }
-            }
-            if told > 0 {
-                stats.selector.import(sum / f64::from(told));
-            }
-        }
-        taken
-    }
-}
-
-/// The state of a target about which nothing has been learned.
-fn new_state(
-    target: &Target,
-    address: Arc<TargetAddress>,
-    trust: Option<&TargetTrust>,
-) -> Arc<TargetState> {
-    let text = address.to_string();
-    let mut endpoint = Endpoint::new(address, target.server_name.clone(), target.http1_only);
-    endpoint.trust = trust.cloned();
-    endpoint.learned.idle_limit.state(target.idle_timeout);
-    Arc::new(TargetState {
-        endpoint,
-        identity: hash::identity(text.as_bytes()),
-        text: text.into_boxed_str(),
-        tls_digests: Default::default(),
-        cell: TargetCell::new(target.latency_hint),
-    })
 }
 
 fn has_requests(route: &ActiveRoute) -> bool {

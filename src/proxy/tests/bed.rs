@@ -276,7 +276,7 @@ pub(super) fn forward_by(scheme: Scheme, origins: &[SocketAddr]) -> Rule {
 }
 
 /// What an origin does with a head; it returns whether the connection stays open.
-type Answering = fn(&str, &mut TcpStream) -> bool;
+pub(super) type Answering = fn(&str, &mut TcpStream) -> bool;
 
 /// An origin that tells the heads it receives, with the number of their connection.
 pub(super) struct Origin {
@@ -286,7 +286,10 @@ pub(super) struct Origin {
 
 impl Origin {
     pub(super) fn start(answer: Answering) -> Origin {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        Origin::at(TcpListener::bind("127.0.0.1:0").unwrap(), answer)
+    }
+
+    pub(super) fn at(listener: TcpListener, answer: Answering) -> Origin {
         let address = listener.local_addr().unwrap();
         let (said, heads) = channel();
         std::thread::spawn(move || {

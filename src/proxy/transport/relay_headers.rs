@@ -3,6 +3,7 @@
 //! Neither clients nor targets see them, and none of them counts that a client or a target has sent:
 //! `headers` drops those of clients, and a relay those of targets.
 
+use std::str::FromStr;
 use std::time::Duration;
 
 use http::header::{CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue};
@@ -21,6 +22,10 @@ pub(crate) const DEADLINE: HeaderName = HeaderName::from_static("tradewind-deadl
 pub(crate) const SETTINGS: HeaderName = HeaderName::from_static("tradewind-settings");
 /// `1` if the relay may send the request again after a kept connection to the target has broken.
 pub(crate) const REPEATABLE: HeaderName = HeaderName::from_static("tradewind-repeatable");
+/// In a request, the tag of the replica that the sticky cookie names. In a response, that of its sender.
+pub(crate) const REPLICA: HeaderName = HeaderName::from_static("tradewind-replica");
+/// The key by which the `hash` policy chooses among the replicas of the target.
+pub(crate) const KEY: HeaderName = HeaderName::from_static("tradewind-key");
 /// Marks a request for the relay's health report, and the response that carries the report.
 pub(crate) const HEALTH: HeaderName = HeaderName::from_static("tradewind-health");
 /// Why there is no response of the target.
@@ -76,6 +81,11 @@ pub(crate) fn is_of_relay(failure: Failure) -> bool {
             | Failure::ConnectionEnded
             | Failure::Refused
     )
+}
+
+/// The value of a field that is a decimal number.
+pub(crate) fn number<T: FromStr>(headers: &HeaderMap, name: &HeaderName) -> Option<T> {
+    headers.get(name)?.to_str().ok()?.parse().ok()
 }
 
 /// Removes all fields of this kind.

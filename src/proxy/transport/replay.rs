@@ -1,7 +1,6 @@
 //! The sent part of a request's body, kept so that it can be sent again.
 //!
-//! Only for requests that the target has not processed. The size is bounded, and nothing is copied:
-//! the pieces share the memory into which they were read.
+//! The size is bounded, and nothing is copied: the pieces share the memory into which they were read.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -6,6 +6,7 @@
 //! latest.
 
 use std::cell::RefCell;
+use std::sync::Arc;
 use std::time::Instant;
 
 use http::header::{AUTHORIZATION, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
@@ -21,7 +22,9 @@ pub(crate) struct BoundConnections(RefCell<Vec<(Endpoint, Box<Connection>)>>);
 impl BoundConnections {
     /// Whether there is a connection to this target.
     pub(crate) fn include(&self, target: &Endpoint) -> bool {
-        self.0.borrow().iter().any(|(to, _)| to == target)
+        // The endpoints for single requests share what was learned with that of their target.
+        let is_it = |to: &Endpoint| to == target || Arc::ptr_eq(&to.learned, &target.learned);
+        self.0.borrow().iter().any(|(to, _)| is_it(to))
     }
 
     /// The newest connection to this target that can be used.

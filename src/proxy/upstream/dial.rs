@@ -2,11 +2,10 @@
 //!
 //! Keeps no connections: `pool` does. `happy_eyeballs` selects one of several addresses.
 
-use std::future::{Future, Ready};
+use std::borrow::Cow;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsRawFd, RawFd};
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,17 +14,18 @@ use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tradewind_model::rule::{Scheme, TargetAddress};
 use tradewind_platform::net::tcp;
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_platform::tls::client_files::Alpn;
 
 use crate::transport::failure::Failure;
 use crate::transport::node_identity::OwnCertificate;
-use crate::upstream::addresses::Remote;
 use crate::upstream::distance::Delayed;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::happy_eyeballs;
 use crate::upstream::http1::connection::Connection;
 use crate::upstream::http2::connection::Multiplexed;
+use crate::upstream::names::Replica;
 use crate::upstream::relays::Relaying;
+use crate::upstream::remote::Remote;
 use crate::upstream::resolve::Resolver;
 use crate::upstream::stream::Stream;
 use crate::upstream::tls::{ClosingTls, TargetTls};
@@ -43,7 +43,6 @@ pub(crate) struct Dialer {
     pub(crate) descriptors: RawFd,
     /// Notified when there are none left, so that all threads close idle connections.
     pub(crate) room: Arc<Notify>,
-    pub(crate) clock: Clock,
     pub(crate) relaying: Relaying,
 }
 
@@ -59,9 +58,24 @@ pub(crate) enum Opened {
 struct Connected {
     stream: TcpStream,
     address: SocketAddr,
-    remote: Remote,
     /// The duration of connecting: one round trip.
     rtt: Duration,
+}
+
+/// An attempt to connect. If it is dropped after a while, because another address was faster or the
+/// request timed out, the next connections try its address last.
+struct Attempt<'r> {
+    replica: Option<&'r Replica>,
+    ip: IpAddr,
+    begun: Instant,
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        if let Some(replica) = self.replica.filter(|_| self.begun.elapsed() >= SLOW) {
+            replica.connected(self.ip, false);
+        }
+    }
 }
 
 impl Dialer {
@@ -72,19 +86,13 @@ impl Dialer {
         endpoint: &Endpoint,
         for_tunnel: bool,
     ) -> Result<(Opened, Duration), Failure> {
-        let addresses = self.addresses(endpoint).await?;
-        let newer = self.resolver.newer(&endpoint.address, &addresses);
-        self.open_any(endpoint, addresses, newer, for_tunnel).await
-    }
-
-    /// Opens a connection to one address of a target.
-    pub(crate) async fn open_one(
-        &self,
-        endpoint: &Endpoint,
-        address: SocketAddr,
-    ) -> Result<(Opened, Duration), Failure> {
-        let newer = None::<Pin<Box<Ready<Vec<SocketAddr>>>>>;
-        self.open_any(endpoint, vec![address], newer, false).await
+        let mut asked = Cow::Borrowed(endpoint);
+        loop {
+            match self.open_any(&asked, for_tunnel).await {
+                Err(failure) => asked = Cow::Owned(asked.after_refusal(failure).ok_or(failure)?),
+                opened => return opened,
+            }
+        }
     }
 
     /// The addresses of a target, in the order in which to try them.
@@ -94,24 +102,17 @@ impl Dialer {
             let ip = endpoint.address.literal().ok_or(Failure::NameUnknown)?;
             return Ok(vec![SocketAddr::new(ip, endpoint.address.port)]);
         }
-        let mut found = self.resolver.resolve(&endpoint.address).await?;
-        if endpoint.address.literal().is_none() {
-            let now = self.clock.now();
-            endpoint.learned.addresses.resolved(&found, now);
-            endpoint.learned.addresses.order(&mut found, now);
-        }
-        Ok(found)
+        self.resolver.resolve(endpoint).await
     }
 
-    /// Opens a connection to one of these addresses, or of those that `newer` finds.
-    async fn open_any<M: Future<Output = Vec<SocketAddr>>>(
+    /// Opens a connection to one of the endpoint's addresses.
+    async fn open_any(
         &self,
         endpoint: &Endpoint,
-        mut addresses: Vec<SocketAddr>,
-        mut newer: Option<Pin<Box<M>>>,
         for_tunnel: bool,
     ) -> Result<(Opened, Duration), Failure> {
-        let target = &endpoint.address;
+        let mut addresses = self.addresses(endpoint).await?;
+        let mut newer = self.resolver.newer(endpoint, &addresses);
         let distance = self.distance_of(endpoint);
         loop {
             // An error means that all remaining addresses have failed.
@@ -122,13 +123,13 @@ impl Dialer {
             if connected.stream.as_raw_fd() >= self.descriptors {
                 return Err(Failure::Overloaded);
             }
-            if self.resolver.refuses(&connected.stream, target.port) {
+            if self.resolver.refuses(&connected.stream, endpoint.address.port) {
                 return Err(Failure::AddressRefused);
             }
             match self.negotiate(endpoint, connected, distance, for_tunnel).await {
                 Ok(opened) => return Ok((opened, rtt)),
                 Err(failure) => {
-                    self.resolver.avoid(target, ip);
+                    endpoint.replica.iter().for_each(|replica| replica.connected(ip, false));
                     if addresses.is_empty()
                         && let Some(newer) = newer.take()
                     {
@@ -143,20 +144,12 @@ impl Dialer {
         }
     }
 
-    /// Measures the round trip to the target, or to one of its addresses, with a connection that is
-    /// closed at once.
-    pub(crate) async fn reach(
-        &self,
-        endpoint: &Endpoint,
-        address: Option<SocketAddr>,
-    ) -> Result<Duration, Failure> {
+    /// Measures the round trip to the target with a connection that is closed at once.
+    pub(crate) async fn reach(&self, endpoint: &Endpoint) -> Result<Duration, Failure> {
         let distance = self.distance_of(endpoint);
         let connect = |address| self.connect(endpoint, address, distance);
-        if let Some(address) = address {
-            return connect(address).await.map(|connected| connected.rtt);
-        }
         let mut addresses = self.addresses(endpoint).await?;
-        let mut newer = self.resolver.newer(&endpoint.address, &addresses);
+        let mut newer = self.resolver.newer(endpoint, &addresses);
         let connected = happy_eyeballs::first(&mut addresses, &mut newer, connect).await;
         let connected = connected.map_err(|failure| failure.unwrap_or(Failure::NameUnknown))?;
         Ok(connected.rtt)
@@ -172,29 +165,17 @@ impl Dialer {
             // Another machine may have the address in this region.
             return Err(Failure::AddressRefused);
         }
-        let attempt = self.resolver.attempt(&endpoint.address, address.ip());
-        let begun = Instant::now();
+        let (ip, begun) = (address.ip(), Instant::now());
+        let mut attempt = Attempt { replica: endpoint.replica.as_deref(), ip, begun };
         if let Some(delay) = distance {
             // The TCP handshake takes a round trip.
             tokio::time::sleep(delay * 2).await;
         }
-        match TcpStream::connect(address).await {
-            Ok(stream) => {
-                let (mut remote, rtt) = (attempt.succeeds(), begun.elapsed());
-                remote.known = endpoint.learned.addresses.find(address.ip());
-                remote.is_relay = endpoint.is_relay;
-                Ok(Connected { stream, address, remote, rtt })
-            }
-            Err(error) => {
-                let failure = connect_failure(&error);
-                if failure == Failure::Overloaded {
-                    attempt.cancel();
-                } else {
-                    attempt.fails();
-                }
-                Err(failure)
-            }
+        let result = TcpStream::connect(address).await.map_err(|error| connect_failure(&error));
+        if let Some(replica) = attempt.replica.take() {
+            replica.connected(ip, result.is_ok());
         }
+        Ok(Connected { stream: result?, address, rtt: begun.elapsed() })
     }
 
     fn distance_of(&self, endpoint: &Endpoint) -> Option<Duration> {
@@ -210,7 +191,10 @@ impl Dialer {
         distance: Option<Duration>,
         for_tunnel: bool,
     ) -> Result<Opened, Failure> {
-        let Connected { stream, mut remote, rtt, .. } = connected;
+        let Connected { stream, address, rtt } = connected;
+        let is_other = endpoint.ip().is_some_and(|own| own != address.ip());
+        let stands_in = endpoint.replica.clone().zip(is_other.then_some(address.ip()));
+        let mut remote = Remote { stands_in, is_relay: endpoint.is_relay, own_certificate: None };
         // Without the option requests are slower, not wrong.
         let _ = stream.set_nodelay(true);
         tcp::enable_keep_alive(&stream);
@@ -228,9 +212,13 @@ impl Dialer {
                 (stream, !for_tunnel)
             }
             Scheme::Https => {
+                let alpn = match (for_tunnel || endpoint.http1_only, endpoint.http2_only) {
+                    (true, _) => Alpn::Http1,
+                    (false, true) => Alpn::Http2,
+                    (false, false) => Alpn::Any,
+                };
                 // Boxed: the state of a TLS handshake is large, and plain targets do not need it.
-                let http1_only = for_tunnel || endpoint.http1_only;
-                let handshake = self.tls.connect(stream, endpoint, http1_only);
+                let handshake = self.tls.connect(stream, endpoint, alpn);
                 let (stream, http2) =
                     Box::pin(handshake).await.map_err(|failure| match failure {
                         // The rule demands HTTP/1.1 of this target.
@@ -255,3 +243,6 @@ fn connect_failure(error: &io::Error) -> Failure {
     let local = Errno::from_io_error(error).is_some_and(|errno| LOCAL.contains(&errno));
     if local { Failure::Overloaded } else { Failure::ConnectRefused }
 }
+
+/// An attempt that is dropped after this time counts as failed: a round trip is usually shorter.
+const SLOW: Duration = Duration::from_millis(100);

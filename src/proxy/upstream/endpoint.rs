@@ -1,17 +1,19 @@
-//! The destination of a connection: a target's address and TLS server name.
+//! The destination of a connection: a target's address, one of its replicas, and the terms of TLS.
 
 use std::collections::HashMap;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
-use std::net::SocketAddr;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher, RandomState};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
+use rustls::pki_types::DnsName;
 use tradewind_model::rule::target_trust::TargetTrust;
-use tradewind_model::rule::{Scheme, TargetAddress};
+use tradewind_model::rule::{NAME_OF_HOST, Scheme, TargetAddress};
 
+use crate::transport::failure::Failure;
 use crate::upstream::idle_limit::IdleLimit;
-use crate::upstream::known_addresses::KnownAddresses;
+use crate::upstream::names::Replica;
 use crate::upstream::relay_outcome::RelayOutcome;
 use crate::upstream::round_trips::RoundTrips;
 use crate::upstream::seen_certificates::SeenCertificates;
@@ -19,14 +21,19 @@ use crate::upstream::seen_certificates::SeenCertificates;
 /// The destination of a connection. Connections to equal endpoints are interchangeable.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
-    /// The hash of the arguments of `new`, computed once instead of twice per request. Endpoints
-    /// come from rules, so that clients cannot cause collisions.
+    /// Computed once instead of twice per request. Clients cannot cause collisions.
     hash: u64,
     pub address: Arc<TargetAddress>,
+    /// Present if the address has a host name.
+    pub(crate) replica: Option<Arc<Replica>>,
     /// The TLS server name, if it differs from the address's host.
     pub(crate) server_name: Option<Arc<str>>,
     /// Whether TLS offers only HTTP/1.1.
     pub(crate) http1_only: bool,
+    /// Whether TLS offers only HTTP/2.
+    pub(super) http2_only: bool,
+    /// Whether the server name comes from the `Host` of a request.
+    pub(super) is_named_by_host: bool,
     /// None if the CAs of the node apply.
     pub(crate) trust: Option<TargetTrust>,
     /// Whether it is a node that passes requests on to targets of its region.
@@ -38,7 +45,6 @@ pub struct Endpoint {
 /// What was learned of a target from its connections; shared by all traffic threads.
 #[derive(Debug, Default)]
 pub struct Learned {
-    pub(crate) addresses: KnownAddresses,
     pub(crate) idle_limit: IdleLimit,
     /// The hash of the id of the rule to which the target's idle connections are attributed: the
     /// last one that was activated with it.
@@ -76,6 +82,11 @@ impl BehindRelay {
     }
 }
 
+/// What tells the targets of rules apart: the address, the TLS server name, whether the target is limited
+/// to HTTP/1.1, its trusted CAs, and the replica.
+pub(crate) type TargetKey =
+    (Arc<TargetAddress>, Option<Arc<str>>, bool, Option<TargetTrust>, Option<IpAddr>);
+
 /// Uses a hash that was computed before.
 #[derive(Default)]
 pub(super) struct Precomputed(u64);
@@ -90,9 +101,92 @@ impl Endpoint {
         http1_only: bool,
     ) -> Endpoint {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
-        let hash = hasher.hash_one((&address, &server_name, http1_only));
-        let (is_relay, learned) = (false, Arc::default());
-        Endpoint { hash, address, server_name, http1_only, trust: None, is_relay, learned }
+        Endpoint {
+            hash: hasher.hash_one((&address, &server_name, http1_only)),
+            address,
+            replica: None,
+            server_name,
+            http1_only,
+            http2_only: false,
+            is_named_by_host: false,
+            trust: None,
+            is_relay: false,
+            learned: Arc::default(),
+        }
+    }
+
+    /// With a name of its own, unless the host is an IP address.
+    #[cfg(test)]
+    pub(crate) fn for_test(scheme: Scheme, host: &str, port: u16) -> Endpoint {
+        let address = Arc::new(TargetAddress { scheme, host: host.to_owned(), port, via: None });
+        let name = crate::upstream::names::Name::new((host.into(), port), Arc::default());
+        let replica = address.literal().is_none().then(|| Replica::new(name, None));
+        Endpoint::new(address, None, false).at(replica)
+    }
+
+    /// The same at this replica.
+    pub(crate) fn at(mut self, replica: Option<Arc<Replica>>) -> Endpoint {
+        self.replica = replica;
+        self.hash ^= self.ip().map_or(0, keyed_hash);
+        self
+    }
+
+    /// The endpoint for a request with this host, if that differs. gRPC needs HTTP/2, which a server may
+    /// not prefer. A server with several sites needs the name of the site, which an IP address does not give.
+    pub(crate) fn for_request(&self, host: Option<&str>, is_grpc: bool) -> Option<Box<Endpoint>> {
+        if self.address.scheme != Scheme::Https || self.is_relay {
+            return None;
+        }
+        let needs_name = match self.server_name.as_deref() {
+            Some(name) => name == NAME_OF_HOST,
+            None => self.trust == Some(TargetTrust::Any) && self.replica.is_none(),
+        };
+        let is_name = |host: &&str| needs_name && DnsName::try_from(*host).is_ok();
+        let name = host.filter(is_name).map(|it| it.trim_end_matches('.').to_ascii_lowercase());
+        let http2_only = is_grpc && !self.http1_only;
+        (http2_only || name.is_some()).then(|| {
+            Box::new(Endpoint {
+                hash: self.hash ^ name.as_ref().map_or(0, keyed_hash) ^ u64::from(http2_only),
+                http2_only,
+                is_named_by_host: name.is_some(),
+                server_name: name.map(Arc::from).or_else(|| self.server_name.clone()),
+                ..self.clone()
+            })
+        })
+    }
+
+    /// What to ask for if the handshake has failed in this way: the target may refuse what `for_request`
+    /// has added.
+    pub(super) fn after_refusal(&self, failure: Failure) -> Option<Endpoint> {
+        match failure {
+            Failure::TlsFailed | Failure::TlsCertificate if self.is_named_by_host => {
+                Some(Endpoint { server_name: None, is_named_by_host: false, ..self.clone() })
+            }
+            Failure::TlsFailed | Failure::NoUpgrade if self.http2_only => {
+                Some(Endpoint { http2_only: false, ..self.clone() })
+            }
+            _ => None,
+        }
+    }
+
+    pub(crate) fn key(&self) -> TargetKey {
+        let Endpoint { address, server_name, http1_only, trust, .. } = self;
+        (address.clone(), server_name.clone(), *http1_only, trust.clone(), self.ip())
+    }
+
+    /// The address of its replica.
+    pub(crate) fn ip(&self) -> Option<IpAddr> {
+        self.replica.as_ref()?.ip
+    }
+
+    /// False for a replica that its name no longer has.
+    pub(crate) fn is_current(&self) -> bool {
+        self.replica.as_deref().is_none_or(Replica::is_current)
+    }
+
+    /// How many endpoints its target stands for at present.
+    pub(crate) fn replica_count(&self) -> usize {
+        self.replica.as_ref().map_or(1, |replica| replica.name.replicas().len().max(1))
     }
 
     /// A relay of this region.
@@ -124,7 +218,7 @@ impl Endpoint {
     /// The Host for requests without one. It contains the TLS server name: the target may refuse
     /// another host (RFC 9110, section 7.4).
     pub(crate) fn authority(&self) -> String {
-        match &self.server_name {
+        match self.fixed_name() {
             Some(name) => format!("{name}:{}", self.address.port),
             None => self.address.authority(),
         }
@@ -132,14 +226,25 @@ impl Endpoint {
 
     /// The name that the target's certificate must cover.
     pub(crate) fn name(&self) -> &str {
-        self.server_name.as_deref().unwrap_or(&self.address.host)
+        self.fixed_name().unwrap_or(&self.address.host)
     }
+
+    fn fixed_name(&self) -> Option<&str> {
+        self.server_name.as_deref().filter(|name| *name != NAME_OF_HOST)
+    }
+}
+
+/// A hash of what comes from clients or from DNS.
+fn keyed_hash(value: impl Hash) -> u64 {
+    static KEYS: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    KEYS.hash_one(value)
 }
 
 impl PartialEq for Endpoint {
     fn eq(&self, other: &Endpoint) -> bool {
-        (self.hash, self.http1_only, self.is_relay)
-            == (other.hash, other.http1_only, other.is_relay)
+        (self.hash, self.http1_only, self.http2_only, self.is_relay)
+            == (other.hash, other.http1_only, other.http2_only, other.is_relay)
+            && self.ip() == other.ip()
             && self.address == other.address
             && self.server_name == other.server_name
             && self.trust == other.trust

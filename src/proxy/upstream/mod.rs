@@ -1,7 +1,6 @@
 //! Connections to targets: DNS, TCP, TLS, the connection pool, and the client side of HTTP/1.1 and
 //! HTTP/2.
 
-pub(crate) mod addresses;
 pub(crate) mod connection_auth;
 pub mod dial;
 pub mod distance;
@@ -12,13 +11,14 @@ pub(crate) mod http2;
 pub mod idle_budget;
 mod idle_connection;
 pub(crate) mod idle_limit;
-pub(crate) mod known_addresses;
+pub(crate) mod names;
 pub mod parents;
 pub(crate) mod pool;
 pub(crate) mod relay_outcome;
 pub mod relay_probe;
 mod relay_stream;
 pub mod relays;
+pub(crate) mod remote;
 pub mod resolve;
 pub(crate) mod round_trips;
 pub(crate) mod seen_certificates;

@@ -3,8 +3,7 @@
 //! Threads share no connections. Those that a client may be authenticated on are in `connection_auth`.
 //! Invariants: an HTTP/1.1 connection with unread or unsent bytes is never reused; idle
 //! connections stay within the `idle_budget`, none longer than `IDLE_AGE` or than the target
-//! announces; no request uses a connection to an address that the target's name no longer has
-//! (`addresses`). An HTTP/2 connection carries as many exchanges as the target allows. Only one is
+//! announces. An HTTP/2 connection carries as many exchanges as the target allows. Only one is
 //! opened at a time, so that a burst does not open one per request. Connections to relays are
 //! opened in `background`.
 
@@ -31,7 +30,6 @@ use crate::transport::body::{BodyTimeouts, RequestBody};
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::failure::Failure;
 use crate::transport::header_presence::HeaderPresence;
-use crate::upstream::addresses::Remote;
 use crate::upstream::connection_auth::BoundConnections;
 use crate::upstream::dial::{Dialer, Opened};
 use crate::upstream::endpoint::ByEndpoint;
@@ -42,7 +40,6 @@ use crate::upstream::http1::upload::Upload;
 use crate::upstream::http2::connection::{Exchange, Multiplexed};
 use crate::upstream::idle_budget::IdleBudget;
 use crate::upstream::idle_connection::IdleConnection;
-use crate::upstream::known_addresses::KnownAddress;
 use crate::upstream::stream::Stream;
 
 /// The connections of a traffic thread to its targets.
@@ -118,7 +115,7 @@ impl Pool {
         }
         // If the newest is not safe, none is: those before it have been idle for longer.
         while let Some(mut idle) = kept.pop_if(|idle| idle.is_safe(limit, repeatable, now)) {
-            if !self.avoids(to, &idle.connection.remote) && idle.check(limit, now) {
+            if idle.check(limit, now) {
                 let idle_time = idle.idle_time(now);
                 let mut lease = self.lease(Carrier::Http1(idle.connection), true, to);
                 lease.idle = idle_time;
@@ -184,6 +181,9 @@ impl Pool {
         for_tunnel: bool,
     ) -> Result<(Lease, Option<Duration>), Failure> {
         let (opened, rtt) = self.dial(to, for_tunnel).await?;
+        if to.is_named_by_host {
+            self.make_room_for_name(to);
+        }
         let carrier = match opened {
             Opened::Http1(connection) => {
                 if to.may_be_shared(for_tunnel) {
@@ -199,14 +199,10 @@ impl Pool {
         Ok((lease, Some(rtt)))
     }
 
-    /// Opens a connection to this address of the target for a health check, independent of pooled
-    /// ones: their faults say nothing about the target.
-    pub(crate) async fn open_apart(
-        self: &Rc<Self>,
-        to: &Endpoint,
-        address: SocketAddr,
-    ) -> Result<Lease, Failure> {
-        let (opened, _) = self.dialer.open_one(to, address).await?;
+    /// Opens a connection for a health check, independent of pooled ones: their faults say nothing
+    /// about the target.
+    pub(crate) async fn open_apart(self: &Rc<Self>, to: &Endpoint) -> Result<Lease, Failure> {
+        let (opened, _) = self.dialer.open(to, false).await?;
         Ok(self.lease(Carrier::apart(opened), false, to))
     }
 
@@ -233,14 +229,9 @@ impl Pool {
         self.idle.take().into_values().any(|idle| !idle.is_empty())
     }
 
-    /// Measures the round trip to the target with a connection that is closed at once; to one of its
-    /// addresses, if that is given.
-    pub(crate) async fn reach(
-        &self,
-        to: &Endpoint,
-        address: Option<SocketAddr>,
-    ) -> Result<Duration, Failure> {
-        self.dialer.reach(to, address).await
+    /// Measures the round trip to the target with a connection that is closed at once.
+    pub(crate) async fn reach(&self, to: &Endpoint) -> Result<Duration, Failure> {
+        self.dialer.reach(to).await
     }
 
     /// Waits until no other request opens a connection to the target; `None` where it speaks
@@ -253,12 +244,6 @@ impl Pool {
         let opening = self.shared.borrow_mut().entry(to.clone()).or_default().opening.clone();
         let held = opening.lock_owned().await;
         Some(held).filter(|_| !speaks_http1())
-    }
-
-    /// Whether requests avoid the address of a connection: it fails, and another one does not.
-    fn avoids(&self, to: &Endpoint, remote: &Remote) -> bool {
-        let failed = remote.known.as_ref().filter(|known| known.has_failed());
-        failed.is_some_and(|known| to.learned.addresses.leave_out(known, self.dialer.clock.now()))
     }
 
     fn share(&self, to: &Endpoint, mut connection: Multiplexed) -> Rc<Multiplexed> {
@@ -277,8 +262,7 @@ impl Pool {
 
     fn with_capacity(&self, to: &Endpoint) -> Option<Rc<Multiplexed>> {
         let shared = self.shared.borrow();
-        let serves = |it: &&Rc<Multiplexed>| it.has_capacity() && !self.avoids(to, &it.remote);
-        shared.get(to)?.connections.iter().rev().find(serves).cloned()
+        shared.get(to)?.connections.iter().rev().find(|it| it.has_capacity()).cloned()
     }
 
     /// The same; waits for the settings of a new connection, which say how many exchanges it
@@ -299,8 +283,7 @@ impl Pool {
     /// a limit of one exchange, or if the settings did not arrive for long.
     fn without_settings(&self, to: &Endpoint) -> Option<Rc<Multiplexed>> {
         let shared = self.shared.borrow();
-        let serves = |it: &&Rc<Multiplexed>| it.is_good() && !self.avoids(to, &it.remote);
-        let good = shared.get(to)?.connections.iter().filter(serves);
+        let good = shared.get(to)?.connections.iter().filter(|it| it.is_good());
         let mut newest = None;
         for connection in good {
             match connection.max_streams() {
@@ -372,15 +355,6 @@ impl Lease {
     /// Whether the exchange uses HTTP/2.
     pub(crate) fn is_http2(&self) -> bool {
         matches!(self.carrier, Carrier::Http2(_))
-    }
-
-    /// The address that the connection uses, where the target has a name.
-    pub(crate) fn address(&self) -> Option<&Arc<KnownAddress>> {
-        match &self.carrier {
-            Carrier::Http1(connection) => connection.remote.known.as_ref(),
-            Carrier::Http2(exchange) => exchange.connection.remote.known.as_ref(),
-            Carrier::Uploading(_) | Carrier::Over => None,
-        }
     }
 
     /// Begins an exchange over HTTP/1.1. `head` writes the request head without framing fields and

@@ -1,30 +1,27 @@
 //! Resolves the host names of targets to addresses that the address policy allows.
 //!
 //! The policy is applied after resolution, so that it holds for names as for IP literals.
-//! `addresses` keeps the responses of each name, and which of its addresses are in use.
+//! `names` keeps the responses.
 
-use std::cell::RefCell;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::net::TcpStream;
-use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 use tradewind_model::network::Network;
-use tradewind_model::rule::TargetAddress;
 use tradewind_platform::dns;
 use tradewind_platform::http_client::dialer::AddressFilter;
 use tradewind_rules::wire::schema::target_url::never_a_target;
 
 use crate::transport::failure::Failure;
-use crate::upstream::addresses::{Addresses, Remote};
+use crate::upstream::endpoint::Endpoint;
+use crate::upstream::names::Name;
 
 /// The addresses to which a node may connect.
 #[derive(Clone, Debug, Default)]
@@ -43,51 +40,14 @@ pub struct AddressPolicy {
 /// Addresses on the loopback that the operator has named as targets.
 pub type LocalTargets = Arc<ArcSwap<BTreeSet<SocketAddr>>>;
 
-/// The host names of a traffic thread, cached for a short time. There is at most one query per name
-/// at a time.
+/// Sends the queries of one thread. A name has at most one query at a time, in all threads.
 pub(crate) struct Resolver {
     policy: Arc<AddressPolicy>,
-    names: Rc<RefCell<HashMap<String, Name>>>,
     query: Query,
-}
-
-/// The state of a host name.
-struct Name {
-    addresses: Addresses,
-    /// The query in progress.
-    query: Option<PendingQuery>,
-}
-
-/// An attempt to connect. If it is dropped after a while without a result, the address is tried
-/// last by the next connections.
-pub(crate) struct Attempt<'r> {
-    resolver: &'r Resolver,
-    target: &'r TargetAddress,
-    ip: IpAddr,
-    begun: Instant,
-    /// Whether a drop counts as a failure of the address.
-    counts: bool,
-}
-
-/// A DNS query in progress.
-#[derive(Clone)]
-struct PendingQuery {
-    since: Instant,
-    done: Rc<Notify>,
 }
 
 /// A function that resolves a name.
 pub(crate) type Query = fn(String) -> Pin<Box<dyn Future<Output = io::Result<Vec<IpAddr>>>>>;
-
-impl Name {
-    fn new() -> Name {
-        Name { addresses: Addresses::new(rand::random_range(0..1 << 16)), query: None }
-    }
-
-    fn is_busy(&self) -> bool {
-        self.query.is_some() || self.addresses.is_in_use()
-    }
-}
 
 impl AddressPolicy {
     /// Whether this address may be connected to.
@@ -130,17 +90,7 @@ impl AddressFilter for AddressPolicy {
 
 impl Resolver {
     pub(crate) fn new(policy: Arc<AddressPolicy>) -> Resolver {
-        Resolver { policy, names: Rc::default(), query: |name| Box::pin(system_query(name)) }
-    }
-
-    /// A resolver in which `name` was resolved just now.
-    #[cfg(test)]
-    pub(crate) fn knowing(self, name: &str, found: &[IpAddr]) -> Resolver {
-        let mut addresses = Addresses::new(0);
-        let now = Instant::now();
-        addresses.found(found.to_vec(), now, now);
-        self.names.borrow_mut().insert(name.to_string(), Name { addresses, query: None });
-        self
+        Resolver { policy, query: |name| Box::pin(system_query(name)) }
     }
 
     /// A resolver that uses `query` instead of the system's one.
@@ -154,13 +104,16 @@ impl Resolver {
         self.policy.is_own(stream, port)
     }
 
-    /// The allowed addresses of a target, in the order in which to try them.
-    pub(crate) async fn resolve(&self, target: &TargetAddress) -> Result<Vec<SocketAddr>, Failure> {
-        let addresses = match target.literal() {
-            Some(ip) => vec![ip],
-            None => self.look_up(&target.host).await?,
+    /// The allowed addresses of an endpoint, in the order in which to try them.
+    pub(crate) async fn resolve(&self, to: &Endpoint) -> Result<Vec<SocketAddr>, Failure> {
+        let addresses = match &to.replica {
+            None => vec![to.address.literal().ok_or(Failure::NameUnknown)?],
+            Some(replica) => {
+                self.look_up(&replica.name, FRESH).await?;
+                replica.addresses()
+            }
         };
-        let allowed = self.allowed(addresses, target.port);
+        let allowed = self.allowed(addresses, to.address.port);
         if allowed.is_empty() { Err(Failure::AddressRefused) } else { Ok(allowed) }
     }
 
@@ -169,156 +122,64 @@ impl Resolver {
         addresses.filter(|address| self.policy.allows(*address)).take(ATTEMPTS_MAX).collect()
     }
 
-    /// Resolves the target's name again and returns addresses that are not among `known`; `None`
+    /// Resolves the endpoint's name again and returns addresses that are not among `known`; `None`
     /// for an IP literal. A failed connection may be the first sign of a changed DNS record.
     pub(crate) fn newer<'r>(
         &'r self,
-        target: &'r TargetAddress,
+        to: &'r Endpoint,
         known: &[SocketAddr],
     ) -> Option<Pin<Box<impl Future<Output = Vec<SocketAddr>> + use<'r>>>> {
-        if target.literal().is_some() {
-            return None;
-        }
-        let known = known.to_vec();
+        let (replica, known) = (to.replica.as_ref()?, known.to_vec());
         Some(Box::pin(async move {
-            if !self.is_younger(&target.host, RECENT) {
-                let query = self.start_query(&target.host);
-                let done = query.done.notified();
-                // Without a response in time there are no new addresses.
-                let _ = timeout_at(query.since + STALE_WAIT, done).await;
-            }
-            let found = self.younger(&target.host, STALE).unwrap_or_default();
-            let mut found = self.allowed(found, target.port);
+            let found = self.look_up(&replica.name, RECENT).await.map(|()| replica.addresses());
+            let mut found = self.allowed(found.unwrap_or_default(), to.address.port);
             found.retain(|address| !known.contains(address));
             found
         }))
     }
 
-    /// Begins an attempt to connect to an address of the target.
-    pub(crate) fn attempt<'r>(&'r self, target: &'r TargetAddress, ip: IpAddr) -> Attempt<'r> {
-        Attempt { resolver: self, target, ip, begun: Instant::now(), counts: true }
-    }
-
-    /// Makes the next connections try the target's other addresses first.
-    pub(crate) fn avoid(&self, target: &TargetAddress, ip: IpAddr) {
-        if let Some(known) = self.names.borrow_mut().get_mut(&target.host) {
-            known.addresses.failed(ip, Instant::now());
+    /// Resolves a name that is in use again, if that is due.
+    pub(crate) fn refresh(&self, name: &Arc<Name>) {
+        if name.is_due() {
+            self.start_query(name);
         }
     }
 
-    /// Resolves names with connections again where this is due.
-    pub(crate) fn refresh(&self) {
-        let now = Instant::now();
-        let is_due = |known: &Name| known.query.is_none() && known.addresses.is_due(now);
-        let names = self.names.borrow();
-        let due: Vec<String> =
-            names.iter().filter(|(_, known)| is_due(known)).map(|(name, _)| name.clone()).collect();
-        drop(names);
-        for name in due {
-            self.start_query(&name);
+    /// Resolves a name unless its last response is younger than this.
+    async fn look_up(&self, name: &Arc<Name>, max_age: Duration) -> Result<(), Failure> {
+        if name.is_younger(max_age) {
+            return Ok(());
         }
-    }
-
-    /// The addresses of a name, if its last response is younger than this.
-    fn younger(&self, name: &str, than: Duration) -> Option<Vec<IpAddr>> {
-        let mut names = self.names.borrow_mut();
-        let known = &mut names.get_mut(name)?.addresses;
-        let now = Instant::now();
-        known.is_younger(than, now).then(|| known.in_turn(now))
-    }
-
-    async fn look_up(&self, name: &str) -> Result<Vec<IpAddr>, Failure> {
-        if let Some(addresses) = self.younger(name, FRESH) {
-            return Ok(addresses);
-        }
-        let query = self.start_query(name);
-        let done = query.done.notified();
-        if self.is_younger(name, STALE) {
+        let begun = self.start_query(name);
+        if name.is_younger(STALE) {
             // Without a response in time the previous addresses are used.
-            let _ = timeout_at(query.since + STALE_WAIT, done).await;
+            let _ = timeout_at(begun + STALE_WAIT, name.settled()).await;
         } else {
-            done.await;
+            name.settled().await;
         }
-        self.younger(name, STALE).ok_or(Failure::NameUnknown)
+        if name.is_younger(STALE) { Ok(()) } else { Err(Failure::NameUnknown) }
     }
 
-    /// Whether the last response is younger than this.
-    fn is_younger(&self, name: &str, than: Duration) -> bool {
-        let names = self.names.borrow();
-        names.get(name).is_some_and(|known| known.addresses.is_younger(than, Instant::now()))
-    }
-
-    /// Returns the query in progress for this name, or starts one.
-    fn start_query(&self, name: &str) -> PendingQuery {
-        let mut names = self.names.borrow_mut();
-        if names.len() >= NAMES_MAX && !names.contains_key(name) {
-            names.retain(|_, known| known.is_busy());
-        }
-        let known = names.entry(name.to_string()).or_insert_with(Name::new);
-        if let Some(query) = &known.query {
-            return query.clone();
-        }
-        let begun = Instant::now();
-        let query = PendingQuery { since: begun, done: Rc::default() };
-        known.query = Some(query.clone());
-        let (name, names, done) = (name.to_string(), self.names.clone(), query.done.clone());
-        let response = (self.query)(name.clone());
-        // A task of its own: the next request gets the response if this one has timed out.
-        tokio::task::spawn_local(async move {
-            let response = response.await;
-            let mut names = names.borrow_mut();
-            let known = names.entry(name.clone()).or_insert_with(Name::new);
-            known.query = None;
-            match response {
-                Ok(found) if !found.is_empty() => {
-                    known.addresses.found(found, begun, Instant::now());
-                }
-                // Previous addresses stay in use while the resolver fails.
-                _ if known.addresses.is_known() || known.is_busy() => {
-                    known.addresses.not_found(begun, Instant::now());
-                }
-                _ => drop(names.remove(&name)),
-            }
-            done.notify_waiters();
-        });
-        query
-    }
-}
-
-impl Attempt<'_> {
-    /// The attempt was successful: the address is in use from now on.
-    pub(crate) fn succeeds(mut self) -> Remote {
-        self.counts = false;
-        if self.target.literal().is_some() {
-            return Remote::default();
-        }
-        let mut names = self.resolver.names.borrow_mut();
-        let known = names.entry(self.target.host.clone()).or_insert_with(Name::new);
-        known.addresses.connected(self.ip, Instant::now())
-    }
-
-    /// The attempt failed for a reason that is unrelated to the address.
-    pub(crate) fn cancel(mut self) {
-        self.counts = false;
-    }
-
-    /// The attempt failed.
-    pub(crate) fn fails(mut self) {
-        self.counts = false;
-        self.resolver.avoid(self.target, self.ip);
-    }
-}
-
-impl Drop for Attempt<'_> {
-    fn drop(&mut self) {
-        // Another address was faster, or the request timed out.
-        if self.counts && self.begun.elapsed() >= SLOW {
-            self.resolver.avoid(self.target, self.ip);
-        }
+    /// Starts a query unless one is in progress, and returns when that began.
+    fn start_query(&self, name: &Arc<Name>) -> Instant {
+        let now = Instant::now();
+        name.claim_query(now).unwrap_or_else(|| {
+            let (name, policy) = (name.clone(), self.policy.clone());
+            let (response, port) = ((self.query)(name.key.0.to_string()), name.key.1);
+            // A task of its own: the next request gets the response if this one has timed out.
+            tokio::task::spawn_local(async move {
+                name.answer(response.await, |ip| policy.allows(SocketAddr::new(ip, port)));
+            });
+            now
+        })
     }
 }
 
 async fn system_query(name: String) -> io::Result<Vec<IpAddr>> {
+    if cfg!(test) && name.ends_with(".test") {
+        // The test itself answers for this name.
+        return Err(io::ErrorKind::TimedOut.into());
+    }
     let found = dns::system::look_up(&name, 0).await?;
     Ok(found.iter().map(|address| address.ip()).take(ADDRESSES_MAX).collect())
 }
@@ -329,25 +190,27 @@ const FRESH: Duration = Duration::from_secs(10);
 const STALE: Duration = Duration::from_secs(600);
 /// How long a request waits for a new response if there is an old one.
 const STALE_WAIT: Duration = Duration::from_millis(250);
-/// Cached names per thread.
-const NAMES_MAX: usize = 10_000;
-/// Cached addresses per name.
+/// Addresses of one name that are used.
 const ADDRESSES_MAX: usize = 256;
 /// Addresses to try for one connection.
 const ATTEMPTS_MAX: usize = 16;
 /// A name that was resolved within this time is not resolved again after a failed connection.
 const RECENT: Duration = Duration::from_secs(1);
-/// An attempt that is dropped after this time counts as failed: a round trip is usually shorter.
-const SLOW: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {
+    use std::cell::RefCell;
+
     use tradewind_model::rule::Scheme;
 
     use super::*;
 
-    fn target(host: &str, port: u16) -> TargetAddress {
-        TargetAddress { scheme: Scheme::Http, host: host.to_string(), port, via: None }
+    fn target(host: &str, port: u16) -> Endpoint {
+        Endpoint::for_test(Scheme::Http, host, port)
+    }
+
+    fn name(host: &str) -> Arc<Name> {
+        Name::new((host.into(), 80), Arc::default())
     }
 
     async fn on_one_thread<T>(future: impl Future<Output = T>) -> T {
@@ -383,11 +246,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn old_addresses_are_used_while_the_resolver_does_not_respond() {
         let old = [IpAddr::from([192, 0, 2, 1])];
-        let resolver = slow().knowing("3600", &old);
+        let (resolver, name) = (slow(), name("3600"));
+        name.answer(Ok(old.to_vec()), |_| true);
         let took = async || {
             let begun = Instant::now();
-            let found = resolver.look_up("3600").await;
-            assert_eq!(found, Ok(old.to_vec()));
+            assert_eq!(resolver.look_up(&name, FRESH).await, Ok(()));
+            assert_eq!(*name.replicas(), old);
             begun.elapsed()
         };
         on_one_thread(async {
@@ -397,7 +261,8 @@ mod tests {
             assert_eq!(took().await, Duration::ZERO, "the query had its time");
             assert_eq!(ASKED.take(), ["3600"], "one query for all requests");
             tokio::time::advance(STALE).await;
-            let waiting = tokio::time::timeout(Duration::from_secs(60), resolver.look_up("3600"));
+            let waiting =
+                tokio::time::timeout(Duration::from_secs(60), resolver.look_up(&name, FRESH));
             assert!(waiting.await.is_err(), "too old");
         })
         .await;
@@ -405,14 +270,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_response_that_is_late_for_one_request_serves_the_next() {
-        let resolver = slow();
+        let (resolver, name) = (slow(), name("4"));
         on_one_thread(async {
             let begun = Instant::now();
             for _ in 0..3 {
-                let impatient = tokio::time::timeout(Duration::from_secs(1), resolver.look_up("4"));
+                let impatient =
+                    tokio::time::timeout(Duration::from_secs(1), resolver.look_up(&name, FRESH));
                 assert!(impatient.await.is_err());
             }
-            assert_eq!(resolver.look_up("4").await, Ok(vec![IpAddr::from([192, 0, 2, 2])]));
+            assert_eq!(resolver.look_up(&name, FRESH).await, Ok(()));
+            assert_eq!(*name.replicas(), [IpAddr::from([192, 0, 2, 2])]);
             assert_eq!(begun.elapsed(), Duration::from_secs(4));
             assert_eq!(ASKED.take(), ["4"]);
         })

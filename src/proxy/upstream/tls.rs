@@ -19,7 +19,7 @@ use tokio_rustls::client::TlsStream;
 use tradewind_model::lock::Locked;
 use tradewind_platform::delegate_writes;
 use tradewind_platform::tls::certified_key::UnusableFile;
-use tradewind_platform::tls::client_files::ClientFiles;
+use tradewind_platform::tls::client_files::{Alpn, ClientFiles};
 use tradewind_platform::tls::verifier::reason;
 
 use crate::transport::failure::Failure;
@@ -63,14 +63,14 @@ impl TargetTls {
         &self,
         stream: T,
         endpoint: &Endpoint,
-        http1_only: bool,
+        alpn: Alpn,
     ) -> Result<(TlsStream<T>, bool), Failure>
     where
         T: AsyncRead + AsyncWrite + Unpin,
     {
         let name = endpoint.name();
         let server = ServerName::try_from(name.to_string()).map_err(|_| Failure::TlsCertificate)?;
-        let config = self.files.for_target(endpoint.trust.as_ref(), http1_only).map_err(|why| {
+        let config = self.files.for_target(endpoint.trust.as_ref(), alpn).map_err(|why| {
             self.log_refusal(name, &why.to_string());
             Failure::TlsCertificate
         })?;
@@ -83,10 +83,12 @@ impl TargetTls {
                     Failure::TlsCertificate
                 }
                 Some(rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol))
-                    if http1_only =>
+                    if alpn != Alpn::Any =>
                 {
                     Failure::NoUpgrade
                 }
+                // Another handshake follows.
+                _ if endpoint.after_refusal(Failure::TlsFailed).is_some() => Failure::TlsFailed,
                 _ => {
                     self.log_failure(name, &error);
                     Failure::TlsFailed

@@ -57,9 +57,6 @@ pub struct Attempt {
     is_left: bool,
     /// Whether its errors concern all rules, and not only its own.
     pub(crate) is_of_all: bool,
-    /// Whether another address of the target serves requests, so that a failure of this one does not
-    /// eject the target.
-    spared: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -91,11 +88,6 @@ impl Attempt {
     /// This client sees the response, and so any error that the target answers with.
     pub fn witnessed(&mut self, witness: Witness) {
         self.witness = Some(witness);
-    }
-
-    /// A failure concerns one address of the target, and another one serves requests.
-    pub fn spare_target(&mut self) {
-        self.spared = true;
     }
 
     /// Whether the duration of the response body is wanted.
@@ -148,20 +140,6 @@ impl TargetCell {
             (attempt.place, attempt.entry) =
                 (Some(place.location), self.enter(&place, selector, now));
         }
-        self.start_waiting(&attempt);
-        attempt
-    }
-
-    /// An attempt begins at one of the several addresses of a target, of which this is the cell. An
-    /// address has no place, and its errors count for all rules.
-    pub fn begin_at_address(&self, now: Moment) -> Attempt {
-        let attempt = Attempt {
-            begun: now,
-            sent: now,
-            is_measured: true,
-            is_of_all: true,
-            ..Attempt::default()
-        };
         self.start_waiting(&attempt);
         attempt
     }

@@ -93,7 +93,8 @@
 //! // Sends one request and returns its target. A target that hangs never responds.
 //! let mut request = |hanging: Option<usize>| {
 //!     let cells = rule.cells();
-//!     let candidate = |cell| Candidate { cell, weight: 1, set: None, identity: 0, down: false };
+//!     let (weight, set, down, is_last_resort) = (1, None, false, false);
+//!     let candidate = |cell| Candidate { cell, weight, set, identity: 0, down, is_last_resort };
 //!     let candidates = targets.each_ref().map(|target| candidate(cells.of(target)));
 //!     let picked = pick(criteria, Steering::default(), &candidates, &rule, now, &mut rng, &[]);
 //!     let Picked::Target(index) = picked else { panic!("both targets are in service") };

@@ -3,8 +3,12 @@
 //! A value is 12 bytes of keyed BLAKE3 over the target's address in hexadecimal, and then `.` and the
 //! second of its issue where the cookie has a `maxAge`. It depends on the cluster and the address
 //! alone, so all nodes and all rules agree without keeping any state.
+//!
+//! For a replica behind a host name, its tag stands before the ten digits of the second. Releases without
+//! replicas take both for a time, and so still find the target.
 
 use std::fmt::Write;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use tradewind_model::ids::ClusterId;
@@ -14,6 +18,13 @@ use tradewind_model::rule::balance::{SameSite, Sticky};
 
 /// The digits of a value that name the target.
 const NAME_BYTES: usize = 24;
+/// What a tag is multiplied by, and the largest tag with which the sum is a time in milliseconds.
+const TAG_UNIT: u64 = 10_000_000_000;
+const MAX_TAG: u32 = 999_999;
+
+/// Tells the replicas of a target apart. The default stands for none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ReplicaTag(pub u32);
 
 /// The key that hides the addresses: without one, the few private addresses could all be tried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +34,7 @@ pub struct CookieKey([u8; 32]);
 #[derive(Debug)]
 pub struct CookieValues {
     /// In the rule's order.
-    names: Box<[[u8; NAME_BYTES]]>,
+    names: Box<[([u8; NAME_BYTES], ReplicaTag)]>,
     /// The indexes of `names`, in the order of the names.
     sorted: Box<[usize]>,
 }
@@ -50,15 +61,36 @@ impl CookieKey {
         let digits = blake3::keyed_hash(&self.0, address.to_string().as_bytes()).to_hex();
         std::array::from_fn(|at| digits.as_bytes()[at])
     }
+
+    fn tag(&self, replica: IpAddr) -> ReplicaTag {
+        let hash = blake3::keyed_hash(&self.0, replica.to_string().as_bytes());
+        ReplicaTag(1 + u32::from_le_bytes(std::array::from_fn(|at| hash.as_bytes()[at])) % MAX_TAG)
+    }
 }
 
 impl CookieValues {
     /// For targets with these addresses.
     pub fn new<'a>(key: &CookieKey, addresses: impl Iterator<Item = &'a TargetAddress>) -> Self {
-        let names: Box<[_]> = addresses.map(|address| key.name(address)).collect();
+        CookieValues::of_replicas(key, addresses.map(|address| (address, None)))
+    }
+
+    /// For targets of which some are replicas, with these IP addresses.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn of_replicas<'a>(
+        key: &CookieKey,
+        targets: impl Iterator<Item = (&'a TargetAddress, Option<IpAddr>)>,
+    ) -> Self {
+        let tag = |replica: Option<IpAddr>| replica.map(|ip| key.tag(ip)).unwrap_or_default();
+        let names: Box<[_]> = targets.map(|(address, ip)| (key.name(address), tag(ip))).collect();
         let mut sorted: Box<[usize]> = (0..names.len()).collect();
         sorted.sort_unstable_by_key(|index| names[*index]);
         CookieValues { names, sorted }
+    }
+
+    /// The tag of the target with this index.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn tag(&self, index: usize) -> ReplicaTag {
+        self.names[index].1
     }
 
     /// Reads the values of a request's cookies. Those that cannot be read count as none.
@@ -67,31 +99,58 @@ impl CookieValues {
         values: impl Iterator<Item = &'v [u8]>,
         is_usable: impl Fn(usize) -> bool,
     ) -> Visit {
-        let mut visit = Visit::default();
-        for (name, issued) in values.filter_map(split) {
-            let Ok(at) = self.sorted.binary_search_by(|index| self.names[*index].cmp(name)) else {
-                visit.has_cookie |= name.iter().all(u8::is_ascii_hexdigit);
+        self.read_with_tag(values, is_usable).0
+    }
+
+    /// The same with the tag in the cookie. If no replica has that, the visit names any one of them.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn read_with_tag<'v>(
+        &self,
+        values: impl Iterator<Item = &'v [u8]>,
+        is_usable: impl Fn(usize) -> bool,
+    ) -> (Visit, ReplicaTag) {
+        let mut found = (Visit::default(), ReplicaTag::default());
+        for (name, tag, issued) in values.filter_map(split) {
+            let exact = self.sorted.binary_search_by_key(&(*name, tag), |at| self.names[*at]);
+            let any = |_| self.sorted.binary_search_by_key(name, |at| self.names[*at].0);
+            let Ok(at) = exact.or_else(any) else {
+                found.0.has_cookie |= name.iter().all(u8::is_ascii_hexdigit);
                 continue;
             };
-            let named = Visit { has_cookie: true, target: Some(self.sorted[at]), issued };
+            let named = (Visit { has_cookie: true, target: Some(self.sorted[at]), issued }, tag);
             if is_usable(self.sorted[at]) {
                 return named;
             }
-            if visit.target.is_none() {
-                visit = named;
+            if found.0.target.is_none() {
+                found = named;
             }
         }
-        visit
+        found
     }
 
     /// The value of `Set-Cookie` that names a target.
     pub fn set_cookie(&self, sticky: &Sticky, index: usize, https: bool, now: WallTime) -> String {
-        let name = str::from_utf8(&self.names[index]).unwrap_or_default();
+        self.set_cookie_with_tag(sticky, (index, self.tag(index)), https, now)
+    }
+
+    /// The same for the replica with this tag, which only a relay may know.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn set_cookie_with_tag(
+        &self,
+        sticky: &Sticky,
+        (index, tag): (usize, ReplicaTag),
+        https: bool,
+        now: WallTime,
+    ) -> String {
+        let name = str::from_utf8(&self.names[index].0).unwrap_or_default();
         let mut text = format!("{}={name}", sticky.cookie);
-        if let Some(age) = sticky.max_age {
-            // Writing to a string does not fail.
-            let _ = write!(text, ".{}; Max-Age={}", now.0 / 1_000, age.as_secs());
-        }
+        let tag = u64::from(tag.0.min(MAX_TAG)) * TAG_UNIT;
+        // Writing to a string does not fail.
+        let _ = match sticky.max_age {
+            Some(age) => write!(text, ".{}; Max-Age={}", tag + now.0 / 1_000, age.as_secs()),
+            None if tag > 0 => write!(text, ".{tag}"),
+            None => Ok(()),
+        };
         let same_site = match sticky.same_site {
             SameSite::Lax => "Lax",
             SameSite::Strict => "Strict",
@@ -112,12 +171,13 @@ impl Visit {
     }
 }
 
-/// The name in a value, and the time of its issue.
-fn split(value: &[u8]) -> Option<(&[u8; NAME_BYTES], Option<WallTime>)> {
+/// The name and the tag in a value, and the time of its issue.
+fn split(value: &[u8]) -> Option<(&[u8; NAME_BYTES], ReplicaTag, Option<WallTime>)> {
     let (name, rest) = value.split_first_chunk()?;
     if rest.is_empty() {
-        return Some((name, None));
+        return Some((name, ReplicaTag::default(), None));
     }
-    let seconds: u64 = str::from_utf8(rest.strip_prefix(b".")?).ok()?.parse().ok()?;
-    Some((name, Some(WallTime(seconds.checked_mul(1_000)?))))
+    let number: u64 = str::from_utf8(rest.strip_prefix(b".")?).ok()?.parse().ok()?;
+    let tag = u32::try_from(number / TAG_UNIT).ok().filter(|tag| *tag <= MAX_TAG)?;
+    Some((name, ReplicaTag(tag), Some(WallTime(number % TAG_UNIT * 1_000))))
 }

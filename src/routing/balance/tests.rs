@@ -88,6 +88,7 @@ fn pick_with(
             set: None,
             identity: 0,
             down: false,
+            is_last_resort: false,
         })
         .collect();
     let criteria = Criteria { balance: policy, outlier: &Outlier::default(), key: None };
@@ -419,6 +420,7 @@ fn down_by_health_check_is_never_picked_and_all_down_is_said() {
             set: None,
             identity: at as u64,
             down: down[at],
+            is_last_resort: false,
         };
         let criteria = Criteria { balance, outlier: &Outlier::default(), key: Some(seed) };
         let mut rng = ChaCha8Rng::seed_from_u64(seed);

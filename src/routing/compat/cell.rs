@@ -32,7 +32,10 @@ struct LastRule {
 
 /// One attempt. End it exactly once, at the cell at which it began.
 #[derive(Clone, Copy, Debug)]
-pub struct Attempt(balance::Attempt);
+pub struct Attempt(balance::Attempt, IsSpared);
+
+/// Whether a failure leaves the target in service.
+type IsSpared = bool;
 
 /// Who met an error that the target answered with: hashes of client and path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +52,7 @@ impl TargetCell {
     pub fn begin(&self, now: Moment) -> Attempt {
         match &*self.last_rule.load() {
             Some(rule) => self.begin_in(&rule.selector, rule.set, now),
-            None => Attempt(self.inner.begin_at_address(now)),
+            None => self.begin_in(&balance::Selector::default(), None, now),
         }
     }
 
@@ -81,8 +84,12 @@ impl TargetCell {
         outlier: &Outlier,
         unit: f64,
     ) {
-        let outcome = outcome.convert(attempt.0.witness.is_some());
-        self.inner.end(attempt.0, now, outcome, &selector.inner, outlier, unit);
+        let (Attempt(attempt, is_spared), mut outlier) = (attempt, outlier.clone());
+        if is_spared {
+            outlier.consecutive = u32::MAX;
+        }
+        let outcome = outcome.convert(attempt.witness.is_some());
+        self.inner.end(attempt, now, outcome, &selector.inner, &outlier, unit);
     }
 
     /// The numbers now.
@@ -224,7 +231,7 @@ impl TargetCell {
     fn begin_in(&self, rule: &balance::Selector, set: Option<SetNumber>, now: Moment) -> Attempt {
         let mut attempt = self.inner.begin(rule, set, now);
         attempt.is_of_all = true;
-        Attempt(attempt)
+        Attempt(attempt, false)
     }
 }
 
@@ -251,7 +258,7 @@ impl Attempt {
 
     /// A failure concerns one address of the target, and another one serves requests.
     pub fn spare_target(&mut self) {
-        self.0.spare_target();
+        self.1 = true;
     }
 }
 

@@ -145,5 +145,12 @@ fn convert_all<'a>(candidates: &[Candidate<'a>]) -> Vec<balance::pick::Candidate
 
 fn convert(candidate: Candidate<'_>) -> balance::pick::Candidate<'_> {
     let Candidate { cell, weight, set, identity, down } = candidate;
-    balance::pick::Candidate { cell: &cell.inner, weight, set, identity, down }
+    balance::pick::Candidate {
+        cell: &cell.inner,
+        weight,
+        set,
+        identity,
+        down,
+        is_last_resort: false,
+    }
 }

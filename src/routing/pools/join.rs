@@ -19,7 +19,7 @@ use crate::balance::hash;
 use crate::balance::sets::SetName;
 
 /// The largest weight after scaling.
-const MAX_WEIGHT: u64 = 1 << 30;
+pub(super) const MAX_WEIGHT: u64 = 1 << 30;
 /// Set in the places of joined targets, so that they differ from every position in a list.
 const JOINED_PLACE: u32 = 1 << 31;
 
@@ -187,6 +187,6 @@ fn scaled(target: &Target, factor: Option<u64>) -> Target {
     Target { weight, group: Some(SetName::of(target).to_string().into()), ..target.clone() }
 }
 
-fn gcd(a: u64, b: u64) -> u64 {
+pub(super) fn gcd(a: u64, b: u64) -> u64 {
     if b == 0 { a } else { gcd(b, a % b) }
 }

@@ -2,7 +2,9 @@
 
 mod join;
 mod members;
+mod replicas;
 mod users;
 
 pub use members::Pools;
+pub use replicas::Expanded;
 pub use users::PoolUsers;

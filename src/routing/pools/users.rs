@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::pool::PoolName;
 
-/// The rules that use pools, each with the `T` from which it is compiled again.
+/// The rules that use pools, each with the `T` from which it is compiled again. `K` names a pool.
 #[derive(Debug)]
-pub struct PoolUsers<T> {
-    by_pool: BTreeMap<PoolName, BTreeSet<RuleId>>,
-    rules: BTreeMap<RuleId, (Vec<PoolName>, T)>,
+pub struct PoolUsers<T, K = PoolName> {
+    by_pool: BTreeMap<K, BTreeSet<RuleId>>,
+    rules: BTreeMap<RuleId, (Vec<K>, T)>,
 }
 
-impl<T> PoolUsers<T> {
+impl<T, K: Clone + Ord> PoolUsers<T, K> {
     /// Records the pools that a rule uses now. A rule without pools is not kept.
-    pub fn set(&mut self, id: &RuleId, pools: Vec<PoolName>, source: impl FnOnce() -> T) {
+    pub fn set(&mut self, id: &RuleId, pools: Vec<K>, source: impl FnOnce() -> T) {
         self.remove(id);
         for name in &pools {
             self.by_pool.entry(name.clone()).or_default().insert(id.clone());
@@ -36,7 +36,7 @@ impl<T> PoolUsers<T> {
     }
 
     /// The rules that use a pool.
-    pub fn of(&self, name: &PoolName) -> impl Iterator<Item = &RuleId> {
+    pub fn of(&self, name: &K) -> impl Iterator<Item = &RuleId> {
         self.by_pool.get(name).into_iter().flatten()
     }
 
@@ -51,8 +51,8 @@ impl<T> PoolUsers<T> {
     }
 }
 
-impl<T> Default for PoolUsers<T> {
-    fn default() -> PoolUsers<T> {
+impl<T, K> Default for PoolUsers<T, K> {
+    fn default() -> PoolUsers<T, K> {
         PoolUsers { by_pool: BTreeMap::new(), rules: BTreeMap::new() }
     }
 }

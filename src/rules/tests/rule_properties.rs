@@ -47,6 +47,10 @@ fn every_field_of_a_rule_is_read_and_kept() {
     let drain = serde_json::json!({ "drain": { "region": "sin", "message": "power work" } });
     let drain = rule_data_from_json("tradewind.drain.sin", &drain).unwrap();
     given_fields(rule_data(), &stored_tree(&drain.data).unwrap(), &mut found);
+    // It makes a `ready` rule that names others only by a rare chance.
+    let path = serde_json::json!({ "any": [{ "path": { "exact": "/ready" } }] });
+    let ready = read(&serde_json::json!({ "match": path, "ready": { "rules": ["shop"] } }));
+    given_fields(rule_data(), &stored_tree(&ready.data).unwrap(), &mut found);
     let (any_rule, mut runner) = (any_rule(), TestRunner::deterministic());
     for _ in 0..10_000 {
         if found.len() == all.len() {

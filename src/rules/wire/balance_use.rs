@@ -1,9 +1,10 @@
-//! Reads from the bytes of a rule what it says about levels, hedging and sticky cookies, without compiling it.
+//! Reads from the bytes of a rule what it says about choosing and reaching its targets, without compiling it.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use prost::Message;
+use tradewind_model::rule::NAME_OF_HOST;
 use tradewind_model::rule::balance::{RegionName, RegionPreference};
 use tradewind_proto::v1 as proto;
 
@@ -17,6 +18,8 @@ const BALANCE_FORMAT: u32 = 6;
 const TARGET_TLS_FORMAT: u32 = 8;
 /// The one that introduced `retry.hedge`.
 const HEDGE_FORMAT: u32 = 9;
+/// The one that introduced further retries, and options of health checks.
+const RETRY_FORMAT: u32 = 10;
 
 /// The sticky cookie of a rule.
 #[derive(Debug)]
@@ -30,21 +33,25 @@ pub struct StickyUse {
 /// The newest field that a rule has for choosing and reaching its targets, with its format.
 pub fn balance_field(data: &Bytes) -> Option<(&'static str, u32)> {
     let data = proto::RuleData::decode(newest(data)).ok()?;
-    if data.retry.is_some_and(|retry| retry.hedge.is_some()) {
-        return Some(("retry.hedge", HEDGE_FORMAT));
-    }
-    if data.filters.iter().any(|filter| filter.target_tls.is_some()) {
-        return Some(("targetTls", TARGET_TLS_FORMAT));
-    }
-    let balance = data.balance.unwrap_or_default();
+    let (retry, balance) = (data.retry.unwrap_or_default(), data.balance.unwrap_or_default());
+    let check = data.health.and_then(|health| health.active).unwrap_or_default();
+    let any_target = |has: fn(&proto::Target) -> bool| data.targets.iter().any(has);
     let fields = [
-        ("balance.regions", !balance.regions.is_empty()),
-        ("balance.spillBelow", !balance.spill_below.is_empty()),
-        ("balance.sticky", balance.sticky.is_some()),
-        ("targets[].priority", data.targets.iter().any(|target| target.priority.is_some())),
-        ("targets[].leaving", data.targets.iter().any(|target| target.leaving)),
+        ("retry.methods", RETRY_FORMAT, !retry.methods.is_empty()),
+        ("retry.grpcStatuses", RETRY_FORMAT, !retry.grpc_statuses.is_empty()),
+        ("health.active.port", RETRY_FORMAT, check.port.is_some()),
+        ("health.active.scheme", RETRY_FORMAT, !check.scheme.is_empty()),
+        ("health.active.statuses", RETRY_FORMAT, !check.statuses.is_empty()),
+        ("serverName: {host}", RETRY_FORMAT, any_target(|it| it.server_name == NAME_OF_HOST)),
+        ("retry.hedge", HEDGE_FORMAT, retry.hedge.is_some()),
+        ("targetTls", TARGET_TLS_FORMAT, data.filters.iter().any(|it| it.target_tls.is_some())),
+        ("balance.regions", BALANCE_FORMAT, !balance.regions.is_empty()),
+        ("balance.spillBelow", BALANCE_FORMAT, !balance.spill_below.is_empty()),
+        ("balance.sticky", BALANCE_FORMAT, balance.sticky.is_some()),
+        ("targets[].priority", BALANCE_FORMAT, any_target(|it| it.priority.is_some())),
+        ("targets[].leaving", BALANCE_FORMAT, any_target(|it| it.leaving)),
     ];
-    fields.into_iter().find_map(|(name, is_given)| is_given.then_some((name, BALANCE_FORMAT)))
+    fields.into_iter().find_map(|(name, format, is_given)| is_given.then_some((name, format)))
 }
 
 /// The sticky cookie of the newest version of a rule. It allocates nothing for most rules without one.

@@ -110,7 +110,7 @@ fn without(edits: &mut Value, names: &[String]) -> bool {
 }
 
 /// Settings of which the most specific one counts.
-const FIRST_COUNTS: [&str; 12] = [
+const FIRST_COUNTS: [&str; 14] = [
     "timeouts.connect",
     "timeouts.perTry",
     "timeouts.request",
@@ -119,6 +119,8 @@ const FIRST_COUNTS: [&str; 12] = [
     "retry.attempts",
     "retry.on",
     "retry.hedge",
+    "retry.methods",
+    "retry.grpcStatuses",
     "retry.budget.percent",
     "retry.budget.minPerSecond",
     "retry.budget.window",

@@ -5,7 +5,7 @@
 //! in a known field gets a line in `of_value`: earlier releases reject a rule with it, too.
 
 use tradewind_model::limits::DOCUMENT_DEPTH;
-use tradewind_model::rule::RULE_FORMAT;
+use tradewind_model::rule::{NAME_OF_HOST, RULE_FORMAT};
 
 use crate::filters;
 use crate::schema::descriptor::{Content, MessageType, rule_data};
@@ -78,6 +78,8 @@ const FIELDS: &[(u32, &str, &str)] = &[
     (8, "Filter", "targetTls"),
     (8, "TargetTls", "ca insecureSkipVerify"),
     (9, "Retry", "hedge"),
+    (10, "Retry", "methods grpcStatuses"),
+    (10, "ActiveHealth", "port scheme statuses"),
 ];
 
 /// The lowest format that has all fields of one version of a rule.
@@ -110,6 +112,7 @@ fn of_value(message: &str, field: &str, text: &str) -> u32 {
         ("Cors", "origins") if filters::is_app_origin(text) => 3,
         (_, "template" | "pathTemplate") if filters::has_named_value(text) => 3,
         ("RateLimit", "rate") if text.trim_end().ends_with("day") => 4,
+        ("Target", "serverName") if text == NAME_OF_HOST => 10,
         _ => 0,
     }
 }
@@ -173,6 +176,9 @@ mod tests {
             ("{ site: {}, filters: [{ rateLimit: { rate: 9/day } }] }", 4),
             ("{ site: {}, filters: [{ cache: { sessionCookies: [none] } }] }", 7),
             ("{ site: {}, retry: { hedge: false } }", 9),
+            ("{ site: {}, retry: { methods: [POST] } }", 10),
+            ("{ targets: [{ url: 'https://a', serverName: b }] }", 0),
+            ("{ targets: [{ url: 'https://a', serverName: '{host}' }] }", 10),
             ("{ ready: {}, match: { any: [{ path: { exact: /ready } }] } }", 5),
             (
                 "{ site: {}, filters: [{ rateLimit: { rate: 1/s, key: { template: '{header.a}' } } }] }",

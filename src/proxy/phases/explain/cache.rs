@@ -70,7 +70,7 @@ pub(super) fn look_up(
         let text = "the cookies are removed, because `sessionCookies` names none of them";
         trace.steps.push(request.step(source, text));
     }
-    if key::has_only_sticky_cookie(request.route.payload.visit(&fields, Moment::START), &fields) {
+    if key::has_only_sticky_cookie(request.route.payload.visit(&fields, Moment::START).0, &fields) {
         fields.remove(COOKIE);
     }
     filters.request.applying(&request.input).for_each(|it| it.edit(&mut fields, &received));

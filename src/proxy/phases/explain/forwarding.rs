@@ -202,7 +202,8 @@ pub(super) fn hedging(request: &Routed<'_>) -> Option<Step> {
     let sends_data = headers::content_length(fields).is_some_and(|length| length > 0)
         || fields.contains_key(TRANSFER_ENCODING)
         || fields.contains_key(UPGRADE);
-    let visit = rule.visit(fields, request.node.map_or(Moment::START, |node| node.clock.now()));
+    let (visit, _) =
+        rule.visit(fields, request.node.map_or(Moment::START, |node| node.clock.now()));
     let hedging = Hedging(&rule.stats.selector);
     let delay = rule.upstreams.iter().filter_map(|it| hedging.delay(&it.known.cell)).min();
     let groups: BTreeSet<_> = rule.upstreams.iter().map(|it| it.set).collect();
@@ -227,12 +228,15 @@ fn with_sticky_cookie(request: &Routed<'_>, by_policy: String) -> String {
     let Some(sticky) = rule.upstreams.sticky() else { return by_policy };
     let cookie = &sticky.settings.cookie;
     let now = request.node.map_or(Moment::START, |node| node.clock.now());
-    let visit = rule.visit(&request.parts.headers, now);
+    let (visit, tag) = rule.visit(&request.parts.headers, now);
     let Some(index) = visit.target else {
         let why = if visit.has_cookie { ", which names no target of the rule now" } else { "" };
         return format!("{by_policy}, and sets the cookie `{cookie}`{why}");
     };
-    let target = &rule.upstreams[index].known.text;
+    let replica =
+        rule.bound_target(index, visit, tag).and_then(|at| rule.upstreams[at].known.endpoint.ip());
+    let mut target = rule.upstreams[index].known.text.to_string();
+    target.extend(replica.map(|ip| format!(" at {ip}")));
     if request.node.is_none() {
         format!(
             "sends the request to {target}, which the cookie `{cookie}` names, if the node uses it"

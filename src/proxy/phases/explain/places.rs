@@ -22,10 +22,13 @@ pub fn of_rule(route: &ActiveRoute, now: Moment) -> Vec<PlaceEntry> {
         let url = |index: &usize| upstreams[*index].known.endpoint.address.to_string();
         let first = place.targets[0];
         let region = &written[first].region;
+        let mut targets: Vec<String> = place.targets.iter().map(url).collect();
+        // The replicas of a name.
+        targets.dedup();
         PlaceEntry {
             name: if region.is_empty() { url(&first) } else { region.clone() },
             set: upstreams[first].set.map(|_| SetName::of(&written[first]).to_string()),
-            targets: place.targets.iter().map(url).collect(),
+            targets,
             share: round(place.share),
             cost_ms: round(place.cost.total),
             svc_ms: round(place.cost.svc),

@@ -1,5 +1,6 @@
 //! The targets of a rule as a node sees them now: their state, their cost and their share.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use tradewind_model::ids::RuleId;
@@ -7,6 +8,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::AddressLatency;
 use tradewind_model::rule::pool::PoolName;
 use tradewind_model::rule::{Balance, TargetAddress};
+use tradewind_routing::balance::Standing;
 use tradewind_routing::balance::explain::{Explained, Explanation, explain};
 use tradewind_routing::balance::handicap::Handicap;
 use tradewind_routing::balance::levels::{LeftOut, Level};
@@ -39,11 +41,11 @@ pub struct ExplainedTarget {
     pub is_refused_by_relays: bool,
     /// The addresses of the relays at which its health check fails.
     pub failing_at_relays: Vec<String>,
-    /// Those that the target's name has, where they differ.
+    /// The replicas of its name, if there are several.
     pub addresses: Vec<AddressLatency>,
 }
 
-/// The targets of a rule, in the rule's order.
+/// The targets of a rule, in the rule's order. A name is shown like its busiest replica, with the sums of all.
 pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> {
     let running = &route.payload;
     let cells = running.cells();
@@ -67,29 +69,37 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
     let has_sets = |upstream: &Upstream| {
         upstream.set.is_some() && upstream.weight > 0 && policy.balance != Balance::First
     };
-    running
-        .upstreams
-        .iter()
-        .zip(route.joined().targets())
-        .zip(explained.into_iter().zip(handicaps))
-        .enumerate()
-        .map(|(index, ((upstream, target), (explained, handicap)))| ExplainedTarget {
+    let of_name = |replicas: Range<usize>| {
+        let is_in_service =
+            |at: usize| matches!(explained[at].standing, Standing::Ready | Standing::Unknown);
+        let index = replicas.clone().max_by(|a, b| {
+            let by_share = explained[*a].share.total_cmp(&explained[*b].share);
+            by_share.then(is_in_service(*a).cmp(&is_in_service(*b)))
+        })?;
+        let (upstream, target) = (&running.upstreams[index], &route.joined().targets()[index]);
+        let (all, learned) = (&explained[replicas.clone()], &upstream.known.endpoint.learned);
+        Some(ExplainedTarget {
             address: upstream.known.endpoint.address.clone(),
-            weight: upstream.weight,
+            weight: running.upstreams.weight_of(replicas.clone()),
             set: has_sets(upstream).then(|| SetName::of(target).to_string()),
             region: target.region.clone(),
             added_by: route.joined().added_by(index).cloned(),
             level: level(index),
-            now: explained,
-            handicap,
+            now: Explained {
+                share: all.iter().map(|one| one.share).sum(),
+                in_flight: all.iter().map(|one| one.in_flight).sum(),
+                ..explained[index]
+            },
+            handicap: handicaps[index],
             reduced_by: reductions[index],
             check_failure: upstream.check_failure(),
-            behind_relay_ms: upstream.known.endpoint.learned.behind_relay.milliseconds(),
-            is_refused_by_relays: upstream.known.endpoint.learned.relay_outcome.is_refused(now),
+            behind_relay_ms: learned.behind_relay.milliseconds(),
+            is_refused_by_relays: learned.relay_outcome.is_refused(now),
             failing_at_relays: failing_at_relays(upstream, now),
-            addresses: upstream.known.endpoint.learned.addresses.differences(now),
+            addresses: running.replica_rows(replicas, now),
         })
-        .collect()
+    };
+    running.upstreams.by_name().filter_map(of_name).collect()
 }
 
 /// The choice of a rule as it stands.

@@ -11,12 +11,12 @@ use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::rule::balance::BalanceOptions;
 use tradewind_model::rule::pool::{Pool, PoolEntry, PoolName};
 use tradewind_model::rule::target_trust::TargetTrust;
-use tradewind_model::rule::{Action, ActiveHealth, Rule, Target};
+use tradewind_model::rule::{Action, Rule, Target};
 use tradewind_routing::balance::distance_hints::expect_distances;
 use tradewind_routing::pools::{PoolUsers, Pools};
 
 use super::{RouteChange, RoutesState};
-use crate::routes::active::{ActiveRule, RouteTraffic, TargetList, Upstreams};
+use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic, TargetList, Upstreams};
 use crate::routes::checks;
 
 /// The pools of a node, and the rules that use them.
@@ -40,7 +40,7 @@ struct ListKey {
     own: Vec<Target>,
     entries: Vec<PoolEntry>,
     balance: Option<Box<BalanceOptions>>,
-    checks: [Option<ActiveHealth>; 2],
+    checks: [Option<checks::Settings>; 2],
     trust: Option<TargetTrust>,
 }
 
@@ -112,7 +112,9 @@ impl RoutesState {
         let Some(used) = &rule.pools else { return Arc::new(self.compile_targets(id, rule)) };
         let (name, key) = (&used.entries[0].name, ListKey::of(rule, &used.entries));
         let mut known = self.pools.lists.get(name).into_iter().flatten();
-        if let Some(list) = known.find(|(of, _)| *of == key).and_then(|(_, list)| list.upgrade()) {
+        if let Some(list) = known.find(|(of, _)| *of == key).and_then(|(_, list)| list.upgrade())
+            && list.names.iter().all(|(name, replicas)| name.replicas() == *replicas)
+        {
             return list;
         }
         let mut joined = self.pools.pools.join(rule, &self.region).unwrap_or_else(|| rule.clone());
@@ -130,37 +132,38 @@ impl RoutesState {
     /// Gives the rules whose pools have changed their new targets.
     pub(super) fn join_changed_pools(&mut self) {
         for id in std::mem::take(&mut self.pools.outdated_active) {
-            let Some(held) = self.table.route(&id).filter(|it| it.rule.pools.is_some()).cloned()
-            else {
-                continue;
-            };
-            let list = self.target_list(&id, &held.rule);
-            let (mut rule, mut departed) = (held.rule.clone(), held.departed_figures());
-            held.payload
-                .stats
-                .counters
-                .add_figures(&mut departed, |address| !list.includes(address));
-            if departed != held.departed_figures()
-                && let Some(pools) = &mut Arc::make_mut(&mut rule).pools
+            if let Some(held) = self.table.route(&id).filter(|it| it.rule.pools.is_some()).cloned()
             {
-                pools.departed = Some(Box::new(departed));
+                self.renew_targets(&held);
             }
-            let ActiveRule { stats, policy, version, .. } = &held.payload;
-            let payload = ActiveRule {
-                upstreams: Upstreams::new(list, stats),
-                stats: stats.clone(),
-                policy: policy.clone(),
-                version: *version,
-            };
-            let route = Arc::new(held.with_targets_of(rule, payload));
-            self.table.insert(route.clone());
-            self.announce(&route);
         }
         for id in std::mem::take(&mut self.pools.outdated_relayed) {
             if let Some((version, rules)) = self.pools.relayed.source(&id).cloned() {
                 self.set_other_versions(&id, version, &rules);
             }
         }
+    }
+
+    /// Replaces a route by one that has the present targets of its pools and names.
+    pub(super) fn renew_targets(&mut self, held: &ActiveRoute) {
+        let list = self.target_list(&held.id, &held.rule);
+        let (mut rule, mut departed) = (held.rule.clone(), held.departed_figures());
+        held.payload.stats.counters.add_figures(&mut departed, |address| !list.includes(address));
+        if departed != held.departed_figures()
+            && let Some(pools) = &mut Arc::make_mut(&mut rule).pools
+        {
+            pools.departed = Some(Box::new(departed));
+        }
+        let ActiveRule { stats, policy, version, .. } = &held.payload;
+        let payload = ActiveRule {
+            upstreams: Upstreams::new(list, stats),
+            stats: stats.clone(),
+            policy: policy.clone(),
+            version: *version,
+        };
+        let route = Arc::new(held.with_targets_of(rule, payload));
+        self.table.insert(route.clone());
+        self.announce(&route);
     }
 }
 

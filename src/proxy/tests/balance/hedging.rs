@@ -69,3 +69,25 @@ fn a_copy_does_not_join_the_late_fetch_of_a_parent() {
     assert_one_copy_wins(&Node::child(&data, &[parent.address()]).bed, &attempts);
     assert!(parent.bed.records.lock().unwrap().try_recv().is_ok(), "the parent was not used");
 }
+
+#[test]
+fn a_request_that_may_end_a_sign_in_gets_no_copy() {
+    let (data, _) = hedged(&json!({}));
+    let bed = Bed::start(rule_data_from_json("one", &data).unwrap().rule);
+    let routes = bed.state.published().load_full();
+    let rule = &routes.routes().next().unwrap().payload;
+    for (uri, mode, site, gets_copy) in [
+        ("/callback?state=s&code=c", "cors", "same-origin", false),
+        ("/", "navigate", "cross-site", false),
+        ("/", "navigate", "same-site", false),
+        ("/", "navigate", "none", false),
+        ("/", "navigate", "same-origin", true),
+        ("/logo.png", "no-cors", "cross-site", true),
+        ("/shops?zipcode=1&state=ny", "cors", "same-origin", true),
+    ] {
+        let request = http::Request::get(uri).header("sec-fetch-mode", mode);
+        let (parts, ()) = request.header("sec-fetch-site", site).body(()).unwrap().into_parts();
+        let exclusion = crate::forward::hedge::exclusion(rule, &parts, false, Default::default());
+        assert_eq!(exclusion.is_none(), gets_copy, "{uri} {mode} {site}");
+    }
+}

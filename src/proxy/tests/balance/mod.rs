@@ -4,6 +4,8 @@ mod faults;
 mod hedging;
 mod limits;
 mod policies;
+mod repeated_calls;
+mod replicas;
 mod retries;
 mod steering;
 mod target_outcomes;

@@ -6,7 +6,9 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use serde_json::json;
 use tradewind_model::rule::{Balance, RetryOn, Rule};
+use tradewind_rules::wire::document::rule_data_from_json;
 
 use crate::tests::bed::{
     Bed, Origin, closed_port, forward, ok, read_all, read_until, silent, status,
@@ -228,6 +230,36 @@ fn a_request_on_a_connection_that_was_just_closed_is_another_attempt() {
     let origin = Origin::start(forgetful);
     let bed = Bed::start(forward(&[origin.address]));
     assert_eq!(second(&bed, "POST /"), 502, "it may have been done already");
+}
+
+#[test]
+fn a_request_whose_kept_connection_breaks_goes_to_another_target_if_the_rule_allows_that() {
+    let repeats_elsewhere = |request: &str, retry: serde_json::Value| {
+        let (dying, well) = (Origin::start(forgetful), Origin::start(ok));
+        let targets = [&dying, &well].map(|it| json!({ "url": format!("http://{}", it.address) }));
+        let data = json!({ "targets": targets, "balance": { "policy": "first" }, "retry": retry });
+        let bed = Bed::start(rule_data_from_json("one", &data).unwrap().rule);
+        assert_eq!(second(&bed, request), 200, "{request} {retry}");
+        heads(&well) == 1
+    };
+    assert!(repeats_elsewhere("GET /", json!({})));
+    assert!(repeats_elsewhere("PUT /", json!({ "on": ["502"] })));
+    assert!(!repeats_elsewhere("PUT /", json!({})));
+    assert!(!repeats_elsewhere("GET /", json!({ "on": ["connect_failure"] })));
+}
+
+#[test]
+fn a_repeat_at_a_target_that_is_gone_leaves_the_retry_for_another_one() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (gone, well) = (listener.local_addr().unwrap(), Origin::start(ok));
+    std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().unwrap();
+        drop(listener);
+        let _ = read_until(&mut stream, "\r\n\r\n");
+        forgetful("", &mut stream);
+    });
+    let bed = Bed::start(Rule { balance: Balance::First, ..forward(&[gone, well.address]) });
+    assert_eq!(second(&bed, "DELETE /"), 200);
 }
 
 #[test]

@@ -221,3 +221,23 @@ fn a_relay_serves_a_target_that_only_its_own_clients_may_not_use() {
     assert_eq!(status(&fra.get()), 502);
     assert!(origin.is_left_alone(), "not even for the retry");
 }
+
+#[test]
+fn a_page_that_fails_everywhere_moves_no_visitor_and_replaces_no_session() {
+    fn with_widget(head: &str, stream: &mut TcpStream) -> bool {
+        if !head.starts_with("GET /widget") {
+            return named(head, stream);
+        }
+        let port = stream.local_addr().unwrap().port();
+        let fields = format!("x-port: {port}\r\nset-cookie: own={port}\r\ncontent-length: 0");
+        write!(stream, "HTTP/1.1 500 Broken\r\n{fields}\r\n\r\n").is_ok()
+    }
+    let origins = [(); 2].map(|()| Origin::start(with_widget));
+    let bed = Bed::start(sticky(&origins.each_ref().map(|it| target(it.address, json!({})))));
+    let own = cookie(&get(&bed, ""));
+    let ask = format!("GET /widget HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{own}\r\n");
+    let responses: Vec<String> = (0..40).map(|_| bed.raw(&ask)).collect();
+    assert!(responses.iter().all(|response| set_cookie(response).is_none()));
+    let compared = responses.iter().find(|it| port(it) == origins[1].address.port());
+    assert_eq!(field(compared.expect("a comparison"), "set-cookie"), None);
+}

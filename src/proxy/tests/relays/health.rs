@@ -13,7 +13,7 @@ use tradewind_model::network::Network;
 use tradewind_model::rule::{ActiveHealth, Balance, Probe, Rule};
 
 use super::requests::{address, first, knowing, node, only_from_sin, post, relay};
-use crate::routes::checks::Check;
+use crate::routes::checks::HostCheck;
 use crate::routes::prober::Prober;
 use crate::routes::table::RoutesState;
 use crate::tests::bed::{Bed, Origin, Setup, echo, eventually, field, ok, status};
@@ -34,22 +34,22 @@ fn checked(origins: &[&Origin], balance: Balance, interval: Duration) -> Rule {
     rule
 }
 
-fn checks(bed: &Bed) -> Vec<Arc<Check>> {
+pub(crate) fn checks(bed: &Bed) -> Vec<Arc<HostCheck>> {
     let routes = bed.state.published().load_full();
     let route = routes.route(&RuleId::parse("one").unwrap()).unwrap();
     route.payload.upstreams.iter().map(|upstream| upstream.check.clone().unwrap()).collect()
 }
 
 /// Records results in place of the relay's prober.
-fn set_health(relay: &Bed, target: usize, healthy: bool) {
+pub(crate) fn set_health(relay: &Bed, target: usize, healthy: bool) {
     let check = &checks(relay)[target];
     check.record(healthy);
     check.record(healthy);
-    relay.state.relay_routes().unwrap().failing.note(check);
+    relay.state.relay_routes().unwrap().failing.note(&check.check);
 }
 
 /// Hands the bed's rules to a prober, which runs until the result is dropped.
-fn start_prober(bed: &mut Bed, relaying: Relaying) -> watch::Sender<()> {
+pub(crate) fn start_prober(bed: &mut Bed, relaying: Relaying) -> watch::Sender<()> {
     let (served, last_served) = watch::channel(());
     let state = std::mem::replace(&mut bed.state, RoutesState::new(Arc::default()));
     let policy = AddressPolicy { loopback: Network::everywhere(), ..AddressPolicy::default() };
@@ -68,7 +68,7 @@ fn start_prober(bed: &mut Bed, relaying: Relaying) -> watch::Sender<()> {
 /// A node in `fra` that polls health reports.
 struct Polling {
     bed: Bed,
-    checks: Vec<Arc<Check>>,
+    checks: Vec<Arc<HostCheck>>,
     _prober: watch::Sender<()>,
 }
 

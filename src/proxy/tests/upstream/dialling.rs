@@ -10,8 +10,7 @@ use socket2::{Domain, Socket, Type};
 use tokio::task::LocalSet;
 use tokio::time::timeout;
 use tradewind_model::network::Network;
-use tradewind_model::rule::{Scheme, TargetAddress};
-use tradewind_platform::telemetry::clock::Clock;
+use tradewind_model::rule::Scheme;
 use tradewind_routing::balance::prior::Prior;
 
 use crate::routes::prober::visit;
@@ -85,16 +84,16 @@ fn named(scheme: Scheme, port: u16, addresses: &[IpAddr]) -> (Endpoint, Dialer) 
     let policy =
         Arc::new(AddressPolicy { loopback: Network::everywhere(), ..AddressPolicy::default() });
     let dialer = Dialer {
-        resolver: Resolver::new(policy).knowing("both", addresses),
+        resolver: Resolver::new(policy),
         distance: None,
         tls: Arc::new(TargetTls::new(&[], None).unwrap()),
         descriptors: RawFd::MAX,
         room: Arc::default(),
-        clock: Clock::new(),
         relaying: Relaying::default(),
     };
-    let address = TargetAddress { scheme, host: "both".to_string(), port, via: None };
-    (Endpoint::new(Arc::new(address), None, false), dialer)
+    let endpoint = Endpoint::for_test(scheme, "both", port);
+    endpoint.replica.as_ref().unwrap().name.answer(Ok(addresses.to_vec()), |_| true);
+    (endpoint, dialer)
 }
 
 #[test]
@@ -123,7 +122,7 @@ fn an_address_where_nobody_answers_does_not_hide_the_next() {
         let (opened, rtt) = opened.expect("the second address is tried").unwrap();
         assert!(matches!(opened, Opened::Http1(_)));
         assert!(rtt < STAGGER, "{rtt:?} is not the winner's alone");
-        let reached = timeout(PATIENCE, dialer.reach(&endpoint, None)).await;
+        let reached = timeout(PATIENCE, dialer.reach(&endpoint)).await;
         assert!(reached.expect("the second address is tried").is_ok());
     });
 }

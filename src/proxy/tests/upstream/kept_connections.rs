@@ -1,5 +1,4 @@
-//! Kept connections to targets that are not used again: the name resolves to other addresses, or the
-//! target closes them.
+//! Kept connections to targets: their names stay up to date, and those that a target closes are not used.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -10,15 +9,12 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use http::{Request, Response};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
-use tokio::sync::Notify;
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::timeout;
 use tradewind_model::network::Network;
-use tradewind_model::rule::{Scheme, TargetAddress};
+use tradewind_model::rule::Scheme;
 use tradewind_platform::telemetry::clock::Clock;
 
 use crate::tests::bed::{PATIENCE, block_on};
@@ -26,6 +22,7 @@ use crate::transport::body::{Progress, RequestBody};
 use crate::upstream::dial::Dialer;
 use crate::upstream::http1::request::BodyFraming;
 use crate::upstream::idle_budget::IdleBudget;
+use crate::upstream::names::Replica;
 use crate::upstream::pool::{Endpoint, Lease, Pool};
 use crate::upstream::relays::Relaying;
 use crate::upstream::resolve::{AddressPolicy, Resolver};
@@ -55,13 +52,11 @@ fn pool(scheme: Scheme, port: u16) -> (Rc<Pool>, Endpoint) {
         tls: Arc::new(TargetTls::new(&[], None).unwrap()),
         descriptors: RawFd::MAX,
         room: Arc::default(),
-        clock: Clock::new(),
         relaying: Relaying::default(),
     };
     let pool = Pool::new(dialer, IdleBudget::unlimited());
     spawn_local(pool.clone().keep());
-    let address = TargetAddress { scheme, host: "shop.test".to_string(), port, via: None };
-    (pool, Endpoint::new(Arc::new(address), None, false))
+    (pool, Endpoint::for_test(scheme, "shop.test", port))
 }
 
 /// Two addresses with a listener each, at the same port.
@@ -99,78 +94,41 @@ async fn open(pool: &Rc<Pool>, to: &Endpoint) -> Lease {
     timeout(PATIENCE, pool.open(to, false)).await.expect("in time").unwrap().0
 }
 
-/// From the answer of the resolver to the last request at an address that it does not give.
-const FOLLOWED: Duration = Duration::from_secs(29);
-
 #[test]
-fn a_busy_connection_to_an_address_that_its_name_has_lost_is_not_used_again() {
+fn a_name_is_resolved_again_for_as_long_as_it_has_connections() {
     run(async {
-        let [(old, old_ip), (new, new_ip)] = two().await;
+        let [(old, old_ip), (_, new_ip)] = two().await;
         leads_to(&[old_ip]);
         let (pool, to) = pool(Scheme::Http, port(&old));
-        // One is busy whenever the pool is looked through, one waits.
-        let (mut busy, mut idle) = (open(&pool, &to).await, open(&pool, &to).await);
-        idle.give_back();
-        let _held = [old.accept().await.unwrap(), old.accept().await.unwrap()];
+        let name = to.replica.as_ref().unwrap().name.clone();
+        open(&pool, &to).await.give_back();
+        let _held = old.accept().await.unwrap();
 
         leads_to(&[]);
-        pass(FOLLOWED * 10).await;
-        let mut idle =
-            pool.kept(&to, false, true, Instant::now()).expect("no answer closes nothing");
-        idle.give_back();
+        pass(Duration::from_secs(300)).await;
+        assert_eq!(*name.replicas(), [old_ip], "a failed query changes nothing");
+        leads_to(&[old_ip, new_ip]);
+        pass(Duration::from_secs(6)).await;
+        assert_eq!(*name.replicas(), [old_ip, new_ip]);
 
+        assert!(pool.close_idle());
         leads_to(&[new_ip]);
-        pass(FOLLOWED).await;
-        assert!(pool.kept(&to, false, true, Instant::now()).is_none(), "the name has moved");
-        busy.give_back();
-        assert!(pool.kept(&to, false, true, Instant::now()).is_none(), "whatever it did meanwhile");
-        open(&pool, &to).await.give_back();
-        timeout(PATIENCE, new.accept()).await.expect("the new address is used").unwrap();
-        assert!(pool.kept(&to, false, true, Instant::now()).is_some());
+        pass(Duration::from_secs(60)).await;
+        assert_eq!(*name.replicas(), [old_ip, new_ip], "nobody has asked");
     });
 }
 
 #[test]
-fn exchanges_at_an_address_that_is_lost_are_finished_and_none_begins_there() {
-    async fn serve(listener: TcpListener, says: &'static str, answers: Rc<Notify>) {
-        let (stream, _) = listener.accept().await.unwrap();
-        let mut connection = h2::server::handshake(stream).await.unwrap();
-        while let Some(Ok((_, mut respond))) = connection.accept().await {
-            let answers = answers.clone();
-            spawn_local(async move {
-                answers.notified().await;
-                let response = Response::builder().header("by", says).body(()).unwrap();
-                respond.send_response(response, false).unwrap().send_data(Bytes::new(), true)
-            });
-        }
-    }
+fn a_replica_that_its_name_has_lost_is_replaced_by_a_connection_that_is_not_kept() {
     run(async {
         let [(old, old_ip), (new, new_ip)] = two().await;
-        leads_to(&[old_ip]);
-        let (pool, to) = pool(Scheme::H2c, port(&old));
-        let [old_answers, new_answers] = [(); 2].map(|()| Rc::<Notify>::default());
-        spawn_local(serve(old, "old", old_answers.clone()));
-        spawn_local(serve(new, "new", new_answers.clone()));
-        let progress = Progress::new(Clock::new(), Instant::now().into());
-        let ask = |lease: &mut Lease| {
-            let request = Request::get("http://shop.test/").body(RequestBody::empty(&progress));
-            lease.begin_http2(request.unwrap());
-        };
-        let answered = async |lease: &mut Lease, answers: &Notify| {
-            answers.notify_one();
-            let head = timeout(PATIENCE, poll_fn(|cx| lease.poll_head(cx))).await;
-            let Ok(Ok(head)) = head else { panic!("no answer") };
-            head.headers()["by"].clone()
-        };
-        let mut before = open(&pool, &to).await;
-        ask(&mut before);
-        assert!(poll_fn(|cx| Poll::Ready(before.poll_head(cx))).await.is_pending());
         leads_to(&[new_ip]);
-        pass(FOLLOWED).await;
-        let mut after = open(&pool, &to).await;
-        ask(&mut after);
-        assert_eq!(answered(&mut after, &new_answers).await, "new");
-        assert_eq!(answered(&mut before, &old_answers).await, "old");
+        let (pool, to) = pool(Scheme::Http, port(&old));
+        let name = to.replica.as_ref().unwrap().name.clone();
+        let to = to.at(Some(Replica::new(name, Some(old_ip))));
+        open(&pool, &to).await.give_back();
+        let _held = timeout(PATIENCE, new.accept()).await.expect("the new address is used");
+        assert!(pool.kept(&to, false, true, Instant::now()).is_none());
     });
 }
 
@@ -187,19 +145,6 @@ fn a_name_that_has_just_moved_is_looked_up_before_a_request_fails() {
         pass(Duration::from_secs(2)).await;
         open(&pool, &to).await;
         timeout(PATIENCE, new.accept()).await.expect("the new address is used").unwrap();
-    });
-}
-
-#[test]
-fn connections_are_spread_over_all_addresses_of_a_name() {
-    run(async {
-        let [(first, first_ip), (second, second_ip)] = two().await;
-        leads_to(&[first_ip, second_ip]);
-        let (pool, to) = pool(Scheme::Http, port(&first));
-        let _leases = [open(&pool, &to).await, open(&pool, &to).await];
-        for listener in [first, second] {
-            timeout(PATIENCE, listener.accept()).await.expect("one at each").unwrap();
-        }
     });
 }
 

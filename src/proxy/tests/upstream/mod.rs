@@ -2,6 +2,7 @@
 
 mod connections;
 mod dialling;
+mod health_checks;
 mod http2_closed_connections;
 mod http2_request_order;
 mod http2_stalled_uploads;

@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::WebPkiClientVerifier;
+use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 use serde_json::json;
@@ -24,9 +24,10 @@ use crate::routes::prober::Prober;
 use crate::tests::bed::{
     Bed, PATIENCE, Setup, eventually, field, forward_by, read_until, status, with_runtime,
 };
-use crate::tests::downstream::http2::connect;
+use crate::tests::downstream::http2::{ask, connect};
 use crate::tests::downstream::tls::write;
 use crate::tests::messages::tunnels::{agreement, extended};
+use crate::tests::upstream::targets::call;
 use crate::upstream::relays::Relaying;
 use crate::upstream::resolve::AddressPolicy;
 use crate::upstream::tls::TargetTls;
@@ -203,6 +204,100 @@ fn a_target_at_an_address_may_have_a_name_and_its_connections_are_for_that_one()
     }
     let rows = bed.state.latency_rows(bed.clock.now());
     assert_eq!((rows.len(), rows[0].samples), (1, 3), "one row for the address");
+}
+
+/// For which name the target was asked, and the number of the request on its connection.
+fn asked_for(bed: &Bed, host: &str) -> String {
+    let answer = bed.raw(&format!("GET / HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n"));
+    field(&answer, "asked").map_or_else(|| status(&answer).to_string(), str::to_owned)
+}
+
+fn at_address(origin: &Origin, mut target: serde_json::Value, filters: &serde_json::Value) -> Rule {
+    target["url"] = json!(format!("https://{}", origin.address));
+    rule_data_from_json("one", &json!({ "targets": [target], "filters": filters })).unwrap().rule
+}
+
+#[test]
+fn a_target_at_an_ip_address_is_asked_for_the_host_if_that_cannot_fail_its_verification() {
+    let directory = tempfile::tempdir().unwrap();
+    write(directory.path(), "here.pem", &["shop.example", "127.0.0.1"], false);
+    let here = [directory.path().join("here.pem")];
+    let origin = Origin::start(serving(&here[0], None, &["http/1.1"]));
+    let hosts = ["Shop.example:8443", "blog.example", "shop.example", "192.0.2.1"];
+    let asked = |target, filters| {
+        let bed = bed(at_address(&origin, target, &filters), &here, None);
+        hosts.map(|host| asked_for(&bed, host))
+    };
+    let unverified = json!([{ "targetTls": { "insecureSkipVerify": true } }]);
+    let names = ["1 of shop.example", "1 of blog.example", "2 of shop.example", "1 of nobody"];
+    assert_eq!(asked(json!({}), unverified), names);
+    assert_eq!(
+        asked(json!({}), json!([])),
+        [1, 2, 3, 4].map(|number| format!("{number} of nobody"))
+    );
+    let names = ["1 of shop.example", "1 of nobody", "2 of shop.example", "1 of nobody"];
+    assert_eq!(asked(json!({ "serverName": "{host}" }), json!([])), names);
+}
+
+#[test]
+fn a_target_that_refuses_names_is_asked_without_one_and_few_names_keep_connections() {
+    #[derive(Debug)]
+    struct RefusingBlog(Arc<dyn ResolvesServerCert>);
+    impl ResolvesServerCert for RefusingBlog {
+        fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+            (hello.server_name() != Some("blog.example")).then(|| self.0.resolve(hello))?
+        }
+    }
+    let directory = tempfile::tempdir().unwrap();
+    write(directory.path(), "here.pem", &["shop.example"], false);
+    let mut config = serving(&directory.path().join("here.pem"), None, &["http/1.1"]);
+    config.cert_resolver = Arc::new(RefusingBlog(config.cert_resolver));
+    let origin = Origin::start(config);
+    let unverified = json!([{ "targetTls": { "insecureSkipVerify": true } }]);
+    let bed = bed(at_address(&origin, json!({}), &unverified), &[], None);
+    assert_eq!(asked_for(&bed, "blog.example"), "1 of nobody");
+    assert_eq!(asked_for(&bed, "blog.example"), "2 of nobody");
+    (0..260).for_each(|number| drop(asked_for(&bed, &format!("n{number}.example"))));
+    assert_eq!(asked_for(&bed, "n259.example"), "2 of n259.example");
+    assert_eq!(asked_for(&bed, "blog.example"), "1 of nobody");
+}
+
+#[test]
+fn a_grpc_call_offers_only_http2_unless_the_target_refuses_that() {
+    #[derive(Debug)]
+    struct Noting(Arc<dyn ResolvesServerCert>, Mutex<Vec<String>>);
+    impl ResolvesServerCert for Noting {
+        fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+            let offered: Vec<_> = hello.alpn()?.map(String::from_utf8_lossy).collect();
+            self.1.lock().unwrap().push(offered.join(" "));
+            self.0.resolve(hello)
+        }
+    }
+    let directory = tempfile::tempdir().unwrap();
+    write(directory.path(), "here.pem", &["localhost"], false);
+    let here = [directory.path().join("here.pem")];
+    let mut config = serving(&here[0], None, &["http/1.1", "h2"]);
+    let noting = Arc::new(Noting(config.cert_resolver, Mutex::default()));
+    config.cert_resolver = noting.clone();
+    let only_http1 = ServerConfig::clone(&config);
+    let call_at = |config| {
+        let origin = Origin::start(config);
+        let mut rule = origin.rule("localhost");
+        rule.retry.attempts = 1;
+        // The origin speaks no HTTP/2, whatever it agrees to.
+        rule.timeouts.request = PATIENCE / 10;
+        let bed = bed(rule, &here, None);
+        assert_eq!(status(&bed.get()), 200);
+        with_runtime(async {
+            let client = connect(&bed, &h2::client::Builder::new()).await;
+            !ask(&client, call("/s/M")).await.unwrap().headers().contains_key("asked")
+        })
+    };
+    assert!(call_at(config), "the connection of the page is not used");
+    assert_eq!(*noting.1.lock().unwrap(), ["h2 http/1.1", "h2"]);
+    let mut config = only_http1;
+    config.alpn_protocols.pop();
+    assert!(!call_at(config));
 }
 
 /// The head of the first health check of the bed's rules.

@@ -29,8 +29,8 @@ use crate::transport::headers::RESPONSE_HEAD_BYTES;
 use crate::transport::splice::download::Downloads;
 use crate::transport::splice::pipe::MIN_SPLICED_BYTES;
 use crate::transport::splice::upload::SplicedUpload;
-use crate::upstream::addresses::Remote;
 use crate::upstream::idle_limit::RoundTrip;
+use crate::upstream::remote::Remote;
 pub(crate) use crate::upstream::stream::Stream;
 
 /// An HTTP/1.1 connection to a target.

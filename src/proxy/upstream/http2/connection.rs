@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http::header::{HeaderMap, TE};
 use http::{Request, Response};
-use http_body::{Frame, SizeHint};
+use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http2};
 use hyper::rt::{Read, Write};
@@ -37,9 +37,8 @@ use crate::transport::flow_control::wear::REMEMBERED_RESETS;
 use crate::transport::header_presence::HeaderPresence;
 use crate::transport::headers;
 use crate::transport::headers::RESPONSE_HEAD_BYTES;
-use crate::transport::relay_headers::RelayFailure;
-use crate::upstream::addresses::Remote;
 use crate::upstream::idle_budget::{IdleBudget, IdleGuard};
+use crate::upstream::remote::Remote;
 use crate::upstream::stream::Stream;
 
 /// An HTTP/2 connection.
@@ -232,9 +231,9 @@ impl Exchange {
                     return Poll::Ready(Err(ExchangeError::Hyper(error.into_error())));
                 }
             };
-            let is_relay = self.connection.remote.is_relay;
-            let is_failure = || is_relay && RelayFailure::of(response.headers()).is_some();
-            if let Some(upload) = self.upload.as_ref().filter(|_| !is_failure()) {
+            // After an error, or the failure that a relay reports, the request may be sent again.
+            let is_error = || response.status().as_u16() >= 400 || response.body().is_end_stream();
+            if let Some(upload) = self.upload.as_ref().filter(|_| !is_error()) {
                 upload.forget_sent();
             }
             let (mut parts, body) = response.into_parts();
@@ -267,9 +266,9 @@ impl Exchange {
         broken.is_refusal() || unsent()
     }
 
-    /// Returns the complete body of a refused request; `None` where it had none, or its sent part
-    /// was too large to be kept.
-    pub(crate) fn take_refused(&mut self) -> Option<RequestBody> {
+    /// Returns the complete body of a request that has failed; `None` where it had none, or its sent
+    /// part was too large to be kept.
+    pub(crate) fn take_body(&mut self) -> Option<RequestBody> {
         self.upload.take()?.take_back()
     }
 

@@ -1,4 +1,4 @@
-//! The body of a request to an HTTP/2 target, kept so that a refused request can be sent again.
+//! The body of a request to an HTTP/2 target, kept so that a failed request can be sent again.
 //!
 //! hyper owns the bodies that it sends, and drops them when a stream fails. So this module owns the
 //! body and gives hyper a handle to it. It also finds out which of hyper's tasks sends the body, to
@@ -92,7 +92,7 @@ impl Upload {
         }
     }
 
-    /// Returns the complete body of a request that was not processed; `None` where the sent part
+    /// Returns the complete body of a request that is sent again; `None` where the sent part
     /// was too large.
     pub(super) fn take_back(&self) -> Option<RequestBody> {
         let (sent, body) = (self.sent.take(), self.body.take());

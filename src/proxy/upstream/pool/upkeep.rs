@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use super::Pool;
+use super::{Endpoint, Pool};
 use crate::upstream::idle_budget::Candidate;
 use crate::upstream::idle_connection::IDLE_AGE;
 
@@ -13,20 +13,49 @@ use crate::upstream::idle_connection::IDLE_AGE;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// Connections per target and thread that may be idle for longer than `SWEEP_INTERVAL`.
 const MAX_SPARE: usize = 128;
+/// Server names from requests for which a thread keeps connections to one target.
+const MAX_NAMES: usize = 256;
 /// How long a connection to a relay may be idle; relays keep it for a little longer.
 const RELAY_IDLE_AGE: Duration = Duration::from_secs(570);
 
 impl Pool {
-    /// Closes connections that were idle for too long, that the target has closed, or whose address
-    /// was removed; runs as long as the thread.
+    /// Closes connections that were idle for too long or that the target has closed, and keeps the
+    /// names of targets with connections up to date; runs as long as the thread.
     pub(crate) async fn keep(self: Rc<Self>) {
         loop {
             tokio::select! {
                 () = tokio::time::sleep(SWEEP_INTERVAL) => {}
                 () = self.dialer.room.notified() => drop(self.idle.take()),
             }
-            self.dialer.resolver.refresh();
+            self.refresh_names();
             self.sweep(Instant::now());
+        }
+    }
+
+    fn refresh_names(&self) {
+        let (http1, http2) = (self.idle.borrow(), self.shared.borrow());
+        for replica in http1.keys().chain(http2.keys()).filter_map(|to| to.replica.as_ref()) {
+            self.dialer.resolver.refresh(&replica.name);
+        }
+    }
+
+    /// Gives up the connections of the server name that was used least recently, if the target has too
+    /// many. Clients choose these names.
+    pub(super) fn make_room_for_name(&self, to: &Endpoint) {
+        let (mut http1, mut http2) = (self.idle.borrow_mut(), self.shared.borrow_mut());
+        let now = Instant::now();
+        let of_http1 =
+            http1.iter().map(|(key, kept)| (key, kept.last().map(|it| it.idle_time(now))));
+        let of_http2 = http2
+            .iter()
+            .map(|(key, known)| (key, known.connections.iter().map(|it| it.idle()).min()));
+        let mut others: Vec<_> = of_http1.chain(of_http2).filter(|it| it.1.is_some()).collect();
+        others.retain(|(key, _)| key.is_named_by_host && Arc::ptr_eq(&key.learned, &to.learned));
+        others.sort_unstable_by_key(|(_, idle)| *idle);
+        let evicted: Vec<_> = others.iter().skip(MAX_NAMES - 1).map(|it| it.0.clone()).collect();
+        for key in evicted {
+            http1.remove(&key);
+            http2.remove(&key);
         }
     }
 

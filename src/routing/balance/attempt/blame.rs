@@ -83,7 +83,7 @@ impl TargetCell {
         let Ending { selector, outlier, unit, now, .. } = *at;
         let (address, is_late) = (&self.address, attempt.stage == Stage::Responding);
         let is_of_rule = self.has_own_health() && fault != Fault::Unreachable;
-        let is_first = is_of_rule && !attempt.spared && !self.health().ejection.has_failures();
+        let is_first = is_of_rule && !self.health().ejection.has_failures();
         address.failing_rules.fetch_add(is_first.into(), Relaxed);
         let is_common = is_of_rule && address.failing_rules.load(Relaxed) >= MANY_RULES;
         match fault {
@@ -111,9 +111,8 @@ impl TargetCell {
             return;
         }
         let pay = || address.is_exploration(attempt.begun) || is_urgent && selector.spend(0.0);
-        let Attempt { witness, spared, .. } = *attempt;
         let outlier = if is_common { &Outlier { consecutive: 1, ..*outlier } } else { outlier };
-        let failure = Failure { fault, outlier, unit, witness, spared, pay: &pay };
+        let failure = Failure { fault, outlier, unit, witness: attempt.witness, pay: &pay };
         health.ejection.failed(&failure, now);
         // Each rule counts once, so those that keep failing leave the trial to one that may work.
         if is_common && is_first {

@@ -21,6 +21,8 @@ pub struct Candidate<'a> {
     pub identity: u64,
     /// Whether the rule's own check says that it is down.
     pub down: bool,
+    /// Whether it is used only if no other target of its priority is available, as before its first check.
+    pub is_last_resort: bool,
 }
 
 impl Candidate<'_> {

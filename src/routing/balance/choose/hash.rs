@@ -94,6 +94,7 @@ mod tests {
             set: None,
             identity: identity(format!("http://target-{at}:80").as_bytes()),
             down: false,
+            is_last_resort: false,
         };
         cells.iter().zip(weights).enumerate().map(of).collect()
     }

@@ -53,6 +53,11 @@ impl<'a> Choice<'a> {
             return Err(NoneReady::AllDown);
         }
         let spills = choice.keep_first(&mut in_use, best, Level::rank);
+        let is_usual = |index: &usize| !candidates[*index].is_last_resort;
+        if in_use.iter().any(|at| is_usual(at) && choice.tier(*at) <= best.max(Fitness::Returning))
+        {
+            in_use.retain(|index| is_usual(index));
+        }
         Ok(Choice { in_use, spills, ..choice })
     }
 

@@ -92,7 +92,8 @@ impl Shortlist {
 
 impl Listed {
     fn of(choice: &Choice<'_>, now: Moment) -> Listed {
-        let is_calm = choice.fitness.iter().all(|fitness| *fitness <= Fitness::Hanging);
+        let is_calm = choice.fitness.iter().all(|fitness| *fitness <= Fitness::Hanging)
+            && !choice.candidates.iter().any(|candidate| candidate.is_last_resort);
         let until = now + if is_calm { KEPT } else { KEPT_WHILE_CHANGING };
         let (mut listed, mut passed) = (Listed { until, targets: vec![], places: vec![] }, 0.0);
         for (set, share) in choice.shares() {

@@ -91,8 +91,6 @@ pub(crate) struct Failure<'a> {
     pub(crate) unit: f64,
     /// Who met it, if the target answered with an error.
     pub(crate) witness: Option<Witness>,
-    /// Whether the target stays in service: another of its addresses serves requests.
-    pub(crate) spared: bool,
     /// Whether an exploration pays for this trial: the pause then grows slowly, and stays short.
     pub(crate) pay: &'a dyn Fn() -> bool,
 }
@@ -164,9 +162,6 @@ impl Ejection {
             return;
         }
         let in_a_row = self.failures_in_a_row.fetch_add(counted, Relaxed) + counted;
-        if failure.spared {
-            return;
-        }
         let retry_after = match failure.fault {
             Fault::Unavailable { retry_after } => retry_after,
             _ => None,

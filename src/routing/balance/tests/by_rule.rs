@@ -53,6 +53,7 @@ impl Shared {
             set: None,
             identity: 0,
             down: false,
+            is_last_resort: false,
         };
         keeps_client(None, 0, 2, candidate, &Outlier::default(), self.now)
     }
@@ -243,6 +244,7 @@ fn a_reduced_share_has_a_reason() {
             set: None,
             identity: 0,
             down: false,
+            is_last_resort: false,
         });
         let criteria =
             Criteria { balance: &Balance::Latency, outlier: &Outlier::default(), key: None };

@@ -54,13 +54,12 @@ impl Target {
     fn apply(&mut self, event: Event) {
         let outlier = &Outlier::default();
         let fail = |count, retry_after| {
-            let (witness, spared, pay) = (None, false, &|| false);
+            let (witness, pay) = (None, &|| false);
             let failure = Failure {
                 fault: Fault::Unavailable { retry_after },
                 outlier,
                 unit: 0.5,
                 witness,
-                spared,
                 pay,
             };
             (0..count).for_each(|_| self.ejection.failed(&failure, self.now));
@@ -122,7 +121,6 @@ fn errors_of_an_application_count_once_more_than_one_client_or_path_has_met_them
             outlier: &outlier,
             unit: 0.5,
             witness,
-            spared: false,
             pay: &|| false,
         };
         ejection.failed(&failure, start());
@@ -174,7 +172,14 @@ fn an_ejected_target_is_tried_again_in_time_and_never_are_more_out_than_allowed(
             let candidates: Vec<Candidate<'_>> = cells
                 .iter()
                 .map(|cell| of_rule.of(cell))
-                .map(|cell| Candidate { cell, weight: 1, set: None, identity: 0, down: false })
+                .map(|cell| Candidate {
+                    cell,
+                    weight: 1,
+                    set: None,
+                    identity: 0,
+                    down: false,
+                    is_last_resort: false,
+                })
                 .collect();
             usable(&outlier, &candidates, now)
         };
@@ -230,6 +235,7 @@ fn served(max_ejected: f64, ejected: &[Option<u64>], down: usize) -> Vec<usize> 
         set: None,
         identity: 0,
         down: index >= ejected.len() - down,
+        is_last_resort: false,
     };
     let candidates: Vec<Candidate<'_>> = cells.iter().enumerate().map(candidate).collect();
     let (selector, mut rng) = (Selector::default(), ChaCha8Rng::seed_from_u64(1));

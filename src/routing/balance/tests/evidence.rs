@@ -54,7 +54,14 @@ impl Regions {
     }
 
     fn candidates(&self) -> [Candidate<'_>; 2] {
-        let candidate = |cell| Candidate { cell, weight: 1, set: None, identity: 0, down: false };
+        let candidate = |cell| Candidate {
+            cell,
+            weight: 1,
+            set: None,
+            identity: 0,
+            down: false,
+            is_last_resort: false,
+        };
         self.cells.each_ref().map(candidate)
     }
 

@@ -78,6 +78,7 @@ impl World {
             set: self.sets[at],
             identity: identity(&at.to_le_bytes()),
             down: self.down[at],
+            is_last_resort: false,
         };
         (0..self.cells.len()).map(candidate).collect()
     }

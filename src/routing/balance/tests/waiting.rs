@@ -61,6 +61,7 @@ fn a_repeat_takes_nobodys_turn() {
         set: None,
         identity: 0,
         down: false,
+        is_last_resort: false,
     });
     let (selector, mut rng) = (Selector::default(), ChaCha8Rng::seed_from_u64(1));
     let criteria =

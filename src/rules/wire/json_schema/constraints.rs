@@ -10,7 +10,7 @@ use tradewind_model::rule::balance::SameSite;
 
 use crate::filters;
 use crate::schema::descriptor::{Field, MessageType};
-use crate::wire::schema::{ACTIONS, Policy, RETRY_WORDS};
+use crate::wire::schema::{ACTIONS, GRPC_STATUSES, Policy, RETRY_WORDS};
 
 const DURATION: &str = "^([0-9]{1,5}(ms|s|m|h|d)){1,4}$";
 const SIZE: &str = "^[0-9]+(B|KiB|MiB|GiB|TiB)$";
@@ -92,12 +92,19 @@ pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
         ("Sticky", "sameSite") => words_in_any_case(&SameSite::ALL.map(SameSite::as_str)),
         ("Target", "priority") => range(0, u32::from(MAX_PRIORITY)),
         ("Retry", "on") => error_status_or(&RETRY_WORDS),
+        ("Retry", "grpcStatuses") => words_in_any_case(&GRPC_STATUSES),
+        ("ActiveHealth", "statuses") => json!({
+            "type": ["string", "integer"],
+            "pattern": "^[2-5]([0-9][0-9]|xx)$",
+            "minimum": 200,
+            "maximum": 599,
+        }),
         ("ErrorPage", "statuses") => error_status_or(&["4xx", "5xx"]),
         ("HashKey", "clientIp") | ("ActiveHealth", "tcp") | ("TargetTls", "insecureSkipVerify") => {
             json!({ "const": true })
         }
         ("Redirect", "status") => json!({ "enum": [301, 302, 303, 307, 308] }),
-        ("Redirect", "port") => range(1, u32::from(u16::MAX)),
+        ("Redirect" | "ActiveHealth", "port") => range(1, u32::from(u16::MAX)),
         ("Respond", "status") => range(200, 599),
         ("Access", "status") => range(400, 599),
         ("RateLimit", "burst") => range(1, 1_000_000),
@@ -121,7 +128,7 @@ pub(super) fn needs_items(message: &MessageType, field: &Field) -> bool {
             | ("ForwardAuth", "copyCookies")
             | ("Cors", "origins")
             | ("Errors", "pages")
-            | ("ErrorPage", "statuses")
+            | ("ErrorPage" | "ActiveHealth", "statuses")
             | ("Retry", "on")
             | ("RegionPreference", "use")
             | ("RegionStep", "regions")
@@ -175,7 +182,8 @@ fn range(least: u32, most: u32) -> Value {
 /// The words as they are, which editors offer, and as a pattern for the other spellings.
 fn words_in_any_case(words: &[&str]) -> Value {
     let either_case = |letter: char| match letter.to_ascii_uppercase() {
-        upper if upper != letter => format!("[{upper}{letter}]"),
+        '_' => "[-_]".to_owned(),
+        upper if upper.is_alphabetic() => format!("[{upper}{}]", upper.to_ascii_lowercase()),
         _ => format!("[{letter}]"),
     };
     let spellings: Vec<String> =

@@ -12,7 +12,9 @@ use tradewind_model::limits::{
     LATENCY_HINT_SECONDS, RESPOND_BODY_BYTES, TARGET_WEIGHT, TARGETS_PER_RULE,
 };
 use tradewind_model::rule::pool::{Pool, PoolEntry};
-use tradewind_model::rule::{Action, Redirect, Respond, Scheme, Target, TargetAddress};
+use tradewind_model::rule::{
+    Action, NAME_OF_HOST, Redirect, Respond, Scheme, Target, TargetAddress,
+};
 
 use crate::filters::{self, RuleMatch};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
@@ -178,6 +180,9 @@ fn via(text: &str, has_region: bool) -> Result<&'static str, Flaw> {
 
 /// Names only: no address is ever sent as one (RFC 6066, section 3).
 fn server_name(text: &str) -> Result<Arc<str>, Flaw> {
+    if text == NAME_OF_HOST {
+        return Ok(text.into());
+    }
     if let text::Host::Name(name) = text::Host::parse(text)? {
         return Ok(name.into());
     }

@@ -291,10 +291,9 @@ mod tests {
     }
 
     #[test]
-    fn a_name_behind_a_sticky_cookie_and_spilling_without_levels_are_warned_of() {
+    fn spilling_without_levels_is_warned_of() {
         for (url, balance, count) in [
-            ("http://shop.internal", "sticky: { cookie: a }", 1),
-            ("http://10.0.0.1", "sticky: { cookie: a }", 0),
+            ("http://shop.internal", "sticky: { cookie: a }", 0),
             ("http://a", "spillBelow: 50%", 1),
             ("http://a", "spillBelow: 50%, regions: [{ use: [[own], [any]] }]", 0),
         ] {

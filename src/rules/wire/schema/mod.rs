@@ -9,6 +9,7 @@ pub mod target_url;
 
 mod action;
 mod balance;
+mod health;
 mod matching;
 mod policies;
 mod pools;
@@ -21,7 +22,7 @@ use tradewind_model::rule::{Action, Health, Probe, Rule, Scheme, Target};
 
 pub(super) use self::action::ACTIONS;
 pub(super) use self::balance::Policy;
-pub(super) use self::policies::RETRY_WORDS;
+pub(super) use self::policies::{GRPC_STATUSES, RETRY_WORDS};
 pub(super) use self::readiness::check_drain_id;
 use crate::filters::{self, Reading};
 use crate::schema::descriptor::rule_data;
@@ -63,13 +64,16 @@ pub(crate) fn read_data(
         timeouts: policies::timeouts(&mut data, findings),
         retry: policies::retry(&mut data, &mut extensions, findings),
     };
-    let health = policies::health(&mut data, findings);
+    let health = health::read(&mut data, &mut extensions.check, findings);
     let limits = policies::limits(&mut data, findings);
     let buffering = policies::buffering(&mut data, findings);
     let nodes = policies::nodes(&mut data, findings);
     let home = pools::home(&mut data, findings);
     if let Some(Action::Forward(targets)) = &action {
-        refuse_grpc_over_http1(&data, &health, targets, findings);
+        // Another port may speak HTTP/2.
+        if extensions.check.port.is_none() {
+            refuse_grpc_over_http1(&data, &health, targets, findings);
+        }
         // After another problem, it is not known which regions and targets are meant.
         if let Some(options) = &balance_options
             && findings.count() == known_problems

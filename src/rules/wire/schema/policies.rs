@@ -1,4 +1,4 @@
-//! `timeouts`, `retry`, `health`, `limits` and `nodes`: how a rule is carried out.
+//! `timeouts`, `retry`, `limits` and `nodes`: how a rule is carried out.
 //!
 //! Reads only; what is not given keeps the default of its model type.
 
@@ -6,18 +6,16 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use tradewind_model::limits::{
-    BUFFER_BYTES, CONDITIONS, LABEL_BYTES, RETRY_ATTEMPTS, SELECTORS, TIMEOUT_SECONDS,
+    BUFFER_BYTES, CONDITIONS, RETRY_ATTEMPTS, SELECTORS, TIMEOUT_SECONDS,
 };
 use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::given::{GivenRetry, GivenTimeouts};
-use tradewind_model::rule::{
-    ActiveHealth, Buffering, Health, Limits, NodeSelector, Outlier, Probe, RetryOn,
-};
+use tradewind_model::rule::{Buffering, Limits, NodeSelector, RetryOn};
 
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
-use crate::schema::quantity::{Percent, Size, parse_duration_for, show_duration};
+use crate::schema::quantity::{Percent, Size, parse_duration_for};
 use crate::schema::section::{Normal, Section};
-use crate::schema::text;
+use crate::schema::{never_matches, text};
 
 /// Reads `timeouts`.
 pub(super) fn timeouts(data: &mut Section<'_>, findings: &mut Findings) -> GivenTimeouts {
@@ -30,7 +28,7 @@ pub(super) fn timeouts(data: &mut Section<'_>, findings: &mut Findings) -> Given
     GivenTimeouts { connect, per_try, request, idle, total }
 }
 
-/// Reads `retry`, of which `hedge` belongs to the extensions.
+/// Reads `retry`, of which the later fields belong to the extensions.
 pub(super) fn retry(
     data: &mut Section<'_>,
     extensions: &mut RuleExtensions,
@@ -44,6 +42,11 @@ pub(super) fn retry(
         findings.add(&section.place("on"), flaw);
     }
     extensions.hedge = section.flag("hedge", findings);
+    let method = |name: &str| never_matches::method(name).and_then(|()| text::method(name));
+    extensions.retry_methods = section.read_list("methods", CONDITIONS, method, findings);
+    let names = section.read_words("grpcStatuses", CONDITIONS, grpc_status, findings);
+    let codes = (1..).zip(GRPC_STATUSES).filter(|(_, name)| names.contains(name));
+    extensions.grpc_statuses = codes.map(|(code, _)| code).collect();
     let Some(mut budget) = section.section("budget", findings) else {
         return GivenRetry { attempts, on, ..GivenRetry::default() };
     };
@@ -51,15 +54,6 @@ pub(super) fn retry(
     let min_per_second = budget.whole("minPerSecond", 0..=1_000_000, findings);
     let window = budget.read("window", deadline, findings);
     GivenRetry { attempts, on, ratio, min_per_second, window }
-}
-
-/// Reads `health`.
-pub(super) fn health(data: &mut Section<'_>, findings: &mut Findings) -> Health {
-    let Some(mut section) = data.section("health", findings) else {
-        return Health::default();
-    };
-    let active = active_health(&mut section, findings);
-    Health { active, outlier: outlier(&mut section, findings) }
 }
 
 /// Reads `limits`.
@@ -126,9 +120,22 @@ fn retry_on(text: &str) -> Result<RetryOn, Flaw> {
         _ => status().map(RetryOn::Status).ok_or_else(|| {
             let kinds = "connect_failure, refused_stream or a status from 400 to 599";
             let flaw = Flaw::new(format!("{} is not {kinds}", quoted(text)));
+            if grpc_status(text).is_ok() {
+                return flaw.hint("name the statuses of gRPC in retry.grpcStatuses");
+            }
             flaw.suggest(text, &RETRY_WORDS, &[("error", "connect_failure"), ("timeout", "504")])
         }),
     }
+}
+
+/// Also reads the spellings of Envoy and Linkerd, such as `resource-exhausted`.
+fn grpc_status(text: &str) -> Result<&'static str, Flaw> {
+    let name = text.to_ascii_uppercase().replace('-', "_");
+    GRPC_STATUSES.into_iter().find(|known| *known == name).ok_or_else(|| {
+        let flaw = Flaw::new(format!("{} is not the name of a gRPC error", quoted(text)));
+        let flaw = flaw.hint("write names such as UNAVAILABLE or RESOURCE_EXHAUSTED");
+        flaw.suggest(&name, &GRPC_STATUSES, &[("14", "UNAVAILABLE")])
+    })
 }
 
 impl Normal for RetryOn {
@@ -141,67 +148,6 @@ impl Normal for RetryOn {
     }
 }
 
-fn active_health(health: &mut Section<'_>, findings: &mut Findings) -> Option<ActiveHealth> {
-    let mut section = health.section("active", findings)?;
-    let probe = section.choice(&["path", "grpc", "tcp"], findings).and_then(|key| match key {
-        "path" => section.read(key, text::target_path, findings).map(Probe::Http),
-        "grpc" => grpc_service(&mut section, findings).map(Probe::Grpc),
-        _ => section.only_true(key, findings).map(|()| Probe::Tcp),
-    });
-    let interval = section.read("interval", deadline, findings);
-    let timeout = section.read("timeout", deadline, findings);
-    let host = section.read("host", text::authority, findings);
-    if host.is_some() && matches!(probe, Some(Probe::Tcp)) {
-        let detail = "a check with tcp sends no request";
-        findings.note(&section.place("host"), ProblemCode::Conflict, detail);
-    }
-    let are_comparable = timeout.is_some() && interval.is_some() == section.has("interval");
-    let interval = interval.unwrap_or(PROBE_INTERVAL);
-    let timeout = timeout.unwrap_or(PROBE_TIMEOUT.min(interval));
-    if are_comparable && timeout > interval {
-        let detail = format!("is longer than interval ({})", show_duration(interval));
-        findings.note(&section.place("timeout"), ProblemCode::Conflict, detail);
-    }
-    Some(ActiveHealth { probe: probe?, interval, timeout, host })
-}
-
-fn grpc_service(active: &mut Section<'_>, findings: &mut Findings) -> Option<String> {
-    let mut section = active.section("grpc", findings)?;
-    if section.has("service") {
-        section.read("service", service_name, findings)
-    } else {
-        Some(String::new())
-    }
-}
-
-/// A full name of protobuf: identifiers with dots between them.
-fn service_name(text: &str) -> Result<String, Flaw> {
-    let is_identifier = |part: &str| {
-        let mut bytes = part.bytes();
-        bytes.next().is_some_and(|first| first.is_ascii_alphabetic() || first == b'_')
-            && bytes.all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
-    };
-    if text.len() <= LABEL_BYTES && text.split('.').all(is_identifier) {
-        Ok(text.to_owned())
-    } else {
-        let flaw = Flaw::new(format!("{} is not a service name", quoted(text)));
-        Err(flaw.hint("package and service, such as shop.v1.Cart; leave it out for the server"))
-    }
-}
-
-fn outlier(health: &mut Section<'_>, findings: &mut Findings) -> Outlier {
-    let defaults = Outlier::default();
-    let Some(mut section) = health.section("outlier", findings) else { return defaults };
-    let consecutive = section.whole("consecutive", 1..=1_000, findings);
-    let eject_for = section.read("ejectFor", deadline, findings);
-    let max_ejected = section.read("maxEjected", Percent::parse, findings);
-    Outlier {
-        consecutive: consecutive.unwrap_or(defaults.consecutive),
-        eject_for: eject_for.unwrap_or(defaults.eject_for),
-        max_ejected: max_ejected.map_or(defaults.max_ejected, Percent::ratio),
-    }
-}
-
 /// A label, or nothing.
 pub(super) fn label_value(text: &str) -> Result<String, Flaw> {
     if text.is_empty() { Ok(String::new()) } else { text::label(text) }
@@ -210,5 +156,22 @@ pub(super) fn label_value(text: &str) -> Result<String, Flaw> {
 /// What `retry.on` can name besides statuses.
 pub(crate) const RETRY_WORDS: [&str; 2] = ["connect_failure", "refused_stream"];
 
-const PROBE_INTERVAL: Duration = Duration::from_secs(10);
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The statuses of gRPC that are errors, from code 1 on.
+pub(crate) const GRPC_STATUSES: [&str; 16] = [
+    "CANCELLED",
+    "UNKNOWN",
+    "INVALID_ARGUMENT",
+    "DEADLINE_EXCEEDED",
+    "NOT_FOUND",
+    "ALREADY_EXISTS",
+    "PERMISSION_DENIED",
+    "RESOURCE_EXHAUSTED",
+    "FAILED_PRECONDITION",
+    "ABORTED",
+    "OUT_OF_RANGE",
+    "UNIMPLEMENTED",
+    "INTERNAL",
+    "UNAVAILABLE",
+    "DATA_LOSS",
+    "UNAUTHENTICATED",
+];

@@ -1,26 +1,26 @@
-//! Warnings about levels and sticky cookies that do less than they seem to.
+//! Warnings about levels and health checks that do less than they seem to.
 
+use tradewind_model::rule::NAME_OF_HOST;
 use tradewind_proto::v1 as proto;
 
 use super::warning;
 use crate::schema::problems::Problem;
-use crate::wire::schema::target_url::target_address;
 
-/// Adds the warnings about `balance`.
+/// Adds the warnings about `health` and `balance`.
 pub(super) fn check(data: &proto::RuleData, warnings: &mut Vec<Problem>) {
-    let Some(balance) = &data.balance else { return };
-    let is_name = |target: &proto::Target| {
-        target.weight != Some(0)
-            && target_address(&target.url).is_ok_and(|it| it.literal().is_none())
-    };
-    if balance.sticky.is_some()
-        && let Some(index) = data.targets.iter().position(is_name)
+    let active = data.health.as_ref().and_then(|health| health.active.as_ref());
+    let mut hosts = data.r#match.iter().flat_map(|it| &it.hosts);
+    let mut rewrites = data.filters.iter().filter_map(|filter| filter.rewrite.as_ref());
+    if active.is_some_and(|it| it.host.is_empty() && it.tcp.is_none())
+        && data.targets.iter().any(|target| target.server_name == NAME_OF_HOST)
+        && hosts.all(|host| host.starts_with('*'))
+        && rewrites.all(|rewrite| rewrite.host.is_none())
     {
-        let detail = "the sticky cookie names this URL, and does not keep a visitor on one server if \
-                      the name has several addresses";
-        let hint = "list each server as a target of its own";
-        warnings.push(warning(&format!("targets/{index}/url"), detail, Some(hint)));
+        let detail =
+            "the check has no host to send as the server name, so it may fail at every target";
+        warnings.push(warning("health/active", detail, Some("add `host` to the check")));
     }
+    let Some(balance) = &data.balance else { return };
     let has_levels = balance.regions.iter().any(|entry| entry.r#use.len() > 1)
         || data.targets.iter().any(|it| it.priority.unwrap_or(0) > 0 || !it.pool.is_empty());
     if !balance.spill_below.is_empty() && !has_levels {

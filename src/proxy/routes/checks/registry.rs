@@ -1,0 +1,275 @@
+//! The health checks of all active rules, and which rules share one.
+//!
+//! Rules that check a target in the same way and with the same `Host` share a check. The probes must not
+//! grow with the number of hosts, so only `SEPARATE_HOSTS` of them and those in `health.active.host` have
+//! a check of their own. All further hosts share one, which passes if it passes for one of them.
+//!
+//! A new check starts with the state of a similar one, so that editing a rule does not reset it.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::{Acquire, Relaxed};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use tokio::sync::Notify;
+use tradewind_model::lock::Locked;
+use tradewind_model::moment::millis;
+use tradewind_model::rule::extensions::{CheckOptions, RuleExtensions};
+use tradewind_model::rule::target_trust::TargetTrust;
+use tradewind_model::rule::{ActiveHealth, Filter, HostPattern, NAME_OF_HOST, Probe, Rule, Scheme};
+use tradewind_routing::balance::{TargetCell, hash};
+
+use super::{Check, HostCheck, Pending, Results};
+use crate::upstream::endpoint::{Endpoint, TargetKey};
+
+/// The checks of all active rules.
+#[derive(Debug, Default)]
+pub(crate) struct Checks {
+    all: BTreeMap<Key, Weak<Check>>,
+    /// Checks that the prober has not taken yet.
+    new: Vec<Weak<Check>>,
+    /// Notified of each new check.
+    added: Arc<Notify>,
+    sweep_at: usize,
+}
+
+/// How a rule checks a target.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Settings {
+    /// With the `Host` that is asked for.
+    health: ActiveHealth,
+    options: CheckOptions,
+    is_host_given: bool,
+}
+
+/// Checks with the same key are shared. Similar ones, with the same question, are adjacent.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    question: (TargetKey, Probe, CheckOptions),
+    timeout: Duration,
+    interval: Duration,
+    hosts: Hosts,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Hosts {
+    Further,
+    Only(Option<String>),
+}
+
+impl Checks {
+    /// The check of one of a rule's targets, if the rule has active checks. `is_here`: this node probes it.
+    pub(crate) fn of_rule(
+        &mut self,
+        rule: &Rule,
+        endpoint: &Endpoint,
+        cell: &TargetCell,
+        is_here: bool,
+    ) -> Option<Arc<HostCheck>> {
+        let mut settings = settings(rule, endpoint.server_name.as_deref())?;
+        let host = &mut settings.health.host;
+        *host = host.take().map(|host| without_default_port(host, endpoint.address.scheme));
+        let check = self.find_or_start(endpoint, &settings, is_here);
+        check.cell.store(Some(Arc::new(cell.share())));
+        Some(check)
+    }
+
+    fn find_or_start(
+        &mut self,
+        endpoint: &Endpoint,
+        settings: &Settings,
+        is_here: bool,
+    ) -> Arc<HostCheck> {
+        let ActiveHealth { probe, interval, timeout, host } = settings.health.clone();
+        let question = (endpoint.key(), probe, settings.options.clone());
+        let mut key = Key { question, timeout, interval, hosts: Hosts::Only(host.clone()) };
+        // Relays may judge each host separately, and their reports cost no probes here.
+        if is_here
+            && !settings.is_host_given
+            && self.get(&key).is_none()
+            && self.is_further(&key, &host)
+        {
+            key.hosts = Hosts::Further;
+        }
+        let check = self.get(&key).unwrap_or_else(|| self.start(key, endpoint, settings));
+        let mut hosts = check.hosts.locked();
+        let known = hosts.entry(host.clone()).or_default();
+        known.upgrade().unwrap_or_else(|| {
+            let id = check_id(endpoint, settings);
+            let new = Arc::new(HostCheck { id, host, check: check.clone() });
+            *known = Arc::downgrade(&new);
+            new
+        })
+    }
+
+    fn get(&self, key: &Key) -> Option<Arc<Check>> {
+        self.all.get(key)?.upgrade()
+    }
+
+    /// The checks with the same question.
+    fn similar(&self, key: &Key) -> impl Iterator<Item = (&Key, Arc<Check>)> {
+        let (timeout, interval) = (Duration::ZERO, Duration::ZERO);
+        let least =
+            Key { question: key.question.clone(), timeout, interval, hosts: Hosts::Further };
+        let similar =
+            self.all.range(least..).take_while(|(other, _)| other.question == key.question);
+        similar.filter_map(|(other, check)| Some((other, check.upgrade()?)))
+    }
+
+    /// Whether a host without a check of its own shares one already, or has to.
+    fn is_further(&self, key: &Key, host: &Option<String>) -> bool {
+        let mut separate = 0;
+        let is_alike = |other: &Key| (other.timeout, other.interval) == (key.timeout, key.interval);
+        self.similar(key).filter(|(other, _)| is_alike(other)).any(|(other, check)| {
+            if other.hosts == Hosts::Further {
+                return check.hosts.locked().get(host).is_some_and(|it| it.strong_count() > 0);
+            }
+            separate += usize::from(!check.is_host_given);
+            separate >= SEPARATE_HOSTS
+        })
+    }
+
+    fn start(&mut self, key: Key, endpoint: &Endpoint, settings: &Settings) -> Arc<Check> {
+        let check = Arc::new(Check {
+            endpoint: endpoint.clone(),
+            health: ActiveHealth { host: None, ..settings.health.clone() },
+            options: settings.options.clone(),
+            is_host_given: settings.is_host_given,
+            hosts: Mutex::default(),
+            cell: ArcSwapOption::empty(),
+            results: self.initial_results(&key),
+            last_failure: Mutex::default(),
+            relay_verdicts: Mutex::default(),
+            first_result: Notify::new(),
+        });
+        self.all.insert(key, Arc::downgrade(&check));
+        self.new.push(Arc::downgrade(&check));
+        self.added.notify_one();
+        if self.all.len() >= self.sweep_at {
+            self.all.retain(|_, check| check.strong_count() > 0);
+            self.new.retain(|check| check.strong_count() > 0);
+            self.sweep_at = SWEEP_MIN.max(self.all.len() * 2);
+        }
+        check
+    }
+
+    /// Those of the most similar check for the same host. With another timeout the result may differ, so
+    /// the first one then takes effect at once. Another host only shows that the target has started: it may
+    /// fail for a reason of its own.
+    fn initial_results(&self, key: &Key) -> Results {
+        let same_host = self.similar(key).filter(|(other, _)| other.hosts == key.hosts);
+        let difference =
+            |other: &Key| (other.timeout != key.timeout, other.interval != key.interval);
+        let Some((other, check)) = same_host.min_by_key(|(other, _)| difference(other)) else {
+            let has_passed = self.similar(key).any(|(_, check)| check.has_passed());
+            return Results { unchecked: (!has_passed).into(), ..Results::default() };
+        };
+        let streak =
+            if other.timeout == key.timeout { check.results.streak.load(Relaxed) } else { 0 };
+        let (down, unchecked) = (check.is_down().into(), check.is_unchecked().into());
+        Results { down, unchecked, streak: streak.into() }
+    }
+
+    /// The checks without a result.
+    pub(crate) fn pending(&self) -> Pending {
+        let alive = self.all.values().filter_map(Weak::upgrade);
+        Pending(alive.filter(|check| check.results.streak.load(Acquire) == 0).collect())
+    }
+
+    /// Notified of each new check.
+    pub(crate) fn added(&self) -> Arc<Notify> {
+        self.added.clone()
+    }
+
+    /// Removes and returns the new checks, which the caller probes from now on.
+    pub(crate) fn take_new(&mut self) -> Vec<Weak<Check>> {
+        std::mem::take(&mut self.new)
+    }
+
+    /// Each target and probe, and whether each of the checks with this probe passes at one replica.
+    pub(crate) fn verdicts(&self) -> Vec<(String, String, bool)> {
+        let mut found: BTreeMap<_, BTreeMap<u64, bool>> = BTreeMap::new();
+        let alive = self.all.values().filter_map(Weak::upgrade);
+        for check in alive.filter(|check| check.endpoint.is_current()) {
+            let series = (check.endpoint.address.clone(), check.health.probe.clone());
+            let passes = found.entry(series).or_default();
+            for host in check.hosts() {
+                *passes.entry(host.id).or_default() |= !check.is_down();
+            }
+        }
+        let rows = found.into_iter().map(|((target, probe), passes)| {
+            (target.to_string(), probe.to_string(), passes.into_values().all(|passes| passes))
+        });
+        rows.collect()
+    }
+}
+
+/// The id of a check. Nodes of different releases have to compute the same one.
+fn check_id(endpoint: &Endpoint, Settings { health, options, .. }: &Settings) -> u64 {
+    let (kind, subject) = match &health.probe {
+        Probe::Http(path) => ("http", path.as_str()),
+        Probe::Grpc(service) => ("grpc", service.as_str()),
+        Probe::Tcp => ("tcp", ""),
+    };
+    let parts: [&str; 8] = [
+        &endpoint.address.to_string(),
+        kind,
+        subject,
+        health.host.as_deref().unwrap_or_default(),
+        &millis(health.interval).to_string(),
+        &millis(health.timeout).to_string(),
+        endpoint.server_name.as_deref().unwrap_or_default(),
+        if endpoint.http1_only { "http1" } else { "" },
+    ];
+    let mut text = parts.join("\n") + endpoint.trust.as_ref().map_or("", TargetTrust::as_str);
+    text.extend(options.port.map(|port| format!("\nport {port}")));
+    text.extend(options.scheme.map(|scheme| format!("\nscheme {}", scheme.as_str())));
+    text.extend(options.statuses.iter().map(|(first, last)| format!("\nstatus {first}-{last}")));
+    hash::identity(text.as_bytes())
+}
+
+/// How a rule checks a target with this TLS server name.
+pub(crate) fn settings(rule: &Rule, server_name: Option<&str>) -> Option<Settings> {
+    let health = rule.health.active.as_ref()?;
+    let host = match &health.probe {
+        Probe::Tcp => None,
+        _ => health.host.clone().or_else(|| request_host(rule, server_name)),
+    };
+    Some(Settings {
+        health: ActiveHealth { host, ..health.clone() },
+        options: RuleExtensions::of(rule).check.clone(),
+        is_host_given: health.host.is_some(),
+    })
+}
+
+/// The Host of the rule's requests to such a target, if the rule determines it.
+fn request_host(rule: &Rule, server_name: Option<&str>) -> Option<String> {
+    // One for some requests only says nothing about the others.
+    let rewritten = rule.filters.iter().find_map(|filter| match filter {
+        Filter::Rewrite(rewrite) => rewrite.host.clone(),
+        _ => None,
+    });
+    let exact = || {
+        rule.hosts.iter().find_map(|host| match host {
+            HostPattern::Exact(name) => Some(name.clone()),
+            HostPattern::Suffix(_) => None,
+        })
+    };
+    let server_name = server_name.filter(|name| *name != NAME_OF_HOST);
+    rewritten.or_else(|| server_name.map(str::to_owned)).or_else(exact)
+}
+
+/// Removes a default port, as clients do: some servers compare the text with their virtual hosts.
+fn without_default_port(host: String, scheme: Scheme) -> String {
+    let port = if scheme == Scheme::Https { ":443" } else { ":80" };
+    host.strip_suffix(port).map(str::to_owned).unwrap_or(host)
+}
+
+/// The hosts of a target that have a check of their own although no rule asks for that.
+const SEPARATE_HOSTS: usize = 4;
+/// Checks below which the registry is never swept.
+const SWEEP_MIN: usize = 64;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,178 @@
+//! Which rules share a check, and what a new check starts with.
+
+use tradewind_model::rule::TargetAddress;
+
+use super::*;
+
+impl Checks {
+    fn check(&mut self, endpoint: &Endpoint, health: &ActiveHealth) -> Arc<HostCheck> {
+        let (health, options) = (health.clone(), CheckOptions::default());
+        self.find_or_start(endpoint, &Settings { health, options, is_host_given: false }, true)
+    }
+
+    fn of_host(&mut self, port: u16, host: &str) -> Arc<HostCheck> {
+        self.check(&endpoint(port), &ActiveHealth { host: Some(host.to_owned()), ..health("/") })
+    }
+}
+
+fn endpoint(port: u16) -> Endpoint {
+    let host = "10.0.0.1".to_string();
+    let address = TargetAddress { scheme: Scheme::Http, host, port, via: None };
+    Endpoint::new(Arc::new(address), None, false)
+}
+
+fn health(path: &str) -> ActiveHealth {
+    let (interval, timeout) = (Duration::from_secs(10), Duration::from_secs(2));
+    ActiveHealth { probe: Probe::Http(path.to_string()), interval, timeout, host: None }
+}
+
+#[test]
+fn the_first_result_takes_effect_at_once_and_later_ones_after_two() {
+    let mut checks = Checks::default();
+    let check = checks.check(&endpoint(1), &health("/"));
+    assert!(!check.is_down(), "up until there is a result");
+    assert!(check.record(false) && check.is_down());
+    assert!(!check.record(true) && check.is_down(), "one may be chance");
+    assert!(check.record(true) && !check.is_down());
+    assert!(!check.record(false) && !check.is_down());
+    assert!(!check.record(true) && !check.record(false) && !check.is_down());
+    assert!(check.record(false) && check.is_down());
+    assert!(!check.record(false) && check.is_down(), "no news");
+    let other = checks.check(&endpoint(2), &health("/"));
+    assert!(!other.record(true) && !other.is_down(), "healthy, as assumed");
+}
+
+#[test]
+fn the_id_of_a_check_is_part_of_the_protocol_between_nodes() {
+    let check = Checks::default().check(&endpoint(1), &health("/"));
+    let text = "http://10.0.0.1:1\nhttp\n/\n\n10000\n2000\n\n";
+    assert_eq!(check.id, hash::identity(text.as_bytes()));
+}
+
+#[test]
+fn an_edited_check_starts_with_the_known_state() {
+    let mut checks = Checks::default();
+    let before = checks.check(&endpoint(1), &health("/"));
+    before.record(false);
+    let often = ActiveHealth { interval: Duration::from_secs(5), ..health("/") };
+    let edited = checks.check(&endpoint(1), &often);
+    assert!(edited.is_down(), "down until there are new results");
+    assert!(!edited.record(true) && edited.is_down(), "one may still be chance");
+    assert!(edited.record(true) && !edited.is_down());
+    let patient = ActiveHealth { timeout: Duration::from_secs(9), ..health("/") };
+    let patient = checks.check(&endpoint(1), &patient);
+    assert!(patient.is_down(), "of the one that has the same interval");
+    assert!(patient.record(true) && !patient.is_down(), "another timeout is another check");
+    assert!(!checks.check(&endpoint(1), &health("/other")).is_down());
+    assert!(!checks.check(&endpoint(2), &often).is_down());
+    drop((before, edited, patient));
+    assert!(!checks.check(&endpoint(1), &often).is_down(), "no check is left");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_first_results_are_awaited() {
+    let mut checks = Checks::default();
+    let waited = async |checks: &Checks, most| {
+        let begun = tokio::time::Instant::now();
+        checks.pending().looked_at(Duration::from_secs(most)).await;
+        begun.elapsed().as_millis()
+    };
+    assert_eq!(waited(&checks, 60).await, 0, "there are none");
+    let one = checks.check(&endpoint(1), &health("/"));
+    assert_eq!(waited(&checks, 60).await, 3_000, "a probe may take two seconds");
+    assert_eq!(waited(&checks, 1).await, 1_000);
+    let (told, _) = tokio::join!(waited(&checks, 60), async { one.record(false) });
+    assert_eq!(told, 0);
+    assert_eq!(waited(&checks, 60).await, 0, "it is known already");
+}
+
+#[test]
+fn a_check_uses_the_host_of_requests() {
+    let host = |data: &str| {
+        let text = format!("{{ id: a, data: {{ {data} }} }}");
+        let rules = tradewind_rules::wire::document::rules_from_yaml_or_json(&text).unwrap();
+        let rule = &rules[0].rule;
+        let target = &rule.targets()[0];
+        let endpoint =
+            Endpoint::new(Arc::new(target.address.clone()), target.server_name.clone(), false);
+        let check =
+            Checks::default().of_rule(rule, &endpoint, &TargetCell::new(None), true).unwrap();
+        check.host.clone()
+    };
+    let active = "health: { active: { path: / } }";
+    let targets = "targets: [{ url: 'https://10.0.0.1', serverName: shop.internal }]";
+    let plain = "targets: [{ url: 'http://10.0.0.1' }]";
+    let matching = "match: { hosts: ['*.example', shop.example] }";
+    let rewrite = "filters: [{ rewrite: { host: 'shop.internal:80' } }]";
+    for (data, wanted) in [
+        (format!("{plain}, {active}"), None),
+        (format!("{plain}, {active}, {matching}"), Some("shop.example")),
+        (format!("{targets}, {active}, {matching}"), Some("shop.internal")),
+        (format!("{plain}, {active}, {matching}, {rewrite}"), Some("shop.internal")),
+        (format!("{targets}, {active}, {rewrite}"), Some("shop.internal:80")),
+        (
+            format!("{plain}, health: {{ active: {{ path: /, host: 'b:81' }} }}, {rewrite}"),
+            Some("b:81"),
+        ),
+        (format!("{plain}, health: {{ active: {{ tcp: true }} }}, {matching}"), None),
+    ] {
+        assert_eq!(host(&data).as_deref(), wanted, "{data}");
+    }
+}
+
+#[test]
+fn rules_with_the_same_settings_share_a_check_until_the_last_is_gone() {
+    let mut checks = Checks::default();
+    let one = checks.check(&endpoint(1), &health("/a"));
+    assert!(Arc::ptr_eq(&one, &checks.check(&endpoint(1), &health("/a"))));
+    let _other = checks.check(&endpoint(1), &health("/b"));
+    assert_eq!(checks.take_new().len(), 2);
+    assert!(checks.take_new().is_empty());
+    assert_eq!(checks.verdicts().len(), 2);
+    let address = one.endpoint.address.clone();
+    let named = checks.check(&Endpoint::new(address, Some("a".into()), false), &health("/a"));
+    assert!(!Arc::ptr_eq(&one, &named), "the server name is a part of the key");
+    named.record(false);
+    let told: Vec<bool> = checks.verdicts().into_iter().map(|(_, _, well)| well).collect();
+    assert_eq!(told, [false, true], "one for all checks with the same probe");
+    drop(named);
+    drop(one);
+    assert_eq!(checks.verdicts().len(), 1);
+    for port in 0..1_000 {
+        drop(checks.check(&endpoint(port), &health("/a")));
+    }
+    assert!(checks.all.len() <= 2 * SWEEP_MIN && checks.new.len() <= 2 * SWEEP_MIN);
+}
+
+#[test]
+fn four_hosts_and_the_given_ones_are_judged_separately_and_all_further_ones_together() {
+    let mut checks = Checks::default();
+    let hosts: Vec<_> =
+        (0..150).map(|at| checks.of_host(1, &format!("shop{at}.example"))).collect();
+    assert_eq!(checks.take_new().len(), SEPARATE_HOSTS + 1);
+    hosts[3].record(false);
+    assert_eq!(hosts.iter().filter(|host| host.is_down()).count(), 1);
+    hosts[4].record(false);
+    assert_eq!(hosts.iter().filter(|host| host.is_down()).count(), 147);
+    let alone = Checks::default().of_host(1, "shop149.example");
+    assert_eq!(hosts[149].id, alone.id, "a node that judges it separately means the same check");
+
+    let health = ActiveHealth { host: Some("shop149.example".to_owned()), ..health("/") };
+    let given = Settings { health, options: CheckOptions::default(), is_host_given: true };
+    assert!(!checks.find_or_start(&endpoint(1), &given, true).is_down());
+    let remote = Settings { is_host_given: false, ..given };
+    assert!(!checks.find_or_start(&endpoint(1), &remote, false).is_down(), "its relay decides");
+}
+
+#[test]
+fn after_a_change_of_the_host_only_the_healthy_targets_count_as_checked() {
+    let mut checks = Checks::default();
+    let old = [1, 2].map(|port| checks.of_host(port, "old.example"));
+    assert!(old.iter().all(|check| check.is_unchecked()));
+    old[0].record(true);
+    old[1].record(false);
+    let [healthy, sick] = [1, 2].map(|port| checks.of_host(port, "new.example"));
+    assert!(healthy.has_passed());
+    assert!(sick.is_unchecked() && !sick.is_down(), "the old host may have been the fault");
+    assert!(healthy.record(false) && healthy.is_down(), "the first result takes effect at once");
+}

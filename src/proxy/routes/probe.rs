@@ -1,0 +1,170 @@
+//! One probe of a health check: a GET, a request of grpc.health.v1, or a TCP connection.
+//!
+//! It always uses a new connection, and has failed if it takes longer than its timeout. The address policy
+//! applies as for requests. Probes are no latency samples.
+
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Instant;
+
+use http::header::{ACCEPT, CONTENT_TYPE, HOST, TE, USER_AGENT};
+use http::{HeaderMap, Method, Request, StatusCode};
+use tokio::time::timeout;
+use tradewind_model::lock::Locked;
+use tradewind_model::rule::{ClientScheme, Probe, Scheme, TargetAddress};
+use tradewind_platform::telemetry::clock::Clock;
+
+use crate::routes::checks::Check;
+use crate::routes::grpc_health;
+use crate::routes::probe_failure::ProbeFailure;
+use crate::transport::body::{Progress, RequestBody};
+use crate::transport::failure::Failure;
+use crate::transport::header_presence::HeaderPresence;
+use crate::upstream::endpoint::Endpoint;
+use crate::upstream::http1::request;
+use crate::upstream::http1::request::BodyFraming;
+use crate::upstream::http2;
+use crate::upstream::pool::{Lease, Pool};
+
+/// The hosts that are asked for before a check that several share has failed.
+const MAX_HOSTS: usize = 3;
+
+/// Whether the target is healthy; `None` where this node lacks the resources for a probe, or the target
+/// is no longer a replica of its name. `turn` says which host is asked for, and stays at one that passes.
+pub(super) async fn probe(
+    check: &Check,
+    turn: &mut usize,
+    pool: &Rc<Pool>,
+    clock: Clock,
+) -> Option<bool> {
+    let (endpoint, longest) = (probed_endpoint(check), check.health.timeout);
+    let resolved = timeout(longest, pool.addresses(&endpoint)).await;
+    let mut failure = resolved.unwrap_or(Err(Failure::NameUnknown)).err().map(ProbeFailure::from);
+    if endpoint.ip().is_some() && !endpoint.is_current() {
+        return None;
+    }
+    let hosts = if failure.is_none() { check.hosts() } else { Vec::new() };
+    for _ in 0..hosts.len().min(MAX_HOSTS) {
+        let host = hosts[*turn % hosts.len()].host.as_deref();
+        let probed = timeout(longest, probe_host(check, &endpoint, host, pool, clock)).await;
+        match probed.unwrap_or(Err(ProbeFailure::TimedOut(longest))) {
+            Ok(()) => return Some(true),
+            Err(ProbeFailure::NoResponse(Failure::Overloaded)) => return None,
+            Err(why) => (failure, *turn) = (Some(why), *turn + 1),
+        }
+    }
+    *check.last_failure.locked() = Some(failure?);
+    Some(false)
+}
+
+/// Where the probes go. Another port of a gRPC server usually speaks HTTP/1.1.
+fn probed_endpoint(check: &Check) -> Endpoint {
+    let (mut endpoint, options) = (check.endpoint.clone(), &check.options);
+    let own = &*endpoint.address;
+    let has_tls =
+        options.scheme.map_or(own.scheme == Scheme::Https, |it| it == ClientScheme::Https);
+    let scheme = match (&check.health.probe, options.port) {
+        _ if has_tls => Scheme::Https,
+        (Probe::Grpc(_), _) => Scheme::H2c,
+        (_, None) if own.scheme == Scheme::H2c => Scheme::H2c,
+        _ => Scheme::Http,
+    };
+    let port = options.port.unwrap_or(own.port);
+    endpoint.address = Arc::new(TargetAddress { scheme, port, ..own.clone() });
+    endpoint
+}
+
+async fn probe_host(
+    check: &Check,
+    endpoint: &Endpoint,
+    host: Option<&str>,
+    pool: &Rc<Pool>,
+    clock: Clock,
+) -> Result<(), ProbeFailure> {
+    let name = host.map(|host| host.split_once(':').map_or(host, |(name, _)| name));
+    let special = endpoint.for_request(name, matches!(check.health.probe, Probe::Grpc(_)));
+    let endpoint = special.as_deref().unwrap_or(endpoint);
+    let progress = Progress::new(clock, Instant::now().into());
+    match &check.health.probe {
+        Probe::Tcp => Ok(pool.reach(endpoint).await.map(drop)?),
+        Probe::Http(path) => {
+            let request = request(endpoint, host, Method::GET, path).header(ACCEPT, "*/*");
+            let request = request.body(RequestBody::empty(&progress));
+            let (status, _) = send(endpoint, request, pool).await?;
+            if check.options.passes(status.as_u16()) {
+                Ok(())
+            } else {
+                Err(ProbeFailure::Status(status))
+            }
+        }
+        Probe::Grpc(service) => {
+            let body = grpc_health::question(service);
+            let request = request(endpoint, host, Method::POST, grpc_health::METHOD)
+                .header(CONTENT_TYPE, "application/grpc")
+                .header(TE, "trailers")
+                .body(RequestBody::own(body, &progress));
+            let (status, lease) = send(endpoint, request, pool).await?;
+            if status != StatusCode::OK {
+                return Err(ProbeFailure::Status(status));
+            }
+            if is_serving(lease).await == Some(true) {
+                Ok(())
+            } else {
+                Err(ProbeFailure::NotServing)
+            }
+        }
+    }
+}
+
+fn request(
+    to: &Endpoint,
+    host: Option<&str>,
+    method: Method,
+    path: &str,
+) -> http::request::Builder {
+    let agent = concat!("tradewind/", env!("CARGO_PKG_VERSION"), " (health check)");
+    let authority = host.map_or_else(|| to.authority(), str::to_owned);
+    Request::builder().method(method).uri(path).header(HOST, authority).header(USER_AGENT, agent)
+}
+
+/// Sends a request; returns the response's status, and its body with the lease. An invalid request
+/// is an internal error, since rules are validated.
+async fn send(
+    endpoint: &Endpoint,
+    request: http::Result<Request<RequestBody>>,
+    pool: &Rc<Pool>,
+) -> Result<(StatusCode, Lease), Failure> {
+    let mut request = request.map_err(|_| Failure::Internal)?;
+    let mut lease = pool.open_apart(endpoint).await?;
+    if lease.is_http2() {
+        // The request sets TE itself.
+        http2::rewrite(&mut request, &HeaderMap::new(), endpoint.address.scheme);
+        lease.begin_http2(request);
+    } else {
+        let (parts, body) = request.into_parts();
+        let announced = BodyFraming::of(&body, &parts.headers, HeaderPresence::of(&parts.headers));
+        let head = |out: &mut Vec<u8>| {
+            request::line(&parts.method, &parts.uri, out);
+            request::fields(&parts.headers, out);
+        };
+        lease.begin_http1(head, false, announced, body);
+    }
+    let response = poll_fn(|cx| lease.poll_head(cx)).await;
+    let response = response.map_err(|_| Failure::ConnectionEnded)?;
+    Ok((response.status(), lease))
+}
+
+/// Whether a gRPC response is successful and reports SERVING; `None` where it is incomplete.
+async fn is_serving(mut lease: Lease) -> Option<bool> {
+    let (mut message, mut trailers) = (Vec::new(), HeaderMap::new());
+    while let Some(frame) = poll_fn(|cx| lease.poll_frame(cx)).await {
+        match frame.ok()?.into_data() {
+            Ok(data) if message.len() + data.len() > grpc_health::MOST_BYTES => return None,
+            Ok(data) => message.extend_from_slice(&data),
+            Err(frame) => trailers = frame.into_trailers().unwrap_or_default(),
+        }
+    }
+    let ok = trailers.get("grpc-status").is_some_and(|status| status == "0");
+    Some(ok && grpc_health::is_serving(&message))
+}

@@ -1,0 +1,141 @@
+//! Keeps the routes of rules whose targets have host names up to date with the replicas of those names.
+//!
+//! A name is like a pool that the node fills itself. It is resolved for the first connection to it, and
+//! then for as long as there are connections. A name is *watched*, with or without requests, if a rule
+//! checks its replicas or binds clients to them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::rule::{Balance, Rule, TargetAddress};
+use tradewind_routing::pools::PoolUsers;
+
+use super::RoutesState;
+use crate::routes::active::{ActiveRoute, ResolvedName, TargetState};
+use crate::upstream::endpoint::TargetKey;
+use crate::upstream::names::{Name, NameChanges, NameKey};
+
+/// The host names of a node's targets, and the rules that use them.
+#[derive(Default)]
+pub(super) struct NameState {
+    all: BTreeMap<NameKey, Weak<Name>>,
+    watched: BTreeMap<NameKey, Weak<Name>>,
+    changes: Arc<NameChanges>,
+    active: PoolUsers<(), NameKey>,
+    /// The versions that a relay serves only to other nodes.
+    relayed: PoolUsers<(Option<Version>, Vec<Rule>), NameKey>,
+    /// The replicas that names have lost, and when. Some resolvers return only a part of them each time.
+    departed: BTreeMap<TargetKey, (Arc<TargetState>, Instant)>,
+}
+
+impl NameState {
+    /// The name of a target and its replicas, unless it has an IP address or only a relay resolves it.
+    pub(super) fn resolved(
+        &mut self,
+        address: &TargetAddress,
+        region: &str,
+    ) -> Option<ResolvedName> {
+        if address.literal().is_some() || !address.is_reached_from(region) {
+            return None;
+        }
+        let key = Name::key_of(address);
+        let known = self.all.entry(key.clone()).or_default();
+        let name = known.upgrade().unwrap_or_else(|| Name::new(key, self.changes.clone()));
+        *known = Arc::downgrade(&name);
+        let replicas = name.replicas();
+        Some((name, replicas))
+    }
+
+    /// Records that a route is in the table.
+    pub(super) fn set_active(&mut self, route: &ActiveRoute) {
+        let names = self.used_by(route);
+        self.active.set(&route.id, names, || ());
+    }
+
+    pub(super) fn remove_active(&mut self, id: &RuleId) {
+        self.active.remove(id);
+    }
+
+    /// Records the routes that a relay serves only to other nodes, and what they were made from.
+    pub(super) fn set_relayed(
+        &mut self,
+        id: &RuleId,
+        routes: &[Arc<ActiveRoute>],
+        source: impl FnOnce() -> (Option<Version>, Vec<Rule>),
+    ) {
+        let names = routes.iter().flat_map(|route| self.used_by(route)).collect();
+        self.relayed.set(id, names, source);
+    }
+
+    /// Forgets the names that no target has any more.
+    pub(super) fn sweep(&mut self) {
+        self.all.retain(|_, name| name.strong_count() > 0);
+    }
+
+    /// The names of a route's targets, which are watched from now on if it needs that.
+    fn used_by(&mut self, route: &ActiveRoute) -> Vec<NameKey> {
+        let mut names: Vec<_> = route.payload.upstreams.names().collect();
+        names.dedup_by_key(|name| Arc::as_ptr(name));
+        let Rule { health, balance, .. } = &*route.rule;
+        if health.active.is_some()
+            || route.rule.sticky().is_some()
+            || matches!(balance, Balance::Hash(_))
+        {
+            for name in &names {
+                self.watched.insert(name.key.clone(), Arc::downgrade(name));
+                self.changes.notify.notify_one();
+            }
+        }
+        names.into_iter().map(|name| name.key.clone()).collect()
+    }
+}
+
+impl RoutesState {
+    /// Notifies of changed replicas, and of further names to watch.
+    pub(crate) fn name_changes(&self) -> Arc<NameChanges> {
+        self.names.changes.clone()
+    }
+
+    /// The names that are resolved whether or not they have requests.
+    pub(crate) fn watched_names(&mut self) -> Vec<Arc<Name>> {
+        self.names.watched.retain(|_, name| name.strong_count() > 0);
+        self.names.watched.values().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Gives the rules whose names have changed their new replicas, and publishes them.
+    pub(crate) fn follow_names(&mut self, now: Instant) {
+        let names = &mut self.names;
+        names.departed.retain(|_, (_, since)| now.duration_since(*since) < KEPT);
+        let changed = names.changes.take();
+        let active: BTreeSet<_> =
+            changed.iter().flat_map(|it| names.active.of(it)).cloned().collect();
+        let relayed: BTreeSet<_> =
+            changed.iter().flat_map(|it| names.relayed.of(it)).cloned().collect();
+        for id in &active {
+            let Some(route) = self.table.route(id).cloned() else { continue };
+            for known in route.payload.upstreams.iter().map(|upstream| &upstream.known) {
+                if known.endpoint.ip().is_some() && !known.endpoint.is_current() {
+                    self.names.departed.insert(known.endpoint.key(), (known.clone(), now));
+                }
+            }
+            self.renew_targets(&route);
+        }
+        for id in relayed {
+            if let Some((version, rules)) = self.names.relayed.source(&id).cloned() {
+                self.set_other_versions(&id, version, &rules);
+            }
+        }
+        // A change of rules that is under way publishes these routes when it is complete.
+        if !active.is_empty() && !self.is_changing.load(Relaxed) {
+            let mut routes = self.snapshot();
+            routes.published = self.published.load().published;
+            self.published.store(Arc::new(routes));
+        }
+    }
+}
+
+/// For how long the measurements of a replica are kept after its name has lost it.
+const KEPT: Duration = Duration::from_secs(180);

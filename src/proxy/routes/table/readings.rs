@@ -1,0 +1,169 @@
+//! What the state of the targets shows, for people and for peers. A host name has one row, however many
+//! replicas it has.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::{Arc, Weak};
+
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::Moment;
+use tradewind_model::reports::latency::{AddressLatency, LatencyInfoRow};
+use tradewind_model::rule::TargetAddress;
+use tradewind_routing::balance::handicap::Handicap;
+use tradewind_routing::balance::prior::Prior;
+use tradewind_routing::balance::{Standing, TargetCell};
+
+use super::RoutesState;
+use crate::routes::active::{ActiveRoute, ActiveRule, TargetState, Upstream};
+use crate::upstream::endpoint::Endpoint;
+
+/// Collects what was found at all replicas of a target.
+struct WholeTargets<T> {
+    replicas: BTreeMap<Arc<TargetAddress>, BTreeSet<Option<IpAddr>>>,
+    found: BTreeMap<Arc<TargetAddress>, T>,
+}
+
+impl<T> Default for WholeTargets<T> {
+    fn default() -> Self {
+        WholeTargets { replicas: BTreeMap::new(), found: BTreeMap::new() }
+    }
+}
+
+impl<T> WholeTargets<T> {
+    fn add(&mut self, at: &Endpoint, finding: T) {
+        if at.is_current() {
+            let replicas = self.replicas.entry(at.address.clone()).or_default();
+            replicas.insert(at.ip());
+            if replicas.len() >= at.replica_count() {
+                self.found.insert(at.address.clone(), finding);
+            }
+        }
+    }
+}
+
+impl RoutesState {
+    /// The latency estimates of all targets, one row per address. Of several server names or replicas, that
+    /// with the most samples is reported.
+    pub fn latency_rows(&self, now: Moment) -> Vec<LatencyInfoRow> {
+        let all: Vec<_> = self.states().collect();
+        let row = |same: &[Arc<TargetState>]| {
+            let read = same
+                .iter()
+                .filter_map(|it| Some((it.endpoint.is_current(), it.cell.readings(now)?)));
+            let (_, readings) = read.max_by_key(|(is_current, it)| (*is_current, it.samples))?;
+            Some(readings.row(same[0].endpoint.address.to_string()))
+        };
+        all.chunk_by(|a, b| a.endpoint.address == b.endpoint.address).filter_map(row).collect()
+    }
+
+    /// The replicas of targets where they differ: one of them is out of service, or much slower.
+    pub fn address_rows(&self, now: Moment) -> BTreeMap<String, Vec<AddressLatency>> {
+        let mut found = BTreeMap::new();
+        for rule in self.table.routes().map(|route| &route.payload) {
+            let has_names = rule.upstreams.names().next().is_some();
+            for replicas in rule.upstreams.by_name().take_while(|_| has_names) {
+                let rows = rule.replica_rows(replicas.clone(), now);
+                let is_out = |row: &AddressLatency| !matches!(row.state, "ready" | "unknown");
+                let latencies = || rows.iter().filter_map(|row| row.latency_ms);
+                let fastest = latencies().fold(f64::INFINITY, f64::min);
+                if rows.iter().any(is_out) || latencies().any(|ms| ms > 2.0 * fastest + 1.0) {
+                    found.insert(rule.upstreams[replicas.start].known.text.to_string(), rows);
+                }
+            }
+        }
+        found
+    }
+
+    /// What speaks against targets, in plain words, by the target.
+    pub fn handicaps(&self, now: Moment) -> BTreeMap<String, String> {
+        let found = self.find_in_cells(|cell| Handicap::of_target(cell, now));
+        found.into_iter().map(|(address, it)| (address.to_string(), it.to_string())).collect()
+    }
+
+    /// The targets that are ejected for any rule, or on trial after that; in order, once per address.
+    pub fn ejected(&self, now: Moment) -> Vec<Arc<TargetAddress>> {
+        let is_out =
+            |it: &TargetCell| matches!(it.standing(now), Standing::Ejected | Standing::HalfOpen);
+        self.find_in_cells(|cell| is_out(cell).then_some(())).into_keys().collect()
+    }
+
+    /// Looks at each target as all rules see it, and then as those see it that have ejected it.
+    fn find_in_cells<T>(
+        &self,
+        find: impl Fn(&TargetCell) -> Option<T>,
+    ) -> BTreeMap<Arc<TargetAddress>, T> {
+        let mut targets = WholeTargets::default();
+        let mut visit = |known: &TargetState, cell: Option<&TargetCell>| {
+            if let Some(finding) = cell.and_then(&find) {
+                targets.add(&known.endpoint, finding);
+            }
+        };
+        self.states().for_each(|known| visit(&known, Some(&known.cell)));
+        for route in self.table.routes() {
+            let cells = route.payload.cells();
+            if cells.has_ejected() {
+                route
+                    .payload
+                    .upstreams
+                    .iter()
+                    .for_each(|it| visit(&it.known, cells.own(&it.known.cell)));
+            }
+        }
+        targets.found
+    }
+
+    /// In the order of their addresses.
+    fn states(&self) -> impl Iterator<Item = Arc<TargetState>> {
+        self.targets.values().filter_map(Weak::upgrade)
+    }
+
+    /// The remaining retry budget of each rule that has used some of it recently; `limit` rules at
+    /// the most.
+    pub fn retry_budgets(&self, limit: usize, now: Moment) -> Vec<(RuleId, f64)> {
+        let left = |route: &Arc<ActiveRoute>| {
+            let policy = &route.rule.retry.budget;
+            Some((route.id.clone(), route.payload.stats.budget.remaining(policy, now)?))
+        };
+        self.table.routes().filter_map(left).take(limit).collect()
+    }
+
+    /// Targets without a recent sample of this node; in order, once per address.
+    pub fn unknown_targets(&self, now: Moment) -> Vec<Arc<TargetAddress>> {
+        let mut unknown = WholeTargets::default();
+        for known in self.states().filter(|known| !known.cell.is_sampled(now)) {
+            unknown.add(&known.endpoint, ());
+        }
+        unknown.found.into_keys().collect()
+    }
+
+    /// Targets without recent traffic; `limit` at the most.
+    pub(crate) fn unvisited(&self, limit: usize, now: Moment) -> Vec<Arc<TargetState>> {
+        let known = self.states().filter(|known| known.endpoint.is_current());
+        let is_here =
+            |known: &Arc<TargetState>| known.endpoint.address.is_reached_from(&self.region);
+        known.filter(is_here).filter(|known| known.cell.is_unvisited(now)).take(limit).collect()
+    }
+
+    /// Uses the estimates of peers for targets without samples here; returns for how many.
+    pub fn import(&self, priors: &BTreeMap<Arc<TargetAddress>, Prior>, now: Moment) -> usize {
+        let mut taken = 0;
+        if priors.is_empty() {
+            // The usual case, in which the loop over all rules is skipped.
+            return taken;
+        }
+        for route in self.table.routes() {
+            let ActiveRule { upstreams, stats, .. } = &route.payload;
+            let (mut told, mut sum) = (0u32, 0.0);
+            for Upstream { known, .. } in upstreams.iter() {
+                if let Some(prior) = priors.get(&known.endpoint.address) {
+                    taken += usize::from(known.cell.import(prior, now));
+                    (told, sum) = (told + 1, sum + prior.svc_ms);
+                }
+            }
+            if told > 0 {
+                stats.selector.import(sum / f64::from(told));
+            }
+        }
+        taken
+    }
+}

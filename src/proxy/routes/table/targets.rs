@@ -1,0 +1,152 @@
+//! Compiles the targets of a rule into the list that requests choose from, and finds the state of each.
+
+use std::net::IpAddr;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::target_trust::TargetTrust;
+use tradewind_model::rule::{Rule, Target};
+use tradewind_routing::balance::{TargetCell, hash, levels, sets};
+use tradewind_routing::pools::Expanded;
+
+use super::RoutesState;
+use crate::routes::active::{ResolvedName, TargetList, TargetState, Upstream};
+use crate::routes::steering::{RuleSteering, is_used_from_elsewhere};
+use crate::upstream::endpoint::{Endpoint, TargetKey};
+use crate::upstream::names::Replica;
+
+impl RoutesState {
+    /// The list of a rule that has the targets of its pools.
+    pub(super) fn compile_targets(&mut self, id: &RuleId, joined: &Rule) -> TargetList {
+        let resolve = |target: &Target| self.names.resolved(&target.address, &self.region);
+        let names: Vec<_> = joined.targets().iter().map(resolve).collect();
+        let replicas: Vec<_> = names.iter().map(|name| replicas(name.as_ref())).collect();
+        let expanded = Expanded::of(joined, &replicas.iter().map(Vec::len).collect::<Vec<_>>());
+        let rule = expanded.as_ref().map_or(joined, |expanded| &expanded.rule);
+        let steering = RuleSteering::of(rule, &self.region);
+        let weights = steering.as_ref().map(|it| levels::weights(rule, &it.placed));
+        // A relay also checks the targets that only other nodes use, and reports the results.
+        let serves_others = self.relay_routes.is_some()
+            && is_used_from_elsewhere(rule.region_preferences(), &self.region);
+        let sets = sets::number(rule.targets());
+        let rule_hash = hash::identity(id.as_str().as_bytes());
+        let each_replica = replicas.iter().flat_map(|all| all.iter().map(|it| (it, all.len() > 1)));
+        let mut upstreams = Vec::with_capacity(sets.len());
+        for (index, (replica, has_siblings)) in each_replica.enumerate() {
+            let target = &rule.targets()[index];
+            let is_used = steering.as_ref().is_none_or(|it| it.placed[index].is_ok());
+            let is_relayed = serves_others && target.address.via.as_ref() == Some(&self.region);
+            let (known, check) = if is_used || is_relayed {
+                let known = self.state_of(target, replica, TargetTrust::of(rule));
+                if !target.region.is_empty() {
+                    known.cell.set_region(hash::quick(target.region.to_lowercase().as_bytes()));
+                }
+                known.endpoint.learned.rule.store(rule_hash, Relaxed);
+                let is_here = target.address.is_reached_from(&self.region);
+                let check = self.checks.of_rule(rule, &known.endpoint, &known.cell, is_here);
+                (known, check)
+            } else {
+                // It is not among `targets`, so that nothing probes it or asks peers about it.
+                (
+                    new_state(endpoint(target, None, None), TargetCell::new(target.latency_hint)),
+                    None,
+                )
+            };
+            let weight = weights.as_ref().map_or(target.weight, |weights| weights[index]);
+            upstreams.push(Upstream { known, check, weight, set: sets[index], has_siblings });
+        }
+        let endpoints = upstreams.iter().map(|it| &it.known.endpoint);
+        if let Some(sticky) = steering.as_ref().and_then(|it| it.sticky.as_ref()) {
+            sticky.set_values(endpoints.clone(), &self.cookie_key);
+        }
+        let mut addresses: Vec<_> = endpoints.map(|it| it.address.clone()).collect();
+        addresses.sort();
+        addresses.dedup();
+        TargetList {
+            upstreams: upstreams.into(),
+            steering: steering.map(Box::new),
+            joined: None,
+            expanded: expanded.map(Box::new),
+            names: names.into_iter().flatten().collect(),
+            addresses: addresses.into(),
+        }
+    }
+
+    /// The state that all rules share for a target, or for one of its replicas.
+    fn state_of(
+        &mut self,
+        target: &Target,
+        replica: &Option<Arc<Replica>>,
+        trust: Option<&TargetTrust>,
+    ) -> Arc<TargetState> {
+        let (address, ip) =
+            (Arc::new(target.address.clone()), replica.as_ref().and_then(|it| it.ip));
+        let key = (address, target.server_name.clone(), target.http1_only, trust.cloned(), ip);
+        let known = self.targets.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let endpoint = endpoint(target, replica.clone(), trust);
+            let cell = ip.and_then(|_| self.cell_of_new_replica(&endpoint));
+            let known = new_state(endpoint, cell.unwrap_or_else(|| TargetCell::new(None)));
+            self.targets.insert(key, Arc::downgrade(&known));
+            known
+        });
+        known.endpoint.learned.idle_limit.state(target.idle_timeout);
+        if let Some(hint) = target.latency_hint {
+            known.cell.hint(hint);
+        }
+        known
+    }
+
+    /// The only replica of a name takes over what was learned before the name was resolved. Any other one
+    /// is assumed to be as far away as its siblings.
+    fn cell_of_new_replica(&self, endpoint: &Endpoint) -> Option<TargetCell> {
+        let with = |ip: Option<IpAddr>| -> TargetKey {
+            let (address, server_name, http1_only, trust, _) = endpoint.key();
+            (address, server_name, http1_only, trust, ip)
+        };
+        let of_name = self.targets.range(with(None)..=with(Some([u8::MAX; 16].into())));
+        let others: Vec<_> = of_name.filter_map(|(_, known)| known.upgrade()).collect();
+        match &others[..] {
+            [only] if only.endpoint.ip().is_none() && endpoint.replica_count() == 1 => {
+                Some(only.cell.share())
+            }
+            _ => {
+                let net_ms = others.iter().map(|it| it.cell.net_ms()).find(|ms| *ms > 0.0)?;
+                Some(TargetCell::new(Duration::try_from_secs_f64(net_ms / 1e3).ok()))
+            }
+        }
+    }
+}
+
+/// One entry for each endpoint of a target with this name, or with an IP address.
+fn replicas(name: Option<&ResolvedName>) -> Vec<Option<Arc<Replica>>> {
+    let Some((name, ips)) = name else { return vec![None] };
+    let ips = ips.iter().copied().map(Some).chain(ips.is_empty().then_some(None));
+    ips.map(|ip| Some(Replica::new(name.clone(), ip))).collect()
+}
+
+fn endpoint(
+    target: &Target,
+    replica: Option<Arc<Replica>>,
+    trust: Option<&TargetTrust>,
+) -> Endpoint {
+    let address = Arc::new(target.address.clone());
+    let mut endpoint = Endpoint::new(address, target.server_name.clone(), target.http1_only);
+    endpoint.trust = trust.cloned();
+    endpoint.at(replica)
+}
+
+fn new_state(endpoint: Endpoint, cell: TargetCell) -> Arc<TargetState> {
+    let text = endpoint.address.to_string();
+    let identity = hash::identity(text.as_bytes());
+    let of_replica = |ip| hash::identity(format!("{text} {ip}").as_bytes());
+    Arc::new(TargetState {
+        identity,
+        replica_identity: endpoint.ip().map_or(identity, of_replica),
+        endpoint,
+        text: text.into_boxed_str(),
+        tls_digests: Default::default(),
+        cell,
+    })
+}

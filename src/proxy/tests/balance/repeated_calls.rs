@@ -1,0 +1,140 @@
+//! Retries of requests that only their rule declares safe to repeat: gRPC calls, and further methods.
+
+use std::io::Write;
+use std::net::TcpStream;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use h2::RecvStream;
+use h2::server::SendResponse;
+use http::{Request, Response};
+use serde_json::{Value, json};
+use tradewind_model::rule::Rule;
+use tradewind_rules::wire::document::rule_data_from_json;
+
+use crate::tests::bed::{Bed, Origin, echo, status, with_runtime};
+use crate::tests::downstream::http2::{connect, whole};
+use crate::tests::relays::requests::{address, first, post, relay};
+use crate::tests::upstream::targets::{Origin2, call};
+
+/// Tries the targets in their order.
+fn rule(urls: [String; 2], target: &Value, retry: &Value) -> Rule {
+    let targets = urls.map(|url| {
+        let mut target = target.clone();
+        target["url"] = json!(url);
+        target
+    });
+    let data = json!({ "targets": targets, "balance": { "policy": "first" }, "retry": retry });
+    rule_data_from_json("one", &data).unwrap_or_else(|problems| panic!("{problems}")).rule
+}
+
+/// Reads the first message, and then fails in the way that the path says.
+async fn failing(_: usize, request: Request<RecvStream>, mut respond: SendResponse<Bytes>) {
+    let (head, mut body) = request.into_parts();
+    let length = if head.uri.path() == "/large" { LARGE } else { 1 };
+    let mut received = 0;
+    while received < length
+        && let Some(Ok(data)) = body.data().await
+    {
+        received += data.len();
+        let _ = body.flow_control().release_capacity(data.len());
+    }
+    let with_status = |code| Response::builder().header("grpc-status", code).body(()).unwrap();
+    match head.uri.path() {
+        "/reset" => respond.send_reset(h2::Reason::INTERNAL_ERROR),
+        "/503" => {
+            drop(respond.send_response(Response::builder().status(503).body(()).unwrap(), true))
+        }
+        "/denied" => drop(respond.send_response(with_status(7), true)),
+        "/begun" => {
+            let mut stream = respond.send_response(Response::new(()), false).unwrap();
+            let _ = stream.send_trailers(with_status(14).headers().clone());
+        }
+        _ => drop(respond.send_response(with_status(14), true)),
+    }
+}
+
+async fn echoing(_: usize, request: Request<RecvStream>, mut respond: SendResponse<Bytes>) {
+    let mut stream = respond.send_response(Response::new(()), false).unwrap();
+    let (body, _) = whole(request.into_body()).await.unwrap();
+    let _ = stream.send_data(body.into(), true);
+}
+
+/// More than is kept of a body.
+const LARGE: usize = 200_000;
+
+/// The response to a call whose second message is sent only after the head of the response, as in a stream.
+fn outcome(bed: &Bed, path: &str) -> String {
+    with_runtime(async {
+        let mut client = connect(bed, &h2::client::Builder::new()).await.ready().await.unwrap();
+        let (response, mut stream) = client.send_request(call(path), false).unwrap();
+        let message = if path == "/large" { "x".repeat(LARGE) } else { "one".to_owned() };
+        stream.send_data(message.into(), false).unwrap();
+        let (head, body) = response.await.unwrap().into_parts();
+        if let Some(code) = head.headers.get("grpc-status") {
+            return format!("status {}", code.to_str().unwrap());
+        }
+        let _ = stream.send_data(" two".into(), true);
+        whole(body).await.map_or_else(|_| String::new(), |(text, _)| text)
+    })
+}
+
+fn of_calls(target: &Value, retry: &Value) -> Rule {
+    let origins = [Origin2::start(failing), Origin2::start(echoing)];
+    let mut rule = rule(origins.map(|it| format!("h2c://{}", it.address)), target, retry);
+    rule.health.outlier.consecutive = 1_000;
+    rule
+}
+
+#[test]
+fn a_call_is_repeated_after_a_named_status_until_its_response_has_begun() {
+    let retry = json!({ "grpcStatuses": ["unavailable"] });
+    let relayed = of_calls(&json!({ "region": "sin", "via": "region" }), &retry);
+    let relay = relay(relayed.clone(), &Arc::default());
+    for bed in [Bed::start(of_calls(&json!({}), &retry)), first(relayed, &[address(&relay)])] {
+        for (path, expected) in [
+            ("/unavailable", "one two"),
+            ("/reset", "one two"),
+            ("/503", "one two"),
+            ("/denied", "status 7"),
+            ("/large", "status 14"),
+            ("/begun", ""),
+        ] {
+            assert_eq!(outcome(&bed, path), expected, "{path}");
+        }
+    }
+}
+
+#[test]
+fn a_call_is_not_repeated_without_the_field_or_without_a_budget() {
+    let no_budget = json!({ "percent": "0%", "minPerSecond": 0 });
+    for retry in
+        [json!({ "on": ["503"] }), json!({ "grpcStatuses": ["UNAVAILABLE"], "budget": no_budget })]
+    {
+        assert_eq!(outcome(&Bed::start(of_calls(&json!({}), &retry)), "/unavailable"), "status 14");
+    }
+}
+
+#[test]
+fn a_post_is_repeated_only_if_the_rule_names_the_method_and_its_body_is_kept() {
+    fn busy(head: &str, stream: &mut TcpStream) -> bool {
+        let length = crate::tests::bed::field(head, "content-length").unwrap().parse().unwrap();
+        std::io::Read::read_exact(stream, &mut vec![0; length]).unwrap();
+        stream.write_all(b"HTTP/1.1 503 Busy\r\ncontent-length: 0\r\n\r\n").is_ok()
+    }
+    for (answer, retry, length, expected) in [
+        (busy as fn(&str, &mut TcpStream) -> bool, json!({ "on": ["503"] }), 10, 503),
+        (busy, json!({ "on": ["503"], "methods": ["PATCH"] }), 10, 503),
+        (busy, json!({ "on": ["503"], "methods": ["POST"] }), 64 << 10, 200),
+        (busy, json!({ "on": ["503"], "methods": ["POST"] }), LARGE, 503),
+        (|_, _| false, json!({ "methods": ["POST"] }), 10, 200),
+        (|_, _| false, json!({ "grpcStatuses": ["UNAVAILABLE"] }), 10, 502),
+    ] {
+        let origins = [Origin::start(answer), Origin::start(echo)];
+        let urls = origins.each_ref().map(|it| format!("http://{}", it.address));
+        let body = "x".repeat(length);
+        let response = post(&Bed::start(rule(urls, &json!({}), &retry)), &body);
+        assert_eq!(status(&response), expected, "{retry} {length}");
+        assert_eq!(response.ends_with(&body), expected == 200);
+    }
+}

@@ -1,0 +1,272 @@
+//! A host name with several addresses: each is a target of its own, and the name is one to its rule.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::net::{IpAddr, Ipv4Addr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::time::Instant;
+
+use serde_json::{Value, json};
+use tradewind_model::rule::Rule;
+use tradewind_model::samples::id;
+use tradewind_rules::wire::document::rule_data_from_json;
+
+use crate::tests::bed::{Answering, Bed, Origin, field, read_until, status};
+use crate::tests::relays::health::{checks, set_health};
+use crate::tests::relays::requests::{address, first, post, relay};
+
+/// Says the last byte of its address.
+fn named(_: &str, stream: &mut TcpStream) -> bool {
+    let at = stream.local_addr().unwrap().ip().to_string();
+    let last = at.rsplit('.').next().unwrap();
+    write!(stream, "HTTP/1.1 200 OK\r\nx-at: {last}\r\ncontent-length: 0\r\n\r\n").is_ok()
+}
+
+/// Answers the first request of a connection, and dies with the second.
+fn dying(head: &str, stream: &mut TcpStream) -> bool {
+    named(head, stream) && read_until(stream, "\r\n\r\n").is_none()
+}
+
+fn ip(last: u8) -> IpAddr {
+    Ipv4Addr::new(127, 0, 0, last).into()
+}
+
+/// Servers at 127.0.0.2 and the following addresses, all at the same port.
+fn servers(answers: &[Answering]) -> (u16, Vec<Origin>) {
+    let bind = |_| {
+        let first = TcpListener::bind((ip(2), 0)).ok()?;
+        let port = first.local_addr().unwrap().port();
+        // Somebody else may have the port at another address.
+        let others =
+            (3..).take(answers.len() - 1).map(|last| TcpListener::bind((ip(last), port)).ok());
+        Some((port, [Some(first)].into_iter().chain(others).collect::<Option<Vec<_>>>()?))
+    };
+    let (port, listeners) = (0..100).find_map(bind).expect("a port that is free at all addresses");
+    (port, listeners.into_iter().zip(answers).map(|(it, answer)| Origin::at(it, *answer)).collect())
+}
+
+/// A rule whose first target is the name, with these further fields.
+fn rule(port: u16, mut target: Value, mut data: Value) -> Rule {
+    target["url"] = json!(format!("http://shop.test:{port}"));
+    let others = data["targets"].as_array().cloned().unwrap_or_default();
+    data["targets"] = [target].into_iter().chain(others).collect();
+    rule_data_from_json("one", &data).unwrap_or_else(|problems| panic!("{problems}")).rule
+}
+
+fn policy(name: &str) -> Value {
+    json!({ "balance": { "policy": name } })
+}
+
+fn resolve(bed: &mut Bed, lasts: &[u8]) {
+    answer(bed, Ok(lasts.iter().copied().map(ip).collect()));
+}
+
+fn answer(bed: &mut Bed, found: std::io::Result<Vec<IpAddr>>) {
+    let route = bed.state.published().load().route(&id("one")).unwrap().clone();
+    let name = &route.payload.upstreams[0].known.endpoint.replica.as_ref().unwrap().name;
+    name.answer(found, |_| true);
+    bed.state.follow_names(Instant::now());
+}
+
+fn start(rule: Rule, lasts: &[u8]) -> Bed {
+    let mut bed = Bed::start(rule);
+    resolve(&mut bed, lasts);
+    bed
+}
+
+fn get(bed: &Bed, fields: &str) -> String {
+    bed.raw(&format!("GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{fields}\r\n"))
+}
+
+fn at(response: &str) -> u8 {
+    field(response, "x-at").unwrap_or_else(|| panic!("{response}")).parse().unwrap()
+}
+
+fn spread(bed: &Bed, requests: usize) -> Vec<(u8, usize)> {
+    let mut counts = BTreeMap::new();
+    (0..requests).for_each(|_| *counts.entry(at(&bed.get())).or_default() += 1);
+    counts.into_iter().collect()
+}
+
+fn used(bed: &Bed) -> Vec<u8> {
+    spread(bed, 90).into_iter().map(|(last, _)| last).collect()
+}
+
+fn cookie(response: &str) -> Option<String> {
+    Some(format!("cookie: {}\r\n", field(response, "set-cookie")?.split(';').next()?))
+}
+
+#[test]
+fn replicas_share_the_weight_and_the_row_of_their_name() {
+    let ((port, _servers), other) = (servers(&[named as Answering; 3]), Origin::start(named));
+    let mut data = policy("round_robin");
+    data["targets"] = json!([{ "url": format!("http://{}", other.address) }]);
+    let bed = start(rule(port, json!({}), data), &[2, 3, 4]);
+    assert_eq!(spread(&bed, 60), [(1, 30), (2, 10), (3, 10), (4, 10)]);
+    let row = format!("target=\"http://shop.test:{port}\",outcome=\"success\"}} 30");
+    assert!(bed.shown().contains(&row), "{}", bed.shown());
+    assert_eq!(bed.state.latency_rows(bed.clock.now()).len(), 2);
+}
+
+#[test]
+fn every_policy_follows_the_name_from_one_address_to_several_and_back() {
+    let (port, _servers) = servers(&[named as Answering; 3]);
+    for name in ["latency", "least_requests", "round_robin", "first"] {
+        let mut bed = start(rule(port, json!({}), policy(name)), &[2]);
+        assert_eq!(used(&bed), [2], "{name}");
+        resolve(&mut bed, &[2, 3, 4]);
+        assert_eq!(used(&bed), [2, 3, 4], "{name}");
+        resolve(&mut bed, &[4]);
+        assert_eq!(used(&bed), [4], "{name}: kept connections are not used either");
+    }
+}
+
+#[test]
+fn an_address_that_returns_has_its_connection_and_its_measurements() {
+    let (port, servers) = servers(&[named as Answering; 2]);
+    let mut bed = start(rule(port, json!({}), policy("round_robin")), &[2]);
+    for last in [2, 3, 2, 3, 2] {
+        resolve(&mut bed, &[last]);
+        assert_eq!(at(&bed.get()), last);
+    }
+    assert_eq!([(); 3].map(|()| servers[0].next().0), [0; 3]);
+    assert_eq!(bed.state.latency_rows(bed.clock.now())[0].samples, 3);
+}
+
+#[test]
+fn a_name_that_has_lost_its_last_address_is_a_last_resort_but_a_failed_lookup_changes_nothing() {
+    let ((port, _servers), other) = (servers(&[named]), Origin::start(named));
+    let unknown = || {
+        Err(std::io::Error::other(
+            "failed to lookup address information: Name or service not known",
+        ))
+    };
+    let mut data = policy("round_robin");
+    data["targets"] = json!([{ "url": format!("http://{}", other.address) }]);
+    let mut bed = start(rule(port, json!({}), data), &[2]);
+    answer(&mut bed, Err(std::io::Error::other("Temporary failure in name resolution")));
+    assert_eq!(used(&bed), [1, 2]);
+    answer(&mut bed, unknown());
+    assert_eq!(used(&bed), [1]);
+    bed.put("one", rule(port, json!({}), json!({})));
+    assert_eq!(used(&bed), [2]);
+}
+
+#[test]
+fn replicas_that_refuse_connections_cost_no_retry_and_no_request() {
+    let ((port, _servers), standby) = (servers(&[named]), Origin::start(named));
+    let data =
+        json!({ "retry": { "attempts": 1 }, "health": { "outlier": { "maxEjected": "0%" } } });
+    let bed = start(rule(port, json!({}), data), &[2, 11, 12, 13]);
+    assert!((0..20).all(|_| at(&post(&bed, "")) == 2));
+    assert!(bed.state.ejected(bed.clock.now()).is_empty(), "the name works");
+
+    let data =
+        json!({ "targets": [{ "url": format!("http://{}", standby.address), "priority": 1 }] });
+    let bed = start(rule(port, json!({}), data), &[11, 12, 13]);
+    assert_eq!(at(&post(&bed, "")), 1, "the only retry is left for another target");
+}
+
+#[test]
+fn a_cookie_holds_at_its_replica_while_others_come_and_go() {
+    let (port, _servers) = servers(&[named as Answering; 4]);
+    let data = json!({ "balance": { "policy": "round_robin", "sticky": { "cookie": "at" } } });
+    let mut bed = start(rule(port, json!({}), data), &[4]);
+    let own = cookie(&get(&bed, "")).unwrap();
+    resolve(&mut bed, &[2, 3, 4, 5]);
+    for _ in 0..8 {
+        let kept = get(&bed, &own);
+        assert_eq!((at(&kept), cookie(&kept)), (4, None));
+    }
+    resolve(&mut bed, &[2, 3]);
+    let moved = get(&bed, &own);
+    let new = cookie(&moved).unwrap();
+    assert!((0..8).all(|_| at(&get(&bed, &new)) == at(&moved)));
+}
+
+#[test]
+fn a_cookie_of_an_earlier_release_keeps_its_name_and_gets_a_replica() {
+    let ((port, _servers), other) = (servers(&[named as Answering; 2]), Origin::start(named));
+    let data = json!({
+        "balance": { "policy": "round_robin", "sticky": { "cookie": "at" } },
+        "targets": [{ "url": format!("http://{}", other.address) }],
+    });
+    let bed = start(rule(port, json!({}), data), &[2, 3]);
+    let tagged = std::iter::repeat_with(|| get(&bed, "")).find(|it| at(it) != 1).unwrap();
+    let tagged = cookie(&tagged).unwrap();
+    let (released, number) = tagged.trim_end().split_once('.').unwrap();
+    assert!(
+        number.parse::<u64>().unwrap().checked_mul(1_000).is_some(),
+        "0.3.0 reads it as a time"
+    );
+    for _ in 0..8 {
+        let response = get(&bed, &format!("{released}\r\n"));
+        assert!(at(&response) != 1 && cookie(&response).unwrap().starts_with(released));
+    }
+}
+
+#[test]
+fn each_replica_is_checked_and_an_unchecked_one_is_the_last_resort_of_its_priority() {
+    let ((port, _servers), standby) = (servers(&[named as Answering; 3]), Origin::start(named));
+    let data = json!({
+        "health": { "active": { "path": "/" } },
+        "targets": [{ "url": format!("http://{}", standby.address), "priority": 1 }],
+    });
+    let bed = start(rule(port, json!({}), data), &[2, 3, 4]);
+    let checks = checks(&bed);
+    checks[3].record(true);
+    assert_eq!(used(&bed), [2, 3, 4], "nothing is known, which wakes no standby");
+    checks[0].record(true);
+    assert_eq!(used(&bed), [2]);
+    (0..2).for_each(|_| _ = checks[0].record(false));
+    checks[1].record(false);
+    assert_eq!(used(&bed), [4]);
+    assert!(bed.state.verdicts().iter().all(|(.., passes)| *passes), "the name has a replica left");
+    checks[2].record(false);
+    assert_eq!(used(&bed), [1]);
+}
+
+fn behind_relay(port: u16, data: Value, lasts: &[u8]) -> (Bed, Bed) {
+    let rule = rule(port, json!({ "region": "sin", "via": "region" }), data);
+    let mut relay = relay(rule.clone(), &Arc::default());
+    resolve(&mut relay, lasts);
+    (first(rule, &[address(&relay)]), relay)
+}
+
+#[test]
+fn a_relay_keeps_cookies_and_keys_at_their_replicas() {
+    let (port, _servers) = servers(&[named as Answering; 3]);
+    let data = json!({ "balance": { "policy": "round_robin", "sticky": { "cookie": "at" } } });
+    let (node, _relay) = behind_relay(port, data, &[2, 3, 4]);
+    assert_eq!(used(&node), [2, 3, 4]);
+    let new = get(&node, "");
+    for _ in 0..8 {
+        let kept = get(&node, &cookie(&new).unwrap());
+        assert_eq!((at(&kept), cookie(&kept)), (at(&new), None));
+        assert!(!kept.contains("tradewind-"), "{kept}");
+    }
+
+    let data = json!({ "balance": { "policy": "hash", "hash": { "header": "x-user" } } });
+    let (node, _relay) = behind_relay(port, data.clone(), &[2, 3, 4]);
+    let local = start(rule(port, json!({}), data), &[2, 3, 4]);
+    for bed in [node, local] {
+        let owners = || (0..40).map(|user| at(&get(&bed, &format!("x-user: {user}\r\n"))));
+        assert!(owners().eq(owners()) && (2..=4).all(|last| owners().any(|it| it == last)));
+    }
+}
+
+#[test]
+fn a_relay_gets_past_dead_replicas_and_reports_a_name_only_if_all_fail() {
+    let (port, _servers) = servers(&[named, dying]);
+    let (node, _relay) = behind_relay(port, policy("round_robin"), &[2, 3, 11]);
+    assert!((0..12).all(|_| status(&node.get()) == 200));
+
+    let (node, relay) =
+        behind_relay(port, json!({ "health": { "active": { "path": "/" } } }), &[2, 11]);
+    let is_reported =
+        || relay.state.relay_routes().unwrap().failing.report().fails(checks(&node)[0].id);
+    set_health(&relay, 1, false);
+    assert!(!is_reported() && at(&node.get()) == 2);
+    set_health(&relay, 0, false);
+    assert!(is_reported());
+}

@@ -1,0 +1,26 @@
+//! What a connection knows about its other end.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use crate::transport::node_identity::OwnCertificate;
+use crate::upstream::names::Replica;
+
+/// The other end of a connection.
+#[derive(Clone, Default)]
+pub(crate) struct Remote {
+    /// Its replica and its own address, if those differ.
+    pub(crate) stands_in: Option<(Arc<Replica>, IpAddr)>,
+    /// Whether it is a node that passes requests on, and tells its own failures from those of targets.
+    pub(crate) is_relay: bool,
+    /// The certificate that this node has shown, if the connection leads to a relay.
+    pub(crate) own_certificate: Option<OwnCertificate>,
+}
+
+impl Remote {
+    /// Whether the connection should get no new requests.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.stands_in.as_ref().is_some_and(|(replica, ip)| !replica.falls_back_to(*ip))
+            || self.own_certificate.as_ref().is_some_and(OwnCertificate::is_renewed)
+    }
+}

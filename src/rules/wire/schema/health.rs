@@ -1,0 +1,175 @@
+//! `health`: active checks, and the ejection of targets whose requests fail.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use tradewind_model::limits::{CONDITIONS, LABEL_BYTES};
+use tradewind_model::rule::extensions::CheckOptions;
+use tradewind_model::rule::{ActiveHealth, Health, Outlier, Probe};
+
+use super::policies::deadline;
+use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::quantity::{Percent, show_duration};
+use crate::schema::section::{Normal, Section};
+use crate::schema::text;
+
+/// Reads `health`. The later fields of `active` go into `options`.
+pub(super) fn read(
+    data: &mut Section<'_>,
+    options: &mut CheckOptions,
+    findings: &mut Findings,
+) -> Health {
+    let Some(mut section) = data.section("health", findings) else {
+        return Health::default();
+    };
+    let active = active_health(&mut section, options, findings);
+    Health { active, outlier: outlier(&mut section, findings) }
+}
+
+fn active_health(
+    health: &mut Section<'_>,
+    options: &mut CheckOptions,
+    findings: &mut Findings,
+) -> Option<ActiveHealth> {
+    let mut section = health.section("active", findings)?;
+    let probe = section.choice(&["path", "grpc", "tcp"], findings).and_then(|key| match key {
+        "path" => section.read(key, text::target_path, findings).map(Probe::Http),
+        "grpc" => grpc_service(&mut section, findings).map(Probe::Grpc),
+        _ => section.only_true(key, findings).map(|()| Probe::Tcp),
+    });
+    let interval = section.read("interval", deadline, findings);
+    let timeout = section.read("timeout", deadline, findings);
+    let host = section.read("host", text::authority, findings);
+    *options = check_options(&mut section, findings);
+    let (useless, detail): (&[&str], _) = match probe {
+        Some(Probe::Tcp) => (&["host", "scheme", "statuses"], "a check with tcp sends no request"),
+        Some(Probe::Grpc(_)) => (&["statuses"], "a check with grpc passes only with SERVING"),
+        _ => (&[], ""),
+    };
+    for key in useless.iter().filter(|key| section.has(key)) {
+        findings.note(&section.place(key), ProblemCode::Conflict, detail);
+    }
+    let are_comparable = timeout.is_some() && interval.is_some() == section.has("interval");
+    let interval = interval.unwrap_or(PROBE_INTERVAL);
+    let timeout = timeout.unwrap_or(PROBE_TIMEOUT.min(interval));
+    if are_comparable && timeout > interval {
+        let detail = format!("is longer than interval ({})", show_duration(interval));
+        findings.note(&section.place("timeout"), ProblemCode::Conflict, detail);
+    }
+    Some(ActiveHealth { probe: probe?, interval, timeout, host })
+}
+
+fn check_options(active: &mut Section<'_>, findings: &mut Findings) -> CheckOptions {
+    let port = active.whole("port", 1..=u16::MAX.into(), findings);
+    let scheme = active.read("scheme", text::client_scheme, findings);
+    let statuses = active.read_words("statuses", CONDITIONS, statuses, findings);
+    if active.has_empty_list("statuses") {
+        let flaw = Flaw::new("names no status").hint("leave it out for 2xx and 3xx");
+        findings.add(&active.place("statuses"), flaw);
+    }
+    CheckOptions {
+        port: port.and_then(|port| port.try_into().ok()),
+        scheme,
+        statuses: statuses.into_iter().map(|Statuses(first, last)| (first, last)).collect(),
+    }
+}
+
+/// The first and the last status of a range.
+#[derive(PartialEq)]
+struct Statuses(u16, u16);
+
+fn statuses(text: &str) -> Result<Statuses, Flaw> {
+    let code = |digits: &str| {
+        let digits =
+            text.strip_suffix("xx").map_or(text.to_owned(), |class| class.to_owned() + digits);
+        digits.parse().ok().filter(|code| digits.len() == 3 && (200..600).contains(code))
+    };
+    code("00").zip(code("99")).map(|(first, last)| Statuses(first, last)).ok_or_else(|| {
+        let flaw = Flaw::new(format!("{} is not a status from 200 to 599", quoted(text)));
+        flaw.hint("list single statuses and classes, such as [2xx, 401]")
+    })
+}
+
+impl Normal for Statuses {
+    fn normal(&self) -> Cow<'_, str> {
+        let Statuses(first, last) = *self;
+        Cow::Owned(if first == last { first.to_string() } else { format!("{}xx", first / 100) })
+    }
+}
+
+fn grpc_service(active: &mut Section<'_>, findings: &mut Findings) -> Option<String> {
+    let mut section = active.section("grpc", findings)?;
+    if section.has("service") {
+        section.read("service", service_name, findings)
+    } else {
+        Some(String::new())
+    }
+}
+
+/// A full name of protobuf: identifiers with dots between them.
+fn service_name(text: &str) -> Result<String, Flaw> {
+    let is_identifier = |part: &str| {
+        let mut bytes = part.bytes();
+        bytes.next().is_some_and(|first| first.is_ascii_alphabetic() || first == b'_')
+            && bytes.all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+    };
+    if text.len() <= LABEL_BYTES && text.split('.').all(is_identifier) {
+        Ok(text.to_owned())
+    } else {
+        let flaw = Flaw::new(format!("{} is not a service name", quoted(text)));
+        Err(flaw.hint("package and service, such as shop.v1.Cart; leave it out for the server"))
+    }
+}
+
+fn outlier(health: &mut Section<'_>, findings: &mut Findings) -> Outlier {
+    let defaults = Outlier::default();
+    let Some(mut section) = health.section("outlier", findings) else { return defaults };
+    let consecutive = section.whole("consecutive", 1..=1_000, findings);
+    let eject_for = section.read("ejectFor", deadline, findings);
+    let max_ejected = section.read("maxEjected", Percent::parse, findings);
+    Outlier {
+        consecutive: consecutive.unwrap_or(defaults.consecutive),
+        eject_for: eject_for.unwrap_or(defaults.eject_for),
+        max_ejected: max_ejected.map_or(defaults.max_ejected, Percent::ratio),
+    }
+}
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+mod tests {
+    use crate::wire::document::rules_from_yaml_or_json;
+
+    #[test]
+    fn a_check_without_a_name_for_its_target_is_warned_of() {
+        for (host, count) in [("'*.example'", 1), ("shop.example", 0)] {
+            let target = "{ url: 'https://10.0.0.1', serverName: '{host}' }";
+            let rule = format!(
+                "{{ id: a, data: {{ match: {{ hosts: [{host}] }}, targets: [{target}], \
+                 health: {{ active: {{ path: / }} }} }} }}"
+            );
+            let data = rules_from_yaml_or_json(&rule).unwrap().remove(0).data;
+            assert_eq!(crate::wire::warnings::warnings(&data).len(), count, "{host}");
+        }
+    }
+
+    #[test]
+    fn options_of_checks_and_retries_that_cannot_work_are_refused_with_a_next_step() {
+        for (fields, message) in [
+            ("health: { active: { path: /, statuses: [200-299] } }", "such as [2xx, 401]"),
+            ("health: { active: { path: /, statuses: [1xx] } }", "from 200 to 599"),
+            ("health: { active: { path: /, statuses: [] } }", "leave it out"),
+            ("health: { active: { path: /, port: 0 } }", "65535"),
+            ("health: { active: { tcp: true, statuses: [200] } }", "sends no request"),
+            ("health: { active: { grpc: {}, statuses: [200] } }", "only with SERVING"),
+            ("retry: { grpcStatuses: [OK] }", "such as UNAVAILABLE"),
+            ("retry: { on: [unavailable] }", "retry.grpcStatuses"),
+            ("retry: { methods: [post] }", "upper case"),
+        ] {
+            let rule = format!("id: a\ndata: {{ targets: [{{ url: 'h2c://a' }}], {fields} }}");
+            let problems = rules_from_yaml_or_json(&rule).unwrap_err().to_string();
+            assert!(problems.contains(message), "{fields}: {problems}");
+        }
+    }
+}
