@@ -17,7 +17,7 @@
 //! 5. **Target.** The latency policy takes the target with the least load for its weight. Other policies
 //!    go by turn, open requests, a [`hash`] or the order in the rule.
 //!
-//! Of more than 32 targets, most choices look only at eight of each place ([`Shortlist`]).
+//! Of more than 32 targets, most choices look only at eight, and at two of each place at least ([`Shortlist`]).
 //!
 //! # How long a place takes
 //!

@@ -142,12 +142,14 @@ impl Listed {
         let Some((at, set)) = self.at_turn(turn) else { return Targets::new() };
         let set = chosen.map_or(set, |chosen| Some(chosen.number));
         let mut drawn = Targets::new();
-        for (_, range) in self.places.iter().filter(|(place, _)| place.set == set) {
+        let places = self.places.iter().filter(|(place, _)| place.set == set);
+        let sampled = (SAMPLED / places.clone().count().max(1)).max(2);
+        for (_, range) in places {
             if *criteria.balance == Balance::RoundRobin && range.contains(&at) {
                 return Targets::from_elem(self.targets[at].0 as usize, 1);
             }
             let members = &self.targets[range.clone()];
-            let (first, count) = (rng.random_range(0..members.len()), members.len().min(SAMPLED));
+            let (first, count) = (rng.random_range(0..members.len()), members.len().min(sampled));
             let spread = |step| (first + step * members.len() / count) % members.len();
             drawn.extend((0..count).map(|step| members[spread(step)].0 as usize));
         }
@@ -155,7 +157,7 @@ impl Listed {
     }
 }
 
-/// So many targets of each place are compared.
+/// So many targets are compared in all, and two of each place at least.
 const SAMPLED: usize = 8;
 /// For how long a list is used, and the same while a target is out of service and may return.
 const KEPT: Duration = Duration::from_secs(5);
