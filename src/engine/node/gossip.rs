@@ -80,8 +80,10 @@ impl Engine {
         said: &DigestReply,
         now: Moment,
     ) -> (Vec<RuleId>, Vec<(RuleId, Version)>) {
+        let link = self.peers.link(peer);
+        link.has_stream &= !said.orchestrator.is_empty();
         if !said.orchestrator.is_empty() {
-            self.peers.link(peer).orchestrator.clone_from(&said.orchestrator);
+            link.orchestrator.clone_from(&said.orchestrator);
         }
         if self.is_foreign(peer, said.head.as_ref()) {
             return Default::default();
@@ -268,25 +270,33 @@ impl Engine {
         }
     }
 
-    /// The lazy announcement: to those who are not known to be here already.
+    /// The lazy announcement: to those who are not known to be here already, or to get here by themselves.
     pub(super) fn announce_lazily(&mut self, now: Moment) {
         self.lazy_at = None;
         let ids: Vec<RuleId> = std::mem::take(&mut self.lazy_ids).into_iter().collect();
-        let mine = self.replica.position();
         let neighbours: Vec<PeerAddr> = self.neighbourhood.addresses().collect();
         for peer in neighbours {
-            if self.peers.holds(peer).0 < mine || self.purges_differ(peer) {
+            if self.may_be_behind(peer) || self.purges_differ(peer) {
                 self.announce_to(peer, &ids, now);
             }
         }
     }
 
+    fn may_be_behind(&self, peer: PeerAddr) -> bool {
+        self.peers.holds(peer).0 < self.replica.position() && !self.peers.has_stream(peer)
+    }
+
     /// Compares with one neighbour, one that seems to differ if there is any.
     pub(super) fn compare(&mut self, now: Moment) {
         let neighbours: Vec<PeerAddr> = self.neighbourhood.addresses().collect();
-        let mine = (self.replica.position(), Some(self.replica.set.overrides.summary()));
-        let differs =
-            |peer: &PeerAddr| self.peers.holds(*peer) != mine || self.purges_differ(*peer);
+        let (position, overrides) = (self.replica.position(), self.replica.set.overrides.summary());
+        let differs = |peer: &PeerAddr| {
+            let theirs = self.peers.holds(*peer);
+            theirs.0 > position
+                || self.may_be_behind(*peer)
+                || theirs.1 != Some(overrides)
+                || self.purges_differ(*peer)
+        };
         let differing: Vec<PeerAddr> = neighbours.iter().copied().filter(differs).collect();
         let one = if self.rng.random_bool(0.75) { differing.choose(&mut self.rng) } else { None };
         if let Some(peer) = one.or_else(|| neighbours.choose(&mut self.rng)).copied() {

@@ -33,6 +33,8 @@ pub(super) struct Link {
     pub(super) is_foreign: bool,
     /// The URL of the orchestrator that it follows, as far as it said.
     pub(super) orchestrator: String,
+    /// It has said that it follows an orchestrator, and needs no witness.
+    pub(super) has_stream: bool,
     /// Send names of overrides next time.
     pub(super) send_marks: bool,
     in_flight: Option<Moment>,
@@ -59,6 +61,11 @@ impl Peers {
     /// The ledger and the overrides of a peer, as far as it said.
     pub(super) fn holds(&self, peer: PeerAddr) -> (Option<Position>, Option<OverrideSummary>) {
         self.links.get(&peer).map_or((None, None), |link| (link.known, link.overrides))
+    }
+
+    /// Whether a peer's own stream brings it every change in time, as far as it said.
+    pub(super) fn has_stream(&self, peer: PeerAddr) -> bool {
+        self.links.get(&peer).is_some_and(|link| link.has_stream)
     }
 
     /// Everybody that said something, with where they stand.

@@ -1,7 +1,8 @@
 //! Carries the state of nodes whose streams lag to a node that can report it.
 //!
 //! Such a node adds itself to its digests, and while it has no live stream also the others that it has
-//! heard of. Nothing is added while all streams work, or while no orchestrator is alive.
+//! heard of. Nothing is added while all streams work, or while no orchestrator is alive. So an empty list
+//! from a neighbour that follows an orchestrator also says that it needs no announcements.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,6 +31,8 @@ impl Engine {
         said: Option<Vec<Sighting>>,
         now: Moment,
     ) {
+        self.peers.link(from).has_stream =
+            head.is_some() && said.as_ref().is_some_and(Vec::is_empty);
         let Some(head) = head.filter(|it| Some(it.head.cluster) == self.replica.cluster()) else {
             return;
         };

@@ -29,6 +29,10 @@ impl Engine {
             if state != FeedState::Live {
                 self.compare_at = now;
             }
+            if state == FeedState::Lost {
+                // The neighbours announce changes only to a node that they know to need it.
+                self.announce(&[], None, now);
+            }
         }
         // Who answered lately need not be waited for.
         for _ in 0..2 {

@@ -60,6 +60,7 @@ impl World {
             }
             Effect::SendDigest { to, digest } => {
                 self.counts.digests += 1;
+                self.note_sightings(index);
                 let ticket = self.ask(index, Input::DigestFailed { to });
                 let input = Box::new(Input::DigestReceived { ticket, digest });
                 let to = index_of(to);
@@ -68,6 +69,7 @@ impl World {
             Effect::ReplyDigest { ticket, reply } => {
                 let Some((_, asked, _)) = self.questions.get(&ticket).copied() else { return };
                 let rtt = self.now.since(asked) * 2;
+                self.note_sightings(index);
                 let input = Input::DigestAnswered { to: address(index), reply, rtt };
                 self.answer(ticket, index, input);
             }
@@ -94,6 +96,13 @@ impl World {
                 }
                 self.nodes[index].told.push((self.now, told));
             }
+        }
+    }
+
+    /// Messages carry the sightings that their sender has sent last.
+    fn note_sightings(&mut self, index: usize) {
+        if let Some(engine) = &self.nodes[index].engine {
+            self.sightings.insert(address(index), engine.sightings_for_peers(false, self.now));
         }
     }
 

@@ -115,6 +115,27 @@ fn a_silent_stream_is_noticed_and_the_rule_comes_from_a_peer() {
 }
 
 #[test]
+fn changes_are_announced_only_to_a_node_whose_stream_does_not_work() {
+    let mut world = fleet(20, 32);
+    world.run(SECOND * 30);
+    let before = world.counts.digests;
+    for number in 0..20 {
+        world.put("banner", &number.to_string());
+        world.run(MS * 500);
+    }
+    let digests = world.counts.digests - before;
+    assert!(digests < 20 * 20 / 2, "{digests} digests for 20 changes at 20 nodes");
+
+    world.faults.black_holes.insert(11);
+    world.run(SECOND * 5);
+    for number in 0..20 {
+        let last = world.put("late", &number.to_string());
+        let took = world.run_until(SECOND, |world| world.all_at(last));
+        assert!(took.is_some_and(|took| took < MS * 800), "change {number} took {took:?}");
+    }
+}
+
+#[test]
 fn an_empty_disk_learns_everything_from_one_peer() {
     let mut world = fleet(10, 5);
     world.set_authority(false);

@@ -18,6 +18,7 @@ use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::protocol::report_details::Sighting;
 
 use super::authority::{Authority, Follower, Next};
 use super::checks::Checks;
@@ -39,6 +40,8 @@ pub struct World {
     pub(super) queue: BTreeMap<(Moment, u64), Happening>,
     sequence: u64,
     tickets: u64,
+    /// What each node has said in its last digest or reply.
+    pub(super) sightings: BTreeMap<PeerAddr, Vec<Sighting>>,
     pub(super) rng: ChaCha8Rng,
     pub(super) questions: BTreeMap<Ticket, (usize, Moment, u32)>,
 }
@@ -186,6 +189,7 @@ impl World {
             queue: BTreeMap::new(),
             sequence: 0,
             tickets: 1 << 40,
+            sightings: BTreeMap::new(),
             rng: ChaCha8Rng::seed_from_u64(seed),
             questions: BTreeMap::new(),
         };
@@ -590,6 +594,19 @@ impl World {
 
     pub fn give(&mut self, index: usize, input: Input) {
         if let Some(engine) = &mut self.nodes[index].engine {
+            let sender = match &input {
+                Input::DigestReceived { digest, .. } => Some((digest.from.address, digest.head)),
+                Input::DigestAnswered { to, reply, .. } => Some((*to, reply.head)),
+                _ => None,
+            };
+            if let Some((from, head)) = sender {
+                engine.hear_sightings(
+                    from,
+                    head.as_ref(),
+                    self.sightings.get(&from).cloned(),
+                    self.now,
+                );
+            }
             engine.handle(self.now, input);
             self.drain(index);
         }
