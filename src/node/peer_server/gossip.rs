@@ -1,9 +1,10 @@
 //! The requests that nodes send each other regularly: digests, neighbours, relays, latency.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::extract::{RawQuery, State};
+use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use http::header::{CONTENT_TYPE, HeaderValue};
@@ -104,19 +105,22 @@ pub(super) async fn parents(State(server): State<Arc<PeerState>>) -> Response {
     json_bytes(json::relay_list_to_json(&server.relays.parents.list().unwrap_or_default()))
 }
 
-/// GET latency-info. With `?places=true` it is for people, and also has the places of the rules.
+/// GET latency-info, of all targets or of those in `?target=`. With `?places=true` it is for
+/// people, and also has the places of the rules.
 pub(super) async fn latency_info(
     State(server): State<Arc<PeerState>>,
-    RawQuery(query): RawQuery,
+    Query(query): Query<Vec<(String, String)>>,
 ) -> Response {
-    let has_places = query.is_some_and(|query| query.split('&').any(|pair| pair == "places=true"));
+    let has_places = query.iter().any(|(name, value)| name == "places" && value == "true");
+    let named: BTreeSet<_> = query.iter().filter(|it| it.0 == "target").map(|it| &it.1).collect();
     let rows = || {
         let routes = server.routes.locked();
         let now = server.clock.now();
         (routes.latency_rows(now), routes.address_rows(now), routes.handicaps(now))
     };
     let json = || {
-        let (rows, addresses, handicaps) = rows();
+        let (mut rows, addresses, handicaps) = rows();
+        rows.retain(|row| named.is_empty() || named.contains(&row.target));
         let places =
             has_places.then(|| places::of_all_rules(&server.published.load(), server.clock.now()));
         json::latency_info_to_json(&rows, &addresses, &handicaps, places)

@@ -4,6 +4,7 @@
 //! redirects are followed. Requests are signed with the cluster's token. The engine decides which
 //! peer is asked for what.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
@@ -32,6 +33,7 @@ use tradewind_model::protocol::purge_batch::PurgeUpdate;
 use tradewind_model::protocol::report_details::Sighting;
 use tradewind_model::reports::latency::LatencyInfoRow;
 use tradewind_model::reports::outcome_counts::TrafficReport;
+use tradewind_model::rule::TargetAddress;
 use tradewind_model::rule::rate_limit::{BucketLevel, UsageReport};
 use tradewind_platform::http_client::client::{HttpClient, HttpError, Options};
 use tradewind_platform::identity::sealing::SealingKey;
@@ -222,9 +224,16 @@ impl PeerClient {
     pub(crate) async fn latency_info(
         &self,
         from: PeerAddr,
+        named: &[Arc<TargetAddress>],
     ) -> Result<Vec<LatencyInfoRow>, PeerError> {
+        let mut path = "/v1/latency-info".to_owned();
+        for (number, target) in named.iter().enumerate() {
+            let url =
+                target.to_string().replace(' ', "%20").replace('[', "%5B").replace(']', "%5D");
+            path += &format!("{}target={url}", if number == 0 { '?' } else { '&' });
+        }
         let call = async {
-            let response = self.get(from, "/v1/latency-info", JSON).await?;
+            let response = self.get(from, &path, JSON).await?;
             let bytes = gather(response, LATENCY_BYTES).await?;
             Ok(json::latency_info_from_json(&bytes)?)
         };

@@ -47,4 +47,10 @@ fn a_node_with_a_peer_knows_what_that_has_measured_before_its_own_first_request(
     eventually(DEADLINE, "the second node knows what the first one has measured", || {
         (sources(ports[3])? == known).then_some(())
     });
+    for (url, count) in
+        [(format!("http://{target}"), 1), ("http://%5B::1%5D:1%20via%20sin".into(), 0)]
+    {
+        let info = http(ports[1], "GET", &format!("/v1/latency-info?target={url}"), None).unwrap();
+        assert_eq!(info.json()["targets"].as_object().unwrap().len(), count, "{url}");
+    }
 }
