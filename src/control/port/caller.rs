@@ -175,20 +175,37 @@ impl std::fmt::Display for Caller {
 impl Port {
     /// Its endpoints, such as `GET /v1/configuration/{}`.
     pub(crate) fn endpoints(self) -> Vec<String> {
+        self.table().map(|(method, path, _)| format!("{method} {path}")).collect()
+    }
+
+    /// Whether it has this endpoint.
+    pub fn serves(self, method: &Method, path: &str) -> bool {
+        find(self.table(), method, path).is_some()
+    }
+
+    fn table(self) -> impl Iterator<Item = &'static Endpoint> {
         let own = match self {
             Port::Orchestrator => ORCHESTRATOR,
             Port::Peer => PEER,
         };
-        own.iter().chain(BOTH).map(|(method, path, _)| format!("{method} {path}")).collect()
+        own.iter().chain(BOTH)
     }
 }
 
 /// What a request requires.
 pub fn required(method: &Method, path: &str) -> Right {
+    find(rights(), method, path).unwrap_or(Right::Operate)
+}
+
+fn find(
+    mut table: impl Iterator<Item = &'static Endpoint>,
+    method: &Method,
+    path: &str,
+) -> Option<Right> {
     let method = if *method == Method::HEAD { "GET" } else { method.as_str() };
     let entry =
-        rights().find(|(known, pattern, _)| *known == method && matches_pattern(pattern, path));
-    entry.map_or(Right::Operate, |(_, _, right)| *right)
+        table.find(|(known, pattern, _)| *known == method && matches_pattern(pattern, path));
+    entry.map(|(_, _, right)| *right)
 }
 
 /// Whether a path is the one of this pattern, in which `{}` stands for one segment.

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use axum::extract::{Query, Request, State};
-use axum::http::{StatusCode, header};
+use axum::http::{StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
@@ -64,12 +64,20 @@ pub(crate) fn router(shared: Arc<Shared>, access: Access) -> Router {
         .route("/healthz", get(ready).options(ready))
         .route("/version", get(version))
         .merge(guarded)
-        .fallback(|| async {
-            problem::no_endpoint(Port::Orchestrator, "not_found", "there is no such endpoint")
-        })
+        .fallback(not_found)
+        .method_not_allowed_fallback(problem::method_not_allowed)
         .layer(middleware::from_fn_with_state(site.clone(), check))
         .with_state(site)
         .merge(page)
+}
+
+async fn not_found(uri: Uri) -> Response {
+    let detail = format!(
+        "there is no endpoint {}; rules are written through the gRPC API, or with POST \
+         /v1/configuration/ID at a node",
+        uri.path()
+    );
+    problem::no_endpoint(Port::Orchestrator, "not_found", &detail)
 }
 
 async fn require_token(State(site): State<Site>, mut request: Request, next: Next) -> Response {
@@ -88,17 +96,19 @@ async fn check(State(site): State<Site>, request: Request, next: Next) -> Respon
         return refused(&problem);
     }
     let is_purge = request.method() == http::Method::POST && request.uri().path() == "/v1/purge";
-    if !is_purge && !request.body().is_end_stream() {
-        let mut refused = problem::response(
-            StatusCode::PAYLOAD_TOO_LARGE,
-            "too_large",
-            "only POST /v1/purge accepts a body at this port",
-        );
-        // The unread body must not be taken for the next request.
-        refused.headers_mut().insert(header::CONNECTION, header::HeaderValue::from_static("close"));
-        return refused;
+    if is_purge || request.body().is_end_stream() {
+        return next.run(request).await;
     }
-    next.run(request).await
+    let mut refused = if Port::Orchestrator.serves(request.method(), request.uri().path()) {
+        let detail = "only POST /v1/purge accepts a body at this port";
+        problem::response(StatusCode::PAYLOAD_TOO_LARGE, "too_large", detail)
+    } else {
+        // The router says whether the path or the method is wrong.
+        next.run(request).await
+    };
+    // The unread body must not be taken for the next request.
+    refused.headers_mut().insert(header::CONNECTION, header::HeaderValue::from_static("close"));
+    refused
 }
 
 async fn live() -> &'static str {

@@ -46,6 +46,21 @@ fn an_unknown_path_lists_the_endpoints_of_that_port() {
 }
 
 #[test]
+fn a_wrong_path_or_method_is_named_also_if_the_request_has_a_body() {
+    let fleet = Fleet::start(1);
+    for (port, path, status, code) in [
+        (fleet.http, "/v1/rules/shop", 404, "not_found"),
+        (fleet.http, "/v1/rules", 405, "method_not_allowed"),
+        (fleet.http, "/v1/nodes/fra1/drain", 413, "too_large"),
+        (fleet.nodes[0].peer, "/v1/rules/shop", 404, "no_such_path"),
+        (fleet.nodes[0].peer, "/v1/neighbours", 405, "method_not_allowed"),
+    ] {
+        let answer = http(port, "POST", path, Some("{}")).unwrap();
+        assert_eq!((answer.status, &answer.json()["code"]), (status, &code.into()), "{path}");
+    }
+}
+
+#[test]
 fn a_malformed_digest_is_answered_with_the_expected_fields() {
     let fleet = Fleet::start(1);
     let post = |body: &str| {
