@@ -12,6 +12,7 @@ use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tradewind_control::port::own_address::OwnAddress;
 use tradewind_control::port::signature::{Credentials, Signer};
 use tradewind_control::wire::peer::json;
@@ -228,8 +229,7 @@ impl PeerClient {
     ) -> Result<Vec<LatencyInfoRow>, PeerError> {
         let mut path = "/v1/latency-info".to_owned();
         for (number, target) in named.iter().enumerate() {
-            let url =
-                target.to_string().replace(' ', "%20").replace('[', "%5B").replace(']', "%5D");
+            let url = utf8_percent_encode(&target.to_string(), NON_ALPHANUMERIC).to_string();
             path += &format!("{}target={url}", if number == 0 { '?' } else { '&' });
         }
         let call = async {
