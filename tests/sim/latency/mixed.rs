@@ -334,3 +334,13 @@ fn traffic_stays_where_the_near_target_is_still_the_best() {
     }
     findings.assert_none();
 }
+
+/// The first requests of a young rule look like a hang, after which the near target starts slowly.
+#[test]
+fn a_slow_start_ends_although_calls_outlast_the_pause_between_explorations() {
+    let (_, evenly_spread) = &long_calls()[1];
+    for seed in [0, 9] {
+        let (share, _) = staying(evenly_spread, 200.0, (120.0, 60.0), seed);
+        assert!(share > 0.8, "seed {seed}: {share}");
+    }
+}

@@ -36,7 +36,9 @@ impl Fit {
     ) -> Fit {
         let (usual, median) = (rule.mean(), rule.profile.load().median());
         // Of the youngest requests, only the short ones have ended.
-        let is_old = |it: &Sample| it.age_ms >= usual.max(before.level);
+        let watched_ms = usual.max(before.level);
+        let is_old = |it: &Sample| it.age_ms >= watched_ms;
+        let evidence = queue_evidence(samples.iter().filter(|it| is_old(it)), watched_ms, median);
         let counts_all = has_changed && !rule.has_long_polls();
         let counts = |it: &Sample| counts_all || it.ms < it.age_ms && !rule.is_long_poll(it.ms);
         let mut samples: Vec<_> = samples.iter().filter(|it| is_old(it) && counts(it)).collect();
@@ -75,7 +77,12 @@ impl Fit {
             believe(assumed, (product - mean * load) / spread, errors * errors * noise / spread)
         };
         // Once requests avoid a queue, no samples show it, so its slope is remembered.
-        let proven_slope = slope(0.0, PROVEN_ERRORS).min(level / load).max(before.proven_slope);
+        let proven = if evidence > QUEUE_EVIDENCE[usize::from(has_changed)] {
+            slope(0.0, PROVEN_ERRORS)
+        } else {
+            0.0
+        };
+        let proven_slope = proven.min(level / load).max(before.proven_slope);
         // Until other loads show otherwise, its load is why it is slower than another place.
         let assumed = (level - TOLERANCE * elsewhere).max(0.0) / load;
         let slope = slope(assumed, DOUBTED_ERRORS).max(proven_slope);
@@ -130,6 +137,25 @@ pub(super) fn since_change(newest_first: &[Sample], rule: &Durations) -> (usize,
     found
 }
 
+/// By how many standard errors requests take longer at higher loads, if long ones weigh little and count
+/// only as far as all were watched. A queue delays every request. The line through the times is also
+/// tilted by a few reports at high loads, and by young requests of which only the short ones have ended.
+fn queue_evidence<'a>(
+    samples: impl Iterator<Item = &'a Sample>,
+    watched_ms: f64,
+    median: f64,
+) -> f64 {
+    let mut sums = [0.0; 6];
+    for Sample { ms, load, .. } in samples {
+        let rank = 1.0 - median / (ms.min(watched_ms) + median);
+        let terms = [1.0, rank, *load, rank * rank, load * load, rank * load];
+        sums.iter_mut().zip(terms).for_each(|(sum, term)| *sum += term);
+    }
+    let [_, rank, load, rank_squared, load_squared, product] = sums.map(|sum| sum / sums[0]);
+    let variances = (rank_squared - rank * rank) * (load_squared - load * load);
+    (product - rank * load) * (sums[0] / variances.max(f64::EPSILON)).sqrt()
+}
+
 /// Moves an assumption towards a measurement, as far as the squared difference exceeds this noise.
 fn believe(assumed: f64, measured: f64, noise: f64) -> f64 {
     let gap = measured - assumed;
@@ -143,6 +169,8 @@ pub(super) const CHANGE_EVIDENCE: f64 = 7.5;
 /// The standard errors within which a measurement changes nothing, and those that prove a queue.
 const DOUBTED_ERRORS: f64 = 2.0;
 const PROVEN_ERRORS: f64 = 2.5;
+/// The same for `queue_evidence`: of all samples, and of those since a change, which were picked for being slow.
+const QUEUE_EVIDENCE: [f64; 2] = [1.0, 3.0];
 /// How much a wait adds to others, if the queue is proven. A quarter of that is added in any case.
 const QUEUE_SURCHARGE: f64 = 4.0;
 /// With fewer samples, a place says little about itself.

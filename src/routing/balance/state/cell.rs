@@ -165,7 +165,9 @@ impl TargetCell {
     pub(crate) fn explore(&self, estimate: &Estimate, now: Moment) {
         self.address.explored.store(now);
         self.address.explored_ms.store(estimate.cost().est);
-        if estimate.hang.is_some() || self.is_full() || self.standing(now) == Standing::HalfOpen {
+        // A slow start grows only by requests that were not given up, so these need their time.
+        let is_stuck = self.is_full() && self.health().restarted.age_ms(now) > 2.0 * estimate.usual;
+        if estimate.hang.is_some() || is_stuck || self.standing(now) == Standing::HalfOpen {
             self.healths().for_each(|health| health.restart(now));
             self.address.ages.clear();
         }
