@@ -108,6 +108,10 @@ times! {
     avoid: Duration = secs(3),
     /// The same for one that relayed something that does not hold.
     avoid_invalid: Duration = secs(60),
+    /// A node collects the sightings of others for so long. They must not expire within many hops.
+    forward_sightings: Duration = ms(250),
+    /// Overrides that have differed from a peer's for so long are not just on their way.
+    lasting_difference: Duration = ms(350),
     /// Overrides that wait for others are forgotten when none has arrived for so long.
     waiting_overrides: Duration = secs(60),
     /// The pace at which a new node looks for neighbours; doubles until it reaches `pace.explore`.
@@ -162,7 +166,7 @@ mod tests {
     #[test]
     fn each_time_fits_those_that_it_depends_on() {
         let (times, pace) = (TIMES, PACE);
-        let rising: [(&str, &[Duration]); 18] = [
+        let rising: [(&str, &[Duration]); 19] = [
             (
                 "a peer answers before the request ends, and that before the digest is given up",
                 &[times.answer_digest, times.peer_request, times.digest_lost],
@@ -186,6 +190,10 @@ mod tests {
                 &[times.replaced_stream, times.beacon * 6],
             ),
             ("lag ends sooner than it begins at the latest", &[times.keeps_up, times.lag.1]),
+            (
+                "a difference has lasted when the next comparison finds it",
+                &[times.lasting_difference, pace.compare_busy.mul_f64(0.8)],
+            ),
             ("lag has bounds", &[times.lag.0, times.lag.1]),
             (
                 "a slow opening leaves time to choose another orchestrator",

@@ -112,6 +112,12 @@ impl PeerAddr {
         let rest = rest.strip_suffix('/').unwrap_or(rest);
         rest.parse().ok().filter(|at: &SocketAddr| at.port() != 0).map(PeerAddr)
     }
+
+    /// For people and programs. Nodes always write `http://`, and know when to use TLS.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn url(self, has_tls: bool) -> String {
+        format!("{}://{}", if has_tls { "https" } else { "http" }, self.0)
+    }
 }
 
 impl fmt::Display for PeerAddr {

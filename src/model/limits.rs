@@ -35,6 +35,9 @@ pub const WRITE_PREREQUISITES: usize = 2_000_000;
 /// Entries in an exchange of override marks; the rest follows in later rounds.
 pub const OVERRIDE_MARKS: usize = 4_096;
 
+/// Hashes with which two nodes compare their overrides.
+pub const OVERRIDE_BUCKETS: usize = 256;
+
 /// Authors pinned in open mode.
 pub const PINNED_AUTHORS: usize = 10_000;
 

@@ -12,6 +12,7 @@ use rcgen::{KeyPair, PublicKeyData};
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+use tradewind_control::port::own_address::OwnAddress;
 use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::ledger::marks::retirement_of_key;
 use tradewind_model::ledger::trust::keys_since;
@@ -66,6 +67,9 @@ struct Current {
     stored: Stored,
     /// What the present certificate says.
     identity: Identity,
+    /// Whether this process has got it.
+    is_new: bool,
+    peer_port: Option<OwnAddress>,
 }
 
 /// The file. Earlier releases ignore the optional fields.
@@ -140,6 +144,7 @@ impl Joined {
             ..Stored::default()
         };
         let joined = Joined::of(stored, data).ok_or(INVALID_CERTIFICATE)?;
+        joined.current().is_new = true;
         joined.save()?;
         Ok(joined)
     }
@@ -168,7 +173,12 @@ impl Joined {
             token: None,
             first_token: None,
             path: data.join(MEMBERSHIP),
-            current: Arc::new(Mutex::new(Current { stored, identity })),
+            current: Arc::new(Mutex::new(Current {
+                stored,
+                identity,
+                is_new: false,
+                peer_port: None,
+            })),
             refusal: watch::Sender::new(None),
         })
     }
@@ -192,6 +202,23 @@ impl Joined {
     pub(crate) fn is_of_other_machine(&self) -> bool {
         let stored = self.current().stored.machine.clone();
         stored.zip(machine::id()).is_some_and(|(stored, own)| stored != own)
+    }
+
+    /// The addresses of the peer port, one of which the next certificate shall name.
+    pub(crate) fn peer_port(&self) -> Option<OwnAddress> {
+        self.current().peer_port
+    }
+
+    pub(crate) fn set_peer_port(&self, port: OwnAddress) {
+        self.current().peer_port = Some(port);
+    }
+
+    /// Whether an earlier process has got the certificate, for another address or for none.
+    pub(crate) fn lacks_own_address(&self) -> bool {
+        let Current { is_new: false, peer_port: Some(port), .. } = *self.current() else {
+            return false;
+        };
+        !self.tls.addresses().into_iter().any(|ip| port.is_advertised(ip))
     }
 
     /// The present key of the node.
@@ -220,6 +247,7 @@ impl Joined {
             stored.revoked = false;
         })?;
         self.current().identity = identity;
+        self.current().is_new = true;
         self.port_tls.renew(credentials.clone()).map_err(|error| error.to_string())?;
         self.tls.renew(credentials).map_err(|error| error.to_string())
     }

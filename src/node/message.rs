@@ -11,9 +11,9 @@ use tradewind_engine::purges::port::PurgeRefused;
 use tradewind_model::ids::{PeerAddr, RuleId};
 use tradewind_model::ledger::writer::WriterKey;
 use tradewind_model::moment::Moment;
-use tradewind_model::protocol::digest::{Digest, DigestReply};
+use tradewind_model::protocol::digest::{Digest, DigestDetails, DigestReply};
 use tradewind_model::protocol::purge::Purge;
-use tradewind_model::protocol::report_details::{NodeLinks, Sighting};
+use tradewind_model::protocol::report_details::NodeLinks;
 use tradewind_model::reports::outcome_counts::TrafficReport;
 use tradewind_model::rule::rate_limit::UsageReport;
 
@@ -37,14 +37,9 @@ pub(crate) enum Message {
     /// The time to connect to an orchestrator, or why that failed.
     Measured { url: Arc<str>, outcome: Result<Duration, FollowFailure> },
     /// A digest from a peer, which waits for the reply.
-    Digest { digest: Box<Digest>, sightings: Option<Vec<Sighting>>, reply: DigestReplySender },
+    Digest { digest: Box<Digest>, details: DigestDetails, reply: DigestReplySender },
     /// The reply of a peer to a digest.
-    DigestAnswered {
-        to: PeerAddr,
-        reply: Box<DigestReply>,
-        sightings: Option<Vec<Sighting>>,
-        rtt: Duration,
-    },
+    DigestAnswered { to: PeerAddr, reply: Box<DigestReply>, details: DigestDetails, rtt: Duration },
     /// If the node is drained, it stays so after a restart.
     KeepDrain,
     /// Rules written at the peer port while no orchestrator is reachable.
@@ -76,7 +71,7 @@ pub(crate) enum Message {
 }
 
 /// Answers a `Message::Digest`.
-pub(crate) type DigestReplySender = oneshot::Sender<(DigestReply, Vec<Sighting>)>;
+pub(crate) type DigestReplySender = oneshot::Sender<(DigestReply, DigestDetails)>;
 
 /// Answers a `Message::Purge`.
 pub(crate) type PurgeReply = oneshot::Sender<Result<Receipt, PurgeRefused>>;

@@ -2,7 +2,7 @@
 //! command, and at most twice a second for all dashboards.
 
 use bytes::Bytes;
-use tradewind_control::wire::fleet::document::changes::{Change, VersionChange};
+use tradewind_control::wire::fleet::document::changes::{Change, Commit, VersionChange};
 use tradewind_control::wire::fleet::document::nodes::Arrival;
 use tradewind_control::wire::fleet::document::{FleetDocument, Source};
 use tradewind_control::wire::fleet::facts::{Feed, FleetFacts, NodeRow};
@@ -170,23 +170,29 @@ fn change(change: &RecentChange, followers: &Followers, ledger: &Ledger, now: Mo
     let willing = willing.iter().map(|follower| &follower.hello.node);
     let connected = rejecting.len() + willing.len();
     let spread = followers.propagation.spread(change.position, willing);
+    let is_timed = spread.timed && !spread.reached.is_empty();
+    Change {
+        reached: spread.reached.len(),
+        nodes: connected,
+        rejected: rejecting.len(),
+        after_ms: is_timed.then(|| (spread.last.as_secs_f64() * 1e3).round()),
+        commit: commit(change),
+    }
+}
+
+pub(crate) fn commit(change: &RecentChange) -> Commit {
     let rules = change.rules.iter().map(|rule| VersionChange {
         id: rule.id.to_string(),
         from: rule.from,
         to: rule.to,
     });
-    let is_timed = spread.timed && !spread.reached.is_empty();
-    Change {
-        revision: revision.0,
+    Commit {
+        revision: change.position.revision.0,
         at: change.at.0,
         author: change.note.author().to_owned(),
         message: change.note.message().to_owned(),
         rules: rules.collect(),
         rules_total: change.rules_total,
-        reached: spread.reached.len(),
-        nodes: connected,
-        rejected: rejecting.len(),
-        after_ms: is_timed.then(|| (spread.last.as_secs_f64() * 1e3).round()),
     }
 }
 

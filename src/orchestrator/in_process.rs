@@ -51,7 +51,7 @@ impl Orchestrator {
             issuers: Vec::new(),
         };
         authority
-            .certify(&identity, key, &[NODE_HOST.to_owned()], NODE_CERTIFICATE)
+            .certify(&identity, key, &[NODE_HOST, "127.0.0.1"].map(String::from), NODE_CERTIFICATE)
             .map_err(|error| error.to_string())
     }
 

@@ -4,8 +4,11 @@
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinError;
 use tradewind_engine::commits::write::{Answer, Write};
 use tradewind_engine::problems::readiness::DrainedRegion;
+use tradewind_model::ids::Revision;
+use tradewind_model::limits;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_platform::telemetry::clock::Clock;
@@ -23,7 +26,8 @@ use super::indexes::search::SearchIndex;
 use super::indexes::sites::SitesIndex;
 use super::indexes::staged_rules::{Group, Rollouts};
 use super::store::Store;
-use super::store::recent_changes::{RecentChange, RecentChanges};
+use super::store::error::StoreError;
+use super::store::recent_changes::{Period, RecentChange, RecentChanges};
 use super::view::{Published, View};
 
 /// Reads and writes the records of the ledger.
@@ -90,6 +94,22 @@ impl Records {
     /// The commits of the last hour, newest first.
     pub(crate) fn recent_changes(&self) -> Vec<Arc<RecentChange>> {
         self.changes.list(self.clock.wall())
+    }
+
+    /// One page of the stored commits of a period, and the revision before which the next one begins.
+    pub(crate) async fn stored_changes(
+        &self,
+        period: Period,
+    ) -> Result<Result<(Vec<RecentChange>, Option<Revision>), StoreError>, JoinError> {
+        let turn = self.changes.reading.clone().lock_owned().await;
+        let (store, ledger) = (self.store.clone(), self.view().ledger.clone());
+        tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            let changes = store.changes(&ledger, period, usize::MAX)?;
+            let next = changes.get(limits::RECENT_COMMITS - 1).map(|last| last.position.revision);
+            Ok((changes, next))
+        })
+        .await
     }
 
     /// Each host in maintenance, `*` for all, and since when.

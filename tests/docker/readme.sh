@@ -69,6 +69,7 @@ blocks 'containers, installed' docs/start/demo.md
 printed ' live ' 6
 printed 'target-fra-2'
 
+blocks plain docs/reference/api.md
 blocks grpcurl docs/reference/api.md
 printed '"outcome": "written"' 2
 printed '"reached": 6'

@@ -314,8 +314,14 @@ fn is_of_page(method: &Method, path: &str) -> bool {
     patterns.iter().any(|pattern| matches_pattern(pattern, path))
 }
 
-const PAGE_READS: &[&str] =
-    &["/v1/fleet", "/v1/fleet/events", "/v1/history", "/v1/explain", "/v1/configuration/{}"];
+const PAGE_READS: &[&str] = &[
+    "/v1/fleet",
+    "/v1/fleet/events",
+    "/v1/history",
+    "/v1/changes",
+    "/v1/explain",
+    "/v1/configuration/{}",
+];
 const PAGE_WRITES: &[&str] = &[
     "/v1/nodes/{}/{}",
     "/v1/regions/{}/{}",

@@ -45,6 +45,8 @@ pub enum Right {
     Operate,
     /// To be a node.
     Node,
+    /// To send a digest: a node, or an operator, who gets only the comparison.
+    Compare,
     /// To be a node, also with an expired certificate.
     Renew,
     /// To have the token of a group, which is no credential elsewhere. The endpoint checks it.
@@ -77,6 +79,7 @@ impl Caller {
                 Right::OperateOwn => matches!(role, Role::Operator | Role::Orchestrator),
                 Right::Operate => self.has(Right::OperateOwn) && !identity.is_limited(),
                 Right::Node | Right::Renew => *role == Role::Node,
+                Right::Compare => self.has(Right::Node) || self.has(Right::OperateOwn),
                 Right::GroupToken => false,
             },
         }
@@ -241,6 +244,7 @@ const BOTH: &[Endpoint] = &[
     ("GET", "/readyz", Right::Open),
     ("GET", "/healthz", Right::Open),
     ("GET", "/version", Right::Open),
+    ("GET", "/openapi.json", Right::Open),
     ("GET", "/metrics", Right::Read),
     ("GET", "/v1/fleet", Right::Read),
     ("GET", "/v1/fleet/events", Right::Read),
@@ -254,6 +258,7 @@ const ORCHESTRATOR: &[Endpoint] = &[
     ("GET", "/v1/nodes", Right::Read),
     ("GET", "/v1/propagation", Right::Read),
     ("GET", "/v1/history", Right::Read),
+    ("GET", "/v1/changes", Right::Read),
     ("POST", "/v1/nodes/{}/drain", Right::Operate),
     ("POST", "/v1/nodes/{}/undrain", Right::Operate),
     ("POST", "/v1/regions/{}/drain", Right::Operate),
@@ -270,7 +275,7 @@ const PEER: &[Endpoint] = &[
     ("GET", "/v1/configuration/{}", Right::Read),
     ("POST", "/v1/configuration/{}", Right::Write),
     ("DELETE", "/v1/configuration/{}", Right::Write),
-    ("POST", "/v1/configuration-update", Right::Node),
+    ("POST", "/v1/configuration-update", Right::Compare),
     ("GET", "/v1/usage", Right::Node),
     ("POST", "/v1/usage", Right::Node),
     ("GET", "/v1/neighbours", Right::Read),

@@ -17,6 +17,7 @@ pub mod explain;
 pub mod exposition;
 pub mod host_rights;
 pub mod lasting;
+pub mod openapi;
 pub mod own_address;
 pub mod page;
 pub mod problem;

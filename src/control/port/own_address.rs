@@ -64,6 +64,11 @@ impl OwnAddress {
         is_bound || Some(address) == self.configured
     }
 
+    /// Whether some machine may be told this address.
+    pub fn is_advertised(&self, ip: IpAddr) -> bool {
+        self.towards(SocketAddr::new(ip, 9)).is_some_and(|own| own.ip() == ip)
+    }
+
     fn fixed(&self) -> SocketAddr {
         self.configured.unwrap_or(self.bound)
     }

@@ -1,5 +1,6 @@
 //! Groups of nodes in the fleet service and in the fleet document.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tradewind_engine::problems::groups::Group;
 use tradewind_proto::v1 as proto;
@@ -8,7 +9,7 @@ use tradewind_proto::v1 as proto;
 const MAX_GROUPS: usize = 1_000;
 
 /// One group of the fleet; `GroupStatus` in `fleet.proto` describes the fields.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GroupRow {
     pub name: String,

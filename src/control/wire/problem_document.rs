@@ -2,6 +2,7 @@
 //!
 //! The document only; which status fits what is decided where the error is known.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tradewind_model::limits;
@@ -12,7 +13,7 @@ use tradewind_rules::schema::problems::Problems;
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
 
 /// A problem document, to be written, or read from a response.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ProblemDocument {
     #[serde(rename = "type")]
@@ -29,7 +30,7 @@ pub struct ProblemDocument {
 }
 
 /// One of several things that are wrong.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ProblemError {
     /// Where it is: a JSON pointer into what was sent; empty for the whole.

@@ -10,15 +10,51 @@ use tradewind_model::ledger::head::{Beacon, Position, SignedHead};
 use tradewind_model::ledger::overrides::{OverrideMark, OverrideSummary};
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
-use tradewind_model::protocol::digest::{Digest, DigestReply};
+use tradewind_model::protocol::digest::{Digest, DigestDetails, DigestReply};
 use tradewind_model::protocol::follow::{FeedState, Path};
 
 use super::super::port::{Effect, PullWhat, Pulled, Ticket};
 use super::super::times::TIMES;
 use super::Engine;
+use super::override_comparison::Question;
 use super::replica::HeadNews;
 
 impl Engine {
+    /// Takes the details of a digest or a reply that has this head, before that itself is handled.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn hear_details(
+        &mut self,
+        from: PeerAddr,
+        head: Option<&SignedHead>,
+        details: DigestDetails,
+        now: Moment,
+    ) {
+        let link = self.peers.link(from);
+        link.is_live = details.is_live;
+        link.takes_sightings = details.sightings.is_some();
+        link.comparison.theirs = details.buckets;
+        self.hear_sightings(from, head, details.sightings, now);
+    }
+
+    /// The details of the digest or the reply that `poll` has just returned. `has_alarm` is for what
+    /// only the caller knows.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn take_details(&mut self, has_alarm: bool) -> DigestDetails {
+        let mut details = self.polled_details.take().unwrap_or_default();
+        let own = details.sightings.iter_mut().flatten().filter(|it| it.node == self.config.node);
+        own.for_each(|own| own.has_alarm |= has_alarm);
+        details
+    }
+
+    fn send(&mut self, effect: Effect, peer: PeerAddr, mut details: DigestDetails) {
+        let is_live = self.feed.state == FeedState::Live && self.replica.path != Path::Peer;
+        details.is_live = Some(is_live && self.replica.position().is_some());
+        details.is_short = self.peers.link(peer).is_live.is_some();
+        details.sightings.get_or_insert_default();
+        self.details.push_back(details);
+        self.effects.push_back(effect);
+    }
+
     pub(super) fn digest_received(&mut self, ticket: Ticket, digest: Digest, now: Moment) {
         let peer = digest.from.address;
         self.neighbourhood.received_from(&digest.from, now);
@@ -34,22 +70,20 @@ impl Engine {
             purges: digest.purges,
         };
         let (want, newer) = self.receive(peer, &said, now);
-        let mine = self.replica.set.overrides.summary();
-        let differs = said.overrides.is_some_and(|theirs| theirs != mine);
-        // An announcement names what is new by itself; only a comparison needs the lists.
-        let compare = said.newer.is_empty() || !said.marks.is_empty();
-        let marks = if differs && compare { self.marks() } else { Vec::new() };
+        let Question { marks, buckets } = self.answer_comparison(peer, &said);
+        let is_news = |own: &Beacon| said.beacon.is_none_or(|theirs| own.is_newer_than(&theirs));
         let reply = DigestReply {
             head: self.replica.set.ledger.as_ref().map(|ledger| *ledger.signed()),
-            beacon: self.replica.beacon().copied(),
-            overrides: Some(mine),
+            beacon: self.replica.beacon().copied().filter(is_news),
+            overrides: Some(self.replica.set.overrides.summary()),
             want,
             newer,
             marks,
             orchestrator: self.followed_url(),
             purges: Some(self.purges.logs.hash()),
         };
-        self.effects.push_back(Effect::ReplyDigest { ticket, reply });
+        let details = DigestDetails { buckets, ..DigestDetails::default() };
+        self.send(Effect::ReplyDigest { ticket, reply }, peer, details);
         self.turn_over(now);
     }
 
@@ -63,11 +97,7 @@ impl Engine {
         self.neighbourhood.measured(to, rtt, now);
         let again = self.peers.end_digest(to);
         self.receive(to, &reply, now);
-        let mine = self.replica.set.overrides.summary();
-        if reply.overrides.is_some_and(|theirs| theirs != mine) {
-            self.peers.link(to).send_marks = true;
-        }
-        if again {
+        if self.continue_comparison(to, &reply, now) || again {
             self.announce_to(to, &[], now);
         }
     }
@@ -81,7 +111,6 @@ impl Engine {
         now: Moment,
     ) -> (Vec<RuleId>, Vec<(RuleId, Version)>) {
         let link = self.peers.link(peer);
-        link.has_stream &= !said.orchestrator.is_empty();
         if !said.orchestrator.is_empty() {
             link.orchestrator.clone_from(&said.orchestrator);
         }
@@ -91,7 +120,9 @@ impl Engine {
         self.receive_beacon(said.beacon.as_ref(), peer, now);
         self.purges_stated(peer, said.purges, now);
         if said.overrides.is_some() {
-            self.peers.link(peer).overrides = said.overrides;
+            let link = self.peers.link(peer);
+            link.overrides = said.overrides;
+            link.comparison.agrees |= said.overrides == Some(self.replica.set.overrides.summary());
         }
         let (mut want, mut newer) = match &said.head {
             Some(head) => self.compare_heads(peer, head, &said.newer, now),
@@ -121,7 +152,12 @@ impl Engine {
     pub(super) fn receive_beacon(&mut self, beacon: Option<&Beacon>, from: PeerAddr, now: Moment) {
         let Some(beacon) = beacon else { return };
         match self.offer_beacon(beacon, now) {
-            Ok(true) => self.replica.note_beacon_head(beacon, now),
+            Ok(true) => {
+                self.replica.note_beacon_head(beacon, now);
+                if self.peers.link(from).takes_sightings {
+                    self.sightings.beacon_source = Some(from);
+                }
+            }
             Ok(false) => {}
             // A new node that trusts no key yet cannot verify it. That is no fault of the peer.
             Err(()) if self.replica.open_mode() => {}
@@ -223,15 +259,6 @@ impl Engine {
         !self.replica.set.has(mark) && !self.replica.waiting.has(mark)
     }
 
-    fn marks(&mut self) -> Vec<OverrideMark> {
-        const FIRST: &[u8] = b"0123456789abcdefghijklmnopqrstuvwxyz";
-        let from = FIRST.choose(&mut self.rng).map_or('0', |letter| char::from(*letter));
-        let from = RuleId::parse(from.encode_utf8(&mut [0; 4]));
-        from.map_or_else(Vec::new, |from| {
-            self.replica.set.overrides.marks(&from, limits::OVERRIDE_MARKS)
-        })
-    }
-
     /// The URL of the orchestrator that this node follows; empty when there is none.
     pub(super) fn followed_url(&self) -> String {
         self.feed.followed().map_or_else(String::new, ToString::to_string)
@@ -242,7 +269,9 @@ impl Engine {
         if !self.peers.queue_digest(peer, ids) {
             return;
         }
-        let (ids, with_marks) = self.peers.begin_digest(peer, now);
+        let ids = self.peers.begin_digest(peer, now);
+        let Question { marks, buckets } =
+            std::mem::take(&mut self.peers.link(peer).comparison.next);
         let versions = ids
             .into_iter()
             .filter_map(|id| self.replica.set.effective(&id).map(|rule| (id, rule.version)))
@@ -255,11 +284,13 @@ impl Engine {
             beacon: self.replica.beacon().copied(),
             overrides: Some(self.replica.set.overrides.summary()),
             versions,
-            marks: if with_marks { self.marks() } else { Vec::new() },
+            marks,
             orchestrator: self.followed_url(),
             purges: Some(self.purges.logs.hash()),
         };
-        self.effects.push_back(Effect::SendDigest { to: peer, digest });
+        let sightings = Some(self.sightings_for(peer, now));
+        let details = DigestDetails { sightings, buckets, ..DigestDetails::default() };
+        self.send(Effect::SendDigest { to: peer, digest }, peer, details);
     }
 
     /// Tells every neighbour but the one it came from.
@@ -270,16 +301,20 @@ impl Engine {
         }
     }
 
-    /// The lazy announcement: to those who are not known to be here already, or to get here by themselves.
-    pub(super) fn announce_lazily(&mut self, now: Moment) {
-        self.lazy_at = None;
-        let ids: Vec<RuleId> = std::mem::take(&mut self.lazy_ids).into_iter().collect();
+    /// Tells those who are not known to have this ledger already, or to get it by themselves.
+    pub(super) fn announce_ledger(&mut self, ids: &[RuleId], now: Moment) {
         let neighbours: Vec<PeerAddr> = self.neighbourhood.addresses().collect();
         for peer in neighbours {
             if self.may_be_behind(peer) || self.purges_differ(peer) {
-                self.announce_to(peer, &ids, now);
+                self.announce_to(peer, ids, now);
             }
         }
+    }
+
+    pub(super) fn announce_lazily(&mut self, now: Moment) {
+        self.lazy_at = None;
+        let ids: Vec<RuleId> = std::mem::take(&mut self.lazy_ids).into_iter().collect();
+        self.announce_ledger(&ids, now);
     }
 
     fn may_be_behind(&self, peer: PeerAddr) -> bool {

@@ -6,6 +6,7 @@
 //! its beacon, its comparison and its report, a few times a second at most.
 
 mod gossip;
+mod override_comparison;
 mod provisional;
 mod purges;
 mod rules;
@@ -30,6 +31,7 @@ use tradewind_model::ids::{PeerAddr, RuleId};
 use tradewind_model::ledger::head::{Beacon, Position};
 use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::moment::Moment;
+use tradewind_model::protocol::digest::DigestDetails;
 use tradewind_model::protocol::follow::{FeedState, Path, RejectedRule, Report};
 use tradewind_model::protocol::peer::{Neighbour, PeerCard};
 
@@ -123,9 +125,10 @@ pub struct Engine {
     override_writes: OverrideWrites,
     purges: Purges,
     sightings: sightings::Sightings,
-    /// The neighbour that has delivered the newest revision, until that is in force.
-    delivered_by: Option<PeerAddr>,
     effects: VecDeque<Effect>,
+    /// One for each digest and each reply among the effects, and for the one that was polled last.
+    details: VecDeque<DigestDetails>,
+    polled_details: Option<DigestDetails>,
     tickets: u64,
     compare_at: Moment,
     lazy_at: Option<Moment>,
@@ -175,9 +178,10 @@ impl Engine {
             neighbourhood,
             override_writes: OverrideWrites::default(),
             purges: Purges::new(seed, now),
-            sightings: sightings::Sightings::new(),
-            delivered_by: None,
+            sightings: sightings::Sightings::default(),
             effects: VecDeque::new(),
+            details: VecDeque::new(),
+            polled_details: None,
             tickets: 0,
             compare_at: now,
             lazy_at: None,
@@ -262,7 +266,11 @@ impl Engine {
 
     /// The next thing to do, until there is none.
     pub fn poll(&mut self) -> Option<Effect> {
-        self.effects.pop_front()
+        let effect = self.effects.pop_front()?;
+        if matches!(effect, Effect::SendDigest { .. } | Effect::ReplyDigest { .. }) {
+            self.polled_details = self.details.pop_front();
+        }
+        Some(effect)
     }
 
     /// When to hand in `Tick` if nothing else happens before.
@@ -273,6 +281,7 @@ impl Engine {
             Some(self.compare_at),
             Some(self.neighbourhood.deadline()),
             self.lazy_at,
+            self.sightings.tell_at,
             self.remember_at,
             self.overlays_at,
             report,
@@ -335,7 +344,7 @@ impl Engine {
         }
         self.turn_over(now);
         self.pull_if_behind(now);
-        self.confirm_delivery(now);
+        self.tell_witnesses(now);
         self.settle_purges(now);
         if now >= self.compare_at {
             self.compare(now);
@@ -434,6 +443,8 @@ impl Engine {
     }
 
     fn peer_failed(&mut self, peer: PeerAddr) {
+        self.peers.doubt(peer);
+        self.sightings.beacon_source.take_if(|source| *source == peer);
         if self.neighbourhood.failed(peer) {
             self.neighbour_down(peer);
         }

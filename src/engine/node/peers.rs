@@ -14,6 +14,7 @@ use tradewind_model::moment::Moment;
 
 use super::super::port::Ticket;
 use super::super::times::TIMES;
+use super::override_comparison::Comparison;
 
 /// Peers and the requests to them.
 #[derive(Default)]
@@ -33,10 +34,13 @@ pub(super) struct Link {
     pub(super) is_foreign: bool,
     /// The URL of the orchestrator that it follows, as far as it said.
     pub(super) orchestrator: String,
-    /// It has said that it follows an orchestrator, and needs no witness.
-    pub(super) has_stream: bool,
-    /// Send names of overrides next time.
-    pub(super) send_marks: bool,
+    /// Whether its stream brings it every change in time; none if its release does not say.
+    pub(super) is_live: Option<bool>,
+    /// Whether its release passes sightings on.
+    pub(super) takes_sightings: bool,
+    /// The number of the newest sighting that it was sent.
+    pub(super) last_sighting: u64,
+    pub(super) comparison: Comparison,
     in_flight: Option<Moment>,
     again: bool,
     pending: BTreeSet<RuleId>,
@@ -65,7 +69,19 @@ impl Peers {
 
     /// Whether a peer's own stream brings it every change in time, as far as it said.
     pub(super) fn has_stream(&self, peer: PeerAddr) -> bool {
-        self.links.get(&peer).is_some_and(|link| link.has_stream)
+        self.links.get(&peer).is_some_and(|link| link.is_live == Some(true))
+    }
+
+    /// The orchestrator of a peer that has a working stream.
+    pub(super) fn followed_by(&self, peer: PeerAddr) -> Option<&str> {
+        self.links.get(&peer).filter(|_| self.has_stream(peer)).map(|link| &link.orchestrator[..])
+    }
+
+    /// A peer that does not answer cannot be relied on to follow an orchestrator.
+    pub(super) fn doubt(&mut self, peer: PeerAddr) {
+        if let Some(link) = self.links.get_mut(&peer) {
+            link.is_live = link.is_live.map(|_| false);
+        }
     }
 
     /// Everybody that said something, with where they stand.
@@ -91,12 +107,11 @@ impl Peers {
     }
 
     /// A digest goes out: which rules it names.
-    pub(super) fn begin_digest(&mut self, peer: PeerAddr, now: Moment) -> (Vec<RuleId>, bool) {
+    pub(super) fn begin_digest(&mut self, peer: PeerAddr, now: Moment) -> Vec<RuleId> {
         let link = self.link(peer);
         link.in_flight = Some(now);
         link.again = false;
-        let marks = std::mem::take(&mut link.send_marks);
-        (std::mem::take(&mut link.pending).into_iter().collect(), marks)
+        std::mem::take(&mut link.pending).into_iter().collect()
     }
 
     /// A digest was answered, or came to nothing. Returns whether another is to go at once.

@@ -58,15 +58,18 @@ impl Engine {
         };
         self.effects.push_back(Effect::Activate { changed: applied.changed });
         self.store();
-        self.spread(&ids, path, from, now);
-        self.delivered_by = from;
+        if let Some(from) = from {
+            let known = &mut self.peers.link(from).known;
+            *known = (*known).max(Some(delta.to.position()));
+        }
+        self.spread(&ids, path, now);
         let released = self.release_overrides();
         self.overrides_won(released, None, now);
     }
 
-    fn spread(&mut self, ids: &[RuleId], path: Path, from: Option<PeerAddr>, now: Moment) {
+    fn spread(&mut self, ids: &[RuleId], path: Path, now: Moment) {
         if !self.is_lazy(path) {
-            self.announce(ids, from, now);
+            self.announce_ledger(ids, now);
             return;
         }
         if self.lazy_ids.len() + ids.len() <= limits::DIGEST_VERSIONS {
@@ -251,6 +254,7 @@ impl Engine {
         self.active = position;
         self.rejected = rejected;
         self.report_due |= news;
+        self.sightings.has_news |= news;
     }
 
     /// Begins the next batch of overrides, when the disk is done with the one before.

@@ -17,6 +17,7 @@ pub mod certificate;
 pub mod commit_note;
 pub mod marks;
 
+pub mod override_buckets;
 pub mod overrides;
 pub mod rule_set;
 

@@ -254,13 +254,6 @@ impl OverrideSet {
         self.held.values()
     }
 
-    /// The names of at most `most` of them, from the first id not below `from` on, going round.
-    pub fn marks(&self, from: &RuleId, most: usize) -> Vec<OverrideMark> {
-        let after = self.held.range(from.clone()..).map(|(_, held)| held.mark());
-        let before = self.held.range(..from.clone()).map(|(_, held)| held.mark());
-        after.chain(before).take(most).collect()
-    }
-
     /// What to compare with a peer's.
     pub fn summary(&self) -> OverrideSummary {
         self.summary

@@ -1,8 +1,10 @@
 //! What nodes report to each other about what they hold: never rule data.
 
 use super::peer::PeerCard;
+use super::report_details::Sighting;
 use crate::ids::{ClusterId, RuleId, Version};
 use crate::ledger::head::{Beacon, SignedHead};
+use crate::ledger::override_buckets::OverrideBuckets;
 use crate::ledger::overrides::{OverrideMark, OverrideSummary};
 
 /// An announcement: what the sender holds and what just changed there.
@@ -47,4 +49,18 @@ pub struct DigestReply {
     pub orchestrator: String,
     /// The hash of the positions in the purge logs; none from releases without a cache.
     pub purges: Option<u64>,
+}
+
+/// The further fields of a digest or a reply, whose own shapes are released.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DigestDetails {
+    /// Whether the sender's stream brings it every change in time. A peer that says either also
+    /// reads `buckets` and short messages.
+    pub is_live: Option<bool>,
+    /// Nodes whose own reports may not arrive. None from releases that do not pass them on.
+    pub sightings: Option<Vec<Sighting>>,
+    /// The sender's overrides, if it wants the marks of those that differ.
+    pub buckets: Option<OverrideBuckets>,
+    /// Whether the message may leave out what the receiver can derive. This is not sent.
+    pub is_short: bool,
 }

@@ -16,7 +16,7 @@ use tradewind_model::ids::PeerAddr;
 use tradewind_model::protocol::digest::Digest;
 use tradewind_model::protocol::exchange::FromNode;
 use tradewind_model::protocol::follow::Report;
-use tradewind_model::protocol::report_details::{NodeLinks, ReportDetails, Sighting};
+use tradewind_model::protocol::report_details::{NodeLinks, ReportDetails};
 use tradewind_model::reports::outcome_counts::TrafficReport;
 use tradewind_platform::telemetry::clock::Clock;
 
@@ -143,13 +143,13 @@ impl Driver {
                 // This makes the engine report it.
                 Input::Drain(true)
             }
-            Message::DigestAnswered { to, reply, sightings, rtt } => {
-                self.engine.hear_sightings(to, reply.head.as_ref(), sightings, self.clock.now());
+            Message::DigestAnswered { to, reply, details, rtt } => {
+                self.engine.hear_details(to, reply.head.as_ref(), details, self.clock.now());
                 Input::DigestAnswered { to, reply: *reply, rtt }
             }
-            Message::Digest { digest, sightings, reply } => {
+            Message::Digest { digest, details, reply } => {
                 let (from, now) = (digest.from.address, self.clock.now());
-                self.engine.hear_sightings(from, digest.head.as_ref(), sightings, now);
+                self.engine.hear_details(from, digest.head.as_ref(), details, now);
                 let ticket = self.waiting.ticket();
                 self.waiting.digests.insert(ticket, reply);
                 Input::DigestReceived { ticket, digest: *digest }
@@ -261,9 +261,10 @@ impl Driver {
                 }
                 Effect::SendDigest { to, digest } => self.send_digest(to, digest),
                 Effect::ReplyDigest { ticket, reply } => {
+                    let details = self.engine.take_details(false);
                     if let Some(waiting) = self.waiting.digests.remove(&ticket) {
                         // The peer may have closed the connection.
-                        let _ = waiting.send((reply, self.sightings_for_peers()));
+                        let _ = waiting.send((reply, details));
                     }
                 }
                 Effect::Pull { ticket, from, what } => self.pull(ticket, from, what),
@@ -305,7 +306,7 @@ impl Driver {
         }
         let now = self.clock.now();
         let details = ReportDetails {
-            sightings: self.engine.sightings(now),
+            sightings: self.engine.take_sightings(now),
             keeps_drain: Some(self.kept_drain.is_set()),
             outcomes: None,
             links: self.links.take(),
@@ -325,17 +326,13 @@ impl Driver {
         }
     }
 
-    fn sightings_for_peers(&self) -> Vec<Sighting> {
-        self.engine.sightings_for_peers(self.local_alarm().is_some(), self.clock.now())
-    }
-
-    fn send_digest(&self, to: PeerAddr, digest: Digest) {
+    fn send_digest(&mut self, to: PeerAddr, digest: Digest) {
         let (peers, messages) = (self.clients.peers.clone(), self.messages.clone());
-        let sightings = self.sightings_for_peers();
+        let details = self.engine.take_details(self.local_alarm().is_some());
         tokio::spawn(async move {
-            let message = match peers.digest(to, digest, &sightings).await {
-                Ok((reply, sightings, rtt)) => {
-                    Message::DigestAnswered { to, reply: Box::new(reply), sightings, rtt }
+            let message = match peers.digest(to, digest, &details).await {
+                Ok((reply, details, rtt)) => {
+                    Message::DigestAnswered { to, reply: Box::new(reply), details, rtt }
                 }
                 Err(_) => Message::input(Input::DigestFailed { to }),
             };

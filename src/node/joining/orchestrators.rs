@@ -47,7 +47,8 @@ pub(super) async fn join(
     token: &CurrentToken,
     progress: Option<&Progress>,
 ) -> Result<Chain, CallError> {
-    ask(&configured(joined), Request::Join(token), joined.key_pair().der_bytes(), progress).await
+    ask(joined, &configured(joined), Request::Join(token), joined.key_pair().der_bytes(), progress)
+        .await
 }
 
 /// Renews the certificate for a new key, and stores both. Tries each of `targets` once.
@@ -58,13 +59,14 @@ pub(super) async fn renew(
     cluster_key: PublicKey,
 ) -> Result<(), CallError> {
     let pair = KeyPair::generate().map_err(|error| CallError::Unavailable(error.to_string()))?;
-    let chain = ask(targets, Request::Renew { token }, pair.der_bytes(), None).await?;
+    let chain = ask(joined, targets, Request::Renew { token }, pair.der_bytes(), None).await?;
     joined.certify(&pair, chain, cluster_key).map_err(CallError::Unavailable)?;
     tracing::info!("renewed the certificate of this node");
     Ok(())
 }
 
 async fn ask(
+    joined: &Joined,
     targets: &[Target],
     request: Request<'_>,
     public_key: &[u8],
@@ -72,9 +74,10 @@ async fn ask(
 ) -> Result<Chain, CallError> {
     let connect = |index: usize, pause: Duration| {
         let (url, connector) = targets[index].clone();
+        let peer_port = joined.peer_port();
         async move {
             tokio::time::sleep(pause).await;
-            (index, IdentityClient::connect(&url, connector).await)
+            (index, IdentityClient::connect(&url, connector, peer_port).await)
         }
     };
     let mut connecting: JoinSet<_> =

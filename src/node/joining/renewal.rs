@@ -1,5 +1,5 @@
 //! Renews the certificate of a running node: after two thirds of its life, after the cluster key was
-//! replaced, and when a node of a group has been given a newer token.
+//! replaced, when a node of a group has been given a newer token, and after a start at another address.
 //!
 //! A failure never ends the node. It serves on and tries again.
 
@@ -47,6 +47,8 @@ struct Schedule {
     key: PublicKey,
     /// The content of the token's file.
     token: Option<String>,
+    /// Whether to ask for a certificate with the present address; unknown until the node follows.
+    has_moved: Option<bool>,
     renewed: Option<Instant>,
     warned: Option<(String, Instant)>,
 }
@@ -55,7 +57,8 @@ impl Renewal {
     /// Runs until the node ends.
     pub(crate) async fn run(self, mut ended: watch::Receiver<bool>) {
         let (next, key) = (Instant::now(), self.joined.key);
-        let mut schedule = Schedule { next, key, token: None, renewed: None, warned: None };
+        let mut schedule =
+            Schedule { next, key, token: None, has_moved: None, renewed: None, warned: None };
         loop {
             self.observe(&mut schedule);
             let pause = POLL_INTERVAL.min(schedule.next.saturating_duration_since(Instant::now()));
@@ -92,6 +95,12 @@ impl Renewal {
                 schedule.next = Instant::now();
             }
         }
+        if schedule.has_moved.is_none() && view.orchestrator.is_some() {
+            schedule.has_moved = Some(joined.lacks_own_address());
+            if schedule.has_moved == Some(true) {
+                schedule.next = Instant::now();
+            }
+        }
         // Only an orchestrator that accepts the node ends a revocation.
         let stored = joined.revocation();
         let revocation =
@@ -114,7 +123,11 @@ impl Renewal {
             offered.zip(self.joined.group()).is_some_and(|(offered, own)| is_newer(offered, &own));
         // The orchestrator has to see these two changes, for `tradewind check`.
         let is_outdated = has_newer_token || !self.joined.tls.is_certified_by(&schedule.key);
-        if !is_outdated && !is_due(validity, now, schedule.renewed.map(|at| at.elapsed())) {
+        let has_moved = schedule.has_moved.as_mut().is_some_and(std::mem::take);
+        if !is_outdated
+            && !has_moved
+            && !is_due(validity, now, schedule.renewed.map(|at| at.elapsed()))
+        {
             return;
         }
         let renewed = match token {

@@ -46,6 +46,7 @@ pub async fn join(
     options: &NodeOptions,
     sockets: &mut Inherited,
 ) -> Result<(), JoinError> {
+    candidate.joined.set_peer_port(options.own_address(options.peer_listen, false));
     let progress = Progress::default();
     if disk::is_in_use(&options.data) {
         // The running process answers health checks, and can do more than a provisional node.

@@ -84,6 +84,7 @@ impl Node {
         let (clock, disk, (ended, over)) = (Clock::new(), opened.disk, watch::channel(false));
         let [seeds, fixed] = [&options.seeds, &options.neighbours].map(|at| names::literals(at));
         let own = options.own_address(peer, takes_only_v6(peer, &peer_socket));
+        options.joined.iter().for_each(|joined| joined.set_peer_port(own));
         let serving = Serving::start(&options, peer, &disk, opened.fallback, &messages)?;
         let policy = Arc::new(PeerPolicy::new(own, [&seeds[..], &fixed].concat()));
         let (metrics, (events, _)) = (Arc::<NodeMetrics>::default(), broadcast::channel(EVENTS));

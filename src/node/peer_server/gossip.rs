@@ -3,18 +3,22 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use tokio::sync::oneshot;
+use tradewind_control::port::caller::{Caller, Right};
 use tradewind_control::port::problem;
 use tradewind_control::wire::peer::json;
 use tradewind_control::wire::peer::json::ListedNeighbour;
 use tradewind_control::wire::stream::usage_proto;
 use tradewind_engine::times::TIMES;
+use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::lock::Locked;
+use tradewind_model::protocol::digest::{Digest, DigestDetails, DigestReply};
 use tradewind_proxy::phases::explain::places;
 
 use super::super::message::Message;
@@ -22,10 +26,12 @@ use super::state::PeerState;
 use crate::peers::client::PROTOBUF;
 
 /// POST configuration-update: a digest; the response says what each side lacks.
-pub(super) async fn update(State(server): State<Arc<PeerState>>, body: Bytes) -> Response {
-    let read = json::digest_from_json(&body)
-        .and_then(|digest| Ok((digest, json::sightings_from_json(&body)?)));
-    let (digest, sightings) = match read {
+pub(super) async fn update(
+    State(server): State<Arc<PeerState>>,
+    Extension(caller): Extension<Caller>,
+    body: Bytes,
+) -> Response {
+    let (digest, details) = match json::digest_from_json(&body) {
         Ok(read) => read,
         Err(error) => {
             let field = Some(error.field()).filter(|field| *field != "digest");
@@ -35,23 +41,42 @@ pub(super) async fn update(State(server): State<Arc<PeerState>>, body: Bytes) ->
             return problem::answer(&document);
         }
     };
+    if !caller.has(Right::Node) {
+        let reply = comparison(&server.view.load().status.rule_set, &digest);
+        return json_bytes(json::reply_to_json(reply, &DigestDetails::default(), &digest));
+    }
     if !server.policy.allows(digest.from.address) {
         let detail = "the address in `from` is not one that a peer of this node can have";
         return problem::response(StatusCode::BAD_REQUEST, "bad_digest", detail);
     }
     let (reply, waiting) = oneshot::channel();
-    let message = Message::Digest { digest: Box::new(digest), sightings, reply };
+    let message = Message::Digest { digest: Box::new(digest.clone()), details, reply };
     let sent = tokio::time::timeout(TIMES.answer_digest, server.notes.send(message)).await;
     let answered = match sent {
         Ok(Ok(())) => tokio::time::timeout(TIMES.answer_digest, waiting).await,
         _ => return busy(),
     };
     match answered {
-        Ok(Ok((reply, sightings))) => {
-            json_bytes(json::with_sightings(json::reply_to_json(&reply), &sightings))
-        }
+        Ok(Ok((reply, details))) => json_bytes(json::reply_to_json(reply, &details, &digest)),
         _ => busy(),
     }
+}
+
+/// The reply to a person, who is no peer: the engine does not hear of it, so nothing is pulled.
+fn comparison(set: &RuleSet, digest: &Digest) -> DigestReply {
+    let mut reply = DigestReply {
+        head: set.ledger.as_ref().map(|ledger| *ledger.signed()),
+        overrides: Some(set.overrides.summary()),
+        ..DigestReply::default()
+    };
+    for (id, theirs) in &digest.versions {
+        match set.effective(id).map(|rule| rule.version) {
+            Some(own) if own > *theirs => reply.newer.push((id.clone(), own)),
+            Some(own) if own == *theirs => {}
+            _ => reply.want.push(id.clone()),
+        }
+    }
+    reply
 }
 
 fn busy() -> Response {
@@ -83,14 +108,18 @@ pub(super) async fn levels(State(server): State<Arc<PeerState>>) -> Response {
     ([(CONTENT_TYPE, PROTOBUF)], server.make(encode).await).into_response()
 }
 
-/// GET neighbours.
-pub(super) async fn neighbours(State(server): State<Arc<PeerState>>) -> Response {
-    let view = server.view.load();
+/// GET neighbours. With `?short=true` it has only what other nodes read.
+pub(super) async fn neighbours(
+    State(server): State<Arc<PeerState>>,
+    Query(query): Query<Vec<(String, String)>>,
+) -> Response {
+    let (view, is_whole) = (server.view.load(), !is_set(&query, "short"));
     let list = view.neighbours.iter().map(|neighbour| ListedNeighbour {
         card: neighbour.card.clone(),
-        kind: Some(neighbour.kind),
-        rtt_ms: neighbour.rtt.map(|rtt| rtt.as_secs_f64() * 1e3),
-        since: Some(server.clock.wall_at(neighbour.since)),
+        url: is_whole.then(|| neighbour.card.address.url(server.joined.is_some())),
+        kind: is_whole.then_some(neighbour.kind),
+        rtt_ms: neighbour.rtt.filter(|_| is_whole).map(|rtt| rtt.as_secs_f64() * 1e3),
+        since: is_whole.then(|| server.clock.wall_at(neighbour.since)),
     });
     json_bytes(json::neighbour_list_to_json(&list.collect::<Vec<_>>()))
 }
@@ -111,7 +140,7 @@ pub(super) async fn latency_info(
     State(server): State<Arc<PeerState>>,
     Query(query): Query<Vec<(String, String)>>,
 ) -> Response {
-    let has_places = query.iter().any(|(name, value)| name == "places" && value == "true");
+    let has_places = is_set(&query, "places");
     let named: BTreeSet<_> = query.iter().filter(|it| it.0 == "target").map(|it| &it.1).collect();
     let rows = || {
         let routes = server.routes.locked();
@@ -126,6 +155,10 @@ pub(super) async fn latency_info(
         json::latency_info_to_json(&rows, &addresses, &handicaps, places)
     };
     json_bytes(server.make(json).await)
+}
+
+fn is_set(query: &[(String, String)], flag: &str) -> bool {
+    query.iter().any(|(name, value)| name == flag && value == "true")
 }
 
 fn json_bytes(bytes: Vec<u8>) -> Response {

@@ -37,7 +37,7 @@ use tradewind_control::port::bodies::{BodyError, HeldBody};
 use tradewind_control::port::caller::{Caller, Port};
 use tradewind_control::port::connections::PortBounds;
 use tradewind_control::port::signature::ContentDigest;
-use tradewind_control::port::{connections, page, problem};
+use tradewind_control::port::{connections, openapi, page, problem};
 use tradewind_control::wire::problem_document::ProblemDocument;
 use tradewind_platform::identity::stream::PortTls;
 use tradewind_platform::tls::store::Certificates;
@@ -87,6 +87,7 @@ fn router(server: Arc<PeerState>) -> Router {
         .route("/healthz", get(look::readyz).options(look::readyz))
         .route("/metrics", get(look::metrics))
         .route("/version", get(look::version))
+        .route("/openapi.json", get(async || openapi::response(Port::Peer)))
         .fallback(not_found)
         .method_not_allowed_fallback(problem::method_not_allowed)
         // `read_body` applies the limits.
@@ -149,7 +150,7 @@ fn check(
 ) -> Result<(Caller, Option<ContentDigest>), Box<ProblemDocument>> {
     let (headers, path) = (request.headers(), request.uri().path());
     server.access.check_host(request)?;
-    let is_open = matches!(path, "/livez" | "/readyz" | "/healthz" | "/version");
+    let is_open = matches!(path, "/livez" | "/readyz" | "/healthz" | "/version" | "/openapi.json");
     let proved = if is_open {
         (Caller::Trusted, None)
     } else if path.starts_with(seed::PREFIX) {

@@ -25,13 +25,12 @@ use tradewind_engine::port::{PullWhat, Pulled};
 use tradewind_engine::times::TIMES;
 use tradewind_model::ids::{NodeId, PeerAddr, RuleId, Version};
 use tradewind_model::ledger::record;
-use tradewind_model::protocol::digest::{Digest, DigestReply};
+use tradewind_model::protocol::digest::{Digest, DigestDetails, DigestReply};
 use tradewind_model::protocol::exchange::PullFrame;
 use tradewind_model::protocol::follow::RelayNode;
 use tradewind_model::protocol::peer::PeerCard;
 use tradewind_model::protocol::purge::PurgePositions;
 use tradewind_model::protocol::purge_batch::PurgeUpdate;
-use tradewind_model::protocol::report_details::Sighting;
 use tradewind_model::reports::latency::LatencyInfoRow;
 use tradewind_model::reports::outcome_counts::TrafficReport;
 use tradewind_model::rule::TargetAddress;
@@ -101,16 +100,17 @@ impl PeerClient {
         &self,
         to: PeerAddr,
         mut digest: Digest,
-        sightings: &[Sighting],
-    ) -> Result<(DigestReply, Option<Vec<Sighting>>, Duration), PeerError> {
+        details: &DigestDetails,
+    ) -> Result<(DigestReply, DigestDetails, Duration), PeerError> {
         digest.from.address = self.own.towards(to.0).map_or(digest.from.address, PeerAddr);
-        let body = Bytes::from(json::with_sightings(json::digest_to_json(&digest), sightings));
+        let body = Bytes::from(json::digest_to_json(&digest, details));
         let call = async {
             let response =
                 self.call(Method::POST, to, "/v1/configuration-update", JSON, body).await?;
             let sent = sent_at(&response);
             let bytes = gather(response, REPLY_BYTES).await?;
-            Ok((json::reply_from_json(&bytes)?, json::sightings_from_json(&bytes)?, sent.elapsed()))
+            let (reply, details) = json::reply_from_json(&bytes, &digest)?;
+            Ok((reply, details, sent.elapsed()))
         };
         within(TIMES.peer_request, call).await
     }
@@ -175,7 +175,7 @@ impl PeerClient {
         from: PeerAddr,
     ) -> Result<(Vec<PeerCard>, Option<PeerCard>, Duration), PeerError> {
         let call = async {
-            let response = self.get(from, "/v1/neighbours", JSON).await?;
+            let response = self.get(from, "/v1/neighbours?short=true", JSON).await?;
             let sent = sent_at(&response);
             let headers = response.headers();
             let word = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use rustls::pki_types::CertificateDer;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
+use tradewind_control::port::own_address::OwnAddress;
 use tradewind_platform::http_client::client::root_cause;
 use tradewind_platform::identity::stream::is_other_cluster;
 use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
@@ -13,6 +14,7 @@ use tradewind_proto::v1::{JoinRequest, RenewRequest};
 
 use super::failure::{NOT_GRPC, is_not_grpc};
 use crate::net::connect::Connector;
+use crate::net::observed::Seen;
 
 /// For a call that may be repeated at another orchestrator.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,7 +24,11 @@ const SINGLE_USE_TIMEOUT: Duration = Duration::from_secs(30);
 const NO_GROUPS: &str = "this orchestrator is of a release that knows no groups: upgrade it";
 
 /// A connection to an orchestrator.
-pub(crate) struct IdentityClient(IdentityServiceClient<Channel>);
+pub(crate) struct IdentityClient {
+    client: IdentityServiceClient<Channel>,
+    /// The IP address that the node advertises to this orchestrator; may be empty.
+    peer_ip: String,
+}
 
 /// Why a call gave no certificate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -43,11 +49,20 @@ pub(crate) enum CallError {
 
 impl IdentityClient {
     /// Connects to the orchestrator at a URL. Sends no token yet.
-    pub(crate) async fn connect(url: &str, connector: Connector) -> Result<Self, CallError> {
+    pub(crate) async fn connect(
+        url: &str,
+        connector: Connector,
+        peer_port: Option<OwnAddress>,
+    ) -> Result<Self, CallError> {
         let endpoint = Endpoint::from_shared(url.to_owned());
         let endpoint = endpoint.map_err(|_| CallError::Incompatible("not a URL".to_owned()))?;
-        match endpoint.connect_with_connector(connector).await {
-            Ok(channel) => Ok(IdentityClient(IdentityServiceClient::new(channel))),
+        let seen = Seen::default();
+        match endpoint.connect_with_connector(connector.showing(seen.clone())).await {
+            Ok(channel) => {
+                let own = peer_port.and_then(|port| port.at(*seen.local.get()?));
+                let peer_ip = own.map(|own| own.ip().to_string()).unwrap_or_default();
+                Ok(IdentityClient { client: IdentityServiceClient::new(channel), peer_ip })
+            }
             Err(error) if is_other_cluster(&error) => {
                 Err(CallError::Incompatible(root_cause(&error)))
             }
@@ -63,9 +78,10 @@ impl IdentityClient {
         public_key: &[u8],
     ) -> Result<Vec<CertificateDer<'static>>, CallError> {
         let public_key = Bytes::copy_from_slice(public_key);
-        let request = JoinRequest { token: token.to_owned(), public_key };
+        let request = JoinRequest { token: token.to_owned(), public_key, peer_ip: self.peer_ip };
         let timeout = if is_of_group { CALL_TIMEOUT } else { SINGLE_USE_TIMEOUT };
-        let answer = tokio::time::timeout(timeout, self.0.join(request)).await.map_err(late)?;
+        let answer =
+            tokio::time::timeout(timeout, self.client.join(request)).await.map_err(late)?;
         let answer = answer.map_err(|status| join_error(&status, is_of_group))?;
         Ok(certificates(&answer.get_ref().certificates))
     }
@@ -77,8 +93,8 @@ impl IdentityClient {
         public_key: &[u8],
     ) -> Result<Vec<CertificateDer<'static>>, CallError> {
         let public_key = Bytes::copy_from_slice(public_key);
-        let request = RenewRequest { public_key, token: token.to_owned() };
-        let answer = tokio::time::timeout(CALL_TIMEOUT, self.0.renew(request)).await;
+        let request = RenewRequest { public_key, token: token.to_owned(), peer_ip: self.peer_ip };
+        let answer = tokio::time::timeout(CALL_TIMEOUT, self.client.renew(request)).await;
         let answer = answer.map_err(late)?.map_err(|status| renewal_error(&status))?;
         Ok(certificates(&answer.get_ref().certificates))
     }

@@ -1,4 +1,4 @@
-//! What the dashboard does besides showing the fleet: versions of rules, rollbacks, draining nodes,
+//! What the dashboard does besides showing the fleet: versions of rules, commits, rollbacks, draining nodes,
 //! and the writes of `incident`.
 //!
 //! These endpoints have no body: the URL says everything. `control/port/access.rs` accepts the
@@ -18,23 +18,27 @@ use serde_json::{Value, json};
 use tradewind_control::port::caller::Caller;
 use tradewind_control::port::problem;
 use tradewind_engine::commits::write::Intent;
-use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::ids::{NodeId, Revision, RuleId};
 use tradewind_model::ledger::record::Body;
+use tradewind_model::moment::WallTime;
 use tradewind_rules::wire::document::rule_data_to_json;
 use tradewind_rules::wire::rollout_proto::{rollout_json, rollout_of, without_rollout};
 use tradewind_rules::wire::secrets::hide_json;
 
 use super::incident;
+use crate::fleet_document;
 use crate::records::Records;
 use crate::service::fleet;
 use crate::service::rights::Rights;
 use crate::shared::Shared;
 use crate::store::history::HistoryEntry;
+use crate::store::recent_changes::Period;
 
 /// The endpoints.
 pub(crate) fn router<S: Clone + Send + Sync + 'static>(shared: Arc<Shared>) -> Router<S> {
     Router::new()
         .route("/v1/history", get(history))
+        .route("/v1/changes", get(changes))
         .route("/v1/nodes/{node}/drain", post(|shared, node| set_draining(shared, node, true)))
         .route("/v1/nodes/{node}/undrain", post(|shared, node| set_draining(shared, node, false)))
         .route("/v1/regions/{region}/drain", post(incident::drain))
@@ -104,6 +108,31 @@ async fn history(
     let is_own = newest.is_some_and(|data| caller.sees(id.as_str(), data));
     let body = json!({ "rule": id.to_string(), "versions": versions, "writable": is_own });
     problem::json(StatusCode::OK, &body)
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct ChangesQuery {
+    since: u64,
+    before: Option<u64>,
+}
+
+async fn changes(
+    State(shared): State<Arc<Shared>>,
+    query: Result<Query<ChangesQuery>, QueryRejection>,
+) -> Response {
+    let Ok(Query(ChangesQuery { since, before })) = query else {
+        return problem::bad_query(
+            "the query takes since, in milliseconds since 1970, and before, a revision",
+        );
+    };
+    let period = Period { since: WallTime(since), before: before.map(Revision) };
+    let Ok(Ok((changes, next))) = shared.records.stored_changes(period).await else {
+        let detail = "the commits cannot be read from the store";
+        return problem::response(StatusCode::INTERNAL_SERVER_ERROR, "store_failed", detail);
+    };
+    let changes: Vec<_> = changes.iter().map(fleet_document::commit).collect();
+    problem::json(StatusCode::OK, &json!({ "changes": changes, "next": next.map(|it| it.0) }))
 }
 
 async fn versions(records: &Records, id: &RuleId) -> Result<Vec<HistoryEntry>, Box<Response>> {

@@ -1,7 +1,7 @@
 //! The orchestrator over HTTP: health, metrics, and the fleet as JSON and as a page.
 //!
-//! Only a purge has a body. Invariant: with a token, everything but the dashboard, health
-//! and the version requires it.
+//! Only a purge has a body. Invariant: with a token, everything but the dashboard, health,
+//! the version and the OpenAPI description requires it.
 
 use std::sync::Arc;
 
@@ -16,8 +16,9 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tradewind_control::port::access::{Access, refused};
 use tradewind_control::port::caller::{Caller, Port};
-use tradewind_control::port::{exposition, page, problem};
+use tradewind_control::port::{exposition, openapi, page, problem};
 use tradewind_control::wire::fleet::messages::NodePage;
+use tradewind_model::ids::PeerAddr;
 use tradewind_model::release;
 use tradewind_model::release::VERSION;
 use tradewind_rules::wire::document::rule_data_to_json;
@@ -63,6 +64,7 @@ pub(crate) fn router(shared: Arc<Shared>, access: Access) -> Router {
         .route("/readyz", get(ready).options(ready))
         .route("/healthz", get(ready).options(ready))
         .route("/version", get(version))
+        .route("/openapi.json", get(async || openapi::response(Port::Orchestrator)))
         .merge(guarded)
         .fallback(not_found)
         .method_not_allowed_fallback(problem::method_not_allowed)
@@ -198,6 +200,7 @@ async fn rules(
 async fn nodes(State(site): State<Site>) -> Response {
     let table = fleet::nodes(&site.shared, &NodePage::ALL, None);
     let position = site.shared.records.view().ledger.position();
+    let has_tls = site.shared.cluster.authority.is_some();
     let rows = table.nodes.into_iter().map(|node| {
         let report = node.report.as_ref();
         let active = report.and_then(|report| report.active.as_ref());
@@ -207,6 +210,7 @@ async fn nodes(State(site): State<Site>) -> Response {
             "labels": node.labels,
             "traffic_addresses": node.traffic_addresses,
             "peer_address": node.peer_address,
+            "url": PeerAddr::parse(&node.peer_address).map(|peer| peer.url(has_tls)),
             "program_version": node.program_version,
             "connected": node.connected,
             "last_seen_ms_ago": node.last_seen_ms_ago,

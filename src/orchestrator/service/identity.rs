@@ -20,7 +20,7 @@ use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::ledger::marks::retirement_of_key;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
-use tradewind_platform::identity::authority::{Authority, NODE_HOST};
+use tradewind_platform::identity::authority::Authority;
 use tradewind_platform::identity::grant::{BadToken, Grant};
 use tradewind_platform::identity::group_token::JoinToken;
 use tradewind_platform::identity::name::Identity;
@@ -33,7 +33,7 @@ use tradewind_proto::v1::{
 };
 
 use super::grpc_connection::{GrpcConnectInfo, remote_ip};
-use super::{Reply, status};
+use super::{Reply, certified_names, status};
 use crate::command::DriverError;
 use crate::fleet::state::FleetState;
 use crate::identity::ClusterIdentity;
@@ -127,10 +127,14 @@ impl Identities {
         self.records.write(write).await.map(drop).map_err(|error| status::failed(&error))
     }
 
-    fn certify(&self, identity: &Identity, key: &[u8]) -> Result<Vec<bytes::Bytes>, Status> {
+    fn certify(
+        &self,
+        identity: &Identity,
+        key: &[u8],
+        names: &[String],
+    ) -> Result<Vec<bytes::Bytes>, Status> {
         check_key(key)?;
-        let issued =
-            self.authority()?.certify(identity, key, &[NODE_HOST.to_owned()], NODE_CERTIFICATE);
+        let issued = self.authority()?.certify(identity, key, names, NODE_CERTIFICATE);
         let chain = issued.map_err(|error| {
             tracing::error!(%error, "a certificate cannot be issued");
             Status::internal("the certificate cannot be issued")
@@ -181,14 +185,15 @@ impl Identities {
 impl IdentityService for Identities {
     async fn join(&self, request: Request<JoinRequest>) -> Reply<JoinResponse> {
         let caller = caller_address(&request)?;
-        let JoinRequest { token, public_key } = request.into_inner();
+        let JoinRequest { token, public_key, peer_ip } = request.into_inner();
         let token = JoinToken::read(&token).map_err(|bad| self.refuse_join(bad.as_str()))?;
+        let names = certified_names::of_node(&peer_ip, caller, &self.addresses()).await;
         self.await_revocations(None).await?;
         let identity = match token {
             JoinToken::Group(token) => self.admit_to_group(&token, &public_key, caller)?,
             JoinToken::Node(grant) => self.admit_node(*grant, &public_key).await?,
         };
-        let certificates = self.certify(&identity, &public_key)?;
+        let certificates = self.certify(&identity, &public_key, &names)?;
         tracing::info!(node = %identity.name, region = %identity.region, "a node joined");
         Ok(Response::new(JoinResponse { certificates }))
     }
@@ -199,6 +204,9 @@ impl IdentityService for Identities {
             Some(Caller::Known(identity) | Caller::Expired(identity)) => identity.clone(),
             _ => return Err(Status::permission_denied("only the holder renews a certificate")),
         };
+        let RenewRequest { public_key, token, peer_ip } = request.get_ref();
+        let source = caller_address(&request)?;
+        let names = certified_names::of_node(peer_ip, source, &self.addresses()).await;
         let peer = request.extensions().get::<GrpcConnectInfo>().and_then(|it| it.peer.as_ref());
         // The retirement of a former key would not end a certificate of the current one.
         if let Some(peer) = peer.filter(|peer| peer.key != self.cluster.keys.key.public()) {
@@ -208,14 +216,11 @@ impl IdentityService for Identities {
             }
         }
         // The new certificate keeps `issued`, so every revocation of the old one applies to it.
-        let RenewRequest { public_key, token } = request.get_ref();
         let identity = match identity.group() {
-            Some(group) => {
-                self.renew_in_group(&identity, &group.name, token, caller_address(&request)?)?
-            }
+            Some(group) => self.renew_in_group(&identity, &group.name, token, source)?,
             None => identity,
         };
-        let certificates = self.certify(&identity, public_key)?;
+        let certificates = self.certify(&identity, public_key, &names)?;
         Ok(Response::new(RenewResponse { certificates }))
     }
 

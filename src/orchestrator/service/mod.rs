@@ -1,5 +1,6 @@
 //! The gRPC services: they pass calls to the driver and read what it publishes.
 
+mod certified_names;
 pub(crate) mod checked_write;
 pub(super) mod colleague;
 pub(super) mod control;

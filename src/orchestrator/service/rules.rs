@@ -22,6 +22,7 @@ use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::delta::Changes;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::record::Record;
+use tradewind_model::moment::WallTime;
 use tradewind_model::record_kind::RecordKind;
 use tradewind_platform::telemetry::tracer::Tracer;
 use tradewind_proto::v1 as proto;
@@ -48,7 +49,7 @@ use crate::indexes::staged_rules::{Group, Staged};
 use crate::records::Records;
 use crate::store::error::StoreError;
 use crate::store::history::{HistoryEntry, HistoryPlace};
-use crate::store::recent_changes::RecentChange;
+use crate::store::recent_changes::{Period, RecentChange};
 
 /// Reads and writes the fleet's rules.
 #[derive(Clone)]
@@ -280,11 +281,22 @@ impl RuleService for Rules {
 
     async fn list_recent_changes(
         &self,
-        _: Request<ListRecentChangesRequest>,
+        request: Request<ListRecentChangesRequest>,
     ) -> Reply<ListRecentChangesResponse> {
-        let changes = self.records.recent_changes();
-        let changes = changes.iter().map(|change| change_message(change)).collect();
-        Ok(Response::new(ListRecentChangesResponse { changes }))
+        let ListRecentChangesRequest { since_ms, page_token } = request.into_inner();
+        let Some(since) = since_ms.map(WallTime) else {
+            let changes = self.records.recent_changes();
+            let changes = changes.iter().map(|change| change_message(change)).collect();
+            return Ok(Response::new(ListRecentChangesResponse { changes, next_page_token: None }));
+        };
+        let before = (!page_token.is_empty()).then(|| page_token.parse().map(Revision)).transpose();
+        let before = before.map_err(|_| Status::invalid_argument("the page token is not valid"))?;
+        let (changes, next) =
+            read_history(self.records.stored_changes(Period { since, before }).await)?;
+        Ok(Response::new(ListRecentChangesResponse {
+            changes: changes.iter().map(change_message).collect(),
+            next_page_token: Some(next.map(|next| next.to_string()).unwrap_or_default()),
+        }))
     }
 }
 

@@ -1,6 +1,7 @@
-//! The commits of the last hour: who changed which rules, and why.
+//! The commits: who changed which rules, and why.
 //!
-//! Bounded, and in memory; after a start they are read from the histories of the rules.
+//! Those of the last hour are in memory. Earlier ones, and all after a start, are put together from the
+//! histories of the rules, so a commit lacks the rules whose versions are no longer stored.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -47,6 +48,8 @@ pub(crate) struct ChangedRule {
 pub(crate) struct RecentChanges {
     // Oldest first. Invariant: at most RECENT_COMMITS.
     changes: Mutex<VecDeque<Arc<RecentChange>>>,
+    /// Held while commits are read from the store, which may take a core for a while.
+    pub(crate) reading: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl RecentChange {
@@ -106,52 +109,74 @@ impl RecentChange {
     }
 }
 
+/// The commits at or after a time, and before a revision.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Period {
+    pub(crate) since: WallTime,
+    pub(crate) before: Option<Revision>,
+}
+
+impl Store {
+    /// The newest `RECENT_COMMITS` of a period, newest first. Reads the histories of at most so many rules.
+    pub(crate) fn changes(
+        &self,
+        ledger: &Ledger,
+        Period { since, before }: Period,
+        max_rules: usize,
+    ) -> Result<Vec<RecentChange>, StoreError> {
+        let mut rules: Vec<&Arc<Record>> = ledger
+            .records()
+            .filter(|record| record.changed >= since && record.id.kind() == RecordKind::Rule)
+            .collect();
+        rules.sort_by_key(|record| Reverse(record.revision));
+        let mut changes: BTreeMap<Revision, RecentChange> = BTreeMap::new();
+        for record in rules.iter().take(max_rules) {
+            let is_full = changes.len() == limits::RECENT_COMMITS;
+            if is_full && changes.keys().next() > Some(&record.revision) {
+                break;
+            }
+            for (Filed { record: version, note, .. }, from) in in_force(&self.history(&record.id)?)
+            {
+                if version.changed < since || before.is_some_and(|end| version.revision >= end) {
+                    continue;
+                }
+                let change = changes.entry(version.revision).or_insert_with(|| RecentChange {
+                    position: Position { revision: version.revision, ..ledger.position() },
+                    at: version.changed,
+                    note: note.clone(),
+                    rules: Vec::new(),
+                    rules_total: 0,
+                });
+                let (id, to) = (version.id.clone(), live_version(version));
+                let place = change.rules.partition_point(|other| other.id < id);
+                change.rules.insert(place, ChangedRule { id, from, to });
+                change.rules.truncate(limits::RECENT_COMMIT_RULES);
+                change.rules_total += 1;
+                if changes.len() > limits::RECENT_COMMITS {
+                    changes.pop_first();
+                }
+            }
+        }
+        for (revision, change) in &mut changes {
+            let newer = rules.partition_point(|record| record.revision > *revision);
+            let total = rules.partition_point(|record| record.revision >= *revision) - newer;
+            change.rules_total = change.rules_total.max(total);
+        }
+        Ok(changes.into_values().rev().collect())
+    }
+}
+
 impl RecentChanges {
-    /// Those of a store that was opened. A rule that changed in the last hour has its earlier
-    /// changes of that time in its history.
+    /// Those of a store that was opened. A large commit does not delay the start.
     pub(crate) fn read(
         store: &Store,
         ledger: &Ledger,
         now: WallTime,
     ) -> Result<RecentChanges, StoreError> {
-        let since = now.0.saturating_sub(HOUR);
-        let mut rules: Vec<&Arc<Record>> = ledger
-            .records()
-            .filter(|record| record.changed.0 >= since && record.id.kind() == RecordKind::Rule)
-            .collect();
-        rules.sort_by_key(|record| Reverse(record.revision));
-        let mut changes: BTreeMap<Revision, RecentChange> = BTreeMap::new();
-        for record in rules.iter().take(limits::RECENT_COMMITS * limits::RECENT_COMMIT_RULES) {
-            for (entry, from) in in_force(&store.history(&record.id)?) {
-                let version = &entry.filed.record;
-                if version.changed.0 < since {
-                    break;
-                }
-                let change = changes.entry(version.revision).or_insert_with(|| RecentChange {
-                    position: Position { revision: version.revision, ..ledger.position() },
-                    at: version.changed,
-                    note: entry.filed.note.clone(),
-                    rules: Vec::new(),
-                    rules_total: 0,
-                });
-                change.rules_total += 1;
-                change.rules.push(ChangedRule {
-                    id: version.id.clone(),
-                    from,
-                    to: live_version(version),
-                });
-            }
-        }
-        for (revision, change) in &mut changes {
-            change.rules.sort_by(|one, other| one.id.cmp(&other.id));
-            change.rules.truncate(limits::RECENT_COMMIT_RULES);
-            let newer = rules.partition_point(|record| record.revision > *revision);
-            let total = rules.partition_point(|record| record.revision >= *revision) - newer;
-            change.rules_total = change.rules_total.max(total);
-        }
-        let recent = RecentChanges::default();
-        recent.add(changes.into_values().collect());
-        Ok(recent)
+        let period = Period { since: WallTime(now.0.saturating_sub(HOUR)), before: None };
+        let max_rules = limits::RECENT_COMMITS * limits::RECENT_COMMIT_RULES;
+        let changes = store.changes(ledger, period, max_rules)?.into_iter().rev().map(Arc::new);
+        Ok(RecentChanges { changes: Mutex::new(changes.collect()), ..RecentChanges::default() })
     }
 
     /// Those of a store that was written anew.
@@ -177,13 +202,16 @@ impl RecentChanges {
 }
 
 /// The versions that were in force, newest first, each with the live version before it; 0 for none.
-fn in_force(history: &[HistoryEntry]) -> Vec<(&HistoryEntry, u64)> {
-    let entries = history.iter().filter(|entry| entry.filed.was_in_force());
-    let entries: Vec<&HistoryEntry> = entries.collect();
-    let before =
-        |at: usize| entries.get(at + 1).and_then(|entry| live_version(&entry.filed.record));
-    let numbered = entries.iter().enumerate();
-    numbered.map(|(at, entry)| (*entry, before(at).unwrap_or(0))).collect()
+fn in_force(history: &[HistoryEntry]) -> Vec<(&Filed, u64)> {
+    let all: Vec<&Filed> =
+        history.iter().map(|it| &it.filed).filter(|it| it.was_in_force()).collect();
+    let before = |at: usize, record: &Record| match all.get(at + 1) {
+        Some(earlier) => live_version(&earlier.record).unwrap_or(0),
+        None if record.created == record.changed => 0,
+        // That version is no longer stored.
+        None => record.version.get() - 1,
+    };
+    all.iter().enumerate().map(|(at, filed)| (*filed, before(at, &filed.record))).collect()
 }
 
 /// The version of a record, unless the record is deleted or is not a rule.

@@ -109,7 +109,9 @@ impl Cluster {
         let pair = KeyPair::generate().unwrap();
         let public_key = Bytes::copy_from_slice(pair.der_bytes());
         let mut client = IdentityServiceClient::new(self.channel(None).await);
-        let joined = client.join(JoinRequest { token: token.to_owned(), public_key }).await?;
+        let joined = client
+            .join(JoinRequest { token: token.to_owned(), public_key, ..Default::default() })
+            .await?;
         Ok(credentials(&pair, &joined.into_inner().certificates))
     }
 
@@ -117,7 +119,9 @@ impl Cluster {
         let pair = KeyPair::generate().unwrap();
         let public_key = Bytes::copy_from_slice(pair.der_bytes());
         let mut client = IdentityServiceClient::new(self.channel(Some(node.clone())).await);
-        let renewed = client.renew(RenewRequest { public_key, token: token.to_owned() }).await;
+        let renewed = client
+            .renew(RenewRequest { public_key, token: token.to_owned(), ..Default::default() })
+            .await;
         let renewed = renewed.map_err(|status| status.code())?.into_inner();
         Ok(self.identity(&credentials(&pair, &renewed.certificates)))
     }

@@ -3,6 +3,7 @@
 //! Names and addresses are not compared: a certificate tells who its holder is, and any node of the
 //! cluster may be anywhere. Invariant: nothing is accepted that the cluster key has not certified.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -110,6 +111,13 @@ impl ControlTls {
         let configs = self.current.load();
         let chain = &configs.credentials.as_ref()?.chain;
         Some(X509::parse(chain.first()?).ok()?.validity())
+    }
+
+    /// The IP addresses that the own certificate names.
+    pub fn addresses(&self) -> Vec<IpAddr> {
+        let configs = self.current.load();
+        let own = configs.credentials.as_ref().and_then(|it| X509::parse(it.chain.first()?).ok());
+        own.map(|own| own.addresses()).unwrap_or_default()
     }
 
     /// Who presented these certificates.

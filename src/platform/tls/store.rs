@@ -406,7 +406,7 @@ fn parse(
     let first = certified.end_entity_cert().map_err(CertificateError::Tls)?;
     let certificate = X509::parse(first).map_err(CertificateError::X509)?;
     let names = certificate.dns_names();
-    let has_address = certificate.has_address();
+    let has_address = !certificate.addresses().is_empty();
     let (begins, expires) = certificate.validity();
     let config = server::config(Port::Tcp, SingleCertAndKey::from(certified))
         .map_err(CertificateError::Tls)?;

@@ -2,6 +2,8 @@
 //!
 //! Nothing is verified here: signatures and chains are checked by webpki.
 
+use std::net::IpAddr;
+
 use rustls::pki_types::{DnsName, PrivateKeyDer};
 use x509_parser::asn1_rs::{Any, FromDer};
 use x509_parser::certificate::X509Certificate;
@@ -30,10 +32,15 @@ impl<'a> X509<'a> {
         names.collect()
     }
 
-    /// Whether the certificate is valid for at least one IP address.
-    pub(crate) fn has_address(&self) -> bool {
-        let Ok(Some(extension)) = self.0.subject_alternative_name() else { return false };
-        extension.value.general_names.iter().any(|name| matches!(name, GeneralName::IPAddress(_)))
+    /// The IP addresses for which the certificate is valid.
+    pub(crate) fn addresses(&self) -> Vec<IpAddr> {
+        let Ok(Some(extension)) = self.0.subject_alternative_name() else { return Vec::new() };
+        let addresses = extension.value.general_names.iter().filter_map(|name| match *name {
+            GeneralName::IPAddress(&[a, b, c, d]) => Some(IpAddr::from([a, b, c, d])),
+            GeneralName::IPAddress(bytes) => <[u8; 16]>::try_from(bytes).ok().map(IpAddr::from),
+            _ => None,
+        });
+        addresses.collect()
     }
 
     /// Whether the certificate has the extension for subject alternative names, even a malformed one.

@@ -1,6 +1,9 @@
 //! A relay in front of the orchestrator, so that streams can be made silent without being closed.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -15,6 +18,7 @@ use crate::lab::ports::accept;
 /// A relay that can stop forwarding.
 pub(super) struct Gate {
     silent: watch::Sender<bool>,
+    passed: Arc<[AtomicU64; 2]>,
 }
 
 impl Gate {
@@ -25,13 +29,20 @@ impl Gate {
         };
         let listener = TcpListener::bind(listen).await.map_err(fail)?;
         let (silent, watched) = watch::channel(false);
+        let gate = Gate { silent, passed: Arc::default() };
+        let passed = gate.passed.clone();
         background::spawn(async move {
             loop {
                 let near = accept(&listener).await;
-                background::spawn(relay(near, to.clone(), watched.clone()));
+                background::spawn(relay(near, to.clone(), watched.clone(), passed.clone()));
             }
         });
-        Ok(Gate { silent })
+        Ok(gate)
+    }
+
+    /// The bytes that have passed to the orchestrator, and from it.
+    pub(super) fn passed(&self) -> [u64; 2] {
+        self.passed.each_ref().map(|bytes| bytes.load(Relaxed))
     }
 
     /// Streams stay open and nothing passes.
@@ -54,14 +65,19 @@ pub(super) fn alone(listen: SocketAddr, to: String) -> Result<(), Failure> {
     })
 }
 
-async fn relay(near: TcpStream, to: String, silent: watch::Receiver<bool>) {
+async fn relay(
+    near: TcpStream,
+    to: String,
+    silent: watch::Receiver<bool>,
+    passed: Arc<[AtomicU64; 2]>,
+) {
     let Ok(far) = TcpStream::connect(to).await else { return };
     // A lost option costs latency, not correctness.
     let _ = far.set_nodelay(true);
     let (near, far) = (near.into_split(), far.into_split());
     tokio::select! {
-        _ = pass(near.0, far.1, silent.clone()) => {}
-        _ = pass(far.0, near.1, silent) => {}
+        _ = pass(near.0, far.1, silent.clone(), &passed[0]) => {}
+        _ = pass(far.0, near.1, silent, &passed[1]) => {}
     }
 }
 
@@ -70,11 +86,13 @@ async fn pass(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
     mut silent: watch::Receiver<bool>,
+    passed: &AtomicU64,
 ) -> Option<()> {
     let mut space = vec![0; 64 << 10];
     loop {
         let some = from.read(&mut space).await.ok().filter(|some| *some > 0)?;
         silent.wait_for(|silent| !*silent).await.ok()?;
         to.write_all(&space[..some]).await.ok()?;
+        passed.fetch_add(some as u64, Relaxed);
     }
 }

@@ -5,5 +5,6 @@
 pub(crate) mod bench;
 pub(crate) mod demo;
 pub(crate) mod distances;
+mod gate;
 mod load;
 mod ports;

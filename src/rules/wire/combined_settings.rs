@@ -3,6 +3,7 @@
 //!
 //! For people who ask. Works on documents, and says what `proxy::rules::policy` and `filters::combined` do.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tradewind_model::ids::RuleId;
@@ -28,7 +29,7 @@ impl Level {
 }
 
 /// One setting that applies.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Setting {
     /// Such as `timeouts.request`.

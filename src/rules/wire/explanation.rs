@@ -4,13 +4,14 @@
 //! releases can be read. Missing fields have defaults, unknown keys are ignored, and states and
 //! kinds are strings.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::combined_settings::Setting;
 use super::pools::PoolTarget;
 
 /// The whole document.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ExplanationDocument {
     pub rule: Option<String>,
@@ -51,7 +52,7 @@ pub struct ExplanationDocument {
 }
 
 /// A rule that does not take the request.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct OtherRule {
     pub rule: String,
@@ -59,7 +60,7 @@ pub struct OtherRule {
 }
 
 /// What one phase does with the request.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct StepEntry {
     pub phase: String,
@@ -70,7 +71,7 @@ pub struct StepEntry {
 }
 
 /// What becomes of the request.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct VerdictEntry {
     pub text: String,
@@ -82,7 +83,7 @@ pub struct VerdictEntry {
 }
 
 /// A problem with the relays of a region in which the rule has targets.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RelayProblemEntry {
     pub region: Option<String>,
@@ -91,7 +92,7 @@ pub struct RelayProblemEntry {
 }
 
 /// A place as one node sees it, for a rule that chooses by latency.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PlaceEntry {
     /// The region, or else the first target.
@@ -110,8 +111,9 @@ pub struct PlaceEntry {
 }
 
 /// A target as one node sees it. JSON has `null` for a number that is not finite.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
+#[schemars(rename = "ExplainedTarget")]
 pub struct TargetEntry {
     pub url: String,
     pub region: String,
@@ -163,8 +165,9 @@ pub struct TargetEntry {
 }
 
 /// A relay that leads to a target.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
+#[schemars(rename = "ExplainedRelay")]
 pub struct RelayEntry {
     pub node: String,
     pub address: String,
@@ -173,7 +176,7 @@ pub struct RelayEntry {
 }
 
 /// One of the addresses of a target's host name.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct AddressEntry {
     pub address: String,
@@ -182,7 +185,7 @@ pub struct AddressEntry {
 }
 
 /// Where the nodes of one region have sent the last requests of the rule.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RegionFlows {
     pub region: String,
@@ -190,7 +193,7 @@ pub struct RegionFlows {
 }
 
 /// The share of one target in the requests of a region.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TargetShare {
     pub url: String,

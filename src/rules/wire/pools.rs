@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use prost::Message;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tradewind_model::rule::pool::{NO_ENDPOINTS_HOST, Pool, PoolName};
 use tradewind_model::rule::{Action, Rule, Target};
@@ -37,7 +38,7 @@ pub struct HomeRule {
 }
 
 /// A target of a pool, and the rule that added it.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PoolTarget {
     pub url: String,

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use crate::access::identity::{Cluster, rule};
-use crate::harness::{DEADLINE, RulesNode, eventually, isolated, run};
+use crate::harness::{DEADLINE, Process, RulesNode, eventually, free_ports, isolated, run};
 
 /// Writes a new self-signed certificate with its key.
 fn write_certificate(file: &Path, name: &str) {
@@ -45,6 +45,32 @@ fn browsers_get_the_file_and_the_cluster_keeps_its_own_certificates() {
     eventually(DEADLINE, "fra1 follows", || cluster.live("fra1").then_some(()));
     assert!(verifies(peer, "node.tradewind.internal", &ca));
     assert!(!verifies(peer, "localhost", &ca), "a node must not pass for an orchestrator");
+}
+
+#[test]
+fn a_certificate_names_the_advertised_address_only_if_the_node_calls_from_there() {
+    let cluster = Cluster::start();
+    let (ca, data) =
+        (cluster.home.path().join("orchestrator/ca.pem"), cluster.home.path().join("a"));
+    let (token, ports) = (cluster.ok(&["join-token", "--id", "a"]), free_ports(2));
+    let start = |advertised: &str| {
+        let [traffic, peer] = [0, 1].map(|at| ports[at].to_string());
+        let (data, advertised) =
+            (data.to_str().unwrap(), format!("http://{advertised}:{}", ports[1].port()));
+        let words = ["node", "--data", data, "--join", &token, "--listen", &traffic];
+        let words =
+            [&words[..], &["--peer-listen", &peer, "--peer-advertise", &advertised]].concat();
+        Process::start(&words.into_iter().map(str::to_owned).collect::<Vec<_>>())
+    };
+    let node = start("127.0.0.9");
+    eventually(DEADLINE, "it follows", || cluster.live("a").then_some(()));
+    assert!(verifies(ports[1], "node.tradewind.internal", &ca));
+    assert!(!verifies(ports[1], "127.0.0.9", &ca) && !verifies(ports[1], "127.0.0.1", &ca));
+    node.terminate();
+
+    // The same happens to a certificate of an earlier release.
+    let _node = start("127.0.0.1");
+    eventually(DEADLINE, "it is renewed", || verifies(ports[1], "127.0.0.1", &ca).then_some(()));
 }
 
 #[test]

@@ -4,6 +4,8 @@ pub mod certificates;
 mod conditions;
 pub mod delivery;
 mod following;
+mod history;
+mod openapi;
 pub mod outages;
 mod pools;
 mod priors;

@@ -8,8 +8,9 @@ use rand::RngExt;
 use tradewind_engine::Engine;
 use tradewind_engine::port::{Changed, Effect, Event as Told, Input, Ticket};
 use tradewind_model::ledger::overrides::Override;
+use tradewind_model::protocol::digest::DigestDetails;
 
-use super::world::{Happening, MS, World, address, index_of};
+use super::world::{Happening, MS, World, index_of};
 
 impl World {
     pub(super) fn drain(&mut self, index: usize) {
@@ -46,7 +47,8 @@ impl World {
                 }
             }
             // There is one orchestrator: nobody is nearer.
-            Effect::SendReport(_) | Effect::MeasureOrchestrators(_) => {}
+            Effect::MeasureOrchestrators(_) => {}
+            Effect::SendReport(_) => self.report(index),
             Effect::SendLedger(ledger) => {
                 let life = self.nodes[index].life;
                 let delay = self.distance_to_authority(index);
@@ -60,18 +62,25 @@ impl World {
             }
             Effect::SendDigest { to, digest } => {
                 self.counts.digests += 1;
-                self.note_sightings(index);
-                let ticket = self.ask(index, Input::DigestFailed { to });
-                let input = Box::new(Input::DigestReceived { ticket, digest });
-                let to = index_of(to);
-                self.send(index, to, Happening::Ask { to, question: ticket, input });
+                self.counts.marks += digest.marks.len();
+                let question = self.ask(index, Input::DigestFailed { to });
+                let (to, digest) = (index_of(to), Box::new(digest));
+                let details = self.details(index, to);
+                self.send(index, to, Happening::Ask { to, question, digest, details });
             }
             Effect::ReplyDigest { ticket, reply } => {
-                let Some((_, asked, _)) = self.questions.get(&ticket).copied() else { return };
-                let rtt = self.now.since(asked) * 2;
-                self.note_sightings(index);
-                let input = Input::DigestAnswered { to: address(index), reply, rtt };
-                self.answer(ticket, index, input);
+                self.counts.marks += reply.marks.len();
+                let Some((asker, asked, _)) = self.questions.get(&ticket).copied() else { return };
+                let (rtt, reply) = (self.now.since(asked) * 2, Box::new(reply));
+                let details = self.details(index, asker);
+                self.answer_with(ticket, index, |node, life| Happening::Reply {
+                    node,
+                    life,
+                    from: index,
+                    reply,
+                    details,
+                    rtt,
+                });
             }
             Effect::Pull { ticket, from, what } => {
                 self.counts.pulls += 1;
@@ -99,10 +108,18 @@ impl World {
         }
     }
 
-    /// Messages carry the sightings that their sender has sent last.
-    fn note_sightings(&mut self, index: usize) {
-        if let Some(engine) = &self.nodes[index].engine {
-            self.sightings.insert(address(index), engine.sightings_for_peers(false, self.now));
+    fn details(&mut self, from: usize, to: usize) -> DigestDetails {
+        let are_read = ![from, to].iter().any(|it| self.faults.earlier_release.contains(it));
+        let engine = self.nodes[from].engine.as_mut().filter(|_| are_read);
+        engine.map(|engine| engine.take_details(false)).unwrap_or_default()
+    }
+
+    fn report(&mut self, index: usize) {
+        let Some(engine) = &mut self.nodes[index].engine else { return };
+        let arrives = !self.faults.black_holes.contains(&index);
+        for sighting in engine.take_sightings(self.now).into_iter().filter(|_| arrives) {
+            let sighted = self.counts.sighted.entry(sighting.node).or_default();
+            sighted.push((self.now, sighting.position));
         }
     }
 

@@ -1,15 +1,17 @@
 //! Rules reach everybody: by the stream, by peers, from disks, as overrides.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use tradewind_engine::commits::fence::Fence;
+use tradewind_engine::config::Topology;
 use tradewind_engine::port::Event;
 use tradewind_model::ids::RuleId;
 use tradewind_model::protocol::follow::FeedState;
 
 use super::authority::Authority;
 use super::seed;
-use super::world::{MS, Options, SECOND, World, override_write};
+use super::world::{MS, Options, SECOND, World, address, override_write};
 
 fn fleet(nodes: usize, usual: u64) -> World {
     let options = Options { nodes, ..Options::default() };
@@ -132,6 +134,107 @@ fn changes_are_announced_only_to_a_node_whose_stream_does_not_work() {
         let last = world.put("late", &number.to_string());
         let took = world.run_until(SECOND, |world| world.all_at(last));
         assert!(took.is_some_and(|took| took < MS * 800), "change {number} took {took:?}");
+    }
+}
+
+/// Runs for 30 s with a change every half second, and requires each of these nodes to be reported soon
+/// after each change. Returns the most sightings of one node.
+fn sightings_during_changes(world: &mut World, stalled: Range<usize>, within: Duration) -> usize {
+    world.faults.black_holes.extend(stalled.clone());
+    world.run(SECOND * 10);
+    world.counts.sighted.clear();
+    let mut changes = Vec::new();
+    for number in 0..60 {
+        changes.push((world.now, world.put("banner", &number.to_string())));
+        world.run(MS * 500);
+    }
+    world.run(within);
+    let sighted =
+        |world: &World, node: usize| world.counts.sighted[&world.nodes[node].config.node].clone();
+    for (node, (made, position)) in
+        stalled.clone().flat_map(|n| changes.iter().map(move |c| (n, c)))
+    {
+        let first = sighted(world, node).into_iter().find(|(_, at)| at >= position);
+        assert!(
+            first.is_some_and(|(at, _)| at.since(*made) < within),
+            "node {node}: {position:?} of {made:?}: {first:?}"
+        );
+    }
+    let most = stalled.clone().map(|node| sighted(world, node).len()).max().unwrap();
+
+    world.run(SECOND * 30);
+    for node in stalled {
+        let last = sighted(world, node).last().unwrap().0;
+        assert!(world.now.since(last) < SECOND * 6, "node {node} is not reported while idle");
+    }
+    most
+}
+
+#[test]
+fn a_stalled_node_is_reported_once_for_each_change() {
+    let mut world = fleet(20, 33);
+    world.run(SECOND * 30);
+    let most = sightings_during_changes(&mut world, 4..20, SECOND * 3 / 2);
+    assert!(most < 60 * 3 / 2, "{most} sightings for 60 changes");
+}
+
+#[test]
+fn sightings_travel_along_a_chain_of_stalled_nodes() {
+    let mut world = World::new(Options { nodes: 12, ..Options::default() }, seed(34));
+    for (index, node) in world.nodes.iter_mut().enumerate() {
+        let beside = (0..12).filter(|other: &usize| other.abs_diff(index) == 1);
+        node.config.topology = Topology::Fixed(beside.map(address).collect());
+    }
+    world.put("first", "1");
+    world.start_all();
+    world.run(SECOND * 5);
+    sightings_during_changes(&mut world, 1..12, SECOND * 3);
+}
+
+/// Twenty nodes without an orchestrator, which agree on 500 overrides.
+fn outage(usual: u64, earlier_release: &[usize]) -> World {
+    let mut world = fleet(20, usual);
+    world.faults.earlier_release.extend(earlier_release);
+    world.set_authority(false);
+    world.write_at(0, (0..500).map(|it| override_write(&format!("rule-{it}"), "1")).collect());
+    world.run(SECOND * 30);
+    assert!(have_equal_overrides(&world, 500));
+    world.counts.marks = 0;
+    world
+}
+
+fn have_equal_overrides(world: &World, count: u64) -> bool {
+    let mut all = world.alive().map(|(_, engine)| engine.rule_set().overrides.summary());
+    let first = all.next().unwrap();
+    first.count == count && all.all(|summary| summary == first)
+}
+
+#[test]
+fn edits_that_are_announced_cause_no_lists_of_overrides() {
+    let mut world = outage(35, &[]);
+    for number in 0..20 {
+        world.write_at(number, vec![override_write(&format!("rule-{number}"), "2")]);
+        world.run(MS * 500);
+    }
+    world.run(SECOND);
+    assert!(have_equal_overrides(&world, 500));
+    assert!(world.counts.marks < 20 * 20 * 8, "{} marks for 20 edits", world.counts.marks);
+}
+
+#[test]
+fn an_edit_whose_announcements_were_lost_is_found_by_comparing() {
+    for (earlier_release, most) in [(&[][..], 200), (&[3], 100_000)] {
+        let mut world = outage(36, earlier_release);
+        world.faults.cuts.extend((0..20).map(|to| (3, to)));
+        world.write_at(3, vec![override_write("rule-7", "2"), override_write("new", "1")]);
+        world.run(MS * 10);
+        world.faults.cuts.clear();
+        let took = world.run_until(SECOND * 5, |world| have_equal_overrides(world, 501));
+        assert!(
+            took.is_some() && (1..most).contains(&world.counts.marks),
+            "{:?}",
+            world.counts.marks
+        );
     }
 }
 

@@ -18,7 +18,7 @@ use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::ledger::record::Body;
 use tradewind_model::moment::{Moment, WallTime};
-use tradewind_model::protocol::report_details::Sighting;
+use tradewind_model::protocol::digest::{Digest, DigestDetails, DigestReply};
 
 use super::authority::{Authority, Follower, Next};
 use super::checks::Checks;
@@ -40,8 +40,6 @@ pub struct World {
     pub(super) queue: BTreeMap<(Moment, u64), Happening>,
     sequence: u64,
     tickets: u64,
-    /// What each node has said in its last digest or reply.
-    pub(super) sightings: BTreeMap<PeerAddr, Vec<Sighting>>,
     pub(super) rng: ChaCha8Rng,
     pub(super) questions: BTreeMap<Ticket, (usize, Moment, u32)>,
 }
@@ -108,12 +106,18 @@ pub struct Faults {
     pub flips: f64,
     /// Of pulled overrides that are left for a later pull, as if the write were too large for one.
     pub parts: f64,
+    /// Nodes whose digests and replies have no details, and which read none.
+    pub earlier_release: BTreeSet<usize>,
 }
 
 /// What really happened; a fault test asserts on these.
 #[derive(Default, Debug, Clone)]
 pub struct Counts {
     pub digests: u64,
+    /// The marks of overrides in digests and replies.
+    pub marks: usize,
+    /// For each node, when it was sighted by a report that arrived, and at which position.
+    pub sighted: BTreeMap<NodeId, Vec<(Moment, Position)>>,
     pub pulls: u64,
     pub lost: u64,
     pub flipped: u64,
@@ -135,7 +139,16 @@ pub(super) enum Happening {
     Ask {
         to: usize,
         question: Ticket,
-        input: Box<Input>,
+        digest: Box<Digest>,
+        details: DigestDetails,
+    },
+    Reply {
+        node: usize,
+        life: u32,
+        from: usize,
+        reply: Box<DigestReply>,
+        details: DigestDetails,
+        rtt: Duration,
     },
     Pulled {
         to: usize,
@@ -189,7 +202,6 @@ impl World {
             queue: BTreeMap::new(),
             sequence: 0,
             tickets: 1 << 40,
-            sightings: BTreeMap::new(),
             rng: ChaCha8Rng::seed_from_u64(seed),
             questions: BTreeMap::new(),
         };
@@ -433,9 +445,22 @@ impl World {
                     self.give(node, Input::Tick);
                 }
             }
-            Happening::Ask { to, question, input } => {
-                if self.nodes[to].engine.is_some() {
-                    self.give(to, *input);
+            Happening::Reply { node, life, from, reply, details, rtt } => {
+                let (receiver, from) = (&mut self.nodes[node], address(from));
+                if let Some(engine) = receiver.engine.as_mut().filter(|_| receiver.life == life) {
+                    engine.hear_details(from, reply.head.as_ref(), details, self.now);
+                    self.give(node, Input::DigestAnswered { to: from, reply: *reply, rtt });
+                }
+            }
+            Happening::Ask { to, question, digest, details } => {
+                if let Some(engine) = &mut self.nodes[to].engine {
+                    engine.hear_details(
+                        digest.from.address,
+                        digest.head.as_ref(),
+                        details,
+                        self.now,
+                    );
+                    self.give(to, Input::DigestReceived { ticket: question, digest: *digest });
                 } else {
                     self.fail(question);
                 }
@@ -571,6 +596,15 @@ impl World {
 
     /// Brings an answer back to whoever asked.
     pub(super) fn answer(&mut self, question: Ticket, from: usize, input: Input) {
+        self.answer_with(question, from, |node, life| Happening::Input { node, life, input });
+    }
+
+    pub(super) fn answer_with(
+        &mut self,
+        question: Ticket,
+        from: usize,
+        answer: impl FnOnce(usize, u32) -> Happening,
+    ) {
         let Some((asker, _, life)) = self.questions.get(&question).copied() else { return };
         let reaches = self.reaches(from, asker);
         if !reaches {
@@ -578,7 +612,7 @@ impl World {
         }
         self.questions.remove(&question);
         let delay = self.distance(from, asker);
-        self.at(delay, Happening::Input { node: asker, life, input });
+        self.at(delay, answer(asker, life));
     }
 
     /// The connection was refused.
@@ -594,19 +628,6 @@ impl World {
 
     pub fn give(&mut self, index: usize, input: Input) {
         if let Some(engine) = &mut self.nodes[index].engine {
-            let sender = match &input {
-                Input::DigestReceived { digest, .. } => Some((digest.from.address, digest.head)),
-                Input::DigestAnswered { to, reply, .. } => Some((*to, reply.head)),
-                _ => None,
-            };
-            if let Some((from, head)) = sender {
-                engine.hear_sightings(
-                    from,
-                    head.as_ref(),
-                    self.sightings.get(&from).cloned(),
-                    self.now,
-                );
-            }
             engine.handle(self.now, input);
             self.drain(index);
         }

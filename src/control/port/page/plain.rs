@@ -161,7 +161,7 @@ fn traffic(out: &mut Markup, document: &FleetDocument) {
 
 fn changes(out: &mut Markup, document: &FleetDocument) {
     let rows = list(&document.changes).iter().map(|change| {
-        let rules = list(&change.rules).iter().map(|rule| {
+        let rules = list(&change.commit.rules).iter().map(|rule| {
             let to = rule.to.map_or("deleted".to_owned(), |to| to.to_string());
             format!("{} {} → {to}", rule.id, rule.from)
         });
@@ -173,10 +173,10 @@ fn changes(out: &mut Markup, document: &FleetDocument) {
             let _ = write!(reached, ", rejected by {}", change.rejected);
         }
         vec![
-            clock(change.at),
+            clock(change.commit.at),
             rules.collect::<Vec<_>>().join(", "),
-            change.author.clone(),
-            change.message.clone(),
+            change.commit.author.clone(),
+            change.commit.message.clone(),
             reached,
         ]
     });

@@ -12,6 +12,7 @@ pub mod nodes;
 pub mod rules;
 pub mod traffic;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -24,7 +25,7 @@ use crate::wire::groups_proto::GroupRow;
 use crate::wire::purges::response::PurgeEntry;
 
 /// The whole document. Only an orchestrator writes `rollouts` and the fields after it.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct FleetDocument {
     pub version: u32,
@@ -91,7 +92,7 @@ pub struct ForwardedDocument {
 }
 
 /// The server of a document.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Source {
     /// `orchestrator` or `node`.
@@ -112,7 +113,7 @@ pub struct Source {
 }
 
 /// The position of the rules that a document describes.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct LedgerPosition {
     pub epoch: u64,
@@ -120,7 +121,7 @@ pub struct LedgerPosition {
 }
 
 /// Something that needs attention.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ProblemEntry {
     pub severity: String,

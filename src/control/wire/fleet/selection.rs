@@ -5,6 +5,7 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tradewind_model::ids::RuleId;
@@ -30,7 +31,7 @@ pub struct Selection {
 }
 
 /// The response to a selection.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub struct FleetList {
     at: u64,
     /// How many entries match.

@@ -4,18 +4,19 @@
 //! Unknown keys are ignored, so that releases can differ within a fleet; known keys are read
 //! strictly. The JSON types are private: layers above see model types only.
 
+mod details;
 mod digest;
 mod latency_info;
 mod neighbour_list;
 mod parts;
 mod relay_list;
-mod sightings;
 
 pub use digest::{digest_from_json, digest_to_json, reply_from_json, reply_to_json};
 pub use latency_info::{latency_info_from_json, latency_info_to_json};
 pub use neighbour_list::{ListedNeighbour, neighbour_list_from_json, neighbour_list_to_json};
 pub use relay_list::{parent_list_from_json, relay_list_from_json, relay_list_to_json};
-pub use sightings::{sightings_from_json, with_sightings};
 
+#[cfg(test)]
+mod schemas;
 #[cfg(test)]
 mod tests;

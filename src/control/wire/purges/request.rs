@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tradewind_model::limits;
 use tradewind_model::protocol::purge::{Purge, PurgeScope};
@@ -26,7 +27,7 @@ const DEFAULT_WAIT: Duration = Duration::from_secs(20);
 const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>');
 
 /// A request as it was written. `PurgeRequest` in `purge.proto` describes the fields.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct PurgeFields {
     pub urls: Vec<String>,

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a list never shows the query of a URL, which may contain a secret.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tradewind_engine::purges::issuer::Receipt;
@@ -95,7 +96,7 @@ pub fn limit_warnings(purges: &[Purge]) -> Vec<String> {
 }
 
 /// A recent purge in `GET /v1/purges` and in the fleet document.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PurgeEntry {
     pub at: u64,

@@ -81,11 +81,15 @@ pub(crate) enum RuleCommand {
         #[command(flatten)]
         client: FleetArguments,
     },
-    /// List the stored versions of a rule, or the changes of all rules in the last hour
+    /// List the stored versions of a rule, or the commits of all rules
     History {
         /// The rule [default: all rules]
         #[arg(add = completion::rules())]
         id: Option<String>,
+        /// How far back to list: a duration such as 12h or 7d, a date or time such as 2026-05-31 or
+        /// 2026-05-31T14:00:00Z, or all [default: 1h for all rules, all for one rule]
+        #[arg(long, value_name = "TIME", value_parser = super::history::since_ms)]
+        since: Option<u64>,
         #[command(flatten)]
         client: FleetOnlyArguments,
     },

@@ -3,6 +3,9 @@
 use bytes::Bytes;
 use serde_json::{Value, json};
 use tradewind_model::ids::RuleId;
+use tradewind_model::moment::millis;
+use tradewind_platform::telemetry::clock::Clock;
+use tradewind_rules::schema::quantity::parse_duration;
 use tradewind_rules::wire::document::rule_data_to_json;
 use tradewind_rules::wire::protection::is_site;
 use tradewind_rules::wire::rollout_proto::rollout_json;
@@ -18,8 +21,13 @@ use crate::console::failure::Failure;
 use crate::console::output;
 
 /// `tradewind rule history RULE`.
-pub(super) async fn show(id: &str, client: &FleetArguments) -> Result<(), Failure> {
-    let versions = client.connect().await?.history(id).await?;
+pub(super) async fn show(
+    id: &str,
+    since: Option<u64>,
+    client: &FleetArguments,
+) -> Result<(), Failure> {
+    let mut versions = client.connect().await?.history(id).await?;
+    versions.retain(|one| Some(one.changed_ms) >= since);
     let value: Vec<Value> = versions.iter().map(shown).collect();
     output::print(client.output, &Value::Array(value), || {
         let rows = versions.iter().map(|one| {
@@ -42,12 +50,31 @@ pub(super) async fn show(id: &str, client: &FleetArguments) -> Result<(), Failur
     })
 }
 
-/// `tradewind rule history`: the commits of the last hour.
-pub(super) async fn show_recent(client: &FleetArguments) -> Result<(), Failure> {
-    let changes = client.connect().await?.recent_changes().await?;
+/// The value of `--since`, in milliseconds since 1970.
+pub(super) fn since_ms(text: &str) -> Result<u64, &'static str> {
+    let ago = || Some(Clock::new().wall().0.saturating_sub(millis(parse_duration(text).ok()?)));
+    let at = || {
+        let time: prost_types::Timestamp = text.parse().ok()?;
+        Some(u64::try_from(time.seconds).ok()? * 1_000)
+    };
+    (text == "all").then_some(0).or_else(ago).or_else(at).ok_or(
+        "give a duration such as 12h or 7d, a date such as 2026-05-31, a time such as \
+         2026-05-31T14:00:00Z, or all",
+    )
+}
+
+/// `tradewind rule history`: the commits of all rules.
+pub(super) async fn show_commits(
+    since: Option<u64>,
+    client: &FleetArguments,
+) -> Result<(), Failure> {
+    let changes = client.connect().await?.changes(since).await?;
     output::print(client.output, &json!(changes), || {
         if changes.is_empty() {
-            return "no rule has changed in the last hour".to_string();
+            return match since {
+                Some(since) => format!("no rule has changed since {}", output::time(since)),
+                None => "no rule has changed in the last hour; --since 7d goes further back".into(),
+            };
         }
         let rows = changes.iter().map(|one| {
             vec![
@@ -292,6 +319,16 @@ mod tests {
         let write = rollback(RuleId::parse("one").unwrap(), versions, to).ok()?;
         let data = String::from_utf8(write.data?.to_vec()).unwrap();
         Some((data, write.expected.unwrap()))
+    }
+
+    #[test]
+    fn since_takes_a_duration_a_date_a_time_or_all() {
+        assert_eq!(since_ms("all"), Ok(0));
+        assert_eq!(since_ms("1970-01-03"), Ok(2 * 86_400_000));
+        assert_eq!(since_ms("1970-01-01T02:00:01+01:00"), Ok(3_601_000));
+        let (week, hour) = (since_ms("7d").unwrap(), since_ms("1h").unwrap());
+        assert_eq!((hour - week) / 3_600_000, 167);
+        assert!(since_ms("yesterday").is_err() && since_ms("7").is_err());
     }
 
     #[test]

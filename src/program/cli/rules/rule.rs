@@ -60,8 +60,12 @@ pub(crate) async fn run(command: &RuleCommand) -> Result<(), Failure> {
         RuleCommand::Watch { prefix, client } => watch(prefix, client.fleet()).await,
         RuleCommand::Delete(arguments) => delete::run(arguments).await,
         RuleCommand::Rename { old, new, note, client } => rename((old, new), note, client).await,
-        RuleCommand::History { id: Some(id), client } => history::show(id, client.fleet()).await,
-        RuleCommand::History { id: None, client } => history::show_recent(client.fleet()).await,
+        RuleCommand::History { id: Some(id), since, client } => {
+            history::show(id, *since, client.fleet()).await
+        }
+        RuleCommand::History { id: None, since, client } => {
+            history::show_commits(*since, client.fleet()).await
+        }
         RuleCommand::Archived { id, client } => recovery::archived(id, client).await,
         RuleCommand::Restore { id, number, note, client } => {
             recovery::restore(id, *number, note, client).await

@@ -97,7 +97,7 @@ pub(crate) struct Earlier {
     pub(crate) is_forgotten: bool,
 }
 
-/// A commit of the last hour.
+/// A commit.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Changed {
@@ -248,13 +248,23 @@ impl Client {
         .await
     }
 
-    /// The commits of the last hour, newest first.
-    pub(crate) async fn recent_changes(&self) -> Result<Vec<Changed>, Failure> {
-        let (mut client, request) =
-            (self.rules(), self.request(proto::ListRecentChangesRequest {}));
-        let answer = client.list_recent_changes(request);
-        let answer = self.ask("the changes cannot be listed", answer).await?;
-        Ok(answer.changes.into_iter().map(Changed::from).collect())
+    /// The commits since a time, or of the last hour, newest first.
+    pub(crate) async fn changes(&self, since_ms: Option<u64>) -> Result<Vec<Changed>, Failure> {
+        let (mut client, mut changes, mut page_token) = (self.rules(), Vec::new(), String::new());
+        loop {
+            let request = self.request(proto::ListRecentChangesRequest { since_ms, page_token });
+            let page = client.list_recent_changes(request);
+            let page = self.ask("the changes cannot be listed", page).await?;
+            changes.extend(page.changes.into_iter().map(Changed::from));
+            page_token = match page.next_page_token {
+                Some(next) if !next.is_empty() => next,
+                None if since_ms.is_some() => {
+                    let cause = "this orchestrator's release lists only the last hour";
+                    return Err(Failure::failed(cause).next("upgrade it, or leave out --since"));
+                }
+                _ => return Ok(changes),
+            };
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use super::machine::load;
 use super::page::{self, PageArguments};
 use super::proxy_arguments::ProxyArguments;
 use super::soak::{self, SoakArguments};
+use super::updates::{self, UpdatesArguments};
 use super::{fleet, origin, proxy, push};
 use crate::build_info::unoptimised_warning;
 use crate::console::failure::Failure;
@@ -20,7 +21,7 @@ use crate::lab::load::AnyError;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BenchCommand {
-    /// Push one rule to many followers
+    /// Push one rule to many followers, or with --nodes many updates to real nodes
     Fleet {
         /// Followers in this process
         #[arg(long, default_value_t = 1000)]
@@ -31,6 +32,8 @@ pub(crate) enum BenchCommand {
         /// Pushes of each kind
         #[arg(long, default_value_t = 20)]
         rounds: usize,
+        #[command(flatten)]
+        updates: UpdatesArguments,
     },
     /// Latency with far, faulty and busy targets; compared with nginx, HAProxy and Envoy
     Latency(LatencyArguments),
@@ -82,7 +85,10 @@ pub(crate) fn run(command: BenchCommand) -> Result<(), Failure> {
     std::fs::create_dir_all(&directory).map_err(|error| Failure::failed(error.to_string()))?;
     let measured = run_control(async {
         let measured = match command {
-            BenchCommand::Fleet { followers, rules, rounds } => {
+            BenchCommand::Fleet { rules, updates, .. } if updates.nodes.is_some() => {
+                updates::run(&updates, rules, &directory).await
+            }
+            BenchCommand::Fleet { followers, rules, rounds, .. } => {
                 fleet::run((followers, rules, rounds), &directory).await
             }
             BenchCommand::Page(arguments) => page::run(&arguments, &directory).await,

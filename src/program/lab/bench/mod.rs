@@ -12,6 +12,7 @@ mod page;
 mod proxy;
 mod push;
 mod soak;
+mod updates;
 
 mod contenders;
 mod proxy_arguments;

@@ -10,7 +10,7 @@ use tradewind_platform::telemetry::logs;
 
 use super::arguments::{DEFAULT_CONTROL, DemoArguments, DemoCommand};
 use super::fleet::{Fleet, Places};
-use super::{control, gate, load, target};
+use super::{control, load, target};
 use crate::build_info::unoptimised_warning;
 use crate::console::client::{Client, Write};
 use crate::console::failure::Failure;
@@ -18,6 +18,7 @@ use crate::console::http::Http;
 use crate::console::output::{self, say};
 use crate::console::propagation::propagation_text;
 use crate::console::runtime::{Signals, control_runtime, wait_for};
+use crate::lab::gate;
 
 /// `tradewind demo …`.
 pub(crate) fn run(arguments: DemoArguments) -> Result<(), Failure> {

@@ -17,7 +17,6 @@ use tradewind_platform::telemetry::access_log::AccessLog;
 
 use super::arguments::DemoCommand;
 use super::clients::{self, Entry, READY_PATH};
-use super::gate::Gate;
 use super::load::Tally;
 use super::target::Target;
 use crate::build_info::{RELEASE, local_orchestrator};
@@ -25,6 +24,7 @@ use crate::console::client::{Client, Propagation, Write};
 use crate::console::failure::Failure;
 use crate::console::output::say;
 use crate::lab::distances::Distances;
+use crate::lab::gate::Gate;
 use crate::lab::ports::free_ports;
 
 /// Where everything listens.

@@ -9,6 +9,5 @@ pub(crate) mod command;
 mod clients;
 mod control;
 mod fleet;
-mod gate;
 mod load;
 mod target;

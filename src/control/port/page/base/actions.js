@@ -6,7 +6,7 @@
 import { conditionOf, conditionsIn } from "./conditions.js";
 import { difference } from "./diff.js";
 import { h } from "./dom.js";
-import { contentOf, detailOf, rulesWith, versionsOf } from "./fetched.js";
+import { changeOf, contentOf, detailOf, rulesWith, versionsOf } from "./fetched.js";
 import { count, percent, plural, sumOf, visible } from "./format.js";
 import { mayMaintain, mayOperate, mayPurge, mayRollBack } from "./rights.js";
 import { operand, option, quoted } from "./shell.js";
@@ -55,8 +55,6 @@ const rollback = {
 
 /** The rules of one commit whose versions are fetched. */
 export const MAX_DIFFERENCES = 5;
-
-const changeOf = (revision, fleet) => fleet.changes?.find((one) => one.revision === revision);
 
 const undo = {
   label: "Roll back the commit",

@@ -66,6 +66,23 @@ export function versionsOf(id, fleet) {
   return { ...value, isLoading, failure: failure ?? "Loading the versions …" };
 }
 
+/** The stored `{ changes, next }` before a revision, or the `failure` that says why there are none. */
+export function changesBefore(revision, fleet) {
+  if (fleet.source?.standalone) return {};
+  if (fleet.source?.kind === "node") {
+    return { failure: ["The orchestrator has earlier changes: ", command("tradewind rule history --since 7d")] };
+  }
+  const path = `v1/changes?before=${encodeURIComponent(revision)}`;
+  const { value, failure } = fetched("changes", path);
+  return value ?? { failure: failure ?? "Loading earlier changes …" };
+}
+
+/** The commit with this revision, once it is known. */
+export function changeOf(revision, fleet) {
+  const isIt = (change) => change.revision === revision;
+  return fleet.changes?.find(isIt) ?? changesBefore(revision + 1, fleet).changes?.find(isIt);
+}
+
 /** What a version has introduced. In a rollout, its `data` is still that of the version before. */
 export const contentOf = (version) => version?.rollout?.data ?? version?.data;
 

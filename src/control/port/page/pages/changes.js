@@ -1,13 +1,12 @@
-// The last hour's changes: who changed what, how far it got, and the way back.
+// The changes: who changed what, how far it got, and the way back.
 
 import { MAX_DIFFERENCES } from "../base/actions.js";
-import { command } from "../base/commands.js";
 import { actionOrCommand } from "../base/dialog.js";
 import { difference } from "../base/diff.js";
 import { h, name } from "../base/dom.js";
-import { contentOf, versionsOf } from "../base/fetched.js";
+import { changeOf, changesBefore, contentOf, versionsOf } from "../base/fetched.js";
 import { count, duration, isKnown, plural, someOf, time, visible, zone } from "../base/format.js";
-import { urlOf } from "../base/routes.js";
+import { parameter, urlOf } from "../base/routes.js";
 import { facts, filtered, note, ruleLink, searchHead, searchNote, sorted, table }
   from "../base/tables.js";
 import { problemList } from "./health.js";
@@ -16,12 +15,17 @@ import { rollouts } from "./rollouts.js";
 const DRAIN_PREFIX = "tradewind.drain.";
 
 export function changesPage(fleet) {
-  const all = fleet.changes ?? [];
+  const recent = parameter("before") ? [] : fleet.changes ?? [];
+  const before = Number(parameter("before")) || (recent.at(-1)?.revision ?? (fleet.position?.revision ?? 0) + 1);
+  const { changes = [], next, failure } = changesBefore(before, fleet);
+  const all = [...recent, ...changes.filter((change) => change.revision < before)];
   const found = filtered(all, (it) => [it.rules?.map((rule) => rule.id), it.author, it.message]);
   return [
-    searchHead("Changes of the last hour", "rule, author or message"),
+    searchHead("Changes", "rule, author or message"),
     table("changes", columns(fleet), sorted(found, columns(fleet)), { key: (change) => change.revision }),
-    all.length > 0 ? searchNote(found.length) : note("No rule has changed in the last hour."),
+    all.length > 0 ? searchNote(found.length) : !failure && note("No change is stored."),
+    failure && note(failure),
+    next && note(h("a", { href: `#changes?before=${next}` }, "Earlier changes")),
     rollouts(fleet.rollouts),
   ];
 }
@@ -72,10 +76,11 @@ export function reach({ at, rules = [], reached, nodes, afterMs, rejected }, fle
 }
 
 export function changePage(revision, fleet) {
-  const change = fleet.changes?.find((one) => String(one.revision) === revision);
+  const change = /^\d+$/.test(revision) && changeOf(Number(revision), fleet);
   const title = h("h2", {}, `Revision ${visible(revision)}`);
   if (!change) {
-    return [title, note("This is not among the latest changes. The page of each rule has its history.")];
+    const { failure } = /^\d+$/.test(revision) ? changesBefore(Number(revision) + 1, fleet) : {};
+    return [title, note(failure ?? "No stored version of a rule has this revision.")];
   }
   const { rules = [], rulesTotal = rules.length } = change;
   return [
@@ -85,8 +90,7 @@ export function changePage(revision, fleet) {
       ["Message", visible(change.message)], ["Nodes", reach(change, fleet)]]),
     problemList((fleet.problems ?? []).filter((problem) => problem.revision === change.revision), fleet),
     rules.map((rule, at) => ruleChange(rule, fleet, at < MAX_DIFFERENCES)),
-    rulesTotal > rules.length && note(`These are ${rules.length} of ${count(rulesTotal)} rules. `,
-      command("tradewind rule history")),
+    rulesTotal > rules.length && note(`These are ${rules.length} of ${count(rulesTotal)} rules.`),
   ];
 }
 

@@ -1,17 +1,26 @@
 //! Commits and rollouts in the fleet document.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A commit, and how far it has come among the connected nodes.
-#[derive(Default, Serialize, Deserialize)]
+/// A commit.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Change {
+pub struct Commit {
     pub revision: u64,
     pub at: u64,
     pub author: String,
     pub message: String,
     pub rules: Vec<VersionChange>,
     pub rules_total: usize,
+}
+
+/// A commit, and how far it has come among the connected nodes.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Change {
+    #[serde(flatten)]
+    pub commit: Commit,
     pub reached: usize,
     pub nodes: usize,
     pub rejected: usize,
@@ -20,7 +29,7 @@ pub struct Change {
 }
 
 /// The versions of a rule before and after a commit.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct VersionChange {
     pub id: String,
@@ -30,7 +39,7 @@ pub struct VersionChange {
 }
 
 /// A rollout under way.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RolloutEntry {
     pub id: String,

@@ -1,9 +1,10 @@
 //! Sources of `sync`, certificates and relays in the fleet document.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A `sync` process and the rules of its prefix.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SyncEntry {
     pub kind: String,
@@ -17,7 +18,7 @@ pub struct SyncEntry {
 }
 
 /// The certificate of one name.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct CertificateEntry {
     pub name: String,
@@ -35,7 +36,7 @@ pub struct CertificateEntry {
 }
 
 /// A node that forwards requests of other regions.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RelayEntry {
     pub node: String,

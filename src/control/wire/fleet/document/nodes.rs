@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::traffic::Figures;
 
 /// One node.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct NodeEntry {
     pub name: String,
@@ -49,7 +50,7 @@ pub struct NodeEntry {
 }
 
 /// How the newest revision has reached a node.
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Arrival {
     pub after_ms: Option<f64>,
@@ -57,7 +58,7 @@ pub struct Arrival {
 }
 
 /// The neighbours and targets of a node, as it reported them at the time `at`.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Links {
     pub at: u64,
@@ -67,7 +68,7 @@ pub struct Links {
 }
 
 /// One neighbour of a node.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct NeighbourEntry {
     pub name: String,
@@ -78,7 +79,7 @@ pub struct NeighbourEntry {
 }
 
 /// The latency from a node to one target.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct LatencyEntry {
     pub url: String,
@@ -89,7 +90,7 @@ pub struct LatencyEntry {
 }
 
 /// The nodes of one region together.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RegionEntry {
     pub name: String,
@@ -110,7 +111,7 @@ pub struct RegionEntry {
 }
 
 /// The drain of a region.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Drained {
     pub since: u64,
@@ -122,7 +123,7 @@ pub struct Drained {
 }
 
 /// The nodes of a region that are not ready, and the most important cause.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct NotReady {
     pub nodes: usize,
@@ -130,7 +131,7 @@ pub struct NotReady {
 }
 
 /// The shortest round trip between two regions.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Distance {
     pub from: String,

@@ -1,11 +1,12 @@
 //! Rules in the fleet document.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::traffic::Figures;
 
 /// One rule or site.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RuleEntry {
     pub id: String,
@@ -42,7 +43,7 @@ pub struct RuleEntry {
 }
 
 /// The late requests of the last minute, by what became of their copy.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Hedges {
     pub won: u64,
@@ -51,7 +52,7 @@ pub struct Hedges {
 }
 
 /// A remark on a rule. Its `kind` decides which other fields it has.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Label {
     pub kind: String,
@@ -82,7 +83,7 @@ impl Label {
 }
 
 /// A filter, and the rule or site that has it.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct FilterEntry {
     pub kind: String,
@@ -91,7 +92,7 @@ pub struct FilterEntry {
 }
 
 /// Where a redirect leads.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RedirectEntry {
     pub status: u16,
@@ -99,7 +100,7 @@ pub struct RedirectEntry {
 }
 
 /// The state of the certificates for the hosts of a rule.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Tls {
     pub state: String,
@@ -108,7 +109,7 @@ pub struct Tls {
 }
 
 /// The targets that a rule adds to a pool, or has from it.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PoolEntry {
     pub name: String,
@@ -118,7 +119,7 @@ pub struct PoolEntry {
 }
 
 /// The targets that one rule has added to a pool.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PoolSource {
     pub rule: String,

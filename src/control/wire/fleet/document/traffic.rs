@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The recent requests of the fleet, a region or a rule.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Figures {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -26,7 +27,7 @@ pub struct Figures {
 }
 
 /// One target. Flows and rules name it by its index in `targets`.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TargetEntry {
     pub url: String,
@@ -43,7 +44,7 @@ pub struct TargetEntry {
 }
 
 /// The requests from one region to one target.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Flow {
     pub region: String,
@@ -58,7 +59,7 @@ pub struct Flow {
 }
 
 /// The requests from the nodes of one region to all targets of one region.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RegionFlow {
     pub from: String,
@@ -68,7 +69,7 @@ pub struct RegionFlow {
 }
 
 /// The last hour, with `null` for each step without reports.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct History {
     pub step_ms: u64,
@@ -87,7 +88,7 @@ pub struct History {
 }
 
 /// A cause of refusals, with the rule or site that decided.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Refusal {
     pub cause: String,
@@ -97,7 +98,7 @@ pub struct Refusal {
 }
 
 /// What the caches of all nodes hold and answer.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Cache {
     #[serde(flatten)]
@@ -109,7 +110,7 @@ pub struct Cache {
 }
 
 /// A rule with a cache.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct CachedRule {
     pub id: String,
@@ -120,7 +121,7 @@ pub struct CachedRule {
 }
 
 /// The requests that a cache has handled.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct CacheFigures {
     pub requests_per_second: f64,
@@ -134,7 +135,7 @@ pub struct CacheFigures {
 }
 
 /// The most frequent reason why responses are not stored.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Unstored {
     pub reason: String,

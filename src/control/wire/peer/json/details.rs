@@ -1,19 +1,41 @@
-//! The field `sightings` of digests and replies. Earlier releases neither send nor read it.
+//! The fields that digests and replies have in common, and that plain peers neither send nor read.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tradewind_model::ledger::head::{Beacon, SignedHead};
+use tradewind_model::protocol::digest::DigestDetails;
 use tradewind_model::protocol::report_details::{MAX_SIGHTINGS, Sighting};
+use tradewind_proto::convert::Field;
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 
-use super::parts::{read, write};
+use super::parts::Binary;
 use crate::wire::stream::report_details::{read_sighting, sighting_message};
 
-#[derive(Serialize, Deserialize)]
-struct SightingsJson {
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct DetailsJson {
+    /// Whether the sender's stream brings it every change in time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    live: Option<bool>,
+    /// Nodes whose own reports may not reach the orchestrator.
+    #[serde(skip_serializing_if = "Option::is_none")]
     sightings: Option<Vec<SightingJson>>,
+    /// Eight bytes for each bucket of the sender's overrides.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    buckets: Option<Binary>,
+    /// Replaces `beacon` if that has the fields and the key of `head`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    head_beacon: Option<HeadBeaconJson>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct HeadBeaconJson {
+    tick: u64,
+    signature: Binary,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct SightingJson {
     node: String,
@@ -26,25 +48,56 @@ struct SightingJson {
     has_alarm: bool,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 struct RejectedJson {
     id: String,
     version: u64,
     why: String,
 }
 
-/// Adds the field to a digest or a reply, which are objects with at least one other field.
-pub fn with_sightings(mut object: Vec<u8>, sightings: &[Sighting]) -> Vec<u8> {
-    let field = write(&SightingsJson { sightings: Some(sightings.iter().map(to_json).collect()) });
-    object.pop();
-    [&object, &b","[..], &field[1..]].concat()
-}
+impl DetailsJson {
+    /// Takes the beacon of the message if it has a shorter form here.
+    pub(super) fn of(
+        details: &DigestDetails,
+        head: Option<&SignedHead>,
+        beacon: &mut Option<Beacon>,
+    ) -> DetailsJson {
+        let is_of_head =
+            |it: &Beacon| head.is_some_and(|of| (of.head, of.key) == (it.head, it.key));
+        let short = beacon.take_if(|beacon| details.is_short && is_of_head(beacon));
+        DetailsJson {
+            live: details.is_live,
+            sightings: details.sightings.as_ref().map(|all| all.iter().map(to_json).collect()),
+            buckets: details.buckets.as_ref().map(Field::to_wire),
+            head_beacon: short
+                .map(|it| HeadBeaconJson { tick: it.tick, signature: it.signature.to_wire() }),
+        }
+    }
 
-/// The sightings of a digest or a reply, if it has the field.
-pub fn sightings_from_json(bytes: &[u8]) -> Result<Option<Vec<Sighting>>, WireError> {
-    let Some(all) = read::<SightingsJson>(bytes, "sightings")?.sightings else { return Ok(None) };
-    field::at_most(all.len(), MAX_SIGHTINGS, "sightings")?;
-    all.into_iter().map(from_json).collect::<Result<_, _>>().map(Some)
+    /// Restores the beacon of the message if it is here.
+    pub(super) fn read(
+        self,
+        head: Option<&SignedHead>,
+        beacon: &mut Option<Beacon>,
+    ) -> Result<DigestDetails, WireError> {
+        if let Some(HeadBeaconJson { tick, signature }) = self.head_beacon {
+            let &SignedHead { head, key, .. } = field::required(head, "head")?;
+            *beacon = Some(Beacon {
+                head,
+                tick,
+                key,
+                signature: Field::from_wire(&signature, "signature")?,
+            });
+        }
+        field::at_most(self.sightings.as_ref().map_or(0, Vec::len), MAX_SIGHTINGS, "sightings")?;
+        let sightings = self.sightings.map(|all| all.into_iter().map(from_json).collect());
+        Ok(DigestDetails {
+            is_live: self.live,
+            sightings: sightings.transpose()?,
+            buckets: self.buckets.map(|it| Field::from_wire(&it, "buckets")).transpose()?,
+            is_short: false,
+        })
+    }
 }
 
 fn to_json(sighting: &Sighting) -> SightingJson {
@@ -65,26 +118,4 @@ fn from_json(json: SightingJson) -> Result<Sighting, WireError> {
         confirmed: json.rejected.is_some(),
         rejected: json.rejected.into_iter().flatten().map(rule).collect(),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sightings_keep_whether_they_are_confirmed_and_differ_from_an_absent_field() {
-        let list = [
-            r#"{"node":"a","ageMs":0,"epoch":1,"revision":7,"rejected":[{"id":"x","version":2,"why":"no"}]}"#,
-            r#"{"node":"b","ageMs":300,"epoch":1,"revision":6,"rejected":[],"hasAlarm":true}"#,
-            r#"{"node":"c","ageMs":900,"epoch":1,"revision":6}"#,
-        ];
-        let plain = br#"{"want":[]}"#;
-        let document = |list: &[&str]| format!(r#"{{"want":[],"sightings":[{}]}}"#, list.join(","));
-        for text in [document(&list), document(&[])] {
-            let read = sightings_from_json(text.as_bytes()).unwrap().unwrap();
-            assert_eq!(with_sightings(plain.to_vec(), &read), text.as_bytes());
-        }
-        assert_eq!(sightings_from_json(plain).unwrap(), None);
-        assert!(sightings_from_json(document(&[list[1]; MAX_SIGHTINGS + 1]).as_bytes()).is_err());
-    }
 }

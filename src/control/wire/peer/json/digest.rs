@@ -1,22 +1,26 @@
 //! Digests and the replies to them.
 //!
-//! All but `from` and `versions` is optional: a plain peer knows no more than rule versions.
+//! All but `from` and `versions` is optional: a plain peer knows no more than rule versions. Messages
+//! to a peer that is known to read short ones leave out what it can derive.
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use tradewind_model::protocol::digest::{Digest, DigestReply};
+use tradewind_model::protocol::digest::{Digest, DigestDetails, DigestReply};
 use tradewind_model::protocol::peer::PeerCard;
 use tradewind_proto::convert::Field;
 use tradewind_proto::error::WireError;
 use tradewind_proto::message;
 
+use super::details::DetailsJson;
 use super::parts::{BeaconJson, Binary, MarksJson, SignedHeadJson, SummaryJson, read, write};
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 struct SenderJson {
+    /// The peer port of the sender, as `http://IP:PORT`.
     from: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     node: Option<String>,
@@ -24,8 +28,8 @@ struct SenderJson {
     region: String,
 }
 
-#[derive(Serialize, Deserialize)]
-struct DigestJson {
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(super) struct DigestJson {
     #[serde(flatten)]
     from: SenderJson,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -36,6 +40,7 @@ struct DigestJson {
     beacon: Option<BeaconJson>,
     #[serde(skip_serializing_if = "Option::is_none")]
     overrides: Option<SummaryJson>,
+    /// The versions of up to 1,000 rules, by id.
     versions: BTreeMap<String, u64>,
     #[serde(default, skip_serializing_if = "MarksJson::is_empty")]
     marks: MarksJson,
@@ -54,7 +59,7 @@ struct RequiredJson<'a> {
     versions: Option<&'a RawValue>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 struct ReplyJson {
     #[serde(skip_serializing_if = "Option::is_none")]
     head: Option<SignedHeadJson>,
@@ -62,8 +67,10 @@ struct ReplyJson {
     beacon: Option<BeaconJson>,
     #[serde(skip_serializing_if = "Option::is_none")]
     overrides: Option<SummaryJson>,
+    /// The rules that the receiver lacks.
     #[serde(default)]
     want: Vec<String>,
+    /// The versions that the sender lacks.
     #[serde(default)]
     newer: BTreeMap<String, u64>,
     #[serde(default, skip_serializing_if = "MarksJson::is_empty")]
@@ -72,6 +79,30 @@ struct ReplyJson {
     orchestrator: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     purges: Option<String>,
+}
+
+/// A digest or a reply with its details.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct MessageJson<T> {
+    #[serde(flatten)]
+    body: T,
+    #[serde(flatten)]
+    details: DetailsJson,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct AgreementJson {
+    /// Replaces `head`, `overrides` and `purges` if they are those of the digest.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    same: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct ShortReplyJson {
+    #[serde(flatten)]
+    reply: ReplyJson,
+    #[serde(flatten)]
+    agreement: AgreementJson,
 }
 
 message!(PeerCard as SenderJson { address: from, node: node, region: region });
@@ -83,14 +114,21 @@ message!(DigestReply as ReplyJson {
 });
 
 /// A digest as JSON.
-pub fn digest_to_json(digest: &Digest) -> Vec<u8> {
-    write(&DigestJson::from(digest))
+pub fn digest_to_json(digest: &Digest, details: &DigestDetails) -> Vec<u8> {
+    let mut digest = digest.clone();
+    digest.cluster.take_if(|_| details.is_short && digest.head.is_some());
+    let details = DetailsJson::of(details, digest.head.as_ref(), &mut digest.beacon);
+    write(&MessageJson { body: DigestJson::from(&digest), details })
 }
 
 /// A digest from JSON.
-pub fn digest_from_json(bytes: &[u8]) -> Result<Digest, WireError> {
+pub fn digest_from_json(bytes: &[u8]) -> Result<(Digest, DigestDetails), WireError> {
     let json = read::<DigestJson>(bytes, "digest");
-    Digest::try_from(&json.map_err(|error| wrong_required_field(bytes).unwrap_or(error))?)
+    let json = json.map_err(|error| wrong_required_field(bytes).unwrap_or(error))?;
+    let mut digest = Digest::try_from(&json)?;
+    let details = read::<DetailsJson>(bytes, "digest")?;
+    let details = details.read(digest.head.as_ref(), &mut digest.beacon)?;
+    Ok((digest, details))
 }
 
 /// The first required field that is missing from a JSON object, or that has the wrong type.
@@ -106,12 +144,28 @@ fn wrong_required_field(bytes: &[u8]) -> Option<WireError> {
     check::<String>("from", from).or_else(|| check::<BTreeMap<String, u64>>("versions", versions))
 }
 
-/// A reply as JSON.
-pub fn reply_to_json(reply: &DigestReply) -> Vec<u8> {
-    write(&ReplyJson::from(reply))
+/// The reply to a digest as JSON.
+pub fn reply_to_json(mut reply: DigestReply, details: &DigestDetails, to: &Digest) -> Vec<u8> {
+    let same = details.is_short
+        && (reply.head, reply.overrides, reply.purges) == (to.head, to.overrides, to.purges);
+    let details = DetailsJson::of(details, reply.head.as_ref(), &mut reply.beacon);
+    if same {
+        (reply.head, reply.overrides, reply.purges) = (None, None, None);
+    }
+    let body = ShortReplyJson { reply: (&reply).into(), agreement: AgreementJson { same } };
+    write(&MessageJson { body, details })
 }
 
-/// A reply from JSON.
-pub fn reply_from_json(bytes: &[u8]) -> Result<DigestReply, WireError> {
-    DigestReply::try_from(&read::<ReplyJson>(bytes, "reply")?)
+/// The reply to a digest from JSON.
+pub fn reply_from_json(
+    bytes: &[u8],
+    to: &Digest,
+) -> Result<(DigestReply, DigestDetails), WireError> {
+    let mut reply = DigestReply::try_from(&read::<ReplyJson>(bytes, "reply")?)?;
+    if read::<AgreementJson>(bytes, "reply")?.same {
+        (reply.head, reply.overrides, reply.purges) = (to.head, to.overrides, to.purges);
+    }
+    let details = read::<DetailsJson>(bytes, "reply")?;
+    let details = details.read(reply.head.as_ref(), &mut reply.beacon)?;
+    Ok((reply, details))
 }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tradewind_model::limits;
 use tradewind_model::reports::latency::{AddressLatency, LatencyInfoRow, LatencySource};
@@ -14,34 +15,43 @@ use tradewind_rules::wire::explanation::PlaceEntry;
 
 use super::parts::{read, write};
 
-#[derive(Serialize, Deserialize)]
-struct TableJson {
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(super) struct TableJson {
+    /// By the URL of the target.
     targets: BTreeMap<String, RowJson>,
-    /// For people, by rule.
+    /// By rule, for up to 100 that have chosen between several places lately.
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     places: Option<BTreeMap<String, Vec<PlaceEntry>>>,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
+#[schemars(rename = "Latency")]
 struct RowJson {
+    /// The expected time of a response.
     latency_ms: Option<f64>,
+    /// The part of that which is the network round trip.
     net_ms: Option<f64>,
+    /// The part which the target itself takes.
     svc_ms: Option<f64>,
+    /// The share of recent requests that failed.
     err: Option<f64>,
+    /// From 0 to 1.
     confidence: Option<f64>,
     samples: u64,
+    /// The time since the last sample. Readers discount the figures by it.
     age_ms: u64,
+    /// Such as `measured`, `peer` or `default`.
     source: String,
-    /// For people; peers do not read it.
+    /// The addresses of the target's name, if they differ. Peers do not read them.
     #[serde(skip_deserializing, skip_serializing_if = "Vec::is_empty")]
     addresses: Vec<AddressJson>,
-    /// For people, too.
+    /// What is wrong with the target. Peers do not read it.
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     handicap: Option<String>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct AddressJson {
     address: String,

@@ -3,6 +3,7 @@
 //! `since` is a wall clock for people, in milliseconds since the Unix epoch; the engine's own
 //! moments never leave the process.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::limits;
@@ -18,6 +19,8 @@ use super::parts::{read, write};
 pub struct ListedNeighbour {
     /// Who it is.
     pub card: PeerCard,
+    /// Where people reach it.
+    pub url: Option<String>,
     /// Why it was chosen; none where the word is not known here.
     pub kind: Option<NeighbourKind>,
     /// Smoothed round trip in milliseconds, once measured.
@@ -26,18 +29,26 @@ pub struct ListedNeighbour {
     pub since: Option<WallTime>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-struct NeighbourJson {
+pub(super) struct NeighbourJson {
+    /// The peer port, as other nodes name it. It begins with `http://` even if the port needs TLS.
     address: String,
+    /// The URL for people and programs. It begins with `https://` in a fleet with certificates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    url: Option<String>,
+    /// Its name, once it has answered.
     #[serde(skip_serializing_if = "Option::is_none")]
     node: Option<String>,
     #[serde(default)]
     region: String,
+    /// `near`, `far`, `inbound` or `fixed`.
     #[serde(skip_serializing_if = "Option::is_none")]
     kind: Option<String>,
+    /// The smoothed round trip, once it is measured.
     #[serde(skip_serializing_if = "Option::is_none")]
     rtt_ms: Option<f64>,
+    /// When it became a neighbour.
     #[serde(skip_serializing_if = "Option::is_none")]
     since: Option<u64>,
 }
@@ -58,6 +69,7 @@ pub fn neighbour_list_from_json(bytes: &[u8]) -> Result<Vec<ListedNeighbour>, Wi
 fn neighbour_json(neighbour: &ListedNeighbour) -> NeighbourJson {
     NeighbourJson {
         address: neighbour.card.address.to_string(),
+        url: neighbour.url.clone(),
         node: neighbour.card.node.as_ref().map(|node| node.as_str().to_owned()),
         region: neighbour.card.region.clone(),
         kind: neighbour.kind.map(|kind| kind.as_str().to_owned()),
@@ -73,5 +85,6 @@ fn read_neighbour(json: NeighbourJson) -> Result<ListedNeighbour, WireError> {
         region: field::word(json.region, "region")?,
     };
     let kind = json.kind.as_deref().and_then(NeighbourKind::parse);
-    Ok(ListedNeighbour { card, kind, rtt_ms: json.rtt_ms, since: json.since.map(WallTime) })
+    let (url, rtt_ms) = (json.url, json.rtt_ms);
+    Ok(ListedNeighbour { card, url, kind, rtt_ms, since: json.since.map(WallTime) })
 }

@@ -2,12 +2,14 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tradewind_model::ids::ClusterId;
 use tradewind_model::ledger::fingerprint::Fingerprint;
 use tradewind_model::ledger::head::{Beacon, Head, SignedHead};
 use tradewind_model::ledger::key::{PublicKey, Signature};
+use tradewind_model::ledger::override_buckets::OverrideBuckets;
 use tradewind_model::ledger::overrides::{OverrideMark, OverrideSummary};
 use tradewind_model::limits;
 use tradewind_proto::convert::Field;
@@ -25,7 +27,7 @@ pub(super) fn read<T: DeserializeOwned>(bytes: &[u8], name: &'static str) -> Res
 }
 
 /// Bytes as base64.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub(super) struct Binary(String);
 
@@ -44,7 +46,7 @@ impl Binary {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 struct HeadJson {
     cluster: Binary,
     epoch: u64,
@@ -54,7 +56,7 @@ struct HeadJson {
     fingerprint: Binary,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub(super) struct SignedHeadJson {
     #[serde(flatten)]
     head: HeadJson,
@@ -62,7 +64,7 @@ pub(super) struct SignedHeadJson {
     signature: Binary,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub(super) struct BeaconJson {
     #[serde(flatten)]
     head: HeadJson,
@@ -72,21 +74,21 @@ pub(super) struct BeaconJson {
 }
 
 /// How many overrides there are, and a hash over them.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub(super) struct SummaryJson {
     count: u64,
     hash: Binary,
 }
 
 /// The name of one override.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub(super) struct MarkJson {
     id: String,
     version: u64,
     node: String,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub(super) struct MarksJson(Vec<MarkJson>);
 
 impl MarksJson {
@@ -108,6 +110,14 @@ fields! {
     Signature as Binary: |it| Binary::of(&it.0), |wire, name| wire.exact(name).map(Signature);
     Fingerprint as Binary: |it| Binary::of(&it.0), |wire, name| wire.exact(name).map(Fingerprint);
     [u8; 32] as Binary: |it| Binary::of(it), |wire, name| wire.exact(name);
+    OverrideBuckets as Binary: |buckets| {
+        Binary::of(&buckets.0.iter().flat_map(|hash| hash.to_be_bytes()).collect::<Vec<u8>>())
+    }, |wire, name| {
+        let bytes = STANDARD.decode(&wire.0).map_err(|_| WireError::Invalid(name))?;
+        let (hashes @ [_, ..], []) = bytes.as_chunks() else { return Err(WireError::Invalid(name)) };
+        field::at_most(hashes.len(), limits::OVERRIDE_BUCKETS, name)?;
+        Ok(OverrideBuckets(hashes.iter().copied().map(u64::from_be_bytes).collect()))
+    };
     Vec<OverrideMark> as MarksJson: |marks| {
         MarksJson(marks.iter().take(limits::OVERRIDE_MARKS).map(MarkJson::from).collect())
     }, |wire, name| {

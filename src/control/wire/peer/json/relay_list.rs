@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tradewind_model::limits;
 use tradewind_model::protocol::follow::RelayNode;
@@ -10,8 +11,8 @@ use tradewind_proto::field;
 
 use super::parts::{read, write};
 
-#[derive(Serialize, Deserialize)]
-struct RelayJson {
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(super) struct RelayJson {
     region: String,
     node: String,
     address: SocketAddr,

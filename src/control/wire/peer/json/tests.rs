@@ -7,9 +7,11 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use tradewind_model::ids::{NodeId, PeerAddr};
+use tradewind_model::ledger::head::Beacon;
+use tradewind_model::ledger::override_buckets::OverrideBuckets;
 use tradewind_model::ledger::overrides::OverrideSummary;
 use tradewind_model::moment::WallTime;
-use tradewind_model::protocol::digest::{Digest, DigestReply};
+use tradewind_model::protocol::digest::{Digest, DigestDetails, DigestReply};
 use tradewind_model::protocol::peer::{NeighbourKind, PeerCard};
 use tradewind_model::reports::latency::{LatencyInfoRow, LatencySource};
 use tradewind_model::{limits, samples};
@@ -54,16 +56,39 @@ fn reply() -> DigestReply {
     }
 }
 
+fn write_digest(digest: &Digest) -> Vec<u8> {
+    digest_to_json(digest, &DigestDetails::default())
+}
+
+fn write_reply(reply: &DigestReply) -> Vec<u8> {
+    reply_to_json(reply.clone(), &DigestDetails::default(), &digest())
+}
+
+fn read_digest(bytes: &[u8]) -> Result<Digest, WireError> {
+    digest_from_json(bytes).map(|(digest, _)| digest)
+}
+
+fn read_reply(bytes: &[u8]) -> Result<DigestReply, WireError> {
+    reply_from_json(bytes, &digest()).map(|(reply, _)| reply)
+}
+
 fn neighbours() -> Vec<ListedNeighbour> {
     let other = PeerCard::unknown(PeerAddr::parse("http://[fd00::1]:7500").unwrap());
     vec![
         ListedNeighbour {
             card: card(),
+            url: Some("https://10.0.0.2:7500".into()),
             kind: Some(NeighbourKind::Near),
             rtt_ms: Some(0.8),
             since: Some(WallTime(1_790_000_000_000)),
         },
-        ListedNeighbour { card: other, kind: Some(NeighbourKind::Far), rtt_ms: None, since: None },
+        ListedNeighbour {
+            card: other,
+            url: None,
+            kind: Some(NeighbourKind::Far),
+            rtt_ms: None,
+            since: None,
+        },
     ]
 }
 
@@ -107,8 +132,8 @@ fn golden(name: &str, bytes: &[u8]) {
 
 #[test]
 fn the_golden_files_hold() {
-    golden("digest", &digest_to_json(&digest()));
-    golden("reply", &reply_to_json(&reply()));
+    golden("digest", &write_digest(&digest()));
+    golden("reply", &write_reply(&reply()));
     golden("neighbours", &neighbour_list_to_json(&neighbours()));
     golden(
         "latency-info",
@@ -119,8 +144,8 @@ fn the_golden_files_hold() {
 
 #[test]
 fn what_is_written_is_read() {
-    assert_eq!(digest_from_json(&digest_to_json(&digest())), Ok(digest()));
-    assert_eq!(reply_from_json(&reply_to_json(&reply())), Ok(reply()));
+    assert_eq!(read_digest(&write_digest(&digest())), Ok(digest()));
+    assert_eq!(read_reply(&write_reply(&reply())), Ok(reply()));
     assert_eq!(neighbour_list_from_json(&neighbour_list_to_json(&neighbours())), Ok(neighbours()));
     assert_eq!(
         latency_info_from_json(&latency_info_to_json(
@@ -140,6 +165,65 @@ fn what_is_written_is_read() {
 }
 
 #[test]
+fn short_messages_are_restored_and_take_less_than_half() {
+    let digest = Digest { versions: Vec::new(), marks: Vec::new(), purges: Some(7), ..digest() };
+    let Digest { head, beacon, overrides, purges, .. } = digest;
+    let same = DigestReply { head, overrides, purges, ..DigestReply::default() };
+    let short = DigestDetails { is_short: true, ..DigestDetails::default() };
+    let length = |reply: &DigestReply, details| {
+        let (sent, answered) =
+            (digest_to_json(&digest, details), reply_to_json(reply.clone(), details, &digest));
+        assert_eq!(Digest { cluster: digest.cluster, ..read_digest(&sent).unwrap() }, digest);
+        assert_eq!(&reply_from_json(&answered, &digest).unwrap().0, reply);
+        sent.len() + answered.len()
+    };
+    let (whole, long) = (DigestReply { beacon, ..same.clone() }, DigestDetails::default());
+    assert!(length(&same, &short) * 2 < length(&whole, &long));
+
+    let of_other_key = Some(Beacon::sign(samples::head(), 9, &samples::key(9)));
+    for differing in [
+        whole,
+        DigestReply { beacon: of_other_key, ..same.clone() },
+        DigestReply { head: None, beacon, ..same.clone() },
+        DigestReply { purges: Some(8), ..same.clone() },
+        DigestReply { overrides: Some(OverrideSummary::default()), ..same },
+    ] {
+        length(&differing, &short);
+    }
+}
+
+#[test]
+fn details_differ_from_absent_ones_and_have_limits() {
+    let with = |details: Value| {
+        let mut message = json!({"from": "http://10.0.0.9:1", "versions": {}});
+        message.as_object_mut().unwrap().extend(details.as_object().unwrap().clone());
+        let read = digest_from_json(message.to_string().as_bytes())?;
+        let written: Value = serde_json::from_slice(&digest_to_json(&read.0, &read.1)).unwrap();
+        assert_eq!(written, message);
+        Ok(read.1)
+    };
+    let rejected = json!([{"id": "x", "version": 2, "why": "no"}]);
+    let sightings = json!([
+        {"node": "a", "ageMs": 0, "epoch": 1, "revision": 7, "rejected": rejected},
+        {"node": "b", "ageMs": 300, "epoch": 1, "revision": 6, "rejected": [], "hasAlarm": true},
+        {"node": "c", "ageMs": 900, "epoch": 1, "revision": 6},
+    ]);
+    assert_eq!(with(json!({})), Ok(DigestDetails::default()));
+    assert_eq!(with(json!({"sightings": []})).unwrap().sightings, Some(Vec::new()));
+    let all = with(json!({"live": false, "sightings": sightings, "buckets": "AAAAAAAAAQI="}));
+    assert_eq!(all.unwrap().buckets, Some(OverrideBuckets(vec![0x102])));
+    for (details, error) in [
+        (json!({"sightings": vec![&sightings[1]; 257]}), WireError::TooLarge("sightings")),
+        (json!({"buckets": ""}), WireError::Invalid("buckets")),
+        (json!({"buckets": "AAAA"}), WireError::Invalid("buckets")),
+        (json!({"buckets": "A".repeat(32 * 86)}), WireError::TooLarge("buckets")),
+        (json!({"headBeacon": {"tick": 1, "signature": ""}}), WireError::Missing("head")),
+    ] {
+        assert_eq!(with(details), Err(error));
+    }
+}
+
+#[test]
 fn findings_about_a_rule_become_a_problem_document() {
     use tradewind_rules::schema::problems::{ProblemCode, Problems};
     let problems = Problems::whole(ProblemCode::Syntax, "not YAML").under("/0");
@@ -152,11 +236,11 @@ fn findings_about_a_rule_become_a_problem_document() {
 #[test]
 fn a_plain_peer_is_understood() {
     let text = br#"{"from": "http://10.0.0.9:1", "versions": {"shop-api": 7}, "later": [1]}"#;
-    let digest = digest_from_json(text).unwrap();
+    let digest = read_digest(text).unwrap();
     assert_eq!(digest.from, PeerCard::unknown(PeerAddr::parse("http://10.0.0.9:1").unwrap()));
     assert_eq!(digest.versions, [(samples::id("shop-api"), samples::version(7))]);
     assert_eq!((digest.head, digest.beacon, digest.overrides), (None, None, None));
-    assert_eq!(reply_from_json(b"{}"), Ok(DigestReply::default()));
+    assert_eq!(read_reply(b"{}"), Ok(DigestReply::default()));
     let sparse = neighbour_list_from_json(br#"[{"address": "http://10.0.0.9:1", "kind": "odd"}]"#);
     assert_eq!(sparse.unwrap()[0].kind, None);
 }
@@ -167,15 +251,15 @@ fn versions_are_strict_integers() {
         ["0", "-1", "7.0", "1e3", "\"7\"", "null", "9007199254740992", "99999999999999999999"]
     {
         let text = format!(r#"{{"from": "http://10.0.0.9:1", "versions": {{"a": {bad}}}}}"#);
-        assert!(digest_from_json(text.as_bytes()).is_err(), "{bad}");
+        assert!(read_digest(text.as_bytes()).is_err(), "{bad}");
         let text = format!(r#"{{"newer": {{"a": {bad}}}}}"#);
-        assert!(reply_from_json(text.as_bytes()).is_err(), "{bad}");
+        assert!(read_reply(text.as_bytes()).is_err(), "{bad}");
     }
 }
 
 #[test]
 fn wrong_fields_are_named() {
-    let good: Value = serde_json::from_slice(&digest_to_json(&digest())).unwrap();
+    let good: Value = serde_json::from_slice(&write_digest(&digest())).unwrap();
     let long = "A".repeat(100);
     let cases = [
         ("/from", json!("http://peer:7500"), WireError::Invalid("from")),
@@ -199,7 +283,7 @@ fn wrong_fields_are_named() {
     for (pointer, value, error) in cases {
         let mut bad = good.clone();
         *bad.pointer_mut(pointer).unwrap() = value;
-        assert_eq!(digest_from_json(bad.to_string().as_bytes()), Err(error), "{pointer}");
+        assert_eq!(read_digest(bad.to_string().as_bytes()), Err(error), "{pointer}");
     }
 }
 
@@ -208,10 +292,10 @@ fn lists_are_bounded() {
     let versions: serde_json::Map<String, Value> =
         (0..=limits::DIGEST_VERSIONS).map(|at| (format!("r{at}"), json!(1))).collect();
     let text = json!({"from": "http://10.0.0.9:1", "versions": versions}).to_string();
-    assert_eq!(digest_from_json(text.as_bytes()), Err(WireError::TooLarge("versions")));
+    assert_eq!(read_digest(text.as_bytes()), Err(WireError::TooLarge("versions")));
     let want = vec!["a"; limits::DIGEST_VERSIONS + 1];
     let text = json!({ "want": want }).to_string();
-    assert_eq!(reply_from_json(text.as_bytes()), Err(WireError::TooLarge("want")));
+    assert_eq!(read_reply(text.as_bytes()), Err(WireError::TooLarge("want")));
     let list = vec![json!({"address": "http://10.0.0.9:1"}); limits::NEIGHBOUR_LIST + 1];
     let text = Value::from(list).to_string();
     let read = neighbour_list_from_json(text.as_bytes());
@@ -225,7 +309,7 @@ fn lists_are_bounded() {
     long.versions =
         (0..2000).map(|at| (samples::id(&format!("r{at}")), samples::version(1))).collect();
     long.marks = vec![long.marks[0].clone(); limits::OVERRIDE_MARKS + 1];
-    let read = digest_from_json(&digest_to_json(&long)).unwrap();
+    let read = read_digest(&write_digest(&long)).unwrap();
     assert_eq!(read.versions.len(), limits::DIGEST_VERSIONS);
     assert_eq!(read.marks.len(), limits::OVERRIDE_MARKS);
 }
@@ -251,7 +335,7 @@ fn absurd_latencies_come_through_for_the_reader_to_clamp() {
 #[test]
 fn deep_json_is_refused() {
     let text = format!(r#"{{"from": {}"#, "[".repeat(100_000));
-    assert!(digest_from_json(text.as_bytes()).is_err());
+    assert!(read_digest(text.as_bytes()).is_err());
     let text = format!(r#"{{"later": {}"#, "[".repeat(100_000));
     assert!(ProblemDocument::from_json(text.as_bytes()).is_err());
 }
@@ -275,8 +359,8 @@ fn any_json() -> impl Strategy<Value = Value> {
 }
 
 fn read_as_everything(bytes: &[u8]) {
-    let _ = digest_from_json(bytes);
-    let _ = reply_from_json(bytes);
+    let _ = read_digest(bytes);
+    let _ = read_reply(bytes);
     let _ = neighbour_list_from_json(bytes);
     let _ = latency_info_from_json(bytes);
     let _ = ProblemDocument::from_json(bytes);
@@ -298,7 +382,7 @@ proptest! {
         which in any::<proptest::sample::Index>(),
         value in any_json(),
     ) {
-        for text in [digest_to_json(&digest()), reply_to_json(&reply()), problem().to_json()] {
+        for text in [write_digest(&digest()), write_reply(&reply()), problem().to_json()] {
             let mut document: Value = serde_json::from_slice(&text).unwrap();
             let members = document.as_object_mut().unwrap();
             let name = members.keys().nth(which.index(members.len())).unwrap().clone();

@@ -1,0 +1,5135 @@
+openapi: 3.1.0
+info:
+  title: Tradewind
+  version: "1"
+  license: { name: Apache 2.0, identifier: Apache-2.0 }
+  description: |
+    The HTTP endpoints of nodes and orchestrators. The tags of an operation say who serves it, and `/openapi.json` at a
+    server has only its own. Programs write rules through the orchestrator's gRPC API, or at any node.
+
+    Clients must ignore unknown fields, and expect new values in fields such as `kind` and `state`. Times are
+    milliseconds since 1970, shares range from 0 to 1, and binary fields are base64.
+servers:
+  - { url: "http://127.0.0.1:7500", description: The peer port of a node }
+  - { url: "http://127.0.0.1:7401", description: The HTTP port of an orchestrator }
+tags:
+  - { name: node, description: "Served at the peer port of every node, also while no orchestrator runs." }
+  - { name: orchestrator, description: Served at the HTTP port of an orchestrator. }
+# A fleet on loopback needs no token.
+security: [{ token: [] }, {}]
+paths:
+  /v1/configuration:
+    get:
+      operationId: listConfiguration
+      tags: [node]
+      summary: Read the rules that a node uses
+      description: |
+        With `since`, the response is the signed delta instead. Nodes ask for it with `Accept:
+        application/x-protobuf`.
+      parameters:
+        - { name: rule, in: query, schema: { type: array, items: { type: string } },
+            description: "Only these rules, at most 256." }
+        - { name: since, in: query, schema: { type: string },
+            description: "EPOCH:REVISION. 0:0 asks for the whole ledger." }
+        - { $ref: "#/components/parameters/IfNoneMatch" }
+      responses:
+        "200":
+          description: The rules by id, or a delta.
+          content:
+            application/json: { schema: { anyOf: [{ $ref: "#/components/schemas/Configuration" }, { $ref: "#/components/schemas/Delta" }] } }
+            application/x-protobuf: {}
+        "304":
+          description: The ETag in If-None-Match is still current.
+        default: { $ref: "#/components/responses/Problem" }
+    post:
+      operationId: writeConfiguration
+      tags: [node]
+      summary: Write several rules, all or none
+      description: |
+        The node passes the write on to an orchestrator. If it reaches none, it writes overrides, which spread from
+        node to node. A 422 lists every problem of the rules. After a 504, repeat the request with the same
+        Idempotency-Key.
+      parameters:
+        - { $ref: "#/components/parameters/DryRun" }
+        - { $ref: "#/components/parameters/Scope" }
+        - { $ref: "#/components/parameters/Ttl" }
+        - { $ref: "#/components/parameters/IfMatch" }
+        - { $ref: "#/components/parameters/IfNoneMatch" }
+        - { $ref: "#/components/parameters/IdempotencyKey" }
+        - { $ref: "#/components/parameters/Author" }
+        - { $ref: "#/components/parameters/Message" }
+        - { $ref: "#/components/parameters/Force" }
+      requestBody:
+        required: true
+        content:
+          application/json: { schema: { type: object, additionalProperties: { $ref: "#/components/schemas/WrittenRule" } } }
+      responses:
+        "200":
+          description: The write is active at this node.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/WriteResult" } }
+        "202":
+          description: The write was made, but is not active at this node after 5 s.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/WriteResult" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/configuration/{rule}:
+    get:
+      operationId: getRule
+      tags: [node]
+      summary: Read one rule
+      description: |
+        The 404 for a deleted rule has its `version` and `retired: true`.
+      parameters:
+        - { $ref: "#/components/parameters/Rule" }
+        - { $ref: "#/components/parameters/IfNoneMatch" }
+      responses:
+        "200":
+          description: The rule.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/ActiveRule" } }
+        "304":
+          description: The ETag in If-None-Match is still current.
+        default: { $ref: "#/components/responses/Problem" }
+    post:
+      operationId: writeRule
+      tags: [node]
+      summary: Write one rule
+      description: |
+        It works like a write of several rules.
+      parameters:
+        - { $ref: "#/components/parameters/Rule" }
+        - { $ref: "#/components/parameters/DryRun" }
+        - { $ref: "#/components/parameters/Scope" }
+        - { $ref: "#/components/parameters/Ttl" }
+        - { $ref: "#/components/parameters/IfMatch" }
+        - { $ref: "#/components/parameters/IfNoneMatch" }
+        - { $ref: "#/components/parameters/IdempotencyKey" }
+        - { $ref: "#/components/parameters/Author" }
+        - { $ref: "#/components/parameters/Message" }
+        - { $ref: "#/components/parameters/Force" }
+      requestBody:
+        required: true
+        content:
+          application/json: { schema: { $ref: "#/components/schemas/WrittenRule" } }
+      responses:
+        "200":
+          description: The write is active at this node.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/WriteResult" } }
+        "202":
+          description: The write was made, but is not active at this node after 5 s.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/WriteResult" } }
+        default: { $ref: "#/components/responses/Problem" }
+    delete:
+      operationId: deleteRule
+      tags: [node]
+      summary: Delete one rule
+      parameters:
+        - { $ref: "#/components/parameters/Rule" }
+        - { $ref: "#/components/parameters/DryRun" }
+        - { $ref: "#/components/parameters/Scope" }
+        - { $ref: "#/components/parameters/Ttl" }
+        - { $ref: "#/components/parameters/IfMatch" }
+        - { $ref: "#/components/parameters/IfNoneMatch" }
+        - { $ref: "#/components/parameters/IdempotencyKey" }
+        - { $ref: "#/components/parameters/Author" }
+        - { $ref: "#/components/parameters/Message" }
+        - { $ref: "#/components/parameters/Force" }
+      responses:
+        "200":
+          description: The write is active at this node.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/WriteResult" } }
+        "202":
+          description: The write was made, but is not active at this node after 5 s.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/WriteResult" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/configuration-update:
+    post:
+      operationId: sendDigest
+      tags: [node]
+      summary: Compare rule versions with a node
+      description: |
+        A node that receives a digest from a peer fetches what it lacks from the address in `from`. In a fleet with
+        certificates, an operator gets only the comparison.
+      requestBody:
+        required: true
+        content:
+          application/json: { schema: { $ref: "#/components/schemas/Digest" } }
+      responses:
+        "200":
+          description: What each side lacks.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/DigestReply" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/latency-info:
+    get:
+      operationId: getLatencies
+      tags: [node]
+      summary: Read a node's latencies to its targets
+      parameters:
+        - { name: target, in: query, schema: { type: array, items: { type: string } },
+            description: "Only the targets with these URLs." }
+        - { name: places, in: query, schema: { type: boolean }, description: "Adds the places of the rules." }
+      responses:
+        "200":
+          description: The latencies.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/LatencyInfo" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/neighbours:
+    get:
+      operationId: listNeighbours
+      tags: [node]
+      summary: List a node's neighbours
+      parameters:
+        - { name: short, in: query, schema: { type: boolean }, description: "Only address, node and region." }
+      responses:
+        "200":
+          description: The neighbours.
+          content:
+            application/json: { schema: { type: array, items: { $ref: "#/components/schemas/Neighbour" } } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/status:
+    get:
+      operationId: getStatus
+      tags: [node]
+      summary: Read the state of a node
+      responses:
+        "200":
+          description: The state.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/NodeStatus" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/events:
+    get:
+      operationId: watchNode
+      tags: [node]
+      summary: Watch the state of a node change
+      responses:
+        "200":
+          description: Server-sent events, each a JSON object whose `event` says what has happened.
+          content:
+            text/event-stream: {}
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/requests:
+    get:
+      operationId: watchRequests
+      tags: [node]
+      summary: Watch a node's requests
+      description: |
+        Requests beyond `rate` are reported as `{"skipped": 7}`.
+      parameters:
+        - { name: rule, in: query, schema: { type: string } }
+        - { name: host, in: query, schema: { type: string } }
+        - { name: client, in: query, schema: { type: string }, description: "An address or a network." }
+        - { name: status, in: query, schema: { type: string }, description: "Such as 404 or 5xx." }
+        - { name: rate, in: query, schema: { type: integer, minimum: 0 },
+            description: "Lines per second: 20 by default, and at most 1,000." }
+      responses:
+        "200":
+          description: Server-sent events, each a line of the access log.
+          content:
+            text/event-stream: {}
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/drain:
+    post:
+      operationId: drain
+      tags: [node]
+      summary: Take this node out of service
+      parameters:
+        - { name: keep, in: query, schema: { type: boolean }, description: "The drain survives restarts." }
+      responses:
+        "200":
+          description: The node reports that it is not ready.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/Draining" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/undrain:
+    post:
+      operationId: undrain
+      tags: [node]
+      summary: Put this node back in service
+      responses:
+        "200":
+          description: The node is in service.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/Draining" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/fleet:
+    get:
+      operationId: getFleet
+      tags: [node, orchestrator]
+      summary: Read the fleet document
+      description: |
+        It has everything that the dashboard shows. Its lists are limited, so `list` selects from all rules or all
+        nodes.
+      parameters:
+        - { name: list, in: query, schema: { type: string, enum: [rules, nodes] } }
+        - { name: search, in: query, schema: { type: string },
+            description: "Rules by id, action, host, path, target, pool or filter. Nodes by name, [region], group, condition or version." }
+        - { name: sort, in: query, schema: { type: string },
+            description: "name, requests, failed or p99; refused for rules; region, state or revision for nodes. A leading - reverses it." }
+        - { name: name, in: query, schema: { type: string },
+            description: "One entry. A rule then has all its filters, and a node its links." }
+      responses:
+        "200":
+          description: The document, or up to 200 entries of one list.
+          content:
+            application/json: { schema: { anyOf: [{ $ref: "#/components/schemas/Fleet" }, { $ref: "#/components/schemas/FleetList" }] } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/fleet/events:
+    get:
+      operationId: watchFleet
+      tags: [node, orchestrator]
+      summary: Watch the fleet document
+      responses:
+        "200":
+          description: A server-sent event with the document each second.
+          content:
+            text/event-stream: {}
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/explain:
+    get:
+      operationId: explain
+      tags: [node, orchestrator]
+      summary: Explain what would happen to a request
+      description: |
+        - `verdict` has the outcome as `text`, the `status` of the node's own response (0 for a closed connection),
+          whether the request is `forwarded` to the choice of a target, and the deciding rule or site (`from`).
+        - `steps` are the phases in their order. The `result` of each is `passes`, `depends`, `refuses`, `responds`
+          or `skipped`. `notes` say what the explanation does not know.
+        - `rule` is `null` if none matches, and `rejected` lists the host's other rules. `sites`, `settings` and
+          `protectedBy` list the sites, what they set, and further protection that applies.
+        - With a rule, `action` is `targets`, or else `access`, `close`, `preflight`, `rateLimit`, `authentication`,
+          `rewrite`, `cache`, `limits`, `redirect`, `respond`, `maintenance`, `ready`, `invalid` or `rejected`.
+        - A node adds the rule's `targets` and `places` with their shares, even if the request does not reach them.
+          `reducedBy`, `leftOut` and `checkFailure` say why a target gets fewer requests or none. An orchestrator
+          adds where recent requests went (`regions`).
+      parameters:
+        - { name: url, in: query, required: true, schema: { type: string } }
+        - { name: method, in: query, schema: { type: string }, description: "GET by default." }
+        - { name: header, in: query, schema: { type: array, items: { type: string } }, description: "NAME:VALUE" }
+        - { name: client, in: query, schema: { type: string }, description: "The IP address of the client." }
+      responses:
+        "200":
+          description: The explanation.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/Explanation" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/purge:
+    post:
+      operationId: purge
+      tags: [node, orchestrator]
+      summary: Purge the cache of the fleet
+      description: |
+        The status is 200 even if the timeout has passed, so check `progress.complete`.
+      requestBody:
+        required: true
+        content:
+          application/json: { schema: { $ref: "#/components/schemas/PurgeRequest" } }
+      responses:
+        "200":
+          description: The purge was issued.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/PurgeResult" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/purges:
+    get:
+      operationId: listPurges
+      tags: [node, orchestrator]
+      summary: List the last 100 purges
+      parameters:
+        - { name: since, in: query, schema: { type: string },
+            description: "Only for nodes, which get the batches that they lack as protobuf." }
+      responses:
+        "200":
+          description: The purges, newest first.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/Purges" } }
+            application/x-protobuf: {}
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/rules:
+    get:
+      operationId: listRules
+      tags: [orchestrator]
+      summary: List the rules of the fleet
+      parameters:
+        - { name: prefix, in: query, schema: { type: string }, description: "The beginning of the ids." }
+        - { name: after, in: query, schema: { type: string }, description: "The `next` of the previous page." }
+        - { name: limit, in: query, schema: { type: integer, minimum: 0 }, description: "At most 1,000." }
+      responses:
+        "200":
+          description: One page.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/StoredRules" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/nodes:
+    get:
+      operationId: listNodes
+      tags: [orchestrator]
+      summary: List the nodes of the fleet
+      responses:
+        "200":
+          description: The nodes.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/Nodes" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/propagation:
+    get:
+      operationId: getPropagation
+      tags: [orchestrator]
+      summary: Read how far a commit has spread
+      parameters:
+        - { name: rule, in: query, schema: { type: string }, description: "The last commit of this rule." }
+        - { name: revision, in: query, schema: { type: integer, minimum: 0 },
+            description: "The newest one by default." }
+      responses:
+        "200":
+          description: The progress.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/Propagation" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/history:
+    get:
+      operationId: getHistory
+      tags: [orchestrator]
+      summary: List the last 20 versions of a rule
+      parameters:
+        - { name: rule, in: query, required: true, schema: { type: string } }
+      responses:
+        "200":
+          description: The versions, newest first.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/Versions" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/changes:
+    get:
+      operationId: listChanges
+      tags: [orchestrator]
+      summary: List the commits of the fleet
+      description: |
+        A commit has only those of its rules whose versions are still stored.
+      parameters:
+        - { name: since, in: query, schema: { type: integer, minimum: 0 }, description: "A time." }
+        - { name: before, in: query, schema: { type: integer, minimum: 0 },
+            description: "A revision, such as the `next` of the previous page." }
+      responses:
+        "200":
+          description: Up to 200 commits, newest first.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/Commits" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/rules/{rule}/rollback:
+    post:
+      operationId: rollBackRule
+      tags: [orchestrator]
+      summary: Write an earlier version of a rule as a new one
+      parameters:
+        - { $ref: "#/components/parameters/Rule" }
+        - { name: to, in: query, required: true, schema: { type: integer, minimum: 0 },
+            description: "The version. With `from`, 0 deletes the rule." }
+        - { name: from, in: query, schema: { type: integer, minimum: 0 },
+            description: "The write fails unless this version is the current one." }
+        - { name: force, in: query, schema: { type: boolean }, description: "Like --force." }
+      responses:
+        "200":
+          description: The write was committed.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/Committed" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/revisions/{revision}/rollback:
+    post:
+      operationId: rollBackCommit
+      tags: [orchestrator]
+      summary: Undo a commit, unless one of its rules has changed since
+      parameters:
+        - { name: revision, in: path, required: true, schema: { type: integer, minimum: 0 } }
+      responses:
+        "200":
+          description: The write was committed.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/Committed" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/nodes/{node}/drain:
+    post:
+      operationId: drainNode
+      tags: [orchestrator]
+      summary: Take a node out of service
+      description: |
+        It waits up to 5 s for the node to confirm.
+      parameters:
+        - { name: node, in: path, required: true, schema: { type: string } }
+      responses:
+        "200":
+          description: The node has confirmed it.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/Draining" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/nodes/{node}/undrain:
+    post:
+      operationId: undrainNode
+      tags: [orchestrator]
+      summary: Put a node back in service
+      description: |
+        It waits up to 5 s for the node to confirm.
+      parameters:
+        - { name: node, in: path, required: true, schema: { type: string } }
+      responses:
+        "200":
+          description: The node has confirmed it.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/Draining" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/regions/{region}/drain:
+    post:
+      operationId: drainRegion
+      tags: [orchestrator]
+      summary: Take a region out of service
+      parameters:
+        - { name: region, in: path, required: true, schema: { type: string } }
+        - { name: message, in: query, schema: { type: string }, description: "The reason." }
+      responses:
+        "200":
+          description: The write was committed.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/Committed" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/regions/{region}/undrain:
+    post:
+      operationId: undrainRegion
+      tags: [orchestrator]
+      summary: Put a region back in service
+      parameters:
+        - { name: region, in: path, required: true, schema: { type: string } }
+      responses:
+        "200":
+          description: The write was committed.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/Committed" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/maintenance/{host}/on:
+    post:
+      operationId: beginMaintenance
+      tags: [orchestrator]
+      summary: Answer the requests for a host with 503
+      parameters:
+        - { name: host, in: path, required: true, schema: { type: string } }
+        - { name: message, in: query, schema: { type: string }, description: "The reason." }
+      responses:
+        "200":
+          description: The write was committed.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/Committed" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/maintenance/{host}/off:
+    post:
+      operationId: endMaintenance
+      tags: [orchestrator]
+      summary: End the maintenance of a host
+      parameters:
+        - { name: host, in: path, required: true, schema: { type: string } }
+      responses:
+        "200":
+          description: The write was committed.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/Committed" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /livez:
+    get:
+      operationId: checkLiveness
+      tags: [node, orchestrator]
+      summary: Check that the process answers
+      security: []
+      responses:
+        "200":
+          description: It does.
+          content:
+            text/plain: {}
+        default: { $ref: "#/components/responses/Problem" }
+  /readyz:
+    get:
+      operationId: checkReadiness
+      tags: [node, orchestrator]
+      summary: Check that a node serves, or that an orchestrator takes writes
+      security: []
+      parameters:
+        - { name: verbose, in: query, schema: { type: boolean },
+            description: "A node then lists its checks and warnings." }
+      responses:
+        "200":
+          description: It is ready.
+          content:
+            text/plain: {}
+        "503":
+          description: The text says why it is not ready.
+          content:
+            text/plain: {}
+        default: { $ref: "#/components/responses/Problem" }
+  /healthz:
+    get:
+      operationId: checkHealth
+      tags: [node, orchestrator]
+      summary: The same as /readyz
+      security: []
+      parameters:
+        - { name: verbose, in: query, schema: { type: boolean },
+            description: "A node then lists its checks and warnings." }
+      responses:
+        "200":
+          description: It is ready.
+          content:
+            text/plain: {}
+        "503":
+          description: The text says why it is not ready.
+          content:
+            text/plain: {}
+        default: { $ref: "#/components/responses/Problem" }
+  /metrics:
+    get:
+      operationId: getMetrics
+      tags: [node, orchestrator]
+      summary: Read the metrics
+      responses:
+        "200":
+          description: The format depends on the Accept header.
+          content:
+            text/plain: {}
+            application/openmetrics-text: {}
+        default: { $ref: "#/components/responses/Problem" }
+  /version:
+    get:
+      operationId: getVersion
+      tags: [node, orchestrator]
+      summary: Read the version of the program
+      security: []
+      responses:
+        "200":
+          description: The version.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/Version" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /openapi.json:
+    get:
+      operationId: getDescription
+      tags: [node, orchestrator]
+      summary: Read this description
+      security: []
+      responses:
+        "200":
+          description: It has only the endpoints of this server.
+          content:
+            application/json: { schema: { type: object } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/relays:
+    get:
+      operationId: listRelays
+      tags: [node]
+      summary: List the relays that answer a node's probes
+      description: |
+        An unspecified IP address, such as 0.0.0.0, means the address to which this request was sent.
+      responses:
+        "200":
+          description: The relays.
+          content:
+            application/json: { schema: { type: array, items: { $ref: "#/components/schemas/Relay" } } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/parents:
+    get:
+      operationId: listParents
+      tags: [node]
+      summary: List the parents of a node's cache
+      responses:
+        "200":
+          description: The parents.
+          content:
+            application/json: { schema: { type: array, items: { $ref: "#/components/schemas/Relay" } } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/traffic:
+    get:
+      operationId: getTraffic
+      tags: [node]
+      summary: Read a node's last traffic summary
+      responses:
+        "200":
+          description: A `TrafficSummary`, whose number is in `x-tradewind-summary`.
+          content:
+            application/x-protobuf: {}
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/usage:
+    get:
+      operationId: getUsage
+      tags: [node]
+      summary: For nodes, read the levels of fleet-wide rate limits
+      responses:
+        "200":
+          description: The `BucketLevels`.
+          content:
+            application/x-protobuf: {}
+        default: { $ref: "#/components/responses/Problem" }
+    post:
+      operationId: exchangeUsage
+      tags: [node]
+      summary: For nodes, exchange the usage of rate limits without an orchestrator
+      requestBody:
+        required: true
+        content:
+          application/x-protobuf: {}
+      responses:
+        "200":
+          description: The receiver's `UsageReports`.
+          content:
+            application/x-protobuf: {}
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/sealing-keys:
+    get:
+      operationId: getSealingKeys
+      tags: [node]
+      summary: For nodes, read the sealing keys
+      responses:
+        "200":
+          description: The keys that decrypt the private keys in the ledger.
+          content:
+            application/json: { schema: { type: array, items: { type: string } } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/seed/status:
+    get:
+      operationId: getSeedStatus
+      tags: [node]
+      summary: For joining nodes, read what a seed holds
+      description: |
+        The endpoints of a seed take the token of a node group.
+      responses:
+        "200":
+          description: A joining node polls this, and reads what has changed.
+          content:
+            application/json: { schema: { $ref: "#/components/schemas/SeedStatus" } }
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/seed/ledger:
+    get:
+      operationId: getSeedLedger
+      tags: [node]
+      summary: For joining nodes, read the ledger
+      parameters:
+        - { name: since, in: query, required: true, schema: { type: string }, description: "EPOCH:REVISION" }
+      responses:
+        "200":
+          description: "`PullFrame` messages with key links, the last beacon and a delta."
+          content:
+            application/x-protobuf: {}
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/seed/overrides:
+    get:
+      operationId: getSeedOverrides
+      tags: [node]
+      summary: For joining nodes, read the overrides
+      parameters:
+        - { name: after, in: query, schema: { type: string }, description: "The last id of the previous page." }
+      responses:
+        "200":
+          description: "`PullFrame` messages with up to 256 overrides, ordered by id."
+          content:
+            application/x-protobuf: {}
+        default: { $ref: "#/components/responses/Problem" }
+  /v1/seed/sealing-keys:
+    get:
+      operationId: getSeedSealingKeys
+      tags: [node]
+      summary: For joining nodes, read the sealing keys
+      responses:
+        "200":
+          description: The keys that decrypt the private keys in the ledger.
+          content:
+            application/json: { schema: { type: array, items: { type: string } } }
+        default: { $ref: "#/components/responses/Problem" }
+  /:
+    get:
+      operationId: getDashboard
+      tags: [node, orchestrator]
+      summary: Open the dashboard
+      security: []
+      responses:
+        "200":
+          description: The dashboard, or a form that asks for a token.
+          content:
+            text/html: {}
+        "307":
+          description: The dashboard needs TLS.
+        default: { $ref: "#/components/responses/Problem" }
+  /page/{file}:
+    get:
+      operationId: getFile
+      tags: [node, orchestrator]
+      summary: Read a file of the dashboard
+      security: []
+      parameters:
+        - { name: file, in: path, required: true, schema: { type: string } }
+      responses:
+        "200":
+          description: The file.
+          content:
+            "*/*": {}
+        "304":
+          description: The ETag in If-None-Match is still current.
+        default: { $ref: "#/components/responses/Problem" }
+  /page/{folder}/{file}:
+    get:
+      operationId: getFileInFolder
+      tags: [node, orchestrator]
+      summary: Read a file in a folder of the dashboard
+      security: []
+      parameters:
+        - { name: folder, in: path, required: true, schema: { type: string } }
+        - { name: file, in: path, required: true, schema: { type: string } }
+      responses:
+        "200":
+          description: The file.
+          content:
+            "*/*": {}
+        "304":
+          description: The ETag in If-None-Match is still current.
+        default: { $ref: "#/components/responses/Problem" }
+  /login:
+    get:
+      operationId: leaveLogin
+      tags: [node, orchestrator]
+      summary: Return to the dashboard
+      security: []
+      responses:
+        "303":
+          description: A redirect to the dashboard.
+        default: { $ref: "#/components/responses/Problem" }
+    post:
+      operationId: logIn
+      tags: [node, orchestrator]
+      summary: Log in to the dashboard
+      description: |
+        The cookie has the rights of the token, lasts up to 12 hours, and is valid only for the endpoints that the
+        dashboard uses.
+      security: []
+      requestBody:
+        required: true
+        content:
+          application/x-www-form-urlencoded: { schema: { type: object, properties: { token: { type: string } } } }
+      responses:
+        "303":
+          description: A redirect that sets the cookie.
+        "401":
+          description: The form again, with the reason.
+          content:
+            text/html: {}
+        default: { $ref: "#/components/responses/Problem" }
+  /logout:
+    post:
+      operationId: logOut
+      tags: [node, orchestrator]
+      summary: Log out of the dashboard
+      security: []
+      responses:
+        "303":
+          description: A redirect that removes the cookie.
+        default: { $ref: "#/components/responses/Problem" }
+components:
+  securitySchemes:
+    token: { type: http, scheme: bearer }
+  responses:
+    Problem:
+      description: A problem document (RFC 9457), whose `code` is stable.
+      content:
+        application/problem+json: { schema: { $ref: "#/components/schemas/Problem" } }
+  parameters:
+    Rule: { name: rule, in: path, required: true, schema: { type: string },
+      description: "The id of the rule." }
+    DryRun: { name: dry_run, in: query, schema: { type: boolean }, description: "Only validates." }
+    Scope: { name: scope, in: query, schema: { type: string, enum: [node] },
+      description: "Writes an overlay, which never leaves this node." }
+    Ttl: { name: ttl, in: query, schema: { type: string },
+      description: "The life of an overlay, such as 10m; at most 720h." }
+    IfMatch: { name: If-Match, in: header, schema: { type: string },
+      description: "The ETag that the rule must have." }
+    IfNoneMatch: { name: If-None-Match, in: header, schema: { type: string },
+      description: "An ETag. In a write, * means that the rule must be new." }
+    IdempotencyKey: { name: Idempotency-Key, in: header, schema: { type: string },
+      description: "A repeat with this key gets the first result." }
+    Author: { name: X-Tradewind-Author, in: header, schema: { type: string },
+      description: "Unless the token names its holder." }
+    Message: { name: X-Tradewind-Message, in: header, schema: { type: string }, description: "The reason." }
+    Force: { name: X-Tradewind-Force, in: header, schema: { type: string }, description: "Like --force." }
+  schemas:
+    Configuration:
+      type: object
+      additionalProperties: { $ref: "#/components/schemas/ActiveRule" }
+    ActiveRule:
+      description: A rule at a node. One that exists only as an overlay has no other field.
+      type: object
+      properties:
+        version: { type: integer }
+        origin: { type: string, description: "`ledger`, `override:NODE` or `file`." }
+        data: { anyOf: [{ $ref: "#/components/schemas/RuleData" }, { type: "null" }],
+          description: "Null if this release cannot read it." }
+        rollout: { $ref: "#/components/schemas/Rollout" }
+        overlay: { $ref: "#/components/schemas/Overlay" }
+    Overlay:
+      description: A temporary rule for this node only.
+      type: object
+      required: [ttl, data]
+      properties:
+        ttl: { type: string, description: "The time that is left." }
+        data: { anyOf: [{ $ref: "#/components/schemas/RuleData" }, { type: "null" }] }
+    Rollout:
+      description: The new version of a rule that is being rolled out.
+      type: object
+      required: [id, stage, author, message, stages, paused, beganMs, data]
+      properties:
+        id: { type: string }
+        stage: { type: string }
+        author: { type: string }
+        message: { type: string }
+        stages: { type: array, items: { type: string } }
+        paused: { type: boolean }
+        beganMs: { type: integer }
+        data: { anyOf: [{ $ref: "#/components/schemas/RuleData" }, { type: "null" }] }
+        usesNew: { type: boolean, description: "At a node, whether it uses the new version." }
+    WrittenRule:
+      type: object
+      required: [data]
+      properties:
+        version: { type: integer, description: "The next one by default, and at most 1,024 above the current one." }
+        data: { $ref: "#/components/schemas/RuleData" }
+    WriteResult:
+      description: A dry run has only `dryRun` and `valid`.
+      type: object
+      properties:
+        results: { type: object, additionalProperties: { $ref: "#/components/schemas/RuleResult" } }
+        through: { type: string, description: "`orchestrator`, `override` or `overlay`." }
+        epoch: { type: integer }
+        revision: { type: integer }
+        dryRun: { type: boolean }
+        valid: { type: array, items: { type: string } }
+    RuleResult:
+      type: object
+      required: [state]
+      properties:
+        state: { type: string,
+          description: "`active`, `not_for_this_node`, `rejected`, `retired`, `accepted` or `ended`." }
+        version: { type: integer }
+        overlay: { type: boolean }
+        why: { type: string, description: "Why the node rejects the rule." }
+        warnings: { type: array, items: { type: string } }
+        endedRollout: { type: boolean }
+    Delta:
+      description: If the caller is up to date, it has only `current`.
+      type: object
+      properties:
+        current: { type: boolean }
+        replace: { type: boolean }
+        head: { $ref: "#/components/schemas/SignedHead" }
+        rules: { type: object, additionalProperties: { $ref: "#/components/schemas/DeltaRecord" } }
+    DeltaRecord:
+      type: object
+      required: [version, revision, createdMs, changedMs]
+      properties:
+        version: { type: integer }
+        revision: { type: integer }
+        createdMs: { type: integer }
+        changedMs: { type: integer }
+        retired: { type: boolean }
+        raw: { type: string, description: "The signed bytes." }
+        data: { anyOf: [{ $ref: "#/components/schemas/RuleData" }, { type: "null" }] }
+    NodeStatus:
+      type: object
+      required: [node, region, version, commit, cluster, fingerprint, accepted, active, known, behindMs, stalenessMs,
+        feed, path, orchestrator, orchestrators, provisional, confirmed, trust, alarm, notFollowing, rulesMissing,
+        rules, rejected, overrides, overlays, neighbours, requests, rulesFile, unresolved, draining, drainKept,
+        diskFailing, diskTrouble]
+      properties:
+        node: { type: string }
+        region: { type: string }
+        version: { type: string }
+        commit: { type: [string, "null"] }
+        cluster: { type: [string, "null"] }
+        fingerprint: { type: [string, "null"] }
+        accepted: { anyOf: [{ $ref: "#/components/schemas/LedgerPosition" }, { type: "null" }],
+          description: "What the node has stored." }
+        active: { anyOf: [{ $ref: "#/components/schemas/LedgerPosition" }, { type: "null" }],
+          description: "What it serves with." }
+        known: { anyOf: [{ $ref: "#/components/schemas/LedgerPosition" }, { type: "null" }],
+          description: "A newer position that it has heard of." }
+        behindMs: { type: integer }
+        stalenessMs: { type: [integer, "null"], description: "The time since the last beacon, by any path." }
+        feed: { type: string, description: "The stream is `live`, `lagging` or `lost`." }
+        path: { type: string, description: "How the last revision has arrived." }
+        orchestrator: { type: [string, "null"] }
+        orchestrators: { type: array, items: { $ref: "#/components/schemas/KnownOrchestrator" } }
+        provisional: { type: boolean }
+        confirmed: { type: boolean }
+        trust: { type: string }
+        alarm: { type: string }
+        notFollowing: { type: [string, "null"] }
+        rulesMissing: { type: [string, "null"] }
+        rules: { $ref: "#/components/schemas/RuleCounts" }
+        rejected: { type: array, items: { $ref: "#/components/schemas/Rejected" } }
+        overrides: { type: integer }
+        overlays: { type: integer }
+        neighbours: { type: integer }
+        requests: { type: integer }
+        rulesFile: { type: string }
+        unresolved: { type: object, additionalProperties: { type: string },
+          description: "Why the names of seeds or neighbours have no address." }
+        draining: { type: boolean }
+        drainKept: { type: boolean }
+        diskFailing: { type: boolean }
+        diskTrouble: { type: [string, "null"] }
+    KnownOrchestrator:
+      type: object
+      required: [url, connectMs]
+      properties:
+        url: { type: string }
+        connectMs: { type: [number, "null"] }
+    RuleCounts:
+      type: object
+      required: [active, notHere, rejected]
+      properties:
+        active: { type: integer }
+        notHere: { type: integer }
+        rejected: { type: integer }
+    Draining:
+      type: object
+      required: [draining]
+      properties:
+        draining: { type: boolean }
+        kept: { type: boolean }
+        node: { type: string }
+    PurgeResult:
+      type: object
+      required: [log, number]
+      properties:
+        log: { type: string }
+        number: { type: integer }
+        progress: { $ref: "#/components/schemas/PurgeProgress", description: "Only after `wait`." }
+        warnings: { type: array, items: { type: string } }
+    PurgeProgress:
+      type: object
+      required: [complete, byNeighbours, applied, withoutCache, waiting, absent, waitingNodes, absentNodes]
+      properties:
+        complete: { type: boolean }
+        byNeighbours: { type: boolean }
+        applied: { type: integer }
+        withoutCache: { type: integer }
+        waiting: { type: integer }
+        absent: { type: integer }
+        waitingNodes: { type: array, items: { type: string } }
+        absentNodes: { type: array, items: { type: string } }
+    Purges:
+      type: object
+      required: [purges]
+      properties:
+        purges: { type: array, items: { $ref: "#/components/schemas/PurgeEntry" } }
+    StoredRules:
+      type: object
+      required: [epoch, revision, count, rules, next]
+      properties:
+        epoch: { type: integer }
+        revision: { type: integer }
+        count: { type: integer }
+        rules: { type: object, additionalProperties: { $ref: "#/components/schemas/StoredRule" } }
+        next: { type: [string, "null"] }
+    StoredRule:
+      type: object
+      required: [version, revision, createdMs, changedMs, data]
+      properties:
+        version: { type: integer }
+        revision: { type: integer }
+        createdMs: { type: integer }
+        changedMs: { type: integer }
+        data: { anyOf: [{ $ref: "#/components/schemas/RuleData" }, { type: "null" }] }
+        rollout: { $ref: "#/components/schemas/Rollout" }
+      patternProperties: { _: { deprecated: true, description: The same field in snake case. } }
+    Nodes:
+      type: object
+      required: [epoch, revision, fenced, nodes]
+      properties:
+        epoch: { type: integer }
+        revision: { type: integer }
+        fenced: { type: string, description: "Why the orchestrator takes no writes; usually empty." }
+        nodes: { type: array, items: { $ref: "#/components/schemas/ListedNode" } }
+    ListedNode:
+      description: "`NodeStatus` in fleet.proto describes the fields."
+      type: object
+      required: [node, region, labels, trafficAddresses, peerAddress, url, programVersion, connected, lastSeenMsAgo,
+        behindMs, activeRevision, activeEpoch, overrides, rejected, feed, path, alarm, draining, state, detail, next]
+      properties:
+        node: { type: string }
+        region: { type: string }
+        labels: { type: object, additionalProperties: { type: string } }
+        trafficAddresses: { type: array, items: { type: string } }
+        peerAddress: { type: string,
+          description: "As other nodes name it. It begins with `http://` even if the port needs TLS." }
+        url: { type: [string, "null"],
+          description: "For people and programs. It begins with `https://` in a fleet with certificates." }
+        programVersion: { type: string }
+        connected: { type: boolean }
+        lastSeenMsAgo: { type: [integer, "null"] }
+        behindMs: { type: [integer, "null"] }
+        activeRevision: { type: [integer, "null"] }
+        activeEpoch: { type: [integer, "null"] }
+        overrides: { type: [integer, "null"] }
+        rejected: { type: [integer, "null"] }
+        feed: { type: [string, "null"] }
+        path: { type: [string, "null"] }
+        alarm: { type: [string, "null"] }
+        draining: { type: [boolean, "null"] }
+        state: { type: string }
+        detail: { type: string }
+        next: { type: string }
+      patternProperties: { _: { deprecated: true, description: The same field in snake case. } }
+    Propagation:
+      description: "`GetPropagationResponse` in fleet.proto describes the fields."
+      type: object
+      required: [epoch, revision, connected, reached, rejected, unreached, byStream, byPeer, timed, p50Ms, p99Ms,
+        lastMs, lastNode, waiting, unreachable, rejections]
+      properties:
+        epoch: { type: [integer, "null"] }
+        revision: { type: [integer, "null"] }
+        connected: { type: integer }
+        reached: { type: integer }
+        rejected: { type: integer }
+        unreached: { type: integer }
+        byStream: { type: integer }
+        byPeer: { type: integer }
+        timed: { type: boolean }
+        p50Ms: { type: number }
+        p99Ms: { type: number }
+        lastMs: { type: number }
+        lastNode: { type: string }
+        waiting: { type: array, items: { type: string } }
+        unreachable: { type: array, items: { type: string } }
+        rejections: { type: array, items: { $ref: "#/components/schemas/Rejection" } }
+      patternProperties: { _: { deprecated: true, description: The same field in snake case. } }
+    Rejection:
+      type: object
+      required: [node, rule, why, version]
+      properties:
+        node: { type: string }
+        rule: { type: [string, "null"] }
+        why: { type: [string, "null"] }
+        version: { type: [integer, "null"] }
+    Versions:
+      type: object
+      required: [rule, versions, writable]
+      properties:
+        rule: { type: string }
+        versions: { type: array, items: { $ref: "#/components/schemas/StoredVersion" } }
+        writable: { type: boolean, description: "Whether the caller may write the rule." }
+    StoredVersion:
+      type: object
+      required: [version, revision, at, author, message, kind, data]
+      properties:
+        version: { type: integer }
+        revision: { type: integer }
+        at: { type: integer }
+        author: { type: string }
+        message: { type: string }
+        kind: { type: string,
+          description: "`written`, `retired`, `adopted` or `merged`; for a version that has lost, `conflict`, `orphaned` or `archived`." }
+        data: { anyOf: [{ $ref: "#/components/schemas/RuleData" }, { type: "null" }],
+          description: "Null for a deletion." }
+        rollout: { $ref: "#/components/schemas/Rollout" }
+    Commits:
+      type: object
+      required: [changes, next]
+      properties:
+        changes: { type: array, items: { $ref: "#/components/schemas/Commit" } }
+        next: { type: [integer, "null"] }
+    Committed:
+      type: object
+      required: [version]
+      properties:
+        version: { type: [integer, "null"], description: "Of the first rule that was written." }
+        warnings: { type: array, items: { type: string } }
+    Version:
+      description: Only an orchestrator has the fields after `commit`.
+      type: object
+      required: [version, commit]
+      properties:
+        version: { type: string }
+        commit: { type: [string, "null"] }
+        role: { type: string }
+        cluster: { type: string }
+        name: { type: string }
+        key: { type: string }
+    SeedStatus:
+      type: object
+      required: [epoch, revision, overrides, sealingKeys]
+      properties:
+        epoch: { type: integer }
+        revision: { type: integer }
+        overrides: { type: string, description: "A hash." }
+        sealingKeys: { type: string, description: "A hash." }
+    # The remaining schemas are generated: see src/control/wire/peer/json/schemas.rs.
+    AddressEntry:
+      description: One of the addresses of a target's host name.
+      properties:
+        address:
+          type: string
+        latencyMs:
+          type:
+          - number
+          - "null"
+        state:
+          type: string
+      required:
+      - address
+      - state
+      - latencyMs
+      type: object
+    Address:
+      properties:
+        address:
+          type: string
+        latencyMs:
+          type:
+          - number
+          - "null"
+        state:
+          type: string
+      required:
+      - address
+      - state
+      - latencyMs
+      type: object
+    Arrival:
+      description: How the newest revision has reached a node.
+      properties:
+        afterMs:
+          type:
+          - number
+          - "null"
+        byStream:
+          type: boolean
+      required:
+      - afterMs
+      - byStream
+      type: object
+    Beacon:
+      properties:
+        cluster:
+          $ref: "#/components/schemas/Binary"
+        epoch:
+          minimum: 0
+          type: integer
+        fingerprint:
+          $ref: "#/components/schemas/Binary"
+        floor:
+          minimum: 0
+          type: integer
+        key:
+          $ref: "#/components/schemas/Binary"
+        revision:
+          minimum: 0
+          type: integer
+        signature:
+          $ref: "#/components/schemas/Binary"
+        tick:
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        top:
+          minimum: 0
+          type: integer
+      required:
+      - cluster
+      - epoch
+      - revision
+      - floor
+      - top
+      - fingerprint
+      - key
+      - signature
+      type: object
+    Binary:
+      description: Bytes as base64.
+      type: string
+    Cache:
+      description: What the caches of all nodes hold and answer.
+      properties:
+        bytes:
+          minimum: 0
+          type: integer
+        entries:
+          minimum: 0
+          type: integer
+        hitShare:
+          type:
+          - number
+          - "null"
+        limitBytes:
+          minimum: 0
+          type: integer
+        requestsPerSecond:
+          type: number
+        results:
+          additionalProperties:
+            type: number
+          description: The share of each `CacheResult`.
+          type:
+          - object
+          - "null"
+        rules:
+          items:
+            $ref: "#/components/schemas/CachedRule"
+          type: array
+        staleOnErrorShare:
+          type:
+          - number
+          - "null"
+      required:
+      - requestsPerSecond
+      - rules
+      - bytes
+      - limitBytes
+      - entries
+      type: object
+    CachedRule:
+      description: A rule with a cache.
+      properties:
+        hitShare:
+          type:
+          - number
+          - "null"
+        id:
+          type: string
+        requestsPerSecond:
+          type: number
+        results:
+          additionalProperties:
+            type: number
+          description: The share of each `CacheResult`.
+          type:
+          - object
+          - "null"
+        staleOnErrorShare:
+          type:
+          - number
+          - "null"
+        unstored:
+          anyOf:
+          - $ref: "#/components/schemas/Unstored"
+          - type: "null"
+      required:
+      - id
+      - requestsPerSecond
+      type: object
+    CertificateEntry:
+      description: The certificate of one name.
+      properties:
+        expiresAt:
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        lastError:
+          type:
+          - string
+          - "null"
+        name:
+          type: string
+        nextAttemptAt:
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        node:
+          type:
+          - string
+          - "null"
+        source:
+          type:
+          - string
+          - "null"
+        state:
+          type: string
+      required:
+      - name
+      - state
+      type: object
+    Change:
+      description: A commit, and how far it has come among the connected nodes.
+      properties:
+        afterMs:
+          type:
+          - number
+          - "null"
+        at:
+          minimum: 0
+          type: integer
+        author:
+          type: string
+        message:
+          type: string
+        nodes:
+          minimum: 0
+          type: integer
+        reached:
+          minimum: 0
+          type: integer
+        rejected:
+          minimum: 0
+          type: integer
+        revision:
+          minimum: 0
+          type: integer
+        rules:
+          items:
+            $ref: "#/components/schemas/VersionChange"
+          type: array
+        rulesTotal:
+          minimum: 0
+          type: integer
+      required:
+      - revision
+      - at
+      - author
+      - message
+      - rules
+      - rulesTotal
+      - reached
+      - nodes
+      - rejected
+      type: object
+    Commit:
+      description: A commit.
+      properties:
+        at:
+          minimum: 0
+          type: integer
+        author:
+          type: string
+        message:
+          type: string
+        revision:
+          minimum: 0
+          type: integer
+        rules:
+          items:
+            $ref: "#/components/schemas/VersionChange"
+          type: array
+        rulesTotal:
+          minimum: 0
+          type: integer
+      required:
+      - revision
+      - at
+      - author
+      - message
+      - rules
+      - rulesTotal
+      type: object
+    Digest:
+      description: A digest or a reply with its details.
+      properties:
+        beacon:
+          anyOf:
+          - $ref: "#/components/schemas/Beacon"
+          - type: "null"
+        buckets:
+          anyOf:
+          - $ref: "#/components/schemas/Binary"
+          - type: "null"
+          description: Eight bytes for each bucket of the sender's overrides.
+        cluster:
+          anyOf:
+          - $ref: "#/components/schemas/Binary"
+          - type: "null"
+        from:
+          description: The peer port of the sender, as `http://IP:PORT`.
+          type: string
+        head:
+          anyOf:
+          - $ref: "#/components/schemas/SignedHead"
+          - type: "null"
+        headBeacon:
+          anyOf:
+          - $ref: "#/components/schemas/HeadBeacon"
+          - type: "null"
+          description: Replaces `beacon` if that has the fields and the key of `head`.
+        live:
+          description: Whether the sender's stream brings it every change in time.
+          type:
+          - boolean
+          - "null"
+        marks:
+          $ref: "#/components/schemas/Marks"
+        node:
+          type:
+          - string
+          - "null"
+        orchestrator:
+          type: string
+        overrides:
+          anyOf:
+          - $ref: "#/components/schemas/Summary"
+          - type: "null"
+        purges:
+          type:
+          - string
+          - "null"
+        region:
+          type: string
+        sightings:
+          description: Nodes whose own reports may not reach the orchestrator.
+          items:
+            $ref: "#/components/schemas/Sighting"
+          type:
+          - array
+          - "null"
+        versions:
+          additionalProperties:
+            minimum: 0
+            type: integer
+          description: The versions of up to 1,000 rules, by id.
+          type: object
+      required:
+      - from
+      - versions
+      type: object
+    DigestReply:
+      description: A digest or a reply with its details.
+      properties:
+        beacon:
+          anyOf:
+          - $ref: "#/components/schemas/Beacon"
+          - type: "null"
+        buckets:
+          anyOf:
+          - $ref: "#/components/schemas/Binary"
+          - type: "null"
+          description: Eight bytes for each bucket of the sender's overrides.
+        head:
+          anyOf:
+          - $ref: "#/components/schemas/SignedHead"
+          - type: "null"
+        headBeacon:
+          anyOf:
+          - $ref: "#/components/schemas/HeadBeacon"
+          - type: "null"
+          description: Replaces `beacon` if that has the fields and the key of `head`.
+        live:
+          description: Whether the sender's stream brings it every change in time.
+          type:
+          - boolean
+          - "null"
+        marks:
+          $ref: "#/components/schemas/Marks"
+        newer:
+          additionalProperties:
+            minimum: 0
+            type: integer
+          description: The versions that the sender lacks.
+          type: object
+        orchestrator:
+          type: string
+        overrides:
+          anyOf:
+          - $ref: "#/components/schemas/Summary"
+          - type: "null"
+        purges:
+          type:
+          - string
+          - "null"
+        same:
+          description: Replaces `head`, `overrides` and `purges` if they are those of the digest.
+          type: boolean
+        sightings:
+          description: Nodes whose own reports may not reach the orchestrator.
+          items:
+            $ref: "#/components/schemas/Sighting"
+          type:
+          - array
+          - "null"
+        want:
+          description: The rules that the receiver lacks.
+          items:
+            type: string
+          type: array
+      required:
+      - want
+      - newer
+      type: object
+    Distance:
+      description: The shortest round trip between two regions.
+      properties:
+        from:
+          type: string
+        rttMs:
+          type: number
+        to:
+          type: string
+      required:
+      - from
+      - to
+      - rttMs
+      type: object
+    Drained:
+      additionalProperties: true
+      description: The drain of a region.
+      properties:
+        author:
+          type: string
+        message:
+          type: string
+        since:
+          minimum: 0
+          type: integer
+      required:
+      - since
+      - author
+      - message
+      type: object
+    ExplainedRelay:
+      description: A relay that leads to a target.
+      properties:
+        address:
+          type: string
+        node:
+          type: string
+        state:
+          type: string
+        targetFails:
+          type: boolean
+      required:
+      - node
+      - address
+      - state
+      - targetFails
+      type: object
+    ExplainedTarget:
+      description: A target as one node sees it. JSON has `null` for a number that is not finite.
+      properties:
+        addedBy:
+          type:
+          - string
+          - "null"
+        addresses:
+          items:
+            $ref: "#/components/schemas/AddressEntry"
+          type:
+          - array
+          - "null"
+        behindRelayMs:
+          type:
+          - number
+          - "null"
+        blockedByRelays:
+          type:
+          - boolean
+          - "null"
+        checkFailure:
+          type:
+          - string
+          - "null"
+        costMs:
+          type:
+          - number
+          - "null"
+        errorMs:
+          type:
+          - number
+          - "null"
+        estimateMs:
+          type:
+          - number
+          - "null"
+        handicap:
+          type:
+          - string
+          - "null"
+        inFlight:
+          minimum: 0
+          type: integer
+        leaving:
+          type:
+          - boolean
+          - "null"
+        leftOut:
+          type:
+          - string
+          - "null"
+        level:
+          type:
+          - string
+          - "null"
+        netMs:
+          type:
+          - number
+          - "null"
+        pool:
+          type:
+          - string
+          - "null"
+        price:
+          type:
+          - number
+          - "null"
+        priority:
+          maximum: 255
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        reducedBy:
+          type:
+          - string
+          - "null"
+        region:
+          type: string
+        relayNodes:
+          items:
+            $ref: "#/components/schemas/ExplainedRelay"
+          type:
+          - array
+          - "null"
+        relays:
+          description: The number of relays, for a target that only another region reaches.
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        relaysDisagree:
+          type:
+          - string
+          - "null"
+        set:
+          type:
+          - string
+          - "null"
+        share:
+          type:
+          - number
+          - "null"
+        stall:
+          type:
+          - number
+          - "null"
+        state:
+          type: string
+        step:
+          maximum: 255
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        svcMs:
+          type:
+          - number
+          - "null"
+        url:
+          type: string
+        weight:
+          minimum: 0
+          type: integer
+      required:
+      - url
+      - region
+      - weight
+      - set
+      - share
+      - state
+      - costMs
+      - estimateMs
+      - netMs
+      - svcMs
+      - price
+      - stall
+      - errorMs
+      - inFlight
+      type: object
+    Explanation:
+      description: The whole document.
+      properties:
+        action:
+          type:
+          - string
+          - "null"
+        alternative:
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        location:
+          type:
+          - string
+          - "null"
+        node:
+          description: Only from a node, like `targets`, `places` and `sets_out`.
+          type:
+          - string
+          - "null"
+        notes:
+          items:
+            type: string
+          type: array
+        places:
+          items:
+            $ref: "#/components/schemas/PlaceEntry"
+          type: array
+        poolTargets:
+          items:
+            $ref: "#/components/schemas/PoolTarget"
+          type:
+          - array
+          - "null"
+        protectedBy:
+          items:
+            type: string
+          type: array
+        regions:
+          description: Only from an orchestrator, like `pool_targets`.
+          items:
+            $ref: "#/components/schemas/RegionFlows"
+          type:
+          - array
+          - "null"
+        rejected:
+          items:
+            $ref: "#/components/schemas/OtherRule"
+          type: array
+        relayProblems:
+          items:
+            $ref: "#/components/schemas/RelayProblemEntry"
+          type:
+          - array
+          - "null"
+        rule:
+          type:
+          - string
+          - "null"
+        setsOut:
+          items:
+            type: string
+          type:
+          - array
+          - "null"
+        settings:
+          items:
+            $ref: "#/components/schemas/Setting"
+          type: array
+        sites:
+          items:
+            type: string
+          type: array
+        status:
+          maximum: 65535
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        steps:
+          items:
+            $ref: "#/components/schemas/StepEntry"
+          type: array
+        targets:
+          items:
+            $ref: "#/components/schemas/ExplainedTarget"
+          type:
+          - array
+          - "null"
+        verdict:
+          anyOf:
+          - $ref: "#/components/schemas/VerdictEntry"
+          - type: "null"
+          default: null
+          description: None from a release that sends no steps.
+        version:
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        why:
+          type: string
+      required:
+      - rule
+      - version
+      - why
+      - rejected
+      - sites
+      - protectedBy
+      - settings
+      - steps
+      - verdict
+      - notes
+      type: object
+    Figures:
+      description: The recent requests of the fleet, a region or a rule.
+      properties:
+        abandonedShare:
+          type:
+          - number
+          - "null"
+        failedShare:
+          type:
+          - number
+          - "null"
+        p50Ms:
+          type:
+          - number
+          - "null"
+        p99Ms:
+          type:
+          - number
+          - "null"
+        refusedShare:
+          type:
+          - number
+          - "null"
+        rejectedShare:
+          description: Only for a rule.
+          type:
+          - number
+          - "null"
+        requestsPerSecond:
+          type:
+          - number
+          - "null"
+      type: object
+    FilterEntry:
+      description: A filter, and the rule or site that has it.
+      properties:
+        from:
+          type: string
+        kind:
+          type: string
+        text:
+          type: string
+      required:
+      - kind
+      - from
+      - text
+      type: object
+    Fleet:
+      description: >-
+        The whole document. Only an orchestrator writes `rollouts` and the fields after
+        it.
+      properties:
+        ageMs:
+          minimum: 0
+          type: integer
+        at:
+          minimum: 0
+          type: integer
+        cache:
+          anyOf:
+          - $ref: "#/components/schemas/Cache"
+          - type: "null"
+        certificates:
+          items:
+            $ref: "#/components/schemas/CertificateEntry"
+          type:
+          - array
+          - "null"
+        certificatesTotal:
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        changes:
+          items:
+            $ref: "#/components/schemas/Change"
+          type: array
+        cluster:
+          type: string
+        detached:
+          description: Why the node that serves the document has no orchestrator.
+          type:
+          - string
+          - "null"
+        distances:
+          items:
+            $ref: "#/components/schemas/Distance"
+          type: array
+        flows:
+          items:
+            $ref: "#/components/schemas/Flow"
+          type: array
+        groups:
+          items:
+            $ref: "#/components/schemas/GroupRow"
+          type:
+          - array
+          - "null"
+        healthy:
+          type:
+          - boolean
+          - "null"
+        history:
+          $ref: "#/components/schemas/History"
+        maintenance:
+          description: The hosts that are in maintenance.
+          items:
+            type: string
+          type:
+          - array
+          - "null"
+        nodes:
+          items:
+            $ref: "#/components/schemas/NodeEntry"
+          type: array
+        nodesTotal:
+          minimum: 0
+          type: integer
+        position:
+          $ref: "#/components/schemas/LedgerPosition"
+        problems:
+          items:
+            $ref: "#/components/schemas/ProblemEntry"
+          type: array
+        purges:
+          items:
+            $ref: "#/components/schemas/PurgeEntry"
+          type: array
+        refusals:
+          items:
+            $ref: "#/components/schemas/Refusal"
+          type: array
+        regionFlows:
+          items:
+            $ref: "#/components/schemas/RegionFlow"
+          type: array
+        regions:
+          items:
+            $ref: "#/components/schemas/RegionEntry"
+          type: array
+        relays:
+          items:
+            $ref: "#/components/schemas/RelayEntry"
+          type:
+          - array
+          - "null"
+        relaysTotal:
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        rollouts:
+          items:
+            $ref: "#/components/schemas/RolloutEntry"
+          type:
+          - array
+          - "null"
+        rules:
+          items:
+            $ref: "#/components/schemas/RuleEntry"
+          type: array
+        rulesTotal:
+          minimum: 0
+          type: integer
+        source:
+          $ref: "#/components/schemas/Source"
+        sources:
+          items:
+            $ref: "#/components/schemas/SyncEntry"
+          type:
+          - array
+          - "null"
+        sourcesTotal:
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        targets:
+          items:
+            $ref: "#/components/schemas/TargetEntry"
+          type: array
+        traffic:
+          $ref: "#/components/schemas/Figures"
+        version:
+          minimum: 0
+          type: integer
+        windowMs:
+          minimum: 0
+          type: integer
+      required:
+      - version
+      - cluster
+      - source
+      - at
+      - ageMs
+      - position
+      - windowMs
+      - traffic
+      - healthy
+      - problems
+      - regions
+      - targets
+      - flows
+      - regionFlows
+      - distances
+      - changes
+      - nodes
+      - nodesTotal
+      - rules
+      - rulesTotal
+      - history
+      - refusals
+      - purges
+      type: object
+    FleetList:
+      description: The response to a selection.
+      properties:
+        at:
+          minimum: 0
+          type: integer
+        flows:
+          items:
+            $ref: "#/components/schemas/Flow"
+          type: array
+        nodes:
+          items:
+            $ref: "#/components/schemas/NodeEntry"
+          type: array
+        rules:
+          items:
+            $ref: "#/components/schemas/RuleEntry"
+          type: array
+        targets:
+          description: Those of the matching rules alone.
+          items:
+            $ref: "#/components/schemas/TargetEntry"
+          type: array
+        total:
+          description: How many entries match.
+          minimum: 0
+          type: integer
+      required:
+      - at
+      - total
+      - nodes
+      - rules
+      - targets
+      - flows
+      type: object
+    Flow:
+      description: The requests from one region to one target.
+      properties:
+        failedShare:
+          type: number
+        latencyMs:
+          type:
+          - number
+          - "null"
+        p99Ms:
+          type:
+          - number
+          - "null"
+        region:
+          type: string
+        requestsPerSecond:
+          type: number
+        share:
+          type: number
+        target:
+          minimum: 0
+          type: integer
+      required:
+      - region
+      - target
+      - share
+      - requestsPerSecond
+      - failedShare
+      type: object
+    GroupRow:
+      description: One group of the fleet; `GroupStatus` in `fleet.proto` describes the fields.
+      properties:
+        attention:
+          minimum: 0
+          type: integer
+        lost:
+          minimum: 0
+          type: integer
+        name:
+          type: string
+        nodes:
+          minimum: 0
+          type: integer
+        region:
+          type: string
+        tokenExpiresAt:
+          minimum: 0
+          type:
+          - integer
+          - "null"
+      required:
+      - name
+      - region
+      - nodes
+      - lost
+      - attention
+      type: object
+    HeadBeacon:
+      properties:
+        signature:
+          $ref: "#/components/schemas/Binary"
+        tick:
+          minimum: 0
+          type: integer
+      required:
+      - tick
+      - signature
+      type: object
+    Hedges:
+      description: The late requests of the last minute, by what became of their copy.
+      properties:
+        lost:
+          minimum: 0
+          type: integer
+        withheld:
+          minimum: 0
+          type: integer
+        won:
+          minimum: 0
+          type: integer
+      required:
+      - won
+      - lost
+      - withheld
+      type: object
+    History:
+      description: The last hour, with `null` for each step without reports.
+      properties:
+        byStatus:
+          additionalProperties:
+            items:
+              type:
+              - number
+              - "null"
+            type: array
+          type:
+          - object
+          - "null"
+        end:
+          minimum: 0
+          type: integer
+        failedShare:
+          items:
+            type:
+            - number
+            - "null"
+          type: array
+        hitShare:
+          items:
+            type:
+            - number
+            - "null"
+          type: array
+        nodes:
+          description: The nodes that reported their traffic.
+          items:
+            minimum: 0
+            type:
+            - integer
+            - "null"
+          type: array
+        p50Ms:
+          items:
+            type:
+            - number
+            - "null"
+          type: array
+        p99Ms:
+          items:
+            type:
+            - number
+            - "null"
+          type: array
+        refusedShare:
+          items:
+            type:
+            - number
+            - "null"
+          type:
+          - array
+          - "null"
+        requestsPerSecond:
+          items:
+            type:
+            - number
+            - "null"
+          type: array
+        stepMs:
+          minimum: 0
+          type: integer
+      required:
+      - stepMs
+      - end
+      - requestsPerSecond
+      - failedShare
+      - p50Ms
+      - p99Ms
+      - hitShare
+      - nodes
+      type: object
+    Label:
+      description: A remark on a rule. Its `kind` decides which other fields it has.
+      properties:
+        actual:
+          type:
+          - number
+          - "null"
+        by:
+          description: "For `never_matches`: the rule that takes the requests."
+          type:
+          - string
+          - "null"
+        kind:
+          type: string
+        target:
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        text:
+          type:
+          - string
+          - "null"
+        wanted:
+          description: "For `canary`: the share that the smallest set should have."
+          type:
+          - number
+          - "null"
+        warns:
+          type:
+          - boolean
+          - "null"
+      required:
+      - kind
+      type: object
+    Latency:
+      properties:
+        addresses:
+          description: The addresses of the target's name, if they differ. Peers do not read them.
+          items:
+            $ref: "#/components/schemas/Address"
+          readOnly: true
+          type: array
+        ageMs:
+          description: The time since the last sample. Readers discount the figures by it.
+          minimum: 0
+          type: integer
+        confidence:
+          description: From 0 to 1.
+          type:
+          - number
+          - "null"
+        err:
+          description: The share of recent requests that failed.
+          type:
+          - number
+          - "null"
+        handicap:
+          description: What is wrong with the target. Peers do not read it.
+          readOnly: true
+          type:
+          - string
+          - "null"
+        latencyMs:
+          description: The expected time of a response.
+          type:
+          - number
+          - "null"
+        netMs:
+          description: The part of that which is the network round trip.
+          type:
+          - number
+          - "null"
+        samples:
+          minimum: 0
+          type: integer
+        source:
+          description: Such as `measured`, `peer` or `default`.
+          type: string
+        svcMs:
+          description: The part which the target itself takes.
+          type:
+          - number
+          - "null"
+      required:
+      - latencyMs
+      - netMs
+      - svcMs
+      - err
+      - confidence
+      - samples
+      - ageMs
+      - source
+      type: object
+    LatencyEntry:
+      description: The latency from a node to one target.
+      properties:
+        ageMs:
+          minimum: 0
+          type: integer
+        handicap:
+          type: string
+        latencyMs:
+          type: number
+        source:
+          type: string
+        url:
+          type: string
+      required:
+      - url
+      - latencyMs
+      - ageMs
+      - source
+      - handicap
+      type: object
+    LatencyInfo:
+      properties:
+        places:
+          additionalProperties:
+            items:
+              $ref: "#/components/schemas/PlaceEntry"
+            type: array
+          description: By rule, for up to 100 that have chosen between several places lately.
+          readOnly: true
+          type:
+          - object
+          - "null"
+        targets:
+          additionalProperties:
+            $ref: "#/components/schemas/Latency"
+          description: By the URL of the target.
+          type: object
+      required:
+      - targets
+      type: object
+    LedgerPosition:
+      description: The position of the rules that a document describes.
+      properties:
+        epoch:
+          minimum: 0
+          type: integer
+        revision:
+          minimum: 0
+          type: integer
+      required:
+      - epoch
+      - revision
+      type: object
+    Links:
+      description: The neighbours and targets of a node, as it reported them at the time `at`.
+      properties:
+        at:
+          minimum: 0
+          type: integer
+        moreTargets:
+          type: boolean
+        neighbours:
+          items:
+            $ref: "#/components/schemas/NeighbourEntry"
+          type: array
+        targets:
+          items:
+            $ref: "#/components/schemas/LatencyEntry"
+          type: array
+      required:
+      - at
+      - neighbours
+      - targets
+      - moreTargets
+      type: object
+    Mark:
+      description: The name of one override.
+      properties:
+        id:
+          type: string
+        node:
+          type: string
+        version:
+          minimum: 0
+          type: integer
+      required:
+      - id
+      - version
+      - node
+      type: object
+    Marks:
+      items:
+        $ref: "#/components/schemas/Mark"
+      type: array
+    Neighbour:
+      properties:
+        address:
+          description: >-
+            The peer port, as other nodes name it. It begins with `http://` even if the
+            port needs TLS.
+          type: string
+        kind:
+          description: "`near`, `far`, `inbound` or `fixed`."
+          type:
+          - string
+          - "null"
+        node:
+          description: Its name, once it has answered.
+          type:
+          - string
+          - "null"
+        region:
+          type: string
+        rttMs:
+          description: The smoothed round trip, once it is measured.
+          type:
+          - number
+          - "null"
+        since:
+          description: When it became a neighbour.
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        url:
+          description: >-
+            The URL for people and programs. It begins with `https://` in a fleet with
+            certificates.
+          type:
+          - string
+          - "null"
+      required:
+      - address
+      - region
+      type: object
+    NeighbourEntry:
+      description: One neighbour of a node.
+      properties:
+        condition:
+          type:
+          - string
+          - "null"
+        kind:
+          type: string
+        name:
+          type: string
+        region:
+          type:
+          - string
+          - "null"
+        rttMs:
+          type:
+          - number
+          - "null"
+      required:
+      - name
+      - kind
+      - rttMs
+      - region
+      - condition
+      type: object
+    NodeEntry:
+      description: One node.
+      properties:
+        arrival:
+          anyOf:
+          - $ref: "#/components/schemas/Arrival"
+          - type: "null"
+        condition:
+          description: "`fed` if neighbours make up for its stream, `lost` for a missing node of a group, else `state`."
+          type: string
+        confirmed:
+          type:
+          - boolean
+          - "null"
+        detail:
+          type: string
+        draining:
+          type: boolean
+        failedShare:
+          type:
+          - number
+          - "null"
+        fedBy:
+          type:
+          - string
+          - "null"
+        feed:
+          type:
+          - string
+          - "null"
+        group:
+          type:
+          - string
+          - "null"
+        lastMessageAt:
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        links:
+          anyOf:
+          - $ref: "#/components/schemas/Links"
+          - type: "null"
+          description: Only if this node alone was asked for.
+        name:
+          type: string
+        neighbours:
+          description: Only in small regions, whose nodes the dashboard draws one by one.
+          items:
+            type: string
+          type:
+          - array
+          - "null"
+        next:
+          type: string
+        p99Ms:
+          type:
+          - number
+          - "null"
+        programVersion:
+          type: string
+        region:
+          type: string
+        relayAddress:
+          type:
+          - string
+          - "null"
+        requestsPerSecond:
+          type:
+          - number
+          - "null"
+        revision:
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        state:
+          type: string
+      required:
+      - name
+      - region
+      - state
+      - draining
+      - detail
+      - next
+      - revision
+      - programVersion
+      - lastMessageAt
+      - condition
+      type: object
+    NotReady:
+      description: The nodes of a region that are not ready, and the most important cause.
+      properties:
+        cause:
+          type: string
+        nodes:
+          minimum: 0
+          type: integer
+      required:
+      - nodes
+      - cause
+      type: object
+    OtherRule:
+      description: A rule that does not take the request.
+      properties:
+        rule:
+          type: string
+        why:
+          type: string
+      required:
+      - rule
+      - why
+      type: object
+    PlaceEntry:
+      description: A place as one node sees it, for a rule that chooses by latency.
+      properties:
+        costMs:
+          type: number
+        name:
+          description: The region, or else the first target.
+          type: string
+        netIsDefault:
+          type: boolean
+        netMs:
+          type: number
+        openRequests:
+          minimum: 0
+          type: integer
+        set:
+          type:
+          - string
+          - "null"
+        share:
+          type: number
+        svcIsDefault:
+          type: boolean
+        svcMs:
+          type: number
+        targets:
+          items:
+            type: string
+          type: array
+        text:
+          description: The numbers in words, such as "takes 205 + 25 ms".
+          type: string
+      required:
+      - name
+      - set
+      - targets
+      - share
+      - costMs
+      - svcMs
+      - netMs
+      - openRequests
+      - svcIsDefault
+      - netIsDefault
+      - text
+      type: object
+    PoolEntry:
+      description: The targets that a rule adds to a pool, or has from it.
+      properties:
+        name:
+          type: string
+        sources:
+          items:
+            $ref: "#/components/schemas/PoolSource"
+          type:
+          - array
+          - "null"
+        targetsTotal:
+          minimum: 0
+          type: integer
+      required:
+      - name
+      - targetsTotal
+      type: object
+    PoolSource:
+      description: The targets that one rule has added to a pool.
+      properties:
+        rule:
+          type: string
+        targetsTotal:
+          minimum: 0
+          type: integer
+        urls:
+          items:
+            type: string
+          type: array
+      required:
+      - rule
+      - urls
+      - targetsTotal
+      type: object
+    PoolTarget:
+      description: A target of a pool, and the rule that added it.
+      properties:
+        addedBy:
+          type: string
+        pool:
+          type: string
+        region:
+          type: string
+        url:
+          type: string
+      required:
+      - url
+      - region
+      - pool
+      - addedBy
+      type: object
+    Problem:
+      additionalProperties: true
+      description: A problem document, to be written, or read from a response.
+      properties:
+        code:
+          type: string
+        detail:
+          type: string
+        errors:
+          items:
+            $ref: "#/components/schemas/ProblemError"
+          type: array
+        status:
+          maximum: 65535
+          minimum: 0
+          type: integer
+        title:
+          type: string
+        type:
+          type: string
+      required:
+      - type
+      - title
+      - status
+      - code
+      type: object
+    ProblemEntry:
+      description: Something that needs attention.
+      properties:
+        command:
+          type:
+          - string
+          - "null"
+        kind:
+          type:
+          - string
+          - "null"
+        next:
+          type:
+          - string
+          - "null"
+        node:
+          type:
+          - string
+          - "null"
+        region:
+          type:
+          - string
+          - "null"
+        revision:
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        rule:
+          type:
+          - string
+          - "null"
+        severity:
+          type: string
+        since:
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        target:
+          type:
+          - string
+          - "null"
+        text:
+          type: string
+      required:
+      - severity
+      - kind
+      - text
+      - next
+      type: object
+    ProblemError:
+      description: One of several things that are wrong.
+      properties:
+        code:
+          description: A stable word for it.
+          type: string
+        detail:
+          description: A sentence for people.
+          type: string
+        hint:
+          description: What may help.
+          type:
+          - string
+          - "null"
+        pointer:
+          description: "Where it is: a JSON pointer into what was sent; empty for the whole."
+          type: string
+      required:
+      - pointer
+      - code
+      - detail
+      type: object
+    PurgeEntry:
+      description: A recent purge in `GET /v1/purges` and in the fleet document.
+      properties:
+        at:
+          minimum: 0
+          type: integer
+        author:
+          type: string
+        hosts:
+          items:
+            type: string
+          type: array
+        kind:
+          type: string
+        log:
+          type: string
+        node:
+          type: string
+        number:
+          minimum: 0
+          type: integer
+        rulePrefixes:
+          items:
+            type: string
+          type: array
+        soft:
+          type: boolean
+        value:
+          type: string
+      required:
+      - at
+      - hosts
+      - kind
+      - value
+      - soft
+      - author
+      - rulePrefixes
+      - node
+      - log
+      - number
+      type: object
+    PurgeRequest:
+      additionalProperties: false
+      description: >-
+        A request as it was written. `PurgeRequest` in `purge.proto` describes the
+        fields.
+      properties:
+        all:
+          type: boolean
+        author:
+          type: string
+        hosts:
+          items:
+            type: string
+          type: array
+        prefixes:
+          items:
+            type: string
+          type: array
+        soft:
+          type: boolean
+        tags:
+          items:
+            type: string
+          type: array
+        timeoutMs:
+          minimum: 0
+          type: integer
+        urls:
+          items:
+            type: string
+          type: array
+        wait:
+          type: boolean
+      type: object
+    RedirectEntry:
+      description: Where a redirect leads.
+      properties:
+        status:
+          maximum: 65535
+          minimum: 0
+          type: integer
+        to:
+          type: string
+      required:
+      - status
+      - to
+      type: object
+    Refusal:
+      description: A cause of refusals, with the rule or site that decided.
+      properties:
+        cause:
+          type: string
+        requestsPerSecond:
+          type: number
+        rule:
+          type:
+          - string
+          - "null"
+      required:
+      - cause
+      - requestsPerSecond
+      type: object
+    RegionEntry:
+      description: The nodes of one region together.
+      properties:
+        abandonedShare:
+          type:
+          - number
+          - "null"
+        attention:
+          minimum: 0
+          type: integer
+        conditions:
+          additionalProperties:
+            minimum: 0
+            type: integer
+          description: How many nodes have each `condition`.
+          type: object
+        current:
+          description: How many nodes are known to use the newest revision.
+          minimum: 0
+          type: integer
+        drained:
+          anyOf:
+          - $ref: "#/components/schemas/Drained"
+          - type: "null"
+        failedShare:
+          type:
+          - number
+          - "null"
+        links:
+          additionalProperties:
+            minimum: 0
+            type: integer
+          description: How many neighbours its nodes have in each region.
+          type: object
+        name:
+          type: string
+        nodes:
+          minimum: 0
+          type: integer
+        notReady:
+          anyOf:
+          - $ref: "#/components/schemas/NotReady"
+          - type: "null"
+        p50Ms:
+          type:
+          - number
+          - "null"
+        p99Ms:
+          type:
+          - number
+          - "null"
+        refusedShare:
+          type:
+          - number
+          - "null"
+        rejectedShare:
+          description: Only for a rule.
+          type:
+          - number
+          - "null"
+        requestsPerSecond:
+          type:
+          - number
+          - "null"
+      required:
+      - name
+      - nodes
+      - attention
+      - conditions
+      - current
+      - links
+      type: object
+    RegionFlow:
+      description: The requests from the nodes of one region to all targets of one region.
+      properties:
+        failedShare:
+          type: number
+        from:
+          type: string
+        requestsPerSecond:
+          type: number
+        to:
+          type: string
+      required:
+      - from
+      - to
+      - requestsPerSecond
+      - failedShare
+      type: object
+    RegionFlows:
+      description: Where the nodes of one region have sent the last requests of the rule.
+      properties:
+        region:
+          type: string
+        targets:
+          items:
+            $ref: "#/components/schemas/TargetShare"
+          type: array
+      required:
+      - region
+      - targets
+      type: object
+    Rejected:
+      properties:
+        id:
+          type: string
+        version:
+          minimum: 0
+          type: integer
+        why:
+          type: string
+      required:
+      - id
+      - version
+      - why
+      type: object
+    Relay:
+      properties:
+        address:
+          type: string
+        node:
+          type: string
+        region:
+          type: string
+      required:
+      - region
+      - node
+      - address
+      type: object
+    RelayEntry:
+      description: A node that forwards requests of other regions.
+      properties:
+        address:
+          type: string
+        detail:
+          type: string
+        node:
+          type: string
+        region:
+          type: string
+        state:
+          type: string
+      required:
+      - node
+      - region
+      - address
+      - state
+      - detail
+      type: object
+    RelayProblemEntry:
+      description: A problem with the relays of a region in which the rule has targets.
+      properties:
+        next:
+          type: string
+        region:
+          type:
+          - string
+          - "null"
+        text:
+          type: string
+      required:
+      - region
+      - text
+      - next
+      type: object
+    RolloutEntry:
+      description: A rollout under way.
+      properties:
+        author:
+          type: string
+        began:
+          minimum: 0
+          type: integer
+        detail:
+          type: string
+        id:
+          type: string
+        nodes:
+          minimum: 0
+          type: integer
+        nodesNew:
+          minimum: 0
+          type: integer
+        rules:
+          items:
+            type: string
+          type: array
+        rulesTotal:
+          minimum: 0
+          type: integer
+        stage:
+          type:
+          - string
+          - "null"
+        stageNumber:
+          minimum: 0
+          type: integer
+        stages:
+          minimum: 0
+          type: integer
+        state:
+          type: string
+        unclear:
+          type: boolean
+      required:
+      - id
+      - rules
+      - rulesTotal
+      - state
+      - stage
+      - stageNumber
+      - stages
+      - nodesNew
+      - nodes
+      - detail
+      - unclear
+      - began
+      - author
+      type: object
+    RuleAccess:
+      additionalProperties: false
+      anyOf:
+      - required:
+        - allow
+      - required:
+        - deny
+      description: "Which requests are let in: none that `deny` matches, and where there is an `allow`, only those that it matches."
+      properties:
+        allow:
+          description: Only requests that match one of these alternatives are let in; none means all.
+          items:
+            allOf:
+            - $ref: "#/components/schemas/RuleAlternative"
+          type: array
+        close:
+          description: >-
+            Closes the connection without a response; over HTTP/2 and HTTP/3 only the
+            stream.
+          type: boolean
+        deny:
+          description: >-
+            Requests that match one of these alternatives are refused, also if `allow`
+            matches them.
+          items:
+            allOf:
+            - $ref: "#/components/schemas/RuleAlternative"
+          type: array
+        status:
+          description: The status of a refusal, from 400 to 599; absent means 403.
+          maximum: 599
+          minimum: 400
+          type: integer
+      type: object
+    RuleActiveHealth:
+      additionalProperties: false
+      description: Probes sent to every target. Exactly one of path, grpc and tcp.
+      oneOf:
+      - required:
+        - path
+      - required:
+        - grpc
+      - required:
+        - tcp
+      properties:
+        grpc:
+          allOf:
+          - $ref: "#/components/schemas/RuleGrpcHealth"
+          description: grpc.health.v1 has to say that it is serving.
+        host:
+          description: The Host that is asked for; absent means what requests of the rule have.
+          type: string
+        interval:
+          description: The time between two checks; "10s" by default.
+          pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
+          type: string
+        path:
+          description: A GET that has to be answered with one of the statuses.
+          pattern: ^/
+          type: string
+        port:
+          description: The port that is checked; absent means that of the target.
+          maximum: 65535
+          minimum: 1
+          type: integer
+        scheme:
+          anyOf:
+          - enum:
+            - http
+            - https
+          - pattern: ^([Hh][Tt][Tt][Pp]|[Hh][Tt][Tt][Pp][Ss])$
+          description: "\"http\" or \"https\"; absent means that the check uses TLS if the target does."
+          type: string
+        statuses:
+          description: >-
+            The statuses that pass a check with path, or their classes; absent means 2xx
+            and 3xx.
+          items:
+            maximum: 599
+            minimum: 200
+            pattern: ^[2-5]([0-9][0-9]|xx)$
+            type:
+            - string
+            - integer
+          minItems: 1
+          type: array
+        tcp:
+          const: true
+          description: A connection has to be accepted; can only be true.
+          type: boolean
+        timeout:
+          description: The time limit of one check, at most the interval; "2s" by default.
+          pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
+          type: string
+      type: object
+    RuleAlternative:
+      additionalProperties: false
+      description: "One way to match: all conditions that are given must hold."
+      properties:
+        clientAddress:
+          description: >-
+            Networks and single addresses; the address of the client is in one of them. An
+            empty list is refused.
+          items:
+            type: string
+          minItems: 1
+          type: array
+        headerText:
+          description: Conditions on the text of headers. Any value of a repeated header is enough.
+          items:
+            allOf:
+            - $ref: "#/components/schemas/RuleTextMatch"
+          type: array
+        headers:
+          additionalProperties:
+            type: string
+          description: >-
+            Header names, in any case, with their exact values. The first value of a
+            repeated header is compared.
+          type: object
+        hostRegex:
+          description: A regular expression for the whole host, without its port.
+          type: string
+        methods:
+          description: Methods in upper case; none means any. GET does not include HEAD.
+          items:
+            type: string
+          type: array
+        not:
+          description: Alternatives of which none may match.
+          items:
+            allOf:
+            - $ref: "#/components/schemas/RuleCondition"
+          type: array
+        path:
+          allOf:
+          - $ref: "#/components/schemas/RulePathMatch"
+          description: A condition on the path; absent means any path.
+        query:
+          additionalProperties:
+            type: string
+          description: Query parameters with their exact values, percent-encoded as clients send them.
+          type: object
+        queryText:
+          description: >-
+            Conditions on the decoded text of query parameters. Any value of a repeated
+            parameter is enough.
+          items:
+            allOf:
+            - $ref: "#/components/schemas/RuleTextMatch"
+          type: array
+        scheme:
+          anyOf:
+          - enum:
+            - http
+            - https
+          - pattern: ^([Hh][Tt][Tt][Pp]|[Hh][Tt][Tt][Pp][Ss])$
+          description: "\"http\" or \"https\": how the client reached the fleet; absent means either."
+          type: string
+      type: object
+    RuleBalance:
+      additionalProperties: false
+      description: How a target is chosen.
+      properties:
+        hash:
+          allOf:
+          - $ref: "#/components/schemas/RuleHashKey"
+          description: The key of the policy "hash", which requires it.
+        policy:
+          description: "\"latency\" (default), \"least_requests\", \"round_robin\", \"first\" or \"hash\"."
+          enum:
+          - latency
+          - least_requests
+          - round_robin
+          - first
+          - hash
+          type: string
+        regions:
+          description: >-
+            The regions whose targets a node uses. The first entry for the node's region
+            applies; absent means that all regions are alike.
+          items:
+            allOf:
+            - $ref: "#/components/schemas/RuleRegionPreference"
+          type: array
+        spillBelow:
+          description: >-
+            If less than this share of a level's weight is available, the next level is
+            used beside it; absent means only when no target is left.
+          pattern: ^[0-9]{1,3}(\.[0-9]{1,2})?%$
+          type: string
+        sticky:
+          allOf:
+          - $ref: "#/components/schemas/RuleSticky"
+          description: >-
+            Keeps each visitor on one target, with a cookie that the proxy sets. Not with
+            the policy "hash".
+      type: object
+    RuleBasicAuth:
+      additionalProperties: false
+      anyOf:
+      - required:
+        - users
+      - required:
+        - usersFile
+      description: Basic authentication (RFC 7617); it needs users, usersFile or both.
+      properties:
+        forward:
+          description: Whether the target gets `Authorization`, too.
+          type: boolean
+        realm:
+          description: Shown by browsers; absent means "Restricted".
+          type: string
+        userHeader:
+          description: The header in which the target receives the name of the user.
+          type: string
+        users:
+          description: "Lines of htpasswd: a name, a colon and a hash of bcrypt, apr1 or SHA crypt. `tradewind password NAME` makes one. A token that may not write the rule reads \"…\" in place of the hash."
+          items:
+            type: string
+          type: array
+        usersFile:
+          description: A file with lines of htpasswd in the directory `logins` of each node's --data.
+          type: string
+      type: object
+    RuleBuffering:
+      additionalProperties: false
+      description: >-
+        How much of messages is received before it is needed, so that slow clients do
+        not occupy targets.
+      properties:
+        request:
+          description: >-
+            Request bodies up to this size are received before a target is chosen; absent
+            means "64KiB" where the length is known.
+          pattern: ^[0-9]+(B|KiB|MiB|GiB|TiB)$
+          type: string
+        response:
+          description: So much of a response is received ahead of its client; absent means nothing.
+          pattern: ^[0-9]+(B|KiB|MiB|GiB|TiB)$
+          type: string
+      type: object
+    RuleCache:
+      additionalProperties: false
+      description: A shared cache of responses (RFC 9111).
+      properties:
+        errorTtl:
+          description: >-
+            The longest time for which errors other than 404 and 410 are kept; absent means
+            "5s".
+          pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
+          type: string
+        ignoreQuery:
+          description: >-
+            Query parameters that are removed from the key and from the request to the
+            target. A name may end with "*".
+          items:
+            type: string
+          type: array
+        "off":
+          description: Turns off the cache of a site for these requests.
+          type: boolean
+        parent:
+          description: "Where a miss goes: \"auto\" (default) to a node near the target, \"none\" to the target, or the name of a region to a node of that region."
+          type: string
+        purgeFrom:
+          description: >-
+            The networks of the clients whose PURGE requests purge the caches of all nodes.
+            Other clients get 403; absent means that PURGE is forwarded to the target.
+          items:
+            type: string
+          type: array
+        sessionCookies:
+          description: >-
+            The cookies that make a response personal; "*" in a name stands for any text. A
+            request with one of them bypasses the cache, and other cacheable requests lose
+            their cookies. [none] means that no cookie matters; absent means that all cookies
+            are forwarded and count as credentials.
+          items:
+            type: string
+          minItems: 1
+          type: array
+        staleIfError:
+          description: >-
+            How long a stale response is used while all targets fail, unless it has
+            stale-if-error; absent means "1h".
+          pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
+          type: string
+        staleWhileRevalidate:
+          description: >-
+            How long a stale response is used while it is revalidated, unless it has
+            stale-while-revalidate.
+          pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
+          type: string
+        ttl:
+          description: >-
+            The lifetime of responses with the status 200, 301 or 308 that state none. It
+            applies only to requests without credentials; absent means that such responses are
+            not stored.
+          pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
+          type: string
+      type: object
+    RuleCompression:
+      additionalProperties: false
+      description: Compresses responses for clients that accept it.
+      properties:
+        codings:
+          description: "\"zstd\", \"br\" and \"gzip\"; none means all three. If the client has no preference, the first one is used."
+          items:
+            enum:
+            - zstd
+            - br
+            - gzip
+            type: string
+          type: array
+        minSize:
+          description: >-
+            Smaller responses are not compressed, if their length is known; absent means
+            "1KiB".
+          pattern: ^[0-9]+(B|KiB|MiB|GiB|TiB)$
+          type: string
+        types:
+          description: >-
+            Media types such as "text/css" or "text/*"; none means text, JSON, XML,
+            JavaScript, SVG, fonts and WebAssembly.
+          items:
+            type: string
+          type: array
+      type: object
+    RuleCondition:
+      additionalProperties: false
+      description: "An alternative inside `not`: the same without another `not`."
+      properties:
+        clientAddress:
+          description: Networks and single addresses; the address of the client is in one of them.
+          items:
+            type: string
+          minItems: 1
+          type: array
+        headerText:
+          description: Conditions on the text of headers. Any value of a repeated header is enough.
+          items:
+            allOf:
+            - $ref: "#/components/schemas/RuleTextMatch"
+          type: array
+        headers:
+          additionalProperties:
+            type: string
+          description: >-
+            Header names, in any case, with their exact values. The first value of a
+            repeated header is compared.
+          type: object
+        hostRegex:
+          description: A regular expression for the whole host, without its port.
+          type: string
+        methods:
+          description: Methods in upper case; none means any. GET does not include HEAD.
+          items:
+            type: string
+          type: array
+        path:
+          allOf:
+          - $ref: "#/components/schemas/RulePathMatch"
+          description: A condition on the path; absent means any path.
+        query:
+          additionalProperties:
+            type: string
+          description: Query parameters with their exact values, percent-encoded as clients send them.
+          type: object
+        queryText:
+          description: >-
+            Conditions on the decoded text of query parameters. Any value of a repeated
+            parameter is enough.
+          items:
+            allOf:
+            - $ref: "#/components/schemas/RuleTextMatch"
+          type: array
+        scheme:
+          anyOf:
+          - enum:
+            - http
+            - https
+          - pattern: ^([Hh][Tt][Tt][Pp]|[Hh][Tt][Tt][Pp][Ss])$
+          description: "\"http\" or \"https\": how the client reached the fleet; absent means either."
+          type: string
+      type: object
+    RuleCors:
+      additionalProperties: false
+      description: Cross-origin resource sharing, as the Fetch standard has it.
+      properties:
+        credentials:
+          description: >-
+            Lets browsers send cookies and `Authorization`, too. Not together with the
+            origin "*".
+          type: boolean
+        exposedHeaders:
+          description: >-
+            Headers of responses that pages may read besides the usual ones; none means
+            those that the target exposes.
+          items:
+            type: string
+          type: array
+        headers:
+          description: Request headers that a preflight allows; none means those that it asks for.
+          items:
+            type: string
+          type: array
+        maxAge:
+          description: How long browsers may keep the response to a preflight.
+          pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
+          type: string
+        methods:
+          description: Methods that a preflight allows; none means the one that it asks for.
+          items:
+            type: string
+          type: array
+        origins:
+          description: "\"*\", \"https://shop.example\" or \"https://*.shop.example\" (one or more labels). Apps and browser extensions have schemes of their own, such as \"capacitor://localhost\"."
+          items:
+            type: string
+          minItems: 1
+          type: array
+      required:
+      - origins
+      type: object
+    RuleDrain:
+      additionalProperties: false
+      description: >-
+        The drain of a region. The id of the rule is "tradewind.drain." followed by the
+        region.
+      properties:
+        message:
+          description: The reason, which `tradewind status` and the dashboard show.
+          type: string
+        region:
+          description: The region, as its nodes have it in --region.
+          type: string
+      required:
+      - region
+      type: object
+    RuleEntry:
+      description: One rule or site.
+      properties:
+        abandonedShare:
+          type:
+          - number
+          - "null"
+        action:
+          type: string
+        failedShare:
+          type:
+          - number
+          - "null"
+        filters:
+          description: >-
+            All filters in the order in which requests pass them, if this rule alone was
+            asked for.
+          items:
+            $ref: "#/components/schemas/FilterEntry"
+          type:
+          - array
+          - "null"
+        hedges:
+          anyOf:
+          - $ref: "#/components/schemas/Hedges"
+          - type: "null"
+        home:
+          type:
+          - string
+          - "null"
+        hosts:
+          items:
+            type: string
+          type: array
+        id:
+          type: string
+        labels:
+          items:
+            $ref: "#/components/schemas/Label"
+          type: array
+        p50Ms:
+          type:
+          - number
+          - "null"
+        p99Ms:
+          type:
+          - number
+          - "null"
+        paths:
+          items:
+            type: string
+          type: array
+        pool:
+          anyOf:
+          - $ref: "#/components/schemas/PoolEntry"
+          - type: "null"
+          description: The pool that the rule adds to.
+        pools:
+          description: The pools that the rule uses.
+          items:
+            $ref: "#/components/schemas/PoolEntry"
+          type:
+          - array
+          - "null"
+        protection:
+          items:
+            $ref: "#/components/schemas/FilterEntry"
+          type: array
+        redirect:
+          anyOf:
+          - $ref: "#/components/schemas/RedirectEntry"
+          - type: "null"
+        refusedShare:
+          type:
+          - number
+          - "null"
+        rejectedShare:
+          description: Only for a rule.
+          type:
+          - number
+          - "null"
+        requestsPerSecond:
+          type:
+          - number
+          - "null"
+        rulesAffected:
+          description: Only for a site.
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        sites:
+          items:
+            type: string
+          type: array
+        targets:
+          items:
+            minimum: 0
+            type: integer
+          type: array
+        tls:
+          anyOf:
+          - $ref: "#/components/schemas/Tls"
+          - type: "null"
+        version:
+          minimum: 0
+          type: integer
+      required:
+      - id
+      - version
+      - hosts
+      - paths
+      - action
+      - targets
+      - labels
+      - sites
+      - protection
+      type: object
+    RuleErrorPage:
+      additionalProperties: false
+      description: A page for some statuses.
+      oneOf:
+      - required:
+        - html
+      - required:
+        - file
+      properties:
+        file:
+          description: "In place of html: a file with the page. Its path begins at the folder of the rules."
+          type: string
+        html:
+          description: >-
+            The page. {status}, {reason}, {detail} and {requestId} are filled in; any other
+            brace stands for itself. It may be empty.
+          type: string
+        replaceTargets:
+          description: Also replaces the errors that targets respond with.
+          type: boolean
+        statuses:
+          description: Statuses from 400 to 599, "4xx" or "5xx".
+          items:
+            anyOf:
+            - enum:
+              - 4xx
+              - 5xx
+            - pattern: ^[45][0-9][0-9]$
+              type: string
+            - maximum: 599
+              minimum: 400
+              type: integer
+            type:
+            - string
+            - integer
+          minItems: 1
+          type: array
+      required:
+      - statuses
+      type: object
+    RuleErrors:
+      additionalProperties: false
+      description: Own pages in place of errors.
+      properties:
+        pages:
+          description: The first page that names the status is used.
+          items:
+            allOf:
+            - $ref: "#/components/schemas/RuleErrorPage"
+          minItems: 1
+          type: array
+      required:
+      - pages
+      type: object
+    RuleFilter:
+      additionalProperties: false
+      description: "One filter: exactly one field besides `when`."
+      oneOf:
+      - required:
+        - access
+      - required:
+        - redirect
+      - required:
+        - cors
+      - required:
+        - rateLimit
+      - required:
+        - basicAuth
+      - required:
+        - forwardAuth
+      - required:
+        - jwt
+      - required:
+        - rewrite
+      - required:
+        - requestHeaders
+      - required:
+        - cache
+      - required:
+        - targetTls
+      - required:
+        - responseHeaders
+      - required:
+        - errors
+      - required:
+        - compression
+      properties:
+        access:
+          allOf:
+          - $ref: "#/components/schemas/RuleAccess"
+          description: Allows or denies requests, for example by the address of the client.
+        basicAuth:
+          allOf:
+          - $ref: "#/components/schemas/RuleBasicAuth"
+          description: "Basic authentication: asks for a name and a password."
+        cache:
+          allOf:
+          - $ref: "#/components/schemas/RuleCache"
+          description: >-
+            Stores responses that may be shared, and answers later requests with them; {}
+            is enough.
+        compression:
+          allOf:
+          - $ref: "#/components/schemas/RuleCompression"
+          description: Compresses responses for clients that accept it; {} is enough.
+        cors:
+          allOf:
+          - $ref: "#/components/schemas/RuleCors"
+          description: "Cross-origin resource sharing: lets pages of other origins use the responses."
+        errors:
+          allOf:
+          - $ref: "#/components/schemas/RuleErrors"
+          description: Shows your own pages in place of errors.
+        forwardAuth:
+          allOf:
+          - $ref: "#/components/schemas/RuleForwardAuth"
+          description: "Forward authentication: an auth service decides about each request."
+        jwt:
+          allOf:
+          - $ref: "#/components/schemas/RuleJwt"
+          description: "Requires a signed token (JWT) in `Authorization: Bearer`."
+        rateLimit:
+          allOf:
+          - $ref: "#/components/schemas/RuleRateLimit"
+          description: Limits the rate of requests of each client. Further requests get a 429.
+        redirect:
+          allOf:
+          - $ref: "#/components/schemas/RuleRedirect"
+          description: >-
+            Redirects clients before the rule responds; ignored if it leads to the
+            requested URL.
+        requestHeaders:
+          allOf:
+          - $ref: "#/components/schemas/RuleHeaderEdits"
+          description: Edits the headers that the target receives.
+        responseHeaders:
+          allOf:
+          - $ref: "#/components/schemas/RuleHeaderEdits"
+          description: Edits the headers that the client receives.
+        rewrite:
+          allOf:
+          - $ref: "#/components/schemas/RuleRewrite"
+          description: Changes the path or the host that the target receives.
+        targetTls:
+          allOf:
+          - $ref: "#/components/schemas/RuleTargetTls"
+          description: Which certificates the https:// targets of this rule may have.
+        when:
+          description: >-
+            The filter applies to requests that match one of these alternatives; absent
+            means to all.
+          items:
+            allOf:
+            - $ref: "#/components/schemas/RuleAlternative"
+          minItems: 1
+          type: array
+      type: object
+    RuleFixedHeader:
+      additionalProperties: false
+      description: A header name and one value.
+      properties:
+        name:
+          description: The name of the header, in any case.
+          type: string
+        value:
+          description: Fixed text.
+          type: string
+      required:
+      - name
+      - value
+      type: object
+    RuleForwardAuth:
+      additionalProperties: false
+      description: An auth service decides about each request.
+      properties:
+        copyCookies:
+          description: >-
+            The cookies that the client receives if the auth service sets them while it
+            approves a request; absent means all.
+          items:
+            type: string
+          minItems: 1
+          type: array
+        copyHeaders:
+          description: >-
+            Headers that the target receives from the auth service's response, if its
+            status is from 200 to 299. Those of the client with these names are removed.
+          items:
+            type: string
+          type: array
+        path:
+          description: The path that is requested from the auth service.
+          pattern: ^/
+          type: string
+        remember:
+          description: >-
+            How long an approval is reused for requests with the same method, URL, client
+            address and headers, at most "5m"; absent means that each request is checked.
+          pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
+          type: string
+        rememberBy:
+          allOf:
+          - $ref: "#/components/schemas/RuleRememberBy"
+          description: >-
+            Reuses an approval for all paths of the host if the credentials are the same;
+            it needs `remember`. Only for an auth service that gives a user either all paths
+            or none.
+        rule:
+          description: The id of the rule whose targets are the auth service.
+          pattern: ^[a-z0-9]([-a-z0-9._]{0,126}[a-z0-9])?$
+          type: string
+      required:
+      - rule
+      - path
+      type: object
+    RuleGrpcHealth:
+      additionalProperties: false
+      description: Whose health is asked for.
+      properties:
+        service:
+          description: A full service name; absent means the server as a whole.
+          type: string
+      type: object
+    RuleHashKey:
+      additionalProperties: false
+      description: What the hash policy hashes; exactly one field.
+      oneOf:
+      - required:
+        - header
+      - required:
+        - cookie
+      - required:
+        - clientIp
+      properties:
+        clientIp:
+          const: true
+          description: The address of the client; can only be true.
+          type: boolean
+        cookie:
+          description: The value of this cookie. The proxy does not set it.
+          type: string
+        header:
+          description: The value of this header.
+          type: string
+      type: object
+    RuleHeader:
+      additionalProperties: false
+      description: A header name and one value.
+      oneOf:
+      - required:
+        - value
+      - required:
+        - template
+      properties:
+        name:
+          description: The name of the header, in any case.
+          type: string
+        template:
+          description: "In filters, in place of value: text with {clientAddress}, {host}, {scheme}, {method}, {path}, {query}, {header.NAME} or {query.NAME}, which stand for what the client sent, or with captured parts; {{ is a brace."
+          type: string
+        value:
+          description: Fixed text.
+          type: string
+      required:
+      - name
+      type: object
+    RuleHeaderEdits:
+      additionalProperties: false
+      description: "Edits of headers: removed first, then set, then added."
+      properties:
+        add:
+          description: Headers that are added to the values of their name.
+          items:
+            allOf:
+            - $ref: "#/components/schemas/RuleHeader"
+          type: array
+        remove:
+          description: Names of headers whose values are all removed.
+          items:
+            type: string
+          type: array
+        security:
+          description: "Only for responses: adds Strict-Transport-Security, X-Content-Type-Options, X-Frame-Options and Referrer-Policy, unless the response has them."
+          type: boolean
+        set:
+          description: Headers that replace all values of their name.
+          items:
+            allOf:
+            - $ref: "#/components/schemas/RuleHeader"
+          type: array
+      type: object
+    RuleHealth:
+      additionalProperties: false
+      description: How targets are judged.
+      properties:
+        active:
+          allOf:
+          - $ref: "#/components/schemas/RuleActiveHealth"
+          description: >-
+            Health checks of every target, apart from traffic; absent means none. Exactly
+            one of path, grpc and tcp.
+        outlier:
+          allOf:
+          - $ref: "#/components/schemas/RuleOutlier"
+          description: The ejection of targets whose responses to clients fail. It is on by default.
+      type: object
+    RuleJwt:
+      additionalProperties: false
+      description: >-
+        Requests need a signed token (RFC 7519); it needs exactly one of keysUrl and
+        keysFile.
+      oneOf:
+      - required:
+        - keysUrl
+      - required:
+        - keysFile
+      properties:
+        audience:
+          description: The claim aud must have one of these values; none means any.
+          items:
+            type: string
+          type: array
+        claims:
+          additionalProperties:
+            type: string
+          description: >-
+            Other claims that the token must have. A name with dots also finds a nested
+            claim, such as realm_access.roles. Of scope and scp, the token must have each of the
+            given words.
+          type: object
+        copyClaims:
+          additionalProperties:
+            type: string
+          description: Claims that the target gets, and the headers for them.
+          type: object
+        issuer:
+          description: The value that the claim iss must have; absent means any.
+          type: string
+        keysFile:
+          description: >-
+            A file with the keys of the issuer in the directory `logins` of each node's
+            --data.
+          type: string
+        keysUrl:
+          description: The URL of the keys of the issuer (JWKS, RFC 7517).
+          type: string
+        tokenCookie:
+          description: >-
+            The cookie with the token. If tokenHeader is given too, a token in that header
+            takes precedence.
+          type: string
+        tokenHeader:
+          description: "The header with the token. Without this and tokenCookie, it is `Authorization: Bearer`."
+          type: string
+      type: object
+    RuleLimits:
+      additionalProperties: false
+      description: What is refused before it costs anything.
+      properties:
+        maxInFlight:
+          description: Concurrent requests of this rule at each node. Further ones get a 503.
+          maximum: 4294967295
+          minimum: 1
+          type: integer
+        maxRequestBody:
+          description: Larger request bodies get a 413.
+          pattern: ^[0-9]+(B|KiB|MiB|GiB|TiB)$
+          type: string
+      type: object
+    RuleMatch:
+      additionalProperties: false
+      description: Which requests a rule takes.
+      properties:
+        any:
+          description: Alternatives, of which one has to match; none means every request.
+          items:
+            allOf:
+            - $ref: "#/components/schemas/RuleAlternative"
+          type: array
+        hosts:
+          description: "\"shop.example.com\" or \"*.shop.example.com\" (one or more labels); none means any host."
+          items:
+            type: string
+          type: array
+      type: object
+    RuleNodeSelector:
+      additionalProperties: false
+      description: Where a rule is in force; empty means everywhere.
+      properties:
+        labels:
+          additionalProperties:
+            type: string
+          description: Nodes that have all of these labels (--label).
+          type: object
+        regions:
+          description: Nodes with one of these values of --region.
+          items:
+            type: string
+          type: array
+      type: object
+    RuleOutlier:
+      additionalProperties: false
+      description: Verdicts from the answers to real requests.
+      properties:
+        consecutive:
+          description: Failures in a row that eject a target; 5 by default.
+          maximum: 1000
+          minimum: 1
+          type: integer
+        ejectFor:
+          description: The longest ejection; "30s" by default.
+          pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
+          type: string
+        maxEjected:
+          description: >-
+            The share of the targets of a set that may be ejected; "50%" by default, and
+            "0%" turns ejection off.
+          pattern: ^[0-9]{1,3}(\.[0-9]{1,2})?%$
+          type: string
+      type: object
+    RulePathMatch:
+      additionalProperties: false
+      description: >-
+        A condition on the path; exactly one field. It is held against the path without
+        its query, with nothing percent-encoded that need not be, and without "."
+        segments; targets get the path as it was sent. A request with a ".." segment is
+        refused, however that is spelt ("%2e%2e", "..%2F"), and so is one with "." beside an
+        encoded slash.
+      oneOf:
+      - required:
+        - prefix
+      - required:
+        - exact
+      - required:
+        - regex
+      properties:
+        exact:
+          description: The whole path; "/login/" is another one than "/login".
+          pattern: ^/
+          type: string
+        prefix:
+          description: "Whole segments: \"/api\" takes \"/api\" and \"/api/x\", not \"/apix\"."
+          pattern: ^/
+          type: string
+        regex:
+          description: >-
+            A regular expression for the whole path, without look-around and
+            back-references.
+          type: string
+      type: object
+    RulePool:
+      additionalProperties: false
+      description: The pool that a rule adds its targets to.
+      properties:
+        name:
+          description: >-
+            The name by which rules use the pool. Any number of rules may add targets to
+            one name.
+          pattern: ^[a-z0-9]([-a-z0-9._/]{0,251}[a-z0-9])?$
+          type: string
+      required:
+      - name
+      type: object
+    RuleRateLimit:
+      additionalProperties: false
+      description: How many requests of a client are let in.
+      properties:
+        burst:
+          description: How many requests may come at once; absent means the number in the rate.
+          maximum: 1000000
+          minimum: 1
+          type: integer
+        dryRun:
+          description: "Refuses nothing: `tradewind top` and the dashboard show what would be refused."
+          type: boolean
+        key:
+          allOf:
+          - $ref: "#/components/schemas/RuleRateLimitKey"
+          description: >-
+            Whose requests are counted together; absent means those of one client address,
+            for IPv6 of one /64.
+        rate:
+          description: "Requests of one client over a longer time: \"10/s\", \"100/min\", \"1000/h\" or \"5000/day\"."
+          pattern: ^\s*\+?[0-9]+\s*/\s*(s|min|h|day)\s*$
+          type: string
+        scope:
+          description: "\"node\" (default): each node has the whole limit. \"fleet\": all nodes together."
+          enum:
+          - node
+          - fleet
+          type: string
+      required:
+      - rate
+      type: object
+    RuleRateLimitKey:
+      additionalProperties: false
+      description: >-
+        Whose requests are counted together; exactly one field. A request without the
+        header or the cookie counts by its client address.
+      oneOf:
+      - required:
+        - header
+      - required:
+        - cookie
+      - required:
+        - template
+      properties:
+        cookie:
+          description: The value of this cookie.
+          type: string
+        header:
+          description: The value of this header.
+          type: string
+        template:
+          description: >-
+            Text with {clientAddress}, {host}, {scheme}, {method}, {path}, {query},
+            {header.NAME}, {query.NAME} or captured parts.
+          type: string
+      type: object
+    RuleReady:
+      additionalProperties: false
+      description: What a node needs in order to be ready, besides being in service; {} is enough.
+      properties:
+        rules:
+          description: >-
+            The ids of up to 16 rules, each of which needs a target that passes its
+            health.active check.
+          items:
+            pattern: ^[a-z0-9]([-a-z0-9._]{0,126}[a-z0-9])?$
+            type: string
+          type: array
+      type: object
+    RuleRedirect:
+      additionalProperties: false
+      description: >-
+        Sends the client elsewhere; what is absent stays as requested. Requests for the
+        very URL that it leads to fall to the next rule that matches.
+      minProperties: 1
+      properties:
+        host:
+          description: The host, with a port if it needs one; absent means as requested.
+          type: string
+        hostTemplate:
+          description: "In place of host: text with {host}, and with parts that the conditions of the rule capture: {subdomain} for what \"*.\" stands for, and named groups of regex and hostRegex."
+          type: string
+        path:
+          description: "Replaces the path. Keeps the query of the request, unless it has its own: \"/new?\" drops it."
+          pattern: ^/
+          type: string
+        pathTemplate:
+          description: "In place of path: text with values of the request, such as {path}, and captured parts."
+          type: string
+        port:
+          description: >-
+            Absent means the port of the request, and that of the scheme where scheme or
+            host change.
+          maximum: 65535
+          minimum: 1
+          type: integer
+        prefix:
+          description: >-
+            Replaces the matched prefix; only where every alternative has a prefix path.
+            Excludes path.
+          pattern: ^/
+          type: string
+        scheme:
+          anyOf:
+          - enum:
+            - http
+            - https
+          - pattern: ^([Hh][Tt][Tt][Pp]|[Hh][Tt][Tt][Pp][Ss])$
+          description: "\"http\" or \"https\"; absent means as requested."
+          type: string
+        status:
+          description: >-
+            301, 302, 303, 307 or 308; absent means 302. 301 and 308 are permanent; 307 and
+            308 keep the method and the body.
+          enum:
+          - 301
+          - 302
+          - 303
+          - 307
+          - 308
+          maximum: 4294967295
+          minimum: 0
+          type: integer
+      type: object
+    RuleRegionPreference:
+      additionalProperties: false
+      description: The regions that some nodes use, in order of preference.
+      properties:
+        from:
+          description: The regions of the nodes that this entry is for; none means all nodes.
+          items:
+            type: string
+          type: array
+        use:
+          description: >-
+            Up to four steps, each a list of regions, "own" or "any". A target in no step
+            is never used from these nodes.
+          items:
+            allOf:
+            - $ref: "#/components/schemas/RuleRegionStep"
+          minItems: 1
+          type: array
+      required:
+      - use
+      type: object
+    RuleRegionStep:
+      additionalProperties: false
+      description: Names of regions, "own" or "any".
+      items:
+        type: string
+      minItems: 1
+      properties:
+        regions:
+          description: Names of regions, "own" or "any".
+          items:
+            type: string
+          minItems: 1
+          type: array
+      required:
+      - regions
+      type:
+      - array
+      - object
+    RuleRememberBy:
+      additionalProperties: false
+      anyOf:
+      - required:
+        - cookies
+      - required:
+        - headers
+      description: >-
+        The credentials by which an auth service decides; it needs identityHeader, and
+        cookies, headers or both.
+      properties:
+        cookies:
+          description: The cookies that hold credentials.
+          items:
+            type: string
+          type: array
+        headers:
+          description: The request headers that hold credentials.
+          items:
+            type: string
+          type: array
+        identityHeader:
+          description: >-
+            The header in which the auth service returns the user. An approval without it,
+            such as one for a public page, is reused only for an equal request.
+          type: string
+      required:
+      - identityHeader
+      type: object
+    RuleRespond:
+      additionalProperties: false
+      description: A fixed response.
+      properties:
+        body:
+          description: At most 64 KiB, sent as text/plain unless the headers have a content-type.
+          type: string
+        headers:
+          description: Headers of the response, with fixed values.
+          items:
+            allOf:
+            - $ref: "#/components/schemas/RuleFixedHeader"
+          type: array
+        status:
+          description: 200 to 599; absent means 200, and 503 for maintenance.
+          maximum: 599
+          minimum: 200
+          type: integer
+      type: object
+    RuleRetry:
+      additionalProperties: false
+      description: >-
+        When a failed attempt is made again. What a target over HTTP/2 did not process
+        because it ended its connection, or refused the stream, is sent again in any
+        case, up to three times.
+      properties:
+        attempts:
+          description: >-
+            Attempts in all; 1 turns retries off, absent means 2. The repeat of a request
+            that broke with a kept connection counts, unless nothing of it was sent.
+          maximum: 10
+          minimum: 1
+          type: integer
+        budget:
+          allOf:
+          - $ref: "#/components/schemas/RuleRetryBudget"
+          description: Limits the retries of the rule at each node.
+        grpcStatuses:
+          description: >-
+            The statuses after which a gRPC call is repeated. They declare all calls of the
+            rule safe to repeat.
+          items:
+            anyOf:
+            - enum:
+              - CANCELLED
+              - UNKNOWN
+              - INVALID_ARGUMENT
+              - DEADLINE_EXCEEDED
+              - NOT_FOUND
+              - ALREADY_EXISTS
+              - PERMISSION_DENIED
+              - RESOURCE_EXHAUSTED
+              - FAILED_PRECONDITION
+              - ABORTED
+              - OUT_OF_RANGE
+              - UNIMPLEMENTED
+              - INTERNAL
+              - UNAVAILABLE
+              - DATA_LOSS
+              - UNAUTHENTICATED
+            - pattern: >-
+                ^([Cc][Aa][Nn][Cc][Ee][Ll][Ll][Ee][Dd]|[Uu][Nn][Kk][Nn][Oo][Ww][Nn]|[Ii][Nn][Vv][Aa][Ll][Ii][Dd][-_][Aa][Rr][Gg][Uu][Mm][Ee][Nn][Tt]|[Dd][Ee][Aa][Dd][Ll][Ii][Nn][Ee][-_][Ee][Xx][Cc][Ee][Ee][Dd][Ee][Dd]|[Nn][Oo][Tt][-_][Ff][Oo][Uu][Nn][Dd]|[Aa][Ll][Rr][Ee][Aa][Dd][Yy][-_][Ee][Xx][Ii][Ss][Tt][Ss]|[Pp][Ee][Rr][Mm][Ii][Ss][Ss][Ii][Oo][Nn][-_][Dd][Ee][Nn][Ii][Ee][Dd]|[Rr][Ee][Ss][Oo][Uu][Rr][Cc][Ee][-_][Ee][Xx][Hh][Aa][Uu][Ss][Tt][Ee][Dd]|[Ff][Aa][Ii][Ll][Ee][Dd][-_][Pp][Rr][Ee][Cc][Oo][Nn][Dd][Ii][Tt][Ii][Oo][Nn]|[Aa][Bb][Oo][Rr][Tt][Ee][Dd]|[Oo][Uu][Tt][-_][Oo][Ff][-_][Rr][Aa][Nn][Gg][Ee]|[Uu][Nn][Ii][Mm][Pp][Ll][Ee][Mm][Ee][Nn][Tt][Ee][Dd]|[Ii][Nn][Tt][Ee][Rr][Nn][Aa][Ll]|[Uu][Nn][Aa][Vv][Aa][Ii][Ll][Aa][Bb][Ll][Ee]|[Dd][Aa][Tt][Aa][-_][Ll][Oo][Ss][Ss]|[Uu][Nn][Aa][Uu][Tt][Hh][Ee][Nn][Tt][Ii][Cc][Aa][Tt][Ee][Dd])$
+            type: string
+          type: array
+        hedge:
+          description: >-
+            Sends a copy of a GET or HEAD without a body to a second target if the response
+            is unusually late, and uses the first good response. It is off by default.
+          type: boolean
+        methods:
+          description: >-
+            Further methods that are safe to repeat, also after a target may have processed
+            the request.
+          items:
+            type: string
+          type: array
+        "on":
+          description: "The failures that are repeated: \"connect_failure\", \"refused_stream\" or a status code such as \"503\". By default they are failures to connect, and a GET, HEAD or OPTIONS without a body whose connection ends before any response."
+          items:
+            anyOf:
+            - enum:
+              - connect_failure
+              - refused_stream
+            - pattern: ^[45][0-9][0-9]$
+              type: string
+            - maximum: 599
+              minimum: 400
+              type: integer
+            type:
+            - string
+            - integer
+          minItems: 1
+          type: array
+      type: object
+    RuleRetryBudget:
+      additionalProperties: false
+      description: How much of the load may be repeats.
+      properties:
+        minPerSecond:
+          description: >-
+            Retries that are allowed in addition to the share; 10 by default. They do not
+            cover timeouts while most attempts fail.
+          maximum: 1000000
+          minimum: 0
+          type: integer
+        percent:
+          description: >-
+            The allowed retries, as a share of the successful requests in the window; "20%"
+            by default.
+          pattern: ^[0-9]{1,3}(\.[0-9]{1,2})?%$
+          type: string
+        window:
+          description: The time over which requests are counted; "10s" by default.
+          pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
+          type: string
+      type: object
+    RuleRewrite:
+      additionalProperties: false
+      description: Changes what the target sees; path and prefix exclude each other.
+      minProperties: 1
+      properties:
+        host:
+          description: The Host that the target receives.
+          type: string
+        hostTemplate:
+          description: "In place of host: text with {host} and captured parts."
+          type: string
+        mapPaths:
+          description: >-
+            Also maps relative URLs in responses, and the paths of cookies, back to the old
+            prefix.
+          type: boolean
+        path:
+          description: Replaces the path and keeps the query.
+          pattern: ^/
+          type: string
+        pathTemplate:
+          description: "In place of path: text with values of the request, such as {path}, and captured parts."
+          type: string
+        prefix:
+          description: >-
+            Replaces the matched prefix, and "/" removes it; only where every alternative
+            has a prefix path. What follows it stays as it was sent; the target receives the
+            old prefix in X-Forwarded-Prefix.
+          pattern: ^/
+          type: string
+      type: object
+    RuleData:
+      additionalProperties: false
+      description: Everything about a rule except its id and its version.
+      else:
+        oneOf:
+        - required:
+          - targets
+        - required:
+          - redirect
+        - required:
+          - respond
+        - required:
+          - maintenance
+        - required:
+          - site
+        - required:
+          - ready
+        - required:
+          - drain
+        properties:
+          targets:
+            minItems: 1
+      if:
+        required:
+        - pool
+      properties:
+        balance:
+          allOf:
+          - $ref: "#/components/schemas/RuleBalance"
+          description: How a target is chosen; absent means by latency.
+        buffering:
+          allOf:
+          - $ref: "#/components/schemas/RuleBuffering"
+          description: >-
+            How much of a body is received ahead, so that slow clients do not occupy
+            targets.
+        drain:
+          allOf:
+          - $ref: "#/components/schemas/RuleDrain"
+          description: >-
+            Makes the ready rules in one region answer 503. `tradewind drain --region`
+            writes such a rule.
+        filters:
+          description: >-
+            Checks and changes of requests and responses. Each entry has one filter, and
+            may have `when`. Requests pass the kinds of filters in a fixed order, whatever the
+            order of the entries.
+          items:
+            allOf:
+            - $ref: "#/components/schemas/RuleFilter"
+          type: array
+        health:
+          allOf:
+          - $ref: "#/components/schemas/RuleHealth"
+          description: Health checks, and the ejection of targets that fail.
+        home:
+          description: >-
+            A region. The nodes of this region prefer this rule to those that have the same
+            host and another `home`.
+          type: string
+        limits:
+          allOf:
+          - $ref: "#/components/schemas/RuleLimits"
+          description: Limits on concurrent requests and on the size of request bodies.
+        maintenance:
+          allOf:
+          - $ref: "#/components/schemas/RuleRespond"
+          description: >-
+            A fixed response that takes precedence over all other rules of the hosts; its
+            default status is 503.
+        match:
+          allOf:
+          - $ref: "#/components/schemas/RuleMatch"
+          description: Which requests the rule takes; absent means every request.
+        nodes:
+          allOf:
+          - $ref: "#/components/schemas/RuleNodeSelector"
+          description: The nodes at which the rule is in force; absent means all.
+        pool:
+          allOf:
+          - $ref: "#/components/schemas/RulePool"
+          description: >-
+            Makes the rule add its targets to a pool, which other rules use. It takes no
+            requests itself.
+        ready:
+          allOf:
+          - $ref: "#/components/schemas/RuleReady"
+          description: "Answers the health checks of DNS providers and BGP speakers: 200 while this node should get clients, and 503 otherwise. It takes precedence over all other rules."
+        redirect:
+          allOf:
+          - $ref: "#/components/schemas/RuleRedirect"
+          description: Sends the client to another URL. What is not given stays as it was requested.
+        respond:
+          allOf:
+          - $ref: "#/components/schemas/RuleRespond"
+          description: A fixed response; its default status is 200.
+        retry:
+          allOf:
+          - $ref: "#/components/schemas/RuleRetry"
+          description: When a failed attempt is repeated.
+        site:
+          allOf:
+          - $ref: "#/components/schemas/RuleSite"
+          description: "Makes the rule a site, which answers nothing: its filters, limits, timeouts and retry apply to every request of its match.hosts, whichever rule takes it."
+        targets:
+          description: The servers that requests are forwarded to.
+          items:
+            allOf:
+            - $ref: "#/components/schemas/RuleTarget"
+          type: array
+        timeouts:
+          allOf:
+          - $ref: "#/components/schemas/RuleTimeouts"
+          description: >-
+            Time limits of one request; "0s" means no limit. The limit that ends first
+            applies.
+      then:
+        propertyNames:
+          enum:
+          - pool
+          - targets
+      type: object
+    RuleSite:
+      additionalProperties: false
+      description: Says that a rule is a site; what applies stands beside it.
+      properties: {}
+      type: object
+    RuleSticky:
+      additionalProperties: false
+      description: The cookie that keeps a visitor on one target.
+      properties:
+        cookie:
+          description: The name of the cookie.
+          type: string
+        maxAge:
+          description: >-
+            How long the cookie lasts without a request, at most "24h"; absent means until
+            the browser ends.
+          pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
+          type: string
+        path:
+          description: The path of the cookie; absent means "/".
+          pattern: ^/
+          type: string
+        sameSite:
+          anyOf:
+          - enum:
+            - lax
+            - strict
+            - none
+          - pattern: ^([Ll][Aa][Xx]|[Ss][Tt][Rr][Ii][Cc][Tt]|[Nn][Oo][Nn][Ee])$
+          description: "\"lax\" (default), \"strict\" or \"none\"."
+          type: string
+      required:
+      - cookie
+      type: object
+    RuleTarget:
+      additionalProperties: false
+      description: An upstream address.
+      oneOf:
+      - required:
+        - url
+      - required:
+        - pool
+      properties:
+        group:
+          description: >-
+            Names the set that the target belongs to. Targets without one are a set with
+            those of equal weight that have none either, whether or not other targets of the
+            rule name theirs.
+          type: string
+        idleTimeout:
+          description: >-
+            After how long without a request the target closes a connection; absent means
+            what it announces, or what is observed.
+          pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
+          type: string
+        latencyHint:
+          description: The network round trip that is expected before anything was measured.
+          pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
+          type: string
+        leaving:
+          description: >-
+            The target gets only the requests whose sticky cookie names it, while other
+            targets are available.
+          type: boolean
+        pool:
+          description: "In place of url: all targets of this pool, as one set with this weight."
+          pattern: ^[a-z0-9]([-a-z0-9._/]{0,251}[a-z0-9])?$
+          type: string
+        priority:
+          description: >-
+            From 0 (default) to 7. A higher number gets requests only while the lower ones
+            have too few available targets.
+          maximum: 7
+          minimum: 0
+          type: integer
+        protocol:
+          anyOf:
+          - enum:
+            - http/1.1
+          - pattern: ^([Hh][Tt][Tt][Pp][/][1][.][1])$
+          description: "\"http/1.1\" does not offer HTTP/2 to an https:// target; absent means what both ends agree on."
+          type: string
+        region:
+          description: The region of the target, as nodes have it in --region.
+          type: string
+        serverName:
+          description: >-
+            The DNS name that the certificate of an https:// target must have, and that is
+            sent as SNI; absent means the url's host, and "{host}" the name in the Host that
+            the target gets.
+          type: string
+        url:
+          description: http://, https:// or h2c:// with a host and a port, and without a path.
+          pattern: ^([Hh][Tt][Tt][Pp][Ss]?|[Hh]2[Cc])://[^/]+/?$
+          type: string
+        via:
+          description: "\"region\": only nodes of the target's region connect to it, the others send their requests to one of them. The same url may then stand in a rule once for each region."
+          enum:
+          - region
+          type: string
+        weight:
+          description: "Share of the traffic; absent means 1, 0 means none. Targets of one set share what their weights add up to: inside it the balance policy decides. The sets get their shares at any load and for any latencies; that of a set without an available target goes to the others in proportion. \"hash\" gives each set its share of the keys, and \"first\" knows neither shares nor sets."
+          maximum: 1000000
+          minimum: 0
+          type: integer
+      type: object
+    RuleTargetTls:
+      additionalProperties: false
+      description: >-
+        Replaces the CAs that nodes trust for the targets of one rule. It has one of
+        the two fields.
+      oneOf:
+      - required:
+        - ca
+      - required:
+        - insecureSkipVerify
+      properties:
+        ca:
+          description: The certificates of the trusted CAs, in PEM form.
+          type: string
+        insecureSkipVerify:
+          const: true
+          description: >-
+            Accepts every certificate. Connections are encrypted, but the target is not
+            authenticated.
+          type: boolean
+      type: object
+    RuleTextMatch:
+      additionalProperties: false
+      description: "A condition on the values of a header, or of a query parameter once it is decoded: exactly one of exact, contains, regex and present."
+      oneOf:
+      - required:
+        - exact
+      - required:
+        - contains
+      - required:
+        - regex
+      - required:
+        - present
+      properties:
+        contains:
+          description: A part of the text.
+          type: string
+        exact:
+          description: The whole text.
+          type: string
+        ignoreCase:
+          description: Upper and lower case of ASCII letters are the same.
+          type: boolean
+        name:
+          description: The name of the header or of the parameter.
+          type: string
+        present:
+          description: "true: there is a value, even an empty one; false: there is none."
+          type: boolean
+        regex:
+          description: >-
+            A regular expression without look-around and back-references. It matches
+            anywhere unless it has "^" and "$".
+          type: string
+      required:
+      - name
+      type: object
+    RuleTimeouts:
+      additionalProperties: false
+      description: "Deadlines of one request; absent means the default, \"0s\" no limit. The one that ends first applies: validation warns where another one is never reached."
+      properties:
+        connect:
+          description: Opening a connection to a target; "3s" by default.
+          pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
+          type: string
+        idle:
+          description: "From one read or write to the next: in the bodies, in streams and in tunnels; \"5m\" by default."
+          pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
+          type: string
+        perTry:
+          description: >-
+            One attempt, from the request to the response head; no limit of its own by
+            default. With "504" in retry.on another attempt follows.
+          pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
+          type: string
+        request:
+          description: "All attempts together, to the response head; by default \"60s\", or perTry where that is longer. gRPC calls have no such limit unless it is given here: their callers say how long they wait."
+          pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
+          type: string
+        total:
+          description: The whole exchange, to the last byte; no limit by default.
+          pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
+          type: string
+      type: object
+    Setting:
+      description: One setting that applies.
+      properties:
+        from:
+          description: The id of the rule or the site that says it.
+          type: string
+        setting:
+          description: Such as `timeouts.request`.
+          type: string
+        value:
+          default: null
+      required:
+      - setting
+      - value
+      - from
+      type: object
+    Sighting:
+      properties:
+        ageMs:
+          minimum: 0
+          type: integer
+        epoch:
+          minimum: 0
+          type: integer
+        hasAlarm:
+          type: boolean
+        node:
+          type: string
+        rejected:
+          items:
+            $ref: "#/components/schemas/Rejected"
+          type:
+          - array
+          - "null"
+        revision:
+          minimum: 0
+          type: integer
+      required:
+      - node
+      - ageMs
+      - epoch
+      - revision
+      type: object
+    SignedHead:
+      properties:
+        cluster:
+          $ref: "#/components/schemas/Binary"
+        epoch:
+          minimum: 0
+          type: integer
+        fingerprint:
+          $ref: "#/components/schemas/Binary"
+        floor:
+          minimum: 0
+          type: integer
+        key:
+          $ref: "#/components/schemas/Binary"
+        revision:
+          minimum: 0
+          type: integer
+        signature:
+          $ref: "#/components/schemas/Binary"
+        top:
+          minimum: 0
+          type: integer
+      required:
+      - cluster
+      - epoch
+      - revision
+      - floor
+      - top
+      - fingerprint
+      - key
+      - signature
+      type: object
+    Source:
+      description: The server of a document.
+      properties:
+        grpcPort:
+          maximum: 65535
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        kind:
+          description: "`orchestrator` or `node`."
+          type: string
+        name:
+          type: string
+        orchestrator:
+          description: The URL for the commands that the dashboard offers.
+          type:
+          - string
+          - "null"
+        programVersion:
+          type: string
+        requires:
+          description: The credential that a node needs, such as `certificate` or `token`.
+          type:
+          - string
+          - "null"
+        standalone:
+          description: >-
+            A node that has no orchestrator in its settings, and has never had rules from
+            one.
+          type: boolean
+      required:
+      - kind
+      - name
+      - programVersion
+      type: object
+    StepEntry:
+      description: What one phase does with the request.
+      properties:
+        from:
+          type:
+          - string
+          - "null"
+        fromKind:
+          type:
+          - string
+          - "null"
+        phase:
+          type: string
+        result:
+          type: string
+        text:
+          type: string
+      required:
+      - phase
+      - from
+      - fromKind
+      - result
+      - text
+      type: object
+    Summary:
+      description: How many overrides there are, and a hash over them.
+      properties:
+        count:
+          minimum: 0
+          type: integer
+        hash:
+          $ref: "#/components/schemas/Binary"
+      required:
+      - count
+      - hash
+      type: object
+    SyncEntry:
+      description: A `sync` process and the rules of its prefix.
+      properties:
+        detail:
+          type: string
+        kind:
+          type: string
+        lastHeardAt:
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        name:
+          type: string
+        prefix:
+          type: string
+        rules:
+          minimum: 0
+          type: integer
+        state:
+          type: string
+      required:
+      - kind
+      - name
+      - prefix
+      - rules
+      - state
+      - detail
+      type: object
+    TargetEntry:
+      description: One target. Flows and rules name it by its index in `targets`.
+      properties:
+        detail:
+          type: string
+        fault:
+          description: What `check` says about it, and since when.
+          type:
+          - string
+          - "null"
+        region:
+          type: string
+        requestsPerSecond:
+          type: number
+        rules:
+          minimum: 0
+          type: integer
+        since:
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        state:
+          type: string
+        url:
+          type: string
+      required:
+      - url
+      - region
+      - rules
+      - requestsPerSecond
+      - state
+      - detail
+      type: object
+    TargetShare:
+      description: The share of one target in the requests of a region.
+      properties:
+        latencyMs:
+          type:
+          - number
+          - "null"
+        share:
+          type: number
+        url:
+          type: string
+      required:
+      - url
+      - share
+      - latencyMs
+      type: object
+    Tls:
+      description: The state of the certificates for the hosts of a rule.
+      properties:
+        expiresAt:
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        state:
+          type: string
+      required:
+      - state
+      type: object
+    Unstored:
+      description: The most frequent reason why responses are not stored.
+      properties:
+        reason:
+          type: string
+        share:
+          type: number
+      required:
+      - reason
+      - share
+      type: object
+    VerdictEntry:
+      description: What becomes of the request.
+      properties:
+        assumes:
+          items:
+            type: string
+          type: array
+        forwarded:
+          type: boolean
+        from:
+          type:
+          - string
+          - "null"
+        next:
+          type:
+          - string
+          - "null"
+        status:
+          maximum: 65535
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        text:
+          type: string
+      required:
+      - text
+      - status
+      - forwarded
+      - from
+      - assumes
+      - next
+      type: object
+    VersionChange:
+      description: The versions of a rule before and after a commit.
+      properties:
+        from:
+          minimum: 0
+          type: integer
+        id:
+          type: string
+        to:
+          description: None if the rule was deleted.
+          minimum: 0
+          type:
+          - integer
+          - "null"
+      required:
+      - id
+      - from
+      - to
+      type: object

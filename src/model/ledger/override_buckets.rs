@@ -1,0 +1,85 @@
+//! Finds where two sets of overrides differ, without listing either.
+
+use super::overrides::{Override, OverrideMark, OverrideSet};
+use crate::ids::RuleId;
+use crate::limits;
+
+/// One hash for each bucket of a set. The id of a rule decides its bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OverrideBuckets(pub Vec<u64>);
+
+impl OverrideBuckets {
+    /// The number of buckets that suits sets of this size.
+    pub fn count_for(overrides: u64) -> usize {
+        (overrides / PER_BUCKET).clamp(1, limits::OVERRIDE_BUCKETS as u64) as usize
+    }
+
+    /// Divides a set into so many buckets.
+    pub fn of(set: &OverrideSet, count: usize) -> OverrideBuckets {
+        let mut hashes = vec![0; count];
+        for one in set.iter() {
+            if let Some(bucket) = bucket(&one.id, count) {
+                hashes[bucket] ^= content_hash(one);
+            }
+        }
+        OverrideBuckets(hashes)
+    }
+
+    /// The overrides of a set in the buckets that differ from these. Without buckets, that is all.
+    pub fn differing<'a>(&'a self, set: &'a OverrideSet) -> impl Iterator<Item = OverrideMark> {
+        let own = OverrideBuckets::of(set, self.0.len());
+        let differs = move |at: usize| own.0[at] != self.0[at];
+        set.iter()
+            .filter(move |one| bucket(&one.id, self.0.len()).is_none_or(&differs))
+            .map(|one| one.mark())
+    }
+}
+
+/// FNV-1a, because every comparison hashes all ids. A crowded bucket only makes a list longer.
+fn bucket(id: &RuleId, count: usize) -> Option<usize> {
+    let step = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    (id.as_str().bytes().fold(0x811c_9dc5, step) as usize).checked_rem(count)
+}
+
+/// An Ed25519 signature begins with a hash of the signed content.
+fn content_hash(one: &Override) -> u64 {
+    u64::from_be_bytes(std::array::from_fn(|at| one.signature.0[at]))
+}
+
+/// The marks of this many overrides are about as long as the hashes of 500 overrides.
+const PER_BUCKET: u64 = 8;
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::samples;
+
+    fn put(set: &mut OverrideSet, number: usize, version: u64) {
+        let (id, version) = (samples::id(&format!("rule-{number}")), samples::version(version));
+        let one = Override { id, version, ..samples::override_of(None) };
+        set.merge(Arc::new(one.sign(&samples::key(2))));
+    }
+
+    #[test]
+    fn a_difference_lists_only_its_bucket() {
+        let mut old = OverrideSet::default();
+        (0..500).for_each(|number| put(&mut old, number, 1));
+        let buckets = OverrideBuckets::of(&old, OverrideBuckets::count_for(500));
+        assert_eq!(buckets.differing(&old).count(), 0);
+        assert_eq!(OverrideBuckets::default().differing(&old).count(), 500);
+        for number in [0, 77, 499, 500] {
+            let mut new = old.clone();
+            put(&mut new, number, 2);
+            let listed: Vec<_> = buckets.differing(&new).map(|mark| mark.id.to_string()).collect();
+            assert!(listed.contains(&format!("rule-{number}")) && listed.len() < 20, "{listed:?}");
+        }
+    }
+
+    /// Nodes of different releases must agree on this.
+    #[test]
+    fn the_bucket_is_the_fnv_hash_of_the_id_modulo_the_count() {
+        assert_eq!(bucket(&samples::id("foobar"), 251), Some(0xbf9c_f968 % 251));
+    }
+}

@@ -1,0 +1,239 @@
+//! Many updates in a fleet of real processes: the bytes and the CPU time of each, and the time until
+//! all nodes have the last one.
+//!
+//! The figures of an update include what the fleet uses meanwhile anyway, which the row "idle" shows.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use serde_json::json;
+use tokio::task::JoinSet;
+
+use super::machine::load;
+use super::peers::Peer;
+use super::process::Process;
+use super::push::apply_all;
+use crate::console::client::{Client, Write};
+use crate::console::output::say;
+use crate::lab::gate::Gate;
+use crate::lab::load::{self as http, AnyError, request};
+use crate::lab::ports::free_ports;
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct UpdatesArguments {
+    /// Start so many nodes, and measure updates with healthy streams, with four in five of them
+    /// stalled, and without an orchestrator
+    #[arg(long, value_parser = clap::value_parser!(u16).range(2..=200))]
+    pub(super) nodes: Option<u16>,
+    /// Updates a second (repeatable)
+    #[arg(long, value_delimiter = ',', default_values_t = [2, 100, 1_000], requires = "nodes")]
+    rates: Vec<u32>,
+    /// Seconds at each rate
+    #[arg(long, default_value_t = 10, requires = "nodes", value_parser = clap::value_parser!(u32).range(1..))]
+    seconds: u32,
+    /// Measure this build of Tradewind instead
+    #[arg(long, requires = "nodes")]
+    program: Option<PathBuf>,
+}
+
+struct Fleet {
+    orchestrator: Process,
+    client: Client,
+    /// In front of the orchestrator: for the nodes whose streams keep working, and for the others.
+    gates: [Gate; 2],
+    /// With their peer ports.
+    nodes: Vec<(Peer, SocketAddr)>,
+    rules: usize,
+    updates: usize,
+}
+
+/// Runs and prints the measurement.
+pub(super) async fn run(
+    arguments: &UpdatesArguments,
+    rules: usize,
+    directory: &Path,
+) -> Result<(), AnyError> {
+    let mut fleet = Fleet::start(arguments, rules.max(WRITERS), directory).await?;
+    say!(
+        "{} nodes, {} rules; for each update, or when idle for each second",
+        fleet.nodes.len(),
+        fleet.rules
+    );
+    say!("                      orchestrator                   each node");
+    say!(
+        "streams  updates/s    kB in   kB out   CPU ms   kB to peers   CPU ms   converged after ms"
+    );
+    for streams in ["healthy", "stalled", "none"] {
+        match streams {
+            "stalled" => fleet.gates[1].silence(true),
+            "none" => {
+                fleet.orchestrator.end();
+                fleet.gates[1].silence(false);
+            }
+            _ => {}
+        }
+        tokio::time::sleep(SETTLING).await;
+        for rate in std::iter::once(0).chain(arguments.rates.iter().copied()) {
+            say!("{streams:8} {}", fleet.measure(rate, arguments.seconds).await?);
+        }
+    }
+    say!("load {} at the end", load());
+    Ok(())
+}
+
+impl Fleet {
+    async fn start(
+        arguments: &UpdatesArguments,
+        rules: usize,
+        directory: &Path,
+    ) -> Result<Fleet, AnyError> {
+        let program = arguments.program.clone().map_or_else(std::env::current_exe, Ok)?;
+        let [grpc, dashboard, open, stalled] = free_ports()?;
+        let mut command = Command::new(&program);
+        command.args(["orchestrator", "--grpc-listen", &grpc.to_string()]);
+        command
+            .args(["--http-listen", &dashboard.to_string(), "--data"])
+            .arg(directory.join("store"));
+        let orchestrator = Process::start("the orchestrator", command, directory)?;
+        let is_ready =
+            http::Clients::new(dashboard, &http::Requests::get("localhost", "/readyz", None));
+        orchestrator.answers(&is_ready).await?;
+        let client = Client::connect(&format!("http://{grpc}"), None).await?;
+        apply_all(
+            &client,
+            &(0..rules).map(|it| format!("---\n{}\n", rule(it, 0))).collect::<Vec<_>>(),
+        )
+        .await?;
+        let gates = [
+            Gate::start(open, grpc.to_string()).await?,
+            Gate::start(stalled, grpc.to_string()).await?,
+        ];
+        let mut nodes = Vec::new();
+        for number in 0..arguments.nodes.unwrap_or_default() {
+            let url = format!("http://{}", if number % 5 == 0 { open } else { stalled });
+            let settings = ["--access-log", "off", "--orchestrator", &url];
+            let own = directory.join(format!("node-{number}"));
+            let (node, port) = Peer::node(Some(&program), &own, &rule(0, 0), &settings)?;
+            let is_ready =
+                http::Clients::new(port, &http::Requests::get("localhost", "/readyz", None));
+            node.process.answers(&is_ready).await?;
+            nodes.push((node, port));
+        }
+        // New nodes look for neighbours more often.
+        tokio::time::sleep(SETTLING * 4).await;
+        Ok(Fleet { orchestrator, client, gates, nodes, rules, updates: 0 })
+    }
+
+    /// One row of the table.
+    async fn measure(&mut self, rate: u32, seconds: u32) -> Result<String, AnyError> {
+        let (before, begun) = (self.used().await?, Instant::now());
+        let updates = self.update(rate, Duration::from_secs(seconds.into())).await?;
+        let written = Instant::now();
+        self.converge().await?;
+        let converged = written.elapsed().as_secs_f64() * 1e3;
+        tokio::time::sleep_until((begun + Duration::from_secs(seconds.into())).into()).await;
+        let (after, lasted) = (self.used().await?, begun.elapsed().as_secs_f64());
+        let count = if rate == 0 { lasted } else { updates as f64 };
+        let [received, sent, cpu, to_peers, node_cpu] =
+            std::array::from_fn(|at| (after[at] - before[at]) / count);
+        let figures = format!("{received:8.2} {sent:8.2} {cpu:8.2} {to_peers:13.2} {node_cpu:8.2}");
+        let achieved = count / written.duration_since(begun).as_secs_f64().max(seconds.into());
+        Ok(match rate {
+            0 => format!("{:>9} {figures}", "idle"),
+            _ => format!("{achieved:9.0} {figures} {converged:20.0}"),
+        })
+    }
+
+    /// The figures of a row so far, in kB and ms.
+    async fn used(&self) -> Result<[f64; 5], AnyError> {
+        let passed = |way: usize| self.gates.iter().map(|it| it.passed()[way] as f64).sum::<f64>();
+        let (mut bytes, mut cpu, nodes) = (0.0, 0.0, self.nodes.len() as f64);
+        for (node, port) in &self.nodes {
+            cpu += node.process.cpu_seconds();
+            let metrics = exchange(*port, "GET", "/metrics", "").await?;
+            let sent =
+                metrics.lines().filter(|line| line.starts_with("tradewind_peer_bytes_total"));
+            let sent = sent.filter_map(|line| line.split_once("\"out\"} ")?.1.parse::<f64>().ok());
+            bytes += sent.sum::<f64>();
+        }
+        let orchestrator = self.orchestrator.cpu_seconds() * 1e3;
+        Ok([passed(0) / 1e3, passed(1) / 1e3, orchestrator, bytes / nodes / 1e3, cpu / nodes * 1e3])
+    }
+
+    /// Writes at the orchestrator, or without one at the first node. Returns the number of updates.
+    async fn update(&mut self, rate: u32, lasting: Duration) -> Result<usize, AnyError> {
+        let node = (!self.orchestrator.runs()).then_some(self.nodes[0].1);
+        let (mut writes, begun, before) = (JoinSet::new(), Instant::now(), self.updates);
+        for number in 0..u64::from(rate) * lasting.as_secs() {
+            let due = Duration::from_secs_f64(number as f64 / f64::from(rate));
+            tokio::time::sleep_until((begun + due).into()).await;
+            if writes.len() >= WRITERS {
+                writes.join_next().await.transpose()?.transpose()?;
+            }
+            if begun.elapsed() > lasting {
+                break;
+            }
+            self.updates += 1;
+            let (client, rule) =
+                (self.client.clone(), rule(self.updates % self.rules, self.updates));
+            writes.spawn(async move {
+                match node {
+                    Some(node) => drop(exchange(node, "POST", "/v1/configuration", &rule).await?),
+                    None => drop(client.apply(&Write::all_of(&rule)?, false).await?),
+                }
+                Ok::<_, AnyError>(())
+            });
+        }
+        writes.join_all().await.into_iter().collect::<Result<(), _>>()?;
+        Ok(self.updates - before)
+    }
+
+    /// Waits until every node serves the last update of each of the concurrent writers.
+    async fn converge(&self) -> Result<(), AnyError> {
+        let begun = Instant::now();
+        for (node, _) in &self.nodes {
+            let mut client = http::Client::new(node.at.to_string(), None);
+            for update in (1..=self.updates).rev().take(WRITERS) {
+                let ask = request("GET", "/", &format!("h{}.example", update % self.rules), "");
+                while client.exchange(&ask).await?.body != update.to_string().as_bytes() {
+                    if begun.elapsed() > PATIENCE {
+                        return Err(
+                            format!("a node lacks update {update} after {PATIENCE:?}").into()
+                        );
+                    }
+                    tokio::time::sleep(Duration::from_millis(2)).await;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The body of a successful response of a peer port.
+async fn exchange(
+    at: SocketAddr,
+    method: &str,
+    path: &str,
+    body: &str,
+) -> Result<String, AnyError> {
+    let mut client = http::Client::new(at.to_string(), None);
+    let answer = client.exchange(&request(method, path, "127.0.0.1", body)).await?;
+    let text = String::from_utf8_lossy(answer.body).into_owned();
+    if answer.status / 100 == 2 { Ok(text) } else { Err(format!("{path}: {text}").into()) }
+}
+
+/// A rule that responds with the number of its last update.
+fn rule(number: usize, update: usize) -> String {
+    let (hosts, body) = ([format!("h{number}.example")], update.to_string());
+    let data = json!({ "match": { "hosts": hosts }, "respond": { "body": body } });
+    json!({ format!("rule-{number}"): { "data": data } }).to_string()
+}
+
+/// Writes in progress at the most. They change different rules.
+const WRITERS: usize = 16;
+/// For the nodes to notice what has happened to their streams.
+const SETTLING: Duration = Duration::from_secs(12);
+const PATIENCE: Duration = Duration::from_secs(120);
