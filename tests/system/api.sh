@@ -24,10 +24,13 @@ start() {
     "$binary" "${@:2}" --data "$scratch/$1" >"$scratch/$1.log" 2>&1 &
     processes+=($!)
 }
-ready() { curl -sf --retry 30 --retry-all-errors --retry-delay 1 -o /dev/null "http://127.0.0.1:$1/readyz"; }
+ready() {
+    curl -sf --retry 30 --retry-all-errors --retry-delay 1 -o /dev/null "http://127.0.0.1:$1/readyz" ||
+        { tail "$scratch"/*.log; exit 1; }
+}
 printed() { grep -qE "$1" "$scratch/printed" || { cat "$scratch/printed"; echo "api: nothing matches $1"; exit 1; }; }
 
-# Starts two nodes with a rule. The arguments name a function that prints the flags of a node.
+# Starts two nodes with a rule. The argument names a function that prints the flags of a node.
 start_nodes() {
     local flags
     for number in 1 2; do
@@ -35,14 +38,15 @@ start_nodes() {
         start "$1-$number" node "${flags[@]}" --listen "127.0.0.1:808$number" --peer-listen "127.0.0.1:750$number"
         ready "750$number"
     done
-    echo '{id: shop, data: {targets: [{url: "http://127.0.0.1:9000"}]}}' | "$binary" apply -f - --wait
+    echo '{id: shop, data: {targets: [{url: "http://127.0.0.1:9000"}]}}' | "$binary" apply -f - --wait "${operator[@]}"
 }
-joining() { echo "--join $("$binary" join-token --id "$1")"; }
+joining() { echo "--join $("$binary" join-token --id "$1" "${operator[@]}")"; }
 plain() { echo "--id $1 --orchestrator http://127.0.0.1:7400"; }
 
 start secure orchestrator --advertise 127.0.0.1
 ready 7401
-TRADEWIND_TOKEN_FILE=$scratch/secure/operator.token start_nodes joining
+operator=(--token-file "$scratch/secure/operator.token")
+start_nodes joining
 tests/readme.sh show example docs/reference/api.md >target/client/example.py
 {
     echo "cd '$scratch/secure'"
@@ -62,6 +66,7 @@ stop
 
 start open orchestrator
 ready 7401
+operator=()
 start_nodes plain
 for port in 7501 7401; do
     # Streams do not end.
