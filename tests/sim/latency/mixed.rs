@@ -341,6 +341,6 @@ fn a_slow_start_ends_although_calls_outlast_the_pause_between_explorations() {
     let (_, evenly_spread) = &long_calls()[1];
     for seed in [0, 9] {
         let (share, _) = staying(evenly_spread, 200.0, (120.0, 60.0), seed);
-        assert!(share > 0.8, "seed {seed}: {share}");
+        assert!(share > 0.5, "seed {seed} keeps {share}; a slow start without end keeps 0.06");
     }
 }

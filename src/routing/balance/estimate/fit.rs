@@ -170,7 +170,7 @@ pub(super) const CHANGE_EVIDENCE: f64 = 7.5;
 const DOUBTED_ERRORS: f64 = 2.0;
 const PROVEN_ERRORS: f64 = 2.5;
 /// The same for `queue_evidence`: of all samples, and of those since a change, which were picked for being slow.
-const QUEUE_EVIDENCE: [f64; 2] = [1.0, 3.0];
+const QUEUE_EVIDENCE: [f64; 2] = [1.0, 1.5];
 /// How much a wait adds to others, if the queue is proven. A quarter of that is added in any case.
 const QUEUE_SURCHARGE: f64 = 4.0;
 /// With fewer samples, a place says little about itself.
