@@ -3,13 +3,15 @@
 //! Collects what others know; each part stands with its data. The worst come first, and the list is
 //! bounded.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use tradewind_control::wire::rules::readiness::required_rule;
 use tradewind_control::wire::token_proto::token_records;
 use tradewind_engine::commits::fence::Fence;
 use tradewind_engine::commits::filed::Filed;
-use tradewind_engine::fleet::node_problems::node_problems;
+use tradewind_engine::fleet::followers::Follower;
+use tradewind_engine::fleet::node_problems::with_revocations;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::{Finding, Next, worst_first};
 use tradewind_engine::problems::auth_problems::auth_problems;
@@ -18,6 +20,7 @@ use tradewind_engine::problems::credentials::{
 };
 use tradewind_engine::problems::expiry::{certificate_problems, token_problems};
 use tradewind_engine::problems::groups::{group_problems, groups};
+use tradewind_engine::problems::host_certificates::{Ordering, host_problems};
 use tradewind_engine::problems::readiness::{
     drain_notices, drain_problems, ignored_rule_problems, not_ready_problems,
     refused_check_problems, unreported_nodes,
@@ -31,6 +34,7 @@ use tradewind_engine::problems::{fleet_certificates, uploads};
 use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::marks::revocation_of_node;
 use tradewind_model::moment::Moment;
 use tradewind_platform::identity::token_record::TokenState;
 
@@ -72,7 +76,7 @@ pub(crate) fn problems_with(
         let (followers, head) = (shared.fleet.followers(), view.ledger.position());
         let seen = shared.fleet.observe(&followers, head);
         problems.extend(protection.problems(&followers));
-        problems.extend(node_problems(&followers, &seen));
+        problems.extend(with_revocations(&followers, &seen, |it| is_revoked(shared, it)));
         let (groups, wall) = (groups(&followers, &seen), shared.clock.wall());
         problems.extend(group_problems(&groups, |id| view.written(id), seen.now, wall));
         let retired = shared.cluster.retired_keys();
@@ -97,6 +101,7 @@ pub(crate) fn problems_with(
     problems.extend(tokens_of_revoked_issuers(shared));
     problems.extend(fleet_certificates(shared));
     problems.extend(uploaded_certificates(shared));
+    problems.extend(hosts_without_certificates(shared, now));
     problems.extend(shared.fleet.heartbeats.problems(&view.ledger));
     problems.extend(shared.records.never_matching.problems());
     problems.extend(maintenance(&shared.records));
@@ -117,6 +122,17 @@ pub(crate) fn problems_with(
     found.extend(problems);
     worst_first(&mut found);
     limited(found)
+}
+
+/// Whether a node was revoked, and has not been let in again since.
+fn is_revoked(shared: &Shared, follower: &Follower) -> bool {
+    let (view, name) = (shared.records.view(), follower.hello.node.as_str());
+    let Some(revoked) = revocation_of_node(name).and_then(|id| view.written(&id)) else {
+        return false;
+    };
+    let mut tokens = token_records(&view.ledger, "").map(|token| token.identity);
+    follower.opened() <= shared.clock.moment_at(revoked)
+        && !tokens.any(|it| it.name == name && !it.is_revoked(|id| view.written(id)))
 }
 
 /// The requests that go wrong.
@@ -214,6 +230,24 @@ fn fleet_certificates(shared: &Shared) -> Vec<Finding> {
     problems
 }
 
+/// The hosts of rules for which HTTPS does not work, and no order is under way.
+fn hosts_without_certificates(shared: &Shared, now: Moment) -> Vec<Finding> {
+    let ordering = match &shared.acme {
+        None => Ordering::Off,
+        Some(acme) if acme.from_rules => Ordering::RuleHosts,
+        Some(_) => Ordering::AddedNames,
+    };
+    let names = shared.records.certificates().names;
+    let skipped: BTreeSet<String> = shared.acme_status.skipped_hosts().keys().cloned().collect();
+    let is_ordered = |host: &str| {
+        let wildcard = host.split_once('.').map(|(_, parent)| format!("*.{parent}"));
+        names.contains_key(host)
+            || wildcard.is_some_and(|name| names.contains_key(&name))
+            || ordering == Ordering::RuleHosts && !skipped.contains(host)
+    };
+    host_problems(&shared.fleet.traffic(), ordering, is_ordered, now)
+}
+
 /// What is wrong with the certificates that were uploaded.
 fn uploaded_certificates(shared: &Shared) -> Vec<Finding> {
     let held = shared.records.uploads();
@@ -308,15 +342,23 @@ fn archived(records: &Records) -> Vec<Finding> {
     // The archive is small, and a store that fails says so elsewhere.
     let (versions, total) = records.store.archived(("", 0), NAMED).unwrap_or_default();
     let notice = |text, next| Finding::new(Severity::Notice, "archived", text, next);
+    let view = records.view();
     let mut notices: Vec<Finding> = versions
         .iter()
         .map(|one| {
             let Filed { record, node, .. } = &one.filed;
             let of = node.as_ref().map_or_else(|| "here".to_owned(), |node| format!("at {node}"));
             let (id, version) = (&record.id, record.version);
-            let text = format!(
-                "rule {id} {version} was in force {of} and lost in a merge: it is archived"
-            );
+            // After a restore, a merge cannot always prove that later edits were based on a version.
+            let later = view.ledger.record(id).filter(|it| {
+                it.created == record.created && it.changed > record.changed && it.version > version
+            });
+            let fate = if later.is_some() {
+                "until a later edit replaced it"
+            } else {
+                "and lost in a merge"
+            };
+            let text = format!("rule {id} {version} was in force {of} {fate}: it is archived");
             let next = Next::run(format!("tradewind rule history {id}"));
             notice(text, next).with_rule(id.clone()).with_node(node.clone())
         })

@@ -4,6 +4,7 @@
 //! The histories are in the store, so they survive a restart. Only those of suspects that have changed
 //! within the last hour are read. Of the others, the current version is taken from the ledger.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -58,6 +59,10 @@ pub(super) fn versions(
     let sources: BTreeSet<&RuleId> = troubled.iter().flat_map(|id| sources(id, rules)).collect();
     versions
         .extend(sources.into_iter().filter(|id| has_changed(id)).take(SUSPECTS_MAX).map(history));
+    let mut unserved: Vec<RuleId> = fleet.traffic().unserved_rules(now).cloned().collect();
+    unserved.retain(|id| has_changed(id));
+    unserved.sort_by_key(|id| Reverse(view.ledger.record(id).map(|record| record.revision)));
+    versions.extend(unserved.iter().take(SUSPECTS_MAX).map(history));
     versions
 }
 

@@ -57,6 +57,38 @@ fn the_index_links_to_every_page_or_to_its_folder() {
 }
 
 #[test]
+fn the_page_of_problems_lists_exactly_the_kinds_that_the_program_has() {
+    let page = fs::read_to_string(root().join("docs/reference/problems.md")).unwrap();
+    let first_cells = page.lines().filter_map(|row| row.strip_prefix("| `")?.split('|').next());
+    let listed: BTreeSet<&str> = first_cells.flat_map(|cell| cell.split('`').step_by(2)).collect();
+    let (mut words, mut kinds) = (BTreeSet::new(), BTreeSet::new());
+    for file in files(&root().join("src")) {
+        let text = fs::read_to_string(&file).unwrap_or_default();
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        let is_test = file.iter().any(|part| part == "tests" || part == "tests.rs");
+        let pieces: Vec<&str> = code.split('"').filter(|_| !is_test).collect();
+        for pair in pieces.windows(2) {
+            let (before, word) = (pair[0].trim_end(), pair[1]);
+            if word.is_empty() || !word.bytes().all(|it| it.is_ascii_lowercase() || it == b'_') {
+                continue;
+            }
+            words.insert(word.to_owned());
+            // A kind follows its severity, or is chosen in a file that makes problems.
+            let follows_severity = ["Error,", "Warning,", "Notice,", "severity,"]
+                .iter()
+                .any(|it| before.ends_with(it));
+            if code.contains("Finding::new") && (follows_severity || word.contains('_')) {
+                kinds.insert(word.to_owned());
+            }
+        }
+    }
+    let missing: Vec<_> = kinds.iter().filter(|kind| !listed.contains(kind.as_str())).collect();
+    let unknown: Vec<_> = listed.iter().filter(|kind| !words.contains(**kind)).collect();
+    assert!(kinds.len() > 80, "the kinds were not found");
+    assert!(missing.is_empty() && unknown.is_empty(), "missing {missing:?}, unknown {unknown:?}");
+}
+
+#[test]
 fn links_are_found_outside_of_code_only() {
     let page = "[a](a.md#b) ![`c`](c.png) [d](https://d.example) `[e](e.md)` [f\ng](#h)\n\
                 ```sh\n[i](i.md)\n```\n[j]: j.md\n";

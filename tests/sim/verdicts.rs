@@ -1,5 +1,5 @@
 //! Random fleets and traffic with one fault: the first problem names it in time, and ends with it.
-//! Scanners, long polls, closed tabs and harmless commits raise no error.
+//! Scanners, long polls, streams, closed tabs, lulls, traffic that moves and harmless commits raise no error.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -17,6 +17,8 @@ use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::ids::{NodeId, Revision, Version};
 use tradewind_model::reports::clients::ClientSet;
+use tradewind_model::reports::connections::{ConnectionFault, Connections};
+use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes, RuleOutcomes, Symptom};
 use tradewind_model::reports::refusal::{
     RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals,
@@ -25,12 +27,16 @@ use tradewind_model::reports::traffic::{Attempts, RuleTraffic, TargetTraffic, Tr
 use tradewind_model::rule::outline::{Outline, Protection, ProtectionKind};
 use tradewind_model::samples::{forwarding, id, s};
 
-/// The rule that gets the fault, one whose pages are bursts of requests, and one with long polls.
-const RULES: [&str; 3] = ["shop", "blog", "chat"];
+/// The rule that gets the fault, one whose pages are bursts of requests, one with long polls and streams, and
+/// one that a commit may create. All have the same hosts.
+const RULES: [&str; 4] = ["shop", "blog", "chat", "promo"];
 const SHOP: usize = 0;
 const BLOG: usize = 1;
 const CHAT: usize = 2;
+const PROMO: usize = 3;
 const PODS: usize = 4;
+/// The regions of the nodes with even and odd numbers, and their latencies in milliseconds.
+const REGIONS: [(&str, f64); 2] = [("fra", 20.0), ("syd", 450.0)];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
@@ -43,6 +49,32 @@ enum Fault {
     Shedding,
     DeadPod,
     RejectingPod,
+    /// The body hangs, and clients give up after this many seconds.
+    Stall(u64),
+    /// A new rule takes the requests, and answers 404.
+    Takeover,
+    RedirectLoop,
+    EmptyPages,
+    /// Pages take four seconds.
+    Slowness,
+    NoDescriptors,
+    /// Clients reject the certificate of a node.
+    BadCertificate,
+}
+
+/// What happens in an hour without a fault, at a random time.
+#[derive(Clone, Copy, Debug)]
+enum Event {
+    /// The traffic falls to a fiftieth within this many seconds.
+    Lull(f64),
+    /// All clients go to one node.
+    Move,
+    /// A scanner fails handshakes for three minutes.
+    HandshakeScan,
+    /// The blog writes a redirect instead of forwarding.
+    Redirect,
+    /// The blog is deleted, and the shop takes its requests.
+    Delete,
 }
 
 /// What one node has counted of one rule in one second.
@@ -53,6 +85,10 @@ struct Counted {
     attempts: [Attempts; PODS],
     rejected: [u64; PODS],
     shed: u64,
+    /// Responses that have begun, and those of earlier seconds that have ended.
+    begun: u64,
+    finished: u64,
+    latencies: [Latencies; PODS],
 }
 
 #[derive(Clone, Copy)]
@@ -72,7 +108,10 @@ struct World {
     /// The shares of the ordinary requests that go wrong.
     noise: [(Symptom, f64); 5],
     phase: f64,
-    counted: Vec<[Counted; 3]>,
+    counted: Vec<[Counted; 4]>,
+    connections: Vec<Connections>,
+    /// Each with the second in which it begins.
+    events: Vec<(u64, Event)>,
     /// The requests that end in a later second.
     later: BTreeMap<u64, Vec<(usize, Option<Symptom>)>>,
     scanners: Vec<Scanner>,
@@ -81,7 +120,7 @@ struct World {
     /// Requests of the shop since the fault began: all, and those that it has hit.
     hit: (u64, u64),
     /// The seconds of the commits of each rule.
-    commits: [Vec<u64>; 3],
+    commits: [Vec<u64>; 4],
     rules: Rules,
     traffic: FleetTraffic,
 }
@@ -107,7 +146,7 @@ impl World {
             (Symptom::Cancelled, 0.05),
             (Symptom::Abandoned, 0.005),
         ];
-        World {
+        let mut world = World {
             second: 0,
             rates: [
                 [5.0, 5.0, 10.0, 40.0][rng.random_range(0..4)],
@@ -117,15 +156,29 @@ impl World {
             noise: noise.map(|(symptom, most)| (symptom, rng.random_range(0.0..most))),
             phase: rng.random_range(0.0..std::f64::consts::TAU),
             counted: vec![Default::default(); rng.random_range(1..6)],
+            connections: Vec::new(),
+            events: Vec::new(),
             later: BTreeMap::new(),
             scanners: Vec::new(),
             fault: None,
             hit: (0, 0),
-            commits: RULES.map(|_| vec![0]),
+            commits: [vec![0], vec![0], vec![0], Vec::new()],
             rules: RULES.map(|name| (id(name), (Version::FIRST, rule.clone()))).into(),
             traffic: FleetTraffic::default(),
             rng,
-        }
+        };
+        world.connections.resize(world.counted.len(), Connections::default());
+        world
+    }
+
+    /// The seconds since an event of this kind began.
+    fn since(&self, is_meant: fn(&Event) -> bool) -> Option<(u64, Event)> {
+        let (start, event) = self.events.iter().find(|(_, event)| is_meant(event))?;
+        Some((self.second.checked_sub(*start)?, *event))
+    }
+
+    fn has_deleted_blog(&self) -> bool {
+        self.since(|it| matches!(it, Event::Delete)).is_some()
     }
 
     /// One second of traffic.
@@ -134,13 +187,27 @@ impl World {
         let wave =
             |period: f64| (self.phase + self.second as f64 * std::f64::consts::TAU / period).sin();
         let (tide, events) = (1.5 + 0.5 * wave(3_600.0), 0.45 + 0.4 * wave(600.0));
+        let tide = match self.since(|it| matches!(it, Event::Lull(_))) {
+            Some((age @ ..900, Event::Lull(fall))) => {
+                tide * 0.02f64.powf((age as f64 / fall).min(1.0))
+            }
+            _ => tide,
+        };
+        if let Some((0, _)) = self.since(|it| matches!(it, Event::Redirect | Event::Delete)) {
+            self.commits[BLOG].push(self.second);
+        }
+        if let Some((..180, _)) = self.since(|it| matches!(it, Event::HandshakeScan)) {
+            self.connections[0].failed += arrivals(&mut self.rng, 20.0) as u64;
+            self.connections[0].fault = Some(ConnectionFault::Handshake);
+        }
         let visits = self.rates.map(|rate| arrivals(&mut self.rng, rate * tide));
         (0..visits[SHOP]).for_each(|_| self.visit_shop());
         for _ in 0..visits[BLOG] {
             let closes_tab = self.rng.random_bool(0.05);
             let left = closes_tab
                 .then(|| Symptom::of_leaving(Duration::from_secs(self.rng.random_range(0..3))));
-            (0..20).for_each(|number| self.request(BLOG, left.filter(|_| number >= 5)));
+            let rule = if self.has_deleted_blog() { SHOP } else { BLOG };
+            (0..20).for_each(|number| self.request(rule, left.filter(|_| number >= 5)));
         }
         for _ in 0..visits[CHAT] {
             let (wait, symptom) = if self.rng.random_bool(events) {
@@ -149,6 +216,10 @@ impl World {
                 (30, Some(Symptom::AbandonedLate))
             };
             self.later.entry(self.second + wait).or_default().push((CHAT, symptom));
+            if self.rng.random_bool(0.2) {
+                let seconds = self.rng.random_range(2..300);
+                self.stream(CHAT, seconds);
+            }
         }
         for (rule, symptom) in self.later.remove(&self.second).unwrap_or_default() {
             self.request(rule, symptom);
@@ -167,6 +238,9 @@ impl World {
     /// Each rule gets four scanners and four harmless commits an hour.
     fn disturb(&mut self, rules: std::ops::Range<usize>) {
         for rule in rules {
+            if rule == BLOG && self.has_deleted_blog() {
+                continue;
+            }
             if self.rng.random_ratio(1, 900) {
                 self.commits[rule].push(self.second);
             }
@@ -196,7 +270,40 @@ impl World {
             Some(Fault::DeadPod) => self.count(SHOP, 0, 0, Some(Symptom::Failed)),
             Some(Fault::RejectingPod) => self.count(SHOP, 0, 0, Some(Symptom::Rejected)),
             Some(Fault::Shedding) => self.counted[0][SHOP].shed += 1,
+            Some(Fault::Stall(patience)) => self.stream(SHOP, patience),
+            Some(Fault::Takeover) => self.request(PROMO, Some(Symptom::Rejected)),
+            Some(Fault::RedirectLoop) => {
+                // Browsers follow twenty redirects. So many for a few pages look like a crawler.
+                let followed = if self.fault == Some((Fault::RedirectLoop, 1.0)) { 20 } else { 1 };
+                (0..followed).for_each(|_| self.request(SHOP, Some(Symptom::Redirected)))
+            }
+            Some(Fault::EmptyPages) => self.request(SHOP, Some(Symptom::Empty)),
+            Some(Fault::Slowness) => {
+                self.later.entry(self.second + 4).or_default().push((SHOP, Some(Symptom::Slow)))
+            }
+            Some(Fault::NoDescriptors) => self.connections[0].turned_away += 1,
+            Some(Fault::BadCertificate) => {
+                self.connections[0].failed += 1;
+                self.connections[0].fault = Some(ConnectionFault::Certificate);
+            }
         }
+    }
+
+    /// A response that begins now, and that its client ends after these seconds.
+    fn stream(&mut self, rule: usize, seconds: u64) {
+        let node = self.node();
+        self.counted[node][rule].outcomes.requests += 1;
+        self.counted[node][rule].begun += 1;
+        self.later
+            .entry(self.second + seconds)
+            .or_default()
+            .push((rule, Some(Symptom::Unfinished)));
+    }
+
+    fn node(&mut self) -> usize {
+        let node = self.rng.random_range(0..self.counted.len());
+        let has_moved = self.since(|it| matches!(it, Event::Move)).is_some();
+        if has_moved { 1 % self.counted.len() } else { node }
     }
 
     fn client(&mut self) -> u32 {
@@ -212,13 +319,30 @@ impl World {
     }
 
     fn count(&mut self, rule: usize, pod: usize, client: u32, symptom: Option<Symptom>) {
-        let node = self.rng.random_range(0..self.counted.len());
+        let node = self.node();
+        let is_local = rule == BLOG && self.since(|it| matches!(it, Event::Redirect)).is_some();
+        let is_rejected = node == 0 && matches!(self.fault, Some((Fault::BadCertificate, _)));
+        self.connections[node].usable += u64::from(!is_rejected);
         let counted = &mut self.counted[node][rule];
-        counted.outcomes.requests += 1;
+        if symptom == Some(Symptom::Unfinished) {
+            counted.finished += 1;
+        } else {
+            counted.outcomes.requests += 1;
+        }
+        if is_local {
+            return;
+        }
+        if matches!(symptom, None | Some(Symptom::Slow)) {
+            let ms = if symptom.is_some() { 4_000.0 } else { REGIONS[node % 2].1 };
+            let latency = Duration::from_secs_f64(ms / 1e3 * self.rng.random_range(0.5..2.0));
+            counted.latencies[pod].add(Latencies::bucket(latency), 1);
+        }
+        // Only the receiver of the latencies counts slow requests.
+        let symptom = symptom.filter(|it| *it != Symptom::Slow);
         symptom.into_iter().for_each(|symptom| counted.outcomes[symptom] += 1);
         counted.rejected[pod] += u64::from(symptom == Some(Symptom::Rejected));
         match (symptom, self.fault) {
-            (None | Some(Symptom::Rejected), _)
+            (None | Some(Symptom::Rejected | Symptom::Redirected | Symptom::Empty), _)
             | (Some(Symptom::Failed), Some((Fault::GrpcError, _))) => {
                 counted.attempts[pod].succeeded += 1
             }
@@ -249,11 +373,14 @@ impl World {
             };
             let mut all = OutcomeSummary {
                 total: Outcomes::from_counts(&[shed, shed]),
+                connections: std::mem::take(&mut self.connections[number]),
                 ..OutcomeSummary::default()
             };
             let mut rules = Vec::new();
-            for (name, one) in
-                RULES.into_iter().zip(counted).filter(|(_, one)| one.outcomes.requests > 0)
+            for (name, one) in RULES
+                .into_iter()
+                .zip(counted)
+                .filter(|(_, one)| one.outcomes.requests + one.finished > 0)
             {
                 let (rule, outcomes, requests) = (id(name), one.outcomes, one.outcomes.answered());
                 let causes = refusals(
@@ -271,14 +398,15 @@ impl World {
                 all.rules.push(RuleOutcomes {
                     rule: rule.clone(),
                     outcomes,
+                    ended: outcomes.requests + one.finished - one.begun,
                     rejected_with: 404,
                     rejected_at: (0..).zip(one.rejected).collect(),
                     hedges: Default::default(),
                 });
-                let target = |(place, attempts)| TargetTraffic {
+                let target = |(place, attempts): (u32, Attempts)| TargetTraffic {
                     place,
                     attempts,
-                    latencies: Default::default(),
+                    latencies: one.latencies[place as usize],
                     state: Default::default(),
                 };
                 let targets =
@@ -299,7 +427,13 @@ impl World {
                 ..TrafficSummary::default()
             };
             let node = NodeId::parse(&format!("n{number}")).unwrap();
-            self.traffic.add_summary(&node, "fra", &summary, Some(&all), s(self.second));
+            self.traffic.add_summary(
+                &node,
+                REGIONS[number % 2].0,
+                &summary,
+                Some(&all),
+                s(self.second),
+            );
         }
     }
 
@@ -327,7 +461,11 @@ impl World {
             .commits
             .iter()
             .map(|seconds| seconds.iter().enumerate().rev().map(version).collect());
-        RULES.map(id).into_iter().zip(histories).collect()
+        let mut versions: Versions = RULES.map(id).into_iter().zip(histories).collect();
+        if self.has_deleted_blog() {
+            versions.get_mut(&id("blog")).unwrap()[0].outline = None;
+        }
+        versions
     }
 
     /// The errors and warnings, in the order of `check`.
@@ -352,9 +490,9 @@ impl World {
 /// The seconds until the fault was the first problem; none if it was masked, or by chance hit less than a tenth.
 fn find_fault(seed: u64) -> Result<Option<u64>, String> {
     let mut world = World::new(seed);
-    let hang = Fault::Hang(world.rng.random_range(1..20));
+    let patience = world.rng.random_range(1..20);
     let faults = [
-        hang,
+        Fault::Hang(patience),
         Fault::ServerError,
         Fault::GrpcError,
         Fault::Lockout,
@@ -362,13 +500,25 @@ fn find_fault(seed: u64) -> Result<Option<u64>, String> {
         Fault::Shedding,
         Fault::DeadPod,
         Fault::RejectingPod,
+        Fault::Stall(patience),
+        Fault::Takeover,
+        Fault::RedirectLoop,
+        Fault::EmptyPages,
+        Fault::Slowness,
+        Fault::NoDescriptors,
+        Fault::BadCertificate,
     ];
-    let (fault, share) = (faults[seed as usize % 8], [0.1, 0.15, 0.3, 1.0][seed as usize / 8 % 4]);
+    let fault = faults[seed as usize % faults.len()];
+    let share = [0.1, 0.15, 0.3, 1.0][seed as usize / faults.len() % 4];
     let share = if fault == Fault::RejectingPod { f64::min(share, 0.25) } else { share };
     world.run(240, SHOP..3);
-    let commit =
-        matches!(fault, Fault::Lockout | Fault::NotFound).then_some(Revision(world.second));
-    world.commits[SHOP].extend(commit.map(|it| it.0));
+    let changed = match fault {
+        Fault::Lockout | Fault::NotFound | Fault::RedirectLoop | Fault::EmptyPages => Some(SHOP),
+        Fault::Takeover => Some(PROMO),
+        _ => None,
+    };
+    let commit = changed.map(|_| Revision(world.second));
+    world.commits[changed.unwrap_or(SHOP)].extend(commit.map(|it| it.0));
     (world.fault, world.hit) = (Some((fault, share)), (0, 0));
     // Counts cannot show a partial fault beneath a scanner that gets the same responses.
     let masks = |it: &Scanner| match fault {
@@ -382,7 +532,8 @@ fn find_fault(seed: u64) -> Result<Option<u64>, String> {
             world.problems().iter().map(|it| &it.text).collect::<Vec<_>>()
         ))
     };
-    let names_it = |it: &Finding| it.rule == Some(id("shop")) || it.node == NodeId::parse("n0");
+    let rule = Some(id(RULES[changed.unwrap_or(SHOP)]));
+    let names_it = |it: &Finding| it.rule == rule || it.node == NodeId::parse("n0");
     let is_found = |_: &u64| {
         world.run(3, BLOG..3);
         world
@@ -419,6 +570,10 @@ fn faults_are_found(seeds: std::ops::Range<u64>) {
 fn false_alarms(hours: u64) -> usize {
     let worst = |seed| {
         let mut world = World::new(seed);
+        let fall = world.rng.random_range(1.0..600.0);
+        let commit = if seed % 2 == 0 { Event::Redirect } else { Event::Delete };
+        let events = [Event::Lull(fall), Event::Move, Event::HandshakeScan, commit];
+        world.events = events.map(|event| (world.rng.random_range(300..3_300), event)).into();
         let problems = (0..720).flat_map(|_| {
             world.run(5, SHOP..3);
             world.problems()
@@ -432,7 +587,7 @@ fn false_alarms(hours: u64) -> usize {
 
 #[test]
 fn a_fault_is_the_first_problem_within_60_s_and_gone_within_90_s() {
-    faults_are_found(0..32);
+    faults_are_found(0..60);
 }
 
 #[test]
@@ -442,8 +597,8 @@ fn an_hour_without_a_fault_raises_no_error() {
 
 #[test]
 #[ignore = "slow; run in release"]
-fn of_640_faults_all_are_found_that_no_scanner_masks() {
-    faults_are_found(0..640);
+fn of_1200_faults_all_are_found_that_no_scanner_masks() {
+    faults_are_found(0..1_200);
 }
 
 #[test]

@@ -24,10 +24,23 @@ struct Shared<'a> {
 
 /// Everything that is wrong with nodes, in no particular order.
 pub fn node_problems(followers: &Followers, seen: &Observation) -> Vec<Finding> {
+    with_revocations(followers, seen, |_| false)
+}
+
+/// The same in a fleet that may have revoked nodes. These have no stream, but they are not lost.
+pub fn with_revocations(
+    followers: &Followers,
+    seen: &Observation,
+    is_revoked: impl Fn(&Follower) -> bool,
+) -> Vec<Finding> {
     let mut problems = Vec::new();
     let mut alike: BTreeMap<(NodeState, String), Shared<'_>> = BTreeMap::new();
     let mut rejected: BTreeMap<(&RuleId, Version), Shared<'_>> = BTreeMap::new();
     for follower in followers.iter() {
+        if follower.stream.is_none() && is_revoked(follower) {
+            problems.push(revoked(follower));
+            continue;
+        }
         for condition in conditions(follower, seen) {
             if condition.state == NodeState::Live {
                 problems.extend(lagging(follower));
@@ -82,6 +95,13 @@ pub fn node_problems(followers: &Followers, seen: &Observation) -> Vec<Finding> 
         shared.problem(NodeState::Rejecting, text).with_rule(id.clone())
     }));
     problems
+}
+
+fn revoked(follower: &Follower) -> Finding {
+    let text = "it was revoked, and serves its last rules if it still runs".to_owned();
+    let forget = format!("tradewind forget {}", follower.hello.node);
+    let next = Next::advise("let it join again with a new token, or stop it and", forget);
+    of_one(follower, Finding::new(Severity::Notice, "node_revoked", text, next))
 }
 
 /// Nodes rarely fail together without a common cause.

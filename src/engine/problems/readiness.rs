@@ -12,7 +12,7 @@ use tradewind_model::readiness::{Drain, NotReady, NotReadyCause, READINESS_FORMA
 use tradewind_model::reports::refusal::RefusalCause;
 use tradewind_model::rule::NodeSelector;
 
-use crate::detector::second;
+use crate::detector::{RECENT_BAD, second};
 use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named};
@@ -255,7 +255,7 @@ pub fn refused_check_problems(
         if reason.cause != RefusalCause::Access || !ready.iter().any(|one| one.id == *rule) {
             return None;
         }
-        let ongoing = history.ongoing(reason, 0..second(now))?;
+        let ongoing = history.ongoing(reason, 0..second(now), RECENT_BAD)?;
         if ongoing.active_seconds < MIN_REFUSED_SECONDS {
             return None;
         }
@@ -293,7 +293,7 @@ fn names<'a>(nodes: impl Iterator<Item = &'a Hello>) -> Option<String> {
 /// Warnings of one kind; the list of all problems holds 100.
 const MAX_WARNINGS: usize = 20;
 /// A health checker keeps asking. Refusals in fewer different seconds are those of a stray client.
-const MIN_REFUSED_SECONDS: usize = 3;
+const MIN_REFUSED_SECONDS: u32 = 3;
 
 #[cfg(test)]
 #[path = "../tests/readiness.rs"]

@@ -15,22 +15,19 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::refusal::{RefusalCause, RefusalReason};
 
 use super::auth_problems::auth_problems;
-use crate::detector::{NEARLY_ALL, second};
+use crate::detector::{MIN_ACTIVE_SECONDS, MIN_BASELINE, MOST, NEARLY_ALL, RECENT_BAD, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named};
 use crate::refusals::changes::{Versions, relevant_changes};
 use crate::refusals::history::{Ongoing, RuleHistory};
-use crate::refusals::rise::{
-    RISE_MIN, Rise, are_real_clients, effective_from, find_lockout, find_partial_rise, find_rise,
-};
+use crate::refusals::rise::{Rise, are_real_clients, effective_from, find_rise};
 use crate::traffic::fleet_traffic::FleetTraffic;
 
 /// A rise is an error for this long after its commit. By then the refusals are probably intended, and
 /// it is a warning until `BLAME_PERIOD` ends.
 pub const ERROR_PERIOD: Duration = Duration::from_secs(1_800);
-/// Fewer refusals, or refusals in fewer different seconds, are never a problem.
-const REFUSALS_MIN: f64 = 5.0;
-const ACTIVE_SECONDS_MIN: usize = 3;
+/// From this share on, refusals are judged by their clients too, and not only by their rise.
+const SHARE_MIN: f64 = 0.2;
 /// Fewer clients beyond a rate limit are not "most clients", even if there are no others.
 const LIMITED_CLIENTS_MIN: usize = 4;
 /// Problems that are reported.
@@ -49,8 +46,6 @@ struct Judged<'a> {
 enum Verdict<'a> {
     /// A commit has locked clients out.
     Rise(Rise<'a>),
-    /// It probably has, but a scanner may also have begun at the same time.
-    SuspectedRise(Rise<'a>),
     /// Since this second, authentication refuses the clients that it accepted, and no commit is the cause.
     CredentialsRefused(u64),
     /// A rate limit refuses most clients.
@@ -66,9 +61,9 @@ enum Verdict<'a> {
 pub fn suspects(traffic: &FleetTraffic, now: Moment) -> Vec<RuleId> {
     let mut suspects: Vec<(&RuleId, f64)> = Vec::new();
     for (rule, history, reason) in traffic.refusal_history().reasons() {
-        let ongoing = history.ongoing(reason, 0..second(now));
-        let share = ongoing.filter(|it| it.refused >= REFUSALS_MIN).map(|it| it.share());
-        let share = share.or_else(|| Some(history.detector.incident(second(now))?.share));
+        let ongoing = history.ongoing(reason, 0..second(now), RECENT_BAD);
+        let share = ongoing.filter(|it| it.refused >= MIN_BASELINE).map(|it| it.share());
+        let share = share.or_else(|| Some(history.incident(second(now))?.share));
         if let Some((subject, share)) = subject(rule, reason).zip(share) {
             suspects.extend([(subject, share), (rule, share - 1.0)]);
         }
@@ -82,10 +77,7 @@ pub fn suspects(traffic: &FleetTraffic, now: Moment) -> Vec<RuleId> {
 pub fn refusal_problems(traffic: &FleetTraffic, versions: &Versions, now: Moment) -> Vec<Finding> {
     let reasons = traffic.refusal_history().reasons();
     let mut findings: Vec<Judged<'_>> = reasons
-        .filter_map(|(rule, history, reason)| {
-            judge(rule, history, reason, versions, now)
-                .or_else(|| judge_part(rule, history, reason, versions, now))
-        })
+        .filter_map(|(rule, history, reason)| judge(rule, history, reason, versions, now))
         .collect();
     findings.sort_by_key(|it| (it.severity(), Reverse(it.ongoing.refused as u64)));
     let mut groups: BTreeMap<(&RuleId, &str, Option<Revision>), Vec<usize>> = BTreeMap::new();
@@ -118,23 +110,34 @@ fn judge<'a>(
     let cause = reason.cause;
     let changes = relevant_changes(versions, rule, subject, cause);
     let from = changes.first().map_or(0, |newest| effective_from(history, newest, now));
-    let ongoing = history.ongoing(reason, from..second(now))?;
-    let is_enough = ongoing.refused >= REFUSALS_MIN && ongoing.active_seconds >= ACTIVE_SECONDS_MIN;
-    if !is_enough || ongoing.share() < RISE_MIN {
-        return None;
-    }
+    let incident = history.incident(second(now));
+    let is_large = |it: &Ongoing| {
+        it.refused >= MIN_BASELINE
+            && it.active_seconds >= MIN_ACTIVE_SECONDS
+            && it.share() >= SHARE_MIN
+    };
+    let ongoing =
+        history.ongoing(reason, from..second(now), RECENT_BAD).filter(is_large).or_else(|| {
+            // The refusals of a smaller part of the clients take more requests to tell.
+            let all =
+                history.ongoing(reason, from.max(incident?.since)..second(now), f64::INFINITY)?;
+            let is_main_reason = all.refused >= all.all_refused * MOST;
+            (is_main_reason && all.share() < NEARLY_ALL && cause != RefusalCause::RateLimit)
+                .then_some(all)
+        })?;
     let without_commit = match cause {
         // A limit that stops a few clients does its job, also if a commit has just added it.
         RefusalCause::RateLimit => Some(judge_limit(&ongoing)?),
         RefusalCause::NoCredentials => None,
         _ if ongoing.share() < NEARLY_ALL || !are_real_clients(&ongoing) => None,
         RefusalCause::Authentication => {
-            let onset = find_lockout(history, cause, &ongoing, now);
-            Some(onset.map_or(Verdict::NearlyAll, Verdict::CredentialsRefused))
+            let lockout = incident.filter(|it| it.is_certain && it.lost >= NEARLY_ALL);
+            Some(lockout.map_or(Verdict::NearlyAll, |it| Verdict::CredentialsRefused(it.since)))
         }
         _ => Some(Verdict::NearlyAll),
     };
-    let rise = find_rise(history, cause, &ongoing, &changes, now).map(Verdict::Rise);
+    let rise =
+        find_rise((history, incident.as_ref()), cause, &ongoing, &changes, now).map(Verdict::Rise);
     let verdict = match (rise, without_commit) {
         // The limit remains an error for as long as it refuses most clients.
         (Some(Verdict::Rise(rise)), Some(Verdict::MostClientsLimited))
@@ -144,24 +147,6 @@ fn judge<'a>(
         }
         (rise, without_commit) => rise.or(without_commit)?,
     };
-    Some(Judged { rule, subject, cause, ongoing, verdict })
-}
-
-/// The refusals of a smaller part of the clients, which take more requests to tell.
-fn judge_part<'a>(
-    rule: &'a RuleId,
-    history: &RuleHistory,
-    reason: &'a RefusalReason,
-    versions: &'a Versions,
-    now: Moment,
-) -> Option<Judged<'a>> {
-    let incident = history.detector.incident(second(now))?;
-    let (subject, cause) = (subject(rule, reason)?, reason.cause);
-    let ongoing = history.ongoing_among(f64::INFINITY, reason, incident.since..second(now))?;
-    let changes = relevant_changes(versions, rule, subject, cause);
-    let rise = find_partial_rise(&incident, cause, &ongoing, &changes, now)?;
-    let verdict =
-        if incident.is_certain { Verdict::Rise(rise) } else { Verdict::SuspectedRise(rise) };
     Some(Judged { rule, subject, cause, ongoing, verdict })
 }
 
@@ -180,7 +165,7 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
     let Judged { subject, cause, .. } = *first;
     let requests = requests_text(group);
     let (text, next) = match &first.verdict {
-        Verdict::Rise(rise) | Verdict::SuspectedRise(rise) => {
+        Verdict::Rise(rise) => {
             let mut text = rise_text(subject, cause, &requests, rise);
             if let Some(address) = shared_address(subject, cause, traffic, now) {
                 text.push_str(&format!("; all clients are counted as {address}"));
@@ -201,17 +186,19 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
         ),
     };
     let since = match first.verdict {
-        Verdict::Rise(Rise { onset, .. })
-        | Verdict::SuspectedRise(Rise { onset, .. })
-        | Verdict::CredentialsRefused(onset) => Some(Moment::START + Duration::from_secs(onset)),
+        Verdict::Rise(Rise { onset, .. }) | Verdict::CredentialsRefused(onset) => {
+            Some(Moment::START + Duration::from_secs(onset))
+        }
         _ => None,
     };
     let mut found = Finding::new(first.severity(), first.kind(), text, next);
     (found.rule, found.revision, found.since) = (Some(subject.clone()), first.revision(), since);
     // The others are probably intended.
-    if first.severity() == Severity::Error || matches!(first.verdict, Verdict::SuspectedRise(_)) {
+    if first.severity() == Severity::Error
+        || matches!(first.verdict, Verdict::Rise(it) if !it.is_certain)
+    {
         found.affected =
-            group.iter().map(|it| it.ongoing.refused / it.ongoing.recent.seconds.max(1.0)).sum();
+            group.iter().map(|it| it.ongoing.refused / it.ongoing.seconds.max(1.0)).sum();
     }
     found
 }
@@ -220,7 +207,7 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
 fn requests_text(group: &[&Judged<'_>]) -> String {
     let refused: f64 = group.iter().map(|it| it.ongoing.refused).sum();
     let requests: BTreeMap<&str, f64> =
-        group.iter().map(|it| (it.rule.as_str(), it.ongoing.recent.requests)).collect();
+        group.iter().map(|it| (it.rule.as_str(), it.ongoing.requests)).collect();
     let share = refused / requests.values().sum::<f64>();
     let Judged { rule, subject, cause, .. } = *group[0];
     let is_own = requests.len() == 1 && rule == subject && cause != RefusalCause::NoRule;
@@ -333,18 +320,18 @@ fn cause_text(cause: RefusalCause) -> &'static str {
 impl Judged<'_> {
     fn severity(&self) -> Severity {
         match &self.verdict {
-            Verdict::Rise(rise) if rise.change.after.age < ERROR_PERIOD => Severity::Error,
-            Verdict::MostClientsLimited | Verdict::CredentialsRefused(_) => Severity::Error,
-            Verdict::Rise(_) | Verdict::SuspectedRise(_) | Verdict::OnlyClientLimited => {
-                Severity::Warning
+            Verdict::Rise(rise) if rise.is_certain && rise.change.after.age < ERROR_PERIOD => {
+                Severity::Error
             }
+            Verdict::MostClientsLimited | Verdict::CredentialsRefused(_) => Severity::Error,
+            Verdict::Rise(_) | Verdict::OnlyClientLimited => Severity::Warning,
             Verdict::NearlyAll => Severity::Notice,
         }
     }
 
     fn kind(&self) -> &'static str {
         match self.verdict {
-            Verdict::Rise(_) | Verdict::SuspectedRise(_) => "refusals_rose",
+            Verdict::Rise(_) => "refusals_rose",
             Verdict::CredentialsRefused(_) => "credentials_refused",
             Verdict::MostClientsLimited | Verdict::OnlyClientLimited => "limit_refuses_most",
             Verdict::NearlyAll => "mostly_refused",
@@ -353,7 +340,7 @@ impl Judged<'_> {
 
     fn revision(&self) -> Option<Revision> {
         match &self.verdict {
-            Verdict::Rise(rise) | Verdict::SuspectedRise(rise) => Some(rise.change.after.revision),
+            Verdict::Rise(rise) => Some(rise.change.after.revision),
             _ => None,
         }
     }

@@ -10,16 +10,17 @@ use tradewind_model::reports::outcome_counts::{LONG_POLL_SECONDS, Symptom};
 use tradewind_model::rule::{Rule, TargetAddress};
 use tradewind_model::text::plural::plural;
 
-use super::auth_problems;
 use super::refusal_problems::ERROR_PERIOD;
 use super::relay_problems::reported_for_rule;
 use super::target_problems::TargetFaults;
-use crate::detector::{Incident, second};
+use super::{auth_problems, moved_traffic};
+use crate::detector::{Incident, MOST, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named};
-use crate::refusals::changes::{Change, Versions, last_edit};
+use crate::refusals::changes::{Change, Versions, blamed, edits};
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::Rules;
+use crate::traffic::rule_watch::RuleWatch;
 
 /// What rules are judged by.
 pub(super) struct Facts<'a> {
@@ -34,11 +35,12 @@ pub(super) struct Facts<'a> {
 struct Trouble<'a> {
     id: &'a RuleId,
     symptom: Symptom,
-    /// Of the last bad response; 0 if there is none.
-    status: u16,
+    watch: &'a RuleWatch,
     incident: Incident,
     severity: Severity,
     change: Option<Change<'a>>,
+    /// The rule that served these requests before the change.
+    taken_from: Option<&'a RuleId>,
     causes: Causes<'a>,
 }
 
@@ -66,15 +68,18 @@ impl<'a> Facts<'a> {
     pub(super) fn findings(&self) -> (Vec<Finding>, Vec<&'a TargetAddress>) {
         let mut groups: BTreeMap<_, Vec<Trouble<'a>>> = BTreeMap::new();
         for (id, watch) in &self.traffic.outcomes.rules {
-            let troubles = watch.incidents(second(self.now)).filter_map(|(symptom, incident)| {
-                let status = if symptom == Symptom::Rejected {
-                    watch.rejected_with
-                } else {
-                    watch.failed_with
-                };
-                self.trouble(id, symptom, status, incident)
+            let own = watch.incidents(second(self.now)).filter_map(|(symptom, incident)| {
+                let change = self.edit_before(id, watch, symptom, &incident);
+                self.trouble((id, watch), symptom, incident, change)
             });
-            let Some(worst) = troubles.min_by(Trouble::order) else { continue };
+            let taken = moved_traffic::takeover(self, id).and_then(|it| {
+                // Failures are certain by themselves.
+                let is_certain = it.incident.is_certain || it.symptom == Symptom::Failed;
+                let incident = Incident { is_certain, ..it.incident };
+                let trouble = self.trouble((id, watch), it.symptom, incident, Some(it.change))?;
+                Some(Trouble { taken_from: Some(it.from), ..trouble })
+            });
+            let Some(worst) = taken.into_iter().chain(own).min_by(Trouble::order) else { continue };
             let revision = worst.change.map(|change| change.after.revision);
             let is_alone = revision.is_none()
                 && worst.causes.targets.is_empty()
@@ -84,42 +89,58 @@ impl<'a> Facts<'a> {
             groups.entry((worst.kind(), cause, is_alone.then_some(id))).or_default().push(worst);
         }
         let blamed = groups.values().flatten().flat_map(|it| &it.causes.targets).copied().collect();
-        (groups.into_values().map(finding).collect(), blamed)
+        let explained: Vec<_> = groups.values().flatten().filter_map(|it| it.taken_from).collect();
+        let ended = moved_traffic::ended(self, &explained);
+        (groups.into_values().map(finding).chain(ended).collect(), blamed)
+    }
+
+    /// The edit of the rule or of its pools that has probably caused an incident.
+    fn edit_before(
+        &self,
+        id: &'a RuleId,
+        watch: &RuleWatch,
+        symptom: Symptom,
+        incident: &Incident,
+    ) -> Option<Change<'a>> {
+        let delay = match (symptom, watch.failed_with) {
+            (Symptom::Abandoned | Symptom::Slow, _) => LONG_POLL_SECONDS,
+            (Symptom::AbandonedLate | Symptom::Unfinished, _) | (Symptom::Failed, 504) => {
+                TIMEOUT_SECONDS
+            }
+            _ => 0,
+        };
+        let edits = edits(self.versions, sources(id, self.rules).into_iter());
+        blamed(&edits, &incident.causes(delay), watch.last_served, self.now)
     }
 
     fn trouble(
         &self,
-        id: &'a RuleId,
+        (id, watch): (&'a RuleId, &'a RuleWatch),
         symptom: Symptom,
-        status: u16,
         incident: Incident,
+        change: Option<Change<'a>>,
     ) -> Option<Trouble<'a>> {
-        let delay = match (symptom, status) {
-            (Symptom::Abandoned, _) => LONG_POLL_SECONDS,
-            (Symptom::AbandonedLate, _) | (Symptom::Failed, 504) => TIMEOUT_SECONDS,
-            _ => 0,
-        };
-        let change = last_edit(
-            self.versions,
-            sources(id, self.rules).into_iter(),
-            &incident.causes(delay),
-            self.now,
-        );
         let rule = self.rules.get(id).map(|(_, rule)| &**rule);
         let causes = rule.map(|rule| self.causes(id, rule, symptom)).unwrap_or_default();
         let is_explained =
             change.is_some_and(|it| it.after.age < ERROR_PERIOD) || !causes.text.is_empty();
         let is_massive = incident.is_certain && incident.share >= MOST;
-        // Clients cause most rejections and cancellations themselves.
+        // Clients cause most of these symptoms themselves, and services choose the others.
         let severity = match symptom {
-            Symptom::Rejected if !is_explained => is_massive.then_some(Severity::Warning)?,
+            Symptom::Rejected | Symptom::Refused if !is_explained => {
+                is_massive.then_some(Severity::Warning)?
+            }
+            Symptom::Redirected | Symptom::Empty if !(is_explained && is_massive) => {
+                (is_massive || is_explained).then_some(Severity::Warning)?
+            }
             Symptom::Cancelled if !(is_massive || is_explained && incident.is_certain) => {
                 return None;
             }
+            Symptom::Slow if !is_massive || slowest(watch).0 < UNBEARABLE_MS => Severity::Warning,
             _ if incident.is_certain => Severity::Error,
             _ => Severity::Warning,
         };
-        Some(Trouble { id, symptom, status, incident, severity, change, causes })
+        Some(Trouble { id, symptom, watch, incident, severity, change, taken_from: None, causes })
     }
 
     fn causes(&self, id: &RuleId, rule: &'a Rule, symptom: Symptom) -> Causes<'a> {
@@ -169,10 +190,15 @@ fn finding(mut group: Vec<Trouble<'_>>) -> Finding {
         Incident::together(&group.iter().map(|it| it.incident).collect::<Vec<_>>());
     let mut ids: Vec<&str> = group.iter().map(|it| it.id.as_str()).collect();
     ids.sort_unstable();
-    let since = first.change.map_or(String::new(), |change| format!(" {}", change.since_text()));
+    let mut since = String::new();
+    if let Some(change) = first.change {
+        since = format!(" {}, the likely cause", change.since_text());
+        since.extend(first.taken_from.map(|from| format!("; {from} served them before")));
+    }
     let whats: BTreeSet<String> = group.iter().map(Trouble::what).collect();
     let what = Vec::from_iter(whats).join(" or ");
-    let text = format!("{}: {part} {what}{since}{}", named(&ids, "rules"), first.causes.text);
+    let text =
+        format!("{}: {part} requests {what}{since}{}", named(&ids, "rules"), first.causes.text);
     let next = match first.change.filter(|it| it.after.sync_source.is_none() && !it.after.is_staged)
     {
         Some(change) if group.iter().flat_map(|it| it.change).any(|it| it.id != change.id) => {
@@ -191,27 +217,49 @@ fn finding(mut group: Vec<Trouble<'_>>) -> Finding {
     found
 }
 
+/// The highest median latency of a rule from any region, and what that usually is, in milliseconds.
+fn slowest(watch: &RuleWatch) -> (f64, f64) {
+    let medians = watch.medians.values().map(|it| (it.last_ms, it.usual_ms));
+    medians.max_by(|one, other| one.0.total_cmp(&other.0)).unwrap_or_default()
+}
+
 impl Trouble<'_> {
-    /// The worst first.
+    /// The worst first. Slow responses come after those that are wrong.
     fn order(&self, other: &Self) -> std::cmp::Ordering {
-        self.severity.cmp(&other.severity).then(other.incident.rate.total_cmp(&self.incident.rate))
+        let rank = |it: &Self| (it.severity, it.taken_from.is_none(), it.symptom == Symptom::Slow);
+        rank(self).cmp(&rank(other)).then(other.incident.rate.total_cmp(&self.incident.rate))
     }
 
     fn kind(&self) -> &'static str {
         match self.symptom {
             Symptom::Failed => "rule_fails",
             Symptom::Rejected | Symptom::Refused => "rejections_rose",
-            Symptom::Cancelled | Symptom::Abandoned | Symptom::AbandonedLate => "rule_hangs",
+            Symptom::Redirected | Symptom::Empty => "responses_changed",
+            Symptom::Slow => "rule_slow",
+            _ => "rule_hangs",
         }
     }
 
     fn what(&self) -> String {
-        match (self.symptom, self.status) {
-            (Symptom::Failed, 0) => "fail with a gRPC error or a broken response".to_owned(),
-            (Symptom::Failed, status) => format!("fail with {status}"),
-            (Symptom::Rejected, 0) => "are rejected with a gRPC error".to_owned(),
-            (Symptom::Rejected, status) => format!("get {status} from a target"),
-            _ => "get no response before their clients give up".to_owned(),
+        let RuleWatch { failed_with, rejected_with, .. } = *self.watch;
+        match self.symptom {
+            Symptom::Failed if failed_with == 0 => {
+                "fail with a gRPC error or a broken response".into()
+            }
+            Symptom::Failed => format!("fail with {failed_with}"),
+            Symptom::Rejected if rejected_with == 0 => "are rejected with a gRPC error".into(),
+            Symptom::Rejected => format!("get {rejected_with} from a target"),
+            Symptom::Refused => "are refused".into(),
+            Symptom::Unfinished => "get a response that hangs until their clients give up".into(),
+            Symptom::Redirected => "get a redirect from a target instead of a page".into(),
+            Symptom::Empty => "get an empty page from a target".into(),
+            Symptom::Slow => match slowest(self.watch) {
+                (last, usual) if last > usual * 2.0 => {
+                    format!("are slow ({last:.0} ms, usually {usual:.0} ms)")
+                }
+                (_, usual) => format!("are much slower than the usual {usual:.0} ms"),
+            },
+            _ => "get no response before their clients give up".into(),
         }
     }
 
@@ -219,6 +267,11 @@ impl Trouble<'_> {
         let history = format!("tradewind rule history {}", self.id);
         match (self.change, self.causes.targets.first(), &self.causes.next) {
             (_, None, Some(next)) => next.clone(),
+            // Without the new rule, its requests go back, and lose no protection.
+            (Some(change), ..) if self.taken_from.is_some() && change.creates_open_rule() => {
+                let command = format!("tradewind rule delete {}", change.id);
+                Next::advise("if that is not intended, delete the new rule", command)
+            }
             (Some(change), ..) => change.undo_step(),
             (None, Some(address), _) => {
                 Next::advise(&format!("check the service at {address}, or"), history)
@@ -236,4 +289,5 @@ impl Trouble<'_> {
 const NAMED_CAUSES: usize = 2;
 /// The default time for a response head.
 const TIMEOUT_SECONDS: u64 = 60;
-const MOST: f64 = 0.5;
+/// Below this latency, in milliseconds, a slow rule is no error.
+const UNBEARABLE_MS: f64 = 1_000.0;

@@ -1,19 +1,18 @@
 //! What is wrong with single targets. Many targets with the same fault are one problem.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::outcome_counts::Symptom;
+use tradewind_model::reports::outcome_counts::{Symptom, TargetError};
 use tradewind_model::rule::TargetAddress;
 
 use super::relay_problems::is_hidden_by_relays;
-use crate::detector::second;
+use crate::detector::{Detector, MIN_SILENCE, MOST, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, named};
-use crate::traffic::fleet_traffic::FleetTraffic;
-use crate::traffic::overview::{Overview, Rules, TargetState};
+use crate::traffic::fleet_traffic::{FleetTraffic, WINDOW};
+use crate::traffic::overview::{Failure, Overview, Rules, TargetState};
 
 /// By target.
 pub type TargetFaults<'a> = BTreeMap<&'a TargetAddress, Fault<'a>>;
@@ -35,6 +34,8 @@ enum Kind<'a> {
     Unreachable,
     /// It rejects the requests of this rule.
     Rejects(&'a RuleId),
+    /// Its last addresses still serve.
+    NameGone,
     Ejected,
     Slow,
 }
@@ -43,9 +44,15 @@ impl Fault<'_> {
     /// Whether it can be why requests go wrong in this way.
     pub(super) fn explains(&self, rule: &RuleId, symptom: Symptom) -> bool {
         match self.kind {
-            Kind::Unreachable => !matches!(symptom, Symptom::Rejected | Symptom::Cancelled),
+            Kind::Unreachable => {
+                matches!(
+                    symptom,
+                    Symptom::Failed | Symptom::Abandoned | Symptom::AbandonedLate | Symptom::Slow
+                )
+            }
             Kind::Rejects(id) => id == rule && symptom == Symptom::Rejected,
-            Kind::Ejected | Kind::Slow => false,
+            Kind::Slow => symptom == Symptom::Slow,
+            Kind::NameGone | Kind::Ejected => false,
         }
     }
 }
@@ -60,18 +67,30 @@ pub fn faults<'a>(
     let (mut faults, checks) =
         (rejecting(traffic, rules, second(now)), traffic.outcomes.failing_checks());
     for (address, target) in &overview.targets {
+        let url = address.to_string();
+        let recent = second(now).saturating_sub(WINDOW.as_secs());
+        let error = traffic.outcomes.target_error(&url, recent);
         let kind = match target.state {
             TargetState::Unreachable { .. } => Kind::Unreachable,
+            _ if error == Some(TargetError::NameGone) => Kind::NameGone,
             TargetState::Ejected { .. } => Kind::Ejected,
             TargetState::Slow { .. } => Kind::Slow,
             TargetState::Used | TargetState::Draining => continue,
         };
-        let text = match (kind, checks.get(address.to_string().as_str())) {
-            (Kind::Unreachable, Some(reason)) => format!("fails its health check ({reason})"),
-            (Kind::Ejected, Some(reason)) => {
-                format!("{}; its health check fails ({reason})", target.state.detail())
+        let is_checked = target.state == TargetState::Unreachable { how: Failure::Check };
+        let (error, detail) =
+            (error.filter(|_| !is_checked).map(TargetError::as_str), target.state.detail());
+        let text = match (kind, checks.get(url.as_str()), error) {
+            (Kind::NameGone, _, Some(error)) => {
+                format!("{error}; nodes still use its last addresses")
             }
-            _ => target.state.detail(),
+            (Kind::Unreachable, Some(reason), _) => format!("fails its health check ({reason})"),
+            (Kind::Unreachable, None, Some(error)) => error.to_owned(),
+            (Kind::Ejected, Some(reason), _) => {
+                format!("{detail}; its health check fails ({reason})")
+            }
+            (Kind::Ejected, None, Some(error)) => format!("{detail}; it {error}"),
+            _ => detail,
         };
         let is_worst = faults.get(address).is_none_or(|known| kind < known.kind);
         if is_worst && !is_hidden_by_relays(address, overview, traffic, now) {
@@ -89,24 +108,20 @@ pub fn faults<'a>(
 fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> TargetFaults<'a> {
     let mut faults = TargetFaults::new();
     for (id, (version, rule)) in rules {
-        let watched = || {
-            traffic
-                .outcomes
-                .targets(id, *version)
-                .filter(|(_, it)| second <= it.last + SILENCE_SECONDS)
-        };
-        for (place, own) in
-            watched().filter(|(_, it)| it.share >= MOST && it.last >= it.served + MIN_SECONDS)
-        {
+        let watched = || traffic.outcomes.targets(id, *version);
+        let rejects = |it: &Detector| it.incident(second).filter(|it| it.share >= 1.0 - REJECTED);
+        for (place, own) in watched() {
+            let Some(own) = rejects(own).filter(|it| it.is_lasting(REJECTED)) else { continue };
             let Some(target) = rule.target_at(place) else { continue };
             let is_sibling =
                 |place| rule.target_at(place).is_some_and(|it| it.region == target.region);
+            let active = own.since.max(own.last.saturating_sub(MIN_SILENCE));
             let siblings = watched().filter(|(other, it)| {
-                *other != place && it.last > own.served && is_sibling(*other)
+                *other != place && it.last_second() > active && is_sibling(*other)
             });
-            let (serving, others): (Vec<_>, Vec<_>) =
-                siblings.partition(|(_, it)| it.share <= 1.0 - MOST);
-            if serving.len() >= others.len().max(1) {
+            let serves: Vec<bool> = siblings.map(|(_, it)| rejects(it).is_none()).collect();
+            let serving = serves.iter().filter(|serves| **serves).count();
+            if serving > 0 && serving as f64 >= serves.len() as f64 * MOST {
                 let status = traffic.outcomes.rules.get(id).map_or(0, |watch| watch.rejected_with);
                 let answer =
                     if status == 0 { "with gRPC errors".to_owned() } else { status.to_string() };
@@ -114,9 +129,9 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
                 let fault = Fault {
                     kind: Kind::Rejects(id),
                     text,
-                    since: Some(Moment::START + Duration::from_secs(own.served)),
+                    since: Some(own.began()),
                     fails_requests: true,
-                    affected: own.count / (own.last - own.served) as f64,
+                    affected: own.rate,
                 };
                 faults.insert(&target.address, fault);
             }
@@ -126,19 +141,23 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
 }
 
 /// The problems of the targets that are not `blamed` in another one.
-pub(super) fn findings(faults: &TargetFaults<'_>, blamed: &[&TargetAddress]) -> Vec<Finding> {
+pub(super) fn findings(
+    faults: &TargetFaults<'_>,
+    blamed: &[&TargetAddress],
+    rules: &Rules,
+) -> Vec<Finding> {
     let mut alike: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (address, fault) in faults.iter().filter(|(address, _)| !blamed.contains(address)) {
         let detail = (fault.kind != Kind::Slow).then_some(&fault.text);
-        alike.entry((fault.kind, detail)).or_default().push((address.to_string(), fault));
+        alike.entry((fault.kind, detail)).or_default().push((*address, fault));
     }
     let groups =
         alike.values().flat_map(|same| same.chunks(if same.len() < MANY { 1 } else { same.len() }));
-    groups.map(finding).collect()
+    groups.map(|same| finding(same, rules)).collect()
 }
 
-fn finding(same: &[(String, &Fault<'_>)]) -> Finding {
-    let (address, fault) = &same[0];
+fn finding(same: &[(&TargetAddress, &Fault<'_>)], rules: &Rules) -> Finding {
+    let (address, fault) = same[0];
     let check = format!("check the service at {address}, and the network to it");
     let (severity, kind, colon, next) = match fault.kind {
         Kind::Unreachable => (Severity::Error, "target_unreachable", "", check),
@@ -147,6 +166,12 @@ fn finding(same: &[(String, &Fault<'_>)]) -> Finding {
             "target_rejects",
             "",
             format!("compare the version and the settings of {address} with theirs"),
+        ),
+        Kind::NameGone => (
+            Severity::Warning,
+            "target_name_gone",
+            "",
+            format!("restore the DNS record of {}, or correct the target", address.host),
         ),
         Kind::Ejected => (Severity::Warning, "target_ejected", ":", check),
         Kind::Slow => (
@@ -158,21 +183,30 @@ fn finding(same: &[(String, &Fault<'_>)]) -> Finding {
     };
     let mut text = format!("{address}{colon} {}", fault.text);
     if same.len() > 1 {
-        let others: Vec<&str> = same[1..].iter().map(|(address, _)| address.as_str()).collect();
+        let others: Vec<String> =
+            same[1..].iter().map(|(address, _)| address.to_string()).collect();
+        let others: Vec<&str> = others.iter().map(String::as_str).collect();
         text.push_str(&format!("; likewise {}", named(&others, "more targets")));
     }
-    let mut found = Finding::new(severity, kind, text, next);
-    (found.target, found.since) = (Some(address.clone()), fault.since);
-    found.affected = same.iter().map(|(_, fault)| fault.affected).sum();
-    if let Kind::Rejects(id) = fault.kind {
-        found.rule = Some(id.clone());
+    let uses = rules.iter().filter_map(|(id, (_, rule))| {
+        Some((id, &rule.targets().iter().find(|it| it.address == *address)?.region))
+    });
+    let (ids, regions): (Vec<&RuleId>, Vec<&String>) = uses.unzip();
+    let region = regions.into_iter().find(|region| !region.is_empty());
+    let rule = if let Kind::Rejects(id) = fault.kind { Some(id) } else { ids.first().copied() };
+    if !matches!(fault.kind, Kind::Rejects(_)) {
+        let ids: Vec<&str> = ids.iter().map(|id| id.as_str()).collect();
+        text.push_str(&format!("; it is a target of {}", named(&ids, "rules")));
     }
+    text.extend(region.map(|region| format!(" in region {region}")));
+    let mut found = Finding::new(severity, kind, text, next).with_rule(rule.cloned());
+    (found.target, found.region, found.since) =
+        (Some(address.to_string()), region.cloned(), fault.since);
+    found.affected = same.iter().map(|(_, fault)| fault.affected).sum();
     found
 }
 
-/// For this long the others have to succeed while a target rejects this share.
-const MIN_SECONDS: u64 = 5;
-const MOST: f64 = 0.8;
-const SILENCE_SECONDS: u64 = 30;
+/// A target rejects at least this share, and serves as much.
+const REJECTED: f64 = 0.8;
 /// From this many targets on, those with the same fault are one problem.
 const MANY: usize = 3;

@@ -4,11 +4,12 @@
 
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::connections::ConnectionFault;
 
 use super::level_problems::level_problems;
 use super::rule_problems::Facts;
 use super::target_problems;
-use crate::detector::{Incident, second};
+use crate::detector::{Incident, MIN_BASELINE, MIN_SILENCE, MOST, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named, worst_first};
 use crate::refusals::changes::Versions;
@@ -32,7 +33,8 @@ pub fn traffic_problems(
     }
     found.extend(never_answered(overview, traffic, now));
     found.extend(shedding_nodes(traffic, second(now)));
-    found.extend(target_problems::findings(&faults, &blamed));
+    found.extend(lost_connections(traffic, second(now)));
+    found.extend(target_problems::findings(&faults, &blamed, rules));
     worst_first(&mut found);
     found.truncate(MAX_PROBLEMS);
     found.extend(traffic.recent_cache(now).findings());
@@ -42,7 +44,7 @@ pub fn traffic_problems(
 }
 
 fn shedding_nodes(traffic: &FleetTraffic, second: u64) -> Option<Finding> {
-    let what = "are shed with 503, because --max-requests or --max-memory is reached";
+    let what = "requests are shed with 503, because --max-requests or --max-memory is reached";
     let advice =
         "look for a rule whose requests pile up and give it limits.maxInFlight, or add capacity";
     of_nodes(traffic, |node| node.shed.incident(second), "node_overloaded", what, advice)
@@ -52,11 +54,35 @@ fn shedding_nodes(traffic: &FleetTraffic, second: u64) -> Option<Finding> {
 fn failing_nodes(traffic: &FleetTraffic, second: u64) -> Option<Finding> {
     let is_grave = |it: &Incident| {
         it.share >= NODE_SHARE
-            && it.last >= it.since + NODE_SECONDS
-            && second <= it.last + NODE_SECONDS
+            && it.last >= it.since + MIN_SILENCE
+            && second <= it.last + MIN_SILENCE
     };
     let incident = |node: &NodeWatch| node.failed.incident(second).filter(is_grave);
-    of_nodes(traffic, incident, "node_fails", "fail", "check the network from there to the targets")
+    of_nodes(
+        traffic,
+        incident,
+        "node_fails",
+        "requests fail",
+        "check the network from there to the targets",
+    )
+}
+
+/// Nodes at which clients do not get as far as a request.
+fn lost_connections(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item = Finding> {
+    let what = "connections are closed at once, because --max-connections or the limit of open files is reached";
+    let full = |node: &NodeWatch| node.turned_away.incident(second);
+    let full = of_nodes(traffic, full, "node_full", what, "raise these limits, or add capacity");
+    let failing = ConnectionFault::ALL.into_iter().filter_map(move |fault| {
+        let incident = |node: &NodeWatch| {
+            let incident = node.unusable.incident(second).filter(|_| node.fault == Some(fault));
+            incident.filter(|it| it.is_certain && it.is_lasting(MOST))
+        };
+        let advice =
+            "the node's log names clients and errors; check the certificates and the load balancer";
+        let what = format!("connections {}", fault.as_str());
+        of_nodes(traffic, incident, "connections_fail", &what, advice)
+    });
+    full.into_iter().chain(failing)
 }
 
 /// One problem for all nodes with such an incident.
@@ -85,7 +111,8 @@ fn of_nodes(
 fn never_answered(overview: &Overview, traffic: &FleetTraffic, now: Moment) -> Option<Finding> {
     let mut rules = traffic.recent_unanswered(now).rules;
     rules.retain(|id, left| {
-        *left >= MIN_UNANSWERED && overview.rules.get(id).is_none_or(|it| it.requests.answered == 0)
+        *left as f64 >= MIN_BASELINE
+            && overview.rules.get(id).is_none_or(|it| it.requests.answered == 0)
     });
     traffic.rules_with_incidents(now).for_each(|id| _ = rules.remove(id));
     let first = rules.keys().next()?;
@@ -101,7 +128,5 @@ fn never_answered(overview: &Overview, traffic: &FleetTraffic, now: Moment) -> O
 }
 
 const MAX_PROBLEMS: usize = 40;
-/// A node is named once this share of its requests has failed for this long.
+/// A node is named once this share of its requests has failed for a while.
 const NODE_SHARE: f64 = 0.25;
-const NODE_SECONDS: u64 = 10;
-const MIN_UNANSWERED: u64 = 5;

@@ -90,18 +90,51 @@ pub(crate) fn relevant_changes<'v>(
     changes
 }
 
-/// The last edit of one of these rules in these seconds. The end of a rollout is none.
-pub(crate) fn last_edit<'v>(
+/// The edits of these rules, the newest first. The end of a rollout is none.
+pub(crate) fn edits<'v>(
     versions: &'v Versions,
     ids: impl Iterator<Item = &'v RuleId>,
+) -> Vec<Change<'v>> {
+    let changes = ids.flat_map(|id| recent_changes(versions, id, None));
+    let mut edits: Vec<_> =
+        changes.filter(|it| it.before.is_some_and(|it| !it.is_staged)).collect();
+    edits.sort_by_key(|change| change.after.age);
+    edits
+}
+
+/// The changes that have created or deleted a rule, or altered which requests it takes.
+pub(crate) fn reroutings(versions: &Versions) -> impl Iterator<Item = Change<'_>> {
+    versions.keys().flat_map(|id| recent_changes(versions, id, None)).filter(|change| {
+        let (before, after) = (change.outline_before(), change.after.outline.as_ref());
+        !is_alike(before, after, RefusalCause::NoRule)
+            && before.or(after).is_some_and(|it| !it.is_site)
+    })
+}
+
+/// Of changes with the newest first, the likely cause of something that began in these seconds. If no request
+/// was served between several of them it is the first, so that undoing it leads to a version that worked.
+pub(crate) fn blamed<'v>(
+    changes: &[Change<'v>],
     seconds: &RangeInclusive<u64>,
+    last_served: Option<u64>,
     now: Moment,
 ) -> Option<Change<'v>> {
-    let changes = ids.flat_map(|id| recent_changes(versions, id, None));
-    let edits = changes.filter(|change| {
-        change.before.is_some_and(|it| !it.is_staged) && change.is_within(seconds, now)
-    });
-    edits.min_by_key(|change| change.after.age)
+    let place = changes.iter().position(|change| change.is_within(seconds, now))?;
+    Some(first_untried(&changes[place..], last_served, now).unwrap_or(changes[place]))
+}
+
+/// Of changes with the newest first, the oldest one that came after the last served request.
+pub(crate) fn first_untried<'v>(
+    changes: &[Change<'v>],
+    last_served: Option<u64>,
+    now: Moment,
+) -> Option<Change<'v>> {
+    let (served, newest) = (last_served?, changes.first()?.second(now)?);
+    // Requests are reported a second late. In a quick series, they may also be those of a change that worked.
+    let late =
+        |change: &Change<'_>| u64::from(served + 1 < newest || std::ptr::eq(change, &changes[0]));
+    let is_untried = |it: &&Change<'_>| it.second(now).is_some_and(|at| served < at + 2 * late(it));
+    changes.iter().rfind(is_untried).copied()
 }
 
 /// All changes of one rule or site within `BLAME_PERIOD` whose previous state is known.
@@ -147,10 +180,16 @@ impl Change<'_> {
         can_refuse && !self.later.iter().any(|it| is_alike(before, it.outline.as_ref(), cause))
     }
 
-    /// Whether it was committed in these seconds.
+    /// The second of its commit; none if that was before the start.
+    pub(crate) fn second(&self, now: Moment) -> Option<u64> {
+        Some(now.since(Moment::START).checked_sub(self.after.age)?.as_secs())
+    }
+
+    /// Whether it began to reach nodes in these seconds. A rollout does so until it ends.
     pub(crate) fn is_within(&self, seconds: &RangeInclusive<u64>, now: Moment) -> bool {
-        let since_start = now.since(Moment::START).checked_sub(self.after.age);
-        since_start.is_some_and(|time| seconds.contains(&time.as_secs()))
+        let end = now.since(Moment::START).checked_sub(self.time_in_force().unwrap_or_default());
+        self.second(now) <= Some(*seconds.end())
+            && end.is_some_and(|it| it.as_secs() >= *seconds.start())
     }
 
     /// Such as `since revision 12 by anna`.
@@ -184,6 +223,12 @@ impl Change<'_> {
     /// Whether it created a rule. A new site is different: it applies to requests of existing rules.
     pub(crate) fn creates_rule(&self) -> bool {
         self.before.is_none() && self.after.outline.as_ref().is_some_and(|after| !after.is_site)
+    }
+
+    /// Whether somebody created a rule that has no protection of its own.
+    pub(crate) fn creates_open_rule(&self) -> bool {
+        let is_open = self.current.outline.as_ref().is_some_and(|it| !it.protects());
+        self.creates_rule() && is_open && self.after.sync_source.is_none()
     }
 
     /// Whether undoing it also undoes later changes of the rule. The end of its rollout is none.
@@ -224,7 +269,7 @@ impl Change<'_> {
         !hosts.overlapping_rule(rule).is_empty()
     }
 
-    fn outline_before(&self) -> Option<&Outline> {
+    pub(crate) fn outline_before(&self) -> Option<&Outline> {
         self.before?.outline.as_ref()
     }
 }

@@ -1,7 +1,5 @@
-//! How many requests each rule has served and refused in the last hour, at all nodes together.
+//! How many requests each rule has served and refused lately, at all nodes together, and whose they were.
 //!
-//! A rule has at most `STEPS_MAX` steps, about 4 KB. The newest ones cover a second each. Older ones
-//! are merged where their refused shares differ least, so the moment of a sudden change stays exact.
 //! Times are the seconds in which summaries arrived.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -10,30 +8,20 @@ use std::ops::Range;
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::clients::{ClientSample, ClientSet};
 use tradewind_model::reports::outcome_counts::OutcomeSummary;
-use tradewind_model::reports::refusal::{RefusalReason, Refusals, RuleRefusals};
+use tradewind_model::reports::refusal::{RefusalCause, RefusalReason, Refusals, RuleRefusals};
 use tradewind_model::reports::traffic::TrafficSummary;
 
+use super::changes::BLAME_PERIOD;
 use super::figures::without_refusals;
-use crate::detector::Detector;
+use crate::detector::{Detector, Incident, MIN_BASELINE, MIN_SILENCE, NEARLY_ALL};
 
 /// Rules with a history. Rules with refusals may take a further fifth.
 const RULES_MAX: usize = 5_000;
-/// An hour after a commit, and the time before it.
-const RETENTION_SECONDS: u64 = 4_200;
-const STEPS_MAX: usize = 96;
-/// The newest steps are not merged, and their reasons and clients are known.
-const DETAILED_STEPS: usize = 30;
-/// The longest step. Even steps of half this length leave two that can be merged.
-const STEP_SECONDS_MAX: u64 = 150;
+/// The seconds with requests that are kept of a rule.
+const STEPS: usize = 30;
 /// The reasons of one rule in one second.
 const REASONS_MAX: usize = 16;
-/// What is recent is measured in requests, so that a quiet rule is judged like a busy one: the
-/// newest steps, until there are this many of them with this many requests.
-const RECENT_STEPS: usize = 5;
-const RECENT_REQUESTS: f64 = 20.0;
-const RECENT_SECONDS_MAX: u64 = 1_200;
-/// Refusals have ended after this time without one, plus this many of the usual gaps between requests.
-const SILENCE_SECONDS: u64 = 10;
+/// Refusals have ended after this many of the usual gaps between requests without one.
 const SILENCE_GAPS: u64 = 8;
 
 /// The histories of all rules with requests.
@@ -48,51 +36,38 @@ pub struct RefusalHistory {
 pub(crate) struct RuleHistory {
     /// The oldest first. Seconds without requests have no step.
     steps: VecDeque<Step>,
-    details: VecDeque<Detail>,
+    /// It has counted all steps but the newest.
+    detector: Detector,
     /// The seconds that the last summary covered, rounded up.
     pub(crate) summary_seconds: u64,
-    /// Refusals that a node counted one summary earlier than their requests. Those requests must not
-    /// pass for served ones when they arrive.
-    early_refusals: u64,
-    pub(crate) detector: Detector,
+    /// The first second with requests, and the last one with a served request.
+    pub(crate) first: u64,
+    pub(crate) last_served: Option<u64>,
+    /// Whether there was a second in which it did not refuse nearly all.
+    pub(crate) has_served: bool,
 }
 
-#[derive(Clone, Copy, Debug)]
+/// The requests of one second.
+#[derive(Clone, Debug, Default)]
 struct Step {
-    first: u64,
-    last: u64,
-    requests: f64,
-    refused: f64,
-    /// The sum over its seconds of the squared number of served requests, once it is merged.
-    squares: Option<f64>,
-}
-
-/// The refusals and the rate-limited clients of one second.
-#[derive(Clone, Debug)]
-struct Detail {
     second: u64,
-    causes: Vec<Refusals>,
-    limited: ClientSample,
-}
-
-/// The requests of a rule in some time.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Period {
-    pub(crate) seconds: f64,
-    pub(crate) requests: f64,
-    pub(crate) refused: f64,
-    squares: f64,
+    served: u64,
+    refused: u64,
+    /// The reasons, and the clients that rate limits have checked.
+    details: Option<Box<(Vec<Refusals>, ClientSample)>>,
 }
 
 /// Refusals for one reason that are going on.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Ongoing {
-    /// All recent requests of the rule.
-    pub(crate) recent: Period,
+    /// The time that it covers, all requests of the rule in it, and all refused ones.
+    pub(crate) seconds: f64,
+    pub(crate) requests: f64,
+    pub(crate) all_refused: f64,
     /// Those refused for this reason.
     pub(crate) refused: f64,
     /// The seconds in which that happened.
-    pub(crate) active_seconds: usize,
+    pub(crate) active_seconds: u32,
     pub(crate) clients: ClientSet,
     /// The clients that rate limits have checked.
     pub(crate) limited: ClientSample,
@@ -107,9 +82,9 @@ impl RefusalHistory {
         second: u64,
     ) {
         let Some(refusals) = &summary.refusals else { return };
-        if second >= self.pruned + STEP_SECONDS_MAX {
+        if second >= self.pruned + STEPS as u64 {
             self.pruned = second;
-            let is_current = |step: &Step| step.last + RETENTION_SECONDS >= second;
+            let is_current = |step: &Step| step.second + BLAME_PERIOD.as_secs() >= second;
             self.rules.retain(|_, history| history.steps.back().is_some_and(is_current));
         }
         let summary_seconds = (summary.window.as_secs_f64().round() as u64).max(1);
@@ -117,7 +92,7 @@ impl RefusalHistory {
             if let Some(history) = self.rule_mut(&rule.rule, RULES_MAX + RULES_MAX / 5) {
                 history.summary_seconds = summary_seconds;
                 history.count(second, rule.answered + rule.unmatched(), rule.refused());
-                history.add_detail(second, rule);
+                history.add_details(rule);
             }
         }
         // A long poll that its client has ended was let in, too.
@@ -137,7 +112,7 @@ impl RefusalHistory {
     /// Each rule with each reason for which it had refusals lately.
     pub(crate) fn reasons(&self) -> impl Iterator<Item = (&RuleId, &RuleHistory, &RefusalReason)> {
         self.rules.iter().flat_map(|(rule, history)| {
-            let causes = history.details.iter().flat_map(|detail| &detail.causes);
+            let causes = history.steps.iter().flat_map(Step::causes);
             let mut reasons: Vec<&RefusalReason> = causes.map(|one| &one.reason).collect();
             reasons.sort();
             reasons.dedup();
@@ -154,213 +129,94 @@ impl RefusalHistory {
 }
 
 impl RuleHistory {
-    /// The refusals for this reason among the most recent requests within these seconds; none if
-    /// they have ended.
-    pub(crate) fn ongoing(&self, reason: &RefusalReason, within: Range<u64>) -> Option<Ongoing> {
-        self.ongoing_among(RECENT_REQUESTS, reason, within)
+    /// The rise of its refusals that is going on in this second.
+    pub(crate) fn incident(&self, second: u64) -> Option<Incident> {
+        let mut detector = self.detector.clone();
+        self.steps.back()?.count_in(&mut detector);
+        detector.incident(second)
     }
 
-    /// The same among this many requests, as far as their reasons are known.
-    pub(crate) fn ongoing_among(
+    /// The refusals for this reason within these seconds; none if they have ended. What is recent is
+    /// measured in requests, so that a quiet rule is judged like a busy one: `enough` of them, in five seconds
+    /// or more.
+    pub(crate) fn ongoing(
         &self,
-        enough: f64,
         reason: &RefusalReason,
         within: Range<u64>,
+        enough: f64,
     ) -> Option<Ongoing> {
-        let now = within.end;
-        let oldest = now.saturating_sub(RECENT_SECONDS_MAX);
-        let from = within.start.max(oldest);
-        let newest = self.steps.iter().rev().take(DETAILED_STEPS);
-        let (mut seconds, mut requests) = (Vec::new(), 0.0);
-        for step in newest.filter(|step| (from..now).contains(&step.first)) {
-            seconds.push(step.first);
-            requests += step.requests;
-            if seconds.len() >= RECENT_STEPS && requests >= enough {
-                break;
+        let (mut ongoing, mut seconds, mut last_refusal) = (Ongoing::default(), Vec::new(), None);
+        for step in self.steps.iter().rev().filter(|step| step.second < within.end) {
+            // Clients that were admitted before a change are part of the sample, because a few seconds
+            // have all of the busiest clients, but few of the others.
+            step.details.iter().for_each(|details| ongoing.limited.merge(&details.1));
+            let has_enough = seconds.len() as f64 >= MIN_BASELINE && ongoing.requests >= enough;
+            if has_enough || step.second < within.start {
+                continue;
+            }
+            seconds.push(step.second);
+            ongoing.requests += (step.served + step.refused) as f64;
+            ongoing.all_refused += step.refused as f64;
+            if let Some(refusals) = step.causes().iter().find(|one| one.reason == *reason) {
+                ongoing.refused += refusals.requests as f64;
+                ongoing.active_seconds += 1;
+                ongoing.clients.merge(refusals.clients);
+                last_refusal.get_or_insert(step.second);
             }
         }
         let (last, first) = (*seconds.first()?, *seconds.last()?);
-        let mut ongoing = Ongoing {
-            recent: self.period(first..now),
-            refused: 0.0,
-            active_seconds: 0,
-            clients: ClientSet::default(),
-            limited: ClientSample::default(),
-        };
-        let mut last_refusal = None;
-        // Clients that were admitted before a change are part of the sample, because a few seconds
-        // have all of the busiest clients, but few of the others.
-        for detail in self.details.iter().filter(|detail| (oldest..now).contains(&detail.second)) {
-            ongoing.limited.merge(&detail.limited);
-            let refusals = detail.causes.iter().find(|one| one.reason == *reason);
-            let Some(refusals) = refusals.filter(|_| detail.second >= first) else { continue };
-            ongoing.refused += refusals.requests as f64;
-            ongoing.active_seconds += 1;
-            ongoing.clients.merge(refusals.clients);
-            last_refusal = Some(detail.second);
-        }
+        ongoing.seconds = (within.end - first) as f64;
         let gap = (last - first) / (seconds.len() as u64 - 1).max(1);
-        (now - last_refusal? <= SILENCE_SECONDS + SILENCE_GAPS * gap).then_some(ongoing)
-    }
-
-    /// The requests of these seconds, which begin no earlier than the history. A step that is partly
-    /// inside counts in proportion.
-    pub(crate) fn period(&self, seconds: Range<u64>) -> Period {
-        let start = self.steps.front().map_or(seconds.end, |step| step.first).max(seconds.start);
-        let mut period =
-            Period { seconds: seconds.end.saturating_sub(start) as f64, ..Period::default() };
-        for step in &self.steps {
-            let inside = (step.last + 1).min(seconds.end).saturating_sub(step.first.max(start));
-            let part = inside as f64 / (step.last + 1 - step.first) as f64;
-            period.requests += part * step.requests;
-            period.refused += part * step.refused;
-            period.squares += part * step.squares();
-        }
-        period
-    }
-
-    /// The second from which on the refused share has been above `threshold`, as a CUSUM test finds
-    /// it: the start of the period up to now with the largest excess of refusals.
-    pub(crate) fn onset(&self, within: Range<u64>, threshold: f64) -> u64 {
-        let is_within = |step: &&Step| step.last >= within.start && step.first < within.end;
-        let (mut excess, mut largest, mut onset) = (0.0, 0.0, within.end);
-        for step in self.steps.iter().rev().filter(is_within) {
-            excess += step.refused - threshold * step.requests;
-            if excess > largest {
-                largest = excess;
-                onset = step.first.max(within.start);
-            }
-        }
-        onset
+        (within.end - last_refusal? <= MIN_SILENCE + SILENCE_GAPS * gap).then_some(ongoing)
     }
 
     fn count(&mut self, second: u64, requests: u64, refused: u64) {
-        if self.steps.back().is_none_or(|step| step.last < second) {
-            self.make_room(second);
-            let step =
-                Step { first: second, last: second, requests: 0.0, refused: 0.0, squares: None };
-            self.steps.push_back(step);
+        match self.steps.back() {
+            Some(last) if last.second >= second => {}
+            Some(last) => {
+                last.count_in(&mut self.detector);
+                self.has_served |=
+                    (last.refused as f64) < NEARLY_ALL * (last.served + last.refused) as f64;
+                self.steps.drain(..self.steps.len().saturating_sub(STEPS - 1));
+                self.steps.push_back(Step { second, ..Step::default() });
+            }
+            None => {
+                (self.first, self.steps) = (second, [Step { second, ..Step::default() }].into())
+            }
         }
-        let unpaired = self.early_refusals.saturating_add(refused);
-        let served = requests.saturating_sub(unpaired);
-        self.detector.count(second, served + refused, refused);
-        self.early_refusals = unpaired.saturating_sub(requests);
-        if let Some(step) = self.steps.back_mut() {
-            step.requests += (served + refused) as f64;
-            step.refused += refused as f64;
-        }
+        let Some(step) = self.steps.back_mut() else { return };
+        step.served += requests.saturating_sub(refused);
+        step.refused += refused;
+        self.last_served = self.last_served.max((requests > refused).then_some(second));
     }
 
-    fn add_detail(&mut self, second: u64, rule: &RuleRefusals) {
-        if self.details.back().is_none_or(|detail| detail.second < second) {
-            if self.details.len() == DETAILED_STEPS {
-                self.details.pop_front();
-            }
-            let limited = ClientSample::default();
-            self.details.push_back(Detail { second, causes: Vec::new(), limited });
-        }
-        if let Some(detail) = self.details.back_mut() {
-            detail.limited.merge(&rule.limited);
-            rule.causes.iter().for_each(|refusals| refusals.add_to(&mut detail.causes));
-            detail.causes.truncate(REASONS_MAX);
-        }
-    }
-
-    fn make_room(&mut self, second: u64) {
-        while self.steps.front().is_some_and(|step| step.last + RETENTION_SECONDS < second) {
-            self.steps.pop_front();
-        }
-        if self.steps.len() < STEPS_MAX {
-            return;
-        }
-        let costs = (1..STEPS_MAX - DETAILED_STEPS)
-            .filter_map(|at| Some((at, self.steps[at - 1].merging_cost(&self.steps[at])?)));
-        match costs.min_by(|one, other| one.1.total_cmp(&other.1)) {
-            Some((at, _)) => {
-                self.steps[at - 1] = self.steps[at - 1].merged(&self.steps[at]);
-                self.steps.remove(at);
-            }
-            None => _ = self.steps.pop_front(),
-        }
+    fn add_details(&mut self, rule: &RuleRefusals) {
+        let Some(step) = self.steps.back_mut() else { return };
+        let (causes, limited) = &mut **step.details.get_or_insert_default();
+        limited.merge(&rule.limited);
+        rule.causes.iter().for_each(|refusals| refusals.add_to(causes));
+        causes.truncate(REASONS_MAX);
     }
 }
 
 impl Step {
-    fn squares(&self) -> f64 {
-        self.squares.unwrap_or((self.requests - self.refused).powi(2))
+    fn causes(&self) -> &[Refusals] {
+        self.details.as_ref().map_or(&[], |details| &details.0)
     }
 
-    /// How much is lost by merging with the next step (Ward's criterion); none if that is too long.
-    fn merging_cost(&self, next: &Step) -> Option<f64> {
-        let share = |step: &Step| step.refused / step.requests.max(1.0);
-        let weight = self.requests * next.requests / (self.requests + next.requests).max(1.0);
-        let cost = weight * (share(self) - share(next)).powi(2);
-        (next.last - self.first < STEP_SECONDS_MAX).then_some(cost)
-    }
-
-    fn merged(&self, next: &Step) -> Step {
-        Step {
-            first: self.first,
-            last: next.last,
-            requests: self.requests + next.requests,
-            refused: self.refused + next.refused,
-            squares: Some(self.squares() + next.squares()),
-        }
-    }
-}
-
-impl Period {
-    /// The requests that were not refused.
-    pub(crate) fn served(&self) -> f64 {
-        self.requests - self.refused
-    }
-
-    /// Served requests per second.
-    pub(crate) fn served_rate(&self) -> f64 {
-        self.served() / self.seconds.max(1.0)
-    }
-
-    pub(crate) fn refused_share(&self) -> f64 {
-        if self.requests > 0.0 { self.refused / self.requests } else { 0.0 }
-    }
-
-    /// The variance of the served requests per second, divided by their mean. It is 1 for independent
-    /// requests, and about the size of a burst for requests that come in bursts.
-    pub(crate) fn dispersion(&self) -> f64 {
-        (self.squares / self.served().max(1.0) - self.served_rate()).max(1.0)
+    /// Each sign-in begins with a 401, which is only bad if no served request follows.
+    fn count_in(&self, detector: &mut Detector) {
+        let sign_ins =
+            self.causes().iter().filter(|it| it.reason.cause == RefusalCause::NoCredentials);
+        let followed = sign_ins.map(|it| it.requests).sum::<u64>().min(self.served);
+        let bad = self.refused.saturating_sub(followed);
+        detector.count(self.second, self.served + bad, bad);
     }
 }
 
 impl Ongoing {
     /// The share of the rule's recent requests that is refused for this reason.
     pub(crate) fn share(&self) -> f64 {
-        (self.refused / self.recent.requests.max(1.0)).min(1.0)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_request_that_follows_its_refusal_is_not_served() {
-        let mut history = RuleHistory::default();
-        history.count(1, 19, 20);
-        history.count(2, 21, 20);
-        history.count(3, 21, 20);
-        assert_eq!([1..3, 1..4].map(|seconds| history.period(seconds).served()), [0.0, 1.0]);
-    }
-
-    #[test]
-    fn a_history_stays_small_and_keeps_the_second_of_a_change() {
-        let mut history = RuleHistory::default();
-        for second in 0..10_000 {
-            history.count(second, 100, if second < 6_543 { second % 11 } else { 40 + second % 11 });
-            assert!(history.steps.len() <= STEPS_MAX);
-        }
-        assert_eq!(history.onset(6_000..10_000, 0.25), 6_543);
-        let before = history.period(6_000..6_543);
-        assert!((before.served_rate() - 95.0).abs() < 0.5, "{before:?}");
-        assert!(history.period(0..5_000).requests < 1.0, "older requests are forgotten");
+        (self.refused / self.requests.max(1.0)).min(1.0)
     }
 }

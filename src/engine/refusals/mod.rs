@@ -1,7 +1,7 @@
 //! What the nodes of a fleet refuse, and whether somebody has to act on it.
 //!
-//! Pure. `figures` adds up the summaries for display, and `history` keeps the last hour of each rule.
-//! `changes` finds the changes of a rule that can lead to refusals, `rise` decides whether one of them
+//! Pure. `figures` adds up the summaries for display, and `history` keeps the recent requests of each rule.
+//! `changes` finds the changes of a rule that can lead to refusals, `rise` decides which of them
 //! has locked clients out, and `engine/problems/refusal_problems.rs` reports that.
 
 pub mod changes;

@@ -1,7 +1,6 @@
 //! The shares of requests that a new version must not raise, and their tolerances.
 //! docs/guides/rollouts.md has the same table.
 
-use tradewind_model::reports::latencies::{BUCKETS, Latencies};
 use tradewind_model::reports::outcome_counts::{Observed, Symptom};
 
 use super::evidence::Part;
@@ -84,11 +83,7 @@ fn with(of: &Observed, symptom: Symptom) -> Part {
 fn slow(of: &Observed, usual: &Observed, quantile: f64) -> Part {
     let expected = usual.figures.latencies.quantile(quantile).unwrap_or(f64::INFINITY);
     let limit = (expected * SLOWER).max(expected + SLOWER_MS);
-    let is_below = |bucket: &usize| {
-        Latencies::upper_bound(*bucket).is_some_and(|bound| bound.as_secs_f64() * 1e3 < limit)
-    };
-    let first = (0..BUCKETS).take_while(is_below).count() + 1;
-    (of.figures.latencies.0.iter().skip(first).sum(), of.figures.latencies.count())
+    (of.figures.latencies.above(limit), of.figures.latencies.count())
 }
 
 /// A request is slow if it took so many times what was usual,

@@ -2,7 +2,7 @@
 
 use super::*;
 
-const POLLS: Norm = Norm::Habit(0.2, 15);
+const POLLS: Norm = Norm::Habit { share: 0.2, delay: 15 };
 
 /// Whether an incident is certain after these phases of seconds, good and bad requests a second.
 fn after(norm: Norm, phases: &[(u64, u64, u64)]) -> Option<bool> {
@@ -66,5 +66,45 @@ fn long_polls_are_no_incident_when_they_begin_or_when_their_events_stop() {
 
 #[test]
 fn some_long_polls_do_not_hide_that_nothing_is_answered() {
-    assert_eq!(after(Norm::Habit(0.02, 150), &[(300, 6, 1), (20, 0, 1), (10, 0, 7)]), Some(true));
+    assert_eq!(
+        after(Norm::Habit { share: 0.02, delay: 150 }, &[(300, 6, 1), (20, 0, 1), (10, 0, 7)]),
+        Some(true)
+    );
+}
+
+#[test]
+fn on_a_quiet_rule_five_bad_requests_at_the_usual_pace_are_certain_and_a_flood_is_not() {
+    let quiet = |bad: &[(u64, u64, u64)]| {
+        after(Norm::Usual, &[&[(59, 0, 0), (1, 1, 0)].repeat(30), bad].concat())
+    };
+    let minutes = |count| [(59, 0, 0), (1, 0, 1)].repeat(count);
+    assert_eq!([quiet(&minutes(4)), quiet(&minutes(5))], [None, Some(true)]);
+    assert_ne!(quiet(&[(90, 0, 10)]), Some(true));
+}
+
+/// The lost part of the traffic after these phases of seconds and requests a second.
+fn lost_after(phases: &[(u64, u64)]) -> Option<f64> {
+    let (mut ebb, mut now) = (ebb::Ebb::default(), 0);
+    for &(seconds, good) in phases {
+        (now..now + seconds).for_each(|second| ebb.count(second, good));
+        now += seconds;
+    }
+    ebb.incident(now).map(|incident| (incident.lost * 10.0).round() / 10.0)
+}
+
+#[test]
+fn traffic_has_ebbed_while_less_than_half_of_it_arrives() {
+    for (phases, expected) in [
+        (&[(3, 0)][..], None),
+        (&[(20, 0)], Some(1.0)),
+        (&[(90, 8)], Some(0.8)),
+        (&[(90, 24)], None),
+        (&[(600, 0), (15, 40)], None),
+        (&[(4_000, 4)], None),
+    ] {
+        assert_eq!(lost_after(&[&[(300, 40)], phases].concat()), expected, "{phases:?}");
+    }
+    let nightfall: Vec<_> = (1..40).rev().map(|rate| (300, rate)).collect();
+    assert!((1..nightfall.len()).all(|end| lost_after(&nightfall[..end]).is_none()));
+    assert_eq!(lost_after(&[(59, 0), (1, 500)].repeat(9)), None, "a job runs every minute");
 }

@@ -1,6 +1,7 @@
 //! Which problems of rules and targets are seen, when, and for how long.
 
 use tradewind_model::protocol::follow::Hello;
+use tradewind_model::reports::outcome_counts::{OutcomeSummary, TargetError};
 use tradewind_model::reports::relay_problem::{RelayFault, RelayProblem};
 use tradewind_model::reports::traffic::{RuleTraffic, TargetTraffic, TrafficSummary};
 use tradewind_model::rule::Action;
@@ -79,7 +80,10 @@ fn a_target_that_only_some_nodes_reach_is_a_warning() {
     assert_eq!(states, ["ejected", "ok", "draining"]);
     let flow = &overview.flows[&("fra".to_owned(), address(8_080))];
     assert_eq!(flow.0.succeeded, 100);
-    assert_eq!(texts(&traffic, &rules, 20)[1], "http://10.1.0.10:8080: 1 node does not use it");
+    assert_eq!(
+        texts(&traffic, &rules, 20)[1],
+        "http://10.1.0.10:8080: 1 node does not use it; it is a target of shop"
+    );
 }
 
 #[test]
@@ -234,5 +238,58 @@ fn the_text_about_two_rules_does_not_depend_on_which_one_is_busier() {
         });
         let text = texts(&traffic, &rules, 5).remove(0);
         assert!(text.contains("fail with 502 or fail with 503; "), "{text}");
+    }
+}
+
+#[test]
+fn a_target_is_reported_with_its_last_error_and_a_lost_name_while_it_still_serves() {
+    for (failed, error, expected) in [
+        (10, TargetError::Certificate, "8080 has a certificate that is expired"),
+        (10, TargetError::ConnectTimeout, "8080 does not accept connections in time"),
+        (0, TargetError::NameGone, "no longer resolves in DNS; nodes still use its last addresses"),
+    ] {
+        let (rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
+        let state = if failed > 0 { TargetCondition::Ejected } else { TargetCondition::Used };
+        let target_errors = vec![(address(8_080).to_string(), error)];
+        let outcomes = OutcomeSummary { target_errors, ..OutcomeSummary::default() };
+        for now in 0..5 {
+            let (node, summary) = (NodeId::parse("a").unwrap(), second(0, failed, state));
+            traffic.add_summary(&node, "", &summary, Some(&outcomes), at(now));
+        }
+        let text = texts(&traffic, &rules, 5).remove(0);
+        assert!(text.contains(expected) && text.ends_with("it is a target of shop"), "{text}");
+        assert_eq!(texts(&traffic, &rules, 20), [""; 0], "nodes no longer report it");
+    }
+}
+
+/// Adds these seconds of ten requests to the only target, which take this long.
+fn respond_in(traffic: &mut FleetTraffic, seconds: std::ops::Range<u64>, ms: u64) {
+    let mut summary = second(0, 0, TargetCondition::Used);
+    summary.rules[0].targets[0].latencies.add(Latencies::bucket(Duration::from_millis(ms)), 10);
+    let node = NodeId::parse("a").unwrap();
+    seconds.for_each(|now| traffic.add_summary(&node, "", &summary, None, at(now)));
+}
+
+#[test]
+fn a_slow_rule_is_one_problem_and_what_is_usual_does_not_creep() {
+    let (rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
+    respond_in(&mut traffic, 0..300, 100);
+    respond_in(&mut traffic, 300..2_000, 4_000);
+    let found = texts(&traffic, &rules, 2_000);
+    let expected =
+        "shop: all requests are slow (3670 ms, usually 115 ms); http://10.1.0.10:8080 slow";
+    assert!(found.len() == 1 && found[0].starts_with(expected), "{found:?}");
+    respond_in(&mut traffic, 2_000..2_030, 100);
+    assert_eq!(texts(&traffic, &rules, 2_030), [""; 0]);
+}
+
+#[test]
+fn steady_traffic_that_ends_is_a_notice_and_a_short_visit_is_nothing() {
+    for (seconds, expected) in
+        [(300, &["shop: the traffic of 10.0 requests/s has stopped"][..]), (30, &[])]
+    {
+        let (rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
+        respond_in(&mut traffic, 0..seconds, 100);
+        assert_eq!(texts(&traffic, &rules, seconds + 60), expected);
     }
 }

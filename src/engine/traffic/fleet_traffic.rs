@@ -27,6 +27,7 @@ use super::cache_figures::{CacheFigures, CacheSums};
 use super::cookie_figures::CookieFigures;
 use super::outcomes::{FleetOutcomes, Unanswered};
 use crate::detector::second as seconds;
+use crate::refusals::changes::BLAME_PERIOD;
 use crate::refusals::figures::{RefusalFigures, RefusalStep, RefusalSums};
 use crate::refusals::history::RefusalHistory;
 use crate::rollout::figures::RolloutTraffic;
@@ -67,6 +68,8 @@ pub struct Median {
     /// What it was over a longer time.
     pub usual_ms: f64,
     at: Moment,
+    /// When it was last not slow.
+    timely: Moment,
 }
 
 /// A target that answers no request.
@@ -258,17 +261,21 @@ impl FleetTraffic {
         }
     }
 
-    /// Follows the median latency of each target: quickly where it falls, and so slowly where it
-    /// rises that a slow target is noticed for some minutes.
+    /// Follows the median latency of each target and rule, from each region.
     fn learn_medians(&mut self, now: Moment) {
         let (sums, _) = self.recent(now);
-        for (flow, (_, latencies)) in sums.flows {
+        let mut of_rules: BTreeMap<(&RuleId, &str), Latencies> = BTreeMap::new();
+        for (flow @ (region, place), (_, latencies)) in &sums.flows {
             let Some(last_ms) = latencies.quantile(0.5) else { continue };
-            let known = self.medians.get(&flow).map(|known| known.usual_ms);
-            let usual_ms = known.map_or(last_ms, |usual| {
-                usual + (last_ms - usual) * if last_ms < usual { FALLS } else { RISES }
-            });
-            self.medians.insert(flow, Median { last_ms, usual_ms, at: now });
+            self.medians.insert(flow.clone(), Median::after(self.medians.get(flow), last_ms, now));
+            *of_rules.entry((&place.rule, region)).or_default() += latencies;
+        }
+        for ((rule, region), latencies) in of_rules {
+            if let Some((watch, last_ms)) =
+                self.outcomes.rules.get_mut(rule).zip(latencies.quantile(0.5))
+            {
+                watch.follow(region, last_ms, now);
+            }
         }
         self.medians.retain(|_, median| now.since(median.at) < TIMES.traffic_retention);
         let is_current = |of: &Evidence| {
@@ -342,6 +349,7 @@ impl FleetTraffic {
         let busy = self.seconds.iter().flat_map(|(_, sums)| sums.rules.keys());
         busy.chain(troubled)
             .chain(self.rules_with_incidents(now))
+            .chain(self.unserved_rules(now))
             .chain(self.outcomes.unanswered_rules())
             .chain(self.refusals.sites())
             .collect()
@@ -355,10 +363,20 @@ impl FleetTraffic {
             .map(|(id, _)| id)
     }
 
+    /// The rules that have lost their good requests, or get mostly others. One may have taken them from another.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn unserved_rules(&self, now: Moment) -> impl Iterator<Item = &RuleId> {
+        let (all, second) = (self.outcomes.rules.iter(), seconds(now));
+        all.filter(move |(_, it)| {
+            it.ebb.incident(second).is_some() || it.prevailing(second).is_some()
+        })
+        .map(|(id, _)| id)
+    }
+
     /// The late requests of a rule in the last minute, if there were any.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn recent_hedges(&self, rule: &RuleId, now: Moment) -> Option<HedgeCounts> {
-        self.outcomes.rules.get(rule)?.hedges(seconds(now))
+        self.outcomes.hedges(rule, seconds(now))
     }
 
     /// The requests without a response in the time that `recent` covers.
@@ -410,6 +428,33 @@ impl FleetTraffic {
     pub fn refusal_history(&self) -> &RefusalHistory {
         &self.refusal_history
     }
+}
+
+impl Median {
+    /// What is usual falls quickly and rises slowly. A slow time does not become usual before `BLAME_PERIOD`
+    /// has passed.
+    pub(super) fn after(known: Option<&Median>, last_ms: f64, now: Moment) -> Median {
+        let first = Median { last_ms, usual_ms: last_ms, at: now, timely: now };
+        let Some(&Median { usual_ms, timely, .. }) = known else { return first };
+        if !is_slow(last_ms, usual_ms) {
+            let gain = if last_ms < usual_ms { FALLS } else { RISES };
+            Median { usual_ms: usual_ms + (last_ms - usual_ms) * gain, ..first }
+        } else if now.since(timely) < BLAME_PERIOD {
+            Median { usual_ms, timely, ..first }
+        } else {
+            first
+        }
+    }
+
+    /// The latency from which visitors notice that a response is slow.
+    pub(crate) fn noticed_from_ms(&self) -> f64 {
+        self.usual_ms * SLOW + NOTICED_MS
+    }
+}
+
+/// Whether a latency is much higher than the usual one.
+pub(super) fn is_slow(last_ms: f64, usual_ms: f64) -> bool {
+    last_ms > usual_ms * SLOW + SLOW_MS
 }
 
 impl TargetPlace {
@@ -477,6 +522,11 @@ pub const STEP: Duration = Duration::from_secs(10);
 /// Parts of the difference that the usual latency moves by in ten seconds.
 const FALLS: f64 = 0.3;
 const RISES: f64 = 0.01;
+/// A target is slow at so many times its usual latency, and so many milliseconds more. A rule may fail over
+/// to another continent, so it gets more of them.
+const SLOW: f64 = 2.5;
+const SLOW_MS: f64 = 20.0;
+const NOTICED_MS: f64 = 300.0;
 /// A target that answered a node within this time is in use.
 const ANSWERED: Duration = Duration::from_millis(1_250);
 /// Points of the last hour.

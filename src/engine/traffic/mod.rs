@@ -5,5 +5,6 @@ mod cookie_figures;
 pub mod fleet_traffic;
 pub mod outcomes;
 pub mod overview;
+pub(crate) mod rule_watch;
 pub mod usage;
 pub mod usage_delay;

@@ -1,64 +1,49 @@
-//! What the clients of the fleet experience: a detector for each rule and node, the rejections of targets, and the
-//! requests of the last seconds that got no response.
+//! What the clients of the fleet experience: at each rule, node and target, and the requests of the last
+//! seconds that got no response.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use tradewind_model::ids::{NodeId, RuleId, Version};
+use tradewind_model::reports::connections::{ConnectionFault, Connections, TlsHost};
 use tradewind_model::reports::hedges::HedgeCounts;
-use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes, Symptom};
+use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes, Symptom, TargetError};
 use tradewind_model::reports::refusal::RefusalCause;
-use tradewind_model::reports::traffic::{RuleTraffic, TrafficSummary, share};
+use tradewind_model::reports::traffic::{RuleTraffic, TrafficSummary};
 
-use crate::detector::{Detector, Incident, Norm};
-
-/// The symptoms that are watched for each rule. Refusals are watched with their reasons, in `refusals`.
-const WATCHED: [(Symptom, Norm); 5] = [
-    (Symptom::Failed, Norm::Rare),
-    (Symptom::Rejected, Norm::Usual),
-    (Symptom::Cancelled, Norm::Usual),
-    (Symptom::Abandoned, Norm::Habit(0.2, 15)),
-    (Symptom::AbandonedLate, Norm::Habit(0.02, 150)),
-];
+use super::rule_watch::RuleWatch;
+use crate::detector::{Detector, Norm};
+use crate::refusals::changes::BLAME_PERIOD;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FleetOutcomes {
     pub(crate) rules: BTreeMap<RuleId, RuleWatch>,
     pub(crate) nodes: BTreeMap<NodeId, NodeWatch>,
     /// The rejections of each target, by its rule's version and its place.
-    targets: BTreeMap<(RuleId, Version, u32), Rejections>,
+    targets: BTreeMap<(RuleId, Version, u32), Detector>,
+    /// Why targets fail, by their URLs, each with the second in which that was last reported.
+    target_errors: BTreeMap<String, (TargetError, u64)>,
+    /// The late requests of each rule, in the recent seconds that had any.
+    hedges: BTreeMap<(RuleId, u64), HedgeCounts>,
     unanswered: VecDeque<(u64, Unanswered)>,
     pruned: u64,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct RuleWatch {
-    detectors: [Detector; WATCHED.len()],
-    /// The statuses of the last failure and of the last rejection; 0 if they had none.
-    pub(crate) failed_with: u16,
-    pub(crate) rejected_with: u16,
-    /// The late requests in each of the recent seconds that had any.
-    hedges: BTreeMap<u64, HedgeCounts>,
-}
-
-#[derive(Clone, Debug)]
 pub(crate) struct NodeWatch {
+    /// Of its requests.
     pub(crate) failed: Detector,
     pub(crate) shed: Detector,
+    /// Of its connections, and why the last one failed.
+    pub(crate) turned_away: Detector,
+    pub(crate) unusable: Detector,
+    pub(crate) fault: Option<ConnectionFault>,
+    /// The hosts in its last summary, each with its failed handshakes.
+    pub(crate) hosts: Vec<(TlsHost, Detector)>,
+    pub(crate) redirects: bool,
     /// The last summary's second, and its health checks that fail.
     heard: u64,
     failing_checks: Vec<(String, String)>,
-}
-
-/// The rejected share of the last ten or so requests of a target. Its norm is that of its siblings.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Rejections {
-    pub(crate) share: f64,
-    /// The last second with a request, and the last one in which most were served.
-    pub(crate) last: u64,
-    pub(crate) served: u64,
-    /// The rejections since then.
-    pub(crate) count: f64,
 }
 
 /// Requests whose clients left before the response head.
@@ -84,14 +69,14 @@ impl FleetOutcomes {
         self.prune(second);
         self.add_node(node, summary, outcomes, second);
         for rule in outcomes.iter().flat_map(|all| &all.rules) {
-            if let Some(watch) = self.add_rule(&rule.rule, &rule.outcomes, second) {
-                if rule.outcomes[Symptom::Rejected] > 0 {
-                    watch.rejected_with = rule.rejected_with;
-                }
-                if rule.hedges != HedgeCounts::default() {
-                    watch.hedges.retain(|at, _| at + RECENT_SECONDS > second);
-                    watch.hedges.entry(second).or_default().add(rule.hedges);
-                }
+            let ended = Outcomes { requests: rule.ended, ..rule.outcomes };
+            if let Some(watch) = self.add_rule(&rule.rule, &ended, second)
+                && ended[Symptom::Rejected] > 0
+            {
+                watch.rejected_with = rule.rejected_with;
+            }
+            if rule.hedges != HedgeCounts::default() {
+                self.hedges.entry((rule.rule.clone(), second)).or_default().add(rule.hedges);
             }
             if let Some(attempts) = summary.rules.iter().find(|it| it.rule == rule.rule) {
                 self.add_targets(attempts, &rule.rejected_at, second);
@@ -101,14 +86,16 @@ impl FleetOutcomes {
             if outcomes.is_none() {
                 self.add_rule(&rule.rule, &rule.requests.into(), second);
             }
-            if rule.requests.failed > 0
-                && let Some(watch) = self.rules.get_mut(&rule.rule)
-            {
+            let Some(watch) = self.rules.get_mut(&rule.rule) else { continue };
+            rule.targets.iter().for_each(|target| watch.time(second, region, &target.latencies));
+            if rule.requests.failed > 0 {
                 watch.failed_with = rule.failed_with;
             }
         }
         if let Some(outcomes) = outcomes {
             self.add_unanswered(region, outcomes, second);
+            let errors = outcomes.target_errors.iter();
+            self.target_errors.extend(errors.map(|(url, error)| (url.clone(), (*error, second))));
         }
     }
 
@@ -123,12 +110,10 @@ impl FleetOutcomes {
         let mut causes = summary.refusals.iter().flat_map(|refusals| &refusals.causes);
         let shed =
             causes.find(|it| it.reason.cause == RefusalCause::Overload).map_or(0, |it| it.requests);
-        let new = Detector::new(Norm::Rare);
-        let first =
-            || NodeWatch { failed: new, shed: new, heard: second, failing_checks: Vec::new() };
-        let watch = self.nodes.entry(node.clone()).or_insert_with(first);
+        let watch = self.nodes.entry(node.clone()).or_insert_with(NodeWatch::new);
         watch.failed.count(second, total.requests, total[Symptom::Failed].saturating_sub(shed));
         watch.shed.count(second, total.requests.saturating_sub(total[Symptom::Refused]), shed);
+        outcomes.iter().for_each(|it| watch.count_connections(&it.connections, second));
         watch.heard = second;
         watch.failing_checks = outcomes.map(|it| it.failing_checks.clone()).unwrap_or_default();
     }
@@ -141,21 +126,10 @@ impl FleetOutcomes {
     ) -> Option<&mut RuleWatch> {
         let room = if outcomes[Symptom::Failed] > 0 { 2 * MAX_RULES } else { MAX_RULES };
         if self.rules.len() < room && !self.rules.contains_key(id) {
-            let detectors = WATCHED.map(|(_, norm)| Detector::new(norm));
-            self.rules.insert(
-                id.clone(),
-                RuleWatch { detectors, failed_with: 0, rejected_with: 0, hedges: BTreeMap::new() },
-            );
+            self.rules.insert(id.clone(), RuleWatch::new(second));
         }
         let watch = self.rules.get_mut(id)?;
-        for ((symptom, _), detector) in WATCHED.iter().zip(&mut watch.detectors) {
-            // A scanner must not dilute a fault. Failures have no baseline, and for some services a 404 is
-            // the usual answer.
-            let counts_rejections = matches!(symptom, Symptom::Failed | Symptom::Rejected);
-            let ignored = outcomes[Symptom::Refused]
-                + if counts_rejections { 0 } else { outcomes[Symptom::Rejected] };
-            detector.count(second, outcomes.requests.saturating_sub(ignored), outcomes[*symptom]);
-        }
+        watch.count(second, outcomes);
         Some(watch)
     }
 
@@ -166,11 +140,8 @@ impl FleetOutcomes {
             if self.targets.len() < MAX_TARGETS || self.targets.contains_key(&key) {
                 let rejected = rejected_at.iter().find(|(place, _)| *place == target.place);
                 let rejected = rejected.map_or(0, |(_, count)| *count);
-                self.targets.entry(key).or_default().add(
-                    target.attempts.succeeded,
-                    rejected,
-                    second,
-                );
+                let detector = self.targets.entry(key).or_insert_with(|| Detector::new(Norm::Rare));
+                detector.count(second, target.attempts.succeeded, rejected);
             }
         }
     }
@@ -191,10 +162,10 @@ impl FleetOutcomes {
     fn prune(&mut self, second: u64) {
         if second >= self.pruned + RECENT_SECONDS {
             self.pruned = second;
-            let is_current =
-                |detector: &Detector| detector.last_second() + RETENTION_SECONDS >= second;
-            self.rules.retain(|_, watch| watch.detectors.iter().any(is_current));
-            self.targets.retain(|_, target| target.last + RETENTION_SECONDS >= second);
+            self.rules.retain(|_, watch| watch.last_second() + BLAME_PERIOD.as_secs() >= second);
+            self.targets.retain(|_, target| target.last_second() + RECENT_SECONDS >= second);
+            self.target_errors.retain(|_, (_, heard)| *heard + RECENT_SECONDS >= second);
+            self.hedges.retain(|(_, at), _| at + RECENT_SECONDS > second);
             self.nodes.retain(|_, watch| watch.heard + RECENT_SECONDS >= second);
         }
     }
@@ -222,7 +193,7 @@ impl FleetOutcomes {
         &self,
         id: &RuleId,
         version: Version,
-    ) -> impl Iterator<Item = (u32, &Rejections)> {
+    ) -> impl Iterator<Item = (u32, &Detector)> {
         let all = self.targets.range((id.clone(), version, 0)..=(id.clone(), version, u32::MAX));
         all.map(|((.., place), target)| (*place, target))
     }
@@ -232,32 +203,51 @@ impl FleetOutcomes {
         let all = self.nodes.values().flat_map(|watch| &watch.failing_checks);
         all.map(|(url, reason)| (url.as_str(), reason.as_str())).collect()
     }
-}
 
-impl Rejections {
-    fn add(&mut self, requests: u64, rejected: u64, second: u64) {
-        let gain = (requests as f64 * GAIN).min(MAX_GAIN);
-        self.share += (share(rejected, requests).min(1.0) - self.share) * gain;
-        (self.last, self.count) = (second, self.count + rejected as f64);
-        if self.share < 0.5 {
-            (self.served, self.count) = (second, 0.0);
-        }
+    /// What nodes have reported about the target with this URL, since this second.
+    pub(crate) fn target_error(&self, url: &str, since: u64) -> Option<TargetError> {
+        self.target_errors.get(url).filter(|(_, heard)| *heard >= since).map(|(error, _)| *error)
     }
-}
 
-impl RuleWatch {
-    /// The late requests of the minute up to this second, if there were any.
-    pub(super) fn hedges(&self, second: u64) -> Option<HedgeCounts> {
+    /// The late requests of a rule in the minute up to this second, if there were any.
+    pub(super) fn hedges(&self, id: &RuleId, second: u64) -> Option<HedgeCounts> {
         let mut sums = HedgeCounts::default();
-        let recent = self.hedges.iter().filter(|(at, _)| *at + RECENT_SECONDS > second);
+        let first = (second + 1).saturating_sub(RECENT_SECONDS);
+        let recent = self.hedges.range((id.clone(), first)..=(id.clone(), u64::MAX));
         recent.for_each(|(_, counts)| sums.add(*counts));
         (sums != HedgeCounts::default()).then_some(sums)
     }
+}
 
-    /// What is going on in this second.
-    pub(crate) fn incidents(&self, second: u64) -> impl Iterator<Item = (Symptom, Incident)> {
-        let all = WATCHED.iter().zip(&self.detectors);
-        all.filter_map(move |((symptom, _), detector)| Some((*symptom, detector.incident(second)?)))
+impl NodeWatch {
+    fn new() -> NodeWatch {
+        let [failed, shed, turned_away] = [Norm::Rare; 3].map(Detector::new);
+        let (unusable, fault, hosts, redirects, heard, failing_checks) = Default::default();
+        NodeWatch {
+            failed,
+            shed,
+            turned_away,
+            unusable,
+            fault,
+            hosts,
+            redirects,
+            heard,
+            failing_checks,
+        }
+    }
+
+    fn count_connections(&mut self, connections: &Connections, second: u64) {
+        let Connections { usable, turned_away, failed, fault, redirects, .. } = *connections;
+        self.turned_away.count(second, usable + turned_away, turned_away);
+        self.unusable.count(second, usable + failed, failed);
+        (self.fault, self.redirects) = (fault.or(self.fault), redirects);
+        let before = std::mem::take(&mut self.hosts);
+        for host in &connections.hosts {
+            let known = before.iter().find(|(known, _)| known.name == host.name);
+            let mut detector = known.map_or(Detector::new(Norm::Rare), |(_, it)| it.clone());
+            detector.count(second, host.handshakes, host.failed);
+            self.hosts.push((host.clone(), detector));
+        }
     }
 }
 
@@ -268,11 +258,7 @@ fn add_to<K: Ord + Clone>(sums: &mut BTreeMap<K, u64>, key: &K, count: u64) {
     }
 }
 
-/// A rule takes about 1 KB. As many rules again are watched once they fail.
+/// A rule takes about 2 KB. As many rules again are watched once they fail.
 const MAX_RULES: usize = 10_000;
 const MAX_TARGETS: usize = 20_000;
-/// The weight of one request and of one summary in the share of a target.
-const GAIN: f64 = 0.1;
-const MAX_GAIN: f64 = 0.3;
 const RECENT_SECONDS: u64 = 60;
-const RETENTION_SECONDS: u64 = 900;

@@ -14,7 +14,7 @@ use tradewind_model::reports::traffic::{Attempts, Requests, TargetCondition};
 use tradewind_model::rule::{Rule, TargetAddress};
 use tradewind_model::words;
 
-use super::fleet_traffic::{FleetTraffic, RuleSums, Sums, TargetPlace};
+use super::fleet_traffic::{FleetTraffic, RuleSums, Sums, TargetPlace, is_slow};
 use crate::refusals::figures::RefusalSums;
 
 /// The rules that an overview is about, as they are in force.
@@ -189,7 +189,7 @@ impl Overview {
             }
         }
         for (address, (last_ms, usual_ms)) in closest {
-            if last_ms > usual_ms * SLOW + SLOW_MS {
+            if is_slow(last_ms, usual_ms) {
                 self.worsen(address, TargetState::Slow { last_ms, usual_ms }, None);
             }
         }
@@ -264,9 +264,6 @@ fn find<'a>(rules: &'a Rules, place: &TargetPlace) -> Option<&'a TargetAddress> 
     rule.target_at(place.place).map(|target| &target.address)
 }
 
-/// A target is slow at so many times its usual latency, and so many milliseconds more.
-const SLOW: f64 = 2.5;
-const SLOW_MS: f64 = 20.0;
 /// Attempts that have to fail before a target without an ejection counts as unreachable.
 const FAILED_ATTEMPTS: u64 = 2;
 

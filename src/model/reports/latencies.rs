@@ -45,6 +45,15 @@ impl Latencies {
         self.0.iter().sum()
     }
 
+    /// How many are in the buckets that begin at this many milliseconds or later.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn above(&self, limit_ms: f64) -> u64 {
+        let is_below = |bucket: &usize| {
+            Latencies::upper_bound(*bucket).is_some_and(|it| it.as_secs_f64() * 1e3 < limit_ms)
+        };
+        self.0.iter().skip((0..BUCKETS).take_while(is_below).count() + 1).sum()
+    }
+
     /// Counts more latencies in a bucket.
     pub fn add(&mut self, bucket: usize, more: u64) {
         self.0[bucket.min(BUCKETS - 1)] += more;

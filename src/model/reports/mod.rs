@@ -4,6 +4,7 @@
 
 pub mod cache_traffic;
 pub mod clients;
+pub mod connections;
 pub mod expiry;
 pub mod hedges;
 pub mod latencies;

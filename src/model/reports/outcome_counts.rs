@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use crate::ids::RuleId;
 use crate::reports::cache_traffic::RuleCookies;
+use crate::reports::connections::Connections;
 use crate::reports::hedges::HedgeCounts;
 use crate::reports::traffic::{Figures, Requests, TrafficSummary};
 use crate::words;
 
 words! {
-    /// How a request went wrong. The words are labels of a metric, and the order is that on the wire.
+    /// How a request differs from a complete, good and timely one. The order is that on the wire.
     pub enum Symptom {
         /// A status 5xx, a gRPC error of the server, or a body that the target broke off.
         Failed = "failed",
@@ -26,6 +27,36 @@ words! {
         Abandoned = "abandoned",
         /// The same after as long as a long poll takes.
         AbandonedLate = "abandoned_late",
+        /// The client left during the body, a second or more after the head.
+        Unfinished = "unfinished",
+        /// A target answered with a redirect.
+        Redirected = "redirected",
+        /// A target answered a GET with 200, and without a body.
+        Empty = "empty",
+        /// It took much longer than usual. Nodes leave it to the receiver of their latencies to count this.
+        Slow = "slow",
+    }
+
+    /// Why a node gets no response from a target.
+    pub enum TargetError {
+        /// Its last addresses are still used.
+        NameGone = "has a name that no longer resolves in DNS",
+        /// There is no address to connect to.
+        NameUnknown = "has a name that does not resolve in DNS",
+        /// The address policy forbids it.
+        AddressRefused = "has an address that nodes may not connect to",
+        /// Nothing listens there, or there is no route.
+        Refused = "refuses connections",
+        /// Packets are lost or dropped.
+        ConnectTimeout = "does not accept connections in time",
+        /// For another reason than its certificate.
+        Handshake = "fails the TLS handshake",
+        /// Nodes do not trust it.
+        Certificate = "has a certificate that is expired, untrusted or for another name",
+        /// Before the response head.
+        Closed = "closes connections without a response",
+        /// It may speak another protocol.
+        Malformed = "sends responses that are not valid HTTP, or too large a head",
     }
 }
 
@@ -49,8 +80,12 @@ pub struct OutcomeSummary {
     pub rollouts: Vec<(RuleId, [Outcomes; 2])>,
     /// The URLs of targets that fail a health check, and what the last probe got.
     pub failing_checks: Vec<(String, String)>,
+    /// The URLs of targets whose last attempt got no response, or whose name is gone.
+    pub target_errors: Vec<(String, TargetError)>,
     /// The rules whose caches were affected by cookies since the last summary.
     pub cookies: Vec<RuleCookies>,
+    /// The connections of clients since the last summary.
+    pub connections: Connections,
 }
 
 /// The outcomes of one rule.
@@ -60,6 +95,8 @@ pub struct RuleOutcomes {
     pub rule: RuleId,
     /// Its requests.
     pub outcomes: Outcomes,
+    /// The requests that have ended. `outcomes` has a request from its response head on.
+    pub ended: u64,
     /// The status of the last rejection; 0 if there was none, or it was a gRPC status.
     pub rejected_with: u16,
     /// The rejections since the last summary by the place of their target, if the rule has several.
@@ -87,6 +124,10 @@ pub struct Observed {
 }
 
 impl Symptom {
+    /// Those that make a request unsuccessful by themselves. Their words are labels of a metric. The others
+    /// are only a fault where they replace good responses.
+    pub const UNSUCCESSFUL: &[Symptom] = Symptom::ALL.split_at(Symptom::Unfinished as usize).0;
+
     /// Of a request whose client has left after waiting this long.
     pub fn of_leaving(waited: Duration) -> Symptom {
         match waited.as_secs() {

@@ -169,7 +169,9 @@ pub(super) fn start_tasks(
     background::spawn(limit_reports::run(limits, peers.clone(), messages.clone(), over.clone()));
     background::spawn(priors::run(view, routes, peers.clone(), clock, active, over.clone()));
     let own = options.joined.as_ref().map(|joined| joined.tls.clone());
-    let certificates = OwnCertificates::new(options.traffic.certificates.clone(), own);
+    let tls = server.traffic.tls(&server.traffic.listeners());
+    let redirects = tls.is_some_and(|tls| tls.redirect_port.is_some());
+    let certificates = OwnCertificates::new(options.traffic.certificates.clone(), redirects, own);
     background::spawn(traffic_summary::run(
         summarizer(server, certificates),
         server.page.clone(),

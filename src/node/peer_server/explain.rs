@@ -48,7 +48,8 @@ fn answer(server: &PeerState, request: &Request<()>) -> ExplanationDocument {
         region: &server.region,
         is_provisional: server.view.load().is_provisional,
         clock: server.clock,
-        https_port: tls.and_then(|tls| tls.redirect_port),
+        https_port: tls.as_ref().and_then(|tls| tls.redirect_port),
+        certificates: tls.as_ref().map(|tls| &*tls.certificates),
     };
     let routes = server.published.load_full();
     let mut found = explain::explain(&routes, request, Some(node));

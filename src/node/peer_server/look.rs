@@ -147,6 +147,11 @@ pub(super) async fn set_draining(
         .unwrap_or_default()
         .split('&')
         .any(|pair| matches!(pair, "keep" | "keep=true" | "keep=1"));
+    if !draining && is_drained_by_revocation(&server, &server.view.load()) {
+        let detail = "the node stays drained, because `revoke --drain` has taken it out of service; \
+                      let it join again with a new token";
+        return problem::response(StatusCode::CONFLICT, "revoked", detail);
+    }
     // It fails only while the node is ending.
     let _ = server.notes.send(Message::input(Input::Drain(draining))).await;
     let mut body = json!({ "draining": draining });

@@ -17,8 +17,8 @@ pub(super) struct PendingOutcomes(BTreeMap<RuleId, (u32, RuleOutcomes)>);
 
 impl PendingOutcomes {
     /// Adds the requests of a rule since the last report.
-    pub(super) fn add(&mut self, route: &ActiveRoute, new: &Outcomes) {
-        let Some(pending) = self.count(&route.id, new) else { return };
+    pub(super) fn add(&mut self, route: &ActiveRoute, new: &Outcomes, ended: u64) {
+        let Some(pending) = self.count(&route.id, new, ended) else { return };
         pending.hedges.add(route.payload.stats.counters.take_hedges());
         if new[Symptom::Rejected] > 0 {
             let (status, mut by_index) = route.payload.stats.counters.symptoms().take_rejections();
@@ -32,20 +32,22 @@ impl PendingOutcomes {
         }
     }
 
-    fn count(&mut self, id: &RuleId, new: &Outcomes) -> Option<&mut RuleOutcomes> {
+    fn count(&mut self, id: &RuleId, new: &Outcomes, ended: u64) -> Option<&mut RuleOutcomes> {
         let has_room = self.0.len() < MAX_PENDING || is_urgent(new) || self.0.contains_key(id);
-        if !has_room || *new == Outcomes::default() {
+        if !has_room || *new == Outcomes::default() && ended == 0 {
             return None;
         }
         let first = || RuleOutcomes {
             rule: id.clone(),
             outcomes: Outcomes::default(),
+            ended: 0,
             rejected_with: 0,
             rejected_at: Vec::new(),
             hedges: HedgeCounts::default(),
         };
         let (_, pending) = self.0.entry(id.clone()).or_insert_with(|| (0, first()));
         pending.outcomes.add(new);
+        pending.ended += ended;
         Some(pending)
     }
 
@@ -69,7 +71,8 @@ impl PendingOutcomes {
 
 /// Whether a twentieth went wrong.
 fn is_urgent(outcomes: &Outcomes) -> bool {
-    outcomes.symptoms.iter().sum::<u64>() * 20 >= outcomes.requests
+    Symptom::UNSUCCESSFUL.iter().map(|it| outcomes[*it]).sum::<u64>() * 20
+        >= outcomes.requests.max(1)
 }
 
 /// So many rules have had their turn after about 40 reports.
@@ -88,9 +91,9 @@ mod tests {
         let (mut pending, mut arrived) = (PendingOutcomes::default(), BTreeMap::new());
         for report in 0..30 {
             for number in (0..500).filter(|_| report < 15) {
-                pending.count(&id(&format!("good-{number}")), &Outcomes::from_counts(&[2]));
+                pending.count(&id(&format!("good-{number}")), &Outcomes::from_counts(&[2]), 2);
             }
-            pending.count(&id("quiet"), &Outcomes::from_counts(&[1, 1]));
+            pending.count(&id("quiet"), &Outcomes::from_counts(&[1, 1]), 1);
             let listed = pending.take();
             assert!(listed.len() <= MAX_LISTED && listed[0].rule == id("quiet"));
             for rule in listed {

@@ -1,18 +1,28 @@
-//! The certificates of this node that have expired or should have been renewed, and the names that
-//! its certificate files cover.
+//! The certificates of this node that have expired or should have been renewed, the names that its
+//! certificate files cover, and the hosts for which its certificates do not work.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tradewind_model::ids::RuleId;
 use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::reports::connections::{Connections, TlsHost};
 use tradewind_model::reports::expiry::{Expiry, FileCertificate, FileCertificates, is_ending};
+use tradewind_model::rule::HostPattern;
 use tradewind_platform::identity::tls::ControlTls;
+use tradewind_platform::telemetry::connection_counters::Handshakes;
+use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_platform::tls::store::Certificates;
+use tradewind_proxy::routes::sites::Routes;
+use tradewind_routing::matching::rejected::is_for_host;
 
 /// Where they are, and what the last look at them has found.
 pub(crate) struct OwnCertificates {
     /// Those for clients.
     for_clients: Option<Arc<Certificates>>,
+    /// Whether plain HTTP is redirected to HTTPS.
+    redirects: bool,
     /// The one that the orchestrator issued.
     own: Option<Arc<ControlTls>>,
     found: Option<(Moment, Vec<Expiry>)>,
@@ -22,9 +32,16 @@ pub(crate) struct OwnCertificates {
 impl OwnCertificates {
     pub(crate) fn new(
         for_clients: Option<Arc<Certificates>>,
+        redirects: bool,
         own: Option<Arc<ControlTls>>,
     ) -> OwnCertificates {
-        OwnCertificates { for_clients, own, found: None, files: FileCertificates::default() }
+        OwnCertificates {
+            for_clients,
+            redirects,
+            own,
+            found: None,
+            files: FileCertificates::default(),
+        }
     }
 
     /// Those that need attention, the first to expire first. Looks once in a minute.
@@ -43,6 +60,43 @@ impl OwnCertificates {
     /// The names in the certificate files, as of the last look of `expiring`.
     pub(crate) fn files(&self) -> FileCertificates {
         self.files.clone()
+    }
+
+    /// The connections since the last call, with the hosts of these rules that lack a certificate or whose
+    /// clients reject it.
+    pub(crate) fn connections(&self, metrics: &RequestMetrics, routes: &Routes) -> Connections {
+        let (connections, mut names) = metrics.connection_outcomes.take();
+        let Some(certificates) = &self.for_clients else { return connections };
+        let (mut failing, mut uncovered) = (Vec::new(), Vec::new());
+        let host = |name: &str, rule: &RuleId, counts: Handshakes| TlsHost {
+            name: name.to_owned(),
+            rule: rule.clone(),
+            has_certificate: certificates.covers(name),
+            handshakes: counts.all,
+            failed: counts.failed,
+        };
+        for route in routes.routes().filter(|it| !it.is_site() && !it.rule.hosts.is_empty()) {
+            names.retain(|name, counts| {
+                let is_own = is_for_host(&route.rule, name);
+                failing.extend(is_own.then(|| host(name, &route.id, *counts)));
+                !is_own
+            });
+            for pattern in &route.rule.hosts {
+                if let HostPattern::Exact(name) = pattern
+                    && uncovered.len() < MAX_NAMES
+                    && needs_certificate(name)
+                    && !certificates.covers(name)
+                {
+                    uncovered.push(host(name, &route.id, Handshakes::default()));
+                }
+            }
+        }
+        names.keys().for_each(|name| metrics.connection_outcomes.forget(name));
+        failing.sort_by_key(|host| std::cmp::Reverse(host.failed));
+        let mut hosts = [failing, uncovered].concat();
+        hosts.retain(|host| host.has_certificate || !certificates.are_on_demand());
+        let redirects = self.redirects && !hosts.is_empty();
+        Connections { hosts, redirects, ..connections }
     }
 
     fn look_at_files(&self, now: WallTime) -> FileCertificates {
@@ -71,6 +125,11 @@ impl OwnCertificates {
         ending.sort_by_key(|(_, to)| *to);
         ending
     }
+}
+
+/// A client requests no name for an address. Markers of `sync` and auth services have hosts below `.invalid`.
+fn needs_certificate(host: &str) -> bool {
+    !host.ends_with(".invalid") && !host.starts_with('[') && host.parse::<IpAddr>().is_err()
 }
 
 fn at(seconds: u64) -> WallTime {

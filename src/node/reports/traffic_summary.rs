@@ -11,10 +11,9 @@ use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, watch};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::cache_traffic::RuleCookies;
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{
-    MAX_LISTED, OutcomeSummary, Outcomes, TrafficReport,
+    MAX_LISTED, OutcomeSummary, Outcomes, TargetError, TrafficReport,
 };
 use tradewind_model::reports::traffic::{
     Attempts, Requests, RolloutFigures, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
@@ -148,13 +147,13 @@ impl Summarizer {
         let mut sites = Vec::new();
         for route in routes.routes() {
             let counters = &route.payload.stats.counters;
-            let new = counters.take_outcomes();
+            let (ended, new) = (counters.take_ended(), counters.take_outcomes());
             if !route.forwards() {
                 sites.extend(counters.take_site_requests().map(|it| (route.id.clone(), it)));
             }
-            if new != Outcomes::default() || is_small {
+            if new != Outcomes::default() || ended > 0 || is_small {
                 total.add(&new);
-                self.pending.add(route, &new);
+                self.pending.add(route, &new, ended);
                 busy.push((new.answered(), route));
             }
         }
@@ -167,7 +166,7 @@ impl Summarizer {
         }
         let mut before = std::mem::take(&mut self.before);
         let mut latencies = Latencies::default();
-        let mut rules = Vec::new();
+        let (mut rules, mut errors) = (Vec::new(), BTreeMap::new());
         for (requests, route) in busy {
             let counters = &route.payload.stats.counters;
             let readings = readings(route, &self.relay_problems);
@@ -175,7 +174,7 @@ impl Summarizer {
             let earlier = before
                 .remove(&route.id)
                 .unwrap_or_else(|| if is_small { Vec::new() } else { readings.clone() });
-            let targets = targets(&readings, &earlier, route, now);
+            let targets = targets(&readings, &earlier, route, &mut errors, now);
             targets.iter().for_each(|target| latencies += &target.latencies);
             self.before.insert(route.id.clone(), readings);
             if rules.len() < SHOWN && (requests.answered > 0 || !targets.is_empty()) {
@@ -188,7 +187,15 @@ impl Summarizer {
         let (rollouts, distances) = (self.rollouts(&routes, &mut rules), self.distances());
         let made = self.node.clock.wall();
         let staged = rollouts.iter().map(|(figures, outcomes)| (figures.rule.clone(), *outcomes));
-        let outcomes = self.outcomes(&routes, total, staged.collect(), cookies);
+        let outcomes = OutcomeSummary {
+            total,
+            rules: self.pending.take(),
+            rollouts: staged.collect(),
+            failing_checks: self.failing_checks(&routes),
+            target_errors: errors.into_iter().take(MAX_LISTED).collect(),
+            cookies,
+            connections: self.certificates.connections(&self.node.requests, &routes),
+        };
         let summary = TrafficSummary {
             window,
             total: total.answered(),
@@ -210,14 +217,8 @@ impl Summarizer {
         TrafficReport { summary, outcomes: Some(outcomes) }
     }
 
-    /// The outcomes, with the health checks of the targets that were just read.
-    fn outcomes(
-        &mut self,
-        routes: &Routes,
-        total: Outcomes,
-        rollouts: Vec<(RuleId, [Outcomes; 2])>,
-        cookies: Vec<RuleCookies>,
-    ) -> OutcomeSummary {
+    /// The health checks that fail, of the targets that were just read.
+    fn failing_checks(&self, routes: &Routes) -> Vec<(String, String)> {
         let mut failing = BTreeMap::new();
         for (id, readings) in &self.before {
             let Some(route) = routes.route(id) else { continue };
@@ -233,13 +234,7 @@ impl Summarizer {
                 }
             }
         }
-        OutcomeSummary {
-            total,
-            rules: self.pending.take(),
-            cookies,
-            rollouts,
-            failing_checks: failing.into_iter().collect(),
-        }
+        failing.into_iter().collect()
     }
 
     /// The figures of all rules in a rollout, those with requests first. A summary may have no room for
@@ -315,11 +310,12 @@ fn readings(route: &ActiveRoute, relays: &RelayProblems) -> Vec<Reading> {
     indexes.into_iter().take(TARGETS).map(read).collect()
 }
 
-/// The targets with news or in trouble, those in trouble first.
+/// The targets with news or in trouble, those in trouble first. Their errors are added to `errors`.
 fn targets(
     readings: &[Reading],
     earlier: &[Reading],
     route: &ActiveRoute,
+    errors: &mut BTreeMap<String, TargetError>,
     now: Moment,
 ) -> Vec<TargetTraffic> {
     let mut found: Vec<TargetTraffic> = Vec::new();
@@ -338,9 +334,12 @@ fn targets(
         }
         let upstreams = &route.payload.upstreams;
         let replicas = upstreams[upstreams.replicas_of(reading.index)].iter();
-        let conditions = replicas.map(|it| condition(it, cells.of(&it.known.cell), now));
+        let conditions = replicas.clone().map(|it| condition(it, cells.of(&it.known.cell), now));
         let best = CONDITIONS.into_iter().find(|best| conditions.clone().any(|it| it == *best));
         let state = best.filter(|_| !is_hidden).unwrap_or(TargetCondition::Used);
+        let fails = attempts.unsuccessful() > 0 || state != TargetCondition::Used;
+        let error = replicas.clone().find_map(|it| it.error(fails));
+        errors.extend(error.map(|error| (reading.target.to_string(), error)));
         if attempts.total() > 0 || state != TargetCondition::Used {
             let place = route.joined().place_of(reading.index);
             found.push(TargetTraffic { place, attempts, latencies, state });

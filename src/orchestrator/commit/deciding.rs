@@ -363,7 +363,7 @@ impl Turn {
     fn file_merge(&mut self, filed: Vec<Filed>) {
         for lost in filed.iter().filter(|filed| filed.kind == FiledKind::Archived) {
             let (rule, version) = (&lost.record.id, lost.record.version);
-            tracing::warn!(%rule, %version, "a version lost in a merge and is archived");
+            tracing::warn!(%rule, %version, "a merge has replaced a version, which is archived");
         }
         self.filed.extend(filed);
     }

@@ -6,6 +6,7 @@ mod access_writer;
 pub mod auth_failure;
 pub mod cache_counters;
 pub mod clock;
+pub mod connection_counters;
 pub mod cuts;
 pub(crate) mod exchanges;
 pub mod histogram;

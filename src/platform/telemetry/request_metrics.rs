@@ -36,6 +36,8 @@ pub struct RequestMetrics {
     pub shed: AtomicU64,
     /// Connections closed because too many were open.
     pub turned_away: AtomicU64,
+    /// What becomes of connections, for summaries.
+    pub connection_outcomes: super::connection_counters::ConnectionCounters,
     /// Spans that the collector did not take in time.
     pub spans_dropped: Arc<AtomicU64>,
     /// Connections of load balancers that sent no PROXY header.

@@ -5,7 +5,7 @@
 
 use std::fmt::{Debug, Write};
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU16, AtomicU64};
+use std::sync::atomic::{AtomicU16, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use http::Version;
@@ -39,12 +39,14 @@ pub struct RuleCounters {
     others: OnceLock<Box<Others>>,
     /// The status of the last response from 500 on.
     failed_with: AtomicU16,
-    /// The answered requests that summaries have had.
-    summarized: AtomicU64,
+    /// The answered requests that summaries have had. It wraps around, to leave room for `ended`.
+    summarized: AtomicU32,
     /// GET over HTTP/1.1, the only requests of most rules. Those with a status 2xx are in `served`.
     usual: Classes,
     first: TargetCounters,
     served: AtomicU64,
+    /// The requests that have ended since the last summary.
+    ended: AtomicU64,
 }
 
 /// Counters that few rules need.
@@ -189,10 +191,22 @@ impl RuleCounters {
 
     /// The requests since the last call, for the one task that summarises them.
     pub fn take_outcomes(&self) -> Outcomes {
-        let total = self.total();
-        let answered = total - self.summarized.swap(total, Relaxed);
+        #[allow(clippy::cast_possible_truncation, reason = "only the difference counts")]
+        let total = self.total() as u32;
+        let answered = u64::from(total.wrapping_sub(self.summarized.swap(total, Relaxed)));
         let wrong = self.others.get().map(|others| others.symptoms.take()).unwrap_or_default();
         Outcomes { requests: wrong.requests + answered, ..wrong }
+    }
+
+    /// Counts a request that has ended, after its symptom.
+    pub fn ended(&self) {
+        self.ended.fetch_add(1, Relaxed);
+    }
+
+    /// Those since the last call.
+    pub fn take_ended(&self) -> u64 {
+        // Most of very many rules are idle, and reading is cheaper.
+        if self.ended.load(Relaxed) == 0 { 0 } else { self.ended.swap(0, Relaxed) }
     }
 
     /// Counts a late request.

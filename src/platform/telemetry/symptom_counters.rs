@@ -56,7 +56,9 @@ impl SymptomCounters {
 
 /// Writes the series of one rule, for counts in the order of `Symptom`.
 pub(super) fn write(name: &str, rule: &str, counts: &[u64], out: &mut String) {
-    for (symptom, count) in Symptom::ALL.iter().zip(counts).filter(|(_, count)| **count > 0) {
+    for (symptom, count) in
+        Symptom::UNSUCCESSFUL.iter().zip(counts).filter(|(_, count)| **count > 0)
+    {
         let _ = writeln!(out, "{name}{{rule=\"{rule}\",outcome=\"{}\"}} {count}", symptom.as_str());
     }
 }

@@ -35,6 +35,10 @@ impl Demand {
         self.is_on.store(is_on, Relaxed);
     }
 
+    pub(super) fn is_on(&self) -> bool {
+        self.is_on.load(Relaxed)
+    }
+
     /// No certificate is ordered for this name.
     pub fn refuse(&self, name: String) {
         self.asked().insert(name, (Instant::now(), true));
@@ -48,7 +52,7 @@ impl Demand {
 
     /// Waits until `has` says that there is a certificate for the name, or until there will be none.
     pub(super) async fn wait(&self, name: &str, has: impl Fn() -> bool) {
-        if !self.is_on.load(Relaxed) || !name.contains('.') {
+        if !self.is_on() || !name.contains('.') {
             return;
         }
         let mut decided = self.decided.subscribe();

@@ -146,10 +146,20 @@ impl Certificates {
         let (Some(demand), Some(name)) = (self.demand.get(), name) else { return };
         let name = name.to_ascii_lowercase();
         let name = name.trim_end_matches('.');
-        let has = || self.current.load().with_name(name).next().is_some();
+        let has = || self.covers(name);
         if !has() {
             Box::pin(demand.wait(name, has)).await;
         }
+    }
+
+    /// Whether a certificate has this name, which is in lower case.
+    pub fn covers(&self, name: &str) -> bool {
+        self.current.load().with_name(name).next().is_some()
+    }
+
+    /// Whether the fleet orders certificates when clients ask for them.
+    pub fn are_on_demand(&self) -> bool {
+        self.demand.get().is_some_and(|demand| demand.is_on())
     }
 
     /// Reads the files again; true if they have changed. Valid files are used even if others are
@@ -244,7 +254,7 @@ impl Identity {
 
     /// Whether the certificate is meant for a client that has requested this name. A client that
     /// connects to an IP address requests none (RFC 6066, section 3).
-    pub(crate) fn suits(&self, name: Option<&str>) -> bool {
+    pub fn suits(&self, name: Option<&str>) -> bool {
         self.matched || name.is_none() && self.certificate.has_address
     }
 

@@ -1,10 +1,10 @@
 //! Decides the outcome of an attempt: from a failure, from the response head, or from the end of the body.
 
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, Method, StatusCode};
 use tradewind_model::reports::outcome::{Fault, RequestOutcome};
 use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::reports::refusal::RefusalCause;
-use tradewind_platform::telemetry::request_record::RequestRecord;
+use tradewind_platform::telemetry::request_record::{Outcome, RequestRecord};
 
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::failure::Failure;
@@ -49,14 +49,34 @@ pub(crate) fn of_head(status: StatusCode, fields: &HeaderMap, is_grpc: bool) -> 
 /// What went wrong for the client of a request that has ended. A rule without targets responds with its
 /// status on purpose.
 #[inline]
-pub(crate) fn symptom(record: &RequestRecord, has_targets: impl Fn() -> bool) -> Option<Symptom> {
+pub(crate) fn symptom(
+    record: &RequestRecord,
+    method: &Method,
+    has_targets: impl Fn() -> bool,
+) -> Option<Symptom> {
     let refusal = record.refusal.map(|refusal| refusal.cause);
     match record.status {
         0 => record.hidden.or(Some(Symptom::of_leaving(record.duration))),
         500.. if has_targets() || refusal == Some(RefusalCause::Overload) => Some(Symptom::Failed),
         _ if refusal.is_some() => Some(Symptom::Refused),
         400..=499 if has_targets() => Some(Symptom::Rejected),
-        _ => record.hidden,
+        _ => record.hidden.or_else(|| shortfall(record, method)),
+    }
+}
+
+/// What a response without an error lacks. A redirect that the rule itself writes is intended.
+#[inline]
+fn shortfall(record: &RequestRecord, method: &Method) -> Option<Symptom> {
+    match (record.outcome, record.status) {
+        (Outcome::Forwarded, 200) if record.sent == 0 && method == Method::GET => {
+            Some(Symptom::Empty)
+        }
+        (Outcome::Forwarded, 301..=303 | 307 | 308) => Some(Symptom::Redirected),
+        (Outcome::Cancelled, 200..) => {
+            let waited = record.duration.saturating_sub(record.responded?);
+            (Symptom::of_leaving(waited) != Symptom::Cancelled).then_some(Symptom::Unfinished)
+        }
+        _ => None,
     }
 }
 
@@ -78,5 +98,34 @@ pub(crate) fn of_broken_body(error: &ExchangeError, has_upload_failed: bool) -> 
         RequestOutcome::Good
     } else {
         RequestOutcome::Failed(Fault::Application)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tradewind_model::moment::Moment;
+
+    use super::*;
+
+    #[test]
+    fn a_response_without_an_error_is_judged_by_how_it_ends() {
+        for (method, outcome, status, sent, seconds, expected) in [
+            (Method::GET, Outcome::Forwarded, 200, 5, 60, None),
+            (Method::GET, Outcome::Forwarded, 200, 0, 0, Some(Symptom::Empty)),
+            (Method::HEAD, Outcome::Forwarded, 200, 0, 0, None),
+            (Method::GET, Outcome::Forwarded, 302, 0, 0, Some(Symptom::Redirected)),
+            (Method::GET, Outcome::Forwarded, 304, 0, 0, None),
+            (Method::GET, Outcome::Local, 302, 0, 0, None),
+            (Method::GET, Outcome::Cancelled, 200, 5, 3, Some(Symptom::Unfinished)),
+            (Method::GET, Outcome::Cancelled, 200, 5, 0, None),
+            (Method::GET, Outcome::Tunnelled, 101, 5, 60, None),
+        ] {
+            let (duration, responded) = (Duration::from_secs(seconds), Some(Duration::ZERO));
+            let new = RequestRecord::new(Moment::START, http::Version::HTTP_11);
+            let record = RequestRecord { outcome, status, sent, duration, responded, ..new };
+            assert_eq!(symptom(&record, &method, || true), expected, "{method} {record:?}");
+        }
     }
 }

@@ -407,7 +407,7 @@ impl RequestRecorder {
     fn count_symptom(&self, record: &RequestRecord) {
         let route = self.route.get();
         let forwards = || route.is_some_and(|route| route.forwards());
-        let Some(symptom) = outcome::symptom(record, forwards) else { return };
+        let Some(symptom) = outcome::symptom(record, &self.method, forwards) else { return };
         if record.outcome == Outcome::Truncated && self.has_former_target(record) {
             return;
         }
@@ -459,6 +459,9 @@ impl RequestRecorder {
         if from.is_none() {
             tally.duration.observe(record.duration);
             self.count_symptom(record);
+            if let Some(route) = self.route.get() {
+                route.payload.stats.counters.ended();
+            }
         }
         if let Some(overhead) = record.overhead {
             tally.overhead.observe(overhead);

@@ -9,6 +9,7 @@ use std::task::Context;
 use std::time::Duration;
 
 use http::Response;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::{Fault, RequestOutcome};
 use tradewind_model::rule::Scheme;
@@ -219,7 +220,10 @@ impl<'r> TargetAttempt<'r> {
             Failure::Overloaded | Failure::NoUpgrade | Failure::NoRelay | Failure::NoTarget => {
                 (AttemptEnd::ConnectError, outcome)
             }
-            _ => (label(outcome), outcome),
+            _ => {
+                *self.upstream().known.last_error.locked() = failure.of_target();
+                (label(outcome), outcome)
+            }
         };
         self.end(end, outcome, self.worker.clock.now());
     }
@@ -243,7 +247,11 @@ impl<'r> TargetAttempt<'r> {
         observation.witnessed(witness::of(exchange), head.status().is_success());
         match outcome::of_head(head.status(), head.headers(), grpc::is_call(&exchange.parts)) {
             RequestOutcome::Good => self.accept_head(at),
-            error => self.finish(error, at),
+            RequestOutcome::Refused => self.finish(RequestOutcome::Refused, at),
+            error => {
+                *self.upstream().known.last_error.locked() = None;
+                self.finish(error, at);
+            }
         }
     }
 

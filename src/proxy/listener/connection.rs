@@ -13,6 +13,8 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
+use tradewind_model::reports::connections::ConnectionFault;
+use tradewind_platform::telemetry::connection_counters::ConnectionCounters;
 use tradewind_platform::tls::store::{Certificates, Identity, refusal};
 
 use crate::downstream::client_stream::ClientStream;
@@ -74,8 +76,12 @@ pub(crate) async fn serve(
                 // The load balancer may pass on the connections of a trusted proxy.
                 gateway.is_trusted |= is_trusted(address);
             }
-            _ => {
+            failed => {
                 pipeline.worker.metrics.unannounced.fetch_add(1, Relaxed);
+                if !matches!(failed, Ok(Err(error)) if is_hang_up(&error)) {
+                    let outcomes = &pipeline.worker.metrics.connection_outcomes;
+                    outcomes.failed(ConnectionFault::NoProxyHeader);
+                }
                 cuts::note_client(Cut::Handshake, address, "no PROXY header");
                 return;
             }
@@ -83,6 +89,7 @@ pub(crate) async fn serve(
     }
     let client = Rc::new(Client::new(address, None, gateway));
     if port.certificates.is_none() && !port.serves_nodes {
+        pipeline.worker.metrics.connection_outcomes.usable();
         let stream =
             StallGuard::new(SplicingStream::new(stream, client.clone()), client.activity.clone());
         http1::serve(stream, ConnectionService { pipeline, client }, phase).await;
@@ -107,7 +114,9 @@ async fn serve_tls(
         Rc::new(client)
     };
     let nodes = pipeline.worker.relaying.identity.clone().filter(|_| port.serves_nodes);
-    let handshake = handshake(stream, port.certificates.as_deref(), nodes.as_ref());
+    let metrics = pipeline.worker.metrics.clone();
+    let outcomes = &metrics.connection_outcomes;
+    let handshake = handshake(stream, port.certificates.as_deref(), nodes.as_ref(), outcomes);
     let (stream, identity) = match timeout(pipeline.worker.bounds.handshake, handshake)
         .await
         .unwrap_or_else(|late| Err(late.into()))
@@ -120,29 +129,58 @@ async fn serve_tls(
             return Box::pin(serve_node(stream, service, own, phase)).await;
         }
         Ok(Handshake::PlainHttp(mut stream)) => {
-            pipeline.worker.metrics.unsecured.fetch_add(1, Relaxed);
+            metrics.unsecured.fetch_add(1, Relaxed);
+            outcomes.failed(ConnectionFault::PlainHttp);
             let lingering = pipeline.worker.bounds.lingering;
             let service = ConnectionService { pipeline, client: plain };
             service.refuse(&mut stream, PLAIN_HTTP).await;
             return linger(stream, lingering).await;
         }
         Err(error) => {
-            pipeline.worker.metrics.unsecured.fetch_add(1, Relaxed);
-            // Health checks and scanners close the connection themselves.
-            if !matches!(
-                error.kind(),
-                io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset
-            ) {
+            metrics.unsecured.fetch_add(1, Relaxed);
+            if !is_hang_up(&error) {
+                // Other nodes report their own problems with relays.
+                if port.certificates.is_some() {
+                    outcomes.failed(fault(&error));
+                }
                 cuts::note_client(Cut::Handshake, address, error);
             }
             return;
         }
     };
+    outcomes.usable();
+    // Some clients compare the names in a certificate only after the handshake, and then leave.
+    let name = stream.get_ref().1.server_name();
+    let doubtful = name.filter(|_| !identity.suits(name)).map(str::to_owned);
+    let activity = plain.activity.clone();
     let service = ConnectionService {
         pipeline,
         client: secured(plain, Client::new(address, Some(identity), gateway)),
     };
     serve_http(stream, service, phase).await;
+    if let Some(name) = doubtful {
+        outcomes.handshake(&name, activity.was_used());
+    }
+}
+
+/// Health checks and scanners close the connection themselves.
+fn is_hang_up(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset)
+}
+
+/// Why a handshake has failed.
+fn fault(error: &io::Error) -> ConnectionFault {
+    use rustls::AlertDescription::{
+        BadCertificate, CertificateExpired, CertificateRevoked, CertificateUnknown, UnknownCA,
+    };
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(rustls::Error::AlertReceived(
+            BadCertificate | CertificateExpired | CertificateRevoked | CertificateUnknown
+            | UnknownCA,
+        )) => ConnectionFault::Certificate,
+        _ if error.kind() == io::ErrorKind::NotFound => ConnectionFault::Certificate,
+        _ => ConnectionFault::Handshake,
+    }
 }
 
 /// Serves the requests that another node relays, until its certificate is revoked.
@@ -209,6 +247,7 @@ async fn handshake(
     stream: StallGuard<TcpStream>,
     certificates: Option<&Certificates>,
     nodes: Option<&Arc<dyn NodeIdentity>>,
+    outcomes: &ConnectionCounters,
 ) -> io::Result<Handshake> {
     let mut first = [0];
     // A method begins with a letter, a handshake with the byte 22 (RFC 8446, section 5.1).
@@ -236,15 +275,25 @@ async fn handshake(
         LOGGED.call_once(|| {
             tracing::warn!(
                 name,
-                "refused a client of HTTPS, because there is no certificate: upload one with \
-                 `tradewind certificate put`, or order them with --acme"
+                "refused a client of HTTPS, because there is no certificate for it; `tradewind \
+                 check` says how this fleet gets one"
             )
         });
+        name.iter().for_each(|name| outcomes.handshake(name, false));
         hello.into_stream(refusal().map_err(io::Error::other)?).await?;
         return Err(io::ErrorKind::NotFound.into());
     };
-    let stream = hello.into_stream(identity.config()).await?;
-    Ok(Handshake::Secured(Box::new(stream), identity))
+    let stream = hello.into_stream(identity.config()).await;
+    if let Some(name) = &name {
+        match (&stream, identity.suits(Some(name))) {
+            (Ok(_), true) => outcomes.handshake(name, true),
+            (Err(error), suits) if !suits || fault(error) == ConnectionFault::Certificate => {
+                outcomes.handshake(name, false);
+            }
+            _ => {}
+        }
+    }
+    Ok(Handshake::Secured(Box::new(stream?), identity))
 }
 
 const PLAIN_HTTP: Failure =

@@ -365,15 +365,13 @@ async fn accept(
         match accepted {
             Ok((stream, peer)) => {
                 let scarce = stream.as_raw_fd() >= pipeline.worker.bounds.descriptors;
-                if scarce && !pipeline.worker.pool.close_idle() {
-                    pipeline.worker.metrics.turned_away.fetch_add(1, Relaxed);
-                    cuts::note(Cut::MaxConnections);
-                    continue;
-                }
+                let has_descriptor = !scarce || pipeline.worker.pool.close_idle();
                 // Beyond the limit a connection is closed at once, so that its client does not
                 // hang.
-                let Ok(permit) = connections.clone().try_acquire_owned() else {
+                let permit = connections.clone().try_acquire_owned().ok();
+                let Some(permit) = permit.filter(|_| has_descriptor) else {
                     pipeline.worker.metrics.turned_away.fetch_add(1, Relaxed);
+                    pipeline.worker.metrics.connection_outcomes.turned_away();
                     cuts::note(Cut::MaxConnections);
                     continue;
                 };
@@ -385,6 +383,7 @@ async fn accept(
             }
             Err(error) => {
                 tracing::warn!(%error, "accepting a connection failed; the node tries again");
+                pipeline.worker.metrics.connection_outcomes.turned_away();
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }

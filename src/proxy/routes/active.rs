@@ -13,9 +13,10 @@ use std::sync::{Arc, OnceLock};
 
 use http::HeaderMap;
 use tradewind_model::ids::Version;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::AddressLatency;
-use tradewind_model::reports::outcome_counts::Observed;
+use tradewind_model::reports::outcome_counts::{Observed, TargetError};
 use tradewind_model::reports::traffic::Figures;
 use tradewind_model::rule::{Rule, TargetAddress};
 use tradewind_platform::telemetry::prefetch::prefetch;
@@ -115,6 +116,8 @@ pub struct TargetState {
     /// Computed for the first relayed request.
     pub(super) tls_digests: OnceLock<TlsDigests>,
     pub cell: TargetCell,
+    /// Why its last unsuccessful attempt got no response; none if it got one.
+    pub(crate) last_error: std::sync::Mutex<Option<TargetError>>,
 }
 
 /// Counters and learned state of a rule, kept when the rule changes. The order of the fields puts
@@ -387,6 +390,13 @@ impl Upstream {
             is_last_resort: self.check.as_ref().is_some_and(|check| check.is_unchecked())
                 || known.endpoint.replica.as_ref().is_some_and(|it| it.name.is_gone()),
         }
+    }
+
+    /// What is wrong with it. Its last error only counts while it `fails`.
+    pub fn error(&self, fails: bool) -> Option<TargetError> {
+        let last = fails.then(|| *self.known.last_error.locked()).flatten();
+        let is_lost = self.known.endpoint.replica.as_ref().is_some_and(|it| it.name.is_lost());
+        if is_lost { Some(TargetError::NameGone) } else { last }
     }
 
     /// Whether its health check fails.

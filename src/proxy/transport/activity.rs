@@ -70,6 +70,11 @@ impl Activity {
         self.has_head.set(true);
     }
 
+    /// Whether the connection has carried a request.
+    pub(crate) fn was_used(&self) -> bool {
+        self.requests.get() > 0
+    }
+
     /// Records the beginning of a request.
     pub(crate) fn begins(&self, bodiless: bool) {
         if self.idle_since().is_some() {

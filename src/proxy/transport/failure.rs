@@ -1,6 +1,7 @@
 //! Why the proxy itself responds to a request with an error: status, error type and text.
 
 use http::StatusCode;
+use tradewind_model::reports::outcome_counts::TargetError;
 
 /// Why there is no response from a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,6 +121,21 @@ impl Failure {
             Failure::PurgeDenied | Failure::Closed => StatusCode::FORBIDDEN,
             Failure::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         }
+    }
+
+    /// What it says about the target, beyond that the target is late.
+    pub(crate) fn of_target(self) -> Option<TargetError> {
+        Some(match self {
+            Failure::NameUnknown => TargetError::NameUnknown,
+            Failure::AddressRefused => TargetError::AddressRefused,
+            Failure::ConnectRefused => TargetError::Refused,
+            Failure::ConnectTimeout => TargetError::ConnectTimeout,
+            Failure::TlsFailed => TargetError::Handshake,
+            Failure::TlsCertificate => TargetError::Certificate,
+            Failure::ConnectionEnded => TargetError::Closed,
+            Failure::BadResponse | Failure::HeadTooLarge => TargetError::Malformed,
+            _ => return None,
+        })
     }
 
     /// The error type of RFC 9209, section 2.3.

@@ -44,6 +44,8 @@ struct State {
     fallbacks: Vec<IpAddr>,
     /// The replicas that have accepted their last connection.
     working: BTreeSet<IpAddr>,
+    /// The queries that have failed since `answered`.
+    failures: u32,
     /// When the query in progress began.
     asked: Option<Instant>,
     /// When to resolve the name again if it is in use; none before the first query has ended.
@@ -92,6 +94,11 @@ impl Name {
         self.is_gone.load(Relaxed)
     }
 
+    /// Whether it had addresses, and the resolver now denies them or has failed more than once.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.is_gone() || self.state.borrow().failures > 1
+    }
+
     /// Whether there is a response younger than this.
     pub(super) fn is_younger(&self, than: Duration) -> bool {
         self.state.borrow().answered.is_some_and(|at| at.elapsed() < than)
@@ -134,6 +141,7 @@ impl Name {
                 Ok(found) => found,
                 Err(error) => {
                     state.due = Some(now + REFRESH.max((now - begun) * 4));
+                    state.failures += u32::from(state.answered.is_some());
                     let is_gone = dns::system::is_unknown_name(&error) && state.answered.is_some();
                     if is_gone && !self.is_gone.swap(true, Relaxed) {
                         let name = &*self.key.0;
@@ -147,6 +155,7 @@ impl Name {
                 }
             };
             self.is_gone.store(false, Relaxed);
+            state.failures = 0;
             let allowed: BTreeSet<_> = found.iter().copied().filter(|ip| is_allowed(*ip)).collect();
             let has_ipv4 = allowed.iter().any(IpAddr::is_ipv4);
             let replicas: Vec<_>;
@@ -302,9 +311,12 @@ mod tests {
         tokio::time::advance(Duration::from_secs(10)).await;
         name.answer(Err(io::ErrorKind::TimedOut.into()), |_| true);
         assert!(name.changes.take().is_empty() && name.replicas().len() == 2 && !name.is_gone());
+        assert!(!name.is_lost(), "one failure may be a lost packet");
         tokio::time::advance(Duration::from_secs(39)).await;
         assert!(!name.is_due());
         tokio::time::advance(Duration::from_secs(1)).await;
         assert!(name.is_due());
+        name.answer(Err(io::ErrorKind::TimedOut.into()), |_| true);
+        assert!(name.is_lost() && !name.is_gone());
     }
 }

@@ -80,9 +80,17 @@ fn a_node_that_is_revoked_with_drain_is_not_ready_until_it_joins_again() {
     cluster.ok(&["revoke", "fra1"]);
     wait_for_readiness(peer, "an operator revoked");
     wait_for_readiness(peer, "\nready");
+    eventually(DEADLINE, "check knows why the node has no stream", || {
+        let checked = cluster.run(&["check"]);
+        let said = String::from_utf8_lossy(&checked.stdout).into_owned();
+        (checked.status.success() && said.contains("it was revoked")).then_some(())
+    });
     cluster.ok(&["forget", "fra1"]);
     assert!(cluster.ok(&["revoke", "fra1", "--drain"]).contains("the certificate of node fra1"));
     wait_for_readiness(peer, DRAINED);
+    let undrained = cluster.run(&["undrain", "fra1", "--node", &format!("http://{peer}")]);
+    let said = String::from_utf8_lossy(&undrained.stderr);
+    assert!(!undrained.status.success() && said.contains("stays drained"), "{said}");
 
     let membership = cluster.home.path().join("fra1/membership");
     eventually(DEADLINE, "the node has stored it", || {

@@ -172,3 +172,34 @@ fn further_uploads_do_not_change_the_default_certificate() {
     wait_until_served(tls, &names[0], &later);
     assert!(connect(tls, "unknown.example", first.as_ref()).is_ok());
 }
+
+#[test]
+fn a_host_without_a_certificate_is_a_notice_until_its_handshakes_fail_and_ends_with_an_upload() {
+    let cluster = Cluster::start();
+    let (_node, tls) = node(&cluster, "a");
+    let other = valid(&cluster, "other", &[NAME]);
+    cluster.ok(&["certificate", "put", &other]);
+    let rule =
+        r#"{"id":"www","data":{"match":{"hosts":["www.example.com"]},"respond":{"status":200}}}"#;
+    cluster.ok(&["apply", &cluster.file("www.json", rule), "--wait=all"]);
+    let check_begins = |start: &str, visit: &dyn Fn()| {
+        eventually(WAIT, start, || {
+            visit();
+            let said = text(&cluster.run(&["check"]));
+            said.lines().any(|line| line.starts_with(start)).then_some(said)
+        })
+    };
+    let explain = || cluster.ok(&["explain", "https://www.example.com/", "--node", "a"]);
+    check_begins("notice: there is no certificate for www.example.com at a", &|| {});
+    assert!(explain().contains("the node has no certificate for www.example.com"));
+
+    let visit = || assert!(connect(tls, "www.example.com", other.as_ref()).is_err());
+    let said = check_begins("error: there is no certificate for www.example.com at a", &visit);
+    assert!(said.contains("its TLS handshakes fail") && said.contains("--acme-rules"), "{said}");
+
+    let own = valid(&cluster, "www", &["www.example.com"]);
+    cluster.ok(&["certificate", "put", &own]);
+    wait_until_served(tls, "www.example.com", &own);
+    check_begins("1 node, all well", &|| _ = connect(tls, "www.example.com", own.as_ref()));
+    assert!(explain().contains("the node has a certificate for www.example.com"));
+}

@@ -97,3 +97,17 @@ fn check_names_the_commit_that_has_changed_a_pool() {
     });
     assert_eq!(problem["command"], "tradewind rule rollback pods --to 1", "{problem}");
 }
+
+#[test]
+fn the_first_line_of_check_names_why_a_target_gives_no_response() {
+    let (fleet, _relay) = chain(1, 1);
+    let garbled = crate::target::serve(|_| "220 mail.example ESMTP\r\n\r\n".to_owned());
+    write(&fleet, json!({ "targets": [{ "url": format!("http://{garbled}") }] }), &["--wait=all"]);
+    eventually(DEADLINE, "the reason", || {
+        visit(&fleet);
+        let checked = crate::harness::run(&["check", "--orchestrator", &fleet.url()]);
+        let said = String::from_utf8_lossy(&checked.stderr).into_owned();
+        let first = said.lines().next()?;
+        (first.starts_with("error: shop: ") && first.contains("not valid HTTP")).then_some(())
+    });
+}

@@ -327,7 +327,9 @@ const DISTANCES: usize = 24;
 #[cfg(test)]
 mod tests {
     use tradewind_model::reports::cache_traffic::RuleCookies;
+    use tradewind_model::reports::connections::{ConnectionFault, Connections, TlsHost};
     use tradewind_model::reports::latencies::{BUCKETS, Latencies};
+    use tradewind_model::reports::outcome_counts::TargetError;
     use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes, RuleOutcomes};
     use tradewind_model::reports::refusal::RefusalSummary;
     use tradewind_model::reports::traffic::{Attempts, Requests, TargetCondition, TargetTraffic};
@@ -485,12 +487,28 @@ mod tests {
                 RuleOutcomes {
                     rule,
                     outcomes: counts,
+                    ended: 88,
                     rejected_with: 404,
                     rejected_at: vec![(3, 2)],
                     hedges: tradewind_model::reports::hedges::HedgeCounts([4, 1, 0]),
                 };
                 30
             ],
+            target_errors: vec![("https://app:443".to_owned(), TargetError::Certificate)],
+            connections: Connections {
+                usable: 9,
+                turned_away: 2,
+                failed: 3,
+                fault: Some(ConnectionFault::Certificate),
+                hosts: vec![TlsHost {
+                    name: "www.example".to_owned(),
+                    rule: samples::id("www"),
+                    has_certificate: true,
+                    handshakes: 4,
+                    failed: 3,
+                }],
+                redirects: true,
+            },
             failing_checks: vec![("http://10.1.0.10:8080".to_owned(), "status 404".to_owned())],
             cookies: vec![RuleCookies {
                 rule: samples::id("shop"),

@@ -145,7 +145,6 @@ pub(crate) async fn check(client: &ClientArguments) -> Result<(), Failure> {
     };
     let wrong: Vec<&Problem> = of("error").collect();
     let nodes = fleet.nodes.iter().filter(|node| !node.is_lost()).count();
-    let revision = fleet.revision;
     if format != Format::Table {
         let texts: Vec<&str> = wrong.iter().map(|problem| problem.text.as_str()).collect();
         let (notices, details) = (&fleet.notices, &fleet.problems);
@@ -153,25 +152,21 @@ pub(crate) async fn check(client: &ClientArguments) -> Result<(), Failure> {
             "nodes": nodes, "problems": texts, "notices": notices, "details": details,
         });
         output::print(format, &value, String::new)?;
-    } else {
-        for warning in of("warning") {
-            say!("warning: {}", problem_line(warning));
-        }
+    }
+    // The worst problem is the first line, so the errors cannot wait for the end of the command.
+    wrong.iter().for_each(|problem| eprintln!("error: {}", problem_line(problem)));
+    if format == Format::Table {
+        of("warning").for_each(|warning| say!("warning: {}", problem_line(warning)));
         if wrong.is_empty() {
-            say!("{}", summary(&fleet.nodes, revision, of("warning").count()));
+            say!("{}", summary(&fleet.nodes, fleet.revision, of("warning").count()));
         }
-        for notice in &fleet.notices {
-            say!("notice: {}", one_line(notice));
-        }
+        fleet.notices.iter().for_each(|notice| say!("notice: {}", one_line(notice)));
     }
     if wrong.is_empty() {
         return Ok(());
     }
-    let noun = if wrong.len() == 1 { "problem" } else { "problems" };
-    let lines: Vec<String> = wrong.iter().map(|problem| problem_line(problem)).collect();
-    Err(Failure::not_met(format!("{} {noun}", wrong.len()))
-        .evidence(lines.join("\n"))
-        .next("tradewind status"))
+    let count = plural(wrong.len(), "problem");
+    Err(Failure::not_met(format!("the fleet has {count}")).next("tradewind status"))
 }
 
 /// `9 nodes, all well at revision 48 (1 draining, 2 shut down)`.

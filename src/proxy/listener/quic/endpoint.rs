@@ -112,6 +112,7 @@ impl EndpointSettings {
             }
             let Ok(permit) = connections.clone().try_acquire_owned() else {
                 pipeline.worker.metrics.turned_away.fetch_add(1, Relaxed);
+                pipeline.worker.metrics.connection_outcomes.turned_away();
                 cuts::note(Cut::MaxConnections);
                 incoming.refuse();
                 continue;
@@ -143,6 +144,7 @@ impl EndpointSettings {
             return;
         };
         drop(handshake);
+        pipeline.worker.metrics.connection_outcomes.usable();
         // Boxed: for an idle connection this future is most of the memory.
         let certificates = self.certificates.clone();
         Box::pin(connection::serve(connection, certificates, pipeline, phase)).await;

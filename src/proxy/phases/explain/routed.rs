@@ -5,6 +5,7 @@ use std::sync::Arc;
 use http::request;
 use tradewind_model::rule::Filter;
 use tradewind_platform::telemetry::clock::Clock;
+use tradewind_platform::tls::store::Certificates;
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_routing::matching::protection::evidence;
 use tradewind_routing::matching::protection::evidence::Evidence;
@@ -34,6 +35,8 @@ pub struct NodeState<'n> {
     pub clock: Clock,
     /// The port of `--redirect-https`.
     pub https_port: Option<u16>,
+    /// Those for clients, if the node serves HTTPS.
+    pub certificates: Option<&'n Certificates>,
 }
 
 /// A request for which a rule or a site was found.

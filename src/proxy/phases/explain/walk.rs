@@ -9,6 +9,7 @@ use http::{Request, StatusCode, request};
 use tradewind_model::ids::RuleId;
 use tradewind_model::protocol::acme;
 use tradewind_model::rule::Alternative;
+use tradewind_platform::tls::store::Certificates;
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_routing::matching::protection::evidence;
 use tradewind_routing::matching::protection::evidence::Evidence;
@@ -45,6 +46,11 @@ pub fn explain(routes: &Routes, request: &Request<()>, node: Option<NodeState<'_
     let asked = match_input(&parts, &url);
     let taken = route::rule_for(routes, &url, &parts.method, &asked).map(|it| it.route);
     let is_readiness_check = taken.is_some_and(|route| route.is_ready_rule());
+    if let Some(certificates) =
+        node.and_then(|it| it.certificates).filter(|_| url.scheme == "https")
+    {
+        handshake(certificates, &url.authority.host, &mut trace);
+    }
     let early = before_routing(routes, &parts, &url, node, is_readiness_check, &mut trace);
     let mut explanation = routed(routes, &parts, (&url, &asked), node, trace);
     if let Err(verdict) = early {
@@ -60,6 +66,26 @@ pub fn explain(routes: &Routes, request: &Request<()>, node: Option<NodeState<'_
     let others = rejected(routes.routes(), &asked, &header, taken, MAX_OTHER_RULES);
     explanation.other_rules = others.into_iter().map(|it| (it.rule, it.why.to_string())).collect();
     explanation
+}
+
+/// Which certificate a client gets for the host.
+fn handshake(certificates: &Certificates, host: &str, trace: &mut Trace) {
+    let is_address = host.starts_with('[') || host.parse::<std::net::IpAddr>().is_ok();
+    let name = Some(host).filter(|_| !is_address);
+    let step = match certificates.choose(name).filter(|identity| identity.suits(name)) {
+        Some(_) => Step::new("tls", None, format!("the node has a certificate for {host}")),
+        None => {
+            let (text, assumption) = if certificates.are_on_demand() {
+                ("asks the fleet to order one", "the fleet orders a certificate on demand")
+            } else {
+                ("the handshake fails", "the client does without a valid certificate")
+            };
+            trace.assume(assumption.to_owned());
+            let text = format!("the node has no certificate for {host}, and {text}");
+            Step::new("tls", None, text).with_result(StepResult::Depends)
+        }
+    };
+    trace.steps.push(step);
 }
 
 /// The phases that apply whichever rule would take the request.

@@ -147,6 +147,7 @@ fn new_state(endpoint: Endpoint, cell: TargetCell) -> Arc<TargetState> {
         endpoint,
         text: text.into_boxed_str(),
         tls_digests: Default::default(),
+        last_error: Default::default(),
         cell,
     })
 }

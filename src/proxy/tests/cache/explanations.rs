@@ -21,6 +21,7 @@ fn explained(bed: &CacheBed, method: &str, path: &str, language: &str) -> (&'sta
         cache: &bed.store,
         clock: bed.bed.clock,
         https_port: None,
+        certificates: None,
     };
     let found = explain(&bed.bed.state.published().load(), &request.body(()).unwrap(), Some(node));
     let steps = found.trace.steps.iter().filter(|step| step.phase == "cache");

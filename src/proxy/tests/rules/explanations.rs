@@ -92,6 +92,7 @@ impl Compared {
             cache,
             clock: self.bed.clock,
             https_port,
+            certificates: None,
         };
         explain(&self.bed.state.published().load(), &request.body(()).unwrap(), Some(node))
     }

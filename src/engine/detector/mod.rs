@@ -5,6 +5,8 @@
 //! learned only outside of runs, so an incident of hours does not become normal. Scanners and long polls
 //! add bad requests, whereas a fault turns good ones into bad ones: that decides how certain a rise is.
 
+pub(crate) mod ebb;
+
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -17,19 +19,19 @@ pub(crate) enum Norm {
     Rare,
     /// The share until now.
     Usual,
-    /// The same, but from this share on it shows how these clients behave, and no rise counts. They may
-    /// take these seconds to show that.
-    Habit(f64, u64),
+    /// The same, but from `share` on it shows how these clients behave, and no rise counts. They may take
+    /// `delay` seconds to show that.
+    Habit { share: f64, delay: u64 },
 }
 
 /// Watches one kind of bad request of one rule, target or node.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Detector {
     norm: Norm,
     usual: Tally,
     first: u64,
     habit_until: u64,
-    run: Option<Run>,
+    run: Option<Box<Run>>,
     /// The last second with requests. They are judged when it is over, because nodes differ.
     second: u64,
     pending: Tally,
@@ -40,12 +42,14 @@ pub(crate) struct Detector {
 pub(crate) struct Incident {
     /// The second in which it began, the one in which it was found, and the last one with a bad request.
     pub(crate) since: u64,
-    found: u64,
+    pub(crate) found: u64,
     pub(crate) last: u64,
     /// Otherwise the bad requests may also be additional ones.
     pub(crate) is_certain: bool,
     pub(crate) share: f64,
     pub(crate) share_before: f64,
+    /// The part of the usual good requests that is missing.
+    pub(crate) lost: f64,
     /// Bad requests a second.
     pub(crate) rate: f64,
 }
@@ -125,11 +129,15 @@ impl Detector {
     }
 
     /// The incident that is going on in this second.
-    pub(crate) fn incident(mut self, second: u64) -> Option<Incident> {
-        if second > self.second {
-            self.judge_pending();
+    pub(crate) fn incident(&self, second: u64) -> Option<Incident> {
+        if self.run.is_none() && self.pending.bad == 0.0 {
+            return None;
         }
-        let run = self.run.filter(|run| run.verdict != Verdict::Harmless)?;
+        let mut judged = self.clone();
+        if second > self.second {
+            judged.judge_pending();
+        }
+        let (run, usual) = (judged.run.filter(|it| it.verdict != Verdict::Harmless)?, judged.usual);
         let silence = (MIN_SILENCE + 2 * run.longest_gap).min(MAX_SILENCE);
         (second <= run.last_bad + silence).then(|| Incident {
             since: run.since,
@@ -137,7 +145,8 @@ impl Detector {
             found: run.found.unwrap_or(run.last_bad),
             is_certain: run.verdict == Verdict::Certain,
             share: run.recent.share(),
-            share_before: self.usual.share(),
+            share_before: usual.share(),
+            lost: 1.0 - run.recent.good_rate() / usual.good_rate(),
             rate: run.recent.bad / run.recent.seconds,
         })
     }
@@ -152,7 +161,7 @@ impl Detector {
             squares: [self.pending.good.powi(2), self.pending.bad.powi(2)],
             ..self.pending
         };
-        if self.run.is_some_and(|run| self.second > run.last_bad + 2 * MAX_SILENCE) {
+        if self.run.as_ref().is_some_and(|run| self.second > run.last_bad + 2 * MAX_SILENCE) {
             self.end_run();
         }
         if self.run.is_none() {
@@ -165,12 +174,13 @@ impl Detector {
             sample.seconds -= idle;
         }
         let first = Run { since: self.second, last_bad: self.second, ..Run::default() };
-        let mut run = self.run.unwrap_or(first);
+        let mut run = self.run.take().unwrap_or_else(|| Box::new(first));
         run.add(sample, self.weigh(&sample), self.second);
         run.verdict = self.verdict(&run);
         run.found = run.found.or((run.verdict != Verdict::Harmless).then_some(self.second));
+        let is_over = run.has_recovered() || self.has_become_usual(&run);
         self.run = Some(run);
-        if run.has_recovered() || self.has_become_usual(&run) {
+        if is_over {
             self.end_run();
         }
     }
@@ -179,7 +189,7 @@ impl Detector {
     fn weigh(&self, sample: &Tally) -> f64 {
         let (fine, high) = match self.norm {
             Norm::Rare => (RARE, RARE + RISE),
-            Norm::Usual | Norm::Habit(..) => {
+            Norm::Usual | Norm::Habit { .. } => {
                 let fine = (self.usual.share() + MARGIN).min(1.0 - RISE - MARGIN);
                 (fine, fine + RISE)
             }
@@ -210,9 +220,17 @@ impl Detector {
         {
             return Verdict::Certain;
         }
+        // A quiet rule has too few good requests to miss them. But for a minute, bad ones have come in their
+        // place, at about their pace.
+        let is_replaced = run.all.good == 0.0
+            && (self.second - run.since) as f64 >= BASELINE_SECONDS
+            && run.all.bad >= MIN_BASELINE
+            && run.all.bad / run.all.seconds <= self.usual.good_rate() * RETRY_FACTOR
+            && has_risen(&self.usual, &run.all);
         match (compare(&self.usual, &run.all), self.norm) {
             _ if is_habit || !self.is_comparable(run) => run.verdict,
-            (Verdict::Suspected, Norm::Habit(_, delay)) if run.since < self.first + delay => {
+            _ if is_replaced => Verdict::Certain,
+            (Verdict::Suspected, Norm::Habit { delay, .. }) if run.since < self.first + delay => {
                 Verdict::Harmless
             }
             (verdict, _) => verdict,
@@ -239,7 +257,7 @@ impl Detector {
     /// A burst that has ended by itself is not usual, unless it may be a habit.
     fn end_run(&mut self) {
         let Some(run) = self.run.take() else { return };
-        let has_habits = matches!(self.norm, Norm::Habit(..));
+        let has_habits = matches!(self.norm, Norm::Habit { .. });
         let is_ordinary = run.verdict == Verdict::Harmless && (!run.is_alarming || has_habits);
         if is_ordinary || self.has_become_usual(&run) && !run.has_recovered() {
             self.learn(run.all);
@@ -248,39 +266,41 @@ impl Detector {
 
     fn learn(&mut self, more: Tally) {
         let all = self.usual.plus(more);
-        let needed = (BASELINE_SECONDS / all.seconds).max(BASELINE_REQUESTS / (all.good + all.bad));
-        self.usual = all.times(needed.min(MAX_BASELINE_SECONDS / all.seconds).min(1.0));
-        if matches!(self.norm, Norm::Habit(habit, _) if all.share() >= habit && all.bad >= MIN_BASELINE)
+        self.usual = all.as_baseline();
+        if matches!(self.norm, Norm::Habit { share, .. } if all.share() >= share && all.bad >= MIN_BASELINE)
         {
             self.habit_until = self.second + HABIT_SECONDS;
         }
     }
 }
 
+/// By how many standard deviations a rate is above this multiple of the earlier one.
+fn deviation(before: &Tally, during: &Tally, count: fn(&Tally) -> f64, factor: f64) -> f64 {
+    let part = factor * during.seconds / (factor * during.seconds + before.seconds);
+    let both = count(before) + count(during);
+    (count(during) - both * part) / (both * part * (1.0 - part)).sqrt()
+}
+
+/// Whether there are more bad requests than chance explains.
+fn has_risen(before: &Tally, during: &Tally) -> bool {
+    deviation(before, during, |it| it.bad, 1.0) / during.bad_burst().sqrt() >= SIGNIFICANT
+}
+
 /// Whether good requests have turned into bad ones.
 fn compare(before: &Tally, during: &Tally) -> Verdict {
-    // By how many standard deviations a rate is above this multiple of the earlier one.
-    let deviation = |count: fn(&Tally) -> f64, factor: f64| {
-        let part = factor * during.seconds / (factor * during.seconds + before.seconds);
-        let both = count(before) + count(during);
-        (count(during) - both * part) / (both * part * (1.0 - part)).sqrt()
-    };
-    let usual = before.good / before.seconds;
-    // Requests that come in bursts vary more than independent ones.
-    let dispersion = (before.squares[0] / before.good - usual).max(1.0);
-    let bad_rate = during.bad / during.seconds;
-    let burst = (during.squares[1] / during.bad - bad_rate).max(1.0);
-    let good = |factor| deviation(|it| it.good, factor) / dispersion.sqrt();
+    let (usual, bad_rate) = (before.good_rate(), during.bad / during.seconds);
+    let good =
+        |factor| deviation(before, during, |it| it.good, factor) / before.good_burst().sqrt();
     let drift = (DRIFT * (before.seconds + during.seconds / 2.0)).min(0.5);
     // Both as parts of the usual good requests.
-    let lost = 1.0 - during.good / during.seconds / usual;
+    let lost = 1.0 - during.good_rate() / usual;
     let added = ((bad_rate - before.bad / before.seconds) / usual).min(NEARLY_ALL);
-    if deviation(|it| it.bad, 1.0) / burst.sqrt() < SIGNIFICANT {
+    if !has_risen(before, during) {
         Verdict::Harmless
     } else if good(1.0 - drift) <= -CERTAIN && lost * RETRY_FACTOR >= added {
         Verdict::Certain
     } else if during.seconds.min(before.seconds) >= SUSPICION_SECONDS
-        && during.bad / burst >= SUSPICION_BURSTS
+        && during.bad / during.bad_burst() >= SUSPICION_BURSTS
         && bad_rate <= usual * 2.0
         && good((1.0 - added) * (1.0 + drift)) < SIGNIFICANT
     {
@@ -320,6 +340,26 @@ impl Tally {
         if self.bad > 0.0 { self.bad / (self.good + self.bad) } else { 0.0 }
     }
 
+    fn good_rate(&self) -> f64 {
+        self.good / self.seconds
+    }
+
+    /// Requests that come in bursts vary this many times more than independent ones.
+    fn good_burst(&self) -> f64 {
+        (self.squares[0] / self.good - self.good_rate()).max(1.0)
+    }
+
+    fn bad_burst(&self) -> f64 {
+        (self.squares[1] / self.bad - self.bad / self.seconds).max(1.0)
+    }
+
+    /// With less weight, as far as a baseline can spare it.
+    fn as_baseline(self) -> Tally {
+        let needed =
+            (BASELINE_SECONDS / self.seconds).max(BASELINE_REQUESTS / (self.good + self.bad));
+        self.times(needed.min(MAX_BASELINE_SECONDS / self.seconds).min(1.0))
+    }
+
     fn plus(self, more: Tally) -> Tally {
         let Tally { seconds, good, bad, squares } = self;
         Tally {
@@ -341,18 +381,11 @@ impl Incident {
         Moment::START + Duration::from_secs(self.since)
     }
 
-    /// The bad requests a second of several incidents, and their share as in `40 % of the requests`.
+    /// The bad requests a second of several incidents, and their share as in `40 % of the` or `all`.
     pub(crate) fn together(all: &[Incident]) -> (f64, String) {
         let rate: f64 = all.iter().map(|it| it.rate).sum();
         let percent = 100.0 * rate / all.iter().map(|it| it.rate / it.share).sum::<f64>();
-        (
-            rate,
-            if percent > 99.5 {
-                "all requests".to_owned()
-            } else {
-                format!("{percent:.0} % of the requests")
-            },
-        )
+        (rate, if percent > 99.5 { "all".to_owned() } else { format!("{percent:.0} % of the") })
     }
 
     /// The seconds in which a change may have caused it, if requests go wrong only after `delay`.
@@ -360,6 +393,11 @@ impl Incident {
         // Good requests may have outweighed the first few bad ones.
         let unnoticed = (MIN_BASELINE / self.rate).min(MAX_BASELINE_SECONDS) as u64;
         self.since.saturating_sub(SETTLING_SECONDS + delay + unnoticed)..=self.found
+    }
+
+    /// Whether at least this share has been bad for a while, and still is.
+    pub(crate) fn is_lasting(&self, share: f64) -> bool {
+        self.share >= share && self.last >= self.since + MIN_SILENCE / 2
     }
 }
 
@@ -370,6 +408,8 @@ pub(crate) fn second(moment: Moment) -> u64 {
 
 /// The share that is "nearly all".
 pub(crate) const NEARLY_ALL: f64 = 0.9;
+/// The share that is "most".
+pub(crate) const MOST: f64 = 0.5;
 /// The score of an incident: four failures in a row reach it.
 const ALARM: f64 = 6.4;
 /// From here, about 150 good requests end an incident.
@@ -391,11 +431,11 @@ const BASELINE_SECONDS: f64 = 60.0;
 const BASELINE_REQUESTS: f64 = 600.0;
 const MAX_BASELINE_SECONDS: f64 = 900.0;
 /// Fewer requests show nothing usual.
-const MIN_BASELINE: f64 = 5.0;
+pub(crate) const MIN_BASELINE: f64 = 5.0;
 /// The bad requests from which the present share is taken.
-const RECENT_BAD: f64 = 20.0;
+pub(crate) const RECENT_BAD: f64 = 20.0;
 /// One closed tab is no rise.
-const MIN_ACTIVE_SECONDS: u32 = 3;
+pub(crate) const MIN_ACTIVE_SECONDS: u32 = 3;
 /// A rise that is not certain has to last this long, and to consist of this many independent events.
 const SUSPICION_SECONDS: f64 = 20.0;
 const SUSPICION_BURSTS: f64 = 10.0;
@@ -408,11 +448,11 @@ const MOSTLY_POLLS: f64 = 0.25;
 /// For how long a habit is remembered.
 const HABIT_SECONDS: u64 = 900;
 /// The seconds without a bad request that end an incident, depending on how rare they were.
-const MIN_SILENCE: u64 = 10;
+pub(crate) const MIN_SILENCE: u64 = 10;
 const MAX_SILENCE: u64 = 75;
 /// The time in which a change reaches all nodes, and their reports arrive.
 const SETTLING_SECONDS: u64 = 10;
 
 #[cfg(test)]
-#[path = "tests/detector.rs"]
+#[path = "../tests/detector.rs"]
 mod tests;

@@ -1,0 +1,99 @@
+//! The hosts of rules that have no certificate, and those whose certificate clients reject.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::Moment;
+use tradewind_model::reports::connections::TlsHost;
+
+use crate::detector::{Incident, NEARLY_ALL, second};
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::{Finding, Next, named};
+use crate::traffic::fleet_traffic::FleetTraffic;
+
+/// How a fleet gets certificates, beside uploads and files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ordering {
+    /// It orders none.
+    Off,
+    /// It orders those for the names that operators add.
+    AddedNames,
+    /// It also orders those for the hosts of rules.
+    RuleHosts,
+}
+
+/// The problems, with one for all hosts that have the same. A certificate for a host that `is_ordered` is on its
+/// way, or its order has a problem of its own.
+pub fn host_problems(
+    traffic: &FleetTraffic,
+    ordering: Ordering,
+    is_ordered: impl Fn(&str) -> bool,
+    now: Moment,
+) -> Vec<Finding> {
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (node, _) in traffic.nodes(now) {
+        let Some(watch) = traffic.outcomes.nodes.get(node) else { continue };
+        for (host, handshakes) in &watch.hosts {
+            let incident = handshakes.incident(second(now)).filter(|it| it.is_lasting(NEARLY_ALL));
+            let (severity, effect) = match (host.has_certificate, incident) {
+                (false, _) if is_ordered(&host.name) => continue,
+                (true, None) => continue,
+                (_, Some(_)) => (Severity::Error, "its TLS handshakes fail"),
+                (false, None) if watch.redirects => (Severity::Error, "nodes redirect it to HTTPS"),
+                (false, None) => (Severity::Notice, "it only works over plain HTTP"),
+            };
+            let group = groups.entry((host.has_certificate, severity)).or_default();
+            group.push((host, node, effect, incident));
+        }
+    }
+    let finding = |((has_certificate, severity), mut group): (_, Vec<_>)| {
+        group.sort_by_key(
+            |(host, _, _, incident): &(&TlsHost, &NodeId, &str, Option<Incident>)| {
+                (incident.is_none(), host.name.clone())
+            },
+        );
+        let (host, _, effect, incident) = group[0];
+        let [hosts, nodes] = [0, 1].map(|at| {
+            let names = group.iter().map(|(host, node, ..)| [&*host.name, node.as_str()][at]);
+            named(&Vec::from_iter(BTreeSet::from_iter(names)), ["hosts", "nodes"][at])
+        });
+        let (name, rule) = (&host.name, &host.rule);
+        let (kind, what, next) = if has_certificate {
+            let advice =
+                "check that it is valid and trusted, and that it has its intermediate certificates";
+            (
+                "certificate_rejected",
+                "clients reject the certificate",
+                Next::advise(advice, "tradewind certificate list"),
+            )
+        } else {
+            ("host_without_certificate", "there is no certificate", ordering.next_step(name))
+        };
+        let text =
+            format!("{what} for {hosts} at {nodes}; {name} is a host of {rule}, and {effect}");
+        let affected =
+            group.iter().filter_map(|(.., incident)| Some(incident.as_ref()?.rate)).sum();
+        let found = Finding { affected, ..Finding::new(severity, kind, text, next) };
+        found.with_rule(rule.clone()).with_since(incident.map(|it| it.began()))
+    };
+    groups.into_iter().map(finding).collect()
+}
+
+impl Ordering {
+    fn next_step(self, name: &str) -> Next {
+        let (upload, add) =
+            ("tradewind certificate put FILE", format!("tradewind certificate add {name}"));
+        match self {
+            Ordering::Off => Next::advise(
+                "start the orchestrator with --acme and --acme-rules, or upload one",
+                upload,
+            ),
+            Ordering::AddedNames => {
+                Next::advise("start the orchestrator with --acme-rules, or order this one", add)
+            }
+            Ordering::RuleHosts => {
+                Next::advise("--acme-rules has skipped it; remove the cause, and order it", add)
+            }
+        }
+    }
+}

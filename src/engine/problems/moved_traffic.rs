@@ -1,0 +1,94 @@
+//! Requests that a rule no longer gets. If a commit has led them to another rule of their hosts, they are
+//! judged there, although that rule has no past of its own. Traffic that merely ends is a notice.
+
+use tradewind_model::ids::RuleId;
+use tradewind_model::reports::outcome_counts::Symptom;
+use tradewind_model::rule::HostPattern;
+use tradewind_model::rule::outline::Outline;
+
+use super::rule_problems::Facts;
+use crate::detector::{Incident, MOST, NEARLY_ALL, second};
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::{Finding, Next, named};
+use crate::protection::host_index::HostIndex;
+use crate::refusals::changes::{Change, reroutings};
+
+/// A commit after which a rule answers badly what another one has served.
+pub(super) struct Takeover<'a> {
+    pub(super) from: &'a RuleId,
+    pub(super) change: Change<'a>,
+    pub(super) symptom: Symptom,
+    /// It is certain if the other rule has lost as many requests.
+    pub(super) incident: Incident,
+}
+
+/// Where the requests come from that this rule answers badly.
+pub(super) fn takeover<'a>(facts: &Facts<'a>, to: &RuleId) -> Option<Takeover<'a>> {
+    let (now, watches) = (facts.now, &facts.traffic.outcomes.rules);
+    let watch = watches.get(to)?;
+    let (symptom, incident) = watch.prevailing(second(now))?;
+    let hosts = &facts.rules.get(to)?.1.hosts;
+    let judge = |change: Change<'a>, from: &'a RuleId| {
+        let (former, changed) = (watches.get(from).filter(|_| from != to)?, change.second(now)?);
+        let current = facts.rules.get(from).map(|(_, rule)| &rule.hosts);
+        let before = change.outline_before().filter(|_| change.id == from).map(|it| &it.hosts);
+        let is_certain = former.ebb.incident(second(now)).is_some_and(|ebb| {
+            change.is_within(&ebb.causes(0), now) && incident.rate >= ebb.rate * MOST / 2.0
+        });
+        // A new rule for one path takes too few requests for the other rule to miss them. It may also be
+        // for sign-ins or streams.
+        let is_suspected = change.creates_rule()
+            && matches!(symptom, Symptom::Rejected | Symptom::Failed | Symptom::Abandoned)
+            && incident.share >= NEARLY_ALL
+            && former.last_served >= Some(changed.saturating_sub(second(now) - changed));
+        let incident = Incident { is_certain, since: incident.since.max(changed), ..incident };
+        // A rule that has had requests before may have scanners or long polls of its own.
+        let is_unused = watch.first >= changed
+            || symptom == Symptom::Rejected && watch.last_served <= Some(changed);
+        let has_moved = former.first < changed && is_unused && (is_certain || is_suspected);
+        (has_moved && overlap(before.or(current)?, hosts)).then_some(Takeover {
+            from,
+            change,
+            symptom,
+            incident,
+        })
+    };
+    let found = reroutings(facts.versions).flat_map(|change| {
+        let others = watches.keys().take(if change.id == to { usize::MAX } else { 0 });
+        others.chain([change.id]).filter_map(move |from| judge(change, from))
+    });
+    found.min_by_key(|it| (!it.incident.is_certain, it.change.after.age))
+}
+
+/// One notice for the rules that had steady traffic and now have next to none, apart from those `explained`.
+pub(super) fn ended(facts: &Facts<'_>, explained: &[&RuleId]) -> Option<Finding> {
+    let second = second(facts.now);
+    let rules = facts.traffic.outcomes.rules.iter().filter_map(|(id, watch)| {
+        let ebb = watch.ebb.incident(second).filter(|it| it.is_certain)?;
+        let is_idle =
+            watch.prevailing(second).is_none() && watch.incidents(second).next().is_none();
+        (is_idle
+            && ebb.lost >= NEARLY_ALL
+            && facts.rules.contains_key(id)
+            && !explained.contains(&id))
+        .then_some((id, ebb))
+    });
+    let rules: Vec<(&RuleId, Incident)> = rules.collect();
+    let (first, ebb) = rules.iter().max_by(|one, other| one.1.rate.total_cmp(&other.1.rate))?;
+    let names: Vec<&str> = rules.iter().map(|(id, _)| id.as_str()).collect();
+    let rate: f64 = rules.iter().map(|(_, ebb)| ebb.rate).sum();
+    let text =
+        format!("{}: the traffic of {rate:.1} requests/s has stopped", named(&names, "rules"));
+    let advice = "if that is not expected, check DNS, the load balancer, and the recent changes";
+    let next = Next::advise(advice, "tradewind rule history");
+    let found = Finding::new(Severity::Notice, "traffic_stopped", text, next);
+    Some(found.with_rule((*first).clone()).with_since(ebb.began()))
+}
+
+/// Whether two rules have a host in common.
+fn overlap(one: &[HostPattern], other: &[HostPattern]) -> bool {
+    let [one, other] = [one, other].map(|it| Outline { hosts: it.to_vec(), ..Outline::default() });
+    let mut hosts = HostIndex::default();
+    hosts.insert_rule(&one, ());
+    !hosts.overlapping_rule(&other).is_empty()
+}

@@ -1,0 +1,114 @@
+//! Watches the good responses of one rule, and whatever takes their place.
+//!
+//! Every request that has ended is good or has one symptom. Each symptom is held against the good requests by
+//! itself, because a scanner or a habit of the clients that adds one symptom must not hide another.
+
+use std::collections::BTreeMap;
+
+use tradewind_model::moment::Moment;
+use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
+
+use super::fleet_traffic::Median;
+use crate::detector::ebb::Ebb;
+use crate::detector::{Detector, Incident, MOST, Norm, RECENT_BAD};
+
+const SOON: Norm = Norm::Habit { share: 0.2, delay: 15 };
+/// Long polls and streams.
+const LATE: Norm = Norm::Habit { share: 0.02, delay: 150 };
+
+/// Refusals are watched with their reasons, in `refusals`.
+const WATCHED: [(Symptom, Norm); 9] = [
+    (Symptom::Slow, Norm::Usual),
+    (Symptom::Failed, Norm::Rare),
+    (Symptom::Rejected, Norm::Usual),
+    (Symptom::Cancelled, Norm::Usual),
+    (Symptom::Abandoned, SOON),
+    (Symptom::AbandonedLate, LATE),
+    (Symptom::Unfinished, LATE),
+    (Symptom::Redirected, Norm::Usual),
+    (Symptom::Empty, Norm::Usual),
+];
+
+#[derive(Clone, Debug)]
+pub(crate) struct RuleWatch {
+    detectors: [Detector; WATCHED.len()],
+    /// All symptoms together, whatever is usual, and which they were lately.
+    unserved: Detector,
+    recent: Outcomes,
+    pub(crate) ebb: Ebb,
+    /// The first second with requests, and the last one with a good request.
+    pub(crate) first: u64,
+    pub(crate) last_served: Option<u64>,
+    /// The latency from each region.
+    pub(crate) medians: BTreeMap<String, Median>,
+    /// The statuses of the last failure and of the last rejection; 0 if they had none.
+    pub(crate) failed_with: u16,
+    pub(crate) rejected_with: u16,
+}
+
+impl RuleWatch {
+    pub(super) fn new(second: u64) -> RuleWatch {
+        RuleWatch {
+            detectors: WATCHED.map(|(_, norm)| Detector::new(norm)),
+            unserved: Detector::new(Norm::Rare),
+            recent: Outcomes::default(),
+            ebb: Ebb::default(),
+            first: second,
+            last_served: None,
+            medians: BTreeMap::new(),
+            failed_with: 0,
+            rejected_with: 0,
+        }
+    }
+
+    /// Counts requests that have ended.
+    pub(super) fn count(&mut self, second: u64, ended: &Outcomes) {
+        for ((symptom, _), detector) in WATCHED.iter().zip(&mut self.detectors).skip(1) {
+            // A scanner must not dilute a fault. Failures have no baseline, and for some services a 404 is
+            // the usual answer.
+            let counts_rejections = matches!(symptom, Symptom::Failed | Symptom::Rejected);
+            let ignored = ended[Symptom::Refused]
+                + if counts_rejections { 0 } else { ended[Symptom::Rejected] };
+            detector.count(second, ended.requests.saturating_sub(ignored), ended[*symptom]);
+        }
+        let good = ended.requests.saturating_sub(ended.symptoms.iter().sum());
+        self.unserved.count(second, ended.requests, ended.requests - good);
+        self.ebb.count(second, good);
+        self.last_served = self.last_served.max((good > 0).then_some(second));
+        if self.recent.requests as f64 > RECENT_BAD {
+            self.recent =
+                Outcomes::from_counts(&Vec::from_iter(self.recent.counts().map(|it| it / 2)));
+        }
+        self.recent.add(ended);
+    }
+
+    /// Counts the responses of its targets to the nodes of a region, as timely or slow.
+    pub(super) fn time(&mut self, second: u64, region: &str, latencies: &Latencies) {
+        let limit = self.medians.get(region).map_or(f64::INFINITY, Median::noticed_from_ms);
+        self.detectors[0].count(second, latencies.count(), latencies.above(limit));
+    }
+
+    /// Learns what is usual from the median latency of the last seconds.
+    pub(super) fn follow(&mut self, region: &str, last_ms: f64, now: Moment) {
+        let median = Median::after(self.medians.get(region), last_ms, now);
+        self.medians.insert(region.to_owned(), median);
+    }
+
+    /// The last second with requests.
+    pub(super) fn last_second(&self) -> u64 {
+        self.unserved.last_second().max(self.detectors[0].last_second()).max(self.first)
+    }
+
+    /// The symptoms that have replaced good requests in this second.
+    pub(crate) fn incidents(&self, second: u64) -> impl Iterator<Item = (Symptom, Incident)> {
+        let all = WATCHED.iter().zip(&self.detectors);
+        all.filter_map(move |((symptom, _), detector)| Some((*symptom, detector.incident(second)?)))
+    }
+
+    /// The symptom that most requests have, even if that has never been different.
+    pub(crate) fn prevailing(&self, second: u64) -> Option<(Symptom, Incident)> {
+        let incident = self.unserved.incident(second).filter(|it| it.is_lasting(MOST))?;
+        Some((Symptom::ALL.into_iter().max_by_key(|symptom| self.recent[*symptom])?, incident))
+    }
+}
