@@ -82,6 +82,8 @@ fn the_page_of_problems_lists_exactly_the_kinds_that_the_program_has() {
             }
         }
     }
+    // A state of a node that is no problem.
+    kinds.remove("shut_down");
     let missing: Vec<_> = kinds.iter().filter(|kind| !listed.contains(kind.as_str())).collect();
     let unknown: Vec<_> = listed.iter().filter(|kind| !words.contains(**kind)).collect();
     assert!(kinds.len() > 80, "the kinds were not found");

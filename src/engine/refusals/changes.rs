@@ -119,8 +119,10 @@ pub(crate) fn blamed<'v>(
     last_served: Option<u64>,
     now: Moment,
 ) -> Option<Change<'v>> {
-    let place = changes.iter().position(|change| change.is_within(seconds, now))?;
-    Some(first_untried(&changes[place..], last_served, now).unwrap_or(changes[place]))
+    // On a quiet rule, the first request after a change may come much later.
+    let seconds = last_served.unwrap_or(u64::MAX).min(*seconds.start())..=*seconds.end();
+    let within = changes.iter().find(|change| change.is_within(&seconds, now))?;
+    Some(first_untried(changes, last_served, now).unwrap_or(*within))
 }
 
 /// Of changes with the newest first, the oldest one that came after the last served request.
@@ -131,9 +133,11 @@ pub(crate) fn first_untried<'v>(
 ) -> Option<Change<'v>> {
     let (served, newest) = (last_served?, changes.first()?.second(now)?);
     // Requests are reported a second late. In a quick series, they may also be those of a change that worked.
-    let late =
-        |change: &Change<'_>| u64::from(served + 1 < newest || std::ptr::eq(change, &changes[0]));
-    let is_untried = |it: &&Change<'_>| it.second(now).is_some_and(|at| served < at + 2 * late(it));
+    let is_untried = |change: &&Change<'_>| {
+        let is_apart = served + 1 < newest || std::ptr::eq(*change, &changes[0]);
+        let tried = change.second(now).map(|at| if is_apart { at + 2 } else { at });
+        tried.is_some_and(|tried| served < tried && tried < crate::detector::second(now))
+    };
     changes.iter().rfind(is_untried).copied()
 }
 

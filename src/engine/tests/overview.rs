@@ -82,7 +82,7 @@ fn a_target_that_only_some_nodes_reach_is_a_warning() {
     assert_eq!(flow.0.succeeded, 100);
     assert_eq!(
         texts(&traffic, &rules, 20)[1],
-        "http://10.1.0.10:8080: 1 node does not use it; it is a target of shop"
+        "http://10.1.0.10:8080: 1 node does not use it; it is a target of shop in region fra"
     );
 }
 
@@ -257,7 +257,10 @@ fn a_target_is_reported_with_its_last_error_and_a_lost_name_while_it_still_serve
             traffic.add_summary(&node, "", &summary, Some(&outcomes), at(now));
         }
         let text = texts(&traffic, &rules, 5).remove(0);
-        assert!(text.contains(expected) && text.ends_with("it is a target of shop"), "{text}");
+        assert!(
+            text.contains(expected) && text.ends_with("it is a target of shop in region fra"),
+            "{text}"
+        );
         assert_eq!(texts(&traffic, &rules, 20), [""; 0], "nodes no longer report it");
     }
 }
