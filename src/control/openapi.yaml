@@ -414,7 +414,7 @@ paths:
       description: |
         A commit has only those of its rules whose versions are still stored.
       parameters:
-        - { name: since, in: query, schema: { type: integer, minimum: 0 }, description: "A time." }
+        - { name: since, in: query, schema: { type: integer, minimum: 0 }, description: "A time, in milliseconds since 1970." }
         - { name: before, in: query, schema: { type: integer, minimum: 0 },
             description: "A revision, such as the `next` of the previous page." }
       responses:
@@ -1069,7 +1069,7 @@ components:
         peerAddress: { type: string,
           description: "As other nodes name it. It begins with `http://` even if the port needs TLS." }
         url: { type: [string, "null"],
-          description: "For people and programs. It begins with `https://` in a fleet with certificates." }
+          description: "For people and programs. It begins with `https://` in a fleet with certificates, and verifies unless the node is behind NAT, on an orchestrator's machine, or older than 0.4." }
         programVersion: { type: string }
         connected: { type: boolean }
         lastSeenMsAgo: { type: [integer, "null"] }

@@ -47,6 +47,10 @@ start secure orchestrator --advertise 127.0.0.1
 ready 7401
 operator=(--token-file "$scratch/secure/operator.token")
 start_nodes joining
+# A node lists a target once it has measured it.
+python3 -m http.server --bind 127.0.0.1 --directory docs 9000 2>/dev/null &
+processes+=($!)
+curl -sf --retry 10 --retry-all-errors --retry-delay 1 -o /dev/null http://127.0.0.1:8081/
 tests/readme.sh show example docs/reference/api.md >target/client/example.py
 {
     echo "cd '$scratch/secure'"
@@ -69,9 +73,10 @@ ready 7401
 operator=()
 start_nodes plain
 for port in 7501 7401; do
-    # Streams do not end.
+    # Streams do not end, and Schemathesis cannot write the protobuf that is posted to /v1/usage.
     (cd "$scratch" && "$OLDPWD/target/client/bin/schemathesis" run "http://127.0.0.1:$port/openapi.json" \
         --checks not_a_server_error,response_schema_conformance --max-examples "${EXAMPLES:-50}" \
+        --phases "${PHASES:-coverage,fuzzing}" --exclude-path /v1/usage \
         --exclude-operation-id-regex '^(watch|drain|checkReadiness|checkHealth)')
 done
 echo "api: the examples work, and Schemathesis has found no error"

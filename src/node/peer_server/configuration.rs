@@ -12,6 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::StatusCode;
 use http::header::{ACCEPT, CONTENT_TYPE, ETAG, HeaderMap, HeaderValue};
+use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
 use tradewind_control::port::caller::Caller;
 use tradewind_control::port::problem;
@@ -144,6 +145,7 @@ impl Selection {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             match name {
                 "rule" => {
+                    let value = &percent_decode_str(value).decode_utf8_lossy();
                     let id =
                         RuleId::parse(value).ok_or_else(|| bad("rule", "this is not a rule id"))?;
                     if selection.rules.len() >= tradewind_model::limits::PULL_RULES {
@@ -165,6 +167,7 @@ impl Selection {
 
 /// `EPOCH:REVISION`; `0:0` asks for everything.
 pub(super) fn parse_position(text: &str) -> Option<Position> {
+    let text = percent_decode_str(text).decode_utf8_lossy();
     let (epoch, revision) = text.split_once(':')?;
     let number = |text: &str| text.parse::<u64>().ok().filter(|number| *number < 1 << 53);
     Some(Position { epoch: Epoch(number(epoch)?), revision: Revision(number(revision)?) })

@@ -155,8 +155,10 @@ impl Options {
                 ("dry_run", "false") => {}
                 ("scope", "node") => node_only = true,
                 ("ttl", text) => {
-                    let time = parse_duration(text)
-                        .map_err(|_| bad("?ttl", "this is not a duration such as 10m"))?;
+                    let time = parse_duration(
+                        &percent_encoding::percent_decode_str(text).decode_utf8_lossy(),
+                    )
+                    .map_err(|_| bad("?ttl", "this is not a duration such as 10m"))?;
                     ttl = Some(time);
                 }
                 (name, _) => return Err(bad(&format!("?{name}"), "not known, or a wrong value")),

@@ -167,7 +167,7 @@ fn a_node_responds_as_described() {
         "get /v1/configuration",
     ]);
     node.call(404, "get /v1/configuration/d", None);
-    node.succeed(&["get /v1/configuration?since=0:0", "get /v1/configuration?since=1:4"]);
+    node.succeed(&["get /v1/configuration?since=0%3A0", "get /v1/configuration?since=1:4"]);
     node.call(200, "post /v1/configuration-update", Some(DIGEST));
     node.call(200, "post /v1/usage", Some(""));
     node.succeed(&["get /v1/latency-info?places=true", "get /v1/neighbours?short=true"]);
@@ -231,7 +231,11 @@ fn a_fleet_with_certificates_responds_as_described_at_the_urls_that_it_lists() {
     assert_eq!(orchestrator.untried, BTreeSet::new());
 
     n1.token = cluster.ok(&["join-token", "--group", "edge"]);
-    n1.succeed(&["get /v1/seed/status", "get /v1/seed/ledger?since=0:0", "get /v1/seed/overrides"]);
+    n1.succeed(&[
+        "get /v1/seed/status",
+        "get /v1/seed/ledger?since=0%3A0",
+        "get /v1/seed/overrides",
+    ]);
     n1.succeed(&["get /v1/seed/sealing-keys"]);
     assert!(!n1.untried.iter().any(|(_, path)| path.starts_with("/v1/seed/")), "{:?}", n1.untried);
 }

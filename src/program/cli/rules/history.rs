@@ -1,8 +1,11 @@
 //! Earlier versions of rules, and who wrote them: `rule history | rollback`, `rule get --version`.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use serde_json::{Value, json};
 use tradewind_model::ids::RuleId;
+use tradewind_model::limits::HISTORY;
 use tradewind_model::moment::millis;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_rules::schema::quantity::parse_duration;
@@ -30,6 +33,9 @@ pub(super) async fn show(
     versions.retain(|one| Some(one.changed_ms) >= since);
     let value: Vec<Value> = versions.iter().map(shown).collect();
     output::print(client.output, &Value::Array(value), || {
+        if let Some(since) = since.filter(|_| versions.is_empty()) {
+            return format!("{id} has not changed since {}", output::time(since));
+        }
         let rows = versions.iter().map(|one| {
             let author = match (one.node.as_str(), one.author.as_str()) {
                 ("", author) => author.to_owned(),
@@ -68,7 +74,22 @@ pub(super) async fn show_commits(
     since: Option<u64>,
     client: &FleetArguments,
 ) -> Result<(), Failure> {
-    let changes = client.connect().await?.changes(since).await?;
+    let connected = client.connect().await?;
+    let mut changes = connected.changes(since).await?;
+    if let (None, Ok(hour)) = (since, since_ms("1h")) {
+        // Without a time the list has one page, which is all that earlier releases know.
+        let whole = connected.changes(Some(hour)).await.unwrap_or_default();
+        changes = if whole.len() > changes.len() { whole } else { changes };
+    }
+    let mut edits: BTreeMap<&str, usize> = BTreeMap::new();
+    changes.iter().flat_map(|it| &it.rules).for_each(|it| *edits.entry(&it.id).or_default() += 1);
+    if let Some((id, _)) =
+        edits.iter().find(|(_, count)| **count == HISTORY).filter(|_| since.is_some())
+    {
+        eprintln!(
+            "note: only {HISTORY} versions of a rule are stored, so earlier edits of {id} may be missing"
+        );
+    }
     output::print(client.output, &json!(changes), || {
         if changes.is_empty() {
             return match since {
