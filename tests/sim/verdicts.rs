@@ -60,6 +60,8 @@ enum Fault {
     NoDescriptors,
     /// Clients reject the certificate of a node.
     BadCertificate,
+    /// A load balancer sends what the nodes cannot read.
+    Malformed,
 }
 
 /// What happens in an hour without a fault, at a random time.
@@ -85,6 +87,7 @@ struct Counted {
     attempts: [Attempts; PODS],
     rejected: [u64; PODS],
     shed: u64,
+    malformed: u64,
     /// Responses that have begun, and those of earlier seconds that have ended.
     begun: u64,
     finished: u64,
@@ -281,6 +284,7 @@ impl World {
             Some(Fault::Slowness) => {
                 self.later.entry(self.second + 4).or_default().push((SHOP, Some(Symptom::Slow)))
             }
+            Some(Fault::Malformed) => self.counted[0][SHOP].malformed += 1,
             Some(Fault::NoDescriptors) => self.connections[0].turned_away += 1,
             Some(Fault::BadCertificate) => {
                 self.connections[0].failed += 1;
@@ -366,13 +370,16 @@ impl World {
                     clients,
                 }))
             };
-            let shed = counted[SHOP].shed;
+            let Counted { shed, malformed, .. } = counted[SHOP];
             let mut refused = RefusalSummary {
-                causes: refusals(RefusalCause::Overload, None, shed, ClientSet::default()),
+                causes: [(RefusalCause::Overload, shed), (RefusalCause::BadRequest, malformed)]
+                    .into_iter()
+                    .flat_map(|(cause, count)| refusals(cause, None, count, ClientSet::default()))
+                    .collect(),
                 ..RefusalSummary::default()
             };
             let mut all = OutcomeSummary {
-                total: Outcomes::from_counts(&[shed, shed]),
+                total: Outcomes::from_counts(&[shed + malformed, shed, 0, malformed]),
                 connections: std::mem::take(&mut self.connections[number]),
                 ..OutcomeSummary::default()
             };
@@ -507,10 +514,16 @@ fn find_fault(seed: u64) -> Result<Option<u64>, String> {
         Fault::Slowness,
         Fault::NoDescriptors,
         Fault::BadCertificate,
+        Fault::Malformed,
     ];
     let fault = faults[seed as usize % faults.len()];
     let share = [0.1, 0.15, 0.3, 1.0][seed as usize / faults.len() % 4];
     let share = if fault == Fault::RejectingPod { f64::min(share, 0.25) } else { share };
+    // The load balancer is in front of all rules.
+    let share = if fault == Fault::Malformed { 1.0 } else { share };
+    if fault == Fault::Malformed {
+        world.rates[BLOG..].fill(0.0);
+    }
     world.run(240, SHOP..3);
     let changed = match fault {
         Fault::Lockout | Fault::NotFound | Fault::RedirectLoop | Fault::EmptyPages => Some(SHOP),
@@ -587,7 +600,7 @@ fn false_alarms(hours: u64) -> usize {
 
 #[test]
 fn a_fault_is_the_first_problem_within_60_s_and_gone_within_90_s() {
-    faults_are_found(0..60);
+    faults_are_found(0..64);
 }
 
 #[test]
@@ -597,8 +610,8 @@ fn an_hour_without_a_fault_raises_no_error() {
 
 #[test]
 #[ignore = "slow; run in release"]
-fn of_1200_faults_all_are_found_that_no_scanner_masks() {
-    faults_are_found(0..1_200);
+fn of_1280_faults_all_are_found_that_no_scanner_masks() {
+    faults_are_found(0..1_280);
 }
 
 #[test]

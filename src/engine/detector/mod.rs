@@ -302,7 +302,8 @@ fn compare(before: &Tally, during: &Tally) -> Verdict {
     } else if during.seconds.min(before.seconds) >= SUSPICION_SECONDS
         && during.bad / during.bad_burst() >= SUSPICION_BURSTS
         && bad_rate <= usual * 2.0
-        && good((1.0 - added) * (1.0 + drift)) < SIGNIFICANT
+        // The baseline already lacks the requests that hung before the first client gave up.
+        && good((1.0 - added * NEARLY_ALL) * (1.0 + drift)) < SIGNIFICANT
     {
         Verdict::Suspected
     } else {
@@ -393,6 +394,14 @@ impl Incident {
         // Good requests may have outweighed the first few bad ones.
         let unnoticed = (MIN_BASELINE / self.rate).min(MAX_BASELINE_SECONDS) as u64;
         self.since.saturating_sub(SETTLING_SECONDS + delay + unnoticed)..=self.found
+    }
+
+    /// Whether most good requests have given way to bad ones at once. Otherwise the visitors may have left
+    /// while a scanner was there.
+    pub(crate) fn is_collapse(&self) -> bool {
+        let is_sudden =
+            (self.found - self.since) as f64 <= SETTLING_SECONDS as f64 + RECENT_BAD / self.rate;
+        self.is_certain && self.lost >= MOST && self.is_lasting(MOST) && is_sudden
     }
 
     /// Whether at least this share has been bad for a while, and still is.

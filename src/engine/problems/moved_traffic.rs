@@ -7,7 +7,7 @@ use tradewind_model::rule::HostPattern;
 use tradewind_model::rule::outline::Outline;
 
 use super::rule_problems::Facts;
-use crate::detector::{Incident, MOST, NEARLY_ALL, second};
+use crate::detector::{Incident, MIN_SILENCE, MOST, NEARLY_ALL, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named};
 use crate::protection::host_index::HostIndex;
@@ -65,8 +65,9 @@ pub(super) fn ended(facts: &Facts<'_>, explained: &[&RuleId]) -> Option<Finding>
     let second = second(facts.now);
     let rules = facts.traffic.outcomes.rules.iter().filter_map(|(id, watch)| {
         let ebb = watch.ebb.incident(second).filter(|it| it.is_certain)?;
-        let is_idle =
-            watch.prevailing(second).is_none() && watch.incidents(second).next().is_none();
+        let is_idle = watch.last_served < second.checked_sub(MIN_SILENCE / 2)
+            && watch.prevailing(second).is_none()
+            && watch.incidents(second).next().is_none();
         (is_idle
             && ebb.lost >= NEARLY_ALL
             && facts.rules.contains_key(id)

@@ -14,7 +14,7 @@ use super::refusal_problems::ERROR_PERIOD;
 use super::relay_problems::reported_for_rule;
 use super::target_problems::TargetFaults;
 use super::{auth_problems, moved_traffic};
-use crate::detector::{Incident, MOST, second};
+use crate::detector::{Incident, MOST, NEARLY_ALL, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named};
 use crate::refusals::changes::{Change, Versions, blamed, edits};
@@ -127,6 +127,9 @@ impl<'a> Facts<'a> {
         let is_massive = incident.is_certain && incident.share >= MOST;
         // Clients cause most of these symptoms themselves, and services choose the others.
         let severity = match symptom {
+            Symptom::Rejected if incident.is_collapse() && incident.lost >= NEARLY_ALL => {
+                Severity::Error
+            }
             Symptom::Rejected | Symptom::Refused if !is_explained => {
                 is_massive.then_some(Severity::Warning)?
             }
@@ -172,6 +175,11 @@ impl<'a> Facts<'a> {
             let (nodes, region) = (reported.node_names(), &reported.problem.region);
             causes.text.push_str(&format!("; {nodes} cannot reach region {region} over relays"));
             causes.next.get_or_insert_with(|| reported.problem.next_step().into());
+        }
+        if let Some(by) = self.traffic.refusal_history().full_limit(id, second(self.now)) {
+            causes.text.push_str(&format!("; they exceed limits.maxInFlight of {by}"));
+            let advice = "raise that limit, unless the targets have become slow";
+            causes.next.get_or_insert_with(|| Next::advise(advice, format!("tradewind get {by}")));
         }
         if let Some(auth) = auth_problems::blocking_rule(self.traffic, id, self.now) {
             causes.text.push_str(&format!("; {}", auth.cause()));
@@ -244,7 +252,7 @@ impl Trouble<'_> {
         let RuleWatch { failed_with, rejected_with, .. } = *self.watch;
         match self.symptom {
             Symptom::Failed if failed_with == 0 => {
-                "fail with a gRPC error or a broken response".into()
+                "fail with a response that breaks off, or a gRPC error".into()
             }
             Symptom::Failed => format!("fail with {failed_with}"),
             Symptom::Rejected if rejected_with == 0 => "are rejected with a gRPC error".into(),
@@ -276,7 +284,10 @@ impl Trouble<'_> {
             (None, Some(address), _) => {
                 Next::advise(&format!("check the service at {address}, or"), history)
             }
-            (None, None, None) if self.symptom == Symptom::Failed => Next::run(history),
+            (None, None, None) if self.symptom == Symptom::Failed => Next::advise(
+                "to see their targets and paths",
+                format!("tradewind tap --rule {} --status 5xx", self.id),
+            ),
             (None, None, None) => Next::advise(
                 "to see their targets and paths",
                 format!("tradewind tap --rule {}", self.id),

@@ -9,7 +9,7 @@ use tradewind_model::reports::connections::ConnectionFault;
 use super::level_problems::level_problems;
 use super::rule_problems::Facts;
 use super::target_problems;
-use crate::detector::{Incident, MIN_BASELINE, MIN_SILENCE, MOST, second};
+use crate::detector::{Incident, MIN_BASELINE, MIN_SILENCE, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named, worst_first};
 use crate::refusals::changes::Versions;
@@ -33,6 +33,7 @@ pub fn traffic_problems(
     }
     found.extend(never_answered(overview, traffic, now));
     found.extend(shedding_nodes(traffic, second(now)));
+    found.extend(unrouted_requests(traffic, second(now)));
     found.extend(lost_connections(traffic, second(now)));
     found.extend(target_problems::findings(&faults, &blamed, rules));
     worst_first(&mut found);
@@ -67,6 +68,27 @@ fn failing_nodes(traffic: &FleetTraffic, second: u64) -> Option<Finding> {
     )
 }
 
+/// Nodes whose requests no longer reach any rule, as after a change in front of them.
+fn unrouted_requests(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item = Finding> {
+    let malformed = (
+        "requests are refused as malformed",
+        "if a load balancer has begun to send the PROXY protocol or TLS, the nodes need --proxy-protocol or --listen-tls",
+    );
+    let unknown = (
+        "requests match no rule, and get 404",
+        "check which Host the load balancer or CDN sends; `tradewind tap --status 404` shows it",
+    );
+    [(true, malformed), (false, unknown)].into_iter().filter_map(
+        move |(are_malformed, (what, advice))| {
+            let incident = |node: &NodeWatch| {
+                let incident = node.unrouted.incident(second).filter(Incident::is_collapse);
+                incident.filter(|_| node.are_malformed == are_malformed)
+            };
+            of_nodes(traffic, incident, "requests_unrouted", what, advice)
+        },
+    )
+}
+
 /// Nodes at which clients do not get as far as a request.
 fn lost_connections(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item = Finding> {
     let what = "connections are closed at once, because --max-connections or the limit of open files is reached";
@@ -75,7 +97,7 @@ fn lost_connections(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item =
     let failing = ConnectionFault::ALL.into_iter().filter_map(move |fault| {
         let incident = |node: &NodeWatch| {
             let incident = node.unusable.incident(second).filter(|_| node.fault == Some(fault));
-            incident.filter(|it| it.is_certain && it.is_lasting(MOST))
+            incident.filter(|it| it.is_collapse())
         };
         let advice =
             "the node's log names clients and errors; check the certificates and the load balancer";

@@ -120,6 +120,14 @@ impl RefusalHistory {
         })
     }
 
+    /// The rule or site whose `limits.maxInFlight` refuses requests of this rule in this second.
+    pub(crate) fn full_limit(&self, rule: &RuleId, second: u64) -> Option<&RuleId> {
+        let recent =
+            self.rules.get(rule)?.steps.iter().filter(|it| it.second + MIN_SILENCE >= second);
+        let mut reasons = recent.flat_map(Step::causes).map(|refusals| &refusals.reason);
+        reasons.find(|reason| reason.cause == RefusalCause::ConcurrencyLimit)?.by.as_ref()
+    }
+
     fn rule_mut(&mut self, rule: &RuleId, rules_max: usize) -> Option<&mut RuleHistory> {
         if self.rules.len() >= rules_max {
             return self.rules.get_mut(rule);

@@ -34,6 +34,9 @@ pub(crate) struct NodeWatch {
     /// Of its requests.
     pub(crate) failed: Detector,
     pub(crate) shed: Detector,
+    /// Those that are malformed or for hosts that no rule has had, and which of the two most were lately.
+    pub(crate) unrouted: Detector,
+    pub(crate) are_malformed: bool,
     /// Of its connections, and why the last one failed.
     pub(crate) turned_away: Detector,
     pub(crate) unusable: Detector,
@@ -107,12 +110,24 @@ impl FleetOutcomes {
         second: u64,
     ) {
         let total = outcomes.map_or(summary.total.into(), |it| it.total);
-        let mut causes = summary.refusals.iter().flat_map(|refusals| &refusals.causes);
-        let shed =
-            causes.find(|it| it.reason.cause == RefusalCause::Overload).map_or(0, |it| it.requests);
+        let refusals = || summary.refusals.iter();
+        let [shed, malformed, unmatched] =
+            [RefusalCause::Overload, RefusalCause::BadRequest, RefusalCause::NoRule].map(|cause| {
+                let all =
+                    refusals().flat_map(|it| &it.causes).filter(|it| it.reason.cause == cause);
+                all.map(|it| it.requests).sum::<u64>()
+            });
+        let of_rules: u64 = refusals().flat_map(|it| &it.rules).map(|it| it.unmatched()).sum();
+        let unknown = unmatched.saturating_sub(of_rules);
         let watch = self.nodes.entry(node.clone()).or_insert_with(NodeWatch::new);
         watch.failed.count(second, total.requests, total[Symptom::Failed].saturating_sub(shed));
-        watch.shed.count(second, total.requests.saturating_sub(total[Symptom::Refused]), shed);
+        watch.unrouted.count(second, total.requests, malformed + unknown);
+        if malformed != unknown {
+            watch.are_malformed = malformed > unknown;
+        }
+        // A scanner must not dilute the share.
+        let unwanted = total[Symptom::Refused] + total[Symptom::Rejected];
+        watch.shed.count(second, total.requests.saturating_sub(unwanted), shed);
         outcomes.iter().for_each(|it| watch.count_connections(&it.connections, second));
         watch.heard = second;
         watch.failing_checks = outcomes.map(|it| it.failing_checks.clone()).unwrap_or_default();
@@ -222,8 +237,11 @@ impl FleetOutcomes {
 impl NodeWatch {
     fn new() -> NodeWatch {
         let [failed, shed, turned_away] = [Norm::Rare; 3].map(Detector::new);
-        let (unusable, fault, hosts, redirects, heard, failing_checks) = Default::default();
+        let (unrouted, are_malformed, unusable, fault, hosts, redirects, heard, failing_checks) =
+            Default::default();
         NodeWatch {
+            unrouted,
+            are_malformed,
             failed,
             shed,
             turned_away,

@@ -55,6 +55,8 @@ words! {
         Certificate = "has a certificate that is expired, untrusted or for another name",
         /// Before the response head.
         Closed = "closes connections without a response",
+        /// After the response head.
+        Broken = "breaks off its responses",
         /// It may speak another protocol.
         Malformed = "sends responses that are not valid HTTP, or too large a head",
     }

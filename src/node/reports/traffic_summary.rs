@@ -338,7 +338,7 @@ fn targets(
         let best = CONDITIONS.into_iter().find(|best| conditions.clone().any(|it| it == *best));
         let state = best.filter(|_| !is_hidden).unwrap_or(TargetCondition::Used);
         let fails = attempts.unsuccessful() > 0 || state != TargetCondition::Used;
-        let error = replicas.clone().find_map(|it| it.error(fails));
+        let error = replicas.clone().filter_map(|it| it.error(fails)).min();
         errors.extend(error.map(|error| (reading.target.to_string(), error)));
         if attempts.total() > 0 || state != TargetCondition::Used {
             let place = route.joined().place_of(reading.index);

@@ -14,12 +14,13 @@ use http::header::{HOST, HeaderValue, REFERER, USER_AGENT};
 use http::{Method, StatusCode, Version, request};
 use tokio::time::Instant;
 use tradewind_model::ids::RuleId;
+use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::cache_traffic::CacheResult;
 use tradewind_model::reports::clients::ClientSet;
 use tradewind_model::reports::hedges::HedgeResult;
 use tradewind_model::reports::outcome::RequestOutcome;
-use tradewind_model::reports::outcome_counts::Symptom;
+use tradewind_model::reports::outcome_counts::{Symptom, TargetError};
 use tradewind_model::reports::refusal::{RefusalCause, RefusalReason};
 use tradewind_platform::telemetry::access_line::{LineTexts, Texts};
 use tradewind_platform::telemetry::auth_failure::AuthFailure;
@@ -408,8 +409,13 @@ impl RequestRecorder {
         let route = self.route.get();
         let forwards = || route.is_some_and(|route| route.forwards());
         let Some(symptom) = outcome::symptom(record, &self.method, forwards) else { return };
-        if record.outcome == Outcome::Truncated && self.has_former_target(record) {
-            return;
+        if record.outcome == Outcome::Truncated {
+            if self.has_former_target(record) {
+                return;
+            }
+            if let Some(target) = target(route, record.attempts, self.target.get()) {
+                *target.last_error.locked() = Some(TargetError::Broken);
+            }
         }
         let rule = route.map(|route| &route.payload);
         let counters =

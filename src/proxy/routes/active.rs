@@ -116,7 +116,7 @@ pub struct TargetState {
     /// Computed for the first relayed request.
     pub(super) tls_digests: OnceLock<TlsDigests>,
     pub cell: TargetCell,
-    /// Why its last unsuccessful attempt got no response; none if it got one.
+    /// Why its last unsuccessful attempt got no complete response; none if it got one.
     pub(crate) last_error: std::sync::Mutex<Option<TargetError>>,
 }
 
@@ -392,11 +392,12 @@ impl Upstream {
         }
     }
 
-    /// What is wrong with it. Its last error only counts while it `fails`.
+    /// What is wrong with it. Its last error is forgotten once it no longer `fails`.
     pub fn error(&self, fails: bool) -> Option<TargetError> {
-        let last = fails.then(|| *self.known.last_error.locked()).flatten();
+        let mut last = self.known.last_error.locked();
+        *last = last.filter(|_| fails);
         let is_lost = self.known.endpoint.replica.as_ref().is_some_and(|it| it.name.is_lost());
-        if is_lost { Some(TargetError::NameGone) } else { last }
+        if is_lost { Some(TargetError::NameGone) } else { *last }
     }
 
     /// Whether its health check fails.
