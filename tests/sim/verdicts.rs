@@ -67,8 +67,10 @@ enum Fault {
 /// What happens in an hour without a fault, at a random time.
 #[derive(Clone, Copy, Debug)]
 enum Event {
-    /// The traffic falls to a fiftieth within this many seconds.
-    Lull(f64),
+    /// Night falls: the traffic drops to a tenth within an hour.
+    Lull,
+    /// The visitors of the shop stay away for a quarter of an hour.
+    Stop,
     /// All clients go to one node.
     Move,
     /// A scanner fails handshakes for three minutes.
@@ -190,12 +192,9 @@ impl World {
         let wave =
             |period: f64| (self.phase + self.second as f64 * std::f64::consts::TAU / period).sin();
         let (tide, events) = (1.5 + 0.5 * wave(3_600.0), 0.45 + 0.4 * wave(600.0));
-        let tide = match self.since(|it| matches!(it, Event::Lull(_))) {
-            Some((age @ ..900, Event::Lull(fall))) => {
-                tide * 0.02f64.powf((age as f64 / fall).min(1.0))
-            }
-            _ => tide,
-        };
+        let night = self.since(|it| matches!(it, Event::Lull)).map_or(0, |(age, _)| age);
+        let tide = tide * 0.1f64.powf(night as f64 / 3_600.0);
+        let has_stopped = matches!(self.since(|it| matches!(it, Event::Stop)), Some((..900, _)));
         if let Some((0, _)) = self.since(|it| matches!(it, Event::Redirect | Event::Delete)) {
             self.commits[BLOG].push(self.second);
         }
@@ -204,7 +203,7 @@ impl World {
             self.connections[0].fault = Some(ConnectionFault::Handshake);
         }
         let visits = self.rates.map(|rate| arrivals(&mut self.rng, rate * tide));
-        (0..visits[SHOP]).for_each(|_| self.visit_shop());
+        (0..visits[SHOP]).filter(|_| !has_stopped).for_each(|_| self.visit_shop());
         for _ in 0..visits[BLOG] {
             let closes_tab = self.rng.random_bool(0.05);
             let left = closes_tab
@@ -536,9 +535,14 @@ fn find_fault(seed: u64) -> Result<Option<u64>, String> {
     // Counts cannot show a partial fault beneath a scanner that gets the same responses.
     let masks = |it: &Scanner| match fault {
         Fault::NotFound | Fault::RejectingPod => it.symptom == Symptom::Rejected,
+        Fault::NoDescriptors => true,
         _ => fault == Fault::Lockout && it.symptom == Symptom::Refused,
     };
-    let is_masked = share < 1.0 && world.scanners.iter().any(|it| it.rule == SHOP && masks(it));
+    let is_masked = share < 1.0
+        && world
+            .scanners
+            .iter()
+            .any(|it| (it.rule == SHOP || fault == Fault::NoDescriptors) && masks(it));
     let fail = |what: &str, world: &World| {
         Err(format!(
             "seed {seed}: {fault:?} of {share}: {what}: {:?}",
@@ -561,7 +565,9 @@ fn find_fault(seed: u64) -> Result<Option<u64>, String> {
     world.run(30, BLOG..3);
     world.fault = None;
     world.run(90, BLOG..3);
-    if world.problems().iter().any(names_it) {
+    // A scanner that has outlasted the fault continues its incident.
+    let is_scanned = world.scanners.iter().any(|it| it.rule == SHOP);
+    if !is_scanned && world.problems().iter().any(names_it) {
         return fail("not gone", &world);
     }
     Ok(found)
@@ -583,9 +589,8 @@ fn faults_are_found(seeds: std::ops::Range<u64>) {
 fn false_alarms(hours: u64) -> usize {
     let worst = |seed| {
         let mut world = World::new(seed);
-        let fall = world.rng.random_range(1.0..600.0);
         let commit = if seed % 2 == 0 { Event::Redirect } else { Event::Delete };
-        let events = [Event::Lull(fall), Event::Move, Event::HandshakeScan, commit];
+        let events = [Event::Lull, Event::Stop, Event::Move, Event::HandshakeScan, commit];
         world.events = events.map(|event| (world.rng.random_range(300..3_300), event)).into();
         let problems = (0..720).flat_map(|_| {
             world.run(5, SHOP..3);

@@ -3,7 +3,7 @@
 //! The same test as for bad requests, with the missing ones in their place: a debt grows at half of the
 //! usual rate, and each good request repays one. What is usual is only learned without a debt.
 
-use super::{Incident, MAX_RISE_SECONDS, MAX_SCORE, MIN_SILENCE, MOST, Tally};
+use super::{Incident, MAX_RISE_SECONDS, Tally};
 
 /// Watches the good requests of one rule.
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,9 +56,7 @@ impl Ebb {
     }
 
     fn judge(&mut self, sample: Tally) {
-        let has_baseline = self.usual.seconds >= MIN_SILENCE as f64;
-        let due = if has_baseline { self.usual.good_rate() * MOST } else { 0.0 };
-        let limit = MAX_SCORE * self.usual.good_burst() + due * MIN_SILENCE as f64;
+        let (due, limit) = self.usual.ebb_terms();
         let debt = self.debt + due * sample.seconds - sample.good;
         if debt >= limit {
             self.found.get_or_insert(self.second + ((limit - self.debt) / due) as u64);

@@ -29,6 +29,8 @@ pub(crate) enum Norm {
 pub(crate) struct Detector {
     norm: Norm,
     usual: Tally,
+    /// The good requests by which the last seconds fall short of half of the usual ones.
+    debt: f64,
     first: u64,
     habit_until: u64,
     run: Option<Box<Run>>,
@@ -104,6 +106,7 @@ impl Detector {
         Detector {
             norm,
             usual: none,
+            debt: 0.0,
             first: 0,
             habit_until: 0,
             run: None,
@@ -151,6 +154,11 @@ impl Detector {
         })
     }
 
+    /// The share of the last requests that was bad, whether or not that is an incident.
+    pub(crate) fn share(&self) -> f64 {
+        self.run.as_ref().map_or(self.pending, |run| run.recent.plus(self.pending)).share()
+    }
+
     /// The last second with requests.
     pub(crate) fn last_second(&self) -> u64 {
         self.second
@@ -167,6 +175,11 @@ impl Detector {
         if self.run.is_none() {
             if sample.bad == 0.0 {
                 return self.learn(sample);
+            }
+            // Visitors who had left before were not driven away. Only a hang shows later than its loss.
+            let (due, limit) = self.usual.ebb_terms();
+            if matches!(self.norm, Norm::Usual) && self.debt + due * sample.seconds > limit {
+                (self.usual, self.debt) = (Tally::default(), 0.0);
             }
             // A short pause may be the beginning of a hang, but a long one was a lack of clients.
             let idle = (sample.seconds - MAX_SILENCE as f64).max(0.0);
@@ -225,6 +238,7 @@ impl Detector {
         let is_replaced = run.all.good == 0.0
             && (self.second - run.since) as f64 >= BASELINE_SECONDS
             && run.all.bad >= MIN_BASELINE
+            && self.usual.good_rate() * run.all.seconds >= CERTAIN * self.usual.good_burst()
             && run.all.bad / run.all.seconds <= self.usual.good_rate() * RETRY_FACTOR
             && has_risen(&self.usual, &run.all);
         match (compare(&self.usual, &run.all), self.norm) {
@@ -265,6 +279,7 @@ impl Detector {
     }
 
     fn learn(&mut self, more: Tally) {
+        self.debt = (self.debt + self.usual.ebb_terms().0 * more.seconds - more.good).max(0.0);
         let all = self.usual.plus(more);
         self.usual = all.as_baseline();
         if matches!(self.norm, Norm::Habit { share, .. } if all.share() >= share && all.bad >= MIN_BASELINE)
@@ -354,6 +369,13 @@ impl Tally {
         (self.squares[1] / self.bad - self.bad / self.seconds).max(1.0)
     }
 
+    /// Of a baseline: half of its good requests a second, and the debt of them that chance does not explain.
+    fn ebb_terms(&self) -> (f64, f64) {
+        let has_baseline = self.seconds >= MIN_SILENCE as f64;
+        let due = if has_baseline { self.good_rate() * MOST } else { 0.0 };
+        (due, MAX_SCORE * self.good_burst() + due * MIN_SILENCE as f64)
+    }
+
     /// With less weight, as far as a baseline can spare it.
     fn as_baseline(self) -> Tally {
         let needed =
@@ -400,8 +422,13 @@ impl Incident {
     /// while a scanner was there.
     pub(crate) fn is_collapse(&self) -> bool {
         let is_sudden =
-            (self.found - self.since) as f64 <= SETTLING_SECONDS as f64 + RECENT_BAD / self.rate;
+            (self.found - self.since) as f64 <= SUSPICION_SECONDS + RECENT_BAD / self.rate;
         self.is_certain && self.lost >= MOST && self.is_lasting(MOST) && is_sudden
+    }
+
+    /// Whether it has lasted longer than the visit of a scanner.
+    pub(crate) fn outlasts_scanners(&self) -> bool {
+        self.last > self.since + MAX_SCAN_SECONDS
     }
 
     /// Whether at least this share has been bad for a while, and still is.

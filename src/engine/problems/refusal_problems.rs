@@ -116,15 +116,12 @@ fn judge<'a>(
             && it.active_seconds >= MIN_ACTIVE_SECONDS
             && it.share() >= SHARE_MIN
     };
-    let ongoing =
-        history.ongoing(reason, from..second(now), RECENT_BAD).filter(is_large).or_else(|| {
-            // The refusals of a smaller part of the clients take more requests to tell.
-            let all =
-                history.ongoing(reason, from.max(incident?.since)..second(now), f64::INFINITY)?;
-            let is_main_reason = all.refused >= all.all_refused * MOST;
-            (is_main_reason && all.share() < NEARLY_ALL && cause != RefusalCause::RateLimit)
-                .then_some(all)
-        })?;
+    let recent = history.ongoing(reason, from..second(now), RECENT_BAD).filter(is_large);
+    // The refusals of a smaller part of the clients take more requests to tell.
+    let partial = incident.filter(|it| it.share < MOST && cause != RefusalCause::RateLimit);
+    let all = partial
+        .and_then(|it| history.ongoing(reason, from.max(it.since)..second(now), f64::INFINITY));
+    let ongoing = all.filter(|all| all.refused >= all.all_refused * MOST).or(recent)?;
     let without_commit = match cause {
         // A limit that stops a few clients does its job, also if a commit has just added it.
         RefusalCause::RateLimit => Some(judge_limit(&ongoing)?),

@@ -110,7 +110,7 @@ impl<'a> Facts<'a> {
             _ => 0,
         };
         let edits = edits(self.versions, sources(id, self.rules).into_iter());
-        blamed(&edits, &incident.causes(delay), watch.last_served, self.now)
+        blamed(&edits, (incident, delay), watch.last_served, self.now)
     }
 
     fn trouble(
@@ -127,7 +127,9 @@ impl<'a> Facts<'a> {
         let is_massive = incident.is_certain && incident.share >= MOST;
         // Clients cause most of these symptoms themselves, and services choose the others.
         let severity = match symptom {
-            Symptom::Rejected if incident.is_collapse() && incident.lost >= NEARLY_ALL => {
+            Symptom::Rejected
+                if is_massive && incident.lost >= NEARLY_ALL && incident.outlasts_scanners() =>
+            {
                 Severity::Error
             }
             Symptom::Rejected | Symptom::Refused if !is_explained => {

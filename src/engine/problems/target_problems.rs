@@ -8,7 +8,7 @@ use tradewind_model::reports::outcome_counts::{Symptom, TargetError};
 use tradewind_model::rule::TargetAddress;
 
 use super::relay_problems::is_hidden_by_relays;
-use crate::detector::{Detector, MIN_SILENCE, MOST, second};
+use crate::detector::{MIN_SILENCE, MOST, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, named};
 use crate::traffic::fleet_traffic::{FleetTraffic, WINDOW};
@@ -109,9 +109,10 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
     let mut faults = TargetFaults::new();
     for (id, (version, rule)) in rules {
         let watched = || traffic.outcomes.targets(id, *version);
-        let rejects = |it: &Detector| it.incident(second).filter(|it| it.share >= 1.0 - REJECTED);
         for (place, own) in watched() {
-            let Some(own) = rejects(own).filter(|it| it.is_lasting(REJECTED)) else { continue };
+            let Some(own) = own.incident(second).filter(|it| it.is_lasting(REJECTED)) else {
+                continue;
+            };
             let Some(target) = rule.target_at(place) else { continue };
             let is_sibling =
                 |place| rule.target_at(place).is_some_and(|it| it.region == target.region);
@@ -119,7 +120,7 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
             let siblings = watched().filter(|(other, it)| {
                 *other != place && it.last_second() > active && is_sibling(*other)
             });
-            let serves: Vec<bool> = siblings.map(|(_, it)| rejects(it).is_none()).collect();
+            let serves: Vec<bool> = siblings.map(|(_, it)| it.share() <= 1.0 - REJECTED).collect();
             let serving = serves.iter().filter(|serves| **serves).count();
             if serving > 0 && serving as f64 >= serves.len() as f64 * MOST {
                 let status = traffic.outcomes.rules.get(id).map_or(0, |watch| watch.rejected_with);

@@ -102,7 +102,11 @@ fn lost_connections(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item =
         let advice =
             "the node's log names clients and errors; check the certificates and the load balancer";
         let what = format!("connections {}", fault.as_str());
-        of_nodes(traffic, incident, "connections_fail", &what, advice)
+        let found = of_nodes(traffic, incident, "connections_fail", &what, advice)?;
+        // Scanners try out protocols and ciphers.
+        let severity =
+            if fault == ConnectionFault::Handshake { Severity::Warning } else { found.severity };
+        Some(Finding { severity, ..found })
     });
     full.into_iter().chain(failing)
 }

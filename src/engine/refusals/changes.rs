@@ -14,6 +14,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::refusal::RefusalCause;
 use tradewind_model::rule::outline::{Outline, ProtectionKind};
 
+use crate::detector::{Incident, MIN_SILENCE, second};
 use crate::fleet::problem::Next;
 use crate::protection::host_index::HostIndex;
 
@@ -111,17 +112,20 @@ pub(crate) fn reroutings(versions: &Versions) -> impl Iterator<Item = Change<'_>
     })
 }
 
-/// Of changes with the newest first, the likely cause of something that began in these seconds. If no request
+/// Of changes with the newest first, the likely cause of an incident that shows after `delay` seconds. If no request
 /// was served between several of them it is the first, so that undoing it leads to a version that worked.
 pub(crate) fn blamed<'v>(
     changes: &[Change<'v>],
-    seconds: &RangeInclusive<u64>,
+    (incident, delay): (&Incident, u64),
     last_served: Option<u64>,
     now: Moment,
 ) -> Option<Change<'v>> {
     // On a quiet rule, the first request after a change may come much later.
-    let seconds = last_served.unwrap_or(u64::MAX).min(*seconds.start())..=*seconds.end();
-    let within = changes.iter().find(|change| change.is_within(&seconds, now))?;
+    let (start, Incident { since, found, .. }) = (*incident.causes(delay).start(), *incident);
+    let first = last_served.unwrap_or(u64::MAX).min(start)..=found.min(since + MIN_SILENCE);
+    // A scanner may have begun the incident. Then a change has only caused it if it was found right afterwards.
+    let last = found.saturating_sub(MIN_SILENCE + delay).max(start)..=found;
+    let within = changes.iter().find(|it| it.is_within(&first, now) || it.is_within(&last, now))?;
     Some(first_untried(changes, last_served, now).unwrap_or(*within))
 }
 
@@ -136,7 +140,7 @@ pub(crate) fn first_untried<'v>(
     let is_untried = |change: &&Change<'_>| {
         let is_apart = served + 1 < newest || std::ptr::eq(*change, &changes[0]);
         let tried = change.second(now).map(|at| if is_apart { at + 2 } else { at });
-        tried.is_some_and(|tried| served < tried && tried < crate::detector::second(now))
+        tried.is_some_and(|tried| served < tried && tried < second(now))
     };
     changes.iter().rfind(is_untried).copied()
 }

@@ -11,7 +11,7 @@ use tradewind_model::reports::refusal::RefusalCause;
 
 use super::changes::{Change, blamed, first_untried};
 use super::history::{Ongoing, RuleHistory};
-use crate::detector::{Incident, NEARLY_ALL, second};
+use crate::detector::{Incident, MIN_SILENCE, NEARLY_ALL, second};
 
 /// Each sign-in begins with a 401, so these refusals only matter if few sign-ins follow.
 const NO_CREDENTIALS_SHARE_MIN: f64 = 0.8;
@@ -52,9 +52,11 @@ pub(crate) fn find_rise<'v>(
     let is_limit = cause == RefusalCause::RateLimit;
     let of_incident = |incident: &Incident| {
         // A ban of a few addresses is probably intended, unless they were all the clients.
-        let are_all = incident.is_certain && incident.lost >= NEARLY_ALL;
-        let seconds = incident.causes(if is_limit { LIMIT_DELAY_SECONDS } else { 0 });
-        let change = blamed(&suspects, &seconds, history.last_served, now)?;
+        let are_all = incident.is_certain
+            && incident.lost >= NEARLY_ALL
+            && incident.since >= history.first + MIN_SILENCE;
+        let delay = if is_limit { LIMIT_DELAY_SECONDS } else { 0 };
+        let change = blamed(&suspects, (incident, delay), history.last_served, now)?;
         let Incident { since: onset, share_before, is_certain, .. } = *incident;
         (is_limit || are_all || are_real_clients(ongoing)).then_some(Rise {
             change,

@@ -108,3 +108,14 @@ fn traffic_has_ebbed_while_less_than_half_of_it_arrives() {
     assert!((1..nightfall.len()).all(|end| lost_after(&nightfall[..end]).is_none()));
     assert_eq!(lost_after(&[(59, 0), (1, 500)].repeat(9)), None, "a job runs every minute");
 }
+
+#[test]
+fn a_scanner_that_comes_after_the_visitors_have_left_has_not_replaced_them() {
+    for (pause, expected) in [(3, Some(true)), (40, None)] {
+        assert_eq!(
+            after(Norm::Usual, &[(300, 10, 0), (pause, 0, 0), (20, 0, 10)]),
+            expected,
+            "{pause}"
+        );
+    }
+}

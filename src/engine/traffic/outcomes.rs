@@ -121,13 +121,14 @@ impl FleetOutcomes {
         let unknown = unmatched.saturating_sub(of_rules);
         let watch = self.nodes.entry(node.clone()).or_insert_with(NodeWatch::new);
         watch.failed.count(second, total.requests, total[Symptom::Failed].saturating_sub(shed));
-        watch.unrouted.count(second, total.requests, malformed + unknown);
         if malformed != unknown {
             watch.are_malformed = malformed > unknown;
         }
         // A scanner must not dilute the share.
-        let unwanted = total[Symptom::Refused] + total[Symptom::Rejected];
-        watch.shed.count(second, total.requests.saturating_sub(unwanted), shed);
+        let wanted =
+            total.requests.saturating_sub(total[Symptom::Refused] + total[Symptom::Rejected]);
+        watch.shed.count(second, wanted, shed);
+        watch.unrouted.count(second, wanted + malformed + unknown, malformed + unknown);
         outcomes.iter().for_each(|it| watch.count_connections(&it.connections, second));
         watch.heard = second;
         watch.failing_checks = outcomes.map(|it| it.failing_checks.clone()).unwrap_or_default();

@@ -19,7 +19,7 @@ const LATE: Norm = Norm::Habit { share: 0.02, delay: 150 };
 
 /// Refusals are watched with their reasons, in `refusals`.
 const WATCHED: [(Symptom, Norm); 9] = [
-    (Symptom::Slow, Norm::Usual),
+    (Symptom::Slow, Norm::Habit { share: MOST, delay: 0 }),
     (Symptom::Failed, Norm::Rare),
     (Symptom::Rejected, Norm::Usual),
     (Symptom::Cancelled, Norm::Usual),
