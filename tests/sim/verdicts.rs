@@ -535,8 +535,8 @@ fn find_fault(seed: u64) -> Result<Option<u64>, String> {
     // Counts cannot show a partial fault beneath a scanner that gets the same responses.
     let masks = |it: &Scanner| match fault {
         Fault::NotFound | Fault::RejectingPod => it.symptom == Symptom::Rejected,
-        Fault::NoDescriptors => true,
-        _ => fault == Fault::Lockout && it.symptom == Symptom::Refused,
+        // Any scanner dilutes the share of these.
+        _ => matches!(fault, Fault::Lockout | Fault::NoDescriptors),
     };
     let is_masked = share < 1.0
         && world

@@ -29,8 +29,9 @@ pub(crate) enum Norm {
 pub(crate) struct Detector {
     norm: Norm,
     usual: Tally,
-    /// The good requests by which the last seconds fall short of half of the usual ones.
+    /// The good requests by which the last seconds fall short of half of the usual ones, and those seconds.
     debt: f64,
+    indebted: Tally,
     first: u64,
     habit_until: u64,
     run: Option<Box<Run>>,
@@ -107,6 +108,7 @@ impl Detector {
             norm,
             usual: none,
             debt: 0.0,
+            indebted: none,
             first: 0,
             habit_until: 0,
             run: None,
@@ -179,7 +181,8 @@ impl Detector {
             // Visitors who had left before were not driven away. Only a hang shows later than its loss.
             let (due, limit) = self.usual.ebb_terms();
             if matches!(self.norm, Norm::Usual) && self.debt + due * sample.seconds > limit {
-                (self.usual, self.debt) = (Tally::default(), 0.0);
+                let pause = Tally { seconds: sample.seconds, ..Tally::default() };
+                (self.usual, self.debt) = (std::mem::take(&mut self.indebted).plus(pause), 0.0);
             }
             // A short pause may be the beginning of a hang, but a long one was a lack of clients.
             let idle = (sample.seconds - MAX_SILENCE as f64).max(0.0);
@@ -280,6 +283,7 @@ impl Detector {
 
     fn learn(&mut self, more: Tally) {
         self.debt = (self.debt + self.usual.ebb_terms().0 * more.seconds - more.good).max(0.0);
+        self.indebted = if self.debt > 0.0 { self.indebted.plus(more) } else { Tally::default() };
         let all = self.usual.plus(more);
         self.usual = all.as_baseline();
         if matches!(self.norm, Norm::Habit { share, .. } if all.share() >= share && all.bad >= MIN_BASELINE)

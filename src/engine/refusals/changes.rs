@@ -122,7 +122,11 @@ pub(crate) fn blamed<'v>(
 ) -> Option<Change<'v>> {
     // On a quiet rule, the first request after a change may come much later.
     let (start, Incident { since, found, .. }) = (*incident.causes(delay).start(), *incident);
-    let first = last_served.unwrap_or(u64::MAX).min(start)..=found.min(since + MIN_SILENCE);
+    let start = last_served.unwrap_or(u64::MAX).min(start);
+    // If all service has ended, a change that had served for a while is not why.
+    let ended = last_served.filter(|served| *served < found).unwrap_or(0);
+    let first =
+        start.max(ended.saturating_sub(MIN_SILENCE + delay))..=found.min(since + MIN_SILENCE);
     // A scanner may have begun the incident. Then a change has only caused it if it was found right afterwards.
     let last = found.saturating_sub(MIN_SILENCE + delay).max(start)..=found;
     let within = changes.iter().find(|it| it.is_within(&first, now) || it.is_within(&last, now))?;
