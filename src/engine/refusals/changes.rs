@@ -192,6 +192,13 @@ impl Change<'_> {
         can_refuse && !self.later.iter().any(|it| is_alike(before, it.outline.as_ref(), cause))
     }
 
+    /// Whether it restores what was in force before an earlier change of the same rule.
+    pub(crate) fn undoes(&self, earlier: &Change<'_>, cause: RefusalCause) -> bool {
+        self.id == earlier.id
+            && !self.is_of_auth_service
+            && is_alike(earlier.outline_before(), self.after.outline.as_ref(), cause)
+    }
+
     /// The second of its commit; none if that was before the start.
     pub(crate) fn second(&self, now: Moment) -> Option<u64> {
         Some(now.since(Moment::START).checked_sub(self.after.age)?.as_secs())

@@ -46,8 +46,13 @@ pub(crate) fn find_rise<'v>(
     if cause == RefusalCause::NoCredentials && ongoing.share() < NO_CREDENTIALS_SHARE_MIN {
         return None;
     }
-    let suspects: Vec<Change<'v>> =
-        changes.iter().filter(|it| it.is_suspect(cause)).copied().collect();
+    // A repair that a further change has followed was no fault, even if no request has shown that.
+    let repairs =
+        changes.get(1..).unwrap_or_default().windows(2).filter(|it| it[0].undoes(&it[1], cause));
+    let repairs: Vec<_> = repairs.map(|it| it[0].after.revision).collect();
+    let is_suspect =
+        |it: &&Change<'_>| it.is_suspect(cause) && !repairs.contains(&it.after.revision);
+    let suspects: Vec<Change<'v>> = changes.iter().filter(is_suspect).copied().collect();
     // The clients of a rate limit have been counted, and a few abusive ones do not get here.
     let is_limit = cause == RefusalCause::RateLimit;
     let of_incident = |incident: &Incident| {

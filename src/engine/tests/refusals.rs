@@ -536,6 +536,18 @@ fn a_deleted_or_moved_rule_is_brought_back() {
 }
 
 #[test]
+fn a_repair_is_not_blamed_if_the_next_fault_comes_before_any_request() {
+    let mut bed = Bed::after_commit(RefusalCause::NoRule, rule_for("shop"));
+    bed.run(30, 100, 0, MANY);
+    bed.commit(rule_for("shpo"));
+    bed.run(5, 0, 100, MANY);
+    bed.commit(rule_for("shop"));
+    bed.commit(None);
+    bed.run(10, 0, 100, MANY);
+    assert_eq!(bed.command(), "tradewind rule rollback shop --to 3");
+}
+
+#[test]
 fn a_rollout_is_aborted_and_moved_protection_is_undone_as_a_whole() {
     let mut bed = Bed::after_commit(RefusalCause::Access, access("office"));
     bed.run(10, 0, 100, MANY);

@@ -30,7 +30,7 @@ fn all_stored_commits_are_listed_in_pages_and_a_forgotten_version_is_no_creation
         (&all[219]["rules"][0]["from"], &all[220]["rules"][0]["from"]),
         (&1.into(), &0.into())
     );
-    assert_eq!(history(&[]), all[..200]);
+    assert_eq!(history(&[]), all);
     assert_eq!(history(&["--since", "7d"]), all);
     assert!(history(&["--since", "2999-01-01"]).is_empty());
     assert!(history(&["rule-1", "--since", "2999-01-01"]).is_empty());

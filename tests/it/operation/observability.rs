@@ -267,8 +267,10 @@ fn the_fleet_document_has_the_certificate_files_of_nodes_and_the_tls_of_rules() 
     assert!(certificate["name"] == "a.example" && certificate["node"] == "n1", "{certificate}");
     let valid =
         json!({ "state": "valid", "expiresAt": certificate["expiresAt"].as_u64().unwrap() });
-    assert_eq!(document["rules"][0]["tls"], valid);
-    assert_eq!(document["rules"][1]["tls"], json!({ "state": "none" }));
+    let rules = document["rules"].as_array().unwrap();
+    let tls = |id: &str| &rules.iter().find(|rule| rule["id"] == id).unwrap()["tls"];
+    assert_eq!(*tls("a"), valid);
+    assert_eq!(*tls("b"), json!({ "state": "none" }));
 }
 
 /// Two nodes, the first one also with TLS.

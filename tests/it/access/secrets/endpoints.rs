@@ -46,7 +46,7 @@ fn question(method: &str, path: &str) -> Question {
             | "/v1/seed/sealing-keys",
         )
         | ("POST", "/login" | "/v1/configuration" | "/v1/configuration-update" | "/v1/usage")
-        | ("GET", "/v1/purges")
+        | ("GET", "/v1/purges" | "/v1/changes" | "/openapi.json")
         | ("POST", "/v1/purge" | "/logout")
         | ("POST", "/v1/drain" | "/v1/undrain") => PLAIN,
         ("GET", "/v1/seed/ledger") => Question::Urls(&["?since=0:0"]),
