@@ -15,7 +15,7 @@ use tradewind_engine::problems::traffic_problems::traffic_problems;
 use tradewind_engine::refusals::changes::{PastVersion, Versions};
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::{Overview, Rules};
-use tradewind_model::ids::{NodeId, Revision, Version};
+use tradewind_model::ids::{NodeId, Revision, RuleId, Version};
 use tradewind_model::reports::clients::ClientSet;
 use tradewind_model::reports::connections::{ConnectionFault, Connections};
 use tradewind_model::reports::latencies::Latencies;
@@ -138,6 +138,17 @@ pub fn arrivals(rng: &mut ChaCha8Rng, mean: f64) -> usize {
         (time < mean).then_some(())
     })
     .count()
+}
+
+/// The list of refusals for one reason, which is empty without any.
+fn refusals(
+    cause: RefusalCause,
+    by: Option<RuleId>,
+    requests: u64,
+    clients: ClientSet,
+) -> Vec<Refusals> {
+    let reason = RefusalReason { cause, by };
+    Vec::from_iter((requests > 0).then_some(Refusals { reason, requests, clients }))
 }
 
 impl World {
@@ -362,21 +373,10 @@ impl World {
 
     fn report(&mut self) {
         for (number, counted) in self.counted.iter_mut().map(std::mem::take).enumerate() {
-            let refusals = |cause, by, requests, clients| {
-                Vec::from_iter((requests > 0).then_some(Refusals {
-                    reason: RefusalReason { cause, by },
-                    requests,
-                    clients,
-                }))
-            };
             let Counted { shed, malformed, .. } = counted[SHOP];
-            let mut refused = RefusalSummary {
-                causes: [(RefusalCause::Overload, shed), (RefusalCause::BadRequest, malformed)]
-                    .into_iter()
-                    .flat_map(|(cause, count)| refusals(cause, None, count, ClientSet::default()))
-                    .collect(),
-                ..RefusalSummary::default()
-            };
+            let own = [(RefusalCause::Overload, shed), (RefusalCause::BadRequest, malformed)];
+            let own = own.map(|(cause, count)| refusals(cause, None, count, ClientSet::default()));
+            let mut refused = RefusalSummary { causes: own.concat(), ..RefusalSummary::default() };
             let mut all = OutcomeSummary {
                 total: Outcomes::from_counts(&[shed + malformed, shed, 0, malformed]),
                 connections: std::mem::take(&mut self.connections[number]),
@@ -493,10 +493,8 @@ impl World {
     }
 }
 
-/// The seconds until the fault was the first problem; none if it was masked, or by chance hit less than a tenth.
-fn find_fault(seed: u64) -> Result<Option<u64>, String> {
-    let mut world = World::new(seed);
-    let patience = world.rng.random_range(1..20);
+/// A fault, and the share of the requests that it hits.
+fn draw_fault(seed: u64, patience: u64) -> (Fault, f64) {
     let faults = [
         Fault::Hang(patience),
         Fault::ServerError,
@@ -517,7 +515,14 @@ fn find_fault(seed: u64) -> Result<Option<u64>, String> {
     ];
     let fault = faults[seed as usize % faults.len()];
     let share = [0.1, 0.15, 0.3, 1.0][seed as usize / faults.len() % 4];
-    let share = if fault == Fault::RejectingPod { f64::min(share, 0.25) } else { share };
+    (fault, if fault == Fault::RejectingPod { f64::min(share, 0.25) } else { share })
+}
+
+/// The seconds until the fault was the first problem; none if it was masked, or by chance hit less than a tenth.
+fn find_fault(seed: u64) -> Result<Option<u64>, String> {
+    let mut world = World::new(seed);
+    let patience = world.rng.random_range(1..20);
+    let (fault, share) = draw_fault(seed, patience);
     // The load balancer is in front of all rules.
     let share = if fault == Fault::Malformed { 1.0 } else { share };
     if fault == Fault::Malformed {

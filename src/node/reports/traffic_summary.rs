@@ -15,6 +15,7 @@ use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{
     MAX_LISTED, OutcomeSummary, Outcomes, TargetError, TrafficReport,
 };
+use tradewind_model::reports::refusal::SiteRequests;
 use tradewind_model::reports::traffic::{
     Attempts, Requests, RolloutFigures, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
 };
@@ -82,6 +83,13 @@ struct Reading {
     is_hidden: bool,
 }
 
+/// The requests of all rules together, of each rule that had any, and of each site.
+struct Counted<'r> {
+    total: Outcomes,
+    busy: Vec<(Requests, &'r Arc<ActiveRoute>)>,
+    sites: Vec<(RuleId, SiteRequests)>,
+}
+
 /// Sends a summary to the driver at every interval, until the node ends.
 pub(crate) async fn run(
     mut summarizer: Summarizer,
@@ -142,21 +150,7 @@ impl Summarizer {
         let routes = self.node.routes.load_full();
         let relay_problems = self.relay_problems.update(&routes, now);
         let is_small = routes.len() <= SMALL;
-        let mut total = self.node.requests.unrouted.take_outcomes();
-        let mut busy: Vec<(Requests, &Arc<ActiveRoute>)> = Vec::new();
-        let mut sites = Vec::new();
-        for route in routes.routes() {
-            let counters = &route.payload.stats.counters;
-            let (ended, new) = (counters.take_ended(), counters.take_outcomes());
-            if !route.forwards() {
-                sites.extend(counters.take_site_requests().map(|it| (route.id.clone(), it)));
-            }
-            if new != Outcomes::default() || ended > 0 || is_small {
-                total.add(&new);
-                self.pending.add(route, &new, ended);
-                busy.push((new.answered(), route));
-            }
-        }
+        let Counted { total, mut busy, sites } = self.take_counters(&routes, is_small);
         let refusals = self.refusals.summarize(&self.node.requests, &busy, sites, now);
         let cookies = cache_summary::cookies(&busy);
         let cache = cache_summary::summarize(&busy, self.node.cache_store.statistics());
@@ -215,6 +209,26 @@ impl Summarizer {
             cache,
         };
         TrafficReport { summary, outcomes: Some(outcomes) }
+    }
+
+    /// The requests since the last summary. Of a small list, the idle rules are `busy` too.
+    fn take_counters<'r>(&mut self, routes: &'r Routes, is_small: bool) -> Counted<'r> {
+        let mut total = self.node.requests.unrouted.take_outcomes();
+        let mut busy: Vec<(Requests, &Arc<ActiveRoute>)> = Vec::new();
+        let mut sites = Vec::new();
+        for route in routes.routes() {
+            let counters = &route.payload.stats.counters;
+            let (ended, new) = (counters.take_ended(), counters.take_outcomes());
+            if !route.forwards() {
+                sites.extend(counters.take_site_requests().map(|it| (route.id.clone(), it)));
+            }
+            if new != Outcomes::default() || ended > 0 || is_small {
+                total.add(&new);
+                self.pending.add(route, &new, ended);
+                busy.push((new.answered(), route));
+            }
+        }
+        Counted { total, busy, sites }
     }
 
     /// The health checks that fail, of the targets that were just read.

@@ -35,8 +35,7 @@ impl World {
     fn carry_out(&mut self, index: usize, effect: Effect) {
         match effect {
             Effect::OpenStream { ticket, hello, .. } => {
-                let life = self.nodes[index].life;
-                let delay = self.distance_to_authority(index);
+                let (life, delay) = (self.nodes[index].life, self.distance_to_authority(index));
                 let hello = Box::new(hello);
                 self.at(delay, Happening::Hello { node: index, life, ticket, hello });
             }
@@ -50,14 +49,12 @@ impl World {
             Effect::MeasureOrchestrators(_) => {}
             Effect::SendReport(_) => self.report(index),
             Effect::SendLedger(ledger) => {
-                let life = self.nodes[index].life;
-                let delay = self.distance_to_authority(index);
+                let (life, delay) = (self.nodes[index].life, self.distance_to_authority(index));
                 let ledger = Box::new(ledger);
                 self.at(delay, Happening::Offered { node: index, life, ledger });
             }
             Effect::HandIn(overrides) => {
-                let life = self.nodes[index].life;
-                let delay = self.distance_to_authority(index);
+                let (life, delay) = (self.nodes[index].life, self.distance_to_authority(index));
                 self.at(delay, Happening::HandIn { node: index, life, overrides });
             }
             Effect::SendDigest { to, digest } => {
