@@ -12,7 +12,7 @@ list:
 [group('checks')]
 check: lint test
 
-# Formatting, Clippy, rustdoc, ruff, mypy and shellcheck
+# Formatting, Clippy, rustdoc, ruff, mypy, shellcheck and Biome
 [group('checks')]
 lint:
     cargo fmt --check

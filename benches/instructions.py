@@ -4,6 +4,7 @@
     benches/instructions.py BINARY [ANOTHER…]     compare binaries of the same build profile
     benches/instructions.py --nginx BINARY        nginx first, set up as for `tradewind bench`
     benches/instructions.py --connect BINARY      with a new connection for each request
+    benches/instructions.py --handshake BINARY    a full TLS handshake, without a request
     benches/instructions.py --filters BINARY      what each filter of a rule adds
     benches/instructions.py --keep DIR BINARY     keeps the profiles, for callgrind_annotate
     benches/instructions.py --check BINARY        fails at 3 % over benches/instructions.toml
@@ -23,6 +24,7 @@ import re
 import select
 import signal
 import socket
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -46,6 +48,9 @@ def free_port():
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return probe.getsockname()[1]
+
+
+TLS_PORT = free_port()
 
 
 class Origin:
@@ -112,12 +117,27 @@ def ask_over_new_connections(proxy, port, origin, rounds):
     proxy.send_signal(signal.SIGCONT)
 
 
+def shake_hands(rounds):
+    context = ssl._create_unverified_context()
+    for _ in range(rounds * CONNECTIONS):
+        with socket.create_connection(("127.0.0.1", TLS_PORT), TIMEOUT_SECONDS) as stream:
+            context.wrap_socket(stream, server_hostname="localhost").unwrap().close()
+
+
+def write_certificate(folder):
+    subprocess.run(
+        ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
+         "-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost",
+         "-keyout", folder / "site.key", "-out", folder / "site.pem"],
+        check=True, capture_output=True)
+
+
 def connect(port, stack):
     return [stack.enter_context(socket.create_connection(("127.0.0.1", port), TIMEOUT_SECONDS))
             for _ in range(CONNECTIONS)]
 
 
-def node(binary, more=""):
+def node(binary, more="", tls=False):
     """Returns a function that writes a node's rules, and returns its command and readiness check."""
     own, site = more if isinstance(more, tuple) else (more, "")
 
@@ -130,6 +150,9 @@ def node(binary, more=""):
         command = [binary, "node", "--id", "counted", "--listen", f"127.0.0.1:{port}",
                    "--peer-listen", peer, "--data", folder / "node", "--rules",
                    folder / "rules.yaml", "--access-log", "off", "--traffic-threads", "1"]
+        if tls:
+            write_certificate(folder)
+            command += ["--listen-tls", f"127.0.0.1:{TLS_PORT}", "--certificate", folder / "site.pem"]
         return command, lambda: urllib.request.urlopen(f"http://{peer}/readyz", timeout=5).close()
 
     return prepare
@@ -137,12 +160,9 @@ def node(binary, more=""):
 
 def nginx(folder, port, origin):
     """Like the result of `node`, for the nginx of `tradewind bench` as a single process."""
-    subprocess.run(
-        ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
-         "-subj", "/CN=localhost", "-keyout", folder / "key", "-out", folder / "certificate"],
-        check=True, capture_output=True)
-    values = {"dir": folder, "origin": origin, "key": folder / "key",
-              "certificate": folder / "certificate", "listen": f"127.0.0.1:{port}"}
+    write_certificate(folder)
+    values = {"dir": folder, "origin": origin, "key": folder / "site.key",
+              "certificate": folder / "site.pem", "listen": f"127.0.0.1:{port}"}
 
     def fill(text):
         # The settings of the site are left out, and the other ports get no requests.
@@ -170,7 +190,7 @@ def total(profile):
     return int(re.search(rb"^totals: (\d+)", profile, re.M)[1])
 
 
-def each_request(prepare, name, keep, reconnects=False):
+def each_request(prepare, name, keep, reconnects=False, handshakes=False):
     """Counts one proxy. Its profile, of the counted rounds only, is copied to the folder `keep`."""
     origin, port = Origin(), free_port()
     with tempfile.TemporaryDirectory() as temporary, contextlib.ExitStack() as stack:
@@ -191,7 +211,9 @@ def each_request(prepare, name, keep, reconnects=False):
             clients = connect(port, stack)
             request = ask(proxy, clients, origin, REQUEST, WARM_UP_ROUNDS)
             callgrind("instrumentation on")
-            if reconnects:
+            if handshakes:
+                shake_hands(COUNTED_ROUNDS)
+            elif reconnects:
                 ask_over_new_connections(proxy, port, origin, COUNTED_ROUNDS)
             else:
                 ask(proxy, clients, origin, request, COUNTED_ROUNDS)
@@ -219,10 +241,10 @@ def filters(binary, only, keep):
             print(f"{name}: {added:+,.0f}, {100 * added / bare:+.1f} %", flush=True)
 
 
-def compare(proxies, keep, reconnects):
+def compare(proxies, keep, reconnects, handshakes):
     first = None
     for name, prepare in proxies:
-        each = each_request(prepare, name, keep, reconnects)
+        each = each_request(prepare, name, keep, reconnects, handshakes)
         first = first or each
         print(f"{name}: {each:,.0f} instructions a request, {each / first:.3f}", flush=True)
 
@@ -252,7 +274,7 @@ def main():
     parser.add_argument("--only", default="", metavar="REGEX", help="selects among --filters")
     parser.add_argument("--connect", action="store_true")
     mode = parser.add_mutually_exclusive_group()
-    for flag in ("--nginx", "--filters", "--check"):
+    for flag in ("--nginx", "--filters", "--check", "--handshake"):
         mode.add_argument(flag, action="store_true")
     arguments = parser.parse_args()
     if (arguments.filters or arguments.check) and len(arguments.binaries) != 1:
@@ -265,8 +287,8 @@ def main():
         check(arguments.binaries[0], arguments.keep)
     elif arguments.binaries or arguments.nginx:
         peers = [("nginx", nginx)] if arguments.nginx else []
-        compare(peers + [(binary, node(binary)) for binary in arguments.binaries], arguments.keep,
-                arguments.connect)
+        nodes = [(binary, node(binary, tls=arguments.handshake)) for binary in arguments.binaries]
+        compare(peers + nodes, arguments.keep, arguments.connect, arguments.handshake)
     else:
         parser.error("name a binary")
 

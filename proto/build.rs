@@ -4,11 +4,11 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 
 fn main() -> Result<(), Box<dyn Error>> {
-    for folder in ["tradewind", "etcd", "opentelemetry"] {
+    for folder in ["tradewind", "etcd"] {
         println!("cargo:rerun-if-changed={folder}");
     }
     compile_protos(&PathBuf::from(std::env::var("OUT_DIR")?))?;
-    compile_others()
+    compile_etcd()
 }
 
 fn compile_protos(out: &Path) -> Result<(), Box<dyn Error>> {
@@ -25,12 +25,9 @@ fn compile_protos(out: &Path) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The parts of the APIs of etcd and of OpenTelemetry's collectors that are used.
-fn compile_others() -> Result<(), Box<dyn Error>> {
-    for (file, folder) in [("etcd.proto", "etcd"), ("trace.proto", "opentelemetry")] {
-        let descriptors = protox::compile([file], [folder])?;
-        let client = tonic_prost_build::configure().bytes(".").build_server(false);
-        client.compile_fds(descriptors)?;
-    }
+/// The part of etcd's API that is used.
+fn compile_etcd() -> Result<(), Box<dyn Error>> {
+    let descriptors = protox::compile(["etcd.proto"], ["etcd"])?;
+    tonic_prost_build::configure().bytes(".").build_server(false).compile_fds(descriptors)?;
     Ok(())
 }

@@ -24,9 +24,3 @@ pub mod v1 {
 pub mod etcd {
     tonic::include_proto!("etcdserverpb");
 }
-
-/// The generated messages of `opentelemetry`.
-#[allow(unreachable_pub, clippy::all, clippy::pedantic)]
-pub mod opentelemetry {
-    tonic::include_proto!("opentelemetry");
-}

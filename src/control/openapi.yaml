@@ -265,19 +265,27 @@ paths:
       tags: [node, orchestrator]
       summary: Read the fleet document
       description: |
-        It has everything that the dashboard shows. Its lists are limited, so `list` selects from all rules or all
-        nodes.
+        It has everything that the dashboard shows. Its lists are limited, so `list` selects from all rules, nodes
+        or targets.
       parameters:
-        - { name: list, in: query, schema: { type: string, enum: [rules, nodes] } }
+        - { name: list, in: query, schema: { type: string, enum: [rules, nodes, targets] } }
         - { name: search, in: query, schema: { type: string },
-            description: "Rules by id, action, host, path, target, pool or filter. Nodes by name, [region], group, condition or version." }
+            description: "Rules by id, action, host, path, target, pool or filter. Nodes by name, [region], group, condition or version. Targets by URL, region, state or fault." }
         - { name: sort, in: query, schema: { type: string },
-            description: "name, requests, failed or p99; refused for rules; region, state or revision for nodes. A leading - reverses it." }
+            description: "name, requests, failed or p99; refused for rules; region or state for nodes and targets; revision for nodes. A leading - reverses it." }
         - { name: name, in: query, schema: { type: string },
-            description: "One entry. A rule then has all its filters, and a node its links." }
+            description: "One entry. A rule then has all its filters, a node its links and addresses, and a target up to 200 rules." }
+        - { name: period, in: query, schema: { type: string, enum: [15m, 1h, 6h, 24h] },
+            description: "Adds the history of the rule or node that name selects." }
+        - { name: rule, in: query, schema: { type: string }, description: "Only the targets of this rule." }
+        - { name: region, in: query, schema: { type: string }, description: "Only the targets in this region." }
+        - { name: state, in: query, schema: { type: string, enum: [ok, draining, slow, ejected, unreachable] },
+            description: "Only the targets in this state." }
+        - { name: limit, in: query, schema: { type: integer, minimum: 0, maximum: 50000 },
+            description: "How many targets are listed; 200 by default." }
       responses:
         "200":
-          description: The document, or up to 200 entries of one list.
+          description: The document, or the first entries of one list.
           content:
             application/json: { schema: { anyOf: [{ $ref: "#/components/schemas/Fleet" }, { $ref: "#/components/schemas/FleetList" }] } }
         default: { $ref: "#/components/responses/Problem" }
@@ -314,6 +322,7 @@ paths:
         - { name: method, in: query, schema: { type: string }, description: "GET by default." }
         - { name: header, in: query, schema: { type: array, items: { type: string } }, description: "NAME:VALUE" }
         - { name: client, in: query, schema: { type: string }, description: "The IP address of the client." }
+        - { name: peer, in: query, schema: { type: string }, description: "The IP address of the connection, if it is not the client's." }
       responses:
         "200":
           description: The explanation.
@@ -1201,6 +1210,21 @@ components:
       - state
       - latencyMs
       type: object
+    Addresses:
+      description: Where a node is reached.
+      properties:
+        peer:
+          type:
+          - string
+          - "null"
+        traffic:
+          items:
+            type: string
+          type: array
+      required:
+      - traffic
+      - peer
+      type: object
     Arrival:
       description: How the newest revision has reached a node.
       properties:
@@ -1428,6 +1452,20 @@ components:
       - message
       - rules
       - rulesTotal
+      type: object
+    Detour:
+      description: The third region through which nodes of one region reach another.
+      properties:
+        from:
+          type: string
+        through:
+          type: string
+        to:
+          type: string
+      required:
+      - from
+      - to
+      - through
       type: object
     Digest:
       description: A digest or a reply with its details.
@@ -1947,6 +1985,10 @@ components:
           type:
           - string
           - "null"
+        detours:
+          items:
+            $ref: "#/components/schemas/Detour"
+          type: array
         distances:
           items:
             $ref: "#/components/schemas/Distance"
@@ -1999,6 +2041,10 @@ components:
           items:
             $ref: "#/components/schemas/RegionFlow"
           type: array
+        regionTargets:
+          items:
+            $ref: "#/components/schemas/RegionTargets"
+          type: array
         regions:
           items:
             $ref: "#/components/schemas/RegionEntry"
@@ -2044,6 +2090,9 @@ components:
           items:
             $ref: "#/components/schemas/TargetEntry"
           type: array
+        targetsTotal:
+          minimum: 0
+          type: integer
         traffic:
           $ref: "#/components/schemas/Figures"
         version:
@@ -2065,9 +2114,12 @@ components:
       - problems
       - regions
       - targets
+      - targetsTotal
+      - regionTargets
       - flows
       - regionFlows
       - distances
+      - detours
       - changes
       - nodes
       - nodesTotal
@@ -2087,6 +2139,11 @@ components:
           items:
             $ref: "#/components/schemas/Flow"
           type: array
+        history:
+          anyOf:
+          - $ref: "#/components/schemas/History"
+          - type: "null"
+          description: Only with `period`.
         nodes:
           items:
             $ref: "#/components/schemas/NodeEntry"
@@ -2096,7 +2153,7 @@ components:
             $ref: "#/components/schemas/RuleEntry"
           type: array
         targets:
-          description: Those of the matching rules alone.
+          description: In a list of rules, those of the matching rules alone.
           items:
             $ref: "#/components/schemas/TargetEntry"
           type: array
@@ -2198,8 +2255,21 @@ components:
       - withheld
       type: object
     History:
-      description: The last hour, with `null` for each step without reports.
+      description: >-
+        The last hour of the fleet, or a period of a rule or a node, with `null` for
+        each step without reports.
       properties:
+        byOutcome:
+          additionalProperties:
+            items:
+              type:
+              - number
+              - "null"
+            type: array
+          description: "For a rule or a node: the requests a second with each outcome."
+          type:
+          - object
+          - "null"
         byStatus:
           additionalProperties:
             items:
@@ -2262,6 +2332,16 @@ components:
         stepMs:
           minimum: 0
           type: integer
+        unusableTargets:
+          description: "For a rule or a node: the most targets of one rule that were down or ejected at one node."
+          items:
+            minimum: 0
+            type:
+            - integer
+            - "null"
+          type:
+          - array
+          - "null"
       required:
       - stepMs
       - end
@@ -2421,7 +2501,9 @@ components:
       - revision
       type: object
     Links:
-      description: The neighbours and targets of a node, as it reported them at the time `at`.
+      description: >-
+        The neighbours, the targets and the process of a node, as it reported them at
+        the time `at`.
       properties:
         at:
           minimum: 0
@@ -2432,6 +2514,10 @@ components:
           items:
             $ref: "#/components/schemas/NeighbourEntry"
           type: array
+        process:
+          anyOf:
+          - $ref: "#/components/schemas/ProcessEntry"
+          - type: "null"
         targets:
           items:
             $ref: "#/components/schemas/LatencyEntry"
@@ -2531,6 +2617,11 @@ components:
     NodeEntry:
       description: One node.
       properties:
+        addresses:
+          anyOf:
+          - $ref: "#/components/schemas/Addresses"
+          - type: "null"
+          description: Only if this node alone was asked for.
         arrival:
           anyOf:
           - $ref: "#/components/schemas/Arrival"
@@ -2837,6 +2928,32 @@ components:
       - code
       - detail
       type: object
+    ProcessEntry:
+      description: The process of a node.
+      properties:
+        connections:
+          description: The open connections of clients.
+          minimum: 0
+          type: integer
+        memoryBytes:
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        memoryLimitBytes:
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        startedAt:
+          minimum: 0
+          type: integer
+      required:
+      - startedAt
+      - memoryBytes
+      - memoryLimitBytes
+      - connections
+      type: object
     PurgeEntry:
       description: A recent purge in `GET /v1/purges` and in the fleet document.
       properties:
@@ -3042,6 +3159,24 @@ components:
       - region
       - targets
       type: object
+    RegionTargets:
+      description: The targets in one region together.
+      properties:
+        region:
+          type: string
+        requestsPerSecond:
+          type: number
+        states:
+          additionalProperties:
+            minimum: 0
+            type: integer
+          description: How many have each `state`.
+          type: object
+      required:
+      - region
+      - states
+      - requestsPerSecond
+      type: object
     Rejected:
       properties:
         id:
@@ -3060,6 +3195,11 @@ components:
       properties:
         address:
           type: string
+        detourTo:
+          description: The regions that the node reaches through this relay at present.
+          items:
+            type: string
+          type: array
         node:
           type: string
         region:
@@ -3193,6 +3333,16 @@ components:
           minimum: 400
           type: integer
       type: object
+    RuleAccessLog:
+      additionalProperties: false
+      description: Whether requests are written to the access log.
+      properties:
+        "off":
+          description: >-
+            Leaves them out. Without it, they are logged even if a site has turned the log
+            off.
+          type: boolean
+      type: object
     RuleActiveHealth:
       additionalProperties: false
       description: Probes sent to every target. Exactly one of path, grpc and tcp.
@@ -3297,6 +3447,15 @@ components:
           allOf:
           - $ref: "#/components/schemas/RulePathMatch"
           description: A condition on the path; absent means any path.
+        peerAddress:
+          description: >-
+            Networks and single addresses; the address of the connection is in one of them.
+            Behind a CDN it is the CDN's, and with the PROXY protocol it is the address in
+            that header.
+          items:
+            type: string
+          minItems: 1
+          type: array
         query:
           additionalProperties:
             type: string
@@ -3461,6 +3620,41 @@ components:
           pattern: ^([0-9]{1,5}(ms|s|m|h|d)){1,4}$
           type: string
       type: object
+    RuleClientCertificate:
+      additionalProperties: false
+      description: Requires a client certificate (mutual TLS). The rule needs match.hosts.
+      properties:
+        ca:
+          description: >-
+            The certificates of up to 64 CAs in PEM form, one of which must have issued the
+            client's.
+          type: string
+        copyFields:
+          additionalProperties:
+            type: string
+          description: "Fields of the certificate that the target gets, and the headers for them: name, subject, issuer, pem and verified."
+          type: object
+        names:
+          description: >-
+            A DNS name, a URI or the common name of the certificate must be one of these;
+            none means any.
+          items:
+            type: string
+          minItems: 1
+          type: array
+        optional:
+          description: >-
+            Whether a client without a certificate passes. One with a bad certificate never
+            does.
+          type: boolean
+      required:
+      - ca
+      type: object
+    RuleClientHeaders:
+      additionalProperties: false
+      description: The filter has no settings.
+      properties: {}
+      type: object
     RuleCompression:
       additionalProperties: false
       description: Compresses responses for clients that accept it.
@@ -3523,6 +3717,15 @@ components:
           allOf:
           - $ref: "#/components/schemas/RulePathMatch"
           description: A condition on the path; absent means any path.
+        peerAddress:
+          description: >-
+            Networks and single addresses; the address of the connection is in one of them.
+            Behind a CDN it is the CDN's, and with the PROXY protocol it is the address in
+            that header.
+          items:
+            type: string
+          minItems: 1
+          type: array
         query:
           additionalProperties:
             type: string
@@ -3784,6 +3987,8 @@ components:
       - required:
         - rateLimit
       - required:
+        - clientCertificate
+      - required:
         - basicAuth
       - required:
         - forwardAuth
@@ -3792,22 +3997,32 @@ components:
       - required:
         - rewrite
       - required:
+        - clientHeaders
+      - required:
         - requestHeaders
       - required:
         - cache
       - required:
         - targetTls
       - required:
+        - passthrough
+      - required:
         - responseHeaders
       - required:
         - errors
       - required:
         - compression
+      - required:
+        - accessLog
       properties:
         access:
           allOf:
           - $ref: "#/components/schemas/RuleAccess"
           description: Allows or denies requests, for example by the address of the client.
+        accessLog:
+          allOf:
+          - $ref: "#/components/schemas/RuleAccessLog"
+          description: Keeps requests out of the access log.
         basicAuth:
           allOf:
           - $ref: "#/components/schemas/RuleBasicAuth"
@@ -3818,6 +4033,16 @@ components:
           description: >-
             Stores responses that may be shared, and answers later requests with them; {}
             is enough.
+        clientCertificate:
+          allOf:
+          - $ref: "#/components/schemas/RuleClientCertificate"
+          description: Requires a client certificate (mutual TLS).
+        clientHeaders:
+          allOf:
+          - $ref: "#/components/schemas/RuleClientHeaders"
+          description: >-
+            Sends the address and the port that the client used in X-Real-IP and
+            X-Forwarded-Port.
         compression:
           allOf:
           - $ref: "#/components/schemas/RuleCompression"
@@ -3838,6 +4063,12 @@ components:
           allOf:
           - $ref: "#/components/schemas/RuleJwt"
           description: "Requires a signed token (JWT) in `Authorization: Bearer`."
+        passthrough:
+          allOf:
+          - $ref: "#/components/schemas/RulePassthrough"
+          description: >-
+            Passes TLS connections for the rule's hosts to its targets without decrypting
+            them.
         rateLimit:
           allOf:
           - $ref: "#/components/schemas/RuleRateLimit"
@@ -4055,6 +4286,13 @@ components:
         issuer:
           description: The value that the claim iss must have; absent means any.
           type: string
+        issuers:
+          description: >-
+            Several values of which the claim iss must have one, in place of issuer or in
+            addition to it.
+          items:
+            type: string
+          type: array
         keysFile:
           description: >-
             A file with the keys of the issuer in the directory `logins` of each node's
@@ -4136,6 +4374,18 @@ components:
             "0%" turns ejection off.
           pattern: ^[0-9]{1,3}(\.[0-9]{1,2})?%$
           type: string
+      type: object
+    RulePassthrough:
+      additionalProperties: false
+      description: >-
+        TLS passthrough by server name (SNI). The rule needs match.hosts and https://
+        targets.
+      properties:
+        proxyProtocol:
+          description: >-
+            Begins each connection to a target with a header of the PROXY protocol, version
+            2.
+          type: boolean
       type: object
     RulePathMatch:
       additionalProperties: false
@@ -4678,11 +4928,9 @@ components:
     RuleTarget:
       additionalProperties: false
       description: An upstream address.
-      oneOf:
-      - required:
-        - url
-      - required:
-        - pool
+      if:
+        type: object
+      pattern: ^([Hh][Tt][Tt][Pp][Ss]?|[Hh]2[Cc])://[^/]+/?$
       properties:
         group:
           description: >-
@@ -4746,7 +4994,15 @@ components:
           maximum: 1000000
           minimum: 0
           type: integer
-      type: object
+      then:
+        oneOf:
+        - required:
+          - url
+        - required:
+          - pool
+      type:
+      - object
+      - string
     RuleTargetTls:
       additionalProperties: false
       description: >-
@@ -5012,10 +5268,27 @@ components:
       properties:
         detail:
           type: string
+        estimatesMs:
+          additionalProperties:
+            type: number
+          description: >-
+            The latency that the nodes of each region expect, if this target alone was
+            asked for.
+          type:
+          - object
+          - "null"
+        failedShare:
+          type:
+          - number
+          - "null"
         fault:
           description: What `check` says about it, and since when.
           type:
           - string
+          - "null"
+        p99Ms:
+          type:
+          - number
           - "null"
         region:
           type: string
@@ -5033,6 +5306,13 @@ components:
           type: string
         url:
           type: string
+        usedBy:
+          description: Only in the list of targets.
+          items:
+            $ref: "#/components/schemas/TargetUser"
+          type:
+          - array
+          - "null"
       required:
       - url
       - region
@@ -5056,6 +5336,22 @@ components:
       - url
       - share
       - latencyMs
+      type: object
+    TargetUser:
+      description: A rule that has a target, and the requests that it sends there.
+      properties:
+        failing:
+          description: True if most of them fail, or if a node does not use the target for this rule.
+          type:
+          - boolean
+          - "null"
+        requestsPerSecond:
+          type: number
+        rule:
+          type: string
+      required:
+      - rule
+      - requestsPerSecond
       type: object
     Tls:
       description: The state of the certificates for the hosts of a rule.

@@ -3,8 +3,10 @@
 //! A relay that lost its stream may still serve, so it stays listed until it shuts down, is forgotten or
 //! is revoked. Each node receives a few relays a region, and different nodes different ones: so the load
 //! is spread, and the list is short in any fleet. Cost: O(nodes) a second at the orchestrator,
-//! O(relays log relays) for each node and change. `directory` and `health` are the side of the node.
+//! O(relays log relays) for each node and change. `directory`, `health` and `detours` are the side of
+//! the node.
 
+pub mod detours;
 pub mod directory;
 pub mod health;
 pub mod parents;

@@ -108,10 +108,6 @@ times! {
     avoid: Duration = secs(3),
     /// The same for one that relayed something that does not hold.
     avoid_invalid: Duration = secs(60),
-    /// A node collects the sightings of others for so long. They must not expire within many hops.
-    forward_sightings: Duration = ms(250),
-    /// Overrides that have differed from a peer's for so long are not just on their way.
-    lasting_difference: Duration = ms(350),
     /// Overrides that wait for others are forgotten when none has arrived for so long.
     waiting_overrides: Duration = secs(60),
     /// The pace at which a new node looks for neighbours; doubles until it reaches `pace.explore`.
@@ -159,6 +155,12 @@ const fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
+// `Times` is released, and gets no further fields.
+/// A node collects the sightings of others for so long. They must not expire within many hops.
+pub(crate) const FORWARD_SIGHTINGS: Duration = ms(250);
+/// Overrides that have differed from a peer's for so long are not just on their way.
+pub(crate) const LASTING_DIFFERENCE: Duration = ms(350);
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -192,7 +194,7 @@ mod tests {
             ("lag ends sooner than it begins at the latest", &[times.keeps_up, times.lag.1]),
             (
                 "a difference has lasted when the next comparison finds it",
-                &[times.lasting_difference, pace.compare_busy.mul_f64(0.8)],
+                &[super::LASTING_DIFFERENCE, pace.compare_busy.mul_f64(0.8)],
             ),
             ("lag has bounds", &[times.lag.0, times.lag.1]),
             (

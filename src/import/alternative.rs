@@ -113,6 +113,7 @@ pub(super) fn condition_rank(alternative: &Alternative) -> ((bool, bool, usize, 
         other => usize::from(other.is_some()),
     };
     let further = count("clientAddress").min(1)
+        + count("peerAddress").min(1)
         + ["hostRegex", "headerText", "queryText", "not"].into_iter().map(count).sum::<usize>();
     ((count("methods") > 0, count("scheme") > 0, count("headers"), count("query")), further)
 }

@@ -16,6 +16,7 @@ use super::docker::instance::Instance;
 use super::docker::setup::Setup;
 use super::fields::Fields;
 use super::host::{Host, Variables, is_blank};
+use super::kubernetes::api::object::{AnyObject, Object};
 use super::kubernetes::{self, Cluster};
 use super::missing::Note;
 use super::template;
@@ -109,7 +110,9 @@ impl Documents {
             return is_known;
         }
         if document["kind"].is_string() && document["apiVersion"].is_string() {
-            self.note_installation(&document, name);
+            if let Some(object) = AnyObject::read(None, document.clone(), name) {
+                self.note_installation(&object, name);
+            }
             self.cluster.add(document, name, &mut self.translation);
             return true;
         }
@@ -145,14 +148,14 @@ impl Documents {
     }
 
     /// Notes an object that installs a proxy, because the settings in it are not read.
-    fn note_installation(&mut self, object: &Value, file: &str) {
-        let kind = object["kind"].as_str().unwrap_or_default();
+    fn note_installation(&mut self, object: &Object, file: &str) {
+        let kind = object.key.0.as_str();
         let is_chart = ["HelmChart", "HelmChartConfig", "HelmRelease"].contains(&kind);
-        match object["metadata"]["name"].as_str() {
-            Some("traefik") if is_chart || ["Deployment", "DaemonSet"].contains(&kind) => {
+        match object.name() {
+            "traefik" if is_chart || ["Deployment", "DaemonSet"].contains(&kind) => {
                 self.traefik.installations.push(format!("{kind} traefik of {file}"));
             }
-            Some("ingress-nginx") if is_chart => {
+            "ingress-nginx" if is_chart => {
                 let what = format!(
                     "{kind} ingress-nginx: its values are not read, and may protect routes"
                 );

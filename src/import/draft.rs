@@ -138,6 +138,9 @@ impl Draft {
             };
             data.retain(|key, _| kept.contains(&key.as_str()));
             filters.0.retain(|one| is_site || !one.contains_key("requestHeaders"));
+            filters.0.retain(|one| {
+                !one.contains_key("clientHeaders") && !one.contains_key("passthrough")
+            });
         }
         if data.get("targets") == Some(&no_endpoints()) {
             // A health check would look the name up.
@@ -147,7 +150,8 @@ impl Draft {
         if !self.hosts.is_empty() {
             matching.insert("hosts".to_owned(), json!(self.hosts));
         }
-        let is_any = self.alternatives.iter().any(Map::is_empty);
+        let is_any =
+            self.alternatives.iter().any(Map::is_empty) || self.passes() && self.has_targets();
         if !is_any && !self.alternatives.is_empty() {
             matching.insert("any".to_owned(), json!(self.alternatives));
         }

@@ -62,6 +62,11 @@ impl Filters {
         }
     }
 
+    /// Whether a condition of a filter is about the client's address.
+    pub(super) fn reads_client_address(&self) -> bool {
+        json!(self.0).to_string().contains(r#""clientAddress":"#)
+    }
+
     /// Refuses every request.
     pub(super) fn close(&mut self) {
         self.add("access", deny_all());

@@ -13,6 +13,7 @@
 pub mod choices;
 pub mod documents;
 pub mod host;
+pub mod input_state;
 pub mod placement;
 pub mod translation;
 
@@ -22,6 +23,7 @@ pub(crate) mod traefik;
 
 mod alternative;
 mod auth_services;
+mod client_check;
 mod closed;
 mod compose;
 mod draft;
@@ -29,10 +31,12 @@ mod expression;
 mod fields;
 mod filters;
 mod host_patterns;
+mod ids;
 mod labels;
 pub mod missing;
 mod older_releases;
 mod order;
+mod passthrough;
 mod pools;
 mod shared_sites;
 mod sticky;

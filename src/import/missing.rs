@@ -102,8 +102,8 @@ impl Missing {
                 true,
             ),
             Missing::ClientCertificate => (
-                "nodes ask clients for no certificates",
-                "use access with clientAddress, or a proxy that checks them as target",
+                "nodes pass on only certificates that they verify, and in other headers",
+                "the filter clientCertificate: docs/reference/filters.md#clientcertificate",
                 true,
             ),
             Missing::ErrorService => (
@@ -127,7 +127,11 @@ impl Missing {
                 "write what they do as filters: docs/guides/migrating.md#terms-of-other-proxies",
                 true,
             ),
-            Missing::Tcp => ("rules are for HTTP only", "keep a TCP balancer for it", false),
+            Missing::Tcp => (
+                "rules are for HTTP, and for TLS passthrough by server name",
+                "keep a TCP balancer for it",
+                false,
+            ),
         }
     }
 }

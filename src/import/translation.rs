@@ -11,12 +11,14 @@ use tradewind_rules::wire::document::{ParsedRule, rule_to_yaml};
 
 use super::choices::{Choices, MissingChoice};
 use super::draft::Draft;
+use super::ids::id;
+use super::input_state::InputState;
 use super::missing::Note;
 use super::older_releases::{Substitute, substitute};
 use super::pools::Pools;
 use super::summary::Summary;
 use super::weights::Set;
-use super::{auth_services, closed, order, shared_sites};
+use super::{auth_services, closed, order, passthrough, shared_sites};
 
 /// What was translated so far.
 #[derive(Debug, Default)]
@@ -30,9 +32,7 @@ pub struct Translation {
     pub(super) choices: Choices,
     /// Choices without which some routes are closed.
     pub(super) missing_choices: BTreeSet<MissingChoice>,
-    pub(super) is_incomplete: bool,
-    pub(super) has_nginx_class: bool,
-    pub(super) lacks_nginx_config_map: bool,
+    pub(super) input: InputState,
 }
 
 /// A rule and what could not be expressed of its source.
@@ -62,12 +62,7 @@ pub struct Import {
     pub(crate) notes: Vec<(String, Note)>,
     pub missing_choices: Vec<MissingChoice>,
     pub summary: Summary,
-    /// A part of the source could not be read, so routes or their protection may be missing.
-    pub is_incomplete: bool,
-    /// Whether an Ingress relies on the defaults of ingress-nginx.
-    pub has_nginx_class: bool,
-    /// Whether the ConfigMap of an nginx class is not known, so that HSTS stays as it is published.
-    pub lacks_nginx_config_map: bool,
+    pub input: InputState,
 }
 
 impl Translation {
@@ -81,7 +76,7 @@ impl Translation {
 
     /// Notes a part of the source that could not be read.
     pub(super) fn note_gap(&mut self, place: &str, what: &str, instead: &str) {
-        self.is_incomplete = true;
+        self.input.is_incomplete = true;
         let what =
             format!("{what}; served routes keep their protection, but new paths may lack it");
         self.note(place, Note::fault(what, instead));
@@ -95,6 +90,7 @@ impl Translation {
             .iter()
             .filter(|it| !it.is_site() || it.notes.iter().any(|note| !note.is_advice));
         let routes: BTreeSet<String> = routes.map(|it| it.source.clone()).collect();
+        let mut shadowed = passthrough::settle(&mut self.drafts);
         // Conditions are copied into the `not` of other rules, which must not become invalid by that.
         for draft in
             self.drafts.iter_mut().filter(|it| it.order.is_some() && !it.alternatives.is_empty())
@@ -104,7 +100,7 @@ impl Translation {
                 closed::widen(&mut draft.alternatives);
             }
         }
-        let shadowed = order::apply(&mut self.drafts);
+        shadowed.extend(order::apply(&mut self.drafts));
         self.note_shadowed(shadowed);
         // A site would also apply to the routes of other sources, which may differ.
         if !self.choices.placement.has_pools() {
@@ -124,9 +120,7 @@ impl Translation {
             notes: self.notes.into_iter().collect(),
             missing_choices: self.missing_choices.into_iter().collect(),
             summary: Summary::default(),
-            is_incomplete: self.is_incomplete,
-            has_nginx_class: self.has_nginx_class,
-            lacks_nginx_config_map: self.lacks_nginx_config_map,
+            input: self.input,
         };
         import.summary = Summary::of(routes.iter().map(String::as_str), import.all_notes());
         import
@@ -197,30 +191,6 @@ fn invalid(problems: &Problems) -> Note {
     )
 }
 
-/// An id that nobody else has. The same name gives the same id again; names that differ in nothing
-/// an id can have are told apart by a hash.
-pub(super) fn id(prefix: &str, name: &str, taken: &mut BTreeSet<String>) -> String {
-    let fits = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-._".contains(c);
-    let lower = format!("{prefix}{name}").to_ascii_lowercase();
-    let text: String = lower.chars().map(|c| if fits(c) { c } else { '-' }).collect();
-    let text = text.trim_matches(['-', '.', '_']);
-    let hash = || blake3::hash(name.as_bytes()).to_hex()[..8].to_owned();
-    let mut id = match text.len() {
-        0 => format!("rule-{}", hash()),
-        1..=ID_BYTES => text.to_owned(),
-        _ => format!("{}-{}", &text[..ID_BYTES - 9], hash()),
-    };
-    if taken.contains(&id) {
-        id = format!("{}-{}", &id[..id.len().min(ID_BYTES - 9)], hash());
-    }
-    let mut number = 2;
-    while !taken.insert(id.clone()) {
-        id = format!("{}.{number}", &id[..id.len().min(ID_BYTES - 6)]);
-        number += 1;
-    }
-    id
-}
-
 impl Import {
     /// A file of rules. Comments name the source of each, and what it could not take over.
     pub fn to_yaml(&self) -> Result<String, Problems> {
@@ -257,27 +227,4 @@ fn comment(before: &str, note: &Note) -> String {
 /// A text from a file cannot end a comment.
 fn one_line(text: &str) -> String {
     text.chars().map(|c| if is_invisible(c) { ' ' } else { c }).collect()
-}
-
-/// The longest id.
-const ID_BYTES: usize = 128;
-
-#[cfg(test)]
-mod tests {
-    use tradewind_model::ids::RuleId;
-
-    use super::*;
-
-    #[test]
-    fn ids_are_stable_valid_and_different() {
-        let mut taken = BTreeSet::new();
-        let long = "x".repeat(300);
-        let names =
-            ["Shop@docker", "shop-docker", "shop docker", "shop docker", "--", &long, "_a_"];
-        let ids: Vec<String> = names.iter().map(|name| id("", name, &mut taken)).collect();
-        assert_eq!(ids[0], "shop-docker");
-        assert_eq!(ids.iter().collect::<BTreeSet<_>>().len(), names.len(), "{ids:?}");
-        assert!(ids.iter().all(|id| RuleId::parse(id).is_some()), "{ids:?}");
-        assert_eq!(id("", "Shop@docker", &mut BTreeSet::new()), ids[0]);
-    }
 }

@@ -129,6 +129,12 @@ pub const CONDITIONS: usize = 64;
 /// Networks in one condition on the client's address: each request looks at all of them.
 pub const CLIENT_ADDRESSES: usize = 1_024;
 
+/// CAs of one `clientCertificate` filter: the first request of a connection parses all of them.
+pub const CLIENT_AUTHORITIES: usize = 64;
+
+/// Names of one `clientCertificate` filter.
+pub const CLIENT_NAMES: usize = 1_024;
+
 /// Pages of one `errors` filter.
 pub const ERROR_PAGES: usize = 64;
 

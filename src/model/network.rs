@@ -2,14 +2,27 @@
 
 use std::cmp::Reverse;
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
+
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
 /// An address range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Network {
-    pub(crate) base: IpAddr,
-    // Invariant: at most 32 for IPv4, at most 128 for IPv6.
-    pub(crate) bits: u8,
+    // Invariant: its address is the first one of the range.
+    pub(crate) range: IpNet,
+    /// Whose address a condition compares with it. `FurtherConditions` is released, so its one list
+    /// holds the networks of both kinds.
+    pub(crate) party: Party,
+}
+
+/// Whose address is meant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Party {
+    /// The client, as trusted proxies name it.
+    Client,
+    /// The other end of the connection, or the address in its PROXY header.
+    Peer,
 }
 
 /// Any number of networks, in which an address is found by a binary search.
@@ -25,29 +38,28 @@ impl Network {
     pub fn parse(text: &str) -> Option<Network> {
         let (base, bits) = text.split_once('/').map_or((text, None), |(a, b)| (a, Some(b)));
         let base: IpAddr = base.parse().ok()?;
-        let most = if base.is_ipv4() { 32 } else { 128 };
-        let bits = bits.map_or(Some(most), |bits| bits.parse().ok())?;
-        (bits <= most).then(|| Network { base: first_of(base, bits), bits })
+        let range = match bits {
+            Some(bits) => IpNet::new(base, bits.parse().ok()?).ok()?.trunc(),
+            None => base.into(),
+        };
+        Some(Network { range, party: Party::Client })
     }
 
     /// Whether an address is in it; an IPv4 address is the same in its IPv6 form.
     pub fn contains(self, address: IpAddr) -> bool {
-        let bits = u32::from(self.bits);
-        match (self.base, address.to_canonical()) {
-            (IpAddr::V4(base), IpAddr::V4(address)) => {
-                (base.to_bits() ^ address.to_bits()).leading_zeros() >= bits
-            }
-            (IpAddr::V6(base), IpAddr::V6(address)) => {
-                (base.to_bits() ^ address.to_bits()).leading_zeros() >= bits
-            }
-            _ => false,
-        }
+        self.range.contains(&address.to_canonical())
+    }
+
+    /// The same range in a condition on the address of this party.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn of(self, party: Party) -> Network {
+        Network { party, ..self }
     }
 
     /// All addresses, of both kinds.
     pub fn everywhere() -> Vec<Network> {
-        let all = |base| Network { base, bits: 0 };
-        vec![all(Ipv4Addr::UNSPECIFIED.into()), all(Ipv6Addr::UNSPECIFIED.into())]
+        let all = |range| Network { range, party: Party::Client };
+        vec![all(Ipv4Net::default().into()), all(Ipv6Net::default().into())]
     }
 }
 
@@ -55,12 +67,13 @@ impl NetworkSet {
     /// The union of these networks.
     pub fn new(networks: &[Network]) -> NetworkSet {
         let mut set = NetworkSet::default();
-        for &Network { base, bits } in networks {
-            let (ranges, first, all) = match base {
-                IpAddr::V4(base) => (&mut set.v4, base.to_bits().into(), u32::MAX.into()),
-                IpAddr::V6(base) => (&mut set.v6, base.to_bits(), u128::MAX),
-            };
-            ranges.push((first, first | all.checked_shr(bits.into()).unwrap_or(0)));
+        for network in networks {
+            match network.range {
+                IpNet::V4(it) => {
+                    set.v4.push((it.network().to_bits().into(), it.broadcast().to_bits().into()));
+                }
+                IpNet::V6(it) => set.v6.push((it.network().to_bits(), it.broadcast().to_bits())),
+            }
         }
         for ranges in [&mut set.v4, &mut set.v6] {
             // Networks that overlap are nested, so the outer one is enough.
@@ -88,24 +101,10 @@ impl NetworkSet {
 
 impl fmt::Display for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (self.base, self.bits) {
-            (base @ IpAddr::V4(_), 32) | (base @ IpAddr::V6(_), 128) => write!(f, "{base}"),
-            (base, bits) => write!(f, "{base}/{bits}"),
-        }
-    }
-}
-
-/// The first address of the range that an address is in.
-fn first_of(address: IpAddr, bits: u8) -> IpAddr {
-    let beyond = u32::from(bits);
-    match address {
-        IpAddr::V4(it) => {
-            let rest = u32::MAX.checked_shr(beyond).unwrap_or(0);
-            Ipv4Addr::from_bits(it.to_bits() & !rest).into()
-        }
-        IpAddr::V6(it) => {
-            let rest = u128::MAX.checked_shr(beyond).unwrap_or(0);
-            Ipv6Addr::from_bits(it.to_bits() & !rest).into()
+        if self.range.prefix_len() == self.range.max_prefix_len() {
+            write!(f, "{}", self.range.addr())
+        } else {
+            write!(f, "{}", self.range)
         }
     }
 }

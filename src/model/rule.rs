@@ -8,6 +8,7 @@ pub mod condition;
 pub mod extensions;
 pub mod given;
 pub mod outline;
+pub mod passthrough;
 pub mod pool;
 pub mod rate_limit;
 pub mod rollout;
@@ -34,7 +35,7 @@ use crate::words;
 
 /// The rule format of this release, which nodes report. It rises with each release that adds fields to
 /// rules; `rules/wire/format.rs` has the format of each field.
-pub const RULE_FORMAT: u32 = 10;
+pub const RULE_FORMAT: u32 = 14;
 
 /// What a rule decides: which requests it takes, what it changes about them, and what answers them.
 #[derive(Clone, Debug, PartialEq)]
@@ -162,6 +163,12 @@ pub trait FilterSettings: Any + Debug + Send + Sync {
     /// The conditions among them: their expressions take memory.
     fn conditions(&self) -> Vec<&Alternative> {
         Vec::new()
+    }
+
+    /// The parts of its templates.
+    #[cfg_attr(not(doc), doc(hidden))]
+    fn template_parts(&self) -> &[TemplatePart] {
+        &[]
     }
 
     /// Whether requests that it refuses must not reach a target: a node that does not know the filter

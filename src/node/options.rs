@@ -20,6 +20,7 @@ use tradewind_model::rule::TargetAddress;
 use tradewind_platform::telemetry::access_log::AccessLog;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_platform::tls::store::Certificates;
+use tradewind_proxy::transport::node_identity::NodeIdentity;
 use tradewind_proxy::upstream::dial::Distance;
 use tradewind_proxy::upstream::resolve::LocalTargets;
 
@@ -78,6 +79,8 @@ pub struct NodeOptions {
     pub relays: Vec<NamedRelay>,
     /// Adds a delay to connections, by the `HOST:PORT` that they go to; for demonstrations.
     pub simulated_delay: Option<ControlDistance>,
+    /// The certificate for relays in a demonstration, whose nodes have not joined a cluster.
+    pub simulated_identity: Option<Arc<dyn NodeIdentity>>,
     pub pace: Pace,
 }
 
@@ -95,7 +98,7 @@ impl NodeOptions {
         if self.listen.is_empty() {
             wrong.push("--listen: at least one address is needed".to_string());
         }
-        self.traffic.check(self.joined.is_some(), &mut wrong);
+        self.traffic.check(self.joined.is_some() || self.simulated_identity.is_some(), &mut wrong);
         if !self.relays.is_empty() && self.joined.is_none() {
             wrong.push(format!("--relay {NEEDS_CERTIFICATE}"));
         }

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use tradewind_control::wire::fleet::document::changes::{Change, Commit, VersionChange};
-use tradewind_control::wire::fleet::document::nodes::Arrival;
+use tradewind_control::wire::fleet::document::nodes::{Addresses, Arrival};
 use tradewind_control::wire::fleet::document::{FleetDocument, Source};
 use tradewind_control::wire::fleet::facts::{Feed, FleetFacts, NodeRow};
 use tradewind_control::wire::fleet::readiness::add_readiness;
@@ -16,6 +16,7 @@ use tradewind_engine::fleet::node_state::{NodeState, Observation, node_state};
 use tradewind_engine::problems::groups::groups;
 use tradewind_engine::problems::relay_regions::relay_address;
 use tradewind_engine::traffic::overview::{Overview, Rules};
+use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::Moment;
@@ -43,6 +44,9 @@ fn selected_rules(
     if selection.is_whole() {
         return (shared.overview(ledger, now), ledger.live_count());
     }
+    if selection.is_of_targets() {
+        return (with_targets(shared, ledger, &selection.rule, now), 0);
+    }
     if !selection.is_of_rules() {
         return Default::default();
     }
@@ -50,6 +54,17 @@ fn selected_rules(
     let chosen = selection.candidates(&found, &shared.fleet.traffic().rules(now));
     let pools = shared.records.pools.of(ledger);
     (shared.fleet.overview_of(chosen, ledger, &pools, now), found.len())
+}
+
+/// An overview that has the targets of this rule, or else those of all rules.
+fn with_targets(shared: &Shared, ledger: &Ledger, rule: &str, now: Moment) -> (Overview, Rules) {
+    let pools = shared.records.pools.of(ledger);
+    if !rule.is_empty() {
+        return shared.fleet.overview_of(RuleId::parse(rule).iter().collect(), ledger, &pools, now);
+    }
+    let (mut overview, rules) = shared.fleet.overview(ledger, &pools, now);
+    shared.records.targets.complete(&mut overview, &rules, ledger, &pools);
+    (overview, rules)
 }
 
 pub(crate) fn make(shared: &Shared, selection: &Selection, now: Moment) -> FleetDocument {
@@ -130,6 +145,10 @@ fn node_rows(followers: &Followers, seen: &Observation) -> Vec<NodeRow> {
             program_version: follower.hello.program_version.clone(),
             last_message: follower.last_seen,
             relay_address: relay_address(follower),
+            addresses: Some(Addresses {
+                traffic: follower.hello.traffic_addresses.clone(),
+                peer: follower.hello.peer_address.map(|address| address.to_string()),
+            }),
             group: follower.hello.group().map(|group| group.name.as_str().to_owned()),
             feed: Some(feed(follower, condition.state, seen)),
             arrival: arrival(follower, followers, seen.head),

@@ -18,6 +18,7 @@ use tradewind_engine::problems::auth_problems::auth_problems;
 use tradewind_engine::problems::credentials::{
     former_key_problem, old_token_problems, peer_auth_problem,
 };
+use tradewind_engine::problems::detour_problems::add_detours;
 use tradewind_engine::problems::expiry::{certificate_problems, token_problems};
 use tradewind_engine::problems::groups::{group_problems, groups};
 use tradewind_engine::problems::host_certificates::{Ordering, host_problems};
@@ -36,6 +37,7 @@ use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::marks::revocation_of_node;
 use tradewind_model::moment::Moment;
+use tradewind_model::protocol::report_details::NodeLinks;
 use tradewind_platform::identity::token_record::TokenState;
 
 use super::certificates::uploads::UploadKeys;
@@ -76,6 +78,7 @@ pub(crate) fn problems_with(
         let (followers, head) = (shared.fleet.followers(), view.ledger.position());
         let seen = shared.fleet.observe(&followers, head);
         problems.extend(protection.problems(&followers));
+        problems.extend(protection.expiring_authorities(shared.clock.wall()));
         problems.extend(with_revocations(&followers, &seen, |it| is_revoked(shared, it)));
         let (groups, wall) = (groups(&followers, &seen), shared.clock.wall());
         problems.extend(group_problems(&groups, |id| view.written(id), seen.now, wall));
@@ -89,6 +92,7 @@ pub(crate) fn problems_with(
             Some(&relay_regions(&shared.fleet.followers())),
             now,
         ));
+        add_detours(&mut problems, shared.fleet.followers().iter().filter_map(current_links));
         let certificates = traffic.nodes(now).map(|(node, of)| (node, &*of.expiring));
         problems.extend(certificate_problems(certificates, wall));
         problems.extend(token_problems(&shared.cluster.token.ending(), wall));
@@ -102,7 +106,7 @@ pub(crate) fn problems_with(
     problems.extend(fleet_certificates(shared));
     problems.extend(uploaded_certificates(shared));
     problems.extend(hosts_without_certificates(shared, now));
-    problems.extend(shared.fleet.heartbeats.problems(&view.ledger));
+    problems.extend(shared.fleet.heartbeats.problems(&view.ledger, &shared.fleet.followers()));
     problems.extend(shared.records.never_matching.problems());
     problems.extend(maintenance(&shared.records));
     problems.extend(readiness(shared, overview, now));
@@ -122,6 +126,12 @@ pub(crate) fn problems_with(
     found.extend(problems);
     worst_first(&mut found);
     limited(found)
+}
+
+/// The region and the links of a node that is connected.
+fn current_links(node: &Follower) -> Option<(&str, &NodeLinks)> {
+    let (_, links) = node.links().filter(|_| node.stream.is_some())?;
+    Some((&node.hello.region, links))
 }
 
 /// Whether a node was revoked, and has not been let in again since.
@@ -149,6 +159,7 @@ fn of_clients(shared: &Shared, overview: &Overview, rules: &Rules, now: Moment) 
 fn of_setup(shared: &Shared, ledger: &Ledger, now: Moment) -> Vec<Finding> {
     let mut found = Vec::from_iter(shared.fleet.clocks().finding(now));
     found.extend(shared.records.protection.of(ledger).protected_auth_services(ledger));
+    found.extend(shared.records.passthrough.problems(ledger));
     found.extend(peer_auth_problem(&shared.fleet.followers()));
     found.extend(mixed_releases(shared.release, &shared.fleet.followers()));
     found.extend(auth_problems(&shared.fleet.traffic(), now));

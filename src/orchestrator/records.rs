@@ -19,12 +19,14 @@ use super::command::{Command, DriverError};
 use super::indexes::certificate_records::{CertificateRecords, HeldCertificates, HeldUploads};
 use super::indexes::maintenance::Maintenance;
 use super::indexes::never_matching::NeverMatching;
+use super::indexes::passthrough::PassthroughIndex;
 use super::indexes::pools::PoolIndex;
 use super::indexes::protection::ProtectionIndex;
 use super::indexes::readiness::ReadinessIndex;
 use super::indexes::search::SearchIndex;
 use super::indexes::sites::SitesIndex;
 use super::indexes::staged_rules::{Group, Rollouts};
+use super::indexes::targets::TargetIndex;
 use super::store::Store;
 use super::store::error::StoreError;
 use super::store::recent_changes::{Period, RecentChange, RecentChanges};
@@ -42,9 +44,11 @@ pub(crate) struct Records {
     pub(crate) never_matching: Arc<NeverMatching>,
     pub(crate) pools: PoolIndex,
     pub(crate) protection: ProtectionIndex,
+    pub(crate) passthrough: PassthroughIndex,
     pub(crate) readiness: ReadinessIndex,
     pub(crate) sites: SitesIndex,
     pub(crate) search: SearchIndex,
+    pub(crate) targets: TargetIndex,
     /// Why the store takes no writes now, although nothing is wrong with the rules.
     pub(crate) trouble: Mutex<Option<String>>,
     /// Whether writes wait for nodes to report: after a start, and while their ledgers are merged.

@@ -47,6 +47,7 @@ use super::http::router;
 use super::identity::{self, ClusterIdentity, OwnIdentity, Verifier};
 use super::indexes::certificate_records::CertificateRecords;
 use super::indexes::maintenance::Maintenance;
+use super::indexes::passthrough::PassthroughIndex;
 use super::indexes::pools::PoolIndex;
 use super::indexes::protection::ProtectionIndex;
 use super::indexes::readiness::ReadinessIndex;
@@ -54,6 +55,7 @@ use super::indexes::rollout_settings::RolloutSetting;
 use super::indexes::search::SearchIndex;
 use super::indexes::sites::SitesIndex;
 use super::indexes::staged_rules::Rollouts;
+use super::indexes::targets::TargetIndex;
 use super::metrics::Metrics;
 use super::opening::{self, Places, Start};
 use super::purges::{PurgeWriter, Purges};
@@ -326,11 +328,9 @@ fn share(
     let tracer = start_tracer(options, clock)?;
     let cluster = commits.ledger().head().cluster;
     let advertised = options.advertise.as_deref().map(|at| with_port(at, grpc_addr.port()));
-    let open = |at: &str| {
-        let directories = (&*places.data, &*places.keys);
-        let times = (identity::issue_time(commits.ledger()), clock.wall());
-        OwnIdentity::open(directories, (at, grpc_addr), &keys, times)
-    };
+    let directories = (&*places.data, &*places.keys);
+    let times = (identity::issue_time(commits.ledger()), clock.wall());
+    let open = |at: &str| OwnIdentity::open(directories, (at, grpc_addr), &keys, times);
     let own = advertised.as_deref().map(open).transpose()?;
     let published = Arc::new(Published::new(View::new(&commits)));
     let verifier = Verifier {
@@ -364,10 +364,12 @@ fn share(
         certificate_records: CertificateRecords::default(),
         never_matching: Arc::default(),
         protection: ProtectionIndex::default(),
+        passthrough: PassthroughIndex::default(),
         readiness: ReadinessIndex::default(),
         pools: PoolIndex::default(),
         sites: SitesIndex::default(),
         search: SearchIndex::default(),
+        targets: TargetIndex::default(),
         trouble: Mutex::default(),
         clock,
     };

@@ -6,6 +6,7 @@
 //!
 //! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
 
+pub mod auth_failure;
 pub mod dns;
 pub mod http_client;
 pub mod identity;

@@ -21,9 +21,9 @@ const MAX_QUEUED: usize = 4_096;
 /// Long enough for the node to give up on its orchestrator, and to issue the purge itself.
 const ISSUE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A purge whose client waits until it is issued.
+/// The purges of one request, whose client waits until they are issued.
 pub struct ClientPurge {
-    pub purge: Purge,
+    pub purges: Vec<Purge>,
     pub reply: oneshot::Sender<Result<(), Failure>>,
 }
 
@@ -61,11 +61,11 @@ impl PurgeQueue {
         Ok(())
     }
 
-    /// Waits until the purge is issued. The node issues it even if the client leaves.
-    pub(crate) async fn issue(&self, purge: Purge) -> Result<(), Failure> {
+    /// Waits until the purges are issued. The node issues them even if the client leaves.
+    pub(crate) async fn issue(&self, purges: Vec<Purge>) -> Result<(), Failure> {
         let (reply, issued) = oneshot::channel();
         self.sender
-            .try_send(ClientPurge { purge, reply })
+            .try_send(ClientPurge { purges, reply })
             .map_err(|_| Failure::PurgeUnavailable)?;
         match timeout(ISSUE_TIMEOUT, issued).await {
             Ok(Ok(result)) => result,

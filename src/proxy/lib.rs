@@ -30,6 +30,7 @@ pub mod transport;
 
 pub mod applied_purges;
 pub mod client_purges;
+mod sharded;
 
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;

@@ -10,10 +10,13 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use http::{Response, Version, request};
+use tradewind_model::rule::passthrough::Passthrough;
+use tradewind_platform::telemetry::request_record::Outcome;
 
 use crate::cache;
 use crate::cache::Cache;
 use crate::exchange::body::response::ProxyBody;
+use crate::exchange::body::tunnel::Tunnel;
 use crate::exchange::client::Client;
 use crate::exchange::reply::Reply;
 use crate::exchange::worker::Worker;
@@ -26,8 +29,8 @@ use crate::phases::auth::state::AuthState;
 use crate::phases::rate_limit::limiter::RateLimiter;
 use crate::phases::{
     access, acme, admission, affinity, auth, compress, edit_response, error_page, keep_alive,
-    local, observe, preconditions, purge, rate_limit, ready, redirect, refusal, relayed, rewrite,
-    route, sticky,
+    local, observe, passthrough, preconditions, purge, rate_limit, ready, redirect, refusal,
+    relayed, rewrite, route, sticky,
 };
 use crate::transport::client_body::ClientBody;
 use crate::transport::failure::Failure;
@@ -88,6 +91,30 @@ impl Pipeline {
         response
     }
 
+    /// Connects a client whose server name is passed through to a target; none if it is refused, or no
+    /// target accepts it. The connection is logged when the tunnel ends.
+    pub(crate) async fn pass(
+        &self,
+        client: Rc<Client>,
+        name: &str,
+    ) -> Option<(Tunnel, Passthrough)> {
+        let exchange = &mut passthrough::begin(self.worker.clone(), client, name)?;
+        let result = match self.before_target(exchange).await {
+            Ok(()) => attempts::forward(exchange).await,
+            Err(reply) => local::deliver(exchange, reply),
+        };
+        let status = result.map_or_else(
+            |failure| {
+                refusal::record_failure(exchange, failure);
+                exchange.recorder.ends(Outcome::Failed);
+                failure.status()
+            },
+            |response| response.status(),
+        );
+        exchange.recorder.respond(status);
+        exchange.client.take_tunnel().zip(exchange.route.as_ref()?.payload.policy.passthrough)
+    }
+
     /// The phases that a request has to pass before a target receives it. `phases/explain/walk.rs`
     /// follows this list, and a test compares the two.
     pub(crate) async fn before_target(&self, exchange: &mut Exchange) -> Result<(), Reply> {
@@ -102,6 +129,7 @@ impl Pipeline {
 
         // The rule and the sites of the host are read once, from one snapshot.
         route::find(exchange)?;
+        passthrough::check(exchange)?;
         access::check(exchange)?;
         rate_limit::count(&self.limiter, exchange)?;
         route::require_rule(exchange)?;
@@ -133,7 +161,7 @@ impl Pipeline {
         }
         compress::apply(exchange, &mut response);
         if let Some(alt_svc) = &self.alt_svc {
-            alt_svc.announce(exchange, &mut response);
+            alt_svc.announce(exchange, &mut response, failure);
         }
         reply::omit_body_for_head(&exchange.parts.method, &mut response);
 

@@ -348,13 +348,25 @@ pub struct RulesNode {
 
 impl RulesNode {
     pub fn start(id: &str, rules: &str, more: &[&str]) -> RulesNode {
+        RulesNode::with_variables(id, rules, more, &[])
+    }
+
+    pub fn with_variables(
+        id: &str,
+        rules: &str,
+        more: &[&str],
+        variables: &[(&str, &str)],
+    ) -> RulesNode {
         let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("rules.yaml");
         std::fs::write(&file, rules).expect("a file");
         let ports = free_ports(2);
         let (traffic, peer) = (ports[0], ports[1]);
         let data = directory.path().join("data");
-        let process = Process::start(&with_rules(id, (traffic, peer), &data, &file, more));
+        let mut command = binary();
+        command.args(with_rules(id, (traffic, peer), &data, &file, more)).stdin(Stdio::null());
+        command.envs(variables.iter().copied());
+        let process = Process::of(command);
         RulesNode { traffic, peer, rules: file, _directory: directory, process }
     }
 

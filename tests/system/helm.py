@@ -51,6 +51,9 @@ VARIANTS = [
     "nodes.replicas=null,nodes.relay.enabled=true,nodes.relay.advertise=192.0.2.1:7600,image.pullSecrets={pull}",
 ]
 ARGUMENTS = {
+    "nodes.trustedProxies={10.0.0.0/8}": '"--trusted-proxies=10.0.0.0/8"',
+    "nodes.proxyProtocol={10.0.0.0/8}": '"--proxy-protocol=10.0.0.0/8"',
+    "podMonitor.enabled=true,podMonitor.labels.release=stack": "replacement: tradewind-nodes",
     "orchestrator.service.enabled=true,orchestrator.service.port=443,orchestrator.advertise=o": '"--advertise=o:443"',
     "orchestrator.service.enabled=true,orchestrator.advertise=o:30400": '"--advertise=o:30400"',
     "sync.ingressClass.create=false,sync.ingressClass.name=edge": '"--ingress-class=edge"',

@@ -68,7 +68,7 @@ def running(command, address, **streams):
                 if process.poll() is not None or time.monotonic() > deadline:
                     sys.exit(f"FAILED: does not listen: {command}")
                 time.sleep(0.05)
-            yield
+            yield process
         finally:
             process.kill()
 

@@ -20,7 +20,7 @@ import re
 import subprocess
 import sys
 import tempfile
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from traefik_configurations import (
     Configuration,
@@ -70,6 +70,8 @@ class Comparison:
     other_entry_point: Outcome | None
     node: Outcome
     rule: str | None
+    # The rule that refuses the same path with a slash at its end, if the node has refused both.
+    rule_with_slash: str | None
 
 
 @dataclass(frozen=True)
@@ -130,10 +132,19 @@ def compare(binary, folder, certificate, backends, configuration, requests):
             client.send(ports[request.scheme], request, number)
             for number, request in enumerate(requests)
         ]
+        # Their numbers follow those of the requests.
+        refused_with_slash = set()
+        for number, (request, outcome) in enumerate(zip(requests, actual), len(requests)):
+            if outcome.status in (401, 403):
+                path, mark, query = request.path.partition("?")
+                with_slash = replace(request, path=f"{path}/{mark}{query}")
+                if client.send(ports[request.scheme], with_slash, number).status == outcome.status:
+                    refused_with_slash.add(number)
     entries = map(json.loads, (folder / "access.log").read_text().splitlines())
     rules = {entry["user_agent"]: entry.get("rule") for entry in entries}
+    with_slash = {number - len(requests): rules.get(f"request-{number}") for number in refused_with_slash}
     return imported, [
-        Comparison(request, *expected[number], actual[number], rules.get(f"request-{number}"))
+        Comparison(request, *expected[number], actual[number], rules.get(f"request-{number}"), with_slash.get(number))
         for number, request in enumerate(requests)
     ]
 
@@ -144,8 +155,11 @@ def judge(comparison: Comparison, configuration: Configuration, imported: Import
         if node == traefik:
             return SERVED
         # A node applies the protection of /admin to /Admin and /admin/, which many applications treat alike.
-        path = comparison.request.path
+        path = comparison.request.path.partition("?")[0]
         if path != (path.lower().rstrip("/") or "/") and node.status in (401, 403):
+            return OTHER_SPELLING
+        # It also applies the protection of /admin/ to /admin.
+        if comparison.rule_with_slash not in (None, comparison.rule):
             return OTHER_SPELLING
         router, _path = traefik.reached[0]
         is_noted = imported.notes(router) or is_closed_by_other_router(comparison, configuration, imported)

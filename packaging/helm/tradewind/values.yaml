@@ -13,6 +13,14 @@ image:
 # release or, with `tokenSecret`, those in their tokens.
 orchestrators: []
 
+# PodMonitors for the nodes and the orchestrator. They need the custom resources of the Prometheus Operator.
+podMonitor:
+  enabled: false
+  # Your Secret, with a reader's token under the key `token`, and the fleet's CA under `ca.pem`.
+  secret: tradewind-metrics
+  # The labels by which your Prometheus selects them, such as `release: kube-prometheus-stack`.
+  labels: {}
+
 nodes:
   enabled: true
   # Deployment or DaemonSet.
@@ -34,6 +42,10 @@ nodes:
   drainTimeoutSeconds: 15
   # Also serve HTTP/3. The load balancer must support TCP and UDP at one port.
   http3: false
+  # Networks of an HTTP load balancer, whose X-Forwarded-For names the client (--trusted-proxies).
+  trustedProxies: []
+  # Networks of a TCP load balancer, whose connections begin with a PROXY header (--proxy-protocol).
+  proxyProtocol: []
   service:
     type: LoadBalancer
     # Local keeps the addresses of clients.

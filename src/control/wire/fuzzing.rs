@@ -107,14 +107,14 @@ fn serves(id: &RuleId, rule: &Rule) {
                 query: Some("v=2"),
                 ..MatchInput::default()
             };
-            let _ = table.find(&asked, &|_: &str| Some("1"));
+            let _ = table.first_match(&asked);
         }
     }
     assert!(table.remove(id).is_some());
     let (scheme, host, path) = ("http", "shop.example.com", "/api/items");
     let asked =
         MatchInput { scheme, host, method: "GET", path, query: None, ..MatchInput::default() };
-    assert!(table.find(&asked, &|_: &str| Some("1")).is_none());
+    assert!(table.first_match(&asked).is_none());
 }
 
 /// Reads bytes as what peers send: JSON where it looks like it; otherwise the first byte says

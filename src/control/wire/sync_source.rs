@@ -18,6 +18,8 @@ use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 use tradewind_rules::wire::document::{ParsedRule, rules_from_yaml_or_json};
 
+use super::stream::report_details::{balancer_message, read_balancer};
+
 /// What the host of the heartbeat marker has before the host of the owner marker.
 const HEARTBEAT_HOST: &str = "heartbeat.";
 const NAME_LABEL: &str = "sync/source";
@@ -41,6 +43,7 @@ pub fn heartbeat_message(report: &SyncReport) -> proto::SendHeartbeatRequest {
         failure: field::reason(failure),
         next: field::reason(next),
         warnings: report.warnings.iter().cloned().map(warning).collect(),
+        balancer: Some(balancer_message(report.balancer)),
     }
 }
 
@@ -56,6 +59,7 @@ pub fn read_heartbeat(message: proto::SendHeartbeatRequest) -> Result<SyncReport
     Ok(SyncReport {
         heartbeat: Heartbeat { prefix: message.prefix, source, failure },
         warnings: warnings.map(|one| texts(one.cause, one.next)).collect(),
+        balancer: message.balancer.map(read_balancer).unwrap_or_default(),
     })
 }
 
@@ -138,6 +142,8 @@ fn short_name(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::protocol::report_details::BalancerSettings;
+
     use super::*;
 
     fn daemon(identity: &str) -> SyncSource {
@@ -176,8 +182,9 @@ mod tests {
     fn invalid_heartbeats_are_refused_and_long_texts_are_cut() {
         let failure = Some(SyncFailure { cause: "a cause".to_owned(), next: "a step".to_owned() });
         let heartbeat = Heartbeat { prefix: "a-".to_owned(), source: daemon("own"), failure };
+        let balancer = BalancerSettings { trusted_proxies: true, proxy_protocol: false };
         let heartbeat =
-            SyncReport { warnings: Vec::from_iter(heartbeat.failure.clone()), heartbeat };
+            SyncReport { warnings: Vec::from_iter(heartbeat.failure.clone()), heartbeat, balancer };
         let changed = |change: fn(&mut proto::SendHeartbeatRequest)| {
             let mut message = heartbeat_message(&heartbeat);
             change(&mut message);

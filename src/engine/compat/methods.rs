@@ -69,7 +69,11 @@ impl SyncSources {
         markers: &Markers,
         now: Moment,
     ) -> Result<(), TooManySources> {
-        let report = SyncReport { heartbeat: heartbeat.clone(), warnings: Vec::new() };
+        let report = SyncReport {
+            heartbeat: heartbeat.clone(),
+            warnings: Vec::new(),
+            balancer: Default::default(),
+        };
         self.reported(&report, markers, now)
     }
 }

@@ -17,7 +17,7 @@ use tradewind_model::ledger::head::Position;
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::{FeedState, Hello, RejectedRule, Report};
-use tradewind_model::protocol::report_details::NodeLinks;
+use tradewind_model::protocol::report_details::{BalancerSettings, NodeLinks};
 
 use super::propagation::Propagation;
 use crate::times::TIMES;
@@ -66,6 +66,7 @@ pub struct Follower {
     takeovers: u32,
     sighted: Option<Fed>,
     keeps_drain: Option<bool>,
+    pub(crate) balancer: Option<BalancerSettings>,
     links: Option<(Moment, Arc<NodeLinks>)>,
     /// Since when its reports say that its stream is not live.
     lags_since: Option<Moment>,
@@ -376,6 +377,7 @@ impl Follower {
             takeovers: 0,
             sighted: None,
             keeps_drain: None,
+            balancer: None,
             links: None,
             lags_since: None,
         }

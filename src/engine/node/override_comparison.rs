@@ -12,7 +12,7 @@ use tradewind_model::limits;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::digest::DigestReply;
 
-use super::super::times::TIMES;
+use super::super::times::LASTING_DIFFERENCE;
 use super::Engine;
 
 /// The state of the comparison with one peer. A difference at the first contact counts as lasting.
@@ -68,7 +68,7 @@ impl Engine {
         } else if std::mem::take(&mut comparison.agrees) {
             comparison.differs_since = now;
             return false;
-        } else if now.since(comparison.differs_since) < TIMES.lasting_difference {
+        } else if now.since(comparison.differs_since) < LASTING_DIFFERENCE {
             return false;
         } else {
             comparison.differs_since = now;

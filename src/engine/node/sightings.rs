@@ -16,7 +16,7 @@ use tradewind_model::protocol::report_details::{
     MAX_SIGHTED_REJECTIONS, MAX_SIGHTINGS, SIGHTING_TTL, Sighting,
 };
 
-use super::super::times::TIMES;
+use super::super::times::FORWARD_SIGHTINGS;
 use super::Engine;
 
 /// What this node has heard of others, and how far it has passed that on.
@@ -73,7 +73,7 @@ impl Engine {
                 let is_urgent = has_moved && new.rejected.is_some();
                 self.report_due |= is_urgent;
                 *has_news |= is_urgent;
-                *tell_at = tell_at.map(|at| at.min(now + TIMES.forward_sightings));
+                *tell_at = tell_at.map(|at| at.min(now + FORWARD_SIGHTINGS));
                 *last += 1;
                 newest
                     .insert(new.node.clone(), Heard { sighting: new, arrived: now, number: *last });

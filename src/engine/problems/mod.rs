@@ -2,9 +2,11 @@
 
 pub mod auth_problems;
 pub mod certificate_states;
+pub mod client_authorities;
 pub mod clocks;
 pub mod colleagues;
 pub mod credentials;
+pub mod detour_problems;
 pub mod expiry;
 pub mod fleet_certificates;
 pub mod groups;

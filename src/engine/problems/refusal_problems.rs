@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tradewind_model::ids::{Revision, RuleId};
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::refusal::{RefusalCause, RefusalReason};
+use tradewind_model::reports::refusal::{CERTIFICATE_EXPIRED, RefusalCause, RefusalReason};
 
 use super::auth_problems::auth_problems;
 use crate::detector::{MIN_ACTIVE_SECONDS, MIN_BASELINE, MOST, NEARLY_ALL, RECENT_BAD, second};
@@ -122,11 +122,13 @@ fn judge<'a>(
     let all = partial
         .and_then(|it| history.ongoing(reason, from.max(it.since)..second(now), f64::INFINITY));
     let ongoing = all.filter(|all| all.refused >= all.all_refused * MOST).or(recent)?;
+    // A rule may have one partner as its only client, and scanners send no certificates.
+    let has_expired = ongoing.auth_failure.as_deref() == Some(CERTIFICATE_EXPIRED);
     let without_commit = match cause {
         // A limit that stops a few clients does its job, also if a commit has just added it.
         RefusalCause::RateLimit => Some(judge_limit(&ongoing)?),
         RefusalCause::NoCredentials => None,
-        _ if ongoing.share() < NEARLY_ALL || !are_real_clients(&ongoing) => None,
+        _ if ongoing.share() < NEARLY_ALL || !(are_real_clients(&ongoing) || has_expired) => None,
         RefusalCause::Authentication => {
             let lockout = incident.filter(|it| it.is_certain && it.lost >= NEARLY_ALL);
             Some(lockout.map_or(Verdict::NearlyAll, |it| Verdict::CredentialsRefused(it.since)))
@@ -161,7 +163,7 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
     let first = group[0];
     let Judged { subject, cause, .. } = *first;
     let requests = requests_text(group);
-    let (text, next) = match &first.verdict {
+    let (mut text, next) = match &first.verdict {
         Verdict::Rise(rise) => {
             let mut text = rise_text(subject, cause, &requests, rise);
             if let Some(address) = shared_address(subject, cause, traffic, now) {
@@ -182,6 +184,11 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
             Next::advise("to see which clients", format!("tradewind tap --rule {subject}")),
         ),
     };
+    if let Some(reason) = &first.ongoing.auth_failure
+        && cause == RefusalCause::Authentication
+    {
+        text.push_str(&format!(" (auth_failure {reason})"));
+    }
     let since = match first.verdict {
         Verdict::Rise(Rise { onset, .. }) | Verdict::CredentialsRefused(onset) => {
             Some(Moment::START + Duration::from_secs(onset))
@@ -258,8 +265,8 @@ fn credentials_texts(
         None => (
             text,
             format!(
-                "check the password file, the issuer or the auth service of {subject}; \
-                 `auth_failure` in the access log says why each request is refused"
+                "check the password file, the issuer, the auth service or the client certificates of \
+                 {subject}; `auth_failure` in the access log says why each request is refused"
             )
             .into(),
         ),

@@ -7,13 +7,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_model::moment::Moment;
+use tradewind_model::protocol::report_details::BalancerSettings;
 use tradewind_model::protocol::sync_source::{
     Heartbeat, Marker, Markers, SourceKind, SyncFailure, SyncReport, SyncSource,
 };
 use tradewind_model::words;
 
+use crate::fleet::followers::Followers;
 use crate::fleet::node_state::{Severity, span};
-use crate::fleet::problem::{Finding, Next};
+use crate::fleet::problem::{Finding, Next, named};
 
 /// The heartbeats that one orchestrator has received, by prefix.
 #[derive(Clone, Debug)]
@@ -31,6 +33,7 @@ struct Heard {
     worked: Moment,
     failure: Option<SyncFailure>,
     warnings: Vec<SyncFailure>,
+    balancer: BalancerSettings,
 }
 
 /// The orchestrator has no room for another source. Nothing was recorded.
@@ -84,7 +87,7 @@ impl SyncSources {
         markers: &Markers,
         now: Moment,
     ) -> Result<(), TooManySources> {
-        let SyncReport { heartbeat: Heartbeat { prefix, source, failure }, warnings } =
+        let SyncReport { heartbeat: Heartbeat { prefix, source, failure }, warnings, balancer } =
             report.clone();
         if markers.has_other_owner(&source) {
             return Ok(());
@@ -100,7 +103,7 @@ impl SyncSources {
             Some(before) if failure.is_some() && before.is_of(&source) => before.worked,
             _ => now,
         };
-        self.heard.insert(prefix, Heard { source, at: now, worked, failure, warnings });
+        self.heard.insert(prefix, Heard { source, at: now, worked, failure, warnings, balancer });
         Ok(())
     }
 
@@ -114,6 +117,42 @@ impl SyncSources {
                 let text = format!("`sync` of {}*: {cause}", status.prefix);
                 findings.push(Finding::new(Severity::Warning, "sync_warning", text, next.clone()));
             }
+        }
+        findings
+    }
+
+    /// A problem for each flag that the address lists of a source rely on, and that connected nodes
+    /// lack. Such a node takes the load balancer for the client, and a list may allow that one.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn missing_node_flags(&self, statuses: &[SourceStatus], nodes: &Followers) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for (flag, value, has) in BALANCER_FLAGS {
+            let needs_it =
+                |it: &&SourceStatus| self.heard.get(&it.prefix).is_some_and(|it| has(it.balancer));
+            let Some(SourceStatus { prefix, .. }) = statuses.iter().find(needs_it) else {
+                continue;
+            };
+            let connected = || nodes.iter().filter(|it| it.stream.is_some());
+            let names = |state| {
+                let nodes = connected().filter(|it| it.balancer.map(has) == state);
+                Vec::from_iter(nodes.map(|it| it.hello.node.as_str()))
+            };
+            let (severity, state, lacking) = match (names(Some(false)), names(None)) {
+                (lacking, _) if !lacking.is_empty() => (Severity::Error, "is not set", lacking),
+                (_, older) if older.is_empty() => continue,
+                (_, older) => (Severity::Warning, "may be missing, and is not reported,", older),
+            };
+            let text = format!(
+                "the address lists in the rules {prefix}* may admit everybody: ingress-nginx got the \
+                 client's address from a load balancer, but {flag} {state} at {}",
+                named(&lacking, "nodes")
+            );
+            let next = format!(
+                "start the nodes with {flag} and the balancer's network ({value} in the chart); if \
+                 clients connect directly, give `sync` a ConfigMap without that setting with \
+                 --nginx-config-map"
+            );
+            findings.push(Finding::new(severity, "balancer_not_trusted", text, next));
         }
         findings
     }
@@ -254,6 +293,13 @@ pub fn source_problems(statuses: &[SourceStatus], now: Moment) -> Vec<Finding> {
     problems
 }
 
+/// A flag of nodes, its value in the chart, and whether settings have it.
+type BalancerFlag = (&'static str, &'static str, fn(BalancerSettings) -> bool);
+
+const BALANCER_FLAGS: [BalancerFlag; 2] = [
+    ("--trusted-proxies", "nodes.trustedProxies", |it| it.trusted_proxies),
+    ("--proxy-protocol", "nodes.proxyProtocol", |it| it.proxy_protocol),
+];
 /// The number of sources whose heartbeats are kept; each takes at most 2.5 KiB, and 2 KiB for each
 /// warning.
 const MAX_SOURCES: usize = 10_000;

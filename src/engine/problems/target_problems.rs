@@ -104,6 +104,25 @@ pub fn faults<'a>(
     faults
 }
 
+/// Targets at which requests hang, with since when: those that a rule has alone, and that end no attempt.
+/// Nodes cannot eject them, and the problem is reported for the rule.
+pub fn hanging<'a>(
+    overview: &Overview,
+    traffic: &FleetTraffic,
+    rules: &'a Rules,
+    now: Moment,
+) -> BTreeMap<&'a TargetAddress, Moment> {
+    let sole = rules.iter().filter_map(|(id, (_, rule))| {
+        let [target] = rule.targets() else { return None };
+        let watch = traffic.outcomes.rules.get(id)?;
+        let mut incidents = watch.incidents(second(now)).chain(watch.prevailing(second(now)));
+        let (_, incident) = incidents.find(|(symptom, _)| *symptom == Symptom::Abandoned)?;
+        let is_silent = overview.targets.get(&target.address)?.attempts.total() == 0;
+        is_silent.then(|| (&target.address, incident.began()))
+    });
+    sole.collect()
+}
+
 /// The targets that reject what others in their region serve. A scanner reaches all of those alike.
 fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> TargetFaults<'a> {
     let mut faults = TargetFaults::new();

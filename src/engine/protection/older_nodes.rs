@@ -77,6 +77,8 @@ pub fn check_formats(change: &RuleChange, followers: &Followers) -> Result<(), N
         PROTECTS
     } else if after.has_cache {
         "has a cache filter"
+    } else if after.names_peer {
+        "has a condition peerAddress"
     } else {
         return Ok(());
     };

@@ -69,6 +69,8 @@ pub(crate) struct Ongoing {
     /// The seconds in which that happened.
     pub(crate) active_seconds: u32,
     pub(crate) clients: ClientSet,
+    /// Why authentication has refused one of the last.
+    pub(crate) auth_failure: Option<String>,
     /// The clients that rate limits have checked.
     pub(crate) limited: ClientSample,
 }
@@ -169,6 +171,8 @@ impl RuleHistory {
                 ongoing.refused += refusals.requests as f64;
                 ongoing.active_seconds += 1;
                 ongoing.clients.merge(refusals.clients);
+                ongoing.auth_failure =
+                    ongoing.auth_failure.or_else(|| refusals.auth_failure.clone());
                 last_refusal.get_or_insert(step.second);
             }
         }

@@ -186,7 +186,7 @@ impl RelayDirectory {
         });
         due.sort_by_key(|(id, _)| !in_use.contains(&id.region));
         let begin = |(id, entry): (&RelayId, &mut Entry)| {
-            entry.health.begin_probe();
+            entry.health.begin_probe(now);
             id.clone()
         };
         due.into_iter().take(most).map(begin).collect()
@@ -212,6 +212,46 @@ impl RelayDirectory {
         self.prune(now);
     }
 
+    /// A probe has measured the round trip to a relay.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn measured(&mut self, id: &RelayId, round_trip: Duration) {
+        if let Some(entry) = self.entries.get_mut(id) {
+            entry.health.measured(round_trip);
+        }
+    }
+
+    /// The relays of the other regions that requests may use, by region.
+    pub(super) fn by_region(&self) -> BTreeMap<&str, Vec<(&RelayId, &Health)>> {
+        let mut regions: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        for (id, entry) in self.usable().filter(|(id, _)| id.region != self.region) {
+            regions.entry(&id.region).or_default().push((id, &entry.health));
+        }
+        regions
+    }
+
+    /// The name of a relay's node; its address where that is not known.
+    pub(super) fn name(&self, id: &RelayId) -> String {
+        let node = self.entries.get(id).and_then(|entry| entry.node.as_ref());
+        node.map_or_else(|| id.address.to_string(), NodeId::to_string)
+    }
+
+    /// Has one relay of each region probed at once, unless one has been.
+    pub(super) fn survey(&mut self) {
+        let mut surveyed = String::new();
+        for (id, entry) in self.entries.iter_mut().filter(|(_, entry)| !entry.is_revoked) {
+            if surveyed != id.region && entry.health.failure().is_none() {
+                surveyed.clone_from(&id.region);
+                entry.health.hurry();
+            }
+        }
+    }
+
+    /// Has all relays of a region probed as often as those that get requests.
+    pub(super) fn watch_region(&mut self, region: &str, now: Moment) {
+        let entries = self.entries.iter_mut().filter(|(id, _)| id.region == region);
+        entries.for_each(|(_, entry)| entry.health.requested(now));
+    }
+
     /// Whether a relay is probed so often that the connection for its probes should be kept.
     pub fn is_in_use(&self, id: &RelayId, now: Moment) -> bool {
         self.entries.get(id).is_some_and(|entry| entry.health.is_in_use(now))
@@ -221,7 +261,7 @@ impl RelayDirectory {
     pub fn for_traffic(&self) -> Vec<KnownRelay> {
         let known = |(id, entry): (&RelayId, &Entry)| KnownRelay {
             id: id.clone(),
-            name: entry.node.as_ref().map_or_else(|| id.address.to_string(), NodeId::to_string),
+            name: self.name(id),
             state: entry.health.state(),
             cause: entry.health.failure().map(|(_, cause)| cause),
         };

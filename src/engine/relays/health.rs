@@ -1,4 +1,4 @@
-//! What a node knows about one relay from its own probes and requests, and when it probes next.
+//! What a node knows about one relay or detour from its own probes and requests, and when it probes next.
 //!
 //! Invariant: only a successful probe makes an unreachable relay reachable again.
 //!
@@ -6,6 +6,7 @@
 //! handshakes a second together, and keep no connection. Each node that does send it requests keeps one
 //! connection for probes, and exchanges one byte over it about every two seconds.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
@@ -21,7 +22,13 @@ pub(super) struct Health {
     /// The interval until the next probe begins here.
     checked: Moment,
     first_probe_delay: Duration,
-    is_probing: bool,
+    probing_since: Option<Moment>,
+    /// The successful probes that it still needs after a failure, before it is trusted again.
+    probation: u8,
+    /// How often it has failed again soon after it seemed to work.
+    relapses: u8,
+    /// Those of the last probes, the oldest first.
+    round_trips: VecDeque<Duration>,
     last_request: Option<Moment>,
     /// Intervals are multiplied by this, so that the nodes of a fleet probe at different times.
     jitter: f64,
@@ -43,7 +50,10 @@ impl Health {
             failures: 0,
             checked: now,
             first_probe_delay: spread.mul_f64(unit),
-            is_probing: false,
+            probing_since: None,
+            probation: 0,
+            relapses: 0,
+            round_trips: VecDeque::new(),
             last_request: None,
             jitter: 1.0 - MAX_JITTER * unit,
         }
@@ -61,6 +71,29 @@ impl Health {
     /// Whether it has answered its last probe, in service or not.
     pub(super) fn is_reached(&self) -> bool {
         matches!(self.reach, Reach::Reached { .. })
+    }
+
+    /// Whether it is not known to fail, and has not failed lately. A link that loses packets answers
+    /// some probes.
+    pub(super) fn is_trusted(&self) -> bool {
+        self.probation == 0
+    }
+
+    /// The least of the last round trips: jitter and a busy process only add to them.
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        self.round_trips.iter().min().copied()
+    }
+
+    /// Whether it seemed to work, and its present probe takes clearly longer than so many round trips.
+    pub(super) fn is_late(&self, round_trips: u32, now: Moment) -> bool {
+        let expected = (self.round_trip().unwrap_or_default() * round_trips).min(LONGEST_PROBE);
+        let is_late = |begun| now.since(begun) > expected + LATE_AFTER;
+        self.failure().is_none() && self.probing_since.is_some_and(is_late)
+    }
+
+    /// Whether no probe is under way, and the last one has ended at least so long ago.
+    pub(super) fn has_rested(&self, interval: Duration, now: Moment) -> bool {
+        self.probing_since.is_none() && now.since(self.checked) >= interval.mul_f64(self.jitter)
     }
 
     /// Since when and why it is unreachable.
@@ -86,7 +119,12 @@ impl Health {
             Reach::Reached { .. } if is_needed || self.is_in_use(now) => ACTIVE_INTERVAL,
             Reach::Reached { .. } => IDLE_INTERVAL,
         };
-        !self.is_probing && now.since(self.checked) >= interval.mul_f64(self.jitter)
+        self.has_rested(interval, now)
+    }
+
+    /// Has it probed at once if it has never been.
+    pub(super) fn hurry(&mut self) {
+        self.first_probe_delay = Duration::ZERO;
     }
 
     pub(super) fn set_draining(&mut self, is_draining: bool) {
@@ -103,12 +141,31 @@ impl Health {
         }
     }
 
-    pub(super) fn begin_probe(&mut self) {
-        self.is_probing = true;
+    pub(super) fn begin_probe(&mut self, now: Moment) {
+        self.probing_since = Some(now);
+    }
+
+    pub(super) fn measured(&mut self, round_trip: Duration) {
+        // TCP repeats what a bad link loses, so most probes succeed. After a failure they must be timely too.
+        let was_repeated =
+            self.round_trip().is_some_and(|least| round_trip > least + MIN_RETRANSMISSION);
+        if let Reach::Reached { since } = &mut self.reach
+            && was_repeated
+            && self.failures > 0
+            && self.checked.since(*since) < STABLE_AFTER
+        {
+            *since = self.checked;
+            self.distrust();
+        }
+        if self.round_trips.len() == ROUND_TRIPS {
+            self.round_trips.pop_front();
+        }
+        self.round_trips.push_back(round_trip);
     }
 
     pub(super) fn probe_succeeded(&mut self, now: Moment) {
-        self.is_probing = false;
+        self.probing_since = None;
+        self.probation = self.probation.saturating_sub(1);
         self.checked = now;
         if !self.is_reached() {
             self.reach = Reach::Reached { since: now };
@@ -116,18 +173,27 @@ impl Health {
     }
 
     pub(super) fn probe_failed(&mut self, cause: &'static str, now: Moment) {
-        self.is_probing = false;
+        self.probing_since = None;
         self.fail(cause, now);
     }
 
     fn fail(&mut self, cause: &'static str, now: Moment) {
         if matches!(self.reach, Reach::Reached { since } if now.since(since) >= STABLE_AFTER) {
-            self.failures = 0;
+            (self.failures, self.relapses) = (0, 0);
         }
+        self.distrust();
         self.failures = self.failures.saturating_add(1);
         self.checked = now;
         let since = self.failure().map_or(now, |(since, _)| since);
         self.reach = Reach::Failed { since, cause };
+    }
+
+    fn distrust(&mut self) {
+        if self.is_reached() && self.is_trusted() && self.failures > 0 {
+            // A link that drops only large packets passes every probe.
+            self.relapses = (self.relapses + 1).min(MAX_RELAPSES);
+        }
+        self.probation = PROBATION << self.relapses;
     }
 
     fn backoff(&self) -> Duration {
@@ -151,3 +217,15 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 const STABLE_AFTER: Duration = Duration::from_secs(60);
 /// The share by which an interval may be shorter.
 const MAX_JITTER: f64 = 0.25;
+/// The successful probes in a row after which a relay that has failed is trusted again.
+const PROBATION: u8 = 3;
+/// Each relapse doubles them, up to a time below `STABLE_AFTER`.
+const MAX_RELAPSES: u8 = 3;
+/// How many round trips are kept.
+const ROUND_TRIPS: usize = 5;
+/// No probe is expected to take longer, which bounds what a far detour adds to the time of a failover.
+const LONGEST_PROBE: Duration = Duration::from_millis(1_500);
+/// TCP waits at least so long before it sends a lost segment again.
+const MIN_RETRANSMISSION: Duration = Duration::from_millis(200);
+/// A probe is late if it takes this much longer.
+const LATE_AFTER: Duration = Duration::from_millis(250);

@@ -95,7 +95,7 @@ impl ParentHealth {
             return false;
         }
         self.is_probing = true;
-        self.health.begin_probe();
+        self.health.begin_probe(now);
         true
     }
 

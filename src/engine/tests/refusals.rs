@@ -41,6 +41,7 @@ struct Bed {
     others: Versions,
     /// What the node reports about its password files and keys.
     auth_problems: Vec<AuthProblem>,
+    auth_failure: Option<&'static str>,
 }
 
 fn id(text: &str) -> RuleId {
@@ -78,6 +79,7 @@ impl Bed {
             admitted: 0..0,
             others,
             auth_problems,
+            auth_failure: None,
         }
     }
 
@@ -134,7 +136,8 @@ impl Bed {
             summary.refused.truncate(4);
             let by = (!is_unmatched).then(|| self.subject.clone());
             let reason = RefusalReason { cause: self.cause, by };
-            rule.causes.push(Refusals { reason, requests: refused, clients: set });
+            let auth_failure = self.auth_failure.map(str::to_owned);
+            rule.causes.push(Refusals { reason, requests: refused, clients: set, auth_failure });
         }
         summary.refusals = Some(RefusalSummary { rules: vec![rule], ..Default::default() });
         for _ in 0..seconds {
@@ -387,6 +390,18 @@ fn credentials_that_are_no_longer_accepted_are_an_error_without_a_commit() {
         let problem = bed.problem().unwrap();
         assert_eq!(problem.text.contains("https://id.example/keys"), is_named, "{}", problem.text);
         assert_eq!(problem.next.contains("the issuer is up"), is_named, "{}", problem.next);
+    }
+}
+
+#[test]
+fn the_reason_for_which_authentication_refuses_is_named() {
+    for clients in [MANY, FEW] {
+        let mut bed = Bed::new(RefusalCause::Authentication);
+        bed.run(300, 100, 0, clients.clone());
+        bed.auth_failure = Some("certificate_expired");
+        bed.run(20, 0, 100, clients);
+        let text = bed.problem().unwrap().text;
+        assert!(text.ends_with("credentials (auth_failure certificate_expired)"), "{text}");
     }
 }
 

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use tradewind_model::protocol::report_details::ReportDetails;
 use tradewind_model::protocol::sync_source::SourceKind;
+use tradewind_model::samples;
 
 use super::*;
 
@@ -29,7 +31,7 @@ fn failing() -> Heartbeat {
 }
 
 fn without_warnings(heartbeat: Heartbeat) -> SyncReport {
-    SyncReport { heartbeat, warnings: Vec::new() }
+    SyncReport { heartbeat, warnings: Vec::new(), balancer: Default::default() }
 }
 
 fn owned() -> Markers {
@@ -158,9 +160,37 @@ fn invented_prefixes_are_bounded_and_leave_room_for_sources_with_rules() {
 fn warnings_are_reported_at_once_and_end_with_the_next_heartbeat_without_them() {
     let markers = Markers::default();
     let mut sources = SyncSources::new(at(0));
-    let report = SyncReport { heartbeat: working(), warnings: Vec::from_iter(failing().failure) };
+    let report =
+        SyncReport { warnings: Vec::from_iter(failing().failure), ..without_warnings(working()) };
     sources.reported(&report, &markers, at(1)).unwrap();
     assert_eq!(sources.warnings(&statuses(&sources, &markers, 1)).len(), 1);
     sources.reported(&without_warnings(working()), &markers, at(2)).unwrap();
     assert!(sources.warnings(&statuses(&sources, &markers, 2)).is_empty());
+}
+
+#[test]
+fn a_node_without_the_flag_that_address_lists_rely_on_is_an_error() {
+    let headers = BalancerSettings { trusted_proxies: true, proxy_protocol: false };
+    let protocol = BalancerSettings { trusted_proxies: false, proxy_protocol: true };
+    for (needed, of_node, flag) in [
+        (headers, Some(protocol), Some("--trusted-proxies is not set at fra1")),
+        (protocol, Some(headers), Some("--proxy-protocol is not set at fra1")),
+        (headers, Some(headers), None),
+        (BalancerSettings::default(), Some(BalancerSettings::default()), None),
+        // An earlier release does not report its flags.
+        (headers, None, Some("Warning")),
+        (BalancerSettings::default(), None, None),
+    ] {
+        let (mut followers, node) = (Followers::default(), samples::hello("fra1"));
+        let stream = followers.hello(node.clone(), at(0)).unwrap().0;
+        let details = ReportDetails { balancer: of_node, ..ReportDetails::default() };
+        followers.report_details(&node.node, stream, details, samples::at(0), at(1));
+        let mut sources = SyncSources::new(at(0));
+        let report = SyncReport { balancer: needed, ..without_warnings(working()) };
+        sources.reported(&report, &owned(), at(1)).unwrap();
+        let statuses = sources.statuses(&BTreeMap::new(), |_| owned(), at(2));
+        let found = sources.missing_node_flags(&statuses, &followers);
+        assert_eq!(found.len(), usize::from(flag.is_some()), "{found:?}");
+        assert!(flag.is_none_or(|flag| format!("{found:?}").contains(flag)), "{found:?}");
+    }
 }

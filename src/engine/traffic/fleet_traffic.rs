@@ -26,6 +26,8 @@ use tradewind_model::reports::traffic::{
 use super::cache_figures::{CacheFigures, CacheSums};
 use super::cookie_figures::CookieFigures;
 use super::outcomes::{FleetOutcomes, Unanswered};
+pub use super::timelines::STEP;
+use super::timelines::Timelines;
 use crate::detector::second as seconds;
 use crate::refusals::changes::BLAME_PERIOD;
 use crate::refusals::figures::{RefusalFigures, RefusalStep, RefusalSums};
@@ -40,6 +42,7 @@ pub struct FleetTraffic {
     pub(crate) seconds: VecDeque<(u64, Sums)>,
     hour: VecDeque<(u64, Step)>,
     step_details: BTreeMap<u64, StepDetails>,
+    timelines: Timelines,
     pub(crate) outcomes: FleetOutcomes,
     // The last word on each target.
     evidence: BTreeMap<TargetPlace, Evidence>,
@@ -199,6 +202,7 @@ impl FleetTraffic {
             step.requests.add(summary.total);
             step.latencies += &summary.latencies;
         }
+        self.timelines.add(node, summary, outcomes, u32::try_from(number).unwrap_or(u32::MAX));
         self.refusals.add(region, summary, second, number);
         self.refusal_history.add(summary, outcomes, second);
         if let Some(cache) = &summary.cache {
@@ -321,6 +325,7 @@ impl FleetTraffic {
     pub fn forget(&mut self, node: &NodeId) {
         self.nodes.remove(node);
         self.rollouts.forget(node);
+        self.timelines.forget(node);
         self.outcomes.nodes.remove(node);
     }
 
@@ -417,6 +422,12 @@ impl FleetTraffic {
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn detailed_hour(&self, now: Moment) -> Vec<Option<&StepDetails>> {
         self.step_numbers(now).map(|number| self.step_details.get(&number)).collect()
+    }
+
+    /// The requests of each rule and node in the last day.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn timelines(&self) -> &Timelines {
+        &self.timelines
     }
 
     fn step_numbers(&self, now: Moment) -> Range<u64> {
@@ -517,8 +528,6 @@ impl Sums {
 
 /// The time that rates and latencies cover.
 pub const WINDOW: Duration = Duration::from_secs(10);
-/// One point of the last hour.
-pub const STEP: Duration = Duration::from_secs(10);
 /// Parts of the difference that the usual latency moves by in ten seconds.
 const FALLS: f64 = 0.3;
 const RISES: f64 = 0.01;

@@ -6,5 +6,6 @@ pub mod fleet_traffic;
 pub mod outcomes;
 pub mod overview;
 pub(crate) mod rule_watch;
+pub mod timelines;
 pub mod usage;
 pub mod usage_delay;

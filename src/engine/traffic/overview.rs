@@ -11,7 +11,7 @@ use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::traffic::{Attempts, Requests, TargetCondition};
-use tradewind_model::rule::{Rule, TargetAddress};
+use tradewind_model::rule::{Rule, Target, TargetAddress};
 use tradewind_model::words;
 
 use super::fleet_traffic::{FleetTraffic, RuleSums, Sums, TargetPlace, is_slow};
@@ -152,10 +152,10 @@ impl Overview {
             latencies,
             regions,
             rules: by_rule,
-            targets: known_targets(rules),
             refusals: traffic.recent_refusals(now),
             ..Overview::default()
         };
+        rules.values().for_each(|(_, rule)| overview.add_targets(rule.targets()));
         for ((region, place), (attempts, latencies)) in flows {
             let Some(address) = find(rules, &place) else { continue };
             if let Some(target) = overview.targets.get_mut(address) {
@@ -170,6 +170,27 @@ impl Overview {
         overview.find_ejected(traffic, rules, now);
         overview.find_unreachable(traffic, rules, now);
         overview
+    }
+
+    /// Adds the targets of a rule that the overview was not made with.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn add_idle_rule(&mut self, id: &RuleId, targets: &[Target]) {
+        self.add_targets(targets);
+        self.shares.extend(targets.iter().map(|it| ((id.clone(), it.address.clone()), 0)));
+    }
+
+    fn add_targets(&mut self, targets: &[Target]) {
+        for target in targets {
+            let first = TargetOverview { state: TargetState::Draining, ..Default::default() };
+            let held = self.targets.entry(target.address.clone()).or_insert(first);
+            held.rules += 1;
+            if target.weight > 0 && held.state == TargetState::Draining {
+                held.state = TargetState::Used;
+            }
+            if held.region.is_empty() {
+                held.region.clone_from(&target.region);
+            }
+        }
     }
 
     fn find_slow(&mut self, traffic: &FleetTraffic, rules: &Rules) {
@@ -238,20 +259,20 @@ impl Overview {
     }
 }
 
-fn known_targets(rules: &Rules) -> BTreeMap<TargetAddress, TargetOverview> {
-    let mut known: BTreeMap<TargetAddress, TargetOverview> = BTreeMap::new();
-    for target in rules.values().flat_map(|(_, rule)| rule.targets()) {
-        let first = TargetOverview { state: TargetState::Draining, ..TargetOverview::default() };
-        let held = known.entry(target.address.clone()).or_insert(first);
-        held.rules += 1;
-        if target.weight > 0 {
-            held.state = TargetState::Used;
-        }
-        if held.region.is_empty() {
-            held.region.clone_from(&target.region);
+/// For each target, the rules that get no answers from it, or for which a node does not use it.
+pub fn troubled_rules<'a>(
+    traffic: &FleetTraffic,
+    rules: &'a Rules,
+    now: Moment,
+) -> BTreeMap<&'a TargetAddress, BTreeSet<RuleId>> {
+    let unused = traffic.nodes(now).flat_map(|(_, node)| node.troubled.keys());
+    let mut all: BTreeMap<_, BTreeSet<RuleId>> = BTreeMap::new();
+    for place in unused.chain(traffic.refused(now).map(|(place, _)| place)) {
+        if let Some(address) = find(rules, place) {
+            all.entry(address).or_default().insert(place.rule.clone());
         }
     }
-    known
+    all
 }
 
 /// The target that a node means.

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::provider::DockerProvider;
 use crate::fields::{Fields, boolean, text_of};
 use crate::missing::Note;
-use crate::traefik::Configuration;
+use crate::traefik::{Configuration, tcp};
 use crate::translation::Translation;
 use crate::{labels, template, unset};
 
@@ -87,9 +87,36 @@ pub(super) fn add(
     let usable = usable_labels(container, providers, &mut notes, all);
     let tree = labels::tree(usable.iter().map(|(name, value)| (name.as_str(), *value)));
     let mut root = Fields::of(tree);
-    let mut http = root.section("http").unwrap_or_default();
+    let (mut http, tcp) = (root.section("http").unwrap_or_default(), root.section("tcp"));
     let others = root.rest();
-    let mut services = http.entries("services");
+    let mut routers = http.entries("routers");
+    if routers.is_empty() && others.is_empty() && tcp.is_none() {
+        routers.insert(container.service_name(), json!({}));
+    }
+    let (http, mut by_router) = complete(http, routers, (container, provider), &notes);
+    let mut whole = json!({ "http": http });
+    if let Some(mut tcp) = tcp {
+        let routers = tcp.entries("routers");
+        let (tcp, of_tcp) = complete(tcp, routers, (container, provider), &notes);
+        whole["tcp"] = tcp;
+        by_router
+            .extend(of_tcp.into_iter().map(|(name, it)| (format!("{}{name}", tcp::PREFIX), it)));
+    }
+    for (key, value) in others {
+        whole[key] = value;
+    }
+    configuration.add_from("docker", &mut Fields::of(whole), &container.source, all);
+    by_router
+}
+
+/// A section `http` or `tcp` with what labels may leave out, and the notes for each of its routers.
+fn complete(
+    mut section: Fields,
+    mut routers: BTreeMap<String, Value>,
+    (container, provider): (&Container, &DockerProvider),
+    notes: &[Note],
+) -> (Value, BTreeMap<String, Vec<Note>>) {
+    let mut services = section.entries("services");
     if services.is_empty() {
         services.insert(container.service_name(), json!({ "loadBalancer": {} }));
     }
@@ -97,13 +124,9 @@ pub(super) fn add(
     for (name, service) in &mut services {
         address_notes.insert(name.clone(), add_address(name, service, container, provider));
     }
-    let mut routers = http.entries("routers");
-    if routers.is_empty() && others.is_empty() {
-        routers.insert(container.service_name(), json!({}));
-    }
     let mut by_router = BTreeMap::new();
     for (name, router) in &mut routers {
-        let mut notes = notes.clone();
+        let mut notes = notes.to_vec();
         complete_router(router, container, provider, &mut notes);
         let named = Fields::of(router.clone()).text("service");
         match (&named, services.keys().next()) {
@@ -119,15 +142,11 @@ pub(super) fn add(
         notes.extend(own.cloned().flatten());
         by_router.insert(name.clone(), notes);
     }
-    let mut whole = json!({ "http": { "routers": routers, "services": services } });
-    for (key, value) in http.rest() {
-        whole["http"][key] = value;
-    }
-    for (key, value) in others {
+    let mut whole = json!({ "routers": routers, "services": services });
+    for (key, value) in section.rest() {
         whole[key] = value;
     }
-    configuration.add_from("docker", &mut Fields::of(whole), &container.source, all);
-    by_router
+    (whole, by_router)
 }
 
 /// The provider that serves a container, and the notes for all routers of the container.

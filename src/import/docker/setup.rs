@@ -65,6 +65,10 @@ impl Setup {
                 "write its entry points into a static file of Traefik, and import that too";
             self.notes.push(Note::closing(what, instead));
         }
+        self.configuration.read_ca_files(|path| {
+            let mounted = self.instances.iter().find_map(|it| it.on_host(Path::new(path)));
+            host.read(mounted.as_deref().unwrap_or(Path::new(path))).ok()?
+        });
         let mut file_reader = None;
         for instance in std::mem::take(&mut self.instances) {
             match instance.static_file(host) {

@@ -2,7 +2,8 @@
 //!
 //! Invariant: a Service with a policy that cannot be applied gets no request.
 
-use super::objects::{Cluster, Key, Object, list};
+use super::api::object::{Key, Policy};
+use super::cluster::Cluster;
 use super::secrets;
 
 /// The name and the issuers that the certificates of a Service's pods must have.
@@ -14,13 +15,13 @@ pub(super) struct BackendTls<'a> {
 
 impl<'a> BackendTls<'a> {
     /// Reads a policy, or says why it cannot be applied.
-    pub(super) fn read(policy: &'a Object, cluster: &Cluster) -> Result<BackendTls<'a>, String> {
+    pub(super) fn read(policy: &'a Policy, cluster: &Cluster) -> Result<BackendTls<'a>, String> {
         let source = policy.source();
-        let validation = &policy.spec()["validation"];
-        let hostname = validation["hostname"].as_str();
-        let hostname = hostname.ok_or_else(|| format!("{source} has no validation.hostname"))?;
-        let names = list(&validation["subjectAltNames"]);
-        if !names.is_empty() && !names.iter().any(|name| name["hostname"] == hostname) {
+        let validation = policy.spec.validation.as_ref();
+        let named = validation.and_then(|it| Some((it.hostname.as_ref()?, &it.subject_alt_names)));
+        let (hostname, names) =
+            named.ok_or_else(|| format!("{source} has no validation.hostname"))?;
+        if !names.is_empty() && !names.iter().any(|name| name.hostname == *hostname) {
             return Err(format!("the subjectAltNames of {source} must include its hostname"));
         }
         let read = |key: Key| {
@@ -35,9 +36,9 @@ impl<'a> BackendTls<'a> {
 }
 
 /// The objects that hold the CAs of a policy.
-pub(super) fn ca_references(policy: &Object) -> impl Iterator<Item = Key> {
-    list(&policy.spec()["validation"]["caCertificateRefs"]).iter().map(|reference| {
-        let text = |key: &str| reference[key].as_str().unwrap_or_default().to_owned();
-        (text("kind"), policy.namespace().to_owned(), text("name"))
+pub(super) fn ca_references(policy: &Policy) -> impl Iterator<Item = Key> {
+    let references = policy.spec.validation.iter().flat_map(|it| &it.ca_certificate_refs);
+    references.map(|it| {
+        (it.kind.clone().unwrap_or_default(), policy.namespace().into(), it.name().into())
     })
 }

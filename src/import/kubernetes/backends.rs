@@ -2,11 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
+use super::api::object::{Object, ReferenceGrant, Route, Service};
+use super::api::references::ObjectReference;
+use super::api::route::RouteRule;
+use super::api::service::{Port, ServicePort};
 use super::backend_tls::BackendTls;
+use super::cluster::Cluster;
 use super::listeners::{Condition, Surroundings};
-use super::objects::{Cluster, Object, list};
 use super::route_rules::rule_names;
 use crate::draft::Draft;
 use crate::missing::Note;
@@ -16,11 +20,13 @@ use crate::translation::Import;
 use crate::weights::Set;
 
 /// Where references of a route lead.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Backends {
     sets: Vec<Set>,
     /// The CAs of their BackendTLSPolicies.
     authorities: BTreeSet<String>,
+    /// The Services in other namespaces that were allowed, as `StoredInput` has them.
+    pub(super) granted: Vec<String>,
     /// The first reference that leads nowhere.
     pub(super) failure: Option<Condition>,
 }
@@ -29,8 +35,7 @@ pub(super) struct Backends {
 pub(super) struct Reference<'a> {
     pub(super) namespace: &'a str,
     pub(super) name: &'a str,
-    /// A number, or the name of one.
-    pub(super) port: &'a Value,
+    pub(super) port: &'a Port,
     pub(super) weight: u64,
     /// `http`, `https` or `h2c`, unless the service says something else.
     pub(super) scheme: &'a str,
@@ -39,38 +44,36 @@ pub(super) struct Reference<'a> {
 }
 
 impl<'a> Reference<'a> {
-    pub(super) fn new(namespace: &'a str, name: &'a str, port: &'a Value, scheme: &'a str) -> Self {
+    pub(super) fn new(namespace: &'a str, name: &'a str, port: &'a Port, scheme: &'a str) -> Self {
         Reference { namespace, name, port, weight: 1, scheme, server_name: None }
     }
 }
 
 impl Backends {
-    pub(super) fn new() -> Backends {
-        Backends { sets: Vec::new(), authorities: BTreeSet::new(), failure: None }
-    }
-
     /// Adds the `backendRefs` of a rule of a route.
     pub(super) fn of_rule(
-        rule: &Value,
+        rule: &RouteRule,
         scheme: &str,
-        route: &Object,
+        route: &Route,
         surroundings: &Surroundings<'_>,
     ) -> Backends {
         let cluster = surroundings.cluster;
-        let mut backends = Backends::new();
-        for reference in list(&rule["backendRefs"]) {
-            let name = reference["name"].as_str().unwrap_or_default();
-            let kind = reference["kind"].as_str().unwrap_or("Service");
-            let namespace = reference["namespace"].as_str().unwrap_or(route.namespace());
-            if kind != "Service" || !matches!(reference["group"].as_str(), None | Some("" | "core"))
-            {
+        let mut backends = Backends::default();
+        for reference in &rule.backend_refs {
+            let name = &reference.name;
+            let kind = reference.kind.as_deref().unwrap_or("Service");
+            let namespace = reference.namespace.as_deref().unwrap_or(route.namespace());
+            if kind != "Service" || !matches!(&*reference.group, "" | "core") {
                 backends.fail("InvalidKind", format!("{kind} {name} is no Service"));
-            } else if !is_granted("Service", namespace, name, route, cluster) {
+            } else if !may_use(route, namespace, name, cluster) {
                 let message = format!("no ReferenceGrant allows the Service {namespace}/{name}");
                 backends.fail("RefNotPermitted", message);
             } else {
-                let weight = reference["weight"].as_u64().unwrap_or(1);
-                let plain = Reference::new(namespace, name, &reference["port"], scheme);
+                if namespace != route.namespace() {
+                    backends.granted.push(grant(route, namespace, name));
+                }
+                let weight = reference.weight.unwrap_or(1);
+                let plain = Reference::new(namespace, name, &reference.port, scheme);
                 backends.add_with_policy(&Reference { weight, ..plain }, surroundings);
             }
         }
@@ -100,26 +103,24 @@ impl Backends {
     /// Adds the targets of a service.
     pub(super) fn add(&mut self, reference: &Reference<'_>, cluster: &Cluster) {
         let Reference { namespace, name, port, weight, scheme, server_name } = *reference;
-        let service = cluster.get("Service", namespace, name);
+        let service = cluster.find::<Service>(namespace, name).map(|it| &*it.spec);
         if service.is_none() && cluster.is_live() {
             return self.fail("BackendNotFound", format!("there is no Service {namespace}/{name}"));
         }
-        let is_external = service.is_some_and(|one| one.spec()["type"] == json!("ExternalName"));
+        let is_external = service.is_some_and(|one| one.r#type == "ExternalName");
         if is_external && cluster.is_live() && !cluster.allows_external_names {
             let message = format!(
                 "the Service {namespace}/{name} is an ExternalName, which needs sync --external-names"
             );
             return self.fail("BackendNotFound", message);
         }
-        let ports = service.map_or(&[][..], |service| list(&service.spec()["ports"]));
-        let own = ports.iter().filter(|own| own["port"] == *port || own["name"] == *port);
-        let own = own.min_by_key(|own| !is_tcp(own));
-        let number = own.map_or(port, |own| &own["port"]).as_u64();
-        let Some(number) = number.filter(|_| own.is_some() || ports.is_empty() || is_external)
-        else {
-            return self.fail("BackendNotFound", format!("{namespace}/{name} has no port {port}"));
+        let own = service.and_then(|service| service.port(port));
+        let has_port = own.is_some() || is_external || service.is_none_or(|it| it.ports.is_empty());
+        let Some(number) = own.map_or(port.number(), |own| own.port).filter(|_| has_port) else {
+            let message = format!("{namespace}/{name} has no port {}", json!(port));
+            return self.fail("BackendNotFound", message);
         };
-        let own_scheme = match own.and_then(|own| own["appProtocol"].as_str()) {
+        let own_scheme = match own.and_then(|own| own.app_protocol.as_deref()) {
             _ if server_name.is_some() => None,
             Some("kubernetes.io/h2c") => Some("h2c"),
             Some("https") => Some("https"),
@@ -134,7 +135,7 @@ impl Backends {
         let scheme = own_scheme.unwrap_or(scheme);
         let Endpoints { ready, terminating } = addresses(reference, own, number, cluster);
         // Pods have certificates for the name of their Service, and not for their addresses.
-        let has_pods = service.is_some_and(|one| one.spec()["selector"].is_object());
+        let has_pods = service.is_some_and(|one| one.selector.is_some());
         let own_name =
             (scheme == "https" && has_pods && cluster.is_live()).then(|| dns_name(reference));
         let url = |address: &String| {
@@ -190,17 +191,17 @@ impl Backends {
 
 /// Each TCP port of each Service, for the routes of other clusters and for rules that people write.
 pub(super) fn all_services(cluster: &Cluster) -> Vec<Set> {
-    let mut backends = Backends::new();
-    for service in cluster.of_kind("Service") {
+    let mut backends = Backends::default();
+    for service in cluster.all::<Service>() {
         let (namespace, name) = (service.namespace(), service.name());
-        for port in list(&service.spec()["ports"]).iter().filter(|port| is_tcp(port)) {
-            let port = &port["port"];
+        for number in service.spec.ports.iter().filter(|it| it.is_tcp()).filter_map(|it| it.port) {
+            let port = &Port::Number(number);
             backends.add(&Reference::new(namespace, name, port, "http"), cluster);
             if cluster.unreadable.is_empty() {
                 continue;
             }
             // The routes or policies that chose another scheme may be hidden.
-            for suffix in cluster.published.suffixes(&format!("pool.{namespace}.{name}.{port}")) {
+            for suffix in cluster.published.suffixes(&format!("pool.{namespace}.{name}.{number}")) {
                 let mut parts = suffix.splitn(2, '.');
                 let reference =
                     Reference::new(namespace, name, port, parts.next().unwrap_or(suffix));
@@ -224,17 +225,13 @@ pub fn refresh_pools(
         if !services.contains(&(namespace.to_owned(), name.to_owned())) {
             return None;
         }
-        let port = &json!(parts.next()?.parse::<u64>().ok()?);
+        let port = &Port::Number(parts.next()?.parse().ok()?);
         let scheme = parts.next().unwrap_or("http");
-        let mut backends = Backends::new();
+        let mut backends = Backends::default();
         let reference = Reference::new(namespace, name, port, scheme);
         backends.add(&Reference { server_name: parts.next(), ..reference }, cluster);
         backends.sets.pop()
     });
-}
-
-fn is_tcp(port: &Value) -> bool {
-    matches!(port["protocol"].as_str(), None | Some("TCP"))
 }
 
 /// The addresses of a port of a Service.
@@ -252,18 +249,18 @@ fn dns_name(reference: &Reference<'_>) -> String {
 /// Where a Service is reached. `own` is its port with this `number`, if it declares that.
 fn addresses(
     reference: &Reference<'_>,
-    own: Option<&Value>,
+    own: Option<&ServicePort>,
     number: u64,
     cluster: &Cluster,
 ) -> Endpoints {
     let Reference { namespace, name, .. } = *reference;
-    let spec = cluster.get("Service", namespace, name).map_or(&Value::Null, Object::spec);
-    let target_port = own.and_then(|own| own["targetPort"].as_u64()).unwrap_or(number);
-    let address = if spec["type"] == "ExternalName" {
-        format!("{}:{target_port}", spec["externalName"].as_str().unwrap_or_default())
+    let spec = cluster.find::<Service>(namespace, name).map(|it| &*it.spec);
+    let target_port = own.and_then(|own| own.target_port.number()).unwrap_or(number);
+    let address = if let Some(external) = spec.filter(|it| it.r#type == "ExternalName") {
+        format!("{}:{target_port}", external.external_name.as_deref().unwrap_or_default())
     } else if cluster.is_live() {
-        return endpoints(namespace, name, own, cluster);
-    } else if spec["clusterIP"] == "None" {
+        return endpoints(namespace, name, own.map_or("", |own| &own.name), cluster);
+    } else if spec.is_some_and(|it| it.cluster_ip == "None") {
         // The name of a headless Service resolves to its pods.
         format!("{}:{target_port}", dns_name(reference))
     } else {
@@ -272,32 +269,43 @@ fn addresses(
     Endpoints { ready: BTreeSet::from([address]), terminating: BTreeSet::new() }
 }
 
-fn endpoints(namespace: &str, name: &str, port: Option<&Value>, cluster: &Cluster) -> Endpoints {
-    let port_name = port.and_then(|port| port["name"].as_str()).unwrap_or_default();
+fn endpoints(namespace: &str, name: &str, port_name: &str, cluster: &Cluster) -> Endpoints {
     let mut found = Endpoints::default();
     for slice in cluster.slices(namespace, name) {
-        let ports = list(&slice.body["ports"]).iter();
-        let mut ports = ports.filter(|port| port["name"].as_str().unwrap_or_default() == port_name);
-        let Some(port) = ports.find_map(|port| port["port"].as_u64()) else { continue };
-        for endpoint in list(&slice.body["endpoints"]) {
-            let conditions = &endpoint["conditions"];
-            let addresses = if conditions["ready"] != json!(false) {
+        let mut ports = slice.spec.ports.iter().filter(|port| port.name == port_name);
+        let Some(port) = ports.find_map(|port| port.port) else { continue };
+        for endpoint in &slice.spec.endpoints {
+            let conditions = &endpoint.conditions;
+            let addresses = if conditions.ready != Some(false) {
                 &mut found.ready
-            } else if conditions["terminating"] == json!(true)
-                && conditions["serving"] == json!(true)
-            {
+            } else if conditions.terminating && conditions.serving {
                 &mut found.terminating
             } else {
                 continue;
             };
-            let address = list(&endpoint["addresses"]).first().and_then(Value::as_str);
-            addresses.extend(address.map(|address| match address.contains(':') {
-                true => format!("[{address}]:{port}"),
-                false => format!("{address}:{port}"),
-            }));
+            addresses.extend(endpoint.addresses.first().map(
+                |address| match address.contains(':') {
+                    true => format!("[{address}]:{port}"),
+                    false => format!("{address}:{port}"),
+                },
+            ));
         }
     }
     found
+}
+
+/// While ReferenceGrants cannot be read, a route keeps the Services that it has, and gains none.
+fn may_use(route: &Route, namespace: &str, name: &str, cluster: &Cluster) -> bool {
+    let had_it = || match &cluster.published.input.granted {
+        Some(granted) => granted.contains(&grant(route, namespace, name)),
+        None => cluster.published.has_any(&rule_names(route)),
+    };
+    is_granted("Service", namespace, name, route, cluster)
+        || cluster.unreadable.contains("ReferenceGrant") && had_it()
+}
+
+fn grant(route: &Route, namespace: &str, name: &str) -> String {
+    format!("{} to {namespace}/{name}", route.source())
 }
 
 /// Whether a route or a Gateway may refer to the object of this kind, namespace and name.
@@ -308,19 +316,11 @@ pub(super) fn is_granted(
     by: &Object,
     cluster: &Cluster,
 ) -> bool {
-    let fits = |grant: &Object| {
-        let from = list(&grant.spec()["from"]).iter().any(|from| {
-            from["kind"] == json!(by.key.0) && from["namespace"] == json!(by.namespace())
-        });
-        let to = list(&grant.spec()["to"]).iter().any(|to| {
-            to["kind"] == json!(kind) && (to["name"].is_null() || to["name"] == json!(name))
-        });
-        from && to
-    };
-    namespace == by.namespace()
-        || !cluster.is_live()
-        || cluster.unreadable.contains("ReferenceGrant")
-            && kind == "Service"
-            && cluster.published.has_any(&rule_names(by))
-        || cluster.in_namespace("ReferenceGrant", namespace).any(fits)
+    let is_from =
+        |it: &ObjectReference| it.has_kind(&by.key.0) && it.namespace.as_ref() == Some(&by.key.1);
+    let is_to =
+        |it: &ObjectReference| it.has_kind(kind) && it.name.as_ref().is_none_or(|it| it == name);
+    let fits =
+        |it: &ReferenceGrant| it.spec.from.iter().any(is_from) && it.spec.to.iter().any(is_to);
+    namespace == by.namespace() || !cluster.is_live() || cluster.in_namespace(namespace).any(fits)
 }

@@ -2,16 +2,23 @@
 
 use std::collections::BTreeSet;
 
+use super::api::object::Key;
 use super::backend_tls::ca_references;
+use super::cluster::Cluster;
+use super::listener_settings;
 use super::nginx::{ConfigMaps, secret_references};
-use super::objects::{Cluster, Key};
 use super::served::Served;
 use crate::choices::Choices;
 
 /// `index` has the metadata of all ConfigMaps.
 pub fn needed_contents(cluster: &Cluster, index: &Cluster, choices: &Choices) -> BTreeSet<Key> {
     let mut keys: BTreeSet<Key> = ConfigMaps::find(index, choices).keys().collect();
-    keys.extend(Served::of(cluster, choices).ingresses.into_iter().flat_map(secret_references));
-    keys.extend(cluster.of_kind("BackendTLSPolicy").flat_map(ca_references));
+    keys.extend(choices.nginx_config_map.clone().map(|it| ("ConfigMap".to_owned(), it.0, it.1)));
+    let served = Served::of(cluster, choices);
+    keys.extend(served.ingresses.into_iter().flat_map(secret_references));
+    keys.extend(served.gateways.into_iter().flat_map(listener_settings::ca_references));
+    keys.extend(
+        cluster.of_kind("BackendTLSPolicy").filter_map(|it| it.typed()).flat_map(ca_references),
+    );
     keys
 }

@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
-
-use super::objects::{Cluster, GATEWAY_GROUP, Object, list};
+use super::api::gateway::Listener;
+use super::api::object::{Gateway, Route};
+use super::api::route::ParentReference;
+use super::cluster::{Cluster, GATEWAY_GROUP};
 use super::route_rules::rule_names;
 use crate::choices::{Choices, Entrance, MissingChoice};
 use crate::missing::Note;
@@ -25,19 +26,17 @@ pub(super) struct ParentGateway<'a> {
     pub(super) namespace: &'a str,
     pub(super) name: &'a str,
     /// Manifests often leave the Gateway out.
-    pub(super) object: Option<&'a Object>,
+    pub(super) object: Option<&'a Gateway>,
 }
 
 impl Gateways {
     pub fn of(cluster: &Cluster, choices: &Choices) -> Gateways {
-        let for_http = cluster.of_kind("Gateway").filter(|gateway| {
-            let mut listeners = list(&gateway.spec()["listeners"]).iter();
-            cluster.has_gateway(gateway) && listeners.any(is_for_http)
-        });
-        let mut names: BTreeSet<String> = for_http.map(Object::full_name).collect();
+        let supported =
+            cluster.gateways().filter(|it| it.spec.listeners.iter().any(|it| it.is_supported()));
+        let mut names: BTreeSet<String> = supported.map(|it| it.full_name()).collect();
         if !cluster.is_live() {
             for route in cluster.routes() {
-                let references = list(&route.spec()["parentRefs"]).iter();
+                let references = route.spec.parent_refs.iter();
                 let parents = references.filter_map(|one| ParentGateway::of(one, route, cluster));
                 names.extend(parents.filter(|one| one.object.is_none()).map(|one| one.full_name()));
             }
@@ -48,10 +47,10 @@ impl Gateways {
     /// The fewest Gateways that explain the published routes. Of a route's several Gateways, the
     /// others may be private, so only the oldest is taken.
     pub fn published(cluster: &Cluster) -> BTreeSet<String> {
-        let mut parents_of_routes: Vec<Vec<&Object>> = Vec::new();
+        let mut parents_of_routes: Vec<Vec<&Gateway>> = Vec::new();
         for route in cluster.routes().filter(|route| cluster.published.has_any(&rule_names(route)))
         {
-            let references = list(&route.spec()["parentRefs"]).iter();
+            let references = route.spec.parent_refs.iter();
             let parents = references.filter_map(|it| ParentGateway::of(it, route, cluster)?.object);
             parents_of_routes.push(parents.filter(|it| cluster.has_gateway(it)).collect());
         }
@@ -59,9 +58,7 @@ impl Gateways {
         let mut names = BTreeSet::new();
         for parents in parents_of_routes {
             if !parents.iter().any(|parent| names.contains(&parent.full_name())) {
-                let oldest = parents
-                    .iter()
-                    .min_by_key(|it| it.body["metadata"]["creationTimestamp"].as_str());
+                let oldest = parents.iter().min_by_key(|it| &it.metadata.creation_timestamp);
                 names.extend(oldest.map(|gateway| gateway.full_name()));
             }
         }
@@ -78,15 +75,15 @@ impl Gateways {
 
     /// Whether a listener of a Gateway takes new routes, which are served at the public ports of
     /// the nodes. A Gateway that has only other ports is taken to be behind a port mapping.
-    pub fn serves_port(&self, listener: &Value, gateway: &Object, cluster: &Cluster) -> bool {
+    pub fn serves_port(&self, listener: &Listener, gateway: &Gateway, cluster: &Cluster) -> bool {
         let named = &self.choices.listener_ports;
-        let is_chosen = |listener: &Value| {
-            if named.is_empty() { has_default_port(listener) } else { has_port(listener, named) }
+        let is_chosen = |listener: &Listener| {
+            if named.is_empty() { listener.has_default_port() } else { listener.has_port(named) }
         };
         let may_be_mapped = !cluster.is_live()
             || named.is_empty() && !self.choices.mixed_gateways.contains(&gateway.full_name());
         is_chosen(listener)
-            || may_be_mapped && !list(&gateway.spec()["listeners"]).iter().any(is_chosen)
+            || may_be_mapped && !gateway.spec.listeners.iter().any(|it| is_chosen(it))
     }
 
     pub(super) fn needs_choice(&self) -> bool {
@@ -135,39 +132,26 @@ impl Gateways {
 impl<'a> ParentGateway<'a> {
     /// None if the parent is of another kind, such as a Service of a mesh.
     pub(super) fn of(
-        reference: &'a Value,
-        route: &'a Object,
+        reference: &'a ParentReference,
+        route: &'a Route,
         cluster: &'a Cluster,
     ) -> Option<ParentGateway<'a>> {
-        let group = reference["group"].as_str().unwrap_or(GATEWAY_GROUP);
-        if group != GATEWAY_GROUP || reference["kind"].as_str().unwrap_or("Gateway") != "Gateway" {
+        let ParentReference { group, kind, namespace, name, .. } = reference;
+        if group.as_ref().is_some_and(|it| it != GATEWAY_GROUP)
+            || kind.as_ref().is_some_and(|it| it != "Gateway")
+        {
             return None;
         }
-        let namespace = reference["namespace"].as_str().unwrap_or(route.namespace());
-        let name = reference["name"].as_str().unwrap_or_default();
+        let namespace = namespace.as_deref().unwrap_or(route.namespace());
         // A manifest without a namespace can be applied to any namespace.
         let object =
-            cluster.get("Gateway", namespace, name).or_else(|| cluster.unscoped("Gateway", name));
+            cluster.find(namespace, name).or_else(|| cluster.unscoped("Gateway", name)?.typed());
         Some(ParentGateway { namespace, name, object })
     }
 
     pub(super) fn full_name(&self) -> String {
-        self.object.map_or_else(|| format!("{}/{}", self.namespace, self.name), Object::full_name)
+        self.object.map_or_else(|| format!("{}/{}", self.namespace, self.name), |it| it.full_name())
     }
-}
-
-/// Whether a listener accepts HTTPRoutes and GRPCRoutes.
-pub fn is_for_http(listener: &Value) -> bool {
-    matches!(listener["protocol"].as_str(), None | Some("HTTP" | "HTTPS"))
-}
-
-/// Whether a listener has a port that is served without `--listener-port`.
-pub fn has_default_port(listener: &Value) -> bool {
-    has_port(listener, &[80, 443])
-}
-
-fn has_port(listener: &Value, ports: &[u16]) -> bool {
-    listener["port"].is_null() || ports.iter().any(|port| listener["port"] == *port)
 }
 
 /// Whether a value of `--gateway` names the Gateway with this `NAMESPACE/NAME`.

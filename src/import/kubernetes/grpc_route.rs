@@ -2,14 +2,16 @@
 
 use serde_json::{Value, json};
 
+use super::api::checked::Checked;
+use super::api::route::{GrpcMatch, MatchType};
 use super::http_route::{Match, add_text_conditions};
 use crate::expression::literal;
 
 pub(super) fn read_match(written: &Value) -> Match {
-    let mut found = Match::default();
-    let method = &written["method"];
-    let is_expression = method["type"] == json!("RegularExpression");
-    let [service, name] = ["service", "method"].map(|key| method[key].as_str());
+    let written = Checked::<GrpcMatch>::read(written.clone());
+    let mut found = Match { notes: written.notes("spec.rules.matches"), ..Match::default() };
+    let is_expression = written.method.r#type == Some(MatchType::RegularExpression);
+    let (service, name) = (written.method.service.as_deref(), written.method.method.as_deref());
     let mut part = |text: Option<&str>| match text {
         Some(text) if !is_expression => literal(text),
         Some(text) if found.check_expression(text) => format!("(?:{text})"),
@@ -24,7 +26,7 @@ pub(super) fn read_match(written: &Value) -> Match {
         _ => Some(json!({ "regex": format!("/{}/{}", part(service), part(name)) })),
     };
     found.alternative.extend(path.map(|path| ("path".to_owned(), path)));
-    let headers = add_text_conditions(&written["headers"], ("headers", "headerText"), &mut found);
+    let headers = add_text_conditions(&written.headers, ("headers", "headerText"), &mut found);
     found.conditions = [0, headers, 0];
     found
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::client_check::ClientCheck;
 use crate::missing::Note;
 
 /// A host that one listener serves for a route.
@@ -10,6 +11,7 @@ pub(super) struct ServedHost {
     /// None for all hosts.
     pub(super) host: Option<String>,
     pub(super) is_tls: bool,
+    pub(super) client_check: Option<ClientCheck>,
     /// What the listener requires and rules cannot express.
     pub(super) notes: Vec<Note>,
 }
@@ -21,6 +23,8 @@ pub(super) struct HostGroup {
     pub(super) hosts: Vec<String>,
     /// None for both schemes.
     pub(super) scheme: Option<&'static str>,
+    /// What requests over HTTPS need.
+    pub(super) client_checks: BTreeSet<ClientCheck>,
     pub(super) notes: BTreeSet<Note>,
 }
 
@@ -37,7 +41,7 @@ impl TlsHosts {
     }
 }
 
-/// Groups the hosts of a route. A host gets the notes of all listeners that serve it.
+/// Groups the hosts of a route. A host gets the notes and the requirements of all listeners that serve it.
 pub(super) fn group(served: &[ServedHost], tls_hosts: &TlsHosts) -> Vec<HostGroup> {
     let mut by_host: BTreeMap<Option<&str>, Vec<&ServedHost>> = BTreeMap::new();
     for one in served {
@@ -55,13 +59,22 @@ pub(super) fn group(served: &[ServedHost], tls_hosts: &TlsHosts) -> Vec<HostGrou
         };
         let notes: BTreeSet<Note> =
             listeners.iter().flat_map(|one| one.notes.iter().cloned()).collect();
+        let client_checks = listeners.iter().filter_map(|one| one.client_check.clone()).collect();
         let same = groups.iter_mut().find(|group| {
-            group.scheme == scheme && group.notes == notes && !group.hosts.is_empty()
+            group.scheme == scheme
+                && group.notes == notes
+                && group.client_checks == client_checks
+                && !group.hosts.is_empty()
         });
         let host = host.map(str::to_owned);
         match same {
             Some(group) => group.hosts.extend(host),
-            None => groups.push(HostGroup { hosts: host.into_iter().collect(), scheme, notes }),
+            None => groups.push(HostGroup {
+                hosts: host.into_iter().collect(),
+                scheme,
+                client_checks,
+                notes,
+            }),
         }
     }
     groups

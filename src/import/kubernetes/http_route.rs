@@ -2,7 +2,8 @@
 
 use serde_json::{Map, Value, json};
 
-use super::objects::list;
+use super::api::checked::Checked;
+use super::api::route::{HttpMatch, MatchType, TextMatch};
 use crate::expression::{literal, literal_start};
 use crate::missing::Note;
 
@@ -28,48 +29,50 @@ impl Match {
 }
 
 pub(super) fn read_match(written: &Value) -> Match {
-    let mut found = Match::default();
-    let value = written["path"]["value"].as_str().unwrap_or("/");
-    let path = match written["path"]["type"].as_str() {
-        Some("Exact") => json!({ "exact": value }),
-        Some("RegularExpression") if found.check_expression(value) => json!({ "regex": value }),
-        Some("RegularExpression") => {
+    let written = Checked::<HttpMatch>::read(written.clone());
+    let mut found = Match { notes: written.notes("spec.rules.matches"), ..Match::default() };
+    let value = written.path.value.as_deref().unwrap_or("/");
+    let path = match written.path.r#type {
+        Some(MatchType::Exact) => json!({ "exact": value }),
+        Some(MatchType::RegularExpression) if found.check_expression(value) => {
+            json!({ "regex": value })
+        }
+        Some(MatchType::RegularExpression) => {
             let (start, _) = literal_start(value.trim_start_matches('^'));
             json!({ "regex": format!("{}.*", literal(&start)) })
         }
         _ => json!({ "prefix": value }),
     };
     found.alternative.insert("path".to_owned(), path);
-    let method = written["method"].as_str();
-    if let Some(method) = method {
+    if let Some(method) = &written.method {
         found.alternative.insert("methods".to_owned(), json!([method]));
     }
-    let headers = add_text_conditions(&written["headers"], ("headers", "headerText"), &mut found);
-    let query = add_text_conditions(&written["queryParams"], ("query", "queryText"), &mut found);
-    found.conditions = [usize::from(method.is_some()), headers, query];
+    let headers = add_text_conditions(&written.headers, ("headers", "headerText"), &mut found);
+    let query = add_text_conditions(&written.query_params, ("query", "queryText"), &mut found);
+    found.conditions = [usize::from(written.method.is_some()), headers, query];
     found
 }
 
 /// Adds conditions on headers or query parameters. Only the first one for each name applies.
 /// Returns their number, including those that had to be left out.
 pub(super) fn add_text_conditions(
-    conditions: &Value,
+    conditions: &[TextMatch],
     (exact, other): (&str, &str),
     found: &mut Match,
 ) -> usize {
     let mut names = Vec::new();
-    for condition in list(conditions) {
+    for condition in conditions {
         let [name, value] =
-            ["name", "value"].map(|key| condition[key].as_str().unwrap_or_default());
+            [&condition.name, &condition.value].map(|it| it.as_deref().unwrap_or(""));
         let key = if exact == "headers" { name.to_ascii_lowercase() } else { name.to_owned() };
         if names.contains(&key) {
             continue;
         }
         names.push(key.clone());
-        let is_expression = condition["type"] == json!("RegularExpression");
-        let is_exact = condition["type"].is_null() || condition["type"] == json!("Exact");
-        let is_usable = is_exact || (is_expression && found.check_expression(value));
-        if !is_usable || !condition["name"].is_string() || !condition["value"].is_string() {
+        let kind = condition.r#type.as_deref().unwrap_or("Exact");
+        let is_expression = kind == "RegularExpression";
+        let is_usable = kind == "Exact" || (is_expression && found.check_expression(value));
+        if !is_usable || condition.name.is_none() || condition.value.is_none() {
             let what = format!("matches: the condition on {name} cannot be translated");
             found.notes.push(Note::closing(what, "correct the condition"));
             // Requests without the header or parameter belong to other routes in any case.

@@ -1,11 +1,14 @@
-//! What a Gateway requires of the requests at one of its listeners, as notes for the routes there.
+//! What a Gateway requires of the requests at one of its listeners, for the routes there.
 
-use serde_json::Value;
-
+use super::api::checked::Checked;
+use super::api::gateway::{FrontendValidation, GatewaySpec, Listener, TlsMode};
+use super::api::object::{Gateway, Key};
+use super::backends::is_granted;
+use super::cluster::Cluster;
 use super::gateways::ParentGateway;
-use super::known_fields::{GATEWAY, LISTENER};
-use super::objects::{Object, list};
 use super::policies::{Policies, Target};
+use super::secrets;
+use crate::client_check::ClientCheck;
 use crate::missing::{Missing, Note};
 
 /// Kinds of `parametersRef` that describe how the proxy is deployed, and not who has access.
@@ -13,23 +16,23 @@ const DEPLOYMENT_PARAMETERS: [&str; 4] =
     ["ConfigMap", "EnvoyProxy", "GatewayParameters", "NginxProxy"];
 
 /// The notes about the settings of a Gateway and of one of its listeners.
-pub(super) fn notes(gateway: &Object, listener: &Value) -> Vec<Note> {
-    let spec = gateway.spec();
+pub(super) fn notes(gateway: &Gateway, listener: &Checked<Listener>) -> Vec<Note> {
+    let spec = &gateway.spec;
     let place = format!("Gateway {}, spec", gateway.full_name());
-    let mut notes = GATEWAY.check(spec, &place);
-    notes.extend(LISTENER.check(listener, &format!("{place}.listeners")));
-    if requires_client_certificates(spec, listener) {
-        notes.push(Missing::ClientCertificate.note("frontend validation of the Gateway"));
+    let mut notes = spec.notes(&place);
+    notes.extend(listener.notes(&format!("{place}.listeners")));
+    if listener.tls.mode == Some(TlsMode::Passthrough) && listener.is_https() {
+        let what = format!("{place}.listeners: the mode Passthrough needs the protocol TLS");
+        notes.push(Note::closing(what, "write protocol: TLS, and attach a TLSRoute"));
     }
-    if !spec["backendTLS"].is_null() || !spec["tls"]["backend"].is_null() {
+    if spec.backend_tls.is_some() || spec.tls.backend.is_some() {
         let what = format!("{place}: its client certificate is not presented to targets");
         notes.push(Note::new(what, "let the targets accept nodes without it"));
     }
-    let parameters = &spec["infrastructure"]["parametersRef"];
     let setting = format!("{place}.infrastructure.parametersRef");
     if has_unknown_parameters(gateway) {
         notes.push(Note::unknown(&setting));
-    } else if !parameters.is_null() {
+    } else if spec.infrastructure.parameters_ref.is_some() {
         let what = format!("{setting}: it configures another proxy, and is not read");
         notes.push(Note::advice(what, "set the flags of the nodes: docs/reference/cli.md"));
     }
@@ -37,9 +40,9 @@ pub(super) fn notes(gateway: &Object, listener: &Value) -> Vec<Note> {
 }
 
 /// Whether the `parametersRef` of a Gateway may decide who has access.
-pub fn has_unknown_parameters(gateway: &Object) -> bool {
-    let parameters = &gateway.spec()["infrastructure"]["parametersRef"];
-    !parameters.is_null() && !DEPLOYMENT_PARAMETERS.iter().any(|kind| parameters["kind"] == *kind)
+pub fn has_unknown_parameters(gateway: &Gateway) -> bool {
+    let parameters = gateway.spec.infrastructure.parameters_ref.as_ref();
+    parameters.is_some_and(|it| !DEPLOYMENT_PARAMETERS.iter().any(|kind| it.has_kind(kind)))
 }
 
 /// The notes about the policies of a Gateway, of its class and of its namespace.
@@ -48,20 +51,57 @@ pub(super) fn policy_notes(
     listener: Option<&str>,
     policies: &Policies<'_>,
 ) -> Vec<Note> {
-    let namespace = gateway.object.map_or(gateway.namespace, Object::namespace);
+    let namespace = gateway.object.map_or(gateway.namespace, |it| it.namespace());
     let target = Target { kind: "Gateway", namespace, name: gateway.name, section: listener };
     let mut notes = policies.notes(target);
     notes.extend(policies.notes(Target { kind: "Namespace", name: namespace, ..target }));
-    if let Some(name) = gateway.object.and_then(|one| one.spec()["gatewayClassName"].as_str()) {
+    if let Some(name) = gateway.object.map(|one| &one.spec.gateway_class_name) {
         notes.extend(policies.notes(Target { kind: "GatewayClass", name, ..target }));
     }
     notes
 }
 
-fn requires_client_certificates(gateway: &Value, listener: &Value) -> bool {
-    let frontend = &gateway["tls"]["frontend"];
-    let of_port = list(&frontend["perPort"]).iter().find(|one| one["port"] == listener["port"]);
-    let settings = of_port.map_or(&frontend["default"], |one| &one["tls"]);
-    let is_validated = listener["protocol"] == "HTTPS" && !settings["validation"].is_null();
-    is_validated || !listener["tls"]["frontendValidation"].is_null()
+/// What a listener requires of client certificates, or the note that closes its routes.
+pub(super) fn client_check(
+    gateway: &Gateway,
+    listener: &Listener,
+    cluster: &Cluster,
+) -> Result<Option<ClientCheck>, Note> {
+    let Some(validation) = validation(&gateway.spec, listener) else { return Ok(None) };
+    let place = format!("frontend validation of the Gateway {}", gateway.full_name());
+    if let Some(mode) = validation.mode.as_ref().filter(|mode| *mode != "AllowValidOnly") {
+        return Err(Missing::ClientCertificate.note(&format!("{place}, mode {mode}")));
+    }
+    let read = |key: Key| {
+        let is_usable = is_granted(&key.0, &key.1, &key.2, gateway, cluster);
+        secrets::ca(cluster, &key).filter(|_| is_usable).unwrap_or_default()
+    };
+    let texts: Vec<String> = authorities(gateway, validation).map(read).collect();
+    ClientCheck::trusting(&texts).map(Some).ok_or_else(|| {
+        let what = format!("{place}: ca.crt of one of its caCertificateRefs was not found");
+        Note::closing(
+            what,
+            "provide that object, with a ReferenceGrant if it is in another namespace",
+        )
+    })
+}
+
+/// The objects that hold the CAs for the clients of a Gateway.
+pub(super) fn ca_references(gateway: &Gateway) -> impl Iterator<Item = Key> {
+    let validations = gateway.spec.listeners.iter().filter_map(|it| validation(&gateway.spec, it));
+    validations.flat_map(|validation| authorities(gateway, validation))
+}
+
+fn authorities(gateway: &Gateway, validation: &FrontendValidation) -> impl Iterator<Item = Key> {
+    validation.ca_certificate_refs.iter().map(|it| {
+        let namespace = it.namespace.as_deref().unwrap_or(gateway.namespace());
+        (it.kind.clone().unwrap_or_default(), namespace.to_owned(), it.name().to_owned())
+    })
+}
+
+fn validation<'a>(spec: &'a GatewaySpec, listener: &'a Listener) -> Option<&'a FrontendValidation> {
+    let frontend = &spec.tls.frontend;
+    let of_port = frontend.per_port.iter().find(|one| one.port == listener.port);
+    let of_gateway = of_port.map_or(&frontend.default, |one| &one.tls).validation.as_ref();
+    listener.tls.frontend_validation.as_ref().or(of_gateway.filter(|_| listener.is_https()))
 }

@@ -2,15 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use serde_json::json;
 
-use super::gateways::{Gateways, ParentGateway, is_for_http};
+use super::api::gateway::{FromNamespaces, Listener};
+use super::api::object::{Gateway, Route};
+use super::api::route::ParentReference;
+use super::cluster::Cluster;
+use super::gateways::{Gateways, ParentGateway};
 use super::hosts::{ServedHost, intersection};
 use super::listener_settings;
-use super::objects::{Cluster, Object, list};
 use super::policies::Policies;
 use super::route_rules::rule_names;
 use super::selectors::selects_namespace;
+use crate::client_check::ClientCheck;
 use crate::missing::Note;
 
 /// A condition of a status: whether it holds, with reason and message.
@@ -34,7 +38,7 @@ impl Condition {
 /// A Gateway that a route refers to, and whether it accepts the route.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Parent {
-    pub reference: Value,
+    pub reference: ParentReference,
     /// `NAMESPACE/NAME`.
     pub gateway: String,
     /// The names of the listeners that the route is attached to.
@@ -55,7 +59,7 @@ pub(super) struct Attachment {
     /// The Gateways of the route that this fleet serves.
     pub(super) parents: Vec<Parent>,
     /// The Gateways that it does not serve, each with the route's reference to it.
-    pub(super) unserved: Vec<(String, Value)>,
+    pub(super) unserved: Vec<(String, ParentReference)>,
     pub(super) hosts: Vec<ServedHost>,
     /// Why a listener or a parent does not serve the route.
     pub(super) notes: Vec<Note>,
@@ -64,25 +68,24 @@ pub(super) struct Attachment {
 }
 
 impl Attachment {
-    pub(super) fn of(route: &Object, surroundings: &Surroundings<'_>) -> Attachment {
+    pub(super) fn of(route: &Route, surroundings: &Surroundings<'_>) -> Attachment {
         let Surroundings { cluster, gateways, .. } = surroundings;
         let mut attachment = Attachment::default();
-        let references = &route.spec()["parentRefs"];
-        for reference in list(references) {
+        for reference in &route.spec.parent_refs {
             match ParentGateway::of(reference, route, cluster) {
                 Some(gateway) => attachment.add_gateway(&gateway, reference, route, surroundings),
                 None if cluster.is_live() => {}
                 None => attachment.add_other_parent(reference, route),
             }
         }
-        if list(references).is_empty() && !cluster.is_live() {
+        if route.spec.parent_refs.is_empty() && !cluster.is_live() {
             let mut notes = Vec::new();
             // Beside a Gateway, a route that does not refer to it was not public.
             if !gateways.names.is_empty() {
                 let what = "parentRefs: the route names no Gateway";
                 notes.push(Note::closing(what, "add the Gateway to parentRefs"));
             }
-            attachment.serve(common_hosts(route, None), false, &notes);
+            attachment.serve(common_hosts(route, None), false, None, &notes);
         }
         if cluster.is_live() {
             attachment.note_excluded_port(&gateways.choices.listener_ports);
@@ -106,8 +109,8 @@ impl Attachment {
     fn add_gateway(
         &mut self,
         gateway: &ParentGateway<'_>,
-        reference: &Value,
-        route: &Object,
+        reference: &ParentReference,
+        route: &Route,
         surroundings: &Surroundings<'_>,
     ) {
         let Surroundings { cluster, gateways, policies } = surroundings;
@@ -131,9 +134,9 @@ impl Attachment {
         if gateway.object.is_some() {
             self.add_listeners(gateway, &mut parent, route, surroundings);
         } else {
-            let section = reference["sectionName"].as_str();
+            let section = reference.section_name.as_deref();
             let notes = listener_settings::policy_notes(gateway, section, policies);
-            self.serve(common_hosts(route, None), names_tls_listener(reference), &notes);
+            self.serve(common_hosts(route, None), names_tls_listener(reference), None, &notes);
         }
         if is_served {
             self.parents.push(parent);
@@ -144,14 +147,16 @@ impl Attachment {
         &mut self,
         gateway: &ParentGateway<'_>,
         parent: &mut Parent,
-        route: &Object,
+        route: &Route,
         surroundings: &Surroundings<'_>,
     ) {
         let Surroundings { cluster, policies, .. } = surroundings;
         let Some(object) = gateway.object else { return };
         let mut refusal = Condition::fails("NoMatchingParent", "no listener has this name or port");
-        for listener in list(&object.spec()["listeners"]) {
-            if !is_for_http(listener) || !is_referenced(listener, &parent.reference) {
+        for listener in &object.spec.listeners {
+            if !listener.route_kinds().contains(&&*route.key.0)
+                || !is_referenced(listener, &parent.reference)
+            {
                 continue;
             }
             let mut notes = Vec::new();
@@ -174,7 +179,7 @@ impl Attachment {
                     notes.push(Note::closing(unknown_labels(route), "import the Namespace too"))
                 }
             }
-            let mut hosts = common_hosts(route, listener_host(listener).as_deref());
+            let mut hosts = common_hosts(route, listener.host().as_deref());
             if hosts.is_empty() {
                 let message = "no host of the route is one of the listener's";
                 refusal = Condition::fails("NoMatchingListenerHostname", message);
@@ -190,11 +195,13 @@ impl Attachment {
                     continue;
                 }
             }
-            let name = listener["name"].as_str();
+            let name = listener.name.as_deref();
             notes.extend(listener_settings::notes(object, listener));
             notes.extend(listener_settings::policy_notes(gateway, name, policies));
-            self.serve(hosts, listener["protocol"] == "HTTPS", &notes);
-            self.ports.extend(listener["port"].as_u64());
+            let check = listener_settings::client_check(object, listener, cluster);
+            let check = check.map_err(|note| notes.push(note)).ok().flatten();
+            self.serve(hosts, listener.is_https(), check.as_ref(), &notes);
+            self.ports.extend(listener.port);
             parent.listeners.push(name.unwrap_or_default().to_owned());
         }
         if parent.listeners.is_empty() {
@@ -203,51 +210,51 @@ impl Attachment {
     }
 
     /// Adds a parent in a manifest that is no Gateway.
-    fn add_other_parent(&mut self, reference: &Value, route: &Object) {
-        let kind = reference["kind"].as_str().unwrap_or("Gateway of another group");
+    fn add_other_parent(&mut self, reference: &ParentReference, route: &Route) {
+        let kind = reference.kind.as_deref().unwrap_or("Gateway of another group");
         if kind == "Service" {
             let what = "parentRefs: a route for a Service applies inside a mesh, and is left out";
             return self.notes.push(Note::advice(what, "keep it in the mesh"));
         }
         let what = format!("parentRefs: a {kind} is not read, and may be private");
         let note = Note::closing(what, "attach the route to a Gateway");
-        self.serve(common_hosts(route, None), false, &[note]);
+        self.serve(common_hosts(route, None), false, None, &[note]);
     }
 
-    fn serve(&mut self, hosts: Vec<Option<String>>, is_tls: bool, notes: &[Note]) {
-        let served = |host| ServedHost { host, is_tls, notes: notes.to_vec() };
+    fn serve(
+        &mut self,
+        hosts: Vec<Option<String>>,
+        is_tls: bool,
+        check: Option<&ClientCheck>,
+        notes: &[Note],
+    ) {
+        let served =
+            |host| ServedHost { host, is_tls, client_check: check.cloned(), notes: notes.to_vec() };
         self.hosts.extend(hosts.into_iter().map(served));
     }
 }
 
 /// Why a listener takes no new routes: they would be served at the public ports of the nodes.
 fn port_obstacle(
-    listener: &Value,
-    gateway: &Object,
+    listener: &Listener,
+    gateway: &Gateway,
     surroundings: &Surroundings<'_>,
 ) -> Option<Note> {
     let Surroundings { cluster, gateways, .. } = surroundings;
     (!gateways.serves_port(listener, gateway, cluster)).then(|| {
-        let what = format!("this fleet does not serve the listener at port {}", listener["port"]);
+        let what =
+            format!("this fleet does not serve the listener at port {}", json!(listener.port));
         Note::new(what, "name each port whose routes are public with --listener-port")
     })
 }
 
-/// The host pattern of a listener; none for all hosts.
-pub(super) fn listener_host(listener: &Value) -> Option<String> {
-    listener["hostname"].as_str().filter(|host| !host.is_empty()).map(str::to_ascii_lowercase)
-}
-
 /// The `hostnames` of a route.
-pub(super) fn hostnames(route: &Object) -> Vec<String> {
-    let written = &route.spec()["hostnames"];
-    // A single name without a list closes the route, which must then take no other host.
-    let texts = list(written).iter().chain([written]).filter_map(Value::as_str);
-    texts.map(str::to_ascii_lowercase).collect()
+pub(super) fn hostnames(route: &Route) -> Vec<String> {
+    route.spec.hostnames.iter().map(|name| name.to_ascii_lowercase()).collect()
 }
 
 /// The hosts that a route has in common with a listener's host; `None` stands for all hosts.
-fn common_hosts(route: &Object, listener: Option<&str>) -> Vec<Option<String>> {
+fn common_hosts(route: &Route, listener: Option<&str>) -> Vec<Option<String>> {
     let hostnames = hostnames(route);
     match listener {
         _ if hostnames.is_empty() => vec![listener.map(str::to_owned)],
@@ -256,35 +263,34 @@ fn common_hosts(route: &Object, listener: Option<&str>) -> Vec<Option<String>> {
     }
 }
 
-fn is_referenced(listener: &Value, reference: &Value) -> bool {
-    let fits = |wanted: &Value, own: &Value| wanted.is_null() || wanted == own;
-    fits(&reference["sectionName"], &listener["name"])
-        && fits(&reference["port"], &listener["port"])
+fn is_referenced(listener: &Listener, reference: &ParentReference) -> bool {
+    (reference.section_name.is_none() || reference.section_name == listener.name)
+        && (reference.port.is_none() || reference.port == listener.port)
 }
 
 /// Whether a reference to a Gateway that is not in the input names an HTTPS listener by convention.
-fn names_tls_listener(reference: &Value) -> bool {
-    let section = reference["sectionName"].as_str().unwrap_or_default();
-    reference["port"] == 443 || section.split('-').any(|word| matches!(word, "https" | "websecure"))
+fn names_tls_listener(reference: &ParentReference) -> bool {
+    let section = reference.section_name.as_deref().unwrap_or_default();
+    reference.port == Some(443)
+        || section.split('-').any(|word| matches!(word, "https" | "websecure"))
 }
 
 /// Whether a listener accepts routes of this namespace and kind. None if the labels of the
 /// namespace would decide, and are not known.
-fn allows(listener: &Value, namespace: &str, route: &Object, cluster: &Cluster) -> Option<bool> {
-    let allowed = &listener["allowedRoutes"];
-    let kinds = list(&allowed["kinds"]);
-    if !kinds.is_empty() && !kinds.iter().any(|kind| kind["kind"] == route.key.0) {
+fn allows(listener: &Listener, namespace: &str, route: &Route, cluster: &Cluster) -> Option<bool> {
+    let allowed = &listener.allowed_routes;
+    if !allowed.kinds.is_empty() && !allowed.kinds.iter().any(|it| it.kind == route.key.0) {
         return Some(false);
     }
-    let namespaces = &allowed["namespaces"];
-    match namespaces["from"].as_str() {
-        Some("All") => Some(true),
-        Some("Selector") => selects_namespace(&namespaces["selector"], route.namespace(), cluster),
-        _ => Some(namespace == route.namespace()),
+    match (allowed.namespaces.from, &allowed.namespaces.selector) {
+        (Some(FromNamespaces::All), _) => Some(true),
+        (Some(FromNamespaces::Same) | None, _) => Some(namespace == route.namespace()),
+        (_, Some(selector)) => selects_namespace(selector, route.namespace(), cluster),
+        (_, None) => Some(false),
     }
 }
 
-fn unknown_labels(route: &Object) -> String {
+fn unknown_labels(route: &Route) -> String {
     let namespace = route.namespace();
     format!("a listener selects namespaces by their labels, and those of {namespace} are not known")
 }

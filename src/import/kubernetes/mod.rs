@@ -4,19 +4,20 @@
 //! The same for manifests and for what an API server has; only the latter knows endpoints and
 //! refuses references that are not allowed.
 
+pub mod api;
+
 mod backend_tls;
 mod backends;
+mod cluster;
 mod contents;
 mod gateways;
 mod grpc_route;
 mod hosts;
 mod http_route;
 mod ingress;
-mod known_fields;
 mod listener_settings;
 mod listeners;
 mod nginx;
-mod objects;
 mod other_controllers;
 mod own_filters;
 mod policies;
@@ -33,13 +34,13 @@ mod traefik_objects;
 mod unreadable;
 
 pub use self::backends::refresh_pools;
+pub use self::cluster::{Cluster, GATEWAY_GROUP};
 pub use self::contents::needed_contents;
-pub use self::gateways::{Gateways, has_default_port, is_for_http, is_named};
+pub use self::gateways::{Gateways, is_named};
 pub use self::listener_settings::has_unknown_parameters;
 pub use self::listeners::{Condition, Parent};
-pub use self::nginx::hsts_of_rule;
-pub use self::objects::{Cluster, GATEWAY_GROUP, Key, Object, list};
-pub use self::published::Published;
+pub use self::nginx::{hsts_of_rule, is_of_controller};
+pub use self::published::{Published, place};
 pub use self::routes::RouteState;
 pub use self::served::{SecretName, Served, TlsReference};
 pub(crate) use self::traefik_objects::add_traefik_objects;
@@ -47,9 +48,9 @@ use super::translation::Translation;
 
 /// Adds the rules of all routes and ingresses.
 pub fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteState> {
+    unreadable::report(cluster, all);
     let states = routes::translate(cluster, all);
     ingress::translate(cluster, all);
-    unreadable::report(cluster, all);
     if all.choices.placement.has_pools() {
         all.services = backends::all_services(cluster);
     }

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use super::objects::{Object, annotations};
+use super::api::object::Object;
 use crate::fields::text_of;
 use crate::missing::Note;
 
@@ -84,7 +84,7 @@ pub(crate) fn effect(key: &str, value: &Value) -> Effect {
 
 /// Closing notes for the annotations with which some controllers protect a Service.
 pub(crate) fn protection_of_service(service: &Object) -> Vec<Note> {
-    let notes = annotations(service).filter_map(|(key, value)| {
+    let notes = service.annotations().filter_map(|(key, value)| {
         if key.ends_with("cloud.google.com/backend-config") {
             let what = format!("{key} of its Service: a BackendConfig can require authentication");
             return Some(Note::closing(what, "write that as filters, or remove the annotation"));

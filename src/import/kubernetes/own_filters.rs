@@ -6,24 +6,25 @@
 use serde_json::{Map, Value};
 use tradewind_rules::wire::text::parse_text;
 
-use super::objects::{Object, annotations, list};
-use crate::alternative::{Alternative, Path, overlap};
+use super::api::object::Object;
 use crate::draft::Draft;
 use crate::missing::{Missing, Note};
 
 const ANNOTATION: &str = "tradewind.dev/filters";
 const GUIDE: &str = "docs/guides/replacing-ingress-nginx.md#snippets";
-const KINDS: [&str; 10] = [
+const KINDS: [&str; 12] = [
     "access",
     "redirect",
     "cors",
     "rateLimit",
     "rewrite",
+    "clientHeaders",
     "requestHeaders",
     "targetTls",
     "errors",
     "responseHeaders",
     "compression",
+    "accessLog",
 ];
 /// The fields of `basicAuth` that refine the authentication of other annotations.
 const BASIC_AUTH_FIELDS: [&str; 2] = ["userHeader", "forward"];
@@ -36,10 +37,7 @@ pub(crate) struct OwnFilters(Option<Result<Vec<Filter>, String>>);
 
 impl OwnFilters {
     pub(super) fn of(object: &Object) -> OwnFilters {
-        // A misspelt name must not leave an `access` filter out.
-        let is_meant = |key: &str| key.to_ascii_lowercase().starts_with("tradewind.dev/filter");
-        let found = annotations(object).find(|(key, _)| is_meant(key));
-        OwnFilters(found.map(|(key, value)| match value.as_str() {
+        OwnFilters(annotation(object).map(|(key, value)| match value.as_str() {
             Some(text) if key == ANNOTATION => parse(text),
             Some(_) => Err(format!("it is misspelt as {key}")),
             None => Err("its value has to be a text, so write | before the list".to_owned()),
@@ -78,39 +76,11 @@ impl OwnFilters {
     }
 }
 
-/// Gives each filter whose `when` captures parts of the path a rule of its own, because templates
-/// see only the groups of `match`.
-pub(super) fn split_by_captures(mut draft: Draft) -> Vec<Draft> {
-    let filters = draft.filters.0.clone();
-    draft.filters.0.retain(|filter| capturing(filter).is_none());
-    let mut drafts = Vec::new();
-    for (index, filter) in filters.iter().enumerate() {
-        let Some(condition) = capturing(filter) else { continue };
-        let start = Path::of(condition).start();
-        let segments = Path::Prefix(&start[..start.rfind('/').unwrap_or(0)]);
-        let is_within = |own: &Alternative| own.len() == 1 && Path::of(own).includes(segments);
-        if draft.alternatives.iter().any(is_within) {
-            let mut own = Draft { alternatives: vec![condition.clone()], ..draft.clone() };
-            own.name = format!("{}.filter{}", draft.name, drafts.len() + 1);
-            own.filters.0.clone_from(&filters);
-            own.filters.0.retain(|other| other == filter || capturing(other).is_none());
-            if let Some(order) = &mut own.order {
-                order.priority.extend(i64::try_from(filters.len() - index));
-            }
-            drafts.push(own);
-        } else if draft.alternatives.iter().any(|own| overlap(own, condition)) {
-            draft.note(invalid(
-                "an expression with named groups has to begin with the path's prefix",
-            ));
-        }
-    }
-    drafts.push(draft);
-    drafts
-}
-
-fn capturing(filter: &Filter) -> Option<&Alternative> {
-    let [condition] = list(filter.get("when")?) else { return None };
-    if condition["path"]["regex"].as_str()?.contains("(?<") { condition.as_object() } else { None }
+/// The annotation of an object. A misspelt name must not leave an `access` filter out.
+pub(super) fn annotation(object: &Object) -> Option<(&String, &Value)> {
+    object
+        .annotations()
+        .find(|(key, _)| key.to_ascii_lowercase().starts_with("tradewind.dev/filter"))
 }
 
 fn parse(text: &str) -> Result<Vec<Filter>, String> {
@@ -137,7 +107,7 @@ fn add(mut filter: Filter, draft: &mut Draft) -> Result<(), String> {
             return Err(format!("{key} is not allowed here, only {}", KINDS.join(", ")));
         }
         ("rewrite", Some(when)) => add_rewrite(settings, when, draft),
-        ("targetTls", None) => draft.filters.set(&key, settings.into()),
+        ("targetTls" | "clientHeaders", None) => draft.filters.set(&key, settings.into()),
         (key, None) => draft.filters.add(key, settings.into()),
         (key, Some(when)) => draft.filters.add_when(key, settings.into(), when),
     }

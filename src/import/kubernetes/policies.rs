@@ -5,24 +5,16 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
-
-use super::objects::{Cluster, Object, list};
+use super::api::checked::Checked;
+use super::api::object::{Object, Policy, Service};
+use super::api::policy::TargetSelector;
+use super::api::references::ObjectReference;
+use super::api::service::Port;
+use super::cluster::Cluster;
 use super::selectors::selects;
 use crate::missing::Note;
 
 const BACKEND_TLS: &str = "BackendTLSPolicy";
-
-/// The kinds of targets through which a policy can affect a route.
-const TARGET_KINDS: [&str; 6] =
-    ["GatewayClass", "Gateway", "HTTPRoute", "GRPCRoute", "Service", "Namespace"];
-
-/// The fields of a policy that only name its targets.
-const TARGET_FIELDS: [&str; 3] = ["targetRef", "targetRefs", "targetSelectors"];
-
-/// The labels with which Istio's policies select the pods of a Gateway.
-const GATEWAY_LABELS: [&str; 2] =
-    ["gateway.networking.k8s.io/gateway-name", "istio.io/gateway-name"];
 
 /// Kong attaches its plugins, which include authentication, with this annotation on the target.
 const PLUGINS_ANNOTATION: &str = "konghq.com/plugins";
@@ -60,9 +52,9 @@ const HARMLESS: [(&str, &str, &str); 12] = [
 pub(super) struct Policies<'a> {
     cluster: &'a Cluster,
     /// By the kind and name of the target, each with its reference.
-    named: BTreeMap<(String, String), Vec<(&'a Object, Value)>>,
+    named: BTreeMap<(String, String), Vec<(&'a Policy, ObjectReference)>>,
     /// Each with one entry of its `targetSelectors`.
-    selecting: Vec<(&'a Object, &'a Value)>,
+    selecting: Vec<(&'a Policy, &'a TargetSelector)>,
 }
 
 /// An object that policies may be attached to. It does not have to be in the input.
@@ -75,23 +67,15 @@ pub(super) struct Target<'a> {
     pub(super) section: Option<&'a str>,
 }
 
-/// Whether an object is a policy that can affect a route.
-pub(super) fn is_policy(object: &Object) -> bool {
-    let mut targets = references(object);
-    targets.extend_from_slice(list(&object.spec()["targetSelectors"]));
-    targets.iter().any(|target| TARGET_KINDS.iter().any(|kind| target["kind"] == *kind))
-}
-
 impl<'a> Policies<'a> {
     pub(super) fn of(cluster: &'a Cluster) -> Policies<'a> {
         let mut policies = Policies { cluster, named: BTreeMap::new(), selecting: Vec::new() };
         for policy in cluster.policies() {
-            for reference in references(policy) {
-                let text = |key: &str| reference[key].as_str().unwrap_or_default().to_owned();
-                let key = (text("kind"), text("name"));
+            for reference in policy.spec.references(&policy.group) {
+                let key = (reference.kind.clone().unwrap_or_default(), reference.name().to_owned());
                 policies.named.entry(key).or_default().push((policy, reference));
             }
-            let selectors = list(&policy.spec()["targetSelectors"]).iter();
+            let selectors = policy.spec.target_selectors.iter();
             policies.selecting.extend(selectors.map(|selector| (policy, selector)));
         }
         policies
@@ -103,25 +87,20 @@ impl<'a> Policies<'a> {
         &self,
         namespace: &str,
         name: &str,
-        port: &Value,
-    ) -> Option<&'a Object> {
-        let service = self.cluster.get("Service", namespace, name);
-        let is_meant = |section: &Value| {
-            let has_name = |own: &Value| own["port"] == *port && own["name"] == *section;
-            section.is_null()
-                || service.is_none_or(|it| list(&it.spec()["ports"]).iter().any(has_name))
+        port: &Port,
+    ) -> Option<&'a Policy> {
+        let service = self.cluster.find::<Service>(namespace, name);
+        let is_meant = |section: &String| {
+            service.is_none_or(|it| it.spec.port(port).is_some_and(|own| own.name == *section))
         };
         let named = self.named.get(&("Service".to_owned(), name.to_owned()))?;
         let applying = named.iter().filter(|(policy, reference)| {
             policy.key.0 == BACKEND_TLS
                 && (policy.namespace() == namespace || !policy.has_namespace())
-                && is_meant(&reference["sectionName"])
+                && reference.section_name.as_ref().is_none_or(is_meant)
         });
         let first = applying.min_by_key(|(policy, reference)| {
-            (
-                reference["sectionName"].is_null(),
-                policy.body["metadata"]["creationTimestamp"].as_str(),
-            )
+            (reference.section_name.is_none(), &policy.metadata.creation_timestamp)
         });
         first.map(|(policy, _)| *policy)
     }
@@ -137,50 +116,27 @@ impl<'a> Policies<'a> {
         };
         let named = self.named.get(&(target.kind.to_owned(), target.name.to_owned()));
         let named = named.into_iter().flatten().filter(|(policy, reference)| {
-            let sections = reference["sectionName"].as_str().zip(target.section);
-            let is_here = match reference["namespace"].as_str() {
+            let sections = reference.section_name.as_ref().zip(target.section);
+            let is_here = match &reference.namespace {
                 Some(namespace) => is_anywhere || namespace == target.namespace,
                 None => is_beside(policy),
             };
             is_here && sections.is_none_or(|(wanted, own)| wanted == own)
         });
         let selecting = self.selecting.iter().filter(|(policy, selector)| {
-            let by_labels = json!({
-                "matchLabels": selector["matchLabels"],
-                "matchExpressions": selector["matchExpressions"],
-            });
-            let is_selected =
-                object.and_then(|object| selects(&by_labels, &object.body["metadata"]["labels"]));
-            selector["kind"] == target.kind
-                && (is_beside(policy) || !selector["namespaces"].is_null())
+            let by_labels = Checked::read(selector.labels.clone().into());
+            let is_selected = object.and_then(|it| selects(&by_labels, &it.metadata.labels));
+            selector.kind == target.kind
+                && (is_beside(policy) || selector.namespaces.is_some())
                 && is_selected != Some(false)
         });
         let policies = named.map(|(policy, _)| *policy).chain(selecting.map(|(policy, _)| *policy));
         let policies = policies.filter(|policy| policy.key.0 != BACKEND_TLS);
-        policies.map(note).chain(object.and_then(plugins_note)).collect()
+        policies.map(note).chain(object.and_then(|it| plugins_note(it))).collect()
     }
 }
 
-/// The targets that a policy names.
-fn references(policy: &Object) -> Vec<Value> {
-    let spec = policy.spec();
-    let mut references = Vec::new();
-    for field in ["targetRef", "targetRefs"] {
-        match &spec[field] {
-            Value::Array(several) => references.extend_from_slice(several),
-            Value::Null => {}
-            one => references.push(one.clone()),
-        }
-    }
-    if policy.group().ends_with(".istio.io") {
-        let labels = &spec["selector"]["matchLabels"];
-        let names = GATEWAY_LABELS.iter().filter_map(|label| labels[*label].as_str());
-        references.extend(names.map(|name| json!({ "kind": "Gateway", "name": name })));
-    }
-    references
-}
-
-fn note(policy: &Object) -> Note {
+fn note(policy: &Policy) -> Note {
     let source = policy.source();
     if is_harmless(policy) {
         let what = format!("{source}: this policy is not translated");
@@ -191,20 +147,18 @@ fn note(policy: &Object) -> Note {
 }
 
 fn plugins_note(object: &Object) -> Option<Note> {
-    let plugins = object.body["metadata"]["annotations"][PLUGINS_ANNOTATION].as_str()?;
+    let plugins = object.annotation(PLUGINS_ANNOTATION)?;
     let what = format!("{}: the plugins {plugins} may protect the route", object.source());
     let instead = format!("write what they do as filters, or remove {PLUGINS_ANNOTATION}");
     Some(Note::closing(what, instead))
 }
 
-fn is_harmless(policy: &Object) -> bool {
+fn is_harmless(policy: &Policy) -> bool {
     let mut known = HARMLESS.iter();
-    let known = known.find(|(group, kind, _)| *group == policy.group() && *kind == policy.key.0);
+    let known = known.find(|(group, kind, _)| *group == policy.group && *kind == policy.key.0);
     let Some((_, _, fields)) = known else { return false };
-    let is_listed = |name: &str| {
-        TARGET_FIELDS.contains(&name) || fields.split(' ').any(|own| own == "*" || own == name)
-    };
-    policy.spec().as_object().into_iter().flatten().all(|(key, value)| {
+    let is_listed = |name: &str| fields.split(' ').any(|own| own == "*" || own == name);
+    policy.spec.settings.iter().all(|(key, value)| {
         let parts = value.as_object().filter(|parts| !parts.is_empty());
         is_listed(key)
             || parts.is_some_and(|all| all.keys().all(|part| is_listed(&format!("{key}.{part}"))))

@@ -2,11 +2,15 @@
 //!
 //! A new process keeps serving those routes where it would not begin to: beside a second Gateway,
 //! at another port, or without the right to read what admits them. It also keeps their HSTS while
-//! the ConfigMap of ingress-nginx is not known.
+//! the ConfigMap of ingress-nginx has never been read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::translation::id;
+use serde_json::Value;
+
+use crate::draft::Draft;
+use crate::ids::id;
+use crate::input_state::StoredInput;
 
 /// The rules of a prefix, without those that are closed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,9 +21,23 @@ pub struct Published {
     /// The `Strict-Transport-Security` of each host that has a rule, even a closed one. The empty
     /// name stands for rules without hosts.
     pub hsts: BTreeMap<String, Option<String>>,
+    /// The host and the path of each route, as `place` gives them.
+    pub places: BTreeSet<(String, String)>,
+    pub input: StoredInput,
+}
+
+/// A host and the path of an alternative, in a form that drafts and rules have in common.
+pub fn place(host: &str, path: Option<&Value>) -> (String, String) {
+    let text = path.and_then(|it| it.as_object()?.values().next()?.as_str()).unwrap_or_default();
+    (host.to_owned(), text.trim_end_matches('/').to_owned())
 }
 
 impl Published {
+    /// Whether a route has this host, and a path of this draft.
+    pub(super) fn has_place(&self, host: &str, draft: &Draft) -> bool {
+        draft.alternatives.iter().any(|it| self.places.contains(&place(host, it.get("path"))))
+    }
+
     /// Whether there is a rule for a draft of this name.
     pub(super) fn has(&self, name: &str) -> bool {
         self.hosts_of(name).next().is_some()

@@ -2,7 +2,7 @@
 //!
 //! It can keep requests in a jurisdiction, so a misspelt name or value closes the route.
 
-use super::objects::{Object, annotations};
+use super::api::object::Object;
 use crate::draft::Draft;
 use crate::missing::Note;
 use crate::placement::Regions;
@@ -11,7 +11,7 @@ const ANNOTATION: &str = "tradewind.dev/regions";
 
 pub(super) fn read(object: &Object, draft: &mut Draft) {
     let is_meant = |key: &str| key.to_ascii_lowercase().starts_with("tradewind.dev/region");
-    for (key, value) in annotations(object).filter(|(key, _)| is_meant(key)) {
+    for (key, value) in object.annotations().filter(|(key, _)| is_meant(key)) {
         match (key.as_str(), value.as_str().map(str::trim)) {
             (ANNOTATION, Some("own")) => draft.regions = Regions::Own,
             (ANNOTATION, Some("own-first")) => draft.regions = Regions::OwnFirst,

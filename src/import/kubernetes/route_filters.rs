@@ -3,35 +3,38 @@
 use serde_json::{Map, Value, json};
 use tradewind_rules::schema::quantity::parse_duration;
 
-use super::objects::list;
+use super::api::route::{
+    Cors, Header, HeaderModifier, PathModifier, Redirect, RouteFilter, RouteRule, Session,
+    SessionCarrier,
+};
 use crate::draft::Draft;
 use crate::filters::HeaderEdit;
 use crate::missing::{Missing, Note};
 use crate::sticky::Cookie;
 
 /// Adds the filters of a rule of a route.
-pub(super) fn apply(filters: &[Value], draft: &mut Draft) {
+pub(super) fn apply(filters: &[RouteFilter], draft: &mut Draft) {
     for filter in filters {
-        let kind = filter["type"].as_str().unwrap_or_default();
+        let kind = filter.r#type.as_str();
         match kind {
             "RequestHeaderModifier" => {
-                headers("requestHeaders", &filter["requestHeaderModifier"], draft)
+                headers("requestHeaders", &filter.request_header_modifier, draft)
             }
             "ResponseHeaderModifier" => {
-                headers("responseHeaders", &filter["responseHeaderModifier"], draft)
+                headers("responseHeaders", &filter.response_header_modifier, draft)
             }
-            "RequestRedirect" => redirect(&filter["requestRedirect"], draft),
+            "RequestRedirect" => redirect(&filter.request_redirect, draft),
             "URLRewrite" => {
-                let rewrite = &filter["urlRewrite"];
-                let mut settings = path(&rewrite["path"]);
-                if let Some(host) = rewrite["hostname"].as_str() {
+                let rewrite = &filter.url_rewrite;
+                let mut settings = path(&rewrite.path);
+                if let Some(host) = &rewrite.hostname {
                     settings.insert("host".to_owned(), json!(host));
                 }
                 if !settings.is_empty() {
                     draft.filters.add("rewrite", Value::Object(settings));
                 }
             }
-            "CORS" => cors(&filter["cors"], draft),
+            "CORS" => cors(&filter.cors, draft),
             "RequestMirror" => draft.note(Missing::Mirror.note("filter RequestMirror")),
             "ExternalAuth" => draft.note(Missing::LoginService.note("filter ExternalAuth")),
             _ => {
@@ -46,11 +49,9 @@ pub(super) fn apply(filters: &[Value], draft: &mut Draft) {
     }
 }
 
-fn headers(key: &str, edits: &Value, draft: &mut Draft) {
-    for (list_name, edit) in [("set", HeaderEdit::Set), ("add", HeaderEdit::Add)] {
-        for header in list(&edits[list_name]) {
-            let [name, value] =
-                ["name", "value"].map(|key| header[key].as_str().unwrap_or_default());
+fn headers(key: &str, edits: &HeaderModifier, draft: &mut Draft) {
+    for (headers, edit) in [(&edits.set, HeaderEdit::Set), (&edits.add, HeaderEdit::Add)] {
+        for Header { name, value } in headers {
             let is_host = key == "requestHeaders" && name.eq_ignore_ascii_case("host");
             match is_host {
                 true => draft.filters.add("rewrite", json!({ "host": value })),
@@ -58,39 +59,37 @@ fn headers(key: &str, edits: &Value, draft: &mut Draft) {
             }
         }
     }
-    for name in list(&edits["remove"]).iter().filter_map(Value::as_str) {
+    for name in &edits.remove {
         draft.filters.header(key, HeaderEdit::Remove, name, "");
     }
 }
 
 /// `path` of a redirect or a rewrite.
-fn path(path: &Value) -> Map<String, Value> {
+fn path(path: &PathModifier) -> Map<String, Value> {
     let mut settings = Map::new();
-    if let Some(whole) = path["replaceFullPath"].as_str() {
+    if let Some(whole) = &path.replace_full_path {
         settings.insert("path".to_owned(), json!(whole));
     }
-    if let Some(prefix) = path["replacePrefixMatch"].as_str() {
+    if let Some(prefix) = &path.replace_prefix_match {
         let prefix = if prefix.is_empty() { "/" } else { prefix };
         settings.insert("prefix".to_owned(), json!(prefix));
     }
     settings
 }
 
-fn redirect(redirect: &Value, draft: &mut Draft) {
-    let mut settings = path(&redirect["path"]);
-    for (key, field) in
-        [("scheme", "scheme"), ("hostname", "host"), ("port", "port"), ("statusCode", "status")]
-    {
-        if !redirect[key].is_null() {
-            settings.insert(field.to_owned(), redirect[key].clone());
-        }
-    }
+fn redirect(redirect: &Redirect, draft: &mut Draft) {
+    let mut settings = path(&redirect.path);
+    settings.insert("scheme".to_owned(), json!(redirect.scheme));
+    settings.insert("host".to_owned(), json!(redirect.hostname));
+    settings.insert("port".to_owned(), json!(redirect.port));
+    settings.insert("status".to_owned(), json!(redirect.status_code));
+    settings.retain(|_, value| !value.is_null());
     // A status alone leads to the requested URL.
     draft.set("redirect", Value::Object(settings));
 }
 
-fn cors(cors: &Value, draft: &mut Draft) {
-    let origins = list(&cors["allowOrigins"]);
+fn cors(cors: &Cors, draft: &mut Draft) {
+    let origins = &cors.allow_origins;
     if origins.is_empty() {
         let what = "filter CORS: without allowOrigins it allows no origin, so it is left out, and \
                     the target answers preflights";
@@ -99,21 +98,21 @@ fn cors(cors: &Value, draft: &mut Draft) {
     let mut settings = json!({});
     // A rule without such a list allows everything, but the Gateway API only allows what the Fetch
     // standard calls safelisted.
-    for (key, field, safelisted) in [
-        ("allowMethods", "methods", &["GET", "HEAD", "POST"][..]),
-        ("allowHeaders", "headers", &["accept", "accept-language", "content-language"]),
-        ("exposeHeaders", "exposedHeaders", &[]),
+    for (names, field, safelisted) in [
+        (&cors.allow_methods, "methods", &["GET", "HEAD", "POST"][..]),
+        (&cors.allow_headers, "headers", &["accept", "accept-language", "content-language"]),
+        (&cors.expose_headers, "exposedHeaders", &[]),
     ] {
-        match list(&cors[key]) {
+        match &names[..] {
             [] if safelisted.is_empty() => {}
             [] => settings[field] = json!(safelisted),
-            names if names.contains(&json!("*")) => {}
+            names if names.iter().any(|it| it == "*") => {}
             names => settings[field] = json!(names),
         }
     }
-    let is_any = origins.contains(&json!("*"));
+    let is_any = origins.iter().any(|it| it == "*");
     settings["origins"] = if is_any { json!(["*"]) } else { json!(origins) };
-    if cors["allowCredentials"] == json!(true) {
+    if cors.allow_credentials {
         if is_any {
             let what = "filter CORS: allowCredentials is ignored for the origin *";
             draft.note(Note::new(what, "list the origins in allowOrigins"));
@@ -121,7 +120,7 @@ fn cors(cors: &Value, draft: &mut Draft) {
             settings["credentials"] = json!(true);
         }
     }
-    if let Some(seconds) = cors["maxAge"].as_u64() {
+    if let Some(seconds) = cors.max_age {
         let time = std::time::Duration::from_secs(seconds.min(86_400));
         settings["maxAge"] = json!(tradewind_rules::schema::quantity::show_duration(time));
     }
@@ -129,53 +128,49 @@ fn cors(cors: &Value, draft: &mut Draft) {
 }
 
 /// Adds timeouts, retries and sticky sessions.
-pub(super) fn policies(rule: &Value, draft: &mut Draft) {
-    for (key, field) in [("request", "request"), ("backendRequest", "perTry")] {
-        if let Some(time) = rule["timeouts"][key].as_str() {
+pub(super) fn policies(rule: &RouteRule, draft: &mut Draft) {
+    let timeouts = &rule.timeouts;
+    for (time, field) in [(&timeouts.request, "request"), (&timeouts.backend_request, "perTry")] {
+        if let Some(time) = time {
             draft.set_in("timeouts", field, json!(time));
         }
     }
-    let retry = &rule["retry"];
-    if !retry.is_null() {
-        let attempts = retry["attempts"].as_u64().unwrap_or(1).saturating_add(1).min(10);
-        let codes =
-            list(&retry["codes"]).iter().filter_map(Value::as_u64).map(|code| code.to_string());
+    if let Some(retry) = &rule.retry {
+        let attempts = retry.attempts.unwrap_or(1).saturating_add(1).min(10);
+        let codes = retry.codes.iter().map(u64::to_string);
         let on: Vec<String> = ["connect_failure".to_owned()].into_iter().chain(codes).collect();
         draft.set("retry", json!({ "attempts": attempts, "on": on }));
+        if retry.backoff.is_some() {
+            let what = "retry.backoff: it is not translated";
+            draft.note(Note::new(what, "see retry in docs/reference/rules.md"));
+        }
     }
-    if !retry["backoff"].is_null() {
-        let what = "retry.backoff: it is not translated";
-        draft.note(Note::new(what, "see retry in docs/reference/rules.md"));
-    }
-    if !rule["sessionPersistence"].is_null() {
-        session_persistence(&rule["sessionPersistence"], draft);
+    if let Some(session) = &rule.session_persistence {
+        session_persistence(session, draft);
     }
 }
 
-/// Reads the fields of both forms of this experimental setting: `sessionName` with `cookieConfig`,
-/// and the later `cookie` and `header`.
-fn session_persistence(session: &Value, draft: &mut Draft) {
-    let text = |value: &Value| value.as_str().filter(|text| !text.is_empty()).map(str::to_owned);
-    let name = |kind: &str| text(&session[kind]["name"]).or_else(|| text(&session["sessionName"]));
-    if session["type"] == "Header" {
-        let Some(name) = name("header") else {
+fn session_persistence(session: &Session, draft: &mut Draft) {
+    let text = |text: &String| (!text.is_empty()).then(|| text.clone());
+    let name = |it: &SessionCarrier| text(&it.name).or_else(|| text(&session.session_name));
+    if session.r#type == "Header" {
+        let Some(name) = name(&session.header) else {
             let what = "sessionPersistence: the proxy sets no header, and this one has no name";
             return draft.note(Note::new(what, "name a header that clients send, or use a cookie"));
         };
         return draft.set("balance", json!({ "policy": "hash", "hash": { "header": name } }));
     }
-    let [absolute, idle] = ["absoluteTimeout", "idleTimeout"]
-        .map(|key| session[key].as_str().and_then(|time| parse_duration(time).ok()));
+    let [absolute, idle] =
+        [&session.absolute_timeout, &session.idle_timeout].map(|it| parse_duration(it).ok());
     if absolute.is_some() {
         let what = "sessionPersistence.absoluteTimeout: a session in use keeps its target";
         draft.note(Note::new(what, "let the application end the session"));
     }
-    let is_permanent =
-        ["cookieConfig", "cookie"].iter().any(|key| session[*key]["lifetimeType"] == "Permanent");
+    let is_permanent = session.cookie.lifetime_type == "Permanent";
     let cookie = Cookie {
-        name: name("cookie"),
+        name: name(&session.cookie),
         max_age: absolute.filter(|_| is_permanent).into_iter().chain(idle).min(),
-        path: text(&session["cookie"]["path"]),
+        path: text(&session.cookie.path),
         ..Cookie::default()
     };
     cookie.apply("sessionPersistence", draft);

@@ -1,16 +1,18 @@
-//! HTTPRoute and GRPCRoute: a rule for each of their rules.
+//! HTTPRoute, GRPCRoute and TLSRoute: a rule for each of their rules.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use super::api::checked::Checked;
+use super::api::object::{Key, Route};
+use super::api::route::{ParentReference, RouteRule};
 use super::backends::Backends;
+use super::cluster::Cluster;
 use super::gateways::Gateways;
 use super::hosts::{self, HostGroup, TlsHosts, intersection};
 use super::http_route::Match;
-use super::known_fields::{GRPC_RULE, HTTP_RULE, ROUTE};
-use super::listeners::{Attachment, Condition, Parent, Surroundings, hostnames, listener_host};
-use super::objects::{Cluster, Key, Object, list};
+use super::listeners::{Attachment, Condition, Parent, Surroundings, hostnames};
 use super::own_filters::OwnFilters;
 use super::policies::{Policies, Target};
 use super::precedence::{self, Candidate};
@@ -18,6 +20,7 @@ use super::route_rules::{rule_name, rules};
 use super::{grpc_route, http_route, regions, route_filters};
 use crate::draft::Draft;
 use crate::missing::Note;
+use crate::order::Order;
 use crate::translation::Translation;
 
 /// What became of a route, for its status.
@@ -26,7 +29,7 @@ pub struct RouteState {
     pub route: Key,
     pub parents: Vec<Parent>,
     /// Its references to Gateways of this controller that another fleet may serve.
-    pub unserved: Vec<Value>,
+    pub unserved: Vec<ParentReference>,
     /// Whether all its references lead somewhere.
     pub references: Condition,
     /// The source of each of its rules, under which an `Import` has their notes.
@@ -37,9 +40,12 @@ pub struct RouteState {
 pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteState> {
     let gateways = Gateways::of(cluster, &all.choices);
     let surroundings = Surroundings { cluster, gateways, policies: Policies::of(cluster) };
-    let attached: Vec<(&Object, Attachment)> =
+    let attached: Vec<(&Route, Attachment)> =
         cluster.routes().map(|route| (route, Attachment::of(route, &surroundings))).collect();
     let tls_hosts = tls_hosts(&attached, &surroundings);
+    if all.input.hides_routes {
+        all.input.stored.granted.clone_from(&cluster.published.input.granted);
+    }
     let ages = positions_by_age(cluster);
     let mut candidates = Vec::new();
     let mut states = Vec::new();
@@ -47,7 +53,7 @@ pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteSt
     for (route, attachment) in attached {
         report_unserved_hosts(route, &attachment, cluster, all);
         let groups = hosts::group(&attachment.hosts, &tls_hosts);
-        let (unserved_names, unserved): (Vec<String>, Vec<Value>) =
+        let (unserved_names, unserved): (Vec<String>, Vec<ParentReference>) =
             attachment.unserved.into_iter().unzip();
         if groups.is_empty() {
             for gateway in unserved_names {
@@ -63,24 +69,28 @@ pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteSt
         };
         for (index, rule) in rules(route).iter().enumerate() {
             let position = [ages[&route.key], index];
-            let candidate = read_rule(rule, position, route, &surroundings, &mut state);
+            let candidate = read_rule(rule, position, route, &surroundings, &mut state, all);
             candidates.extend(for_each_group(&candidate, &groups));
         }
         states.push(state);
     }
     surroundings.gateways.report(&left_out, all);
+    for Candidate { mut draft, position, .. } in candidates.extract_if(.., |it| it.draft.passes()) {
+        // The oldest route gets a host.
+        let priority = position.iter().map(|it| -i64::try_from(*it).unwrap_or(i64::MAX)).collect();
+        draft.order.get_or_insert(Order { priority, ..precedence::last() });
+        all.drafts.push(draft);
+    }
     all.drafts.extend(precedence::ordered(candidates));
     states
 }
 
 /// The hosts whose HTTPS requests go to a listener of their own.
-fn tls_hosts(attached: &[(&Object, Attachment)], surroundings: &Surroundings<'_>) -> TlsHosts {
+fn tls_hosts(attached: &[(&Route, Attachment)], surroundings: &Surroundings<'_>) -> TlsHosts {
     let Surroundings { cluster, gateways, .. } = surroundings;
-    let served = cluster
-        .of_kind("Gateway")
-        .filter(|gateway| cluster.has_gateway(gateway) && gateways.serves(&gateway.full_name()));
-    let listeners = served.flat_map(|gateway| list(&gateway.spec()["listeners"]));
-    let of_listeners = listeners.filter(|one| one["protocol"] == "HTTPS").map(listener_host);
+    let served = cluster.gateways().filter(|gateway| gateways.serves(&gateway.full_name()));
+    let listeners = served.flat_map(|gateway| &gateway.spec.listeners);
+    let of_listeners = listeners.filter(|one| one.is_https()).map(|one| one.host());
     // These add the listeners of Gateways that are not in the input.
     let of_routes = attached.iter().flat_map(|(_, attachment)| &attachment.hosts);
     let of_routes = of_routes.filter(|one| one.is_tls).map(|one| one.host.clone());
@@ -89,10 +99,9 @@ fn tls_hosts(attached: &[(&Object, Attachment)], surroundings: &Surroundings<'_>
 
 /// The position of each route from the oldest to the newest, with ties in alphabetical order.
 fn positions_by_age(cluster: &Cluster) -> BTreeMap<&Key, usize> {
-    let mut routes: Vec<&Object> = cluster.routes().collect();
+    let mut routes: Vec<&Route> = cluster.routes().collect();
     routes.sort_by_cached_key(|route| {
-        // Kubernetes writes these times in UTC, so their texts sort in the order of time.
-        let created = route.body["metadata"]["creationTimestamp"].as_str().map(str::to_owned);
+        let created = route.metadata.creation_timestamp.clone();
         (created.is_none(), created, route.full_name())
     });
     routes.into_iter().enumerate().map(|(position, route)| (&route.key, position)).collect()
@@ -100,11 +109,12 @@ fn positions_by_age(cluster: &Cluster) -> BTreeMap<&Key, usize> {
 
 /// Translates a rule, without hosts, and records it in the state of its route.
 fn read_rule(
-    rule: &Value,
+    rule: &Checked<RouteRule>,
     position: [usize; 2],
-    route: &Object,
+    route: &Route,
     surroundings: &Surroundings<'_>,
     state: &mut RouteState,
+    all: &mut Translation,
 ) -> Candidate {
     let is_grpc = route.key.0 == "GRPCRoute";
     let number = position[1] + 1;
@@ -114,13 +124,17 @@ fn read_rule(
         ..Draft::default()
     };
     state.sources.push(draft.source.clone());
-    let read_match = if is_grpc { grpc_route::read_match } else { http_route::read_match };
-    let mut matches: Vec<Match> = list(&rule["matches"]).iter().map(read_match).collect();
+    if route.key.0 == "TLSRoute" {
+        draft.pass_through();
+    }
+    let read_match =
+        if is_grpc || draft.passes() { grpc_route::read_match } else { http_route::read_match };
+    let mut matches: Vec<Match> = rule.matches.iter().map(read_match).collect();
     if matches.is_empty() {
         matches.push(read_match(&Value::Null));
     }
-    let mut notes = ROUTE.check(route.spec(), "spec");
-    notes.extend(if is_grpc { GRPC_RULE } else { HTTP_RULE }.check(rule, "spec.rules"));
+    let mut notes = route.spec.notes("spec");
+    notes.extend(rule.notes("spec.rules"));
     notes.extend(policy_notes(rule, route, &surroundings.policies));
     if surroundings.gateways.needs_choice() {
         notes.push(surroundings.gateways.choice_note());
@@ -138,21 +152,28 @@ fn read_rule(
     OwnFilters::of(route).apply(&mut draft);
     if !draft.data.contains_key("redirect") {
         route_filters::policies(rule, &mut draft);
-        let scheme = if is_grpc { "h2c" } else { "http" };
+        let scheme = if draft.passes() {
+            "https"
+        } else if is_grpc {
+            "h2c"
+        } else {
+            "http"
+        };
         let backends = Backends::of_rule(rule, scheme, route, surroundings);
         if let Some(failure) = &backends.failure {
             state.references = failure.clone();
         }
+        all.input.stored.granted.get_or_insert_default().extend(backends.granted.iter().cloned());
         backends.write(&mut draft);
     }
     Candidate { draft, conditions, position }
 }
 
-fn add_filters(rule: &Value, draft: &mut Draft) {
-    route_filters::apply(list(&rule["filters"]), draft);
-    match list(&rule["backendRefs"]) {
-        [one] => route_filters::apply(list(&one["filters"]), draft),
-        several if several.iter().any(|one| !list(&one["filters"]).is_empty()) => {
+fn add_filters(rule: &RouteRule, draft: &mut Draft) {
+    route_filters::apply(&rule.filters, draft);
+    match &rule.backend_refs[..] {
+        [one] => route_filters::apply(&one.filters, draft),
+        several if several.iter().any(|one| !one.filters.is_empty()) => {
             let what = "backendRefs, filters: filters belong to a rule, not to one of its targets";
             draft.note(Note::closing(what, "write a rule of its own for that service"));
         }
@@ -161,17 +182,17 @@ fn add_filters(rule: &Value, draft: &mut Draft) {
 }
 
 /// The notes about the policies of a rule, of its namespace and of its Services.
-fn policy_notes(rule: &Value, route: &Object, policies: &Policies<'_>) -> Vec<Note> {
+fn policy_notes(rule: &RouteRule, route: &Route, policies: &Policies<'_>) -> Vec<Note> {
     let namespace = route.namespace();
-    let section = Some(rule["name"].as_str().unwrap_or_default());
+    let section = Some(rule.name.as_deref().unwrap_or_default());
     let mut targets = vec![
         Target { kind: &route.key.0, namespace, name: route.name(), section },
         Target { kind: "Namespace", namespace, name: namespace, section: None },
     ];
-    targets.extend(list(&rule["backendRefs"]).iter().map(|backend| Target {
-        kind: backend["kind"].as_str().unwrap_or("Service"),
-        namespace: backend["namespace"].as_str().unwrap_or(namespace),
-        name: backend["name"].as_str().unwrap_or_default(),
+    targets.extend(rule.backend_refs.iter().map(|backend| Target {
+        kind: backend.kind.as_deref().unwrap_or("Service"),
+        namespace: backend.namespace.as_deref().unwrap_or(namespace),
+        name: &backend.name,
         section: None,
     }));
     targets.into_iter().flat_map(|target| policies.notes(target)).collect()
@@ -184,6 +205,7 @@ fn for_each_group(candidate: &Candidate, groups: &[HostGroup]) -> Vec<Candidate>
         let mut draft = candidate.draft.clone();
         draft.hosts.clone_from(&group.hosts);
         group.notes.iter().for_each(|note| draft.note(note.clone()));
+        group.client_checks.iter().for_each(|it| it.apply(&mut draft, group.scheme.is_none()));
         if let Some(scheme) = group.scheme {
             for alternative in &mut draft.alternatives {
                 alternative.insert("scheme".to_owned(), json!(scheme));
@@ -200,7 +222,7 @@ fn for_each_group(candidate: &Candidate, groups: &[HostGroup]) -> Vec<Candidate>
 
 /// Says why a route, or one of its hosts, gets no rule.
 fn report_unserved_hosts(
-    route: &Object,
+    route: &Route,
     attachment: &Attachment,
     cluster: &Cluster,
     all: &mut Translation,

@@ -5,14 +5,22 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::objects::{Cluster, Key, Object};
+use super::api::object::{ConfigMap, Key, Object, Secret};
+use super::cluster::Cluster;
 
 /// The CAs in a ConfigMap or Secret, in PEM form.
 pub(super) fn ca(cluster: &Cluster, (kind, namespace, name): &Key) -> Option<String> {
     if kind == "Secret" {
         return data(cluster, namespace, name).remove("ca.crt");
     }
-    cluster.get(kind, namespace, name)?.body["data"]["ca.crt"].as_str().map(str::to_owned)
+    cluster
+        .get(kind, namespace, name)?
+        .typed::<ConfigMap>()?
+        .spec
+        .data
+        .get("ca.crt")?
+        .as_str()
+        .map(str::to_owned)
 }
 
 /// What to do about a Secret that the translation does not have.
@@ -28,16 +36,12 @@ pub(super) fn how_to_provide(cluster: &Cluster) -> &'static str {
 
 /// The text values of a Secret by their keys. Empty if the input does not have the Secret.
 pub(super) fn data(cluster: &Cluster, namespace: &str, name: &str) -> BTreeMap<String, String> {
-    let Some(secret) = cluster.get("Secret", namespace, name) else { return BTreeMap::new() };
-    let texts = |field: &str| {
-        let entries = secret.body[field].as_object().into_iter().flatten();
-        entries.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())))
-    };
-    let decoded = texts("data").filter_map(|(key, text)| {
+    let Some(secret) = cluster.find::<Secret>(namespace, name) else { return BTreeMap::new() };
+    let decoded = secret.spec.data.iter().filter_map(|(key, text)| {
         let bytes = STANDARD.decode(text.split_whitespace().collect::<String>()).ok()?;
-        Some((key, String::from_utf8(bytes).ok()?))
+        Some((key.clone(), String::from_utf8(bytes).ok()?))
     });
-    decoded.chain(texts("stringData")).collect()
+    decoded.chain(secret.spec.string_data.clone()).collect()
 }
 
 /// The lines of an htpasswd file, without comments.

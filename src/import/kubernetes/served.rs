@@ -4,16 +4,19 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
 use tradewind_model::ledger::certificate::covers;
 
+use super::api::gateway::Listener;
+use super::api::ingress::IngressTls;
+use super::api::object::{Gateway, Ingress, Object};
+use super::api::references::ObjectReference;
 use super::backends::is_granted;
+use super::cluster::Cluster;
 use super::gateways::Gateways;
 use super::hosts::intersection;
 use super::ingress::classes::{Admission, Classes};
 use super::ingress::spec::entries;
 use super::listeners::Condition;
-use super::objects::{Cluster, Object, list};
 use crate::choices::Choices;
 
 /// The namespace and name of a Secret.
@@ -22,8 +25,8 @@ pub type SecretName = (String, String);
 /// The objects for which this fleet takes clients.
 pub struct Served<'a> {
     cluster: &'a Cluster,
-    pub ingresses: Vec<&'a Object>,
-    pub gateways: Vec<&'a Object>,
+    pub ingresses: Vec<&'a Ingress>,
+    pub gateways: Vec<&'a Gateway>,
 }
 
 /// An object's wish that a Secret is served for its hosts.
@@ -51,10 +54,10 @@ enum Hosts {
 impl<'a> Served<'a> {
     pub fn of(cluster: &'a Cluster, choices: &Choices) -> Served<'a> {
         let classes = Classes::read(cluster, choices);
-        let mut ingresses: Vec<&Object> = cluster.of_kind("Ingress").collect();
-        ingresses.retain(|ingress| matches!(classes.admit(ingress), Admission::Served));
+        let mut ingresses: Vec<&Ingress> = cluster.all().collect();
+        ingresses.retain(|ingress| matches!(classes.admit(*ingress), Admission::Served));
         let chosen = Gateways::of(cluster, choices);
-        let mut gateways: Vec<&Object> = cluster.of_kind("Gateway").collect();
+        let mut gateways: Vec<&Gateway> = cluster.all().collect();
         gateways.retain(|gateway| {
             let name = gateway.full_name();
             chosen.names.contains(&name) && chosen.serves(&name)
@@ -66,55 +69,51 @@ impl<'a> Served<'a> {
     pub fn published_classes(cluster: &Cluster) -> BTreeSet<String> {
         let classes = Classes::read(cluster, &Choices::default());
         let is_published =
-            |ingress: &&Object| entries(ingress).iter().any(|it| cluster.published.has(&it.name));
-        cluster
-            .of_kind("Ingress")
-            .filter(is_published)
-            .map(|it| classes.of(it).to_owned())
-            .collect()
+            |ingress: &&Ingress| entries(ingress).iter().any(|it| cluster.published.has(&it.name));
+        cluster.all().filter(is_published).map(|it| classes.of(it).to_owned()).collect()
     }
 
     /// All references to Secrets, those of the oldest objects first.
     pub fn tls_references(&self) -> Vec<TlsReference> {
-        let mut objects: Vec<&Object> =
-            self.gateways.iter().chain(&self.ingresses).copied().collect();
-        objects.sort_by_key(|object| object.body["metadata"]["creationTimestamp"].as_str());
-        let mut references = Vec::new();
-        for object in objects {
-            // The `tls` of a Gateway is not a list.
-            for entry in list(&object.spec()["tls"]) {
-                references.extend(of_ingress(object, entry));
-            }
-            for listener in list(&object.spec()["listeners"]) {
-                let hostname = listener["hostname"].as_str().map(str::to_ascii_lowercase);
-                let secrets = Served::secrets_of_listener(self.cluster, object, listener);
-                references.extend(secrets.into_iter().flatten().map(|secret| TlsReference {
-                    secret,
-                    namespace: object.namespace().to_owned(),
-                    object: format!("Gateway {}", object.full_name()),
-                    ignored: Vec::new(),
-                    is_default: false,
-                    hosts: Hosts::OfListener(hostname.clone()),
-                }));
+        let mut references: Vec<(&Object, TlsReference)> = Vec::new();
+        for gateway in &self.gateways {
+            for listener in &gateway.spec.listeners {
+                let secrets = Served::secrets_of_listener(self.cluster, gateway, listener);
+                for secret in secrets.into_iter().flatten() {
+                    let reference = TlsReference {
+                        secret,
+                        namespace: gateway.namespace().to_owned(),
+                        object: format!("Gateway {}", gateway.full_name()),
+                        ignored: Vec::new(),
+                        is_default: false,
+                        hosts: Hosts::OfListener(listener.host()),
+                    };
+                    references.push((gateway, reference));
+                }
             }
         }
-        references
+        for ingress in &self.ingresses {
+            for entry in ingress.spec.tls.iter().filter(|it| !it.secret_name.is_empty()) {
+                references.push((ingress, of_ingress(ingress, entry)));
+            }
+        }
+        references.sort_by_key(|(object, _)| &object.metadata.creation_timestamp);
+        references.into_iter().map(|(_, reference)| reference).collect()
     }
 
     /// For each of a listener's `certificateRefs` its Secret, or why the listener cannot use it.
     pub fn secrets_of_listener(
         cluster: &Cluster,
         gateway: &Object,
-        listener: &Value,
+        listener: &Listener,
     ) -> Vec<Result<SecretName, Condition>> {
-        if listener["protocol"] != "HTTPS" {
+        if !listener.is_https() {
             return Vec::new();
         }
-        let resolve = |reference: &Value| {
-            let namespace = reference["namespace"].as_str().unwrap_or(gateway.namespace());
-            let name = reference["name"].as_str().unwrap_or_default();
-            let kind = reference["kind"].as_str().unwrap_or("Secret");
-            if kind != "Secret" || reference["group"].as_str().is_some_and(|it| !it.is_empty()) {
+        let resolve = |reference: &ObjectReference| {
+            let namespace = reference.namespace.as_deref().unwrap_or(gateway.namespace());
+            let (kind, name) = (reference.kind.as_deref().unwrap_or("Secret"), reference.name());
+            if kind != "Secret" || !reference.group.is_empty() {
                 let message = format!("{kind} {name} is not a Secret of the core group");
                 return Err(Condition::fails("InvalidCertificateRef", message));
             }
@@ -124,7 +123,7 @@ impl<'a> Served<'a> {
             }
             Ok((namespace.to_owned(), name.to_owned()))
         };
-        list(&listener["tls"]["certificateRefs"]).iter().map(resolve).collect()
+        listener.tls.certificate_refs.iter().map(resolve).collect()
     }
 }
 
@@ -173,14 +172,12 @@ impl TlsReference {
 
 /// An entry of `spec.tls` is for the hosts that it lists, or else for all hosts of the rules. Of the
 /// listed hosts only those count that the Ingress has rules for.
-fn of_ingress(ingress: &Object, entry: &Value) -> Option<TlsReference> {
-    let name = entry["secretName"].as_str().filter(|name| !name.is_empty())?;
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_ascii_lowercase();
-    let listed: Vec<String> = list(&entry["hosts"]).iter().map(text).collect();
-    let rules = list(&ingress.spec()["rules"]);
-    let mut hosts: BTreeSet<String> = rules.iter().map(|rule| text(&rule["host"])).collect();
+fn of_ingress(ingress: &Ingress, entry: &IngressTls) -> TlsReference {
+    let listed: Vec<String> = entry.hosts.iter().map(|it| it.to_ascii_lowercase()).collect();
+    let rules = &ingress.spec.rules;
+    let mut hosts: BTreeSet<String> = rules.iter().map(|rule| rule.host()).collect();
     let takes_all_hosts =
-        hosts.remove("") || rules.is_empty() && ingress.spec()["defaultBackend"].is_object();
+        hosts.remove("") || rules.is_empty() && ingress.spec.default_backend.is_some();
     let routed = with_aliases(ingress, &hosts);
     hosts.retain(|host| listed.is_empty() || listed.iter().any(|listed| covers(listed, host)));
     let mut ignored = Vec::new();
@@ -192,19 +189,16 @@ fn of_ingress(ingress: &Object, entry: &Value) -> Option<TlsReference> {
         }
     }
     let namespace = ingress.namespace().to_owned();
-    let secret = (namespace.clone(), name.to_owned());
+    let secret = (namespace.clone(), entry.secret_name.clone());
     let (object, hosts) = (format!("Ingress {}", ingress.full_name()), Hosts::OfIngress(hosts));
-    Some(TlsReference { secret, namespace, object, ignored, is_default: false, hosts })
+    TlsReference { secret, namespace, object, ignored, is_default: false, hosts }
 }
 
 /// The hosts of the rules, and those for which annotations of ingress-nginx add rules.
 fn with_aliases(ingress: &Object, hosts: &BTreeSet<String>) -> Vec<String> {
     let annotation = |name: &str| {
         let key = format!("nginx.ingress.kubernetes.io/{name}");
-        ingress.body["metadata"]["annotations"][key]
-            .as_str()
-            .unwrap_or_default()
-            .to_ascii_lowercase()
+        ingress.annotation(&key).unwrap_or_default().to_ascii_lowercase()
     };
     let mut all: Vec<String> = hosts.iter().cloned().collect();
     let aliases = annotation("server-alias");

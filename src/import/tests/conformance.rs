@@ -26,11 +26,16 @@ fn answer(table: &Table<String>, request: &str) -> String {
     let host = authority.split(':').next().unwrap();
     let all = headers.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
     let all: http::HeaderMap = all.collect();
-    let input =
-        MatchInput { scheme: "http", host, method, path, query, client: None, headers: Some(&all) };
-    let header =
-        |name: &str| headers.iter().find(|(known, _)| known == name).map(|(_, value)| *value);
-    table.find(&input, &header).map_or("404".to_owned(), |found| found.route.payload.clone())
+    let input = MatchInput {
+        scheme: "http",
+        host,
+        method,
+        path,
+        query,
+        headers: Some(&all),
+        ..MatchInput::default()
+    };
+    table.first_match(&input).map_or("404".to_owned(), |found| found.route.payload.clone())
 }
 
 /// The services of a file name them as hosts of targets.

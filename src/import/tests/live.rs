@@ -9,7 +9,8 @@ use tradewind_test_support::repository_path;
 use super::ingress::{choose, class, cluster, config_map, filter, ingress, with};
 use super::ordinary_ingresses::CA;
 use crate::draft::Draft;
-use crate::kubernetes::{Cluster, Object, needed_contents};
+use crate::kubernetes::api::object::AnyObject;
+use crate::kubernetes::{Cluster, needed_contents};
 
 /// Checks that `sync` makes the same routes of these manifests as `import`, apart from addresses.
 pub(super) fn assert_alike(manifests: &[Value]) {
@@ -89,7 +90,7 @@ fn a_config_map_of_a_team_does_not_apply_to_the_ingresses_of_others() {
         objects.push(with(map, "metadata", "namespace", json!(namespace)));
         let all = choose(&cluster(Some("us"), &objects), &[]);
         assert_eq!(filter(&all.drafts[0], "forwardAuth").is_object(), applies);
-        assert_eq!(all.finish("").is_incomplete, !applies);
+        assert_eq!(all.finish("").input.lacks_nginx_config_map, !applies);
     }
 }
 
@@ -98,7 +99,8 @@ fn an_external_name_is_served_only_on_request() {
     let mut live = cluster(Some("us"), &installed(&[ingress("web", "/", &[])]));
     let spec = json!({ "type": "ExternalName", "externalName": "cdn.example" });
     live.put(
-        Object::of_kind("Service", json!({ "metadata": { "name": "web" }, "spec": spec })).unwrap(),
+        AnyObject::of_kind("Service", json!({ "metadata": { "name": "web" }, "spec": spec }))
+            .unwrap(),
     );
     assert!(choose(&live, &[]).drafts[0].notes[0].what.contains("--external-names"));
     live.allows_external_names = true;

@@ -1,5 +1,6 @@
 //! Whole files, and the tables of the Gateway API.
 
+mod client_certificates;
 mod compose;
 mod conformance;
 mod files;
@@ -9,6 +10,7 @@ mod ingress_traefik;
 mod live;
 mod order;
 mod ordinary_ingresses;
+mod passthrough;
 mod pools;
 mod sticky;
 mod traefik;

@@ -48,7 +48,7 @@ fn taken_by(table: &Table<()>, request: &str) -> Option<String> {
     let (scheme, rest) = url.split_once("://").unwrap();
     let (host, path) = rest.split_at(rest.find('/').unwrap());
     let input = MatchInput { scheme, host, method, path, ..MatchInput::default() };
-    table.find(&input, &|_| None).map(|found| found.route.id.to_string())
+    table.first_match(&input).map(|found| found.route.id.to_string())
 }
 
 fn random_draft(priority: i64, rng: &mut ChaCha8Rng) -> Draft {

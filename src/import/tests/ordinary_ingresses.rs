@@ -27,7 +27,7 @@ fn only_nginx_classes_get_its_defaults() {
     ] {
         let draft = drafts(&[config_map(&data), of_class("nginx")]).remove(0);
         assert_eq!(filter(&draft, "responseHeaders")["set"][0]["value"], hsts);
-        assert_eq!(filter(&draft, "requestHeaders")["set"][0]["name"], "x-real-ip");
+        assert_eq!(filter(&draft, "clientHeaders"), json!({}));
         assert_eq!(draft.alternatives[1]["path"]["regex"], "/sitemap.*");
     }
     let other = drafts(&[of_class("edge")]).remove(0);
@@ -122,10 +122,10 @@ fn filters_can_pass_on_the_user_and_parts_of_the_path() {
     let annotations = [("auth-type", "basic"), ("auth-secret", "own"), (FILTERS, text)];
     let of_path =
         |path| drafts(&[secret(&json!({ "auth": USER })), ingress("web", path, &annotations)]);
-    let [rewriting, rest] = &of_path("/")[..] else { panic!() };
-    assert_eq!(rewriting.alternatives[0]["path"]["regex"], "/v2/(?<rest>.*)");
-    assert_eq!(filter(rewriting, "basicAuth")["userHeader"], "x-tenant");
-    assert!(filter(rest, "rewrite").is_null() && !is_closed(rest));
+    let [draft] = &of_path("/")[..] else { panic!() };
+    assert_eq!(filter(draft, "rewrite")["pathTemplate"], "/api/{rest}");
+    assert_eq!(filter(draft, "basicAuth")["userHeader"], "x-tenant");
+    assert!(!is_closed(draft));
     assert_eq!(of_path("/ui").len(), 1, "a filter adds no path to its Ingress");
 }
 
@@ -160,5 +160,31 @@ fn a_rewrite_does_not_lead_around_the_protection_of_another_ingress() {
         let private = ingress("web", path, &[("whitelist-source-range", "192.0.2.0/24")]);
         let all = drafts(&[web.clone(), with(private, "metadata", "name", json!("private"))]);
         assert_eq!(is_closed(named(&all, "web")), closes, "{path}");
+    }
+}
+
+#[test]
+fn a_filter_with_a_named_group_is_kept_beside_another_one() {
+    let text = "- { rewrite: { pathTemplate: '/{repo}' }, when: [{ path: { regex: '/v2/(?<repo>.*)' } }] }\n\
+                - { access: { allow: [{ clientAddress: [10.0.0.0/8] }] }, when: [{ path: { regex: '/v2/(?<repo>own)' } }] }";
+    let draft = one("/", &[(FILTERS, text)]);
+    assert!(filter(&draft, "access").is_object() && filter(&draft, "rewrite").is_object());
+}
+
+#[test]
+fn only_an_address_list_relies_on_the_way_in_which_nginx_found_the_client() {
+    let office = [("whitelist-source-range", "10.0.0.0/8")];
+    let both = json!({ "use-forwarded-headers": "true", "use-proxy-protocol": "true" });
+    for (data, annotations, expected) in [
+        (json!({ "use-forwarded-headers": "true" }), &office[..], (true, false)),
+        (json!({ "enable-real-ip": "true", "block-cidrs": "192.0.2.0/24" }), &[], (true, false)),
+        (both.clone(), &office, (false, true)),
+        (both, &[], (false, false)),
+        (json!({ "use-forwarded-headers": "false" }), &office, (false, false)),
+    ] {
+        let objects = [config_map(&data), ingress("web", "/", annotations)];
+        let needed =
+            super::ingress::choose(&super::ingress::cluster(None, &objects), &[]).input.balancer;
+        assert_eq!((needed.trusted_proxies, needed.proxy_protocol), expected, "{data}");
     }
 }

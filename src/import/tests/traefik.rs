@@ -81,7 +81,7 @@ impl Imported {
         let (scheme, rest) = url.split_once("://").unwrap();
         let (host, path) = rest.split_at(rest.find('/').unwrap());
         let input = MatchInput { scheme, host, method: "GET", path, ..MatchInput::default() };
-        let found = self.table.find(&input, &|_: &str| None::<&str>);
+        let found = self.table.first_match(&input);
         found.map_or("404".to_owned(), |found| found.route.payload.clone())
     }
 

@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 
 use super::settings::Settings;
 use super::static_settings::StaticSettings;
+use super::tcp;
 use crate::fields::Fields;
 use crate::missing::{Missing, Note};
 use crate::translation::Translation;
@@ -24,6 +25,8 @@ pub(crate) struct Configuration {
     pub(super) middlewares: Parts,
     pub(super) transports: Parts,
     pub(super) tls_options: Parts,
+    /// The contents of the files that they name as CAs, by their paths.
+    pub(super) ca_files: BTreeMap<String, String>,
     pub(super) static_settings: StaticSettings,
     /// For each file or container, the unknown settings that close all its routers.
     pub(super) unknown: BTreeMap<String, Vec<Note>>,
@@ -67,11 +70,10 @@ impl Configuration {
             provider: canonical(provider).to_owned(),
             further_servers: Vec::new(),
         };
-        for protocol in ["tcp", "udp"] {
-            for name in section(protocol).entries("routers").keys() {
-                all.note(source, Missing::Tcp.note(&format!("{protocol} router {name}")));
-            }
+        for name in section("udp").entries("routers").keys() {
+            all.note(source, Missing::Tcp.note(&format!("udp router {name}")));
         }
+        let mut tcp = tcp::as_http(section("tcp"), source, all);
         let mut tls = section("tls");
         for key in ["certificates", "stores"] {
             if tls.is_set(key) {
@@ -94,11 +96,12 @@ impl Configuration {
             ("middlewares", &mut self.middlewares),
             ("serversTransports", &mut self.transports),
         ] {
-            for (name, settings) in http.entries(key) {
+            for (name, settings) in http.entries(key).into_iter().chain(tcp.entries(key)) {
                 parts.insert(name, part(settings));
             }
         }
-        for (name, settings) in http.entries("services") {
+        for (name, settings) in http.entries("services").into_iter().chain(tcp.entries("services"))
+        {
             self.services.insert_service(name, part(settings));
         }
         for note in [tls.unknown("tls"), http.unknown("http")].concat() {

@@ -10,6 +10,7 @@ use serde_json::json;
 use super::static_settings::{EntryPoint, Redirection, StaticSettings};
 use super::tls::Tls;
 use crate::choices::{Entrance, MissingChoice};
+use crate::client_check::ClientCheck;
 use crate::draft::Draft;
 use crate::missing::Note;
 use crate::translation::Translation;
@@ -59,6 +60,8 @@ pub(super) struct Listener {
     pub(super) may_get_https: bool,
     pub(super) middlewares: Vec<String>,
     pub(super) tls: Vec<Tls>,
+    /// What the TLS options require of clients.
+    pub(super) client_checks: BTreeSet<ClientCheck>,
     pub(super) notes: Vec<Note>,
 }
 
@@ -154,6 +157,7 @@ impl EntryPoints {
                     middlewares: entry_point.middlewares.clone(),
                     tls: tls.into_iter().cloned().collect(),
                     notes: entry_point.notes.clone(),
+                    client_checks: BTreeSet::new(),
                 };
                 match listeners.iter_mut().find(|known| known.scheme == listener.scheme) {
                     Some(known) => known.join(listener, name),
@@ -228,6 +232,11 @@ impl EntryPoints {
             }
             translation.drafts.push(draft);
         }
+    }
+
+    /// Whether a served entry point takes the client's address from a proxy in front.
+    pub(super) fn trust_proxies(&self) -> bool {
+        self.served().any(|(_, entry_point)| entry_point.trusts_proxies)
     }
 
     fn served(&self) -> impl Iterator<Item = (&String, &EntryPoint)> {

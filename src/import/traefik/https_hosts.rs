@@ -9,7 +9,7 @@ use serde_json::{Map, json};
 
 use super::configuration::Configuration;
 use super::rules::order;
-use super::tls::{Tls, option_notes};
+use super::tls::{Tls, read_options};
 use crate::draft::Draft;
 use crate::host_patterns::{covering, is_exact};
 
@@ -45,8 +45,9 @@ impl HttpsHosts {
         !is_exact(host) || self.0.get(host).is_some_and(|options| options.len() > 1)
     }
 
-    /// Closes the hosts whose options refuse clients, where a router for several hosts would serve them.
-    pub(super) fn closed_hosts(&self, configuration: &Configuration) -> Vec<Draft> {
+    /// Protects the hosts whose options refuse clients, where a router for several hosts would serve
+    /// them: with a site, or with a closed rule if the options cannot be translated.
+    pub(super) fn protected_hosts(&self, configuration: &Configuration) -> Vec<Draft> {
         let mut drafts = Vec::new();
         for (host, options) in &self.0 {
             let Some(Some(name)) = options.first() else { continue };
@@ -54,20 +55,28 @@ impl HttpsHosts {
             if !is_covered || self.falls_back_to_default(host) {
                 continue;
             }
-            let mut notes = option_notes(Some(name), "", configuration);
+            let mut notes = Vec::new();
+            let check = read_options(Some(name), "", configuration, &mut notes);
             notes.retain(|note| note.closes);
-            if notes.is_empty() {
-                continue;
-            }
-            drafts.push(Draft {
+            let mut draft = Draft {
                 name: format!("{host}-tls"),
                 source: format!("TLS options {name} of the host {host}"),
                 hosts: vec![host.clone()],
-                alternatives: vec![Map::from_iter([("scheme".to_owned(), json!("https"))])],
-                notes,
-                order: Some(order(vec![i64::MAX])),
                 ..Draft::default()
-            });
+            };
+            if !notes.is_empty() {
+                let alternatives = vec![Map::from_iter([("scheme".to_owned(), json!("https"))])];
+                drafts.push(Draft {
+                    alternatives,
+                    notes,
+                    order: Some(order(vec![i64::MAX])),
+                    ..draft
+                });
+            } else if let Some(check) = check {
+                draft.set("site", json!({}));
+                check.apply(&mut draft, true);
+                drafts.push(draft);
+            }
         }
         drafts
     }

@@ -166,7 +166,9 @@ fn allow(settings: &mut Settings, place: &str, route: &mut Route) {
     route.draft.filters.add("access", access);
     // The address of the proxy in front may itself be in an allowed network.
     if let Some(note) = clients::ip_strategy(settings, place, route) {
-        route.draft.note(Note { closes: true, ..note });
+        let instead =
+            "start nodes with --trusted-proxies, and use the filter access with clientAddress";
+        route.draft.note(Note::closing(note.what, instead));
     }
 }
 

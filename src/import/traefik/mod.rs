@@ -11,6 +11,7 @@ mod https_hosts;
 mod routers;
 mod rule_syntax;
 mod rules;
+pub(super) mod tcp;
 mod tls;
 
 mod clients;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a router that gets requests takes them, even if nothing else of it can be translated.
 
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
 use super::conditions::{Conditions, conditions};
 use super::configuration::{Configuration, FILE_PROVIDER, Part, conflict};
@@ -10,8 +10,9 @@ use super::entry_points::{EntryPoints, Listener, Placement, Scheme};
 use super::https_hosts::HttpsHosts;
 use super::rules::{self, Route};
 use super::settings::Settings;
-use super::tls::{Tls, option_notes};
-use super::{middlewares, services};
+use super::tls::{Tls, read_options};
+use super::{middlewares, services, tcp};
+use crate::draft::Draft;
 use crate::missing::Note;
 use crate::translation::Translation;
 
@@ -42,7 +43,13 @@ pub(crate) fn translate(configuration: &Configuration, all: &mut Translation) {
     let mut placed = Vec::new();
     for mut router in routers {
         let listeners = match entry_points.place(&router.entry_points, router.tls.as_ref(), all) {
+            // What an entry point does with requests does not apply to connections.
+            Placement::Served(_) if router.passes() => vec![Listener::default()],
             Placement::Served(listeners) => listeners,
+            Placement::Closed(note) | Placement::LeftOut(note) if router.passes() => {
+                all.note(&router.source, Note { closes: false, ..note });
+                continue;
+            }
             Placement::Closed(note) => {
                 router.priority = None;
                 router.notes.push(note);
@@ -66,12 +73,36 @@ pub(crate) fn translate(configuration: &Configuration, all: &mut Translation) {
             if listeners.len() > 1 && listener.scheme == Some(Scheme::Http) {
                 route.draft.name.push_str("-http");
             }
-            all.drafts.extend(rules::drafts(route, router.groups.clone(), router.priority));
+            let mut drafts = rules::drafts(route, router.groups.clone(), router.priority);
+            if entry_points.trust_proxies() {
+                drafts.iter_mut().for_each(match_by_connection);
+            }
+            all.drafts.extend(drafts);
         }
     }
-    all.drafts.extend(https_hosts.closed_hosts(configuration));
+    all.drafts.extend(https_hosts.protected_hosts(configuration));
     entry_points.add_redirections(all);
     used_by_nobody(configuration, all);
+}
+
+/// `ClientIP` and `ipAllowList` mean the address of the connection. That is the client's, unless the
+/// nodes trust a proxy in front.
+fn match_by_connection(draft: &mut Draft) {
+    fn rename(conditions: &mut Map<String, Value>) {
+        if let Some(networks) = conditions.remove("clientAddress") {
+            conditions.insert("peerAddress".to_owned(), networks);
+        }
+        for (key, value) in conditions {
+            match (key.as_str(), value) {
+                ("access", Value::Object(inner)) => rename(inner),
+                ("allow" | "when" | "not", Value::Array(list)) => {
+                    list.iter_mut().filter_map(Value::as_object_mut).for_each(rename);
+                }
+                _ => {}
+            }
+        }
+    }
+    draft.alternatives.iter_mut().chain(&mut draft.filters.0).for_each(rename);
 }
 
 fn read_all(configuration: &Configuration, all: &mut Translation) -> Vec<Router> {
@@ -149,6 +180,10 @@ impl Router {
         router
     }
 
+    fn passes(&self) -> bool {
+        self.name.starts_with(tcp::PREFIX)
+    }
+
     /// Its host patterns, with an empty one for conditions without hosts.
     fn hosts(&self) -> impl Iterator<Item = &str> {
         self.groups.iter().flat_map(|group| {
@@ -156,7 +191,7 @@ impl Router {
         })
     }
 
-    /// Adds the notes about TLS to the listeners, and makes one of two that do the same.
+    /// Adds the TLS options to the listeners, and makes one of two that do the same.
     fn complete(
         &self,
         mut listeners: Vec<Listener>,
@@ -172,15 +207,12 @@ impl Router {
             let tls = vec![Tls::default()];
             listeners.push(Listener { scheme: Some(Scheme::Https), tls, ..listener.clone() });
         }
-        for listener in &mut listeners {
-            for tls in &listener.tls {
-                listener.notes.extend(self.tls_notes(tls, https_hosts, configuration));
-            }
-        }
+        listeners.iter_mut().for_each(|it| self.add_tls_options(it, https_hosts, configuration));
         let closes = |listener: &Listener| listener.notes.iter().any(|note| note.closes);
         if let [one, other] = &listeners[..]
             && one.middlewares == other.middlewares
             && closes(one) == closes(other)
+            && one.client_checks == other.client_checks
             && has_service
         {
             let notes = [one.notes.clone(), other.notes.clone()].concat();
@@ -189,28 +221,44 @@ impl Router {
         listeners
     }
 
-    fn tls_notes(
+    fn add_tls_options(
         &self,
-        tls: &Tls,
+        listener: &mut Listener,
         https_hosts: &HttpsHosts,
         configuration: &Configuration,
-    ) -> Vec<Note> {
-        let mut notes = option_notes(tls.options.as_deref(), &self.provider, configuration);
-        if self.hosts().any(|host| https_hosts.falls_back_to_default(host)) {
-            notes.extend(option_notes(None, &self.provider, configuration));
+    ) {
+        let Listener { tls, client_checks, notes, .. } = listener;
+        let falls_back = self.hosts().any(|host| https_hosts.falls_back_to_default(host));
+        for tls in tls {
+            let mut read = |name| read_options(name, &self.provider, configuration, notes);
+            let own = read(tls.options.as_deref());
+            let applied = if falls_back { read(None) } else { own.clone() };
+            if own.is_some() && own != applied {
+                let what = "tls.options: Traefik ignores them, because the rule names no exact \
+                            host or the routers of a host disagree, but nodes verify client \
+                            certificates by them";
+                notes.push(Note::new(
+                    what,
+                    "remove tls.options if these clients have no certificate",
+                ));
+            }
+            client_checks.extend(own.into_iter().chain(applied.filter(|_| falls_back)));
+            if tls.has_resolver {
+                let hosts = self.hosts().collect::<Vec<_>>().join(" ");
+                let instead = format!("tradewind certificate add {hosts}");
+                let what = "tls.certResolver: the orchestrator orders certificates";
+                notes.push(Note::advice(what, instead));
+            }
         }
-        if tls.has_resolver {
-            let hosts = self.hosts().collect::<Vec<_>>().join(" ");
-            let instead = format!("tradewind certificate add {hosts}");
-            let what = "tls.certResolver: the orchestrator orders certificates";
-            notes.push(Note::advice(what, instead));
-        }
-        notes
     }
 
     fn route(&self, listener: &Listener, configuration: &Configuration) -> Route {
         let mut route = Route::new(&self.name, &self.source, listener.scheme);
+        if self.passes() {
+            route.draft.pass_through();
+        }
         route.add_notes(self.notes.iter().chain(&listener.notes).cloned());
+        listener.client_checks.iter().for_each(|check| check.apply(&mut route.draft, false));
         for middleware in listener.middlewares.iter().chain(&self.middlewares) {
             middlewares::apply(middleware, &self.provider, configuration, &mut route, 0);
         }
@@ -238,8 +286,9 @@ fn used_by_nobody(configuration: &Configuration, all: &mut Translation) {
     if !configuration.routers.0.is_empty() {
         return;
     }
-    let parts = configuration.services.0.values().chain(configuration.middlewares.0.values());
-    for Part { source, .. } in parts.flatten() {
+    let parts = configuration.services.0.iter().chain(&configuration.middlewares.0);
+    let of_http = parts.filter(|((name, _), _)| !name.starts_with(tcp::PREFIX));
+    for Part { source, .. } in of_http.flat_map(|(_, parts)| parts) {
         let what = "there are services or middlewares, and no router that uses them";
         all.note(source, Note::new(what, "import the file with the routers, too"));
     }

@@ -1,6 +1,6 @@
 //! Turns a router into rules: one for each redirect, and one for each way in which the path changes.
 
-use serde_json::json;
+use serde_json::{Map, json};
 
 use super::conditions::Conditions;
 use super::entry_points::Scheme;
@@ -75,7 +75,7 @@ impl Route {
 
     fn is_protected(&self) -> bool {
         let has = |key: &str| self.draft.filters.0.iter().any(|filter| filter.contains_key(key));
-        ["access", "basicAuth", "forwardAuth"].into_iter().any(has)
+        ["access", "basicAuth", "forwardAuth", "clientCertificate"].into_iter().any(has)
     }
 }
 
@@ -168,6 +168,7 @@ fn split_by_path(route: &mut Route, group: &Conditions) -> Vec<Draft> {
     let mut drafts = Vec::new();
     for (alternatives, rewrite) in variants {
         let mut draft = Draft { hosts: group.hosts.clone(), alternatives, ..route.draft.clone() };
+        draft.filters.0.insert(0, Map::from_iter([("clientHeaders".to_owned(), json!({}))]));
         let mut rewrite = rewrite.unwrap_or_else(|| json!({}));
         if let Some(host) = &route.host {
             rewrite["host"] = json!(host);

@@ -222,6 +222,7 @@ fn servers(
             format!("service {name}: the fallback gets the health check of the main service");
         route.draft.note(Note::new(what, "let it pass that check, or it is never used"));
     }
+    proxy_protocol(&mut balancer, &format!("service {name}"), route);
     let transport_name = balancer.text("serversTransport");
     match find_transport(transport_name.as_deref(), &part.provider, configuration) {
         Ok(Some((settings, place))) => transport(settings, &place, &mut found, route),
@@ -309,9 +310,23 @@ fn find_transport<'a>(
     Ok(Some((&part.settings, format!("{kind} {name}"))))
 }
 
+/// A TCP service or its transport can have `proxyProtocol`.
+fn proxy_protocol(settings: &mut Settings, place: &str, route: &mut Route) {
+    if route.draft.passes()
+        && let Some(mut header) = settings.section("proxyProtocol")
+    {
+        route.draft.filters.set("passthrough", json!({ "proxyProtocol": true }));
+        if header.number("version") == Some(1) {
+            let what = format!("{place}, proxyProtocol: nodes send version 2");
+            route.draft.note(Note::new(what, "check that the servers accept it"));
+        }
+    }
+}
+
 /// Applies a `serversTransport` to the targets of a service.
 fn transport(settings: &Value, place: &str, targets: &mut [Value], route: &mut Route) {
     let mut transport = Settings::of(settings.clone());
+    proxy_protocol(&mut transport, place, route);
     let server_name = transport.text("serverName");
     let mut has_tls = false;
     for target in targets {

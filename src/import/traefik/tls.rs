@@ -2,6 +2,7 @@
 
 use super::configuration::{Configuration, DEFAULT_OPTIONS};
 use super::settings::Settings;
+use crate::client_check::ClientCheck;
 use crate::missing::{Missing, Note};
 
 /// Options that choose protocols and ciphers, and say nothing about who the client is.
@@ -36,50 +37,77 @@ impl Tls {
     }
 }
 
-/// The notes for a router of `provider` with these TLS options, or else with the default ones.
-pub(super) fn option_notes(
+/// The client certificates that a router of `provider` requires with these TLS options, or else with
+/// the default ones. Adds the notes about the options.
+pub(super) fn read_options(
     name: Option<&str>,
     provider: &str,
     configuration: &Configuration,
-) -> Vec<Note> {
+    notes: &mut Vec<Note>,
+) -> Option<ClientCheck> {
     let options = &configuration.tls_options;
     let found = match name {
         Some(name) => options.find("tls.options", name, provider),
         None if options.has(DEFAULT_OPTIONS, "") => {
             options.find("tls.options", DEFAULT_OPTIONS, "")
         }
-        None => return Vec::new(),
+        None => return None,
     };
-    let mut settings = match found {
-        Ok(part) => Settings::of(part.settings.clone()),
-        Err(note) => return vec![note],
-    };
+    let mut settings = Settings::of(found.map_err(|note| notes.push(note)).ok()?.settings.clone());
     let place = format!("tls.options {}", name.unwrap_or(DEFAULT_OPTIONS));
-    let mut notes = Vec::new();
-    if let Some(client_auth) = settings.section("clientAuth") {
-        notes.extend(client_certificates(client_auth, &format!("{place}, clientAuth")));
-    }
+    let check = settings.section("clientAuth").and_then(|client_auth| {
+        client_check(client_auth, &format!("{place}, clientAuth"), configuration, notes)
+    });
     if HARMLESS_OPTIONS.map(|key| settings.is_set(key)).contains(&true) {
         let what = format!("{place}: nodes choose versions and ciphers of TLS themselves");
         notes.push(Note::advice(what, "see docs/guides/https.md"));
     }
     notes.extend(settings.unknown(&place));
-    notes
+    check
 }
 
-fn client_certificates(mut settings: Settings, place: &str) -> Vec<Note> {
-    let has_authorities = settings.is_set("caFiles");
+fn client_check(
+    mut settings: Settings,
+    place: &str,
+    configuration: &Configuration,
+    notes: &mut Vec<Note>,
+) -> Option<ClientCheck> {
+    let files = settings.texts("caFiles");
     let kind = settings.text("clientAuthType");
-    let mut notes = settings.unknown(place);
-    let note = Missing::ClientCertificate.note(place);
-    match kind.as_deref() {
+    notes.extend(settings.unknown(place));
+    let is_optional = match kind.as_deref() {
+        None if files.is_empty() => return None,
+        Some("NoClientCert") => return None,
         // Traefik requires a certificate if only `caFiles` is set.
-        None if !has_authorities => {}
-        Some("NoClientCert") => {}
-        Some("RequestClientCert" | "VerifyClientCertIfGiven") => {
-            notes.push(Note { closes: false, ..note });
+        None | Some("RequireAndVerifyClientCert") => false,
+        Some("VerifyClientCertIfGiven") => true,
+        Some(other) => {
+            let closes = other != "RequestClientCert";
+            let note = Missing::ClientCertificate.note(&format!("{place}Type {other}"));
+            notes.push(Note { closes, ..note });
+            return None;
         }
-        _ => notes.push(note),
+    };
+    // An entry is the path of a file, or its content.
+    let text = |file: &String| configuration.ca_files.get(file).unwrap_or(file).clone();
+    let Some(mut check) = ClientCheck::trusting(&Vec::from_iter(files.iter().map(text))) else {
+        let what = format!("{place}: the certificate of a CA was not found");
+        let instead = "run this where the files of caFiles are, write their content there, or \
+                       import the Secrets of secretNames too";
+        notes.push(Note { closes: !is_optional, ..Note::new(what, instead) });
+        return None;
+    };
+    check.is_optional = is_optional;
+    Some(check)
+}
+
+impl Configuration {
+    /// Reads the files that TLS options name as CAs of clients.
+    pub(crate) fn read_ca_files(&mut self, read: impl Fn(&str) -> Option<String>) {
+        let options = self.tls_options.0.values().flatten();
+        let sections =
+            options.filter_map(|it| Settings::of(it.settings.clone()).section("clientAuth"));
+        let files = sections.flat_map(|mut client_auth| client_auth.texts("caFiles"));
+        self.ca_files = files.filter_map(|file| Some((file.clone(), read(&file)?))).collect();
     }
-    notes
 }

@@ -21,9 +21,28 @@ pub struct ReportDetails {
     pub outcomes: Option<Box<OutcomeSummary>>,
     /// Only in one report every few seconds.
     pub links: Option<Arc<NodeLinks>>,
+    /// Which flags for a load balancer the node has.
+    pub balancer: Option<BalancerSettings>,
 }
 
-/// The neighbours and the targets of a node, for the dashboard. Nothing is decided by them.
+/// The ways in which a proxy learns the client's address from a load balancer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BalancerSettings {
+    /// From forwarding headers: `--trusted-proxies`.
+    pub trusted_proxies: bool,
+    /// `--proxy-protocol`.
+    pub proxy_protocol: bool,
+}
+
+impl BalancerSettings {
+    /// Adds the ways of another one.
+    pub fn add(&mut self, other: BalancerSettings) {
+        self.trusted_proxies |= other.trusted_proxies;
+        self.proxy_protocol |= other.proxy_protocol;
+    }
+}
+
+/// The neighbours, targets, detours and process of a node, for people. Nothing is decided by them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeLinks {
     /// At most `MAX_LINKS`.
@@ -32,6 +51,38 @@ pub struct NodeLinks {
     pub targets: Vec<TargetLink>,
     /// Whether targets were left out.
     pub has_more_targets: bool,
+    /// At most `MAX_LINKS`.
+    pub detours: Vec<DetourLink>,
+    /// None from releases up to 0.3.0.
+    pub process: Option<ProcessFigures>,
+}
+
+/// The process of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProcessFigures {
+    /// The time since it started.
+    pub uptime: Duration,
+    /// Its resident memory in bytes, if the system reports it.
+    pub memory: Option<u64>,
+    /// The bytes that it may use.
+    pub memory_limit: Option<u64>,
+    /// The open connections of clients.
+    pub connections: u64,
+}
+
+/// A detour that the requests of a node take.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DetourLink {
+    /// The region that it leads to.
+    pub region: String,
+    /// The region in the middle.
+    pub through: String,
+    /// The round trip of the whole way.
+    pub rtt: Duration,
+    /// That of the direct way, from before it failed if it has.
+    pub direct_rtt: Option<Duration>,
+    /// False if the direct way works, but is slower.
+    pub is_only_way: bool,
 }
 
 /// One neighbour of a node.

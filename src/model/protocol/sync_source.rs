@@ -7,6 +7,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use super::report_details::BalancerSettings;
 use crate::ids::RuleId;
 use crate::words;
 
@@ -77,6 +78,8 @@ pub struct SyncReport {
     pub heartbeat: Heartbeat,
     /// Invariant: at most `MAX_WARNINGS`.
     pub warnings: Vec<SyncFailure>,
+    /// What the address lists of the source rely on.
+    pub balancer: BalancerSettings,
 }
 
 /// What the marker rules of one prefix say.

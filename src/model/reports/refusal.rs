@@ -7,6 +7,9 @@ use super::clients::{ClientSample, ClientSet};
 use crate::ids::RuleId;
 use crate::words;
 
+/// The `auth_failure` of a client whose certificate has expired.
+pub const CERTIFICATE_EXPIRED: &str = "certificate_expired";
+
 words! {
     /// Why a node has refused a request. Operators match these words, so they never change.
     pub enum RefusalCause {
@@ -57,6 +60,8 @@ pub struct Refusals {
     pub requests: u64,
     /// Where they came from.
     pub clients: ClientSet,
+    /// For one of them, `auth_failure` of the access log.
+    pub auth_failure: Option<String>,
 }
 
 /// The cause of a refusal, and whose settings led to it.

@@ -3,13 +3,14 @@
 //!
 //! Apart from `rule::Alternative`, so that a usual rule has one pointer for all of them.
 
-use crate::network::Network;
+use crate::network::{Network, Party};
 use crate::rule::Alternative;
 
 /// Further conditions of an alternative: everything given must hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FurtherConditions {
-    /// The client's address is in one of these; empty means any.
+    /// The client's address is in one of these; empty means any. Those of `peerAddress` follow those of
+    /// `clientAddress`, and are a condition of their own.
     pub client_addresses: Vec<Network>,
     /// An expression for the whole host, without its port.
     pub host: Option<String>,
@@ -53,9 +54,16 @@ impl FurtherConditions {
         self.count() == 0
     }
 
+    /// The networks of `clientAddress` or of `peerAddress`.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn networks(&self, party: Party) -> impl Iterator<Item = Network> {
+        self.client_addresses.iter().copied().filter(move |network| network.party == party)
+    }
+
     /// How many there are.
     pub fn count(&self) -> usize {
-        usize::from(!self.client_addresses.is_empty())
+        usize::from(self.networks(Party::Client).next().is_some())
+            + usize::from(self.networks(Party::Peer).next().is_some())
             + usize::from(self.host.is_some())
             + self.headers.len()
             + self.query.len()

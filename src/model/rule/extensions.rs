@@ -30,6 +30,8 @@ pub struct CheckOptions {
     pub scheme: Option<ClientScheme>,
     /// The first and the last status of each range. None means 200 to 399.
     pub statuses: Vec<(u16, u16)>,
+    /// Whether a PROXY header comes first. It follows from `passthrough`.
+    pub announces: bool,
 }
 
 impl CheckOptions {
@@ -46,7 +48,7 @@ impl RuleExtensions {
         hedge: None,
         retry_methods: Vec::new(),
         grpc_statuses: Vec::new(),
-        check: CheckOptions { port: None, scheme: None, statuses: Vec::new() },
+        check: CheckOptions { port: None, scheme: None, statuses: Vec::new(), announces: false },
     };
 
     /// Those of this rule.

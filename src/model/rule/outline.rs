@@ -26,6 +26,8 @@ pub struct Outline {
     pub has_limits: bool,
     /// Whether it has a `cache` filter.
     pub has_cache: bool,
+    /// Whether it has a condition `peerAddress`, with which any rule can be a lock.
+    pub names_peer: bool,
     /// Its filters that refuse requests.
     pub protections: Vec<Protection>,
     /// The rules whose targets are its auth services.
@@ -54,7 +56,7 @@ words! {
     pub enum ProtectionKind {
         /// `access`.
         Access = "access control",
-        /// `basicAuth`, `forwardAuth` or `jwt`.
+        /// `clientCertificate`, `basicAuth`, `forwardAuth` or `jwt`.
         Authentication = "authentication",
         /// `rateLimit`, unless it is a dry run.
         RateLimit = "rate limiting",

@@ -9,7 +9,8 @@ pub enum TemplatePart {
     Text(String),
     /// A value of the request.
     Value(RequestValue),
-    /// What the conditions of the rule have captured under this name.
+    /// What the conditions of the rule have captured under this name. For a group of the filter's
+    /// own `when`, a space and a scope follow, because other filters may use the same name.
     Captured(String),
     /// The first value of the request header with this name, which is in lower case.
     Header(String),
@@ -44,6 +45,13 @@ pub struct UrlTemplates {
 }
 
 impl TemplatePart {
+    /// The scope, if it is a group of the filter's own `when`.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn scope(&self) -> Option<&str> {
+        let TemplatePart::Captured(name) = self else { return None };
+        Some(name.split_once(' ')?.1)
+    }
+
     /// Whether it is a header or a query parameter.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn is_named_value(&self) -> bool {
@@ -60,20 +68,28 @@ impl UrlTemplates {
 }
 
 impl Rule {
-    /// Whether something in it is made of captured parts.
+    /// Whether a template uses a group of its filter's `when`.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn uses_groups_of_when(&self) -> bool {
+        self.filters.iter().flat_map(Filter::template_parts).any(|part| part.scope().is_some())
+    }
+
+    /// Whether something in it is made of parts that its `match` captures.
     pub fn uses_captures(&self) -> bool {
         let of_action = match &self.action {
             Action::Redirect(redirect) => redirect.templates.as_deref(),
             _ => None,
         };
-        let is_captured = |part: &TemplatePart| matches!(part, TemplatePart::Captured(_));
+        let is_captured = |part: &TemplatePart| {
+            matches!(part, TemplatePart::Captured(_)) && part.scope().is_none()
+        };
         of_action.into_iter().flat_map(UrlTemplates::parts).any(is_captured)
             || self.filters.iter().any(|filter| filter.template_parts().any(is_captured))
     }
 }
 
 impl Filter {
-    /// The parts of its templates for headers and URLs.
+    /// The parts of its templates.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn template_parts(&self) -> Box<dyn Iterator<Item = &TemplatePart> + '_> {
         use super::HeaderText;
@@ -87,6 +103,9 @@ impl Filter {
             }
             Filter::Rewrite(rewrite) => {
                 Box::new(rewrite.templates.iter().flat_map(|templates| templates.parts()))
+            }
+            Filter::Other(settings) if !settings.template_parts().is_empty() => {
+                Box::new(settings.template_parts().iter())
             }
             other => {
                 let redirect = other.settings::<Redirect>();

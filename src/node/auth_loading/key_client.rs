@@ -104,16 +104,12 @@ impl KeyClient {
 }
 
 /// The remaining freshness of a response (RFC 9111, section 4.2). The strictest directive applies.
+/// `no-cache` and `max-age=0` are ignored: Keycloak and others send them with keys that last for months.
 fn lifetime(headers: &HeaderMap) -> Option<Duration> {
     let seconds = |text: &str| text.trim().trim_matches('"').parse::<u64>().ok();
     let values = headers.get_all(CACHE_CONTROL).iter().filter_map(|value| value.to_str().ok());
-    let limits =
-        values.flat_map(|value| value.split(',')).filter_map(|directive| {
-            match directive.trim().to_ascii_lowercase().as_str() {
-                "no-cache" | "no-store" => Some(0),
-                other => seconds(other.strip_prefix("max-age=")?),
-            }
-        });
+    let max_age = |it: &str| seconds(it.trim().to_ascii_lowercase().strip_prefix("max-age=")?);
+    let limits = values.flat_map(|value| value.split(',')).filter_map(max_age).filter(|it| *it > 0);
     let age = headers.get(AGE).and_then(|age| seconds(age.to_str().ok()?));
     Some(Duration::from_secs(limits.min()?.saturating_sub(age.unwrap_or(0))))
 }
@@ -128,8 +124,9 @@ mod tests {
             ("public, max-age=19845, must-revalidate, no-transform", "45", Some(19_800)),
             ("Max-Age=\"60\"", "", Some(60)),
             ("max-age=60", "100", Some(0)),
-            ("max-age=60, no-cache", "", Some(0)),
-            ("no-store", "", Some(0)),
+            ("max-age=60, no-cache", "", Some(60)),
+            ("no-cache", "", None),
+            ("no-cache, no-store, max-age=0, must-revalidate", "", None),
             ("no-cache=\"set-cookie\", max-age=60", "", Some(60)),
             ("private, max-age=soon", "5", None),
         ] {

@@ -42,8 +42,8 @@ pub(crate) struct FleetCertificates {
     challenges: Arc<ArcSwap<Challenges>>,
     certificates: Option<Arc<Certificates>>,
     demand: Arc<Demand>,
-    /// The records of the ledger that were read.
-    seen: Vec<(RuleId, Version)>,
+    /// The records of the ledger that were read; none before the node has a ledger.
+    seen: Option<Vec<(RuleId, Version)>>,
     /// What they say.
     records: BTreeMap<RuleId, (Version, CertificateRecord)>,
     /// Those that could be opened, by the id of their record.
@@ -152,7 +152,7 @@ impl FleetCertificates {
         let view = self.view.load();
         let Some(ledger) = &view.status.rule_set.ledger else { return true };
         let found = ledger.certificates().map(|record| (&record.id, record.version));
-        found.eq(self.seen.iter().map(|(id, version)| (id, *version)))
+        self.seen.as_ref().is_some_and(|seen| found.eq(seen.iter().map(|(id, it)| (id, *it))))
     }
 
     /// Whether a seed has sent a key that was missing.
@@ -177,7 +177,7 @@ impl FleetCertificates {
     /// Reads the records that have changed.
     fn follow(&mut self, ledger: &Ledger) {
         let all = ledger.certificates();
-        self.seen = all.map(|record| (record.id.clone(), record.version)).collect();
+        self.seen = Some(all.map(|record| (record.id.clone(), record.version)).collect());
         let mut before = std::mem::take(&mut self.records);
         for record in ledger.certificates() {
             let Some(data) = record.body.data() else { continue };
@@ -248,6 +248,11 @@ impl FleetCertificates {
             opened.extend(ready.map(|ready| (id.clone(), ready)));
         }
         drop(keys);
+        let is_certificate = |(_, record): &(Version, CertificateRecord)| {
+            matches!(record, CertificateRecord::Certificate(_) | CertificateRecord::Upload(_))
+        };
+        // A node that only waits for a key fails the handshake, so that clients try another node.
+        certificates.set_fleet_has_none(!self.records.values().any(is_certificate));
         let versions = opened.iter().map(|(id, (version, _))| (id, version));
         if !versions.eq(self.opened.iter().map(|(id, (version, _))| (id, version))) {
             // The oldest record first: that is the default, which further certificates must not change.

@@ -6,6 +6,7 @@ use arc_swap::ArcSwap;
 use tonic::metadata::MetadataValue;
 use tradewind_control::port::own_address::OwnAddress;
 use tradewind_control::port::signature::Signer;
+use tradewind_model::protocol::report_details::BalancerSettings;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::listener::threads::ProxyConfig;
 
@@ -15,7 +16,7 @@ use crate::options::NodeOptions;
 use crate::peers::client::PeerClient;
 use crate::reports::metrics::NodeMetrics;
 use crate::subscriber::writes::Orchestrators;
-use crate::traffic::relays::FleetRelays;
+use crate::traffic::relays::{Certificates, FleetRelays};
 use crate::traffic::shared_limits::SharedLimits;
 use crate::view::View;
 
@@ -29,6 +30,8 @@ pub(crate) struct ControlClients {
     pub(crate) relay_address: String,
     /// Whether this node has a response cache, for the orchestrator: see `Hello`.
     pub(crate) caches: bool,
+    /// Which flags for a load balancer it has, for the orchestrator.
+    pub(crate) balancer: BalancerSettings,
     /// How peers are convinced, for the orchestrator: see `Hello`.
     pub(crate) peer_auth: &'static str,
 }
@@ -50,16 +53,21 @@ impl ControlClients {
         let metadata = bearer.as_ref().and_then(|text| MetadataValue::try_from(text).ok());
         let header = bearer.as_ref().and_then(|text| http::HeaderValue::from_str(text).ok());
         let urls = options.orchestrator_urls();
-        let relays =
+        let mut relays =
             FleetRelays::open(&options.data, &options.id, &options.region, &options.relays, clock);
-        let certificate = options.joined.as_ref().map(|joined| joined.tls.clone());
-        let certificate = certificate.map(|tls| (tls, options.port_token(view, clock)));
+        let of_cluster = options.joined.as_ref().map(|joined| {
+            let (tls, token) = (joined.tls.clone(), options.port_token(view, clock));
+            Arc::new(Certificates { tls, token }) as Arc<_>
+        });
+        relays.identity = of_cluster.or(options.simulated_identity.clone());
         let listen = options.traffic.relay_addresses(&proxy.sockets.addresses);
         let own_relay = options.traffic.relay_advertise.or(listen.first().copied());
         if let Some(address) = own_relay {
             relays.update(|directory, _| directory.set_own_address(address));
         }
-        proxy.relaying = relays.for_traffic(&options.region, certificate, listen);
+        proxy.relaying = relays.for_traffic(&options.region, listen);
+        proxy.relaying.tunnels = (!options.traffic.without_detours).then(Arc::default);
+        proxy.relaying.distance.clone_from(&proxy.distance);
         ControlClients {
             peers: PeerClient::new(
                 connector.clone().until_revoked(options.port_token(view, clock)),
@@ -78,6 +86,10 @@ impl ControlClients {
             ),
             relay_address: own_relay.map_or("none".to_owned(), |address| address.to_string()),
             caches: proxy.cache_store.is_enabled(),
+            balancer: BalancerSettings {
+                trusted_proxies: !proxy.trusted_proxies.is_empty(),
+                proxy_protocol: !proxy.proxy_protocol_peers.is_empty(),
+            },
             relays,
             peer_auth: options.token.as_ref().map_or("none", |_| options.peer_auth.as_str()),
         }

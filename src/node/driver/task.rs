@@ -308,6 +308,7 @@ impl Driver {
         let details = ReportDetails {
             sightings: self.engine.take_sightings(now),
             keeps_drain: Some(self.kept_drain.is_set()),
+            balancer: Some(self.clients.balancer),
             outcomes: None,
             links: self.links.take(),
             ahead_of_beacon_ms: self.view.load().ahead_of_beacon_ms(now, self.clock.wall()),

@@ -50,7 +50,7 @@ impl Serving {
         fallback: disk::Fallbacks,
         messages: &mpsc::Sender<Message>,
     ) -> Result<Serving, NodeError> {
-        let requests = Arc::new(RequestMetrics::default());
+        let requests = Arc::new(RequestMetrics::new(options.traffic.metrics));
         let mut state = RoutesState::new(requests.clone());
         state.limit_expressions(options.traffic.ceilings.expressions());
         state.set_region(&options.region);

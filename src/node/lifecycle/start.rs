@@ -47,6 +47,7 @@ use crate::peers::names;
 use crate::reports::dashboard::FleetPage;
 use crate::reports::metrics::NodeMetrics;
 use crate::reports::problems::Problems;
+use crate::reports::process::OwnProcess;
 use crate::view::View;
 use crate::{Node, disk, peer_server};
 
@@ -90,10 +91,13 @@ impl Node {
         let (metrics, (events, _)) = (Arc::<NodeMetrics>::default(), broadcast::channel(EVENTS));
         let config = engine_config(&options, own, opened.key, (seeds, fixed), &sockets);
         let (mut proxy, _served) = serving.proxy(&options, (sockets, http3), clock)?;
+        let (limits, requests) = (&options.traffic.ceilings, serving.requests.clone());
+        let process = OwnProcess::new(&config, limits, requests, clock.now());
         let engine = new_engine(&options, config, opened.state, clock);
         let view = Arc::new(ArcSwap::from_pointee(View::of(&engine, clock.now())));
         let clients = ControlClients::new(&options, (own, clock), &metrics, &mut proxy, &view);
-        let page = FleetPage::new(&options, view.clone(), serving.published.clone(), clock);
+        let (routes, relays) = (serving.published.clone(), clients.relays.clone());
+        let page = FleetPage::new(&options, view.clone(), routes, relays, process, clock);
         let server = Arc::new(peer_server::PeerState {
             release: options.release,
             node: options.id.clone(),

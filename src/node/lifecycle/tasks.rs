@@ -58,7 +58,7 @@ pub(super) fn read_for_traffic(
     let loader = AuthLoader::new(server.auth_sources.clone(), &options.data, policy, tls);
     background::spawn(loader.run(over.clone()));
     // Relays need certificates.
-    if options.joined.is_some() {
+    if proxy.relaying.identity.is_some() {
         follow_relays(server, proxy, &clients.peers, over);
         if clients.caches {
             follow_parents(options, server, proxy, &clients.peers, over);

@@ -126,7 +126,8 @@ pub(super) async fn neighbours(
 
 /// GET relays.
 pub(super) async fn relays(State(server): State<Arc<PeerState>>) -> Response {
-    json_bytes(json::relay_list_to_json(&server.relays.for_neighbours()))
+    let relays = server.relays.for_neighbours();
+    json_bytes(json::relays_with_detours_to_json(&relays, |it| server.relays.reached_through(it)))
 }
 
 /// GET parents.

@@ -27,6 +27,7 @@ use tradewind_control::wire::purges::response::{LISTED_PURGES, Purged, limit_war
 use tradewind_engine::purges::issuer::Receipt;
 use tradewind_engine::purges::port::PurgeRefused;
 use tradewind_model::protocol::purge::Purge;
+use tradewind_model::protocol::purge_batch::MAX_PURGES;
 use tradewind_model::protocol::purge_batch::PurgeUpdate;
 use tradewind_proxy::client_purges::ClientPurge;
 use tradewind_proxy::transport::failure::Failure;
@@ -64,24 +65,28 @@ pub(crate) async fn issue_client_purges(
     server: Arc<PeerState>,
     mut queue: mpsc::Receiver<ClientPurge>,
 ) {
-    while let Some(ClientPurge { purge, reply }) = queue.recv().await {
+    while let Some(ClientPurge { purges, reply }) = queue.recv().await {
         let server = server.clone();
         tokio::spawn(async move {
             // The client may have left.
-            let _ = reply.send(issue_for_client(&server, purge).await);
+            let _ = reply.send(issue_for_client(&server, &purges).await);
         });
     }
 }
 
-async fn issue_for_client(server: &PeerState, purge: Purge) -> Result<(), Failure> {
-    let request = PurgeRequest { purges: vec![purge], wait: None };
-    // Other nodes would refuse a whole batch for one purge that they cannot read.
-    if PurgeRequest::from_message(request.forwarded()).is_err() {
-        return Err(Failure::BadRequest("the URL is too long or not valid for a purge"));
-    }
-    if let Err(error) = issue(server, request).await {
-        tracing::warn!(%error, "cannot issue the purge of a PURGE request");
-        return Err(Failure::PurgeUnavailable);
+async fn issue_for_client(server: &PeerState, purges: &[Purge]) -> Result<(), Failure> {
+    for some in purges.chunks(MAX_PURGES) {
+        let request = PurgeRequest { purges: some.to_vec(), wait: None };
+        // Other nodes would refuse a whole batch for one purge that they cannot read.
+        if PurgeRequest::from_message(request.forwarded()).is_err() {
+            return Err(Failure::BadRequest(
+                "the URL or a tag is too long or not valid for a purge",
+            ));
+        }
+        if let Err(error) = issue(server, request).await {
+            tracing::warn!(%error, "cannot issue the purge of a PURGE request");
+            return Err(Failure::PurgeUnavailable);
+        }
     }
     Ok(())
 }

@@ -107,7 +107,7 @@ impl PeerState {
     /// What decides whether this node can use the relays of other regions.
     pub(crate) fn relay_access(&self) -> RelayAccess {
         let (region, relays) = (self.region.clone(), self.relays.clone());
-        RelayAccess { region, tls: self.tls.clone(), relays }
+        RelayAccess { region, relays }
     }
 
     /// Makes a response that may take long; one at a time.

@@ -27,6 +27,7 @@ use tradewind_control::wire::purges::response::{DASHBOARD_PURGES, list_json};
 use tradewind_engine::fleet::node_state::{Severity, correct};
 use tradewind_engine::fleet::problem::{Finding, worst_first};
 use tradewind_engine::problems::auth_problems::auth_problems;
+use tradewind_engine::problems::detour_problems::add_detours;
 use tradewind_engine::problems::readiness::{drain_notices, not_ready_problems};
 use tradewind_engine::problems::refusal_problems::refusal_problems;
 use tradewind_engine::problems::refused_clients::refused_clients;
@@ -51,10 +52,12 @@ use crate::message::Message;
 use crate::options::NodeOptions;
 use crate::peers::client::{PeerClient, PeerError};
 use crate::reports::links::links;
+use crate::reports::process::OwnProcess;
 use crate::reports::readers::Readers;
 use crate::reports::readiness::drained_regions;
 use crate::reports::site_summary::LastSiteSummary;
 use crate::subscriber::writes::Orchestrators;
+use crate::traffic::relays::FleetRelays;
 use crate::view::View;
 
 /// The state behind the dashboard.
@@ -67,6 +70,8 @@ pub(crate) struct FleetPage {
     pub(crate) rules_file: Arc<ArcSwap<String>>,
     /// The address on which this node is a relay.
     relay_address: Option<SocketAddr>,
+    relays: FleetRelays,
+    process: OwnProcess,
     view: Arc<ArcSwap<View>>,
     routes: Arc<ArcSwap<Routes>>,
     sites: LastSiteSummary,
@@ -111,6 +116,8 @@ impl FleetPage {
         options: &NodeOptions,
         view: Arc<ArcSwap<View>>,
         routes: Arc<ArcSwap<Routes>>,
+        relays: FleetRelays,
+        process: OwnProcess,
         clock: Clock,
     ) -> Arc<FleetPage> {
         let (node, region) = (options.id.clone(), options.region.clone());
@@ -123,6 +130,8 @@ impl FleetPage {
             expects_orchestrator: !options.orchestrators.is_empty(),
             rules_file: Arc::new(ArcSwap::from_pointee("none".to_owned())),
             relay_address,
+            relays,
+            process,
             view,
             routes,
             sites: LastSiteSummary::default(),
@@ -179,7 +188,9 @@ impl FleetPage {
 
     fn links(&self, state: &State) -> Arc<NodeLinks> {
         let (_, TrafficReport { summary, .. }) = &state.summary;
-        Arc::new(links(&self.view.load(), &self.routes.load(), summary, self.clock.now()))
+        let (detours, now) = (self.relays.detours(), self.clock.now());
+        let process = self.process.figures(now);
+        Arc::new(links(&self.view.load(), &self.routes.load(), summary, detours, process, now))
     }
 
     /// Gives the driver the links for its reports, until the node ends.
@@ -253,18 +264,11 @@ impl FleetPage {
     fn own_document(&self, state: &State, selection: &Selection, now: Moment) -> FleetDocument {
         let view = self.view.load();
         let routes = self.routes.load();
-        let found = routes.routes().filter(|route| {
-            selection.includes(route.id.as_str(), || search_text(&route.id, &route.rule))
-        });
-        let found: Vec<RuleId> = found.map(|route| route.id.clone()).collect();
-        let candidates = selection.candidates(&found, &state.traffic.rules(now));
-        let listed = candidates.into_iter().filter_map(|id| {
-            let route = routes.route(id)?;
-            Some((route.id.clone(), (route.payload.version?, route.rule_with_targets())))
-        });
-        let rules: Rules = listed.collect();
-        let overview = Overview::new(&state.traffic, &rules, now);
+        let (overview, rules, rules_total) =
+            selected_rules(&routes, &state.traffic, selection, now);
         let mut problems = relay_problems(&state.traffic, None, now);
+        let own = NodeLinks { detours: self.relays.detours(), ..NodeLinks::default() };
+        add_detours(&mut problems, [(&*self.region, &own)].into_iter());
         problems.extend(auth_problems(&state.traffic, now));
         problems.extend(traffic_problems(&overview, &state.traffic, &rules, &Versions::new(), now));
         problems.extend(refusal_problems(&state.traffic, &Versions::new(), now));
@@ -286,7 +290,7 @@ impl FleetPage {
             traffic: &state.traffic,
             overview: &overview,
             rules: &rules,
-            rules_total: found.len(),
+            rules_total,
             selection,
             never_matching: &[],
             problems: &problems,
@@ -309,6 +313,7 @@ impl FleetPage {
             arrival: None,
             links: None,
             group: None,
+            addresses: None,
             name: name.clone(),
             region: region.to_owned(),
             state: "live",
@@ -329,6 +334,7 @@ impl FleetPage {
             revision: view.status.active.map(|active| active.revision.0),
             program_version: self.release.to_owned(),
             relay_address: self.relay_address,
+            addresses: Some(self.process.addresses.clone()),
             ..row(&self.node, &self.region, "this node")
         };
         let neighbours = state.neighbours.iter().map(|(name, known)| {
@@ -475,6 +481,35 @@ impl State {
         let node = self.received.as_ref()?.nodes.iter().find(|node| node.name == name.as_str())?;
         node.relay_address.as_ref()?.parse().ok()
     }
+}
+
+/// The rules to list with their traffic, and how many the selection includes.
+fn selected_rules(
+    routes: &Routes,
+    traffic: &FleetTraffic,
+    selection: &Selection,
+    now: Moment,
+) -> (Overview, Rules, usize) {
+    let found = routes.routes().filter(|route| {
+        if selection.is_of_targets() {
+            return selection.rule.is_empty() || selection.rule == route.id.as_str();
+        }
+        selection.includes(route.id.as_str(), || search_text(&route.id, &route.rule))
+    });
+    let found: Vec<RuleId> = found.map(|route| route.id.clone()).collect();
+    let listed = selection.candidates(&found, &traffic.rules(now)).into_iter().filter_map(|id| {
+        let route = routes.route(id)?;
+        Some((route.id.clone(), (route.payload.version?, route.rule_with_targets())))
+    });
+    let rules: Rules = listed.collect();
+    let mut overview = Overview::new(traffic, &rules, now);
+    if selection.is_of_targets() {
+        let idle = found.iter().filter(|id| !rules.contains_key(id));
+        for route in idle.filter_map(|id| routes.route(id)) {
+            overview.add_idle_rule(&route.id, route.rule_with_targets().targets());
+        }
+    }
+    (overview, rules, found.len())
 }
 
 fn own_state(view: &View) -> &'static str {

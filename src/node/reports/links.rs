@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
-use tradewind_model::protocol::report_details::{MAX_LINKS, NeighbourLink, NodeLinks, TargetLink};
+use tradewind_model::protocol::report_details::{
+    DetourLink, MAX_LINKS, NeighbourLink, NodeLinks, ProcessFigures, TargetLink,
+};
 use tradewind_model::reports::latency::LatencySource;
 use tradewind_model::reports::traffic::TrafficSummary;
 use tradewind_proxy::routes::sites::Routes;
@@ -21,6 +23,8 @@ pub(super) fn links(
     view: &View,
     routes: &Routes,
     summary: &TrafficSummary,
+    mut detours: Vec<DetourLink>,
+    process: ProcessFigures,
     now: Moment,
 ) -> NodeLinks {
     let neighbours = view.neighbours.iter().take(MAX_LINKS).map(|neighbour| {
@@ -51,7 +55,10 @@ pub(super) fn links(
             handicap: handicap.or(failure).unwrap_or_default(),
         }
     });
+    detours.truncate(MAX_LINKS);
     NodeLinks {
+        detours,
+        process: Some(process),
         neighbours: neighbours.collect(),
         targets: targets.by_ref().take(MAX_LINKS).collect(),
         has_more_targets: targets.next().is_some(),

@@ -8,6 +8,7 @@ pub(super) mod metrics;
 mod outcome_summary;
 pub(super) mod own_certificates;
 pub(super) mod problems;
+pub(crate) mod process;
 mod readers;
 pub(super) mod readiness;
 mod recent_figures;

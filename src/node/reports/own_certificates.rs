@@ -85,6 +85,7 @@ impl OwnCertificates {
                 if let HostPattern::Exact(name) = pattern
                     && uncovered.len() < MAX_NAMES
                     && needs_certificate(name)
+                    && !routes.passes(name)
                     && !certificates.covers(name)
                 {
                     uncovered.push(host(name, &route.id, Handshakes::default()));

@@ -9,7 +9,6 @@ use std::sync::{Arc, Weak};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::relay_problem::{RelayFault, RelayName, RelayProblem, RelayStatus};
-use tradewind_platform::identity::tls::ControlTls;
 use tradewind_proxy::routes::active::TargetState;
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_proxy::upstream::relays::Relay;
@@ -20,8 +19,6 @@ use crate::traffic::relays::FleetRelays;
 pub(crate) struct RelayAccess {
     /// The region of this node.
     pub(crate) region: String,
-    /// Has no certificate while the node is provisional.
-    pub(crate) tls: Option<Arc<ControlTls>>,
     pub(crate) relays: FleetRelays,
 }
 
@@ -37,17 +34,21 @@ pub(crate) struct RelayProblems {
 }
 
 impl RelayAccess {
-    /// The relays of a region, as this node sees them.
+    /// The relays of a region as this node sees them, and the detour that it takes to there.
     pub(crate) fn states(&self, region: &str) -> Vec<RelayStatus> {
         let state = |relay: &Arc<Relay>| RelayStatus {
             name: RelayName {
-                node: relay.node.to_string(),
+                node: match &relay.through {
+                    Some(middle) => format!("{} through {}", relay.node, middle.node),
+                    None => relay.node.to_string(),
+                },
                 address: relay.endpoint.address.authority(),
             },
             is_reachable: relay.is_reachable(),
             is_draining: relay.is_draining(),
         };
-        self.relays.current().of_region(region).iter().map(state).collect()
+        let is_used = |it: &&Arc<Relay>| !it.is_detour() || it.is_taken() && it.is_reachable();
+        self.relays.current().of_region(region).iter().filter(is_used).map(state).collect()
     }
 
     /// What is wrong on the way to the targets of a rule in another region, if anything.
@@ -58,7 +59,7 @@ impl RelayAccess {
         is_refused: bool,
     ) -> Option<RelayProblem> {
         let relays = self.states(region);
-        let has_certificate = self.tls.as_ref().is_some_and(|tls| tls.server().is_some());
+        let has_certificate = self.relays.identity.as_ref().is_some_and(|it| it.server().is_some());
         let fault = RelayFault::of(has_certificate, &relays, is_refused)?;
         Some(RelayProblem::new(fault, region, rule, &relays))
     }
@@ -116,7 +117,7 @@ impl RelayProblems {
             let RelayProblem { fault, region, rule, .. } = problem;
             if before.remove(region) != Some(*fault) {
                 let (cause, next) =
-                    (problem.cause(), next_step(problem, self.access.tls.is_some()));
+                    (problem.cause(), next_step(problem, self.access.relays.identity.is_some()));
                 tracing::warn!(
                     %region, %rule, %cause, %next,
                     "this node cannot reach the targets of a region over relays"

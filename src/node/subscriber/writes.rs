@@ -260,8 +260,7 @@ impl Orchestrators {
         }
         let mut client =
             FleetServiceClient::new(channel.clone()?).max_decoding_message_size(DOCUMENT_BYTES);
-        let Selection { list, name, search, sort } = selection.clone();
-        let request = self.request(GetFleetRequest { list, name, search, sort });
+        let request = self.request(GetFleetRequest::from(selection.clone()));
         match tokio::time::timeout(DOCUMENT, client.get_fleet(request)).await {
             Ok(Ok(answer)) => Some(answer.into_inner().document),
             _ => {

@@ -165,6 +165,7 @@ fn options(data: &Path, first: SocketAddr) -> NodeOptions {
         local_targets: Arc::default(),
         relays: Vec::new(),
         simulated_delay: None,
+        simulated_identity: None,
         pace: Pace::default(),
     }
 }

@@ -10,6 +10,7 @@ use tradewind_control::port::background;
 use tradewind_control::port::tls_files::{reload_on_change, watch_certificates};
 use tradewind_model::network::Network;
 use tradewind_platform::net::sockets::Inherited;
+use tradewind_platform::telemetry::request_metrics::MetricOptions;
 use tradewind_platform::telemetry::tracer::TraceOptions;
 use tradewind_platform::tls::client::KeyExchange;
 use tradewind_platform::tls::client_files::ClientFiles;
@@ -31,6 +32,8 @@ pub struct TrafficOptions {
     pub listen_relay: Vec<SocketAddr>,
     /// Where other regions reach those addresses, if that is somewhere else.
     pub relay_advertise: Option<SocketAddr>,
+    /// Whether this node neither takes nor carries detours.
+    pub without_detours: bool,
     /// The certificates for those addresses.
     pub certificates: Option<Arc<Certificates>>,
     /// Whether HTTP/3 is served at the addresses for TLS.
@@ -49,6 +52,7 @@ pub struct TrafficOptions {
     /// What the node offers to https targets.
     pub target_key_exchange: KeyExchange,
     pub ceilings: NodeLimits,
+    pub metrics: MetricOptions,
     /// None exports no traces.
     pub traces: Option<TraceOptions>,
 }

@@ -1,4 +1,4 @@
-//! The task that probes relays, so that no request of a client has to find out whether one works.
+//! The task that probes relays and detours, so that no request of a client has to find out whether one works.
 //!
 //! It also tells the directory what the traffic threads have noted and which nodes are revoked, and tells
 //! the traffic threads whether this node is draining. All decisions are in `engine::relays`.
@@ -12,10 +12,13 @@ use arc_swap::ArcSwap;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
-use tradewind_engine::relays::directory::RelayId;
+use tradewind_engine::relays::detours::{DetourAnswer, DetourId, Detours};
+use tradewind_engine::relays::directory::{RelayDirectory, RelayId};
 use tradewind_engine::relays::is_revoked;
-use tradewind_proxy::upstream::relay_probe::{ProbeConnection, ProbeResult, probe};
-use tradewind_proxy::upstream::relays::Relaying;
+use tradewind_model::moment::Moment;
+use tradewind_model::protocol::relay::ProbeAnswer;
+use tradewind_proxy::upstream::relay_probe::{ProbeConnection, ProbeResult, probe, probe_detour};
+use tradewind_proxy::upstream::relays::{Relay, Relaying};
 
 use super::relays::FleetRelays;
 use crate::view::View;
@@ -25,9 +28,15 @@ pub(crate) struct RelayProber {
     relays: FleetRelays,
     relaying: Relaying,
     view: Arc<ArcSwap<View>>,
-    probes: JoinSet<(RelayId, ProbeResult)>,
-    /// The connections to relays that are in use, between their probes.
-    kept: BTreeMap<RelayId, ProbeConnection>,
+    probes: JoinSet<(Way, ProbeResult)>,
+    /// The connections of the ways that are probed often, between their probes.
+    kept: BTreeMap<Way, ProbeConnection>,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Way {
+    Direct(RelayId),
+    Detour(DetourId),
 }
 
 impl RelayProber {
@@ -61,41 +70,98 @@ impl RelayProber {
             return;
         }
         self.relaying.is_draining.store(view.status.draining, Relaxed);
-        let due = self.relays.update(|directory, now| {
+        let due = self.relays.update_with_detours(|directory, detours, now| {
             if let Some(ledger) = &view.status.rule_set.ledger {
                 directory.apply_revocations(|node| is_revoked(ledger, node), now);
             }
             for (region, relay) in self.relaying.relays.load().iter() {
-                let id = RelayId { region: region.to_owned(), address: relay.address };
-                if relay.take_requested() {
-                    directory.requested(&id, now);
-                }
-                if relay.take_failed() {
-                    directory.request_failed(&id, now);
-                }
+                take_notes(Way::of(region, relay), relay, (directory, detours), now);
             }
-            self.kept.retain(|id, _| directory.is_in_use(id, now));
-            directory.begin_probes(MAX_PROBES.saturating_sub(self.probes.len()), now)
+            if self.relaying.tunnels.is_some() {
+                detours.update(directory, now);
+            }
+            self.kept.retain(|way, _| match way {
+                Way::Direct(id) => directory.is_in_use(id, now),
+                Way::Detour(id) => detours.is_watched(id, now),
+            });
+            let room = MAX_PROBES.saturating_sub(self.probes.len());
+            let mut due =
+                Vec::from_iter(directory.begin_probes(room, now).into_iter().map(Way::Direct));
+            due.extend(detours.begin_probes(room - due.len(), now).into_iter().map(Way::Detour));
+            due
         });
-        for id in due {
-            let (relaying, kept) = (self.relaying.clone(), self.kept.remove(&id));
+        for way in due {
+            let (relaying, kept) = (self.relaying.clone(), self.kept.remove(&way));
             self.probes.spawn(async move {
-                let result = probe(&relaying, &id.region, id.address, kept).await;
-                (id, result)
+                let result = match &way {
+                    Way::Direct(id) => probe(&relaying, &id.region, id.address, kept).await,
+                    Way::Detour(DetourId { region, through }) => {
+                        probe_detour(&relaying, region, (&through.region, through.address), kept)
+                            .await
+                    }
+                };
+                (way, result)
             });
         }
     }
 
-    fn finish(&mut self, id: RelayId, result: ProbeResult) {
-        let result = match result {
-            Ok((answer, connection)) => {
-                // The next tick closes it, unless the relay is in use.
-                self.kept.insert(id.clone(), connection);
-                Ok(answer)
+    fn finish(&mut self, way: Way, result: ProbeResult) {
+        let result = result.map_err(|failure| failure.cause()).map(|(answer, connection)| {
+            let measured = (answer, connection.round_trip, connection.is_replacement);
+            // The next tick closes it, unless the way is in use.
+            self.kept.insert(way.clone(), connection);
+            measured
+        });
+        self.relays.update_with_detours(|directory, detours, now| match &way {
+            Way::Direct(id) => {
+                result.iter().for_each(|(_, round_trip, _)| directory.measured(id, *round_trip));
+                directory.probed(id, result.map(|(answer, ..)| answer), now);
+                // The traffic threads learn of a failure and of its detour at the same time.
+                if self.relaying.tunnels.is_some() {
+                    detours.update(directory, now);
+                }
             }
-            Err(failure) => Err(failure.cause()),
-        };
-        self.relays.update(|directory, now| directory.probed(&id, result, now));
+            Way::Detour(id) => {
+                let answer = result.map(|(ProbeAnswer { node, .. }, round_trip, was_closed)| {
+                    DetourAnswer { node, round_trip, was_closed }
+                });
+                detours.probed(id, answer, now);
+            }
+        });
+    }
+}
+
+impl Way {
+    fn of(region: &str, relay: &Relay) -> Way {
+        let (region, address) = (region.to_owned(), relay.address);
+        match &relay.through {
+            None => Way::Direct(RelayId { region, address }),
+            Some(middle) => {
+                let through = RelayId { region: middle.region.clone(), address };
+                Way::Detour(DetourId { region, through })
+            }
+        }
+    }
+}
+
+/// Passes on what the traffic threads have noted about a relay or a detour.
+fn take_notes(
+    way: Way,
+    relay: &Relay,
+    (directory, detours): (&mut RelayDirectory, &mut Detours),
+    now: Moment,
+) {
+    if relay.take_requested() {
+        match &way {
+            Way::Direct(id) => directory.requested(id, now),
+            Way::Detour(id) => detours.requested(id, directory, now),
+        }
+    }
+    if relay.take_failed() {
+        match &way {
+            Way::Direct(id) => directory.request_failed(id, now),
+            Way::Detour(id) => detours.request_failed(id, now),
+        }
     }
 }
 

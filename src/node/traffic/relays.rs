@@ -4,6 +4,7 @@
 //! publishes the result to the traffic threads and keeps it on disk, so that a node reaches other
 //! regions when it starts while no orchestrator runs.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -13,17 +14,19 @@ use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::watch;
 use tradewind_control::port::token::Token;
-use tradewind_engine::relays::directory::{KnownRelay, RelayDirectory};
+use tradewind_engine::relays::detours::{Detours, KnownDetour};
+use tradewind_engine::relays::directory::{KnownRelay, RelayDirectory, RelayId};
 use tradewind_model::ids::NodeId;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::{RelayList, RelayNode};
 use tradewind_model::protocol::relay::RelayState;
+use tradewind_model::protocol::report_details::DetourLink;
 use tradewind_platform::identity::tls::ControlTls;
 use tradewind_platform::storage::deferred;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::transport::node_identity::{NodeIdentity, NodePeer};
-use tradewind_proxy::upstream::relays::{Relaying, Relays};
+use tradewind_proxy::upstream::relays::{Middle, Relaying, Relays};
 
 use super::parents::FleetParents;
 
@@ -38,6 +41,8 @@ type StoredRelay = (String, String, SocketAddr);
 pub(crate) struct FleetRelays {
     /// Those that answer the misses of the cache, which have a list of their own.
     pub(crate) parents: FleetParents,
+    /// None if this node cannot have a certificate.
+    pub(crate) identity: Option<Arc<dyn NodeIdentity>>,
     table: Arc<ArcSwap<Relays>>,
     state: Arc<Mutex<State>>,
     /// What the file should contain.
@@ -48,14 +53,15 @@ pub(crate) struct FleetRelays {
 
 struct State {
     directory: RelayDirectory,
+    detours: Detours,
     /// What `table` shows.
-    published: Vec<KnownRelay>,
+    published: (Vec<KnownRelay>, Vec<KnownDetour>),
 }
 
 /// The certificates of the cluster, as they count at the peer port.
-struct Certificates {
-    tls: Arc<ControlTls>,
-    token: Token,
+pub(crate) struct Certificates {
+    pub(crate) tls: Arc<ControlTls>,
+    pub(crate) token: Token,
 }
 
 impl FleetRelays {
@@ -75,9 +81,14 @@ impl FleetRelays {
         }
         let relays = FleetRelays {
             parents: FleetParents::open(data),
+            identity: None,
             table: Arc::default(),
             stored: watch::Sender::new(directory.to_store()),
-            state: Arc::new(Mutex::new(State { directory, published: Vec::new() })),
+            state: Arc::new(Mutex::new(State {
+                directory,
+                detours: Detours::new(rand::random()),
+                published: Default::default(),
+            })),
             path,
             clock,
         };
@@ -105,13 +116,35 @@ impl FleetRelays {
         self.state.locked().directory.for_neighbours()
     }
 
+    /// The detours that requests take.
+    pub(crate) fn detours(&self) -> Vec<DetourLink> {
+        self.state.locked().detours.taken()
+    }
+
+    /// The regions that requests reach through this relay.
+    pub(crate) fn reached_through(&self, relay: &RelayNode) -> Vec<String> {
+        let (_, detours) = &self.state.locked().published;
+        let taken =
+            detours.iter().filter(|it| it.is_taken && it.id.through.address == relay.address);
+        taken.map(|detour| detour.id.region.clone()).collect()
+    }
+
     /// Changes the directory, and passes the result on to the traffic threads and the disk.
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut RelayDirectory, Moment) -> T) -> T {
-        let mut state = self.state.locked();
-        let result = change(&mut state.directory, self.clock.now());
-        let known = state.directory.for_traffic();
+        self.update_with_detours(|directory, _, now| change(directory, now))
+    }
+
+    /// The same for a change of the detours, too.
+    pub(super) fn update_with_detours<T>(
+        &self,
+        change: impl FnOnce(&mut RelayDirectory, &mut Detours, Moment) -> T,
+    ) -> T {
+        let state = &mut *self.state.locked();
+        let result = change(&mut state.directory, &mut state.detours, self.clock.now());
+        let known = (state.directory.for_traffic(), state.detours.for_traffic(&state.directory));
         if known != state.published {
-            self.publish(&known);
+            self.publish(&known.0, &known.1);
+            log_detours(&state.published.1, &known.1);
             state.published = known;
         }
         let stored = state.directory.to_store();
@@ -141,37 +174,36 @@ impl FleetRelays {
         }
     }
 
-    fn publish(&self, known: &[KnownRelay]) {
+    fn publish(&self, known: &[KnownRelay], detours: &[KnownDetour]) {
         let named =
             known.iter().map(|one| (one.id.region.clone(), one.name.clone(), one.id.address));
-        let table = Relays::new(named, &self.table.load());
+        let before = self.table.load();
+        let mut table = Relays::new(named, &before);
         for one in known {
             let mut of_region = table.of_region(&one.id.region).iter();
             if let Some(relay) = of_region.find(|relay| relay.address == one.id.address) {
                 log_change(one, relay.replace_state(one.state));
             }
         }
+        for KnownDetour { id, through_name, node, state, is_taken, generation } in detours {
+            let RelayId { region, address } = id.through.clone();
+            let middle =
+                Middle { node: through_name.clone(), region, address, generation: *generation };
+            let detour = table.add_detour(&id.region, node.as_str(), middle, &before);
+            detour.replace_state(*state);
+            detour.set_taken(*is_taken);
+        }
         self.table.store(Arc::new(table));
     }
 
-    /// What traffic threads need of a node in this region, which has this certificate.
-    pub(crate) fn for_traffic(
-        &self,
-        region: &str,
-        certificate: Option<(Arc<ControlTls>, Token)>,
-        listen: Vec<SocketAddr>,
-    ) -> Relaying {
-        let identity = certificate
-            .map(|(tls, token)| Arc::new(Certificates { tls, token }) as Arc<dyn NodeIdentity>);
-        let (relays, is_draining) = (self.table.clone(), Arc::default());
-        let parents = self.parents.table.clone();
+    /// What traffic threads need of a node in this region, which is a relay at these addresses.
+    pub(crate) fn for_traffic(&self, region: &str, listen: Vec<SocketAddr>) -> Relaying {
         Relaying {
             region: region.into(),
-            relays,
-            parents,
-            identity,
+            relays: self.table.clone(),
+            parents: self.parents.table.clone(),
+            identity: self.identity.clone(),
             listen,
-            is_draining,
             ..Relaying::default()
         }
     }
@@ -220,6 +252,20 @@ fn log_change(known: &KnownRelay, before: RelayState) {
             tracing::info!(%relay, %region, %address, "a relay is back in service");
         }
         (RelayState::Serving | RelayState::Unprobed, _) => {}
+    }
+}
+
+fn log_detours(before: &[KnownDetour], after: &[KnownDetour]) {
+    let taken = |all: &[KnownDetour]| -> BTreeMap<String, String> {
+        let taken = all.iter().filter(|detour| detour.is_taken);
+        taken.map(|it| (it.id.region.clone(), it.through_name.clone())).collect()
+    };
+    let (before, after) = (taken(before), taken(after));
+    for (region, through) in after.iter().filter(|(region, it)| before.get(*region) != Some(it)) {
+        tracing::info!(region, through, "requests to a region take a detour");
+    }
+    for region in before.keys().filter(|region| !after.contains_key(*region)) {
+        tracing::info!(region, "requests to a region no longer take a detour");
     }
 }
 

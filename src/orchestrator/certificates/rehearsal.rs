@@ -6,16 +6,19 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::USER_AGENT;
-use http::{Request, StatusCode};
+use http::header::{LOCATION, USER_AGENT};
+use http::uri::Scheme;
+use http::{Request, Response, StatusCode, Uri};
 use tokio::task::JoinSet;
 use tower::BoxError;
 use tradewind_model::protocol::acme::{PATH, REHEARSAL};
 use tradewind_platform::http_client::client::{HttpClient, Options};
 use tradewind_platform::http_client::dialer::{Destination, Dialer};
+use tradewind_platform::tls::client::{self, Trust};
 
 use super::failed::Failed;
 
@@ -110,14 +113,31 @@ async fn examine(at: SocketAddr, name: &str, thumbprint: &str) -> Finding {
     }
 }
 
+/// Follows one redirect, such as that of a CDN, but only to HTTPS at the same host and address.
 async fn ask(at: SocketAddr, name: &str, token: &str) -> Result<(StatusCode, Bytes), BoxError> {
-    let request = Request::get(format!("http://{name}{PATH}{token}"));
-    let request = request.header(USER_AGENT, "tradewind").body(Bytes::new())?;
-    let dialer = Dialer { destination: Destination::Address(at), ..Dialer::default() };
-    let answer = HttpClient::new(dialer, Options::new(ANSWER)).fetch(request, ANSWER_BYTES).await?;
+    let mut answer = get(at, format!("http://{name}{PATH}{token}").parse()?).await?;
+    let location = answer.headers().get(LOCATION).filter(|_| answer.status().is_redirection());
+    let location = location.and_then(|it| Uri::try_from(it.as_bytes()).ok()).filter(|url| {
+        url.scheme() == Some(&Scheme::HTTPS)
+            && url.host().is_some_and(|host| host.eq_ignore_ascii_case(name))
+    });
+    if let Some(url) = location {
+        let at = SocketAddr::new(at.ip(), url.port_u16().unwrap_or(HTTPS_PORT));
+        let failed = |error| format!("it redirects to HTTPS at port {}: {error}", at.port());
+        answer = get(at, url).await.map_err(failed)?;
+    }
     Ok((answer.status(), answer.into_body()))
 }
 
+/// Like a CA, it accepts every certificate: the name has none yet.
+async fn get(at: SocketAddr, url: Uri) -> Result<Response<Bytes>, BoxError> {
+    let request = Request::get(url).header(USER_AGENT, "tradewind").body(Bytes::new())?;
+    let dialer = Dialer::with_tls(Arc::new(client::config(Trust::Any, None)?));
+    let dialer = Dialer { destination: Destination::Address(at), ..dialer };
+    Ok(HttpClient::new(dialer, Options::new(ANSWER)).fetch(request, ANSWER_BYTES).await?)
+}
+
+const HTTPS_PORT: u16 = 443;
 /// CAs ask from several places, and may get any address of the name.
 const ADDRESSES: usize = 32;
 /// CAs wait for ten seconds.
@@ -127,8 +147,10 @@ const ANSWER_BYTES: usize = 4 << 20;
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
+    use tokio_rustls::TlsAcceptor;
+    use tradewind_platform::tls::store::Certificates;
 
     use super::*;
 
@@ -205,5 +227,51 @@ mod tests {
         assert!(check(node.port(), &[ipv4, ipv6]).await);
         assert!(check(node.port(), &[ipv6]).await);
         assert!(!check(foreign.port(), &[ipv4, ipv6]).await);
+    }
+
+    /// A server that redirects each request to its path at this origin.
+    async fn redirecting(origin: String) -> SocketAddr {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let path = requested_path(&mut stream).await;
+            let answer =
+                format!("HTTP/1.1 301 x\r\nlocation: {origin}{path}\r\ncontent-length: 0\r\n\r\n");
+            stream.write_all(answer.as_bytes()).await.unwrap();
+        });
+        address
+    }
+
+    async fn requested_path(stream: &mut (impl AsyncRead + Unpin)) -> String {
+        let mut head = vec![0; 4_096];
+        let length = stream.read(&mut head).await.unwrap();
+        String::from_utf8_lossy(&head[..length]).split(' ').nth(1).unwrap().to_owned()
+    }
+
+    #[tokio::test]
+    async fn a_redirect_is_followed_only_to_https_at_the_same_host() {
+        let certificates = Certificates::of_fleet();
+        certificates.set_fleet_has_none(true);
+        let tls = TlsAcceptor::from(certificates.choose(None).unwrap().config());
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        tokio::spawn(async move {
+            let mut stream = tls.accept(listener.accept().await.unwrap().0).await.unwrap();
+            let body = requested_path(&mut stream).await.replace(PATH, "") + ".thumb";
+            let answer = format!("HTTP/1.1 200 x\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+            stream.write_all(answer.as_bytes()).await.unwrap();
+            stream.shutdown().await.unwrap();
+        });
+        for origin in
+            ["https://other.example.com", "http://shop.example.com", "https://shop.example.com"]
+        {
+            let at = redirecting(format!("{origin}:{port}")).await;
+            let done =
+                rehearse_at("shop.example.com", "thumb", at.port(), [at.ip()], |_| true).await;
+            let why = done.err().map(|failed| failed.why).unwrap_or_default();
+            assert_eq!(why.is_empty(), origin == "https://shop.example.com", "{why}");
+            assert!(why.is_empty() || why.contains("it answered 301"), "{why}");
+        }
     }
 }

@@ -38,6 +38,9 @@ pub(super) async fn follow_rules(keeper: &Keeper) {
                 Some(exact.collect::<Vec<String>>()).filter(|hosts| !hosts.is_empty())
             });
             let mut hosts: BTreeSet<String> = index.rules.values().flatten().cloned().collect();
+            // Their targets have the certificates.
+            let passed = keeper.records.passthrough.hosts(&keeper.records.view().ledger);
+            hosts.retain(|host| !passed.contains(host));
             remove_uploaded(keeper, &mut hosts);
             add_new(keeper, &hosts).await;
             forget_unused(keeper, &hosts).await;

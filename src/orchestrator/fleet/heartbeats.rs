@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use tokio::sync::broadcast;
 use tradewind_control::wire::sync_source::read_markers;
+use tradewind_engine::fleet::followers::Followers;
 use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::problems::sync_sources::{
     SourceStatus, SyncSources, TooManySources, source_problems,
@@ -63,10 +64,12 @@ impl Heartbeats {
     }
 
     /// The sources that fail or are silent, and the warnings of the others.
-    pub(crate) fn problems(&self, ledger: &Ledger) -> Vec<Finding> {
+    pub(crate) fn problems(&self, ledger: &Ledger, followers: &Followers) -> Vec<Finding> {
         let statuses = self.statuses(ledger);
         let mut problems = source_problems(&statuses, self.clock.now());
-        problems.extend(self.sources.locked().warnings(&statuses));
+        let sources = self.sources.locked();
+        problems.extend(sources.missing_node_flags(&statuses, followers));
+        problems.extend(sources.warnings(&statuses));
         problems
     }
 

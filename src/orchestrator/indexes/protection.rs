@@ -11,6 +11,7 @@ use tradewind_engine::commits::write::Intent;
 use tradewind_engine::fleet::followers::Followers;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::{Finding, Next, named};
+use tradewind_engine::problems::client_authorities::{Authorities, authority_problems};
 use tradewind_engine::protection::auth_services::{
     REMEDY, auth_service_warning, protected_auth_service,
 };
@@ -28,8 +29,9 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_model::record_kind::RecordKind;
 use tradewind_model::rule::outline::{Outline, OutlineReader, RuleChange};
+use tradewind_platform::tls::x509::X509;
 use tradewind_rules::wire::protection::{
-    StoredRules, has_cache, is_site, newest, remembers_by_url,
+    StoredRules, client_authorities, has_cache, is_site, names_peer, newest, remembers_by_url,
 };
 use tradewind_rules::wire::rollout_proto;
 use tradewind_rules::wire::rollout_proto::StagedData;
@@ -53,6 +55,8 @@ struct Entry {
     is_tightened: bool,
     /// Whether its newest version has `forwardAuth.remember` without `rememberBy`.
     remembers_by_url: bool,
+    /// Those of each `clientCertificate` filter of its newest version.
+    authorities: Vec<Authorities>,
 }
 
 /// The changes of a write that involve protection, sites or the cache.
@@ -114,6 +118,12 @@ impl Protection {
         });
         problems.extend(unused.take(NAMED));
         problems
+    }
+
+    /// The CAs for client certificates that expire.
+    pub(crate) fn expiring_authorities(&self, now: WallTime) -> Vec<Finding> {
+        let rules = self.0.iter().filter_map(|it| Some((&it.newest()?.id, &it.authorities)));
+        authority_problems(rules.flat_map(|(id, all)| all.iter().map(move |it| (id, it))), now)
     }
 
     /// A notice about `remember`, which applied to all paths in releases before 0.2.0.
@@ -187,7 +197,7 @@ impl ProtectionChanges {
             }
             let [before, after] = [before, after].map(|data| data.map(newest));
             let is_checked = before.iter().chain(&after).any(|data| is_indexed(data))
-                || after.as_ref().is_some_and(|data| has_cache(data));
+                || after.as_ref().is_some_and(|data| has_cache(data) || names_peer(data));
             is_checked.then(|| RuleChange {
                 id: intent.id.clone(),
                 before: outline(before.as_ref()),
@@ -279,6 +289,7 @@ impl Entry {
         Some(Entry {
             is_tightened: change.tightened().is_some(),
             remembers_by_url: remembers_by_url(&newest(data)),
+            authorities: client_authorities(&newest(data)).iter().map(|it| ends_of(it)).collect(),
             settled: change.before.map(held),
             next: change.after.map(held),
         })
@@ -294,6 +305,18 @@ fn served_hosts(ledger: &Ledger, intents: &[Intent]) -> ServedHosts {
         live.filter_map(|it| Some((it.id.clone(), it.body.data()?.clone()))),
         &written,
     )
+}
+
+fn ends_of(certificates: &[Vec<u8>]) -> Authorities {
+    let mut ends = Authorities::new();
+    for (at, der) in certificates.iter().enumerate() {
+        let (subject, end) = match X509::parse(der) {
+            Ok(it) => (it.subject(), Some(WallTime(it.validity().1.saturating_mul(1_000)))),
+            Err(_) => (format!("number {}", at + 1), None),
+        };
+        ends.entry(subject).and_modify(|known| *known = end.max(*known)).or_insert(end);
+    }
+    ends
 }
 
 fn is_indexed(data: &[u8]) -> bool {

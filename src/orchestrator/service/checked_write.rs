@@ -47,6 +47,7 @@ fn warnings(records: &Records, fleet: &FleetState, write: &Write) -> Vec<Warning
     let changes = ProtectionChanges::of(&view.ledger, intents);
     let has_rollouts = !records.rollouts_under_way().is_empty();
     let mut warnings = records.protection.warnings(&view.ledger, intents, &changes, has_rollouts);
+    warnings.extend(records.passthrough.warnings(&view.ledger, intents));
     warnings.extend(changes.unused(&fleet.followers()));
     warnings.extend(shared_cookies(&view.ledger, intents));
     warnings.extend(records.pools.warnings(&view.ledger, intents));

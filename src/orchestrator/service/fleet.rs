@@ -51,8 +51,7 @@ impl FleetService for Fleet {
     }
 
     async fn get_fleet(&self, request: Request<GetFleetRequest>) -> Reply<GetFleetResponse> {
-        let GetFleetRequest { list, name, search, sort } = request.into_inner();
-        let selection = Selection { list, name, search, sort }.checked();
+        let selection = Selection::from(request.into_inner()).checked();
         let selection = selection.map_err(|why| Status::invalid_argument(why.to_string()))?;
         let shared = self.shared.clone();
         let make = move || fleet_document::text(&shared, Reader::Command, &selection);

@@ -150,6 +150,32 @@ async fn removed_and_unused_protection_is_warned_of() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_site_that_closes_a_passed_host_is_warned_of_whichever_comes_first() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let site = |filter: Value| json!({ "site": {}, "match": { "hosts": ["*.a.example"] }, "filters": [filter] });
+    let passing = |url: &str| {
+        let (filters, targets) = (json!([{ "passthrough": {} }]), json!([{ "url": url }]));
+        json!({ "match": { "hosts": ["db.a.example"] }, "filters": filters, "targets": targets })
+    };
+    assert_eq!(apply(&orchestrator, json!({ "db": passing("https://db") })).await.unwrap(), "");
+    let staff = json!({ "staff": site(json!({ "basicAuth": { "usersFile": "staff" } })) });
+    for write in [staff, json!({ "db": passing("https://db2") })] {
+        let warnings = apply(&orchestrator, write).await.unwrap();
+        assert!(warnings.contains("for db, because the basicAuth of site staff"), "{warnings}");
+    }
+    assert!(problems_by_kind(&orchestrator).contains_key("passthrough_closed"));
+    let by_address = site(json!({ "access": { "allow": [{ "clientAddress": ["10.0.0.0/8"] }] } }));
+    assert!(
+        !apply(&orchestrator, json!({ "staff": by_address }))
+            .await
+            .unwrap()
+            .contains("passthrough")
+    );
+    assert_eq!(problems_by_kind(&orchestrator).get("passthrough_closed"), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_site_that_protects_its_own_auth_service_is_warned_of() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::Name;
-use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
@@ -37,6 +37,8 @@ pub struct Dialer {
     pub tls: Option<Arc<ClientConfig>>,
     /// Selects the proxy for an `https://` URL. Loopback hosts are always reached directly.
     pub proxy: Option<Arc<Matcher>>,
+    /// The name for TLS, in place of the URL's host.
+    pub server_name: Option<ServerName<'static>>,
 }
 
 /// Where direct connections go.
@@ -52,6 +54,18 @@ pub enum Destination {
     Address(SocketAddr),
     /// To this Unix socket.
     Unix(PathBuf),
+    /// To this proxy, also for loopback hosts.
+    Proxy(Intercept),
+}
+
+impl Destination {
+    /// For the URL of an HTTP or SOCKS5 proxy; none for any other text.
+    pub fn proxy(url: &str) -> Option<Destination> {
+        let proxy =
+            Matcher::builder().all(url).build().intercept(&Uri::from_static("https://any"))?;
+        matches!(proxy.uri().scheme_str()?, "http" | "socks5" | "socks5h")
+            .then_some(Destination::Proxy(proxy))
+    }
 }
 
 /// Decides which addresses may be connected to.
@@ -70,7 +84,7 @@ impl Dialer {
 
     /// As `external`, with a TLS configuration that offers no ALPN.
     pub fn with_tls(tls: Arc<ClientConfig>) -> Dialer {
-        Dialer { destination: Destination::Host, tls: Some(tls), proxy: PROXY.clone() }
+        Dialer { tls: Some(tls), proxy: PROXY.clone(), ..Dialer::default() }
     }
 
     async fn open(self, url: Uri) -> Result<TokioIo<Box<dyn Stream>>, BoxError> {
@@ -88,16 +102,21 @@ impl Dialer {
             if host.parse::<IpAddr>().is_ok() {
                 self.addresses(host, port).await?;
             }
-            Box::new(tunnel(&proxy, url.clone()).await?)
+            let authority = format!("https://{}:{port}", url.host().unwrap_or_default());
+            Box::new(tunnel(&proxy, authority.parse()?).await?)
         } else {
             Box::new(connect(self.addresses(host, port).await?).await?)
         };
         let Some(tls) = tls else { return Ok(TokioIo::new(stream)) };
-        let stream = tls.connect(ServerName::try_from(host.to_owned())?, stream).await?;
+        let name = self.server_name.map_or_else(|| ServerName::try_from(host.to_owned()), Ok)?;
+        let stream = tls.connect(name, stream).await?;
         Ok(TokioIo::new(Box::new(stream)))
     }
 
     fn proxy_for(&self, url: &Uri, host: &str) -> Option<Intercept> {
+        if let Destination::Proxy(proxy) = &self.destination {
+            return Some(proxy.clone());
+        }
         let is_loopback = host.eq_ignore_ascii_case("localhost")
             || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback());
         if is_loopback { None } else { self.proxy.as_ref()?.intercept(url) }
@@ -146,7 +165,9 @@ fn read_proxy(environment: impl Fn(&str) -> Option<String>) -> Option<Matcher> {
         values.map(|value| value.trim().to_owned()).find(|value| !value.is_empty())
     };
     let url = variable("HTTPS_PROXY")?;
-    let authority = url.strip_prefix("http://").unwrap_or(&url).trim_end_matches('/');
+    let authority =
+        ["http://", "socks5://", "socks5h://"].iter().find_map(|it| url.strip_prefix(it));
+    let authority = authority.unwrap_or(&url).trim_end_matches('/');
     if authority.parse::<http::uri::Authority>().is_err() {
         // The value is not logged, because it may contain a password.
         tracing::warn!(
@@ -155,7 +176,21 @@ fn read_proxy(environment: impl Fn(&str) -> Option<String>) -> Option<Matcher> {
         );
         return None;
     }
-    Some(Matcher::builder().https(url).no(variable("NO_PROXY").unwrap_or_default()).build())
+    // The matcher knows no ports, so an entry with one exempts its whole host.
+    let exempt = variable("NO_PROXY").unwrap_or_default();
+    let exempt: Vec<&str> = exempt.split(',').map(|entry| without_port(entry.trim())).collect();
+    // The matcher applies `*` only to names.
+    if exempt.contains(&"*") {
+        return None;
+    }
+    Some(Matcher::builder().https(url).no(exempt.join(",")).build())
+}
+
+fn without_port(entry: &str) -> &str {
+    match entry.rsplit_once(':') {
+        Some((host, _)) if !host.contains(':') || host.ends_with(']') => without_brackets(host),
+        _ => entry,
+    }
 }
 
 /// Connects to the first address that answers (Happy Eyeballs, RFC 8305).
@@ -168,17 +203,28 @@ async fn connect(addresses: Vec<SocketAddr>) -> Result<TcpStream, BoxError> {
     Ok(connector.oneshot(Uri::from_static("http://resolved")).await?.into_inner())
 }
 
-/// Opens a tunnel to the host of `url` with CONNECT.
+/// Opens a tunnel to the host of `url`, with CONNECT or with SOCKS5.
 async fn tunnel(proxy: &Intercept, url: Uri) -> Result<TcpStream, String> {
     let resolver = service_fn(|name: Name| async move {
         dns::system::look_up(name.as_str(), 0).await.map(Vec::into_iter)
     });
-    let mut tunnel = Tunnel::new(proxy.uri().clone(), HttpConnector::new_with_resolver(resolver));
-    if let Some(credentials) = proxy.basic_auth() {
-        tunnel = tunnel.with_auth(credentials.clone());
-    }
-    let opened = tunnel.oneshot(url).await.map(TokioIo::into_inner);
-    opened.map_err(|error| format!("HTTPS_PROXY {}: {}", proxy.uri(), root_cause(&error)))
+    let (address, mut connector) =
+        (proxy.uri().clone(), HttpConnector::new_with_resolver(resolver));
+    let opened = if address.scheme_str() == Some("http") {
+        let mut tunnel = Tunnel::new(address, connector);
+        if let Some(credentials) = proxy.basic_auth() {
+            tunnel = tunnel.with_auth(credentials.clone());
+        }
+        tunnel.oneshot(url).await.map_err(|error| root_cause(&error))
+    } else {
+        connector.enforce_http(false);
+        let mut tunnel = SocksV5::new(address, connector);
+        if let Some((user, password)) = proxy.raw_auth() {
+            tunnel = tunnel.with_auth(user.to_owned(), password.to_owned());
+        }
+        tunnel.oneshot(url).await.map_err(|error| root_cause(&error))
+    };
+    opened.map(TokioIo::into_inner).map_err(|why| format!("the proxy {}: {why}", proxy.uri()))
 }
 
 /// The time for all addresses of a host together, so that a silent one leaves time for the next.
@@ -197,11 +243,17 @@ mod tests {
     }
 
     #[test]
-    fn only_a_well_formed_http_proxy_is_used() {
-        for url in ["http://p:3128", "p:3128", "http://u:a%2Fb@p:3128/", " http://p:3128 "] {
+    fn only_a_well_formed_proxy_is_used() {
+        for url in [
+            "http://p:3128",
+            "p:3128",
+            "http://u:a%2Fb@p:3128/",
+            " http://p:3128 ",
+            "socks5h://p:1080",
+        ] {
             assert!(is_proxied(&[("HTTPS_PROXY", url)]), "{url}");
         }
-        for url in ["", "socks5://p:1080", "https://p", "htp://p", "http://u:a/b#c@p:3128"] {
+        for url in ["", "socks4://p:1080", "https://p", "htp://p", "http://u:a/b#c@p:3128"] {
             assert!(!is_proxied(&[("HTTPS_PROXY", url)]), "{url}");
         }
     }
@@ -211,5 +263,16 @@ mod tests {
         let proxy = ("https_proxy", "http://p:3128");
         assert!(is_proxied(&[("HTTPS_PROXY", ""), proxy]));
         assert!(!is_proxied(&[proxy, ("NO_PROXY", ""), ("no_proxy", "issuer.example")]));
+    }
+
+    #[test]
+    fn an_exemption_may_have_a_port() {
+        let proxy = ("HTTPS_PROXY", "http://p:3128");
+        assert!(!is_proxied(&[proxy, ("NO_PROXY", "a, issuer.example:443")]));
+        assert!(is_proxied(&[proxy, ("NO_PROXY", "other.example:443")]));
+        let all_exempt =
+            |name: &str| Some(if name == "NO_PROXY" { "*" } else { proxy.1 }.to_owned());
+        assert!(read_proxy(all_exempt).is_none());
+        assert_eq!(["[::1]:443", "::1", "fd00::/8"].map(without_port), ["::1", "::1", "fd00::/8"]);
     }
 }

@@ -55,7 +55,7 @@ impl PrivateCa {
     /// Trusts this CA, connects to `server` for every name, and ignores the environment's proxy.
     fn dialer(&self, server: SocketAddr) -> Dialer {
         let tls = Dialer::external(Some(&self.file)).unwrap().tls;
-        Dialer { destination: Destination::Address(server), tls, proxy: None }
+        Dialer { destination: Destination::Address(server), tls, ..Dialer::default() }
     }
 }
 
@@ -272,7 +272,10 @@ async fn the_proxy_is_used_only_for_https_to_other_machines_outside_no_proxy() {
     assert!(heads.lock().unwrap()[0].starts_with("CONNECT shop.test:443 "));
     let dialer = with_proxy(ca.dialer(server), &format!("http://ann:wrong@{proxy}"), "");
     let why = get(dialer, "https://shop.test/").await.unwrap_err();
-    assert!(why.starts_with("HTTPS_PROXY") && why.contains("authorization"), "{why}");
+    assert!(
+        why.starts_with("the proxy http://127.0.0.1") && why.contains("authorization"),
+        "{why}"
+    );
     assert!(!why.contains("wrong"), "the password is not shown: {why}");
 }
 
@@ -287,4 +290,44 @@ async fn a_unix_socket_is_reached_and_named_in_errors() {
     tokio::spawn(async move { respond(listener.accept().await.unwrap().0).await });
     let head = get(dialer, "http://localhost/info").await.unwrap().into_body();
     assert!(head.starts_with("GET /info ") && head.contains("host: localhost\r"), "{head}");
+}
+
+#[tokio::test]
+async fn a_chosen_proxy_applies_to_loopback_and_a_server_name_replaces_the_host() {
+    let ca = PrivateCa::new();
+    let server = serve(Some(&ca)).await;
+    let (http, heads) = proxy(server).await;
+    for url in [format!("http://ann:pw@{http}"), format!("socks5://{}", socks_proxy(server).await)]
+    {
+        let dialer = Dialer { destination: Destination::proxy(&url).unwrap(), ..ca.dialer(server) };
+        let why = get(dialer.clone(), "https://localhost:1/").await.unwrap_err();
+        assert!(why.contains("not valid for name"), "{why}");
+        let server_name = Some("shop.test".try_into().unwrap());
+        get(Dialer { server_name, ..dialer }, "https://localhost:1/").await.unwrap();
+    }
+    assert!(heads.lock().unwrap()[0].starts_with("CONNECT localhost:1 "));
+    assert!(
+        ["https://a", "socks4://a", "ftp://a"].iter().all(|it| Destination::proxy(it).is_none())
+    );
+}
+
+/// A SOCKS5 proxy (RFC 1928) that expects a host name, and connects every tunnel to `server`.
+async fn socks_proxy(server: SocketAddr) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            client.read_exact(&mut [0; 3]).await.unwrap();
+            client.write_all(&[5, 0]).await.unwrap();
+            let mut request = [0; 5];
+            client.read_exact(&mut request).await.unwrap();
+            client.read_exact(&mut vec![0; usize::from(request[4]) + 2]).await.unwrap();
+            client.write_all(&[5, 0, 0, 1, 0, 0, 0, 0, 0, 0]).await.unwrap();
+            let mut server = TcpStream::connect(server).await.unwrap();
+            tokio::spawn(
+                async move { tokio::io::copy_bidirectional(&mut client, &mut server).await },
+            );
+        }
+    });
+    address
 }

@@ -11,7 +11,7 @@ use memchr::{memchr, memchr2, memmem, memrchr};
 
 use super::json_text::{self, field_value, number, string};
 use super::refusals::Refusal;
-use super::request_record::RequestRecord;
+use super::request_record::{PASSED_TLS, RequestRecord};
 use super::timestamps;
 
 /// The texts of a line, copied, for as long as its request runs.
@@ -43,16 +43,18 @@ pub struct Texts<'a> {
     pub relay: Option<&'a [u8]>,
     /// The node that sent the request to this one to pass it on; only in lines that have one.
     pub from: Option<&'a [u8]>,
+    /// The relay of a third region on the way to `relay`; only in lines that have one.
+    pub detour: Option<&'a [u8]>,
     /// The rule or site that refused the request; only in lines that have one.
     pub refused_by: Option<&'a [u8]>,
 }
 
 /// Bytes of each text, in the order of `Texts`.
-pub(super) type Lengths = [u16; 12];
+pub(super) type Lengths = [u16; 13];
 
 impl LineTexts {
     pub(super) fn new() -> LineTexts {
-        LineTexts { lengths: [NONE; 12], bytes: Vec::with_capacity(USUAL) }
+        LineTexts { lengths: [NONE; 13], bytes: Vec::with_capacity(USUAL) }
     }
 
     /// Replaces all texts but rule, target and nodes, which are not known yet. Long ones are cut; URLs lose
@@ -77,14 +79,15 @@ impl LineTexts {
     }
 
     /// Adds the nodes of a request that was relayed, after rule and target.
-    pub fn add_nodes(&mut self, relay: Option<&[u8]>, from: Option<&[u8]>) {
+    pub fn add_nodes(&mut self, relay: Option<&[u8]>, from: Option<&[u8]>, detour: Option<&[u8]>) {
         self.append(RULE + 2, relay);
         self.append(RULE + 3, from);
+        self.append(RULE + 4, detour);
     }
 
     /// Adds the rule or site that refused the request, after all other texts.
     pub fn add_refused_by(&mut self, id: &[u8]) {
-        self.append(RULE + 4, Some(id));
+        self.append(RULE + 5, Some(id));
     }
 
     fn append(&mut self, place: usize, text: Option<&[u8]>) {
@@ -114,7 +117,8 @@ impl<'a> Texts<'a> {
             target: take(RULE + 1),
             relay: take(RULE + 2),
             from: take(RULE + 3),
-            refused_by: take(RULE + 4),
+            detour: take(RULE + 4),
+            refused_by: take(RULE + 5),
         }
     }
 }
@@ -134,6 +138,7 @@ pub(super) fn write(
         Version::HTTP_10 => b",\"protocol\":\"HTTP/1.0\",\"method\":",
         Version::HTTP_2 => b",\"protocol\":\"HTTP/2\",\"method\":",
         Version::HTTP_3 => b",\"protocol\":\"HTTP/3\",\"method\":",
+        PASSED_TLS => b",\"protocol\":\"TLS\",\"method\":",
         _ => b",\"protocol\":\"HTTP/1.1\",\"method\":".as_slice(),
     });
     string(texts.method, line);
@@ -156,7 +161,8 @@ pub(super) fn write(
     }
     line.extend_from_slice(b",\"target\":");
     string(texts.target, line);
-    for (key, node) in [(&b",\"relay\":"[..], texts.relay), (b",\"from\":", texts.from)] {
+    let keys: [&[u8]; 3] = [b",\"relay\":", b",\"detour\":", b",\"from\":"];
+    for (key, node) in keys.into_iter().zip([texts.relay, texts.detour, texts.from]) {
         if node.is_some() {
             line.extend_from_slice(key);
             string(node, line);

@@ -6,6 +6,8 @@
 //! While too many batches wait, a full batch takes no more: lines are dropped and counted, and no
 //! request waits. Cost of a request: a few texts copied, without a lock and without a system call.
 
+mod selection;
+
 use std::cell::{RefCell, RefMut};
 use std::fs::File;
 use std::io::{self, Write};
@@ -21,7 +23,9 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tradewind_model::lock::Locked;
 
-use super::access_line::{self, Lengths, LineTexts, Texts};
+pub use self::selection::Selection;
+use super::access_batch::{Batch, InFlight};
+use super::access_line::{self, LineTexts, Texts};
 use super::access_writer::{self, Writer, WriterMessage};
 use super::clock::Clock;
 use super::request_record::RequestRecord;
@@ -35,6 +39,7 @@ pub struct AccessLog {
     reopen: Arc<AtomicBool>,
     /// Whether there is a file or a stream for the lines.
     is_written: bool,
+    pub selection: Selection,
     /// People who watch the requests.
     pub tap: Arc<Tap>,
 }
@@ -49,28 +54,11 @@ pub struct LogSender {
     messages: Sender<WriterMessage>,
     dropped: Arc<AtomicU64>,
     is_written: bool,
+    selection: Selection,
     tap: Arc<Tap>,
     /// For the next requests: the last ones used have their memory in the cache.
     #[expect(clippy::vec_box, reason = "each goes with a request, and comes back")]
     spare: RefCell<Vec<Box<LineTexts>>>,
-}
-
-/// Records and texts of finished requests, in their order.
-#[derive(Debug)]
-pub(super) struct Batch {
-    pub(super) lines: Vec<(RequestRecord, Lengths)>,
-    /// The texts of all lines, one after the other.
-    pub(super) texts: Vec<u8>,
-}
-
-/// The batches of a `LogSender` that the writer thread has.
-#[derive(Debug)]
-pub(super) struct InFlight {
-    pub(super) clock: Clock,
-    /// How many wait to be written.
-    waiting: AtomicUsize,
-    /// Written ones, empty again.
-    spare: Mutex<Vec<Batch>>,
 }
 
 impl AccessLog {
@@ -97,7 +85,14 @@ impl AccessLog {
         std::thread::Builder::new()
             .name("access-log".to_string())
             .spawn(move || writer.run(&received))?;
-        Ok(AccessLog { messages, dropped, reopen, is_written: true, tap })
+        Ok(AccessLog {
+            messages,
+            dropped,
+            reopen,
+            is_written: true,
+            selection: Selection::default(),
+            tap,
+        })
     }
 
     /// A sender for one more traffic thread.
@@ -113,6 +108,7 @@ impl AccessLog {
             messages: self.messages.clone(),
             dropped: self.dropped.clone(),
             is_written: self.is_written,
+            selection: self.selection,
             tap: self.tap.clone(),
             spare: RefCell::default(),
         }
@@ -154,8 +150,11 @@ impl LogSender {
 
     /// Adds the line of a finished request, or drops and counts it.
     pub fn send(&self, record: &RequestRecord, texts: Box<LineTexts>) {
-        if let Some(batch) = &mut self.batch_with_room() {
-            batch.lines.push((*record, texts.lengths));
+        let is_logged = record.is_logged && self.selection.includes(record);
+        if (is_logged || self.tap.is_watched())
+            && let Some(batch) = &mut self.batch_with_room()
+        {
+            batch.lines.push((RequestRecord { is_logged, ..*record }, texts.lengths));
             batch.texts.extend_from_slice(&texts.bytes);
         }
         let mut spare = self.spare.borrow_mut();
@@ -208,49 +207,14 @@ impl Drop for LogSender {
     }
 }
 
-impl Batch {
-    /// With room for all that it will take, so that it is never moved.
-    fn new() -> Batch {
-        Batch {
-            lines: Vec::with_capacity(BATCH),
-            texts: Vec::with_capacity(BATCH_TEXTS + LONGEST_TEXTS),
-        }
-    }
-
-    fn is_full(&self) -> bool {
-        self.lines.len() >= BATCH || self.texts.len() >= BATCH_TEXTS
-    }
-}
-
-impl InFlight {
-    /// The writer has written this batch.
-    pub(super) fn written(&self, mut batch: Batch) {
-        batch.lines.clear();
-        batch.texts.clear();
-        let mut spare = self.spare.locked();
-        if spare.len() < SPARE_BATCHES {
-            spare.push(batch);
-        }
-        self.waiting.fetch_sub(1, Relaxed);
-    }
-}
-
 /// From the first line of a batch to the moment it is passed on, if it is not full before. Each
 /// time the writer thread runs it costs as much as some hundred lines, with what it takes of the
 /// caches.
 const ROUND: Duration = Duration::from_millis(400);
 /// Between two looks at a writer that was busy when a batch was due.
 const BUSY: Duration = Duration::from_millis(20);
-/// Lines of a full batch.
-const BATCH: usize = 4_096;
-/// Bytes of texts of a full batch; most have fewer.
-const BATCH_TEXTS: usize = BATCH * access_line::USUAL;
-/// More bytes than the texts of one line have.
-const LONGEST_TEXTS: usize = 8 << 10;
 /// Batches of one thread that may wait for the writer.
 const BATCHES: usize = 2;
-/// Written batches that are kept for the next lines.
-const SPARE_BATCHES: usize = 2;
 /// Texts of finished requests that are kept for the next ones.
 const SPARE_TEXTS: usize = 64;
 /// How long the last lines may take.

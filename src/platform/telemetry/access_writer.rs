@@ -9,8 +9,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::mpsc::{Receiver, SyncSender};
 
+use super::access_batch::{Batch, InFlight};
 use super::access_line::{self, Texts};
-use super::access_log::{Batch, InFlight};
 use super::clock::Clock;
 use super::tap::Tap;
 use super::timestamps::Timestamps;
@@ -80,6 +80,9 @@ impl Writer {
             access_line::write(&time, record, &own, &mut lines);
             if self.tap.is_watched() {
                 self.tap.offer(record.status, &own, &lines[begin..]);
+            }
+            if !record.is_logged {
+                lines.truncate(begin);
             }
             if lines.len() >= AT_ONCE {
                 self.write(&lines);

@@ -12,6 +12,7 @@ use tradewind_model::lock::Locked;
 use tradewind_model::reports::clients::ClientSet;
 use tradewind_model::reports::refusal::{RefusalCause, RefusalReason, Refusals};
 
+use crate::auth_failure::AuthFailure;
 use crate::telemetry::metric_text;
 
 /// Entries of one table. Further refusals are counted by their cause alone.
@@ -40,12 +41,21 @@ pub(super) struct NodeRefusals {
 
 /// Refusals by the rule that the request was for, and by their reason.
 #[derive(Debug, Default)]
-struct RefusalTable(BTreeMap<(Option<RuleId>, RefusalReason), (u64, ClientSet)>);
+struct RefusalTable(BTreeMap<(Option<RuleId>, RefusalReason), Counted>);
+
+/// Requests, their clients, and why authentication has refused the last one.
+type Counted = (u64, ClientSet, Option<AuthFailure>);
 
 impl ThreadRefusals {
     /// Counts a refused request for a rule.
-    pub fn count(&self, rule: Option<RuleId>, reason: RefusalReason, client: ClientSet) {
-        self.table().add(rule, reason, 1, client);
+    pub fn count(
+        &self,
+        rule: Option<RuleId>,
+        reason: RefusalReason,
+        client: ClientSet,
+        auth_failure: Option<AuthFailure>,
+    ) {
+        self.table().add(rule, reason, (1, client, auth_failure));
     }
 
     fn table(&self) -> MutexGuard<'_, RefusalTable> {
@@ -57,21 +67,22 @@ impl NodeRefusals {
     /// Takes over what a thread has counted.
     pub(super) fn collect(&mut self, thread: &ThreadRefusals) {
         let counted = std::mem::take(&mut *thread.table());
-        for ((rule, reason), (requests, clients)) in counted.0 {
+        for ((rule, reason), counted) in counted.0 {
             let mut series = reason.clone();
             if self.since_start.len() >= SERIES_MAX && !self.since_start.contains_key(&series) {
                 series.by = None;
             }
-            *self.since_start.entry(series).or_default() += requests;
-            self.since_summary.add(rule, reason, requests, clients);
+            *self.since_start.entry(series).or_default() += counted.0;
+            self.since_summary.add(rule, reason, counted);
         }
     }
 
     /// The refusals since the last call, each with the rule that the requests were for.
     pub(super) fn take(&mut self) -> Vec<(Option<RuleId>, Refusals)> {
         let entries = std::mem::take(&mut self.since_summary).0.into_iter();
-        let refusals = entries.map(|((rule, reason), (requests, clients))| {
-            (rule, Refusals { reason, requests, clients })
+        let refusals = entries.map(|((rule, reason), (requests, clients, auth_failure))| {
+            let auth_failure = auth_failure.map(|it| it.as_str().to_owned());
+            (rule, Refusals { reason, requests, clients, auth_failure })
         });
         refusals.collect()
     }
@@ -100,16 +111,16 @@ impl RefusalTable {
         &mut self,
         rule: Option<RuleId>,
         reason: RefusalReason,
-        requests: u64,
-        clients: ClientSet,
+        (requests, clients, auth_failure): Counted,
     ) {
         let mut key = (rule, reason);
         if self.0.len() >= ENTRIES_MAX && !self.0.contains_key(&key) {
             key = (None, RefusalReason { cause: key.1.cause, by: None });
         }
-        let (count, known_clients) = self.0.entry(key).or_default();
+        let (count, known_clients, last_failure) = self.0.entry(key).or_default();
         *count += requests;
         known_clients.merge(clients);
+        *last_failure = auth_failure;
     }
 }
 
@@ -123,7 +134,7 @@ mod tests {
         let id = |number: usize| RuleId::parse(&format!("r{number:04}"));
         for number in 0..3_000 {
             let reason = RefusalReason { cause: RefusalCause::Access, by: id(number) };
-            thread.count(id(number), reason, ClientSet::default());
+            thread.count(id(number), reason, ClientSet::default(), None);
         }
         node.collect(&thread);
         let taken = node.take();

@@ -22,7 +22,16 @@ use crate::telemetry::refusals::{NodeRefusals, ThreadRefusals};
 use crate::telemetry::request_record::StickyResult;
 pub use crate::telemetry::rule_metrics::{AttemptEnd, Counted, CountedAt, RuleCounters};
 use crate::telemetry::rule_metrics::{Sums, write_attempts, write_hedges, write_requests};
-use crate::telemetry::symptom_counters;
+use crate::telemetry::{status_counters, symptom_counters};
+
+/// How detailed the metrics are.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MetricOptions {
+    /// Whether the targets of a rule share one histogram.
+    pub histograms_by_rule: bool,
+    /// Whether responses are also counted by their exact status.
+    pub status_codes: bool,
+}
 
 /// The metrics of one node.
 #[derive(Debug, Default)]
@@ -38,7 +47,7 @@ pub struct RequestMetrics {
     pub turned_away: AtomicU64,
     /// What becomes of connections, for summaries.
     pub connection_outcomes: super::connection_counters::ConnectionCounters,
-    /// Spans that the collector did not take in time.
+    /// Spans that the collector did not take.
     pub spans_dropped: Arc<AtomicU64>,
     /// Connections of load balancers that sent no PROXY header.
     pub unannounced: AtomicU64,
@@ -48,11 +57,14 @@ pub struct RequestMetrics {
     pub unsecured: AtomicU64,
     /// Requests of other nodes, which count them.
     pub relayed: AtomicU64,
+    /// Bytes that this node has carried between two other regions.
+    pub detour_bytes: AtomicU64,
     /// Responses for which there was no memory for the best encoder.
     pub compression_shortages: AtomicU64,
     /// Responses that the cache did not store.
     pub unstored: ReasonCounts,
     pub cuts: Cuts,
+    options: MetricOptions,
     tallies: Mutex<Vec<Arc<Tally>>>,
     /// Requests that no rule matched, and those refused before routing.
     pub unrouted: RuleCounters,
@@ -158,6 +170,18 @@ impl Rules {
 }
 
 impl RequestMetrics {
+    pub fn new(options: MetricOptions) -> RequestMetrics {
+        RequestMetrics { options, ..RequestMetrics::default() }
+    }
+
+    /// Counts a response of a rule by its exact status, if that is wanted.
+    #[inline]
+    pub fn count_status(&self, rule: &RuleCounters, status: u16) {
+        if self.options.status_codes {
+            rule.statuses().count(status);
+        }
+    }
+
     /// The counters of one more thread.
     pub fn tally(&self) -> Arc<Tally> {
         let tally = Arc::<Tally>::default();
@@ -228,6 +252,13 @@ impl RequestMetrics {
         }
         write_requests(name, "_other", &other, out);
         write_requests(name, "_none", &self.unrouted.sums(), out);
+        let name = "tradewind_responses_total";
+        declare(name, "counter", "Responses by their status, with --metrics-status-codes.", out);
+        for (id, rule) in &own {
+            status_counters::write(name, id.as_str(), &rule.counters().sums().statuses, out);
+        }
+        status_counters::write(name, "_other", &other.statuses, out);
+        status_counters::write(name, "_none", &self.unrouted.sums().statuses, out);
         let name = "tradewind_unsuccessful_requests_total";
         declare(name, "counter", "Requests that went wrong for their clients.", out);
         let counted =
@@ -245,7 +276,7 @@ impl RequestMetrics {
             }
         }
         write_attempts(name, "_other", "_other", other.attempts, out);
-        write_exchanges(&own, out);
+        write_exchanges(&own, self.options, out);
         let name = "tradewind_hedged_requests_total";
         declare(name, "counter", "Late requests, by what became of their copy.", out);
         for (id, rule) in &own {
@@ -305,6 +336,11 @@ impl RequestMetrics {
                 "TLS handshakes of clients that failed.",
             ),
             (
+                "tradewind_detour_bytes_total",
+                &self.detour_bytes,
+                "Bytes that this relay has carried between two other regions.",
+            ),
+            (
                 "tradewind_relayed_requests_total",
                 &self.relayed,
                 "Requests that other nodes have sent here for targets of this region.",
@@ -317,7 +353,7 @@ impl RequestMetrics {
             (
                 "tradewind_trace_spans_dropped_total",
                 &*self.spans_dropped,
-                "Spans that the collector did not take in time.",
+                "Spans that the collector did not take.",
             ),
         ];
         for (name, counter, help) in counters {
@@ -342,19 +378,23 @@ fn write_sticky(counts: &[Count; 3], out: &mut String) {
 }
 
 /// Writes the latencies and bytes of each target of these rules.
-fn write_exchanges(rules: &[CountedRule], out: &mut String) {
-    let mut series: Vec<(String, Arc<Exchanges>)> = Vec::new();
-    for (id, rule) in rules {
-        series.extend(
-            rule.counters().exchanges_by_target().into_iter().map(|(target, exchanges)| {
-                (format!("rule=\"{id}\",target=\"{target}\""), exchanges)
-            }),
-        );
-    }
+fn write_exchanges(rules: &[CountedRule], options: MetricOptions, out: &mut String) {
+    let series = |together| {
+        let mut series: Vec<(String, Arc<Exchanges>)> = Vec::new();
+        for (id, rule) in rules {
+            for (target, exchanges) in rule.counters().exchanges_by_target(together) {
+                series.push((format!("rule=\"{id}\",target=\"{target}\""), exchanges));
+            }
+        }
+        series
+    };
     let name = "tradewind_target_response_seconds";
     let help = "From the request's head to the head of the target's response.";
     declare(name, "histogram", help, out);
-    series.iter().for_each(|(labels, exchanges)| exchanges.write(name, labels, out));
+    for (labels, exchanges) in series(options.histograms_by_rule) {
+        exchanges.write(name, &labels, out);
+    }
+    let series = series(false);
     let counters = [
         ("tradewind_request_body_bytes_total", "Bytes of bodies from clients."),
         ("tradewind_response_body_bytes_total", "Bytes of bodies to clients."),

@@ -11,9 +11,12 @@ use tradewind_model::reports::hedges::HedgeResult;
 use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::reports::responses::Responses;
 
-use super::auth_failure::AuthFailure;
 use super::cache_counters::CacheUse;
 use super::refusals::Refusal;
+use crate::auth_failure::AuthFailure;
+
+/// The `protocol` of a TLS connection that is passed through. No client is served in this version.
+pub const PASSED_TLS: Version = Version::HTTP_09;
 
 /// One request, from the end of its head to the last byte of its response.
 #[derive(Clone, Copy, Debug)]
@@ -52,6 +55,8 @@ pub struct RequestRecord {
     pub hedge: Option<HedgeResult>,
     /// The address of the last target, if its URL has a host name.
     pub replica: Option<std::net::IpAddr>,
+    /// Whether its line is written. People who watch the requests see it in any case.
+    pub is_logged: bool,
 }
 
 /// How a request ended.
@@ -118,6 +123,7 @@ impl RequestRecord {
             sticky: None,
             hedge: None,
             replica: None,
+            is_logged: true,
         }
     }
 

@@ -3,6 +3,7 @@
 //!
 //! Written with relaxed additions on the traffic threads, without a lock and without a look-up.
 
+use std::collections::BTreeMap;
 use std::fmt::{Debug, Write};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU16, AtomicU32, AtomicU64};
@@ -19,9 +20,11 @@ use tradewind_model::reports::refusal::SiteRequests;
 use tradewind_model::reports::traffic::{Attempts, Figures};
 use tradewind_model::rule::TargetAddress;
 
+use super::request_record::PASSED_TLS;
 use crate::telemetry::cache_counters::CacheCounters;
 use crate::telemetry::exchanges::Exchanges;
 use crate::telemetry::protection_counters::{LimitedClients, SiteCounters};
+use crate::telemetry::status_counters::StatusCounters;
 use crate::telemetry::symptom_counters::SymptomCounters;
 
 /// Holds the counters of a rule among other things.
@@ -52,13 +55,16 @@ pub struct RuleCounters {
 /// Counters that few rules need.
 #[derive(Debug, Default)]
 struct Others {
-    requests: [[Classes; METHODS.len()]; PROTOCOLS.len() - 1],
-    /// Those over HTTP/3, the last protocol.
-    http3: OnceLock<Box<[Classes; METHODS.len()]>>,
+    requests: [[Classes; METHODS.len()]; 2],
+    /// Those over HTTP/3, and connections that are passed through.
+    rare: [OnceLock<Box<[Classes; METHODS.len()]>>; 2],
     /// Attempts at former targets of the rule.
     attempts: [AtomicU64; OUTCOMES.len()],
     /// Of the targets without their own histogram.
     exchanges: OnceLock<Arc<Exchanges>>,
+    /// Of its former targets. Without them, the sum of all targets would fall with each deployment.
+    former_exchanges: OnceLock<Box<Exchanges>>,
+    statuses: StatusCounters,
     site: SiteCounters,
     symptoms: SymptomCounters,
     /// Late requests since the start, and since the last summary.
@@ -120,6 +126,7 @@ pub(super) struct Sums {
     pub(super) cache: [u64; CacheResult::ALL.len()],
     hedges: [u64; HedgeResult::ALL.len()],
     pub(super) symptoms: [u64; Symptom::ALL.len()],
+    pub(super) statuses: BTreeMap<u16, u64>,
 }
 
 const CLASSES: usize = 5;
@@ -131,7 +138,7 @@ const SERVED: usize = 1;
 const FAILED: usize = 4;
 const METHODS: [&str; 8] = ["GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS", "other"];
 /// The protocols of clients; HTTP/1.0 counts as HTTP/1.1.
-const PROTOCOLS: [&str; 3] = ["http/1.1", "http/2", "http/3"];
+const PROTOCOLS: [&str; 4] = ["http/1.1", "http/2", "http/3", "tls"];
 const OUTCOMES: [&str; 5] = ["failure", "connect_error", "timeout", "aborted", "success"];
 
 impl RuleCounters {
@@ -143,7 +150,8 @@ impl RuleCounters {
             self.failed_with.store(status, Relaxed);
         }
         let count = match (protocol, row, class) {
-            (Version::HTTP_3, ..) => &self.others().http3.get_or_init(Box::default)[row][class],
+            (Version::HTTP_3, ..) => &self.others().rare[0].get_or_init(Box::default)[row][class],
+            (PASSED_TLS, ..) => &self.others().rare[1].get_or_init(Box::default)[row][class],
             (Version::HTTP_2, ..) => &self.others().requests[1][row][class],
             (_, 0, SERVED) => &self.served,
             (_, 0, _) => &self.usual[class],
@@ -176,6 +184,10 @@ impl RuleCounters {
         let attempts = Attempts { succeeded, failed, unconnected, timed_out };
         let latencies = self.own_exchanges(at).map(|held| held.latencies());
         (attempts, latencies.unwrap_or_default())
+    }
+
+    pub(super) fn statuses(&self) -> &StatusCounters {
+        &self.others().statuses
     }
 
     /// Where the requests are counted that went wrong.
@@ -281,6 +293,9 @@ impl RuleCounters {
         for (_, at) in targets.list.extract_if(.., |(address, _)| !includes(address)) {
             let counts = self.counts(&at).into_iter().zip(&self.others().attempts);
             counts.for_each(|(count, sum)| _ = sum.fetch_add(count, Relaxed));
+            if let Some(own) = self.own_exchanges(&at) {
+                self.others().former_exchanges.get_or_init(Box::default).take_in(own);
+            }
         }
     }
 
@@ -346,18 +361,21 @@ impl RuleCounters {
     }
 
     /// The latencies and the traffic of each target that ever responded; those of all targets
-    /// together as `_all` where there are many.
-    pub(super) fn exchanges_by_target(&self) -> Vec<(String, Arc<Exchanges>)> {
+    /// together as `_all` if there are many, or on request.
+    pub(super) fn exchanges_by_target(&self, together: bool) -> Vec<(String, Arc<Exchanges>)> {
         let targets = self.targets.locked();
         let held = targets.list.iter().filter_map(|(address, at)| {
             Some((address.to_string(), self.own_exchanges(at)?.clone()))
         });
-        if !targets.are_many && self.shared_exchanges().is_none() {
+        let together = together && targets.first_taken;
+        if !together && !targets.are_many && self.shared_exchanges().is_none() {
             return held.collect();
         }
         let all = Exchanges::default();
         held.for_each(|(_, exchanges)| all.take_in(&exchanges));
         self.shared_exchanges().into_iter().for_each(|shared| all.take_in(shared));
+        let former = self.others.get().and_then(|others| others.former_exchanges.get());
+        former.into_iter().for_each(|former| all.take_in(former));
         vec![("_all".to_string(), Arc::new(all))]
     }
 
@@ -369,11 +387,15 @@ impl RuleCounters {
         if let Some(others) = self.others.get() {
             let load = |counts: &Classes| counts.each_ref().map(|count| count.load(Relaxed));
             let load = |rows: &[Classes; METHODS.len()]| rows.each_ref().map(load);
-            let http3 = others.http3.get().map(|rows| load(rows));
+            let [http3, tls] = others
+                .rare
+                .each_ref()
+                .map(|it| it.get().map(|rows| load(rows)).unwrap_or_default());
             let [http1, http2] = others.requests.each_ref().map(load);
             sums.symptoms = others.symptoms.read().symptoms;
+            sums.statuses = others.statuses.read();
             sums.hedges = others.hedges.each_ref().map(|count| count.load(Relaxed));
-            sums.requests = [http1, http2, http3.unwrap_or_default()];
+            sums.requests = [http1, http2, http3, tls];
             sums.attempts = others.attempts.each_ref().map(|count| count.load(Relaxed));
         }
         if let Some(cache) = self.used_cache() {
@@ -397,8 +419,8 @@ impl Targets {
 impl Others {
     /// The requests by status, over all protocols and methods.
     fn classes(&self) -> impl Iterator<Item = &Classes> {
-        let http3 = self.http3.get().into_iter().flat_map(|rows| rows.iter());
-        self.requests.iter().flatten().chain(http3)
+        let rare = self.rare.iter().filter_map(OnceLock::get).flat_map(|rows| rows.iter());
+        self.requests.iter().flatten().chain(rare)
     }
 }
 
@@ -420,6 +442,10 @@ impl Sums {
             .chain(&by.symptoms)
             .chain(&by.hedges);
         all.zip(theirs).for_each(|(mine, by)| *mine = how(*mine, *by));
+        for (status, by) in &by.statuses {
+            let mine = self.statuses.entry(*status).or_default();
+            *mine = how(*mine, *by);
+        }
     }
 }
 
@@ -489,7 +515,9 @@ mod tests {
         let count = |latencies: Latencies| latencies.0.iter().sum::<u64>();
         assert!(all.iter().all(|at| rule.readings(at).0.succeeded == 1));
         assert_eq!(all.iter().map(|at| count(rule.readings(at).1)).sum::<u64>(), 3);
-        assert_eq!(count(rule.exchanges_by_target()[0].1.latencies()), 20);
+        assert_eq!(count(rule.exchanges_by_target(false)[0].1.latencies()), 20);
+        rule.targets(vec![target(99)]);
+        assert_eq!(count(rule.exchanges_by_target(true)[0].1.latencies()), 20, "it never falls");
     }
 
     #[test]

@@ -12,7 +12,7 @@ use x509_parser::error::X509Error;
 
 use crate::tls::files::{chain_file, key_file};
 use crate::tls::pem::{Pem, PemError};
-use crate::tls::x509::unsupported_key_curve;
+use crate::tls::x509::{X509, unsupported_key_curve};
 
 /// The files of one certificate as they were read.
 pub struct CertificateFiles {
@@ -88,7 +88,12 @@ impl CertificateFiles {
 
     /// The two entries of a Kubernetes Secret.
     pub fn of_secret(chain: Vec<u8>, key: Vec<u8>) -> CertificateFiles {
-        CertificateFiles { contents: vec![("tls.crt".into(), chain), ("tls.key".into(), key)] }
+        CertificateFiles::of_entries([("tls.crt", chain), ("tls.key", key)])
+    }
+
+    /// A chain and a key, each with its name for messages.
+    pub fn of_entries(entries: [(&str, Vec<u8>); 2]) -> CertificateFiles {
+        CertificateFiles { contents: entries.map(|(name, content)| (name.into(), content)).into() }
     }
 
     /// A digest that shows whether the files have changed.
@@ -101,10 +106,21 @@ impl CertificateFiles {
         self.with_private_key().map(|(certified, _)| certified)
     }
 
-    /// The same, together with the private key as the files have it.
+    /// The same for a client. It may be of X.509 version 1, which only the server has to judge.
+    pub fn client_key(&self) -> Result<CertifiedKey, CertificateError> {
+        self.of_any_version().map(|(certified, _)| certified)
+    }
+
+    /// The certificate of a server, together with the private key as the files have it.
     pub(super) fn with_private_key(
         &self,
     ) -> Result<(CertifiedKey, PrivateKeyDer<'static>), CertificateError> {
+        let (certified, key) = self.of_any_version()?;
+        EndEntityCert::try_from(&certified.cert[0]).map_err(|_| CertificateError::Version)?;
+        Ok((certified, key))
+    }
+
+    fn of_any_version(&self) -> Result<(CertifiedKey, PrivateKeyDer<'static>), CertificateError> {
         let (mut certificates, mut keys, mut others) = (Vec::new(), Vec::new(), Vec::new());
         let mut encrypted = None;
         for (index, (path, content)) in self.contents.iter().enumerate() {
@@ -172,7 +188,7 @@ fn matched(
 ) -> Result<CertifiedKey, CertificateError> {
     let public = key.public_key();
     let is_of_key = |der: &CertificateDer<'_>| {
-        parsed(der).is_some_and(|it| Some(it.subject_public_key_info()) == public)
+        parsed(der).is_some_and(|it| Some(it.public_key_info()) == public.as_deref())
     };
     // With the key of an authority, its certificate would be presented in place of the server's.
     let has_issued = |der: &CertificateDer<'_>| {
@@ -180,7 +196,7 @@ fn matched(
         certificates
             .iter()
             .filter_map(parsed)
-            .any(|other| other.issuer() == issuer.subject() && other.subject() != other.issuer())
+            .any(|other| issuer.is_issuer_of(&other) && !other.is_self_issued())
     };
     let is_meant = |der: &CertificateDer<'_>| is_of_key(der) && !has_issued(der);
     let Some(first) = certificates.iter().position(is_meant) else {
@@ -193,7 +209,7 @@ fn matched(
     left.retain(|der| **der != *chain[0]);
     while let Some(last) = chain.last().and_then(|der| parsed(der)) {
         let issued = |der: &&CertificateDer<'static>| {
-            parsed(der).is_some_and(|issuer| issuer.subject() == last.issuer())
+            parsed(der).is_some_and(|issuer| issuer.is_issuer_of(&last))
         };
         let Some(next) = left.iter().position(issued) else { break };
         let next = left.remove(next);
@@ -203,8 +219,8 @@ fn matched(
     Ok(CertifiedKey::new(chain.into_iter().chain(left).cloned().collect(), key))
 }
 
-fn parsed<'a>(der: &'a CertificateDer<'a>) -> Option<EndEntityCert<'a>> {
-    EndEntityCert::try_from(der).ok()
+fn parsed<'a>(der: &'a CertificateDer<'a>) -> Option<X509<'a>> {
+    X509::parse(der).ok()
 }
 
 impl std::fmt::Display for CertificateError {
@@ -338,6 +354,15 @@ mod tests {
         let path = &repository_path("tests/data/certificates/p521.pem");
         read(path).unwrap();
         assert!(crate::tls::client::Trust::read(Some(path)).is_ok());
+    }
+
+    #[test]
+    fn only_a_client_may_have_a_certificate_of_version_1() {
+        let files =
+            CertificateFiles::read(&repository_path("tests/data/certificates/version1.pem"));
+        let files = files.unwrap();
+        assert_eq!(files.client_key().unwrap().cert.len(), 1);
+        assert!(matches!(files.certified_key(), Err(CertificateError::Version)));
     }
 
     #[test]

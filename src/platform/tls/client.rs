@@ -12,6 +12,7 @@ use rustls::{ClientConfig, RootCertStore};
 
 use super::certified_key::{CertificateError, UnusableFile};
 use super::pem::Pem;
+use super::roots;
 use super::sessions::Sessions;
 use super::unverified::AnyCertificate;
 use super::verifier::PrivateCaVerifier;
@@ -20,7 +21,7 @@ use super::x509::X509;
 /// The servers that a client accepts.
 #[derive(Clone)]
 pub enum Trust {
-    /// Servers with a certificate of a public CA.
+    /// Servers with a certificate of a public CA, or of one in the machine's trust store.
     Public,
     /// Servers with a certificate of one of these CAs, or with one of these certificates itself.
     Private(Vec<CertificateDer<'static>>),
@@ -104,20 +105,16 @@ pub(crate) fn config_with(
     }
     let provider = Arc::new(provider);
     let builder = ClientConfig::builder_with_provider(provider.clone());
-    let public_roots = || RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
+    let verifying = |roots, authorities| -> Result<_, rustls::Error> {
+        let verifier = PrivateCaVerifier::new(roots, authorities, provider.clone())?;
+        let builder = builder.clone().with_safe_default_protocol_versions()?;
+        Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)))
+    };
     let builder = match trust {
-        Trust::Public => {
-            builder.with_safe_default_protocol_versions()?.with_root_certificates(public_roots())
-        }
-        Trust::Private(authorities) => {
-            let verifier = PrivateCaVerifier::new(RootCertStore::empty(), authorities, provider)?;
-            let builder = builder.with_safe_default_protocol_versions()?;
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
-        }
+        Trust::Public => verifying(roots::compiled(), roots::of_machine().to_vec())?,
+        Trust::Private(authorities) => verifying(RootCertStore::empty(), authorities)?,
         Trust::PublicAndPrivate(authorities) => {
-            let verifier = PrivateCaVerifier::new(public_roots(), authorities, provider)?;
-            let builder = builder.with_safe_default_protocol_versions()?;
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+            verifying(roots::compiled(), [roots::of_machine(), &authorities].concat())?
         }
         Trust::Any => {
             let verifier = AnyCertificate(provider.signature_verification_algorithms);

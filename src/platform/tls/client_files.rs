@@ -165,7 +165,7 @@ impl Configs {
             Trust::from_pem(&contents.authorities)?
         };
         let identity = match &contents.identity {
-            Some((path, files)) => Some(files.certified_key().map_err(|why| why.at(path))?),
+            Some((path, files)) => Some(files.client_key().map_err(|why| why.at(path))?),
             None => None,
         };
         let source = contents.authorities.first().map_or(Path::new("TLS"), |(path, _)| path);

@@ -3,18 +3,21 @@
 //! `pem` and `x509` read the formats, `files` finds certificate files, `file_watch` detects their
 //! changes, and `certified_key` pairs a chain with its key. `client` and `server` build the
 //! configurations, and `verifier` and `pinned` check servers against what the operator has configured.
-//! `sessions` is what a client remembers of servers.
+//! `sessions` is what a client remembers of servers, and `client_certificates` checks clients.
 //! `store` and `on_demand` hold the certificates of traffic ports, and `upload` checks those that
 //! are sent to an orchestrator.
 
 pub mod certified_key;
 pub mod client;
+pub mod client_certificates;
 pub mod client_files;
+mod distinguished_name;
 pub mod file_watch;
 pub mod files;
 pub mod on_demand;
 pub mod pem;
 mod pinned;
+mod roots;
 pub mod server;
 mod sessions;
 pub mod store;

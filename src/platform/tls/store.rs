@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -33,7 +33,7 @@ use crate::tls::x509::X509;
 pub struct Certificates {
     /// None where all are those of the fleet.
     paths: Vec<PathBuf>,
-    current: ArcSwap<CertificateSet>,
+    current: Arc<ArcSwap<CertificateSet>>,
     /// Held while `current` is replaced: files and the fleet change on their own.
     replacing: Mutex<()>,
     /// The files as they were before they were last read, and when that was.
@@ -42,6 +42,8 @@ pub struct Certificates {
     unusable: ArcSwap<Vec<String>>,
     /// How clients can get further ones.
     demand: OnceLock<Arc<Demand>>,
+    /// Present while the fleet is known to have no certificate. It is in no set, so it counts nowhere.
+    fallback: ArcSwapOption<Certificate>,
 }
 
 /// The certificates of one moment.
@@ -77,15 +79,22 @@ pub struct Certificate {
     begins: u64,
     /// When it expires, in seconds since 1970.
     expires: u64,
+    key: Arc<CertifiedKey>,
     config: Arc<ServerConfig>,
+    /// For hosts that ask for a client certificate. It has a ticket key of its own, or a client with an
+    /// earlier ticket would never be asked.
+    asking_config: OnceLock<Result<Arc<ServerConfig>, rustls::Error>>,
 }
 
 /// The certificate of one connection.
 pub struct Identity {
-    set: Arc<CertificateSet>,
+    /// The node's current certificates. Those of the handshake would stay in memory with the connection.
+    current: Arc<ArcSwap<CertificateSet>>,
     certificate: Arc<Certificate>,
+    name: Option<String>,
     /// Whether the certificate covers the name that the client requested.
     matched: bool,
+    is_fallback: bool,
 }
 
 /// A line for each file that is not valid. Its last valid certificate stays in use.
@@ -111,11 +120,12 @@ impl Certificates {
     fn new(paths: Vec<PathBuf>) -> Certificates {
         Certificates {
             paths,
-            current: ArcSwap::from_pointee(CertificateSet::new(Vec::new(), &[])),
+            current: Arc::new(ArcSwap::from_pointee(CertificateSet::new(Vec::new(), &[]))),
             replacing: Mutex::default(),
             watch: Mutex::new(watch(&[])),
             unusable: ArcSwap::default(),
             demand: OnceLock::new(),
+            fallback: ArcSwapOption::empty(),
         }
     }
 
@@ -132,6 +142,16 @@ impl Certificates {
         self.current.store(Arc::new(CertificateSet::new(of_files, fleet)));
         if let Some(demand) = self.demand.get() {
             demand.certificates_changed();
+        }
+    }
+
+    /// Says whether the fleet has no certificate at all. Clients then get a self-signed one, so that
+    /// the challenge for the first certificate passes a redirect to HTTPS, or a CDN.
+    pub fn set_fleet_has_none(&self, has_none: bool) {
+        if !has_none || !self.are_of_fleet() {
+            self.fallback.store(None);
+        } else if self.fallback.load().is_none() {
+            self.fallback.store(self_signed().map(Arc::new));
         }
     }
 
@@ -200,12 +220,16 @@ impl Certificates {
 
     /// Selects the certificate for a client that requests this name, or no name. There may be none yet.
     pub fn choose(&self, name: Option<&str>) -> Option<Identity> {
-        let set = self.current.load_full();
-        let name = name.map(str::to_ascii_lowercase);
+        let set = self.current.load();
+        let name = name.map(|name| name.trim_end_matches('.').to_ascii_lowercase());
         let now = seconds(SystemTime::now());
-        let found = name.and_then(|name| set.find(name.trim_end_matches('.'), now));
-        let certificate = set.all.get(found.or_else(|| set.default(now))?)?.clone();
-        Some(Identity { set, certificate, matched: found.is_some() })
+        let found = name.as_deref().and_then(|name| set.find(name, now));
+        let certificate = match found.or_else(|| set.default(now)) {
+            Some(index) => set.all.get(index)?.clone(),
+            None => self.fallback.load_full().filter(|_| set.all.is_empty())?,
+        };
+        let (current, is_fallback) = (self.current.clone(), set.all.is_empty());
+        Some(Identity { current, certificate, name, matched: found.is_some(), is_fallback })
     }
 
     /// When the certificate of each file expires, in seconds since 1970, and the first one of the fleet.
@@ -252,6 +276,23 @@ impl Identity {
         self.certificate.config.clone()
     }
 
+    /// The same if the client is asked for a certificate.
+    pub fn asking_config(&self) -> Result<Arc<ServerConfig>, rustls::Error> {
+        let Certificate { key, asking_config, .. } = &*self.certificate;
+        let make = || server::config(Port::TcpAsking, SingleCertAndKey::from(key.clone()));
+        asking_config.get_or_init(|| make().map(Arc::new)).clone()
+    }
+
+    /// The name that the client has requested, in lower case.
+    pub fn requested_name(&self) -> Option<&str> {
+        self.name.as_deref()
+    }
+
+    /// Whether it is the self-signed certificate of a fleet that has no other.
+    pub fn is_fallback(&self) -> bool {
+        self.is_fallback
+    }
+
     /// Whether the certificate is meant for a client that has requested this name. A client that
     /// connects to an IP address requests none (RFC 6066, section 3).
     pub fn suits(&self, name: Option<&str>) -> bool {
@@ -265,13 +306,14 @@ impl Identity {
 
     /// Whether the connection may carry requests for this host (lower case, no port): its
     /// certificate covers the name, or the client got the default one and no other covers the name
-    /// either (RFC 9110, section 15.5.20).
+    /// either (RFC 9110, section 15.5.20). The name of the handshake stays allowed when it gets a certificate.
     pub fn serves(&self, host: &str) -> bool {
         let covers = self.certificate.names.iter().any(|name| match name.strip_prefix("*.") {
             Some(suffix) => host.split_once('.').is_some_and(|(_, rest)| rest == suffix),
             None => name == host,
         });
-        covers || !self.matched && self.set.with_name(host).next().is_none()
+        let has_no_other = || self.current.load().with_name(host).next().is_none();
+        covers || !self.matched && (self.requested_name() == Some(host) || has_no_other())
     }
 }
 
@@ -418,7 +460,8 @@ fn parse(
     let names = certificate.dns_names();
     let has_address = !certificate.addresses().is_empty();
     let (begins, expires) = certificate.validity();
-    let config = server::config(Port::Tcp, SingleCertAndKey::from(certified))
+    let key = Arc::new(certified);
+    let config = server::config(Port::Tcp, SingleCertAndKey::from(key.clone()))
         .map_err(CertificateError::Tls)?;
     let (path, config) = (path.to_path_buf(), Arc::new(config));
     Ok(Certificate {
@@ -431,8 +474,18 @@ fn parse(
         is_placeholder: false,
         begins,
         expires,
+        key,
         config,
+        asking_config: OnceLock::new(),
     })
+}
+
+fn self_signed() -> Option<Certificate> {
+    let key = rcgen::KeyPair::generate().ok()?;
+    let mut params = rcgen::CertificateParams::new([FALLBACK.to_owned()]).ok()?;
+    params.distinguished_name.push(rcgen::DnType::CommonName, "Tradewind has no certificate yet");
+    let chain = vec![params.self_signed(&key).ok()?.into()];
+    Certificate::of_fleet(FALLBACK, chain, PrivateKeyDer::Pkcs8(key.serialize_der().into())).ok()
 }
 
 /// Refuses every handshake, with an alert: there is no certificate yet.
@@ -463,6 +516,8 @@ fn date(seconds: u64) -> String {
 
 /// How often files are read while one is unusable: an I/O error can end without a change of the file.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+/// The name in the self-signed certificate of a fleet that has no other.
+const FALLBACK: &str = "fallback.tradewind.invalid";
 /// How metrics name the certificates of the fleet.
 const FLEET: &str = "fleet";
 /// The end of the year 9999, the last that certificates and dates of HTTP have.
@@ -526,3 +581,34 @@ impl std::fmt::Display for Unusable {
 }
 
 impl std::error::Error for Unusable {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn issued(name: &str) -> Arc<Certificate> {
+        Arc::new(Certificate { names: vec![name.to_owned()], ..self_signed().unwrap() })
+    }
+
+    #[test]
+    fn a_connection_keeps_its_own_certificate_and_no_others() {
+        let certificates = Certificates::of_fleet();
+        let [shop, blog] = ["shop.example", "blog.example"].map(issued);
+        certificates.set_fleet(&[shop.clone(), blog.clone()]);
+        let connection = certificates.choose(Some("shop.example")).unwrap();
+        certificates.set_fleet(&[issued("shop.example")]);
+        assert_eq!([&shop, &blog].map(Arc::strong_count), [2, 1]);
+        assert!(connection.serves("shop.example") && !connection.serves("blog.example"));
+        assert!(!connection.config().session_storage.can_cache());
+    }
+
+    #[test]
+    fn a_connection_with_the_default_certificate_keeps_its_name_when_that_gets_a_certificate() {
+        let certificates = Certificates::of_fleet();
+        certificates.set_fleet(&[issued("first.example")]);
+        let connection = certificates.choose(Some("shop.example")).unwrap();
+        assert!(connection.serves("shop.example") && connection.serves("blog.example"));
+        certificates.set_fleet(&["first.example", "shop.example", "blog.example"].map(issued));
+        assert!(connection.serves("shop.example") && !connection.serves("blog.example"));
+    }
+}

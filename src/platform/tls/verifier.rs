@@ -1,8 +1,9 @@
 //! Verifies server certificates against the CAs that the operator has configured.
 //!
 //! A self-signed certificate is its own CA. webpki refuses one that says so (`CA:TRUE`, which
-//! `openssl req -x509` writes by default); here it is accepted where it is configured itself. A
-//! configured certificate without subject alternative names is verified by `pinned`.
+//! `openssl req -x509` writes by default); here it is accepted where it is configured itself,
+//! and so is a server's certificate whose CA is not. A configured
+//! certificate without subject alternative names is verified by `pinned`.
 
 use std::sync::Arc;
 
@@ -71,7 +72,8 @@ impl ServerCertVerifier for PrivateCaVerifier {
         match verified {
             // Its validity was checked before.
             Err(Error::InvalidCertificate(why))
-                if is_authority(&why) && self.authorities.contains(end_entity) =>
+                if (is_authority(&why) || why == CertificateError::UnknownIssuer)
+                    && self.authorities.contains(end_entity) =>
             {
                 let parsed = ParsedCertificate::try_from(end_entity)?;
                 rustls::client::verify_server_name(&parsed, server_name)?;
@@ -135,13 +137,40 @@ mod tests {
     use super::*;
 
     fn self_signed(is_ca: IsCa, name: Option<&str>) -> CertificateDer<'static> {
+        parameters(is_ca, name).self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone()
+    }
+
+    fn parameters(is_ca: IsCa, name: Option<&str>) -> CertificateParams {
         let names = Vec::from_iter(name.map(String::from));
         let mut parameters = CertificateParams::new(names).unwrap();
         parameters.is_ca = is_ca;
         parameters.not_before = rcgen::date_time_ymd(2020, 1, 1);
         parameters.not_after = rcgen::date_time_ymd(2030, 1, 1);
-        let key = KeyPair::generate().unwrap();
-        parameters.self_signed(&key).unwrap().der().clone()
+        parameters
+    }
+
+    #[test]
+    fn a_configured_certificate_is_trusted_without_its_ca() {
+        let mut ca = parameters(IsCa::Ca(BasicConstraints::Unconstrained), None);
+        ca.distinguished_name.push(rcgen::DnType::CommonName, "unknown");
+        let ca = rcgen::Issuer::new(ca, KeyPair::generate().unwrap());
+        let [own, other] = [(); 2].map(|()| {
+            let key = KeyPair::generate().unwrap();
+            parameters(IsCa::NoCa, Some("api")).signed_by(&key, &ca).unwrap().der().clone()
+        });
+        let provider = Arc::new(aws_lc_rs::default_provider());
+        let verifier =
+            PrivateCaVerifier::new(RootCertStore::empty(), vec![own.clone()], provider).unwrap();
+        let verify = |certificate, name: &'static str, seconds| {
+            let now = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+            verifier
+                .verify_server_cert(certificate, &[], &name.try_into().unwrap(), &[], now)
+                .is_ok()
+        };
+        assert!(verify(&own, "api", 1_750_000_000));
+        assert!(!verify(&own, "web", 1_750_000_000), "another name");
+        assert!(!verify(&own, "api", 1_940_000_000), "expired");
+        assert!(!verify(&other, "api", 1_750_000_000), "another certificate of its CA");
     }
 
     #[test]

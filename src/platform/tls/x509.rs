@@ -11,6 +11,8 @@ use x509_parser::error::X509Error;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::time::ASN1Time;
 
+use super::distinguished_name;
+
 /// A parsed certificate.
 pub struct X509<'a>(X509Certificate<'a>);
 
@@ -21,7 +23,7 @@ impl<'a> X509<'a> {
 
     /// The valid DNS names in lower case, with the `*.` of wildcards. Unlike webpki, this includes
     /// wildcards with one label, such as `*.internal` of a private network.
-    pub(crate) fn dns_names(&self) -> Vec<String> {
+    pub fn dns_names(&self) -> Vec<String> {
         let Ok(Some(extension)) = self.0.subject_alternative_name() else { return Vec::new() };
         let is_valid =
             |name: &str| DnsName::try_from(name.strip_prefix("*.").unwrap_or(name)).is_ok();
@@ -30,6 +32,33 @@ impl<'a> X509<'a> {
             _ => None,
         });
         names.collect()
+    }
+
+    /// Whether its key usage lets it sign a handshake, as OpenSSL judges that of a client.
+    pub(crate) fn may_authenticate(&self) -> bool {
+        let usage = self.0.key_usage().ok().flatten();
+        usage.is_none_or(|it| it.value.digital_signature() || it.value.key_agreement())
+    }
+
+    /// The URIs among its alternative names, such as a SPIFFE ID, and then its common names.
+    pub fn other_names(&self) -> Vec<&str> {
+        let extension = self.0.subject_alternative_name().ok().flatten();
+        let names = extension.into_iter().flat_map(|it| &it.value.general_names);
+        let uris = names.filter_map(|name| match name {
+            GeneralName::URI(uri) => Some(*uri),
+            _ => None,
+        });
+        uris.chain(self.0.subject().iter_common_name().filter_map(|it| it.as_str().ok())).collect()
+    }
+
+    /// Its subject as text (RFC 4514).
+    pub fn subject(&self) -> String {
+        distinguished_name::text(self.0.subject())
+    }
+
+    /// Its issuer as text (RFC 4514).
+    pub fn issuer(&self) -> String {
+        distinguished_name::text(self.0.issuer())
     }
 
     /// The IP addresses for which the certificate is valid.
@@ -46,6 +75,11 @@ impl<'a> X509<'a> {
     /// Whether the certificate has the extension for subject alternative names, even a malformed one.
     pub(crate) fn has_alternative_names(&self) -> bool {
         !matches!(self.0.subject_alternative_name(), Ok(None))
+    }
+
+    /// Whether the other one names this one's subject as its issuer.
+    pub(crate) fn is_issuer_of(&self, other: &X509<'_>) -> bool {
+        self.0.subject().as_raw() == other.0.issuer().as_raw()
     }
 
     /// Whether its issuer is its subject, as in a self-signed certificate.

@@ -14,6 +14,8 @@ use super::fleet::nodes::ForgetArguments;
 use super::fleet::purge::PurgeArguments;
 use super::fleet::status::StatusArguments;
 use super::fleet::tap::TapArguments;
+use super::fleet::targets::TargetsArguments;
+use super::fleet::top::TopArguments;
 use super::rules::arguments::{ApplyArguments, ExplainArguments, GetArguments, RuleCommand};
 use super::rules::differences::DiffArguments;
 use super::rules::maintenance::MaintenanceCommand;
@@ -111,7 +113,9 @@ pub(crate) enum Command {
     /// Check the fleet; exit code 3 if something does not work
     Check(ClientArguments),
     /// Show the traffic of the fleet, updated each second
-    Top(ClientArguments),
+    Top(TopArguments),
+    /// List the targets of all rules, with their state and their traffic
+    Targets(TargetsArguments),
     /// Show a live sample of requests, without their queries, cookies and credentials
     Tap(TapArguments),
     /// Take a node or a region out of service: it keeps serving, but reports that it is not ready

@@ -11,10 +11,32 @@ use crate::console::failure::Failure;
 const RULE_SYNONYMS: [(&str, &str); 4] =
     [("ls", "list"), ("rules", "list"), ("rm", "delete"), ("remove", "delete")];
 
+/// What people type in place of a command, and the next step.
+const POINTERS: [(&[&str], &str); 5] = [
+    (
+        &["dashboard", "ui", "web"],
+        "open the HTTP port of an orchestrator in a browser, by default http://127.0.0.1:7401/, \
+         or the peer port of a node",
+    ),
+    (
+        &["undo", "revert"],
+        "tradewind rollback REVISION; tradewind rule history lists the revisions",
+    ),
+    (
+        &["logs", "log", "tail"],
+        "tradewind tap shows live requests; each node writes its own access log (--access-log)",
+    ),
+    (&["nodes", "node list", "node ls", "node status"], "tradewind status"),
+    (&["target", "backends", "upstreams", "endpoints"], "tradewind targets"),
+];
+
 /// The command line as the parser takes it. The first word is the program.
 pub(super) fn rewrite(mut words: Vec<OsString>, root: &Command) -> Result<Vec<OsString>, Failure> {
     rewrite_help(&mut words, root);
     join_share(&mut words);
+    if let Some((typed, next)) = pointer(&words) {
+        return Err(Failure::usage(format!("there is no command `{typed}`")).next(next));
+    }
     let typed = words.get(1).and_then(|word| word.to_str()).unwrap_or_default();
     let synonym = RULE_SYNONYMS.iter().find(|(synonym, _)| *synonym == typed);
     let meant = synonym.map_or(typed, |(_, name)| name);
@@ -28,10 +50,32 @@ pub(super) fn rewrite(mut words: Vec<OsString>, root: &Command) -> Result<Vec<Os
         ("delete", Some("node" | "nodes")) => "tradewind forget NODE".to_owned(),
         ("delete", Some("token" | "tokens")) => "tradewind revoke NAME".to_owned(),
         ("list", Some("nodes")) => "tradewind status".to_owned(),
+        ("list", Some("targets")) => "tradewind targets".to_owned(),
         ("list", Some("tokens")) => "tradewind tokens".to_owned(),
         _ => rest.fold(format!("tradewind rule {meant}"), |line, word| format!("{line} {word}")),
     };
     Err(Failure::usage(format!("there is no command `{typed}`")).next(next))
+}
+
+/// The words that are no command, and what to run in their place.
+fn pointer(words: &[OsString]) -> Option<(String, String)> {
+    let words: Vec<&str> = words.iter().skip(1).map(|it| it.to_str().unwrap_or_default()).collect();
+    // Without a further name, `token create` makes a token for somebody who is called so.
+    if let ["token", verb, name, ..] = words[..]
+        && !name.starts_with('-')
+    {
+        let command = match verb {
+            "create" | "add" | "new" | "issue" => "token",
+            "revoke" | "delete" | "rm" => "revoke",
+            _ => return None,
+        };
+        let next = format!("tradewind {command} {}", words[2..].join(" "));
+        return Some((format!("token {verb}"), next));
+    }
+    let is_typed = |habit: &&&str| words.starts_with(&Vec::from_iter(habit.split(' ')));
+    POINTERS.iter().find_map(|(habits, next)| {
+        Some(((*habits.iter().find(is_typed)?).to_owned(), (*next).to_owned()))
+    })
 }
 
 /// `help apply` and `rule help list` become `--help`. Elsewhere `help` may be the name of a rule.
@@ -85,6 +129,30 @@ mod tests {
             ("apply --wait f", "apply --wait f"),
         ] {
             assert_eq!(rewrite(words(typed), &Arguments::command()).unwrap(), words(expected));
+        }
+    }
+
+    #[test]
+    fn words_of_other_programs_point_to_our_command() {
+        let failure = |line: &str| {
+            let words = format!("tradewind {line}").split(' ').map(OsString::from).collect();
+            rewrite(words, &Arguments::command()).err()
+        };
+        for (typed, next) in [
+            ("dashboard", "http://127.0.0.1:7401/"),
+            ("undo", "tradewind rollback"),
+            ("logs -f", "tradewind tap"),
+            ("nodes", "tradewind status"),
+            ("node list", "tradewind status"),
+            ("backends", "tradewind targets"),
+            ("token create bob --role writer", "tradewind token bob --role writer"),
+            ("token revoke bob", "tradewind revoke bob"),
+        ] {
+            assert!(failure(typed).unwrap().next_step().unwrap().contains(next), "{typed}");
+        }
+        for valid in ["node --id list", "token create", "token new --role writer", "token --out f"]
+        {
+            assert!(failure(valid).is_none(), "{valid}");
         }
     }
 }

@@ -51,7 +51,7 @@ pub(super) const COMMANDS: [(&str, &str); 7] = [
     ("Run", "demo serve orchestrator node"),
     ("Write rules", "apply diff validate schema get rule rollback rollout maintenance"),
     ("Take rules from other systems", "import sync"),
-    ("Observe and diagnose", "status check top tap explain latency neighbours propagation"),
+    ("Observe and diagnose", "status check top targets tap explain latency neighbours propagation"),
     ("Operate the fleet", "purge certificate drain undrain forget healthcheck"),
     ("Manage access", "login logout cluster token tokens join-token revoke keys password"),
     ("Other", "bench completion version"),
@@ -79,7 +79,7 @@ const FLAGS: [(&str, &str); 12] = [
     ),
     (
         "Neighbours and relays",
-        "seed neighbours near far relay relay-listen relay-advertise simulate",
+        "seed neighbours near far relay relay-listen relay-advertise detours simulate",
     ),
     ("Store in etcd", "store etcd-ca etcd-certificate etcd-user etcd-password-file"),
     (
@@ -87,7 +87,11 @@ const FLAGS: [(&str, &str); 12] = [
         "traffic-threads max-connections max-idle-target-connections max-requests max-memory \
          cache-memory max-request-body",
     ),
-    ("Logs and traces", "access-log otlp otlp-ca trace-ratio"),
+    (
+        "Logs, metrics and traces",
+        "access-log access-log-min-status access-log-min-duration metrics-histograms \
+         metrics-status-codes otlp otlp-ca trace-ratio",
+    ),
     ("Shutdown and upgrades", "drain-delay drain-timeout hand-over"),
 ];
 

@@ -28,7 +28,7 @@ use clap::{CommandFactory, FromArgMatches};
 
 use self::access::{certificate, clusters, identity, keys, password, revoke, tokens};
 use self::arguments::{Arguments, Command};
-use self::fleet::{drain, inspect, nodes, purge, status, tap, top};
+use self::fleet::{drain, inspect, nodes, purge, status, tap, targets, top};
 use self::rules::{apply, differences, explain, maintenance, rollback, rollout, rule, schema};
 use self::servers::{node, orchestrator, serve};
 use self::sources::{import, sync};
@@ -94,7 +94,8 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         }
         Command::Check(client) => wait_for(status::check(&client)),
         Command::Tap(arguments) => wait_for(tap::run(&arguments)),
-        Command::Top(client) => wait_for(top::run(&client)),
+        Command::Top(arguments) => wait_for(top::run(&arguments)),
+        Command::Targets(arguments) => wait_for(targets::run(arguments)),
         Command::Drain(arguments) => wait_for(drain::drain(&arguments)),
         Command::Undrain(arguments) => wait_for(drain::undrain(&arguments)),
         Command::Forget(arguments) => wait_for(nodes::forget(&arguments)),

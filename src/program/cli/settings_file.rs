@@ -273,7 +273,11 @@ mod tests {
                     "7",
                     "'127.0.0.1:7000'",
                     "'signed'",
+                    "'off'",
                     "'classic'",
+                    "'rule'",
+                    "500",
+                    "'1s'",
                     "'secret=a/b,group=c'",
                 ];
                 let is_set = |value: &&str| source(value) == Some(ValueSource::CommandLine);

@@ -108,9 +108,8 @@ pub mod levels {
 }
 
 pub mod matcher {
-    pub use tradewind_routing::matching::matcher::{
-        Asked, MatchInput, Rank, RegexRefused, allows, compile, covers, normal,
-    };
+    pub use tradewind_routing::compat::{Asked, MatchInput, allows};
+    pub use tradewind_routing::matching::matcher::{Rank, RegexRefused, compile, covers, normal};
 }
 
 pub mod outcome {
@@ -157,7 +156,8 @@ pub mod regex_sizes {
 }
 
 pub mod rejected {
-    pub use tradewind_routing::matching::rejected::{Mismatch, Rejected, is_for_host, rejected};
+    pub use tradewind_routing::compat::rejected;
+    pub use tradewind_routing::matching::rejected::{Mismatch, Rejected, is_for_host};
 }
 
 pub mod selector {

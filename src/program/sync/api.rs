@@ -1,22 +1,23 @@
 //! A small client for servers that answer with JSON: the Docker daemon, and the API server of
 //! Kubernetes.
-//!
-//! A connection for each request: they are few, and most of them last.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
-use http::{HeaderValue, Method, Request, StatusCode};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tower::BoxError;
-use tradewind_platform::http_client::client::{HttpClient, Options};
+use tradewind_platform::http_client::client::HttpClient;
 use tradewind_platform::http_client::dialer::Dialer;
 
+use super::connection::{OPTIONS, TIMEOUT};
 use super::exec_plugin::{Credential, ExecPlugin};
 
 /// A server, and how to authenticate there.
@@ -25,6 +26,8 @@ pub(crate) struct Api {
     client: HttpClient,
     /// A token, read anew for each request: Kubernetes replaces those of service accounts.
     token: Token,
+    /// Further headers of every request, such as those for impersonation.
+    pub(super) headers: HeaderMap,
     /// The URL before each path. It has a path itself for clusters behind a common server.
     base: String,
     /// Whether Kubernetes is asked to send only the metadata of objects.
@@ -54,14 +57,19 @@ pub(crate) struct Refused {
     pub(super) retry_after: Option<Duration>,
 }
 
+/// How both servers describe an error.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct ErrorBody {
+    pub(super) code: u16,
+    pub(super) message: String,
+}
+
 impl Api {
     pub(super) fn new(dialer: Dialer, base: String, token: Token) -> Api {
-        Api {
-            client: HttpClient::new(dialer, Options::new(TIMEOUT)),
-            token,
-            base,
-            omits_content: false,
-        }
+        let agent = HeaderValue::from_static(concat!("tradewind/", env!("CARGO_PKG_VERSION")));
+        let headers = HeaderMap::from_iter([(USER_AGENT, agent)]);
+        Api { client: HttpClient::new(dialer, OPTIONS), token, headers, base, omits_content: false }
     }
 
     /// A client whose lists and watches of Kubernetes objects contain only their metadata.
@@ -70,7 +78,7 @@ impl Api {
     }
 
     /// GET a document.
-    pub(crate) async fn get(&self, path: &str) -> Result<Value, Refused> {
+    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Refused> {
         self.json(Method::GET, path, None).await
     }
 
@@ -84,12 +92,12 @@ impl Api {
         self.json(Method::POST, path, Some(object)).await
     }
 
-    async fn json(
+    async fn json<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<Value, Refused> {
+    ) -> Result<T, Refused> {
         let body = self.send(method, path, body).await?;
         let bytes = read(body, MAX_DOCUMENT_BYTES).await.map_err(lost(path))?;
         serde_json::from_slice(&bytes).map_err(lost(path))
@@ -129,10 +137,7 @@ impl Api {
         request: Request<Bytes>,
         path: &str,
     ) -> Result<Incoming, Refused> {
-        let with_certificate = credential.tls.clone().map(|tls| {
-            HttpClient::new(Dialer { tls: Some(tls), ..Dialer::default() }, Options::new(TIMEOUT))
-        });
-        let client = with_certificate.as_ref().unwrap_or(&self.client);
+        let client = credential.client.as_ref().unwrap_or(&self.client);
         exchange(client, request, credential.token.as_deref(), path).await
     }
 
@@ -162,7 +167,9 @@ impl Api {
             request = request.header(CONTENT_TYPE, content_type);
         }
         let bytes = body.map_or_else(Bytes::new, |body| Bytes::from(body.to_string()));
-        request.body(bytes).map_err(lost(path))
+        let mut request = request.body(bytes).map_err(lost(path))?;
+        request.headers_mut().extend(self.headers.clone());
+        Ok(request)
     }
 }
 
@@ -200,8 +207,7 @@ fn lost<E: std::fmt::Display>(path: &str) -> impl Fn(E) -> Refused {
 
 /// The error for a response that is no success, with the message in its body.
 fn refusal(path: &str, status: StatusCode, body: &[u8]) -> Refused {
-    let document: Value = serde_json::from_slice(body).unwrap_or_default();
-    let message = document["message"].as_str().unwrap_or_default();
+    let ErrorBody { message, .. } = serde_json::from_slice(body).unwrap_or_default();
     Refused { status: Some(status), ..Refused::lost(format!("{path}: {status}: {message}")) }
 }
 
@@ -218,6 +224,10 @@ impl Token {
 impl Refused {
     pub(super) fn lost(why: impl Into<String>) -> Refused {
         Refused { status: None, why: why.into(), is_of_plugin: false, retry_after: None }
+    }
+
+    pub(super) fn is_forbidden(&self) -> bool {
+        self.status == Some(StatusCode::FORBIDDEN)
     }
 
     /// Whether further requests are pointless for now: the server is unreachable or overloaded.
@@ -238,7 +248,7 @@ pub(super) struct Lines {
 
 impl Lines {
     /// The next one; none when the server has ended. Nothing is lost where this is dropped before.
-    pub(super) async fn next(&mut self) -> Result<Option<Value>, Refused> {
+    pub(super) async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Refused> {
         loop {
             if let Some(end) = memchr::memchr(b'\n', &self.read) {
                 let line = self.read.split_to(end + 1);
@@ -262,8 +272,6 @@ impl Lines {
     }
 }
 
-/// How long an answer may take.
-const TIMEOUT: Duration = Duration::from_secs(30);
 /// The largest document: a list of all objects of a kind.
 const MAX_DOCUMENT_BYTES: usize = 256 << 20;
 /// The largest error that is read.

@@ -9,22 +9,62 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use rustls::ClientConfig;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+use tradewind_platform::http_client::client::HttpClient;
+use tradewind_platform::http_client::dialer::Dialer;
 
-use super::api_tls;
+use super::connection;
+
+/// The `exec` section of a user.
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct ExecSettings {
+    api_version: String,
+    command: String,
+    /// YAML turns some of them into numbers.
+    args: Vec<Value>,
+    env: Vec<Variable>,
+    install_hint: String,
+    interactive_mode: String,
+    provide_cluster_info: bool,
+}
+
+#[derive(Clone, Deserialize)]
+struct Variable {
+    name: String,
+    value: Value,
+}
+
+/// What the program prints.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ExecCredential {
+    kind: String,
+    api_version: String,
+    status: Printed,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Printed {
+    token: Option<String>,
+    client_certificate_data: Option<String>,
+    client_key_data: Option<String>,
+    expiration_timestamp: Option<String>,
+}
 
 /// A program, and the credential that it printed last.
 pub(super) struct ExecPlugin {
     command: PathBuf,
-    /// The `exec` section of the user.
-    settings: Value,
+    settings: ExecSettings,
     /// The ExecCredential object that the program gets in `KUBERNETES_EXEC_INFO`.
     request: Value,
-    /// The CA of the API server, for connections with a client certificate.
+    /// The way to the API server and its CA, for connections with a client certificate.
+    dialer: Dialer,
     server_ca: Option<Vec<u8>>,
     /// Locked while the program runs, so that concurrent requests start it only once.
     last_run: Mutex<Option<Run>>,
@@ -33,8 +73,8 @@ pub(super) struct ExecPlugin {
 /// What a plugin has printed.
 pub(super) struct Credential {
     pub(super) token: Option<String>,
-    /// TLS with the client certificate, if there is one.
-    pub(super) tls: Option<Arc<ClientConfig>>,
+    /// The connections with the client certificate, if there is one.
+    pub(super) client: Option<HttpClient>,
     expires: Option<SystemTime>,
 }
 
@@ -47,30 +87,33 @@ struct Run {
 impl ExecPlugin {
     /// `folder` is that of the kubeconfig, and `cluster` is what `provideClusterInfo` passes on.
     pub(super) fn new(
-        settings: &Value,
+        settings: ExecSettings,
         folder: &Path,
         cluster: Value,
+        dialer: Dialer,
         server_ca: Option<Vec<u8>>,
     ) -> Result<ExecPlugin, String> {
-        let command = settings["command"].as_str().ok_or("exec has no command")?;
-        if !API_VERSIONS.iter().any(|version| settings["apiVersion"] == *version) {
+        let command = &settings.command;
+        if command.is_empty() {
+            return Err("exec has no command".to_owned());
+        }
+        if !API_VERSIONS.contains(&settings.api_version.as_str()) {
             return Err(format!("exec.apiVersion must be {}", API_VERSIONS.join(" or ")));
         }
-        if settings["interactiveMode"] == "Always" {
+        if settings.interactive_mode == "Always" {
             return Err("exec.interactiveMode is Always, but sync has no terminal".to_owned());
         }
         let mut request = json!({
-            "apiVersion": settings["apiVersion"],
+            "apiVersion": settings.api_version,
             "kind": "ExecCredential",
             "spec": { "interactive": false },
         });
-        if settings["provideClusterInfo"] == true {
+        if settings.provide_cluster_info {
             request["spec"]["cluster"] = cluster;
         }
         // A name without a slash is looked up in PATH.
         let command = if command.contains('/') { folder.join(command) } else { command.into() };
-        let settings = settings.clone();
-        Ok(ExecPlugin { command, settings, request, server_ca, last_run: Mutex::new(None) })
+        Ok(ExecPlugin { command, settings, request, dialer, server_ca, last_run: Mutex::new(None) })
     }
 
     /// A credential that has not expired. `refused` is one that the server has just answered with
@@ -100,12 +143,10 @@ impl ExecPlugin {
     }
 
     async fn run(&self) -> Result<Credential, String> {
-        let entries = |key: &str| self.settings[key].as_array().into_iter().flatten();
-        let variables =
-            entries("env").filter_map(|one| one["name"].as_str().zip(one["value"].as_str()));
+        let text = |value: &Value| value.as_str().map_or(value.to_string(), str::to_owned);
         let child = Command::new(&self.command)
-            .args(entries("args").map(|one| one.as_str().map_or(one.to_string(), str::to_owned)))
-            .envs(variables)
+            .args(self.settings.args.iter().map(text))
+            .envs(self.settings.env.iter().map(|one| (&one.name, text(&one.value))))
             .env("KUBERNETES_EXEC_INFO", self.request.to_string())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -114,7 +155,7 @@ impl ExecPlugin {
             .kill_on_drop(true)
             .spawn()
             .map_err(|error| {
-                let hint = self.settings["installHint"].as_str().unwrap_or_default();
+                let hint = &self.settings.install_hint;
                 format!("it cannot be started: {error}. {hint}").trim_end().to_owned()
             })?;
         let output = tokio::time::timeout(RUN_TIMEOUT, child.wait_with_output()).await;
@@ -127,28 +168,30 @@ impl ExecPlugin {
     }
 
     fn parse(&self, output: &[u8]) -> Result<Credential, String> {
-        let printed: Value = serde_json::from_slice(output).unwrap_or_default();
-        let version = &self.request["apiVersion"];
-        if printed["kind"] != "ExecCredential" || printed["apiVersion"] != *version {
+        let printed: ExecCredential = serde_json::from_slice(output).unwrap_or_default();
+        let version = &self.settings.api_version;
+        if printed.kind != "ExecCredential" || printed.api_version != *version {
             return Err(format!("it printed no ExecCredential of the version {version}"));
         }
-        let text = |key: &str| printed["status"][key].as_str().filter(|text| !text.is_empty());
-        let tls = match (text("clientCertificateData"), text("clientKeyData")) {
-            (None, None) if text("token").is_some() => None,
+        let given = |text: Option<String>| text.filter(|text| !text.is_empty());
+        let (status, dialer) = (printed.status, self.dialer.clone());
+        let token = given(status.token);
+        let client = match (given(status.client_certificate_data), given(status.client_key_data)) {
+            (None, None) if token.is_some() => None,
             (Some(chain), Some(key)) => {
-                let certificate = Some((chain.into(), key.into()));
-                let tls = api_tls::config(self.server_ca.as_deref(), certificate);
-                Some(tls.map_err(|failure| failure.summary())?)
+                let tls =
+                    connection::tls(self.server_ca.as_deref(), Some((chain.into(), key.into())));
+                let tls = Some(tls.map_err(|failure| failure.summary())?);
+                Some(HttpClient::new(Dialer { tls, ..dialer }, connection::OPTIONS))
             }
             _ => return Err("it printed neither a token nor a certificate with a key".to_owned()),
         };
-        let expires = text("expirationTimestamp").map(|time| {
+        let expires = given(status.expiration_timestamp).map(|time| {
             let time = time.parse::<prost_types::Timestamp>().ok();
             let time = time.and_then(|time| SystemTime::try_from(time).ok());
             time.ok_or("its expirationTimestamp is no time")
         });
-        let token = text("token").map(str::to_owned);
-        Ok(Credential { token, tls, expires: expires.transpose()? })
+        Ok(Credential { token, client, expires: expires.transpose()? })
     }
 }
 

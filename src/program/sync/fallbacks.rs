@@ -22,6 +22,7 @@ use tradewind_rules::wire::document::{
     ParsedRule, decode_rule_data, rule_data_from_json, rule_data_to_json,
 };
 use tradewind_rules::wire::pools::{is_pool, named_pools};
+use tradewind_rules::wire::protection::has_passthrough;
 
 use crate::console::client::{Stored, Write};
 
@@ -292,14 +293,20 @@ fn with_hosts(id: &RuleId, data: &Bytes, hosts: &[HostPattern]) -> Option<Bytes>
     edited(id, data, |data| data["match"]["hosts"] = json!(hosts)).map(|rule| rule.data)
 }
 
-/// A rule that takes the same requests, and refuses them.
-fn closed(id: &RuleId, data: &Bytes) -> Option<Bytes> {
+/// A rule or site that takes the same requests, and refuses them.
+pub(super) fn closed(id: &RuleId, data: &Bytes) -> Option<Bytes> {
+    let has_passthrough = has_passthrough(data);
     let close = |data: &mut Value| {
+        if has_passthrough {
+            data["match"]["any"] = json!([{ "scheme": "https" }]);
+        }
         if let Some(fields) = data.as_object_mut() {
-            fields.retain(|key, _| key == "match" || key == "home");
+            fields.retain(|key, _| ["match", "home", "site"].contains(&key.as_str()));
         }
         data["filters"] = json!([{ "access": deny_all() }]);
-        data["respond"] = json!({ "status": 403 });
+        if data.get("site").is_none() {
+            data["respond"] = json!({ "status": 403 });
+        }
     };
     edited(id, data, close).map(|rule| rule.data)
 }

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use tokio::sync::watch;
+use tradewind_model::protocol::report_details::BalancerSettings;
 use tradewind_model::protocol::sync_source::{MAX_WARNINGS, SyncFailure};
 
 use crate::console::failure::Failure;
@@ -18,6 +19,7 @@ pub(super) struct Health(watch::Sender<State>);
 pub(super) struct State {
     failures: BTreeMap<Activity, SyncFailure>,
     warnings: BTreeMap<Activity, Vec<SyncFailure>>,
+    balancer: BalancerSettings,
 }
 
 /// Something that can fail by itself. Of several failures, the first in this order is reported.
@@ -41,6 +43,8 @@ pub(super) enum Activity {
     Reloading,
     /// Writing the rules that the token does not allow, while the others are written.
     Authorizing,
+    /// Writing rules that nodes of earlier releases understand.
+    Adapting,
 }
 
 impl Health {
@@ -50,7 +54,11 @@ impl Health {
         let cause = "it has not finished reading its source since it started".to_owned();
         let failure = SyncFailure { cause, next: SEE_LOG.to_owned() };
         let failures = BTreeMap::from([(Activity::Updating, failure)]);
-        Health(watch::Sender::new(State { failures, warnings: BTreeMap::new() }))
+        Health(watch::Sender::new(State {
+            failures,
+            warnings: BTreeMap::new(),
+            balancer: BalancerSettings::default(),
+        }))
     }
 
     /// The last attempt at an activity has failed.
@@ -68,6 +76,15 @@ impl Health {
     /// The failure to report, if there is one.
     pub(super) fn failure(&self) -> Option<SyncFailure> {
         self.0.borrow().failures.values().next().cloned()
+    }
+
+    /// Sets the flags of nodes that the address lists of the source need.
+    pub(super) fn rely_on(&self, balancer: BalancerSettings) {
+        self.0.send_if_modified(|all| std::mem::replace(&mut all.balancer, balancer) != balancer);
+    }
+
+    pub(super) fn balancer(&self) -> BalancerSettings {
+        self.0.borrow().balancer
     }
 
     /// Replaces the warnings of an activity.

@@ -98,7 +98,7 @@ impl Heartbeats {
         let SharedPrefix { text, source, health, .. } = &self.prefix;
         let heartbeat =
             Heartbeat { prefix: text.clone(), source: source.clone(), failure: health.failure() };
-        SyncReport { heartbeat, warnings: health.warnings() }
+        SyncReport { heartbeat, warnings: health.warnings(), balancer: health.balancer() }
     }
 
     fn log(&mut self, failure: &Failure) {

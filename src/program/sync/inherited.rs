@@ -1,5 +1,7 @@
-//! Keeps the rules and the protection that may come from a part of the source that cannot be read.
+//! Keeps the rules and the protection that come from a part of the source that cannot be read, and
+//! of which `sync` has no stored copy.
 //!
+//! A route is recognised by its host and path, because its id is a position that an edit can shift.
 //! Invariant: a rule is inherited until the readable part has explained it once. From then on it is
 //! changed and deleted as usual, so a role that lacks a permission does not freeze the other routes.
 
@@ -8,65 +10,174 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use tradewind_import::deny_all;
-use tradewind_import::kubernetes::{Published, hsts_of_rule, list};
-use tradewind_import::translation::Import;
+use tradewind_import::input_state::InputState;
+use tradewind_import::kubernetes::{Published, hsts_of_rule, place};
 use tradewind_model::ids::RuleId;
+use tradewind_model::rule::{Action, Alternative, HostPattern, Rule};
+use tradewind_rules::filters::ForwardAuth;
 use tradewind_rules::wire::document::rule_data_to_json;
-use tradewind_rules::wire::pools::is_pool;
 
-use super::fallbacks::{edited, without_addresses};
+use super::fallbacks::{closed, edited, route_or_site, without_addresses};
 use super::node_writer::Documents;
-use crate::console::client::{Stored, Write};
+use super::stored_input;
+use crate::console::client::Stored;
 
-/// The filters that the settings of a whole controller can add to a route.
-const PROTECTING: [&str; 4] = ["access", "basicAuth", "forwardAuth", "targetTls"];
+/// The filters that a ConfigMap adds to all routes.
+const OF_ALL_ROUTES: [&str; 2] = ["access", "forwardAuth"];
+/// The filters that any object which cannot be read may add.
+const PROTECTING: [&str; 5] =
+    ["access", "forwardAuth", "basicAuth", "clientCertificate", "targetTls"];
 
-/// The inherited rules as they were when the source became incomplete; none while it is complete.
+/// The rules as they were when the source became incomplete; none while it is complete.
 #[derive(Default)]
-pub(super) struct Inherited(Option<BTreeMap<RuleId, Bytes>>);
+pub(super) struct Inherited(Option<Vec<Former>>);
+
+struct Former {
+    id: RuleId,
+    data: Bytes,
+    /// None for a pool.
+    rule: Option<Rule>,
+    /// Whether the source has shown this route since then.
+    was_seen: bool,
+    /// Whether it has shown it with all its protection.
+    is_explained: bool,
+}
+
+/// A rule of the translation.
+pub(super) struct Wanted<'a> {
+    pub(super) id: &'a RuleId,
+    pub(super) rule: &'a Rule,
+    /// What is written.
+    pub(super) data: Bytes,
+}
 
 impl Inherited {
-    /// Changes the `writes` that would make the `held` rules equal to the import.
-    pub(super) fn preserve(&mut self, import: &Import, held: &[Stored], writes: &mut [Write]) {
-        if !import.is_incomplete {
+    /// Adds the inherited protection to the `wanted` rules, and returns the rules that stay besides.
+    pub(super) fn preserve(
+        &mut self,
+        input: &InputState,
+        held: &[&Stored],
+        wanted: &mut [Wanted<'_>],
+    ) -> Vec<(RuleId, Bytes)> {
+        if !input.is_incomplete {
             self.0 = None;
-            return;
+            return Vec::new();
         }
-        let entry = |rule: &Stored| Some((RuleId::parse(&rule.id)?, rule.data.clone()?));
-        let inherited = self.0.get_or_insert_with(|| held.iter().filter_map(entry).collect());
-        let mut unexplained = BTreeSet::new();
-        for write in writes {
-            let Some(former) = inherited.get(&write.id) else { continue };
-            let kept = match &write.data {
-                Some(new) => with_protection(&write.id, new, former),
-                None if is_pool(former) => without_addresses(&write.id, former).map(|it| it.data),
-                None => Some(former.clone()),
-            };
-            if kept.is_some() {
-                write.data = kept;
-                unexplained.insert(write.id.clone());
+        let formers =
+            self.0.get_or_insert_with(|| held.iter().filter_map(|it| Former::of(it)).collect());
+        let mut by_host: BTreeMap<Option<HostPattern>, BTreeSet<usize>> = BTreeMap::new();
+        for (index, former) in formers.iter().enumerate() {
+            for host in former.route().into_iter().flat_map(hosts) {
+                by_host.entry(host).or_default().insert(index);
             }
         }
-        inherited.retain(|id, _| unexplained.contains(id));
+        let mut routes = Vec::new();
+        for one in wanted.iter_mut().filter(|it| is_route(it.rule)) {
+            let beside: BTreeSet<usize> =
+                hosts(one.rule).filter_map(|it| by_host.get(&it)).flatten().copied().collect();
+            let mut own = beside.clone();
+            own.retain(|it| formers[*it].route().is_some_and(|it| shares_path(it, one.rule)));
+            for index in &own {
+                let former = &mut formers[*index];
+                former.was_seen = true;
+                former.is_explained =
+                    former.is_explained || with_protection(one, &former.data, true).is_none();
+            }
+            routes.push((one, own, beside));
+        }
+        for (one, own, beside) in routes {
+            // A new path may take requests from any route of its host.
+            let is_same_route = !own.is_empty();
+            for former in
+                if is_same_route { own } else { beside }.into_iter().map(|it| &formers[it])
+            {
+                if !former.is_explained
+                    && let Some(data) = with_protection(one, &former.data, is_same_route)
+                {
+                    one.data = data;
+                }
+            }
+        }
+        remaining(formers, input, wanted)
     }
+}
+
+impl Former {
+    fn of(stored: &Stored) -> Option<Former> {
+        let (id, data) = (RuleId::parse(&stored.id)?, stored.data.clone()?);
+        Some(Former { id, rule: route_or_site(&data), data, was_seen: false, is_explained: false })
+    }
+
+    fn route(&self) -> Option<&Rule> {
+        self.rule.as_ref().filter(|rule| is_route(rule))
+    }
+}
+
+/// The former rules that the translation lacks, and that may still be needed.
+fn remaining(
+    formers: &mut [Former],
+    input: &InputState,
+    wanted: &[Wanted<'_>],
+) -> Vec<(RuleId, Bytes)> {
+    let ids: BTreeSet<&RuleId> = wanted.iter().map(|it| it.id).collect();
+    let routed: BTreeSet<&HostPattern> = wanted.iter().flat_map(|it| &it.rule.hosts).collect();
+    for former in formers.iter_mut().filter(|it| it.route().is_none()) {
+        former.was_seen |= ids.contains(&former.id);
+    }
+    let filters = formers
+        .iter()
+        .filter(|it| !it.is_explained)
+        .flat_map(Former::route)
+        .flat_map(|it| &it.filters);
+    let auth_services: BTreeSet<&RuleId> =
+        filters.filter_map(|it| Some(&it.parts().0.settings::<ForwardAuth>()?.rule)).collect();
+    let kept = |former: &Former| {
+        let Some(rule) = &former.rule else {
+            return without_addresses(&former.id, &former.data).map(|it| it.data);
+        };
+        let is_hidden = input.hides_ingresses
+            || input.hides_routes && !former.id.as_str().contains(".ingress.");
+        let is_used = auth_services.contains(&former.id)
+            || !is_route(rule) && rule.hosts.iter().any(|it| routed.contains(it));
+        (is_hidden || is_used).then(|| former.data.clone())
+    };
+    let unseen = formers.iter().filter(|it| !it.was_seen && !ids.contains(&it.id));
+    unseen.filter_map(|former| Some((former.id.clone(), kept(former)?))).collect()
+}
+
+fn is_route(rule: &Rule) -> bool {
+    !matches!(rule.action, Action::Site | Action::Pool(_))
+}
+
+/// None stands for all hosts.
+fn hosts(rule: &Rule) -> impl Iterator<Item = Option<HostPattern>> {
+    rule.hosts.iter().cloned().map(Some).chain(rule.hosts.is_empty().then_some(None))
+}
+
+/// The further conditions are left out, because they change with the other routes of the host.
+fn shares_path(one: &Rule, other: &Rule) -> bool {
+    let plain = |it: &Alternative| Alternative { further: None, ..it.clone() };
+    one.alternatives.iter().any(|own| other.alternatives.iter().any(|it| plain(it) == plain(own)))
 }
 
 /// The new version with the protection that only the former one has; none if there is no such
 /// protection. If both do not fit into one rule, or the new one has lost TLS to its targets, the
 /// former version stays.
-fn with_protection(id: &RuleId, new: &Bytes, former: &Bytes) -> Option<Bytes> {
-    let (after, before) = (rule_data_to_json(new).ok()?, rule_data_to_json(former).ok()?);
-    if uses_tls(&before) && !uses_tls(&after) {
+fn with_protection(new: &Wanted<'_>, former: &Bytes, is_same_route: bool) -> Option<Bytes> {
+    let (after, before) = (rule_data_to_json(&new.data).ok()?, rule_data_to_json(former).ok()?);
+    if is_same_route && uses_tls(&before) && !uses_tls(&after) {
         return Some(former.clone());
     }
     let mut filters = list(&after["filters"]).to_vec();
-    // The route was closed for lack of the passwords, which the former version has.
-    if has_passwords(&before) && !has_passwords(&after) {
+    // The route was closed for lack of a Secret, whose contents the former version has.
+    let is_lost = |kind: &&str| has_filter(&before, kind) && !has_filter(&after, kind);
+    if is_same_route && ["basicAuth", "clientCertificate"].iter().any(is_lost) {
         filters.retain(|filter| filter["access"] != deny_all());
     }
     let count = filters.len();
+    let kinds = if is_same_route { &PROTECTING[..] } else { &OF_ALL_ROUTES };
     for mut filter in list(&before["filters"]).iter().cloned() {
-        let Some(kind) = PROTECTING.iter().find(|kind| !filter[**kind].is_null()) else { continue };
+        let Some(kind) = kinds.iter().find(|kind| !filter[**kind].is_null()) else { continue };
         // An `access` filter of the route does not replace that of the controller.
         let is_access = *kind == "access";
         let replaces =
@@ -79,13 +190,14 @@ fn with_protection(id: &RuleId, new: &Bytes, former: &Bytes) -> Option<Bytes> {
         }
     }
     (filters.len() > count).then(|| {
-        edited(id, new, |data| data["filters"] = json!(filters))
-            .map_or(former.clone(), |it| it.data)
+        let both = edited(new.id, &new.data, |data| data["filters"] = json!(filters));
+        let closed = || closed(new.id, &new.data).filter(|_| !is_same_route);
+        both.map(|it| it.data).or_else(closed).unwrap_or_else(|| former.clone())
     })
 }
 
-fn has_passwords(data: &Value) -> bool {
-    list(&data["filters"]).iter().any(|filter| filter["basicAuth"].is_object())
+fn has_filter(data: &Value, kind: &str) -> bool {
+    list(&data["filters"]).iter().any(|filter| filter[kind].is_object())
 }
 
 /// Whether a route reaches a Service over TLS. The name of such a pool has the scheme as a segment.
@@ -100,20 +212,32 @@ fn uses_tls(data: &Value) -> bool {
 /// What the rules of a prefix serve.
 pub(super) fn published(prefix: &str, documents: Documents) -> Published {
     let mut published = Published { prefix: prefix.to_owned(), ..Published::default() };
+    published.input =
+        documents.get(&stored_input::id(prefix)).and_then(stored_input::read).unwrap_or_default();
     for (id, data) in documents {
+        let is_closed = list(&data["filters"]).iter().any(|filter| filter["access"] == deny_all());
         let hosts = list(&data["match"]["hosts"]).iter().filter_map(Value::as_str);
         let hosts: Vec<String> = hosts.map(str::to_owned).collect();
         let is_for_all_hosts = hosts.is_empty() && data["pool"].is_null();
         for host in hosts.iter().cloned().chain(is_for_all_hosts.then(String::new)) {
+            if !is_closed && data["site"].is_null() {
+                let any = list(&data["match"]["any"]);
+                let paths =
+                    any.iter().map(|it| it.get("path")).chain(any.is_empty().then_some(None));
+                published.places.extend(paths.map(|path| place(&host, path)));
+            }
             let hsts = published.hsts.entry(host).or_default();
             if hsts.is_none() {
                 *hsts = hsts_of_rule(&data).map(str::to_owned);
             }
         }
-        let is_closed = list(&data["filters"]).iter().any(|filter| filter["access"] == deny_all());
         if !is_closed {
             published.rules.insert(id, hosts);
         }
     }
     published
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
 }

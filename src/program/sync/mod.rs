@@ -12,7 +12,7 @@ pub(crate) mod node_writer;
 pub(crate) mod predecessors;
 pub(crate) mod prefix;
 
-mod api_tls;
+mod connection;
 mod exec_plugin;
 mod fallbacks;
 mod former_prefixes;
@@ -21,6 +21,7 @@ mod held_rules;
 mod inherited;
 mod refusals;
 mod releases;
+mod stored_input;
 
 #[cfg(test)]
 #[path = "tests/earlier_rules.rs"]

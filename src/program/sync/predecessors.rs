@@ -7,8 +7,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::Value;
-use tradewind_import::kubernetes::list;
+use tradewind_import::kubernetes::api::object::{Object, Page};
 use tradewind_model::ids::NodeId;
 
 use super::api::Api;
@@ -28,8 +27,8 @@ impl Predecessors {
     pub(crate) async fn wait(&self, api: &Api) {
         let mut has_logged = false;
         loop {
-            match api.get(&self.path).await {
-                Ok(pods) if list(&pods["items"]).iter().any(is_ready) => {}
+            match api.get::<Page>(&self.path).await {
+                Ok(pods) if pods.objects("Pod").iter().any(|pod| is_ready(pod)) => {}
                 Ok(_) => return,
                 Err(refused) => {
                     tracing::warn!(why = refused.why, "--after-pods is ignored");
@@ -60,14 +59,14 @@ impl FromStr for Predecessors {
 }
 
 /// A pod that crashes, or whose machine has failed, is not ready.
-fn is_ready(pod: &Value) -> bool {
-    let conditions = list(&pod["status"]["conditions"]);
-    conditions.iter().any(|it| it["type"] == "Ready" && it["status"] == "True")
+fn is_ready(pod: &Object) -> bool {
+    pod.status.conditions.iter().any(|it| it.is_true("Ready"))
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use tradewind_import::kubernetes::api::object::AnyObject;
 
     use super::*;
 
@@ -84,7 +83,9 @@ mod tests {
     fn only_a_ready_pod_is_awaited() {
         let pod = |kind, status| {
             let condition = json!({ "type": kind, "status": status });
-            json!({ "status": { "conditions": [condition] } })
+            let pod =
+                json!({ "metadata": { "name": "a" }, "status": { "conditions": [condition] } });
+            AnyObject::of_kind("Pod", pod).unwrap()
         };
         assert!(is_ready(&pod("Ready", "True")));
         assert!(!is_ready(&pod("Ready", "False")));

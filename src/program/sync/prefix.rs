@@ -25,10 +25,11 @@ use super::fallbacks::{Plan, Refusal};
 use super::former_prefixes;
 use super::health::Health;
 use super::held_rules::HeldRules;
-use super::inherited::{Inherited, published};
+use super::inherited::{Inherited, Wanted, published};
 use super::node_writer::{Documents, NodeWriter};
 use super::refusals::Refusals;
 use super::releases::Releases;
+use super::stored_input;
 use crate::console::client::{Applied, Client, Stored, Write};
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
@@ -67,6 +68,8 @@ pub(crate) struct Prefix {
     shared: SharedPrefix,
     mark: ParsedRule,
     heartbeat_marker: RuleId,
+    /// The marker with the stored input of the newest import.
+    input_marker: Option<ParsedRule>,
     takes_over: bool,
     has_started: bool,
     /// Where pools are written while no orchestrator answers.
@@ -149,6 +152,7 @@ impl Prefix {
             shared,
             mark,
             heartbeat_marker,
+            input_marker: None,
             takes_over: claim.takes_over,
             has_started: false,
             nodes,
@@ -224,6 +228,9 @@ impl Prefix {
 
     /// Writes all rules at the orchestrator.
     async fn commit(&mut self, import: &Import) -> Result<(), NotWritten> {
+        let SharedPrefix { text, source, .. } = &self.shared;
+        self.input_marker =
+            stored_input::rule(&import.input.stored, text, source).map_err(NotWritten::Failed)?;
         self.releases.update(import, &self.shared).await.map_err(NotWritten::Failed)?;
         if self.releases.has_older() {
             self.log_notes(import);
@@ -348,27 +355,31 @@ impl Prefix {
     fn plan(&mut self, import: &Import, held: &[Stored], scope: Scope) -> Plan {
         let is_due =
             |data: Option<&Bytes>| scope == Scope::All || data.is_some_and(|data| is_pool(data));
-        let mut writes = self.differences(import, held);
-        self.inherited.preserve(import, held, &mut writes);
-        self.refusals.denied.plan(writes, held, is_due)
+        let source = self.shared.source.kind;
+        let rules = import.rules.iter().map(|one| (&one.rule, self.releases.data_of(one, source)));
+        let marker = self.input_marker.iter().map(|rule| (rule, rule.data.clone()));
+        let mut wanted: Vec<Wanted<'_>> = rules
+            .chain(marker)
+            .map(|(it, data)| Wanted { id: &it.id, rule: &it.rule, data })
+            .collect();
+        let own: Vec<&Stored> = held.iter().filter(|it| it.id != self.mark.id.as_str()).collect();
+        let kept = self.inherited.preserve(&import.input, &own, &mut wanted);
+        let wanted = wanted.into_iter().map(|it| (it.id.clone(), it.data)).chain(kept).collect();
+        self.refusals.denied.plan(self.differences(wanted, &own), held, is_due)
     }
 
-    /// The writes that make the held rules equal to the import.
-    fn differences(&self, import: &Import, held: &[Stored]) -> Vec<Write> {
+    /// The writes that make the held rules equal to the wanted ones.
+    fn differences(&self, wanted: Vec<(RuleId, Bytes)>, held: &[&Stored]) -> Vec<Write> {
         let mut held: BTreeMap<&str, &Stored> =
-            held.iter().map(|rule| (rule.id.as_str(), rule)).collect();
-        held.remove(self.mark.id.as_str());
+            held.iter().map(|rule| (rule.id.as_str(), *rule)).collect();
         let mut writes = Vec::new();
-        for one in &import.rules {
-            let rule = &one.rule;
-            let data = self.releases.data_of(one);
-            let known = held.remove(rule.id.as_str());
-            let version = known.and_then(|known| self.overtaking_version(&rule.id, known.version));
+        for (id, data) in wanted {
+            let known = held.remove(id.as_str());
+            let version = known.and_then(|known| self.overtaking_version(&id, known.version));
             let is_same = known.is_some_and(|known| known.data.as_ref() == Some(&data));
             if !is_same || version.is_some() {
                 let expected = Some(known.map_or(0, |known| known.version));
-                let write = Write::new(rule.id.clone(), Some(data));
-                writes.push(Write { expected, version, ..write });
+                writes.push(Write { expected, version, ..Write::new(id, Some(data)) });
             }
         }
         for rule in held.values() {
@@ -390,7 +401,19 @@ impl Prefix {
 
     /// The routes that the prefix serves now.
     pub(super) async fn published(&mut self) -> Result<Published, Failure> {
-        let documents = self.documents().await?;
+        let mut documents = self.documents().await?;
+        // After a change of --prefix, the former prefix has the stored input.
+        if !documents.contains_key(self.mark.id.as_str()) && !self.is_in_outage() {
+            let SharedPrefix { client, text, source, .. } = &self.shared;
+            let markers = client
+                .list("")
+                .await?
+                .into_iter()
+                .filter(|it| it.id.ends_with(&stored_input::id("")));
+            let mut markers = markers.filter_map(|it| rule_data_to_json(&it.data?).ok());
+            let own = markers.find(|it| it["match"]["hosts"][0] == stored_input::host(source));
+            documents.extend(own.map(|data| (stored_input::id(text), data)));
+        }
         Ok(published(&self.shared.text, documents))
     }
 

@@ -11,10 +11,17 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use tradewind_import::deny_all;
 use tradewind_import::translation::{Import, Imported};
-use tradewind_model::protocol::sync_source::MARKER;
+use tradewind_model::network::Party;
+use tradewind_model::protocol::sync_source::{MARKER, SourceKind, SyncFailure};
+use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::target_trust::TargetTrust;
+use tradewind_model::rule::{Alternative, FilterSettings, Rule};
+use tradewind_rules::filters::CertificateAuth;
+use tradewind_rules::filters::kinds::access_log::AccessLog;
+use tradewind_rules::filters::kinds::client_headers::ClientHeaders;
 
-use super::fallbacks::edited;
+use super::fallbacks::{closed, edited};
+use super::health::Activity;
 use super::prefix::SharedPrefix;
 use crate::console::client::Write;
 use crate::console::failure::Failure;
@@ -28,6 +35,12 @@ pub(super) struct Releases {
     /// About pools, priorities and sticky cookies.
     pools: Answer,
     target_tls: Answer,
+    /// About `clientHeaders`, and the groups of `when` in templates, which came with it.
+    client_headers: Answer,
+    /// About `clientCertificate` and `peerAddress`, which came together.
+    peers: Answer,
+    passthrough: Answer,
+    access_log: Answer,
 }
 
 #[derive(Default)]
@@ -49,36 +62,100 @@ impl Releases {
         prefix: &SharedPrefix,
     ) -> Result<(), Failure> {
         if import.rules.iter().any(|one| one.substitute.is_some()) {
-            self.pools.ask(None, prefix).await?;
+            self.pools.ask(route_probe(None), prefix).await?;
         }
         if import.rules.iter().any(|one| TargetTrust::of(&one.rule.rule).is_some()) {
             let filter = json!({ "targetTls": { "insecureSkipVerify": true } });
-            self.target_tls.ask(Some(filter), prefix).await?;
+            self.target_tls.ask(route_probe(Some(filter)), prefix).await?;
         }
+        // A site needs no right to targets, which a token for pools lacks.
+        let site = |filters: Value| json!({ "site": {}, "filters": filters });
+        if import
+            .rules
+            .iter()
+            .any(|one| one.rule.rule.uses_groups_of_when() || has_filter::<ClientHeaders>(one))
+        {
+            let filters = json!([{ "access": deny_all() }, { "clientHeaders": {} }]);
+            self.client_headers.ask(site(filters), prefix).await?;
+        }
+        if import.rules.iter().any(|one| checks_peers(&one.rule.rule)) {
+            let filters = json!([{ "access": { "deny": [{ "peerAddress": ["::/0"] }] } }]);
+            self.peers.ask(site(filters), prefix).await?;
+        }
+        if import.rules.iter().any(|one| Passthrough::of(&one.rule.rule).is_some()) {
+            self.passthrough.ask(route_probe(Some(json!({ "passthrough": {} }))), prefix).await?;
+        }
+        if import.rules.iter().any(has_filter::<AccessLog>) {
+            self.access_log.ask(site(json!([{ "accessLog": { "off": true } }])), prefix).await?;
+        }
+        let closed =
+            import.rules.iter().find_map(|one| Some((one, self.obstacle(&one.rule.rule)?)));
+        let warning = closed.map(|(one, why)| SyncFailure {
+            cause: format!(
+                "{}: closed, so clients get a 403: {why}, and the fleet has earlier releases",
+                one.source
+            ),
+            next:
+                "upgrade the orchestrator and the nodes, or `tradewind forget` nodes that are gone"
+                    .to_owned(),
+        });
+        prefix.health.warn(Activity::Adapting, Vec::from_iter(warning));
         Ok(())
     }
 
+    /// Why a rule has no form that the whole fleet knows, if that is so.
+    fn obstacle(&self, rule: &Rule) -> Option<&'static str> {
+        if self.client_headers.refusal.is_some() && rule.uses_groups_of_when() {
+            return Some("a template uses a group of its filter's `when`");
+        }
+        if self.passthrough.refusal.is_some() && Passthrough::of(rule).is_some() {
+            return Some("it needs passthrough");
+        }
+        let is_unknown = self.peers.refusal.is_some() && checks_peers(rule);
+        is_unknown.then_some("it needs clientCertificate or peerAddress")
+    }
+
     /// A rule in a form that the whole fleet knows. Without `targetTls`, nodes use their own CAs.
-    pub(super) fn data_of(&self, one: &Imported) -> Bytes {
+    pub(super) fn data_of(&self, one: &Imported, source: SourceKind) -> Bytes {
         let rule = match &one.substitute {
             Some(substitute) if self.has_older() => &substitute.rule,
             _ => &one.rule,
         };
-        if self.target_tls.refusal.is_none() || TargetTrust::of(&rule.rule).is_none() {
-            return rule.data.clone();
-        }
-        let older = edited(&rule.id, &rule.data, |data| {
-            if let Some(filters) = data["filters"].as_array_mut() {
-                filters.retain(|filter| filter["targetTls"].is_null());
+        let lacks_headers = self.client_headers.refusal.is_some();
+        let lacks_tls = self.target_tls.refusal.is_some() && TargetTrust::of(&rule.rule).is_some();
+        let lacks_log = self.access_log.refusal.is_some() && has_filter::<AccessLog>(one);
+        let in_older_form = |filter: Value| {
+            if lacks_headers && filter.get("clientHeaders").is_some() {
+                header_filters(source)
+            } else if lacks_log && filter.get("accessLog").is_some() {
+                Vec::new()
+            } else {
+                Vec::from_iter((!lacks_tls || filter.get("targetTls").is_none()).then_some(filter))
             }
-        });
-        older.as_ref().unwrap_or(rule).data.clone()
+        };
+        let older = if self.obstacle(&rule.rule).is_some() {
+            let wider = edited(&rule.id, &rule.data, match_all_peers);
+            closed(&rule.id, wider.as_ref().map_or(&rule.data, |it| &it.data))
+        } else if lacks_tls || lacks_log || lacks_headers && has_filter::<ClientHeaders>(one) {
+            let edit = |data: &mut Value| {
+                if let Some(filters) = data["filters"].as_array_mut() {
+                    *filters = filters.drain(..).flat_map(in_older_form).collect();
+                }
+            };
+            edited(&rule.id, &rule.data, edit).map(|it| it.data)
+        } else {
+            None
+        };
+        older.unwrap_or_else(|| rule.data.clone())
     }
 
     /// Says so if pools were not written because of earlier releases.
     pub(super) async fn explain(&mut self, failure: Failure, prefix: &SharedPrefix) -> Failure {
         let was_refused = failure.is_usage() || failure.is_configuration();
-        if !was_refused || self.pools.ask(None, prefix).await.is_err() || !self.has_older() {
+        if !was_refused
+            || self.pools.ask(route_probe(None), prefix).await.is_err()
+            || !self.has_older()
+        {
             return failure;
         }
         let cause = "the rules stay as they are, because --pools needs the current release at the \
@@ -89,20 +166,59 @@ impl Releases {
     }
 }
 
+fn checks_peers(rule: &Rule) -> bool {
+    fn names_peers(alternative: &Alternative) -> bool {
+        alternative.further.as_ref().is_some_and(|further| {
+            further.networks(Party::Peer).next().is_some() || further.not.iter().any(names_peers)
+        })
+    }
+    CertificateAuth::of(rule).next().is_some() || rule.conditions().any(names_peers)
+}
+
+/// Widens `match`, so that earlier releases can read it.
+fn match_all_peers(data: &mut Value) {
+    let alternatives = data.pointer_mut("/match/any").and_then(Value::as_array_mut);
+    for alternative in alternatives.into_iter().flatten().filter_map(Value::as_object_mut) {
+        alternative.remove("peerAddress");
+        if let Some(Value::Array(not)) = alternative.get_mut("not") {
+            not.retain(|it| it.get("peerAddress").is_none());
+        }
+    }
+}
+
+fn has_filter<T: FilterSettings>(one: &Imported) -> bool {
+    one.rule.rule.filters.iter().any(|it| it.parts().0.settings::<T>().is_some())
+}
+
+/// What earlier releases of `sync` wrote in place of `clientHeaders`.
+fn header_filters(source: SourceKind) -> Vec<Value> {
+    let filter = |(scheme, port)| {
+        let set = json!([
+            { "name": "x-real-ip", "template": "{clientAddress}" },
+            { "name": "x-forwarded-port", "value": port },
+        ]);
+        json!({ "requestHeaders": { "set": set }, "when": [{ "scheme": scheme }] })
+    };
+    match source {
+        SourceKind::Kubernetes => [("http", "80"), ("https", "443")].map(filter).into(),
+        SourceKind::Docker => Vec::new(),
+    }
+}
+
+/// A protecting route with `home`, and with a `filter` for its targets.
+fn route_probe(filter: Option<Value>) -> Value {
+    let filters = Vec::from_iter([json!({ "access": deny_all() })].into_iter().chain(filter));
+    json!({ "home": "probe", "filters": filters, "targets": [{ "url": "https://probe.invalid" }] })
+}
+
 impl Answer {
-    /// Asks the orchestrator about `home` and a `filter` for targets, unless the last answer is recent.
-    async fn ask(&mut self, filter: Option<Value>, prefix: &SharedPrefix) -> Result<(), Failure> {
+    /// Asks the orchestrator about a rule without hosts, unless the last answer is recent.
+    async fn ask(&mut self, mut data: Value, prefix: &SharedPrefix) -> Result<(), Failure> {
         if self.asked_at.is_some_and(|at| at.elapsed() < ANSWER_LIFETIME) {
             return Ok(());
         }
         let host = format!("probe.{}.owner.invalid", prefix.source.fingerprint);
-        let filters = Vec::from_iter([json!({ "access": deny_all() })].into_iter().chain(filter));
-        let data = json!({
-            "match": { "hosts": [host] },
-            "home": "probe",
-            "filters": filters,
-            "targets": [{ "url": format!("https://{host}") }],
-        });
+        data["match"] = json!({ "hosts": [host] });
         let rule = json!({ "id": format!("{}{MARKER}probe", prefix.text), "data": data });
         let refusal = match prefix.client.apply(&Write::all_of(&rule.to_string())?, true).await {
             Ok(_) => None,
@@ -117,5 +233,42 @@ impl Answer {
         self.refusal = refusal;
         self.asked_at = Some(Instant::now());
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tradewind_import::documents::Documents;
+    use tradewind_rules::wire::document::rule_data_to_json;
+    use tradewind_rules::wire::protection::StoredRules;
+
+    use super::*;
+    use crate::sync::disk::Disk;
+    use tradewind_model::rule::outline::OutlineReader;
+
+    #[test]
+    fn earlier_releases_get_closed_rules_in_place_of_those_that_check_peers() {
+        let text = r#"
+entryPoints: { web: { address: ":80", forwardedHeaders: { insecure: true } } }
+http:
+  services: { web: { loadBalancer: { servers: [{ url: "http://web" }] } } }
+  routers:
+    cdn: { rule: "Host(`a.example`) && ClientIP(`192.0.2.0/24`)", service: web }
+    others: { rule: "Host(`b.example`) && !ClientIP(`192.0.2.0/24`)", service: web }
+    plain: { rule: "Host(`c.example`)", service: web }
+"#;
+        let mut documents = Documents::default();
+        documents.read("traefik.yaml", text, &|_| None).unwrap();
+        let import = documents.translate_on(&Disk).unwrap().translation.finish("");
+        let refused = || Answer { refusal: Some(String::new()), asked_at: None };
+        let older = Releases { peers: refused(), client_headers: refused(), ..Releases::default() };
+        assert_eq!(import.rules.len(), 3);
+        for one in &import.rules {
+            assert_eq!(Releases::default().data_of(one, SourceKind::Docker), one.rule.data);
+            let data = older.data_of(one, SourceKind::Docker);
+            assert!(StoredRules.outline(&data).unwrap().format < 10, "{}", one.source);
+            let is_served = rule_data_to_json(&data).unwrap().get("targets").is_some();
+            assert_eq!(is_served, one.source.contains("plain"), "{}", one.source);
+        }
     }
 }

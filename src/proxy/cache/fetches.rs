@@ -4,24 +4,24 @@
 //! then finds no fetch therefore finds the entry with a second lookup.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tradewind_model::ids::NodeId;
-use tradewind_model::lock::Locked;
 use tradewind_routing::cache::credentials::Credentials;
 use tradewind_routing::cache::terms::Terms;
 
 use super::shared_body::SharedBody;
 use super::store::{CacheKey, FetchTicket, Source};
+use crate::sharded::Sharded;
 use crate::transport::failure::Failure;
 
-/// The running fetches of all traffic threads. Only misses take its lock.
+/// The running fetches of all traffic threads. Only misses take a lock.
 #[derive(Default)]
-pub(super) struct Fetches(Mutex<HashMap<FetchKey, ListedFetch>>);
+pub(super) struct Fetches(Sharded<HashMap<FetchKey, ListedFetch>>);
 
 /// Equal for requests that probably can use the same response. Waiters check that when it arrives.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -95,7 +95,7 @@ impl Fetches {
         is_current: impl FnOnce(&FetchTicket) -> bool,
         begin: impl FnOnce() -> FetchTicket,
     ) -> Turn {
-        let mut running = self.lock();
+        let mut running = self.lock(&key);
         if let Some(fetch) = running.get(&key).filter(|fetch| is_current(&fetch.ticket)) {
             return Turn::Wait(RunningFetch {
                 ticket: fetch.ticket.clone(),
@@ -128,7 +128,7 @@ impl Fetches {
         ticket: &Arc<FetchTicket>,
         pause: Duration,
     ) -> Option<Announcer> {
-        let mut running = self.lock();
+        let mut running = self.lock(&key);
         let fetch = running.get_mut(&key).filter(|fetch| Arc::ptr_eq(&fetch.ticket, ticket))?;
         if fetch.repeated.elapsed() < pause + (fetch.repeated - fetch.begun) * 2 {
             return None;
@@ -140,14 +140,14 @@ impl Fetches {
 
     /// Lets no further request join the fetch with this ticket.
     pub(super) fn close(&self, key: &FetchKey, ticket: &Arc<FetchTicket>) {
-        let mut running = self.lock();
+        let mut running = self.lock(key);
         if running.get(key).is_some_and(|fetch| Arc::ptr_eq(&fetch.ticket, ticket)) {
             running.remove(key);
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<FetchKey, ListedFetch>> {
-        self.0.locked()
+    fn lock(&self, fetch: &FetchKey) -> MutexGuard<'_, HashMap<FetchKey, ListedFetch>> {
+        self.0.lock(fetch.key.0[8])
     }
 }
 

@@ -147,7 +147,7 @@ impl<'r> Keyed<'r> {
         let edited_fields = is_edited.then(|| request::compared_fields(exchange));
         let fields = edited_fields.as_ref().unwrap_or(received);
         let key = KeySource::of(exchange, route, settings, fields).key();
-        let is_authenticated = filters.auth.applying(&exchange.input).next().is_some();
+        let is_authenticated = filters.auth.applying(&exchange.input).any(|it| it.is_credential());
         let credentials = Credentials::of(fields, is_authenticated);
         Keyed { route, settings, key, credentials, set, edited_fields }
     }

@@ -435,7 +435,10 @@ impl<'r> Serving<'r> {
     fn stale_on_error(&self, forward_status: Option<StatusCode>) -> Option<Served> {
         let now = self.now();
         let stale = self.stale.clone().or_else(|| self.last_resort(now))?;
-        if !stale.freshness.may_serve_on_error(now, self.request.settings.stale_if_error) {
+        // A stored error hides no failure, and may be the very response that has just arrived.
+        if freshness::is_error(stale.entry.status)
+            || !stale.freshness.may_serve_on_error(now, self.request.settings.stale_if_error)
+        {
             return None;
         }
         let status = CacheStatus {

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use http::StatusCode;
 use http::header::{
-    ACCEPT_RANGES, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, HeaderValue,
+    ACCEPT_RANGES, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, ETAG, HeaderMap, HeaderValue,
 };
 use tradewind_routing::cache::conditions::strong_validator;
 
@@ -26,6 +26,8 @@ pub(crate) struct Slice {
     pub(super) bytes: Range<usize>,
     pub(super) length: usize,
     validator: HeaderValue,
+    /// A weak one is not the validator, but it can tell two files of the same date apart.
+    tag: Option<HeaderValue>,
     coding: Option<HeaderValue>,
 }
 
@@ -40,7 +42,8 @@ pub(super) fn is_sliceable(
         && store.max_body() >= SLICE_BYTES
         && length <= store.max_sliced()
         && head.contains_key(CONTENT_LENGTH)
-        && head.get(ACCEPT_RANGES).is_some_and(|unit| unit == "bytes")
+        // A server need not announce ranges (RFC 9110, section 14.3).
+        && head.get(ACCEPT_RANGES).is_none_or(|unit| unit == "bytes")
         && strong_validator(head).is_some()
 }
 
@@ -57,6 +60,7 @@ impl Slice {
             bytes: start..length.min(start + SLICE_BYTES),
             length,
             validator,
+            tag: head.get(ETAG).cloned(),
             coding,
         })
     }
@@ -68,6 +72,7 @@ impl Slice {
             b"slice",
             &self.whole.0,
             self.validator.as_bytes(),
+            self.tag.as_ref().map_or(&[], HeaderValue::as_bytes),
             coding,
             range.as_bytes(),
         ])
@@ -78,7 +83,17 @@ impl Slice {
         status == StatusCode::PARTIAL_CONTENT
             && bytes == Some(self.bytes.len() as u64)
             && head.get(CONTENT_RANGE) == Some(&range::content_range(&self.bytes, self.length))
-            && head.get(CONTENT_ENCODING) == self.coding.as_ref()
+            && self.is_version_of(head)
+    }
+
+    /// Whether such a response is the whole file that this slice belongs to.
+    pub(super) fn is_in(&self, status: StatusCode, head: &HeaderMap, bytes: Option<u64>) -> bool {
+        status == StatusCode::OK && bytes == Some(self.length as u64) && self.is_version_of(head)
+    }
+
+    fn is_version_of(&self, head: &HeaderMap) -> bool {
+        head.get(CONTENT_ENCODING) == self.coding.as_ref()
+            && head.get(ETAG) == self.tag.as_ref()
             && strong_validator(head) == Some(&self.validator)
     }
 }

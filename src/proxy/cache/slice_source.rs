@@ -27,6 +27,9 @@ use crate::exchange::body::response::CacheSource;
 const AHEAD: usize = 4;
 /// The pauses before the requests for the whole rest, in milliseconds.
 const PAUSES: [u64; 5] = [0, 200, 500, 1_000, 2_000];
+/// Further requests without a pause, if other servers behind the same address have other versions. With
+/// three servers, one download in 3,000 then misses its own.
+const TRIES_FOR_VERSION: usize = 15;
 
 pub(super) struct SliceSource {
     cache: Arc<Cache>,
@@ -113,18 +116,26 @@ impl SliceSource {
         let mut rest = Slice::at(wanted.start, self.request.key, &self.head)?;
         rest.bytes = wanted;
         let mut is_different = false;
-        for pause in PAUSES {
-            // Another server behind the same address may have this version, but waiting does not help.
-            if !is_different {
-                tokio::time::sleep(Duration::from_millis(pause)).await;
+        for attempt in 0..PAUSES.len() + TRIES_FOR_VERSION {
+            if let Some(pause) = PAUSES.get(attempt).filter(|_| !is_different) {
+                tokio::time::sleep(Duration::from_millis(*pause)).await;
             }
             let served = serve::unshared(&self.cache, &self.asking_for(&rest), &self.request).await;
+            if is_whole_file(&served, &rest) {
+                // The server ignores ranges, which the slices of a parent may have hidden so far.
+                self.give_up(true);
+                return Some(bodies::part(
+                    bodies::source(served.result.ok()?.into_body()),
+                    rest.bytes,
+                ));
+            }
             match body_of(served, &rest) {
                 Ok(body) => return Some(body),
                 Err(Missed::Different) => {
                     self.give_up(false);
                     is_different = true;
                 }
+                Err(Missed::Failed) if attempt + 1 >= PAUSES.len() => break,
                 Err(Missed::Failed) => {}
             }
         }
@@ -172,6 +183,11 @@ impl SliceSource {
             );
         }
     }
+}
+
+fn is_whole_file(served: &Served, slice: &Slice) -> bool {
+    let response = served.result.as_ref();
+    response.is_ok_and(|it| slice.is_in(it.status(), it.headers(), it.body().size_hint().exact()))
 }
 
 fn body_of(served: Served, slice: &Slice) -> Result<CacheSource, Missed> {

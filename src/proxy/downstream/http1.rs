@@ -157,7 +157,7 @@ where
         let parts = serving.into_parts();
         let mut stream = parts.io.into_inner().into_inner();
         stream.set_shuts_down(true);
-        Box::pin(tunnel.carry(stream, &parts.read_buf)).await;
+        Box::pin(tunnel.carry(stream, parts.read_buf)).await;
         return Next::Close;
     }
     let complete = Pin::new(&mut serving).await.is_ok();

@@ -6,7 +6,7 @@ use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use http::{Response, request};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::client::Client;
 use crate::exchange::{recorder, reply};
+use crate::phases::purge;
 use crate::pipeline::Pipeline;
 use crate::transport::client_body::ClientBody;
 use crate::transport::cuts::{self, Cut};
@@ -76,11 +77,14 @@ impl ConnectionService {
     ) -> impl Future<Output = Result<Response<ProxyBody>, Infallible>> + use<> {
         self.client.activity.set_has_head();
         self.client.has_sent_request.set(true);
+        let is_purge = parts.method == purge::METHOD;
         // Built in place: the future has three kilobytes.
         let place = Box::new_uninit();
         let serving =
             Box::write(place, self.pipeline.clone().serve(self.client.clone(), parts, body));
         let mut serving = CatchPanic(Box::into_pin(serving));
+        // hyper drops a request unpolled if its client has closed already, as a CMS does after PURGE.
+        let mut served = if is_purge { serving.start() } else { None };
         let pipeline = self.pipeline.clone();
         let respond = move |served: Result<_, ()>| {
             Ok(served.unwrap_or_else(|()| {
@@ -88,12 +92,26 @@ impl ConnectionService {
                 reply::failed(Failure::Internal, &pipeline.worker.node, false)
             }))
         };
-        poll_fn(move |cx| Pin::new(&mut serving).poll(cx).map(&respond))
+        poll_fn(move |cx| match served.take() {
+            Some(served) => Poll::Ready(respond(*served)),
+            None => Pin::new(&mut serving).poll(cx).map(&respond),
+        })
     }
 }
 
 /// A future whose panic is an error, so that a defect in one request ends no other one.
 struct CatchPanic<F>(Pin<Box<F>>);
+
+impl<F: Future> CatchPanic<F> {
+    /// Runs it until it waits for the first time, or returns its result.
+    #[cold]
+    fn start(&mut self) -> Option<Box<Result<F::Output, ()>>> {
+        match Pin::new(self).poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(result) => Some(Box::new(result)),
+            Poll::Pending => None,
+        }
+    }
+}
 
 impl<F: Future> Future for CatchPanic<F> {
     type Output = Result<F::Output, ()>;

@@ -11,6 +11,7 @@ use tradewind_model::network;
 use tradewind_platform::tls::store::Identity;
 
 use crate::exchange::body::tunnel::Tunnel;
+use crate::exchange::client_chain::ClientChain;
 use crate::transport::activity::Activity;
 use crate::transport::node_identity::NodePeer;
 use crate::transport::reused_timer::TimerSlot;
@@ -26,6 +27,8 @@ pub(crate) struct Gateway {
     pub(crate) is_trusted: bool,
     /// The client connected to it over TLS.
     pub(crate) ended_tls: bool,
+    /// The client's port, if the PROXY header states it.
+    pub(crate) port: Option<u16>,
 }
 
 /// The client of a connection; shared by all requests on it.
@@ -35,6 +38,8 @@ pub(crate) struct Client {
     text: HeaderValue,
     /// The certificate that it was shown; none in clear text.
     identity: Option<Identity>,
+    /// Present if the handshake has asked it for a certificate.
+    chain: Option<Box<ClientChain>>,
     gateway: Gateway,
     /// Whether a gateway may have terminated TLS: one that is known, or any client with a private
     /// address.
@@ -69,6 +74,7 @@ impl Client {
             may_be_gateway: is_known || network::is_private(address),
             uses_tls: identity.is_some() || gateway.ended_tls,
             identity,
+            chain: None,
             has_sent_request: Cell::new(false),
             activity,
             timer: TimerSlot::default(),
@@ -82,8 +88,23 @@ impl Client {
 
     /// Another node, which passes on requests of its clients, and says who they are.
     pub(crate) fn of_node(address: IpAddr, node: NodePeer) -> Client {
-        let gateway = Gateway { announces: false, is_trusted: true, ended_tls: true };
+        let gateway = Gateway { is_trusted: true, ended_tls: true, ..Gateway::default() };
         Client { node: Some(Box::new(node)), ..Client::new(address, None, gateway) }
+    }
+
+    /// The same client with its answer to the request for a certificate, if there was one.
+    pub(crate) fn with_chain(self, chain: Option<ClientChain>) -> Client {
+        Client { chain: chain.map(Box::new), ..self }
+    }
+
+    /// Its answer to the request for a certificate; none if it was not asked.
+    pub(crate) fn chain(&self) -> Option<&ClientChain> {
+        self.chain.as_deref()
+    }
+
+    /// The name that it has requested in the handshake.
+    pub(crate) fn server_name(&self) -> Option<&str> {
+        self.identity.as_ref()?.requested_name()
     }
 
     /// The node at the other end, if it is one that relays requests.

@@ -63,7 +63,7 @@ fn timeout(headers: &HeaderMap) -> Option<Duration> {
 /// misdirected request keeps its HTTP status, so that the client sends it over another connection.
 /// `overdue`: the deadline of the caller is over.
 pub(crate) fn convert_error(response: &mut Response<ProxyBody>, failure: Failure, overdue: bool) {
-    if failure == Failure::Misdirected {
+    if failure.status() == StatusCode::MISDIRECTED_REQUEST {
         return;
     }
     *response.status_mut() = StatusCode::OK;
@@ -115,7 +115,7 @@ pub(crate) fn status(failure: Failure, overdue: bool) -> u16 {
         Failure::SlowRequest => CANCELLED,
         // Callers take this as a reason to get new credentials.
         Failure::Denied(StatusCode::UNAUTHORIZED) => UNAUTHENTICATED,
-        Failure::Denied(_) | Failure::Closed => PERMISSION_DENIED,
+        Failure::Denied(_) | Failure::CertificateRefused | Failure::Closed => PERMISSION_DENIED,
         // A retry would fail in the same way.
         Failure::TooLarge | Failure::TargetTooLong => RESOURCE_EXHAUSTED,
         _ => UNAVAILABLE,

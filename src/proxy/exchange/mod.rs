@@ -3,6 +3,7 @@
 pub(super) mod body;
 pub mod bounds;
 pub(super) mod client;
+pub(crate) mod client_chain;
 pub(super) mod error_page;
 pub(super) mod forwarded;
 pub(super) mod grpc;

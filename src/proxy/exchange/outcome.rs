@@ -46,6 +46,21 @@ pub(crate) fn of_head(status: StatusCode, fields: &HeaderMap, is_grpc: bool) -> 
     }
 }
 
+/// Of a connection that is passed through, by the first byte from its target. A TLS server answers every
+/// hello, whereas a port forwarder before a dead process accepts the connection and closes it.
+pub(crate) fn of_answer_to_hello(first: Option<u8>, has_client_ended: bool) -> RequestOutcome {
+    // The content types of records (RFC 8446, section 5.1).
+    const ALERT: u8 = 21;
+    const HANDSHAKE: u8 = 22;
+    match first {
+        Some(HANDSHAKE) => RequestOutcome::Good,
+        // The client may have offered nothing that the target supports.
+        Some(ALERT) => RequestOutcome::Refused,
+        None if has_client_ended => RequestOutcome::Abandoned,
+        _ => RequestOutcome::Failed(Fault::NoResponse),
+    }
+}
+
 /// What went wrong for the client of a request that has ended. A rule without targets responds with its
 /// status on purpose.
 #[inline]

@@ -22,8 +22,8 @@ use tradewind_model::reports::hedges::HedgeResult;
 use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_model::reports::outcome_counts::{Symptom, TargetError};
 use tradewind_model::reports::refusal::{RefusalCause, RefusalReason};
+use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_platform::telemetry::access_line::{LineTexts, Texts};
-use tradewind_platform::telemetry::auth_failure::AuthFailure;
 use tradewind_platform::telemetry::cache_counters::CacheUse;
 use tradewind_platform::telemetry::refusals::Refusal;
 use tradewind_platform::telemetry::request_metrics::{CountedAt, RuleCounters};
@@ -65,6 +65,8 @@ pub(crate) struct RequestRecorder {
     relay: Cell<Option<Arc<Relay>>>,
     /// The node that relayed the request to this one, and counts it.
     from: OnceCell<Box<str>>,
+    /// Whether the rule's counters have its outcome already.
+    is_judged: Cell<bool>,
     /// Whether the request is left out of metrics, logs and traces.
     is_omitted: Cell<bool>,
     /// The rule or site that refused the request.
@@ -121,6 +123,7 @@ impl RequestRecorder {
             trace: OnceCell::new(),
             relay: Cell::new(None),
             from: OnceCell::new(),
+            is_judged: Cell::new(false),
             is_omitted: Cell::new(false),
             refused_by: Cell::new(None),
             role: Cell::new(Role::Whole),
@@ -326,6 +329,7 @@ impl RequestRecorder {
         let rule = self.route.get().map(|route| &route.payload.stats.counters);
         let counters = rule.unwrap_or(&self.worker.metrics.unrouted);
         counters.request(record.protocol, self.method.as_str(), record.status);
+        self.worker.metrics.count_status(counters, record.status);
         self.worker.tally.answered(record.status);
         let Some(rule) = self.route.get() else { return };
         if let Some(cache) = record.cache {
@@ -385,6 +389,11 @@ impl RequestRecorder {
         self.record.borrow_mut().cache = Some(cache);
     }
 
+    /// The rule has turned the access log off for the request.
+    pub(crate) fn keep_out_of_log(&self) {
+        self.record.borrow_mut().is_logged = false;
+    }
+
     /// Whether a refusal was recorded.
     pub(crate) fn is_refused(&self) -> bool {
         self.record.borrow().refusal.is_some()
@@ -403,6 +412,33 @@ impl RequestRecorder {
             RequestOutcome::Good | RequestOutcome::Abandoned => return,
         };
         self.record.borrow_mut().hidden = Some(symptom);
+    }
+
+    /// The target of a connection that is passed through has answered the hello, or failed to. The outcome
+    /// is counted now: otherwise only the failures would be known, while the good connections last for hours.
+    pub(crate) fn hello_answered(&self, outcome: RequestOutcome) {
+        self.decided(outcome);
+        let record = &mut *self.record.borrow_mut();
+        if let RequestOutcome::Failed(_) = outcome {
+            record.status = StatusCode::BAD_GATEWAY.as_u16();
+            if let Some(target) = target(self.route.get(), record.attempts, self.target.get()) {
+                *target.last_error.locked() = Some(TargetError::Handshake);
+            }
+        }
+        if self.from.get().is_none() {
+            self.judge(record);
+        }
+    }
+
+    #[inline]
+    fn judge(&self, record: &RequestRecord) {
+        if self.is_judged.replace(true) {
+            return;
+        }
+        self.count_symptom(record);
+        if let Some(route) = self.route.get() {
+            route.payload.stats.counters.ended();
+        }
     }
 
     fn count_symptom(&self, record: &RequestRecord) {
@@ -464,10 +500,7 @@ impl RequestRecorder {
         let (relay, from) = (self.relay.take(), self.from.get());
         if from.is_none() {
             tally.duration.observe(record.duration);
-            self.count_symptom(record);
-            if let Some(route) = self.route.get() {
-                route.payload.stats.counters.ended();
-            }
+            self.judge(record);
         }
         if let Some(overhead) = record.overhead {
             tally.overhead.observe(overhead);
@@ -476,8 +509,9 @@ impl RequestRecorder {
         if let (Some(access_log), Some(mut texts)) = (access_log, self.texts.take()) {
             let target = target(self.route.get(), record.attempts, self.target.get());
             texts.add_route(rule.map(str::as_bytes), target.map(|target| target.text.as_bytes()));
+            let detour = relay.as_ref().and_then(|it| Some(it.through.as_ref()?.node.as_bytes()));
             let relay = relay.as_ref().map(|relay| relay.node.as_bytes());
-            texts.add_nodes(relay, from.map(|node| node.as_bytes()));
+            texts.add_nodes(relay, from.map(|node| node.as_bytes()), detour);
             if let Some(id) = self.refused_by.take() {
                 texts.add_refused_by(id.as_str().as_bytes());
             }
@@ -541,8 +575,10 @@ pub(crate) fn unreadable(worker: &Worker, client: &HeaderValue, status: u16) {
         RequestRecord { status, outcome, refusal, ..RequestRecord::new(begun, Version::HTTP_11) };
     worker.metrics.unrouted.request(Version::HTTP_11, "", status);
     worker.metrics.unrouted.symptoms().count(Symptom::Refused, status);
+    worker.metrics.count_status(&worker.metrics.unrouted, status);
     worker.tally.answered(status);
-    worker.tally.refusals.count(None, RefusalReason { cause, by: None }, ClientSet::default());
+    let reason = RefusalReason { cause, by: None };
+    worker.tally.refusals.count(None, reason, ClientSet::default(), None);
     if let Some(access_log) = worker.access_log.as_ref().filter(|log| log.is_read()) {
         let texts = Texts { client: Some(client.as_bytes()), ..Texts::default() };
         access_log.send(&record, access_log.copy(&texts));

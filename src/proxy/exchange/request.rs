@@ -232,6 +232,17 @@ impl Exchange {
             None => timeouts.request,
         };
         self.deadline = timeouts.total.map(|total| self.begun() + total);
+        if route
+            .payload
+            .policy
+            .filters
+            .access_log
+            .applying(&self.input)
+            .next()
+            .is_some_and(|is_on| !is_on)
+        {
+            self.recorder.keep_out_of_log();
+        }
         self.recorder.matched(route.clone());
         self.route = Some(route);
     }
@@ -284,6 +295,7 @@ impl Exchange {
     pub(crate) fn match_input<'r>(&'r self, url: &'r RequestUrl<'r>) -> MatchInput<'r> {
         MatchInput {
             client: Some(self.client_address()),
+            peer: Some(self.client.address()),
             headers: Some(&self.parts.headers),
             ..url.match_input(&self.parts.method)
         }

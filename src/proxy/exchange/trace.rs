@@ -5,10 +5,12 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use http::header::HeaderValue;
-use http::request;
+use http::header::{HOST, HeaderValue, USER_AGENT};
+use http::uri::Authority;
+use http::{Version, request};
 use rand::{Rng, RngExt};
 use tradewind_model::moment::Moment;
+use tradewind_model::network::without_brackets;
 use tradewind_model::reports::span::{Span, SpanKind, SpanValue, TraceContext};
 use tradewind_platform::telemetry::request_record::{Outcome, RequestRecord};
 use tradewind_platform::telemetry::tracer::Tracer;
@@ -16,6 +18,14 @@ use tradewind_platform::telemetry::tracer::Tracer;
 use crate::routes::active::ActiveRoute;
 use crate::transport::failure::Failure;
 use crate::transport::headers::TRACEPARENT;
+
+/// The methods that keep their names in spans. A client could otherwise make up any number of names.
+const METHODS: [&str; 11] = [
+    "GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS", "CONNECT", "TRACE", "QUERY",
+    "PURGE",
+];
+/// The characters of a value that a client chooses.
+const MAX_TEXT: usize = 1_024;
 
 /// The trace that a request belongs to, and what was measured of it.
 pub(crate) struct RequestTrace {
@@ -25,8 +35,8 @@ pub(crate) struct RequestTrace {
     id: u64,
     /// Where the random ids of attempts begin.
     first_attempt: u64,
-    path: String,
-    host: Option<String>,
+    /// What the head of a sampled request says.
+    attributes: Vec<(&'static str, SpanValue)>,
     attempts: RefCell<Vec<AttemptSpan>>,
 }
 
@@ -41,15 +51,17 @@ impl RequestTrace {
     pub(crate) fn begin(
         tracer: &Arc<Tracer>,
         parts: &request::Parts,
+        scheme: &str,
+        client: &HeaderValue,
         rng: &mut impl Rng,
     ) -> RequestTrace {
         let received = parts.headers.get(TRACEPARENT).map(HeaderValue::as_bytes);
         let context = tracer.begin(received, rng.random());
-        let host = parts.uri.host().map(str::to_owned).filter(|_| context.is_sampled);
-        let path = if context.is_sampled { parts.uri.path().to_owned() } else { String::new() };
+        let attributes =
+            if context.is_sampled { attributes_of(parts, scheme, client) } else { Vec::new() };
         let (id, first_attempt) = (rng.random::<u64>().max(1), rng.random());
         let attempts = RefCell::default();
-        RequestTrace { tracer: tracer.clone(), context, id, first_attempt, path, host, attempts }
+        RequestTrace { tracer: tracer.clone(), context, id, first_attempt, attributes, attempts }
     }
 
     /// What the target of the current attempt gets as `traceparent`.
@@ -86,31 +98,33 @@ impl RequestTrace {
             return;
         }
         let ended = record.begun + record.duration;
-        let text = |text: &str| SpanValue::Text(text.to_owned());
         let number = |number: u64| SpanValue::Number(i64::try_from(number).unwrap_or(i64::MAX));
-        let mut attributes = vec![
-            ("http.request.method", text(method)),
-            ("url.path", text(&self.path)),
-            ("http.response.status_code", number(record.status.into())),
-        ];
-        attributes.extend(self.host.as_deref().map(|host| ("server.address", text(host))));
+        let mut attributes = self.attributes.clone();
+        attributes.extend(method_attributes(method));
+        if record.status != 0 {
+            attributes.push(("http.response.status_code", number(record.status.into())));
+        }
         if let Some(route) = route {
             attributes.push(("tradewind.rule", text(route.id.as_str())));
             let version = record.rule_version.map(|version| version.get());
             attributes.extend(version.map(|of| ("tradewind.rule_version", number(of))));
         }
         let is_failed = record.status >= 500 || !record.outcome.is_complete();
-        let error = is_failed.then(|| match record.outcome {
-            Outcome::Truncated => "the response broke off".to_owned(),
-            Outcome::Cancelled => "the client closed its connection".to_owned(),
-            _ => format!("status {}", record.status),
+        let failure = is_failed.then(|| match record.outcome {
+            Outcome::Truncated => (text("truncated"), "the response broke off".to_owned()),
+            Outcome::Cancelled => {
+                (text("cancelled"), "the client closed its connection".to_owned())
+            }
+            _ => (text(&record.status.to_string()), format!("status {}", record.status)),
         });
+        let (kind, error) = failure.unzip();
+        attributes.extend(kind.map(|kind| ("error.type", kind)));
         let rule = route.map_or("no rule", |route| route.id.as_str());
         let mut spans = vec![Span {
             trace: self.context.trace,
             id: self.id,
             parent: self.context.parent,
-            name: format!("{method} {rule}"),
+            name: format!("{} {rule}", span_name(method)),
             kind: SpanKind::Server,
             begun: record.begun,
             ended,
@@ -137,7 +151,7 @@ impl RequestTrace {
         last: Moment,
     ) -> Span {
         let upstream = route.and_then(|route| route.payload.upstreams.get(attempt.target));
-        let mut attributes = vec![("http.request.method", SpanValue::Text(method.to_owned()))];
+        let mut attributes = method_attributes(method);
         if let Some(upstream) = upstream {
             let address = &upstream.known.endpoint.address;
             attributes.push(("server.address", SpanValue::Text(address.host.clone())));
@@ -160,7 +174,7 @@ impl RequestTrace {
             trace: self.context.trace,
             id: self.attempt_id(number),
             parent: self.id,
-            name: method.to_owned(),
+            name: span_name(method).to_owned(),
             kind: SpanKind::Client,
             begun: attempt.begun,
             ended: ended.unwrap_or(last),
@@ -168,4 +182,49 @@ impl RequestTrace {
             error,
         }
     }
+}
+
+/// What the semantic conventions ask of a server's span. The query is left out, as it may hold secrets.
+fn attributes_of(
+    parts: &request::Parts,
+    scheme: &str,
+    client: &HeaderValue,
+) -> Vec<(&'static str, SpanValue)> {
+    let header = |name| parts.headers.get(name)?.to_str().ok();
+    let authority =
+        parts.uri.authority().cloned().or_else(|| header(HOST)?.parse::<Authority>().ok());
+    let version = match parts.version {
+        Version::HTTP_10 => Some("1.0"),
+        Version::HTTP_11 => Some("1.1"),
+        Version::HTTP_2 => Some("2"),
+        Version::HTTP_3 => Some("3"),
+        _ => None,
+    };
+    let texts = [
+        ("url.scheme", Some(scheme)),
+        ("url.path", Some(parts.uri.path())),
+        ("server.address", authority.as_ref().map(|it| without_brackets(it.host()))),
+        ("client.address", client.to_str().ok()),
+        ("network.protocol.version", version),
+        ("user_agent.original", header(USER_AGENT)),
+    ];
+    let default_port = if scheme == "https" { 443 } else { 80 };
+    let port = authority.as_ref().map(|it| it.port_u16().unwrap_or(default_port));
+    let texts = texts.into_iter().filter_map(|(key, value)| Some((key, text(value?))));
+    texts.chain(port.map(|port| ("server.port", SpanValue::Number(port.into())))).collect()
+}
+
+fn method_attributes(method: &str) -> Vec<(&'static str, SpanValue)> {
+    if METHODS.contains(&method) {
+        return vec![("http.request.method", text(method))];
+    }
+    vec![("http.request.method", text("_OTHER")), ("http.request.method_original", text(method))]
+}
+
+fn span_name(method: &str) -> &str {
+    if METHODS.contains(&method) { method } else { "HTTP" }
+}
+
+fn text(text: &str) -> SpanValue {
+    SpanValue::Text(text.chars().take(MAX_TEXT).collect())
 }

@@ -27,6 +27,8 @@ pub(crate) enum UpgradeRequest {
     Connection(HeaderValue),
     /// The stream of HTTP/2 shall become a WebSocket (RFC 8441).
     Stream,
+    /// The client's connection is passed through. Only a relay is asked; a target gets the bytes at once.
+    Bytes,
 }
 
 impl UpgradeRequest {
@@ -70,12 +72,18 @@ impl UpgradeRequest {
         matches!(self, UpgradeRequest::Stream)
     }
 
+    /// Whether it stands for a connection that is passed through.
+    pub(crate) fn is_bytes(&self) -> bool {
+        matches!(self, UpgradeRequest::Bytes)
+    }
+
     /// The fields that ask the next hop for the same, or confirm it.
     pub(crate) fn announce(&self, mut add: impl FnMut(HeaderName, HeaderValue)) {
         let protocols = match self {
             UpgradeRequest::None => return,
             UpgradeRequest::Connection(protocols) => protocols.clone(),
             UpgradeRequest::Stream => HeaderValue::from_static(WEBSOCKET),
+            UpgradeRequest::Bytes => HeaderValue::from_static(BYTES),
         };
         add(CONNECTION, HeaderValue::from_static("upgrade"));
         add(UPGRADE, protocols);
@@ -96,6 +104,7 @@ impl UpgradeRequest {
             UpgradeRequest::None => false,
             UpgradeRequest::Connection(protocols) => among(protocols.as_bytes()),
             UpgradeRequest::Stream => among(WEBSOCKET.as_bytes()) && proves(asked, &parts.headers),
+            UpgradeRequest::Bytes => among(BYTES.as_bytes()),
         };
         agreed.then(|| chosen.clone())
     }
@@ -131,7 +140,7 @@ fn is_protocol(text: &[u8]) -> bool {
         text.get(..with.len()).is_some_and(|start| start.eq_ignore_ascii_case(with.as_bytes()))
     };
     let is_http =
-        text.eq_ignore_ascii_case(b"h2") || ["h2c", "HTTP/", "TLS/"].into_iter().any(begins);
+        text.eq_ignore_ascii_case(b"h2") || ["h2c", "HTTP/", "TLS/", BYTES].into_iter().any(begins);
     !is_http && text.iter().all(is_token)
 }
 
@@ -144,3 +153,5 @@ fn members(line: &[u8]) -> impl Iterator<Item = &[u8]> {
 const KEY_SUFFIX: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// The protocol that browsers ask for, and the only one over a stream.
 const WEBSOCKET: &str = "websocket";
+/// The protocol for a connection that is passed through. Only nodes may ask each other for it.
+pub(crate) const BYTES: &str = "tradewind-tcp";

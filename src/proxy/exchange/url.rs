@@ -64,6 +64,7 @@ impl RequestUrl<'_> {
             path: &self.path,
             query: self.uri.query(),
             client: None,
+            peer: None,
             headers: None,
         }
     }

@@ -255,7 +255,8 @@ impl<'r> TargetAttempt<'r> {
         }
     }
 
-    fn accept_head(&mut self, at: Moment) {
+    /// The response has begun well, and what follows decides the outcome.
+    pub(super) fn accept_head(&mut self, at: Moment) {
         self.count(AttemptEnd::Success, at);
         let rule = &self.route.payload;
         if rule.policy.retry.attempts > 1 {

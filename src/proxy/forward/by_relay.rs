@@ -86,8 +86,12 @@ impl TargetAttempt<'_> {
         let order = worker.relaying.relays.load().in_order(region, worker.turn);
         let mut untried = self.passing_first(region, order);
         let (mut refusing, mut pauses) = (Vec::new(), pauses(worker));
-        let mut reconnects = 0;
+        let (mut reconnects, mut known) = (0, untried.clone());
         loop {
+            // A detour may have been found while this request waited for a broken link.
+            let found = new_detours(worker, region, &known);
+            known.extend_from_slice(&found);
+            untried.extend(found);
             // A relay may have become unreachable while this request waited for another one.
             let reachable = untried.iter().position(|relay| relay.is_reachable());
             if reachable.is_none()
@@ -99,15 +103,15 @@ impl TargetAttempt<'_> {
                 untried.append(&mut refusing);
                 continue;
             }
-            if untried.is_empty() {
-                break;
-            }
-            let relay = untried.remove(reachable.unwrap_or(0));
+            // A detour that is not known to work would only delay the failover from a dead region.
+            let direct = || untried.iter().position(|relay| !relay.is_detour());
+            let Some(next) = reachable.or_else(direct) else { break };
+            let relay = untried.remove(next);
             relay.note_request();
             self.way = Way::Relay(relay.clone());
             exchange.recorder.relay(&relay);
             let failed = match self
-                .send_unless_lost(&relay, &untried, exchange, retries, body, waited)
+                .send_unless_lost(&relay, (&untried, &known), exchange, retries, body, waited)
                 .await
             {
                 Ok(mut response) => match RelayFailure::of(response.head.headers()) {
@@ -126,6 +130,13 @@ impl TargetAttempt<'_> {
                 },
                 Err(failed) if is_of_relay(failed.failure) => {
                     self.relay_failed(relay, failed.failure, &mut untried, &mut reconnects);
+                    failed
+                }
+                // The middle has no room for one more tunnel, but those that are open work.
+                Err(failed) if failed.failure == Failure::Overloaded && relay.is_detour() => {
+                    if !untried.iter().any(|other| other.is_reachable()) {
+                        return Err(failed);
+                    }
                     failed
                 }
                 Err(failed) => return Err(failed),
@@ -160,7 +171,10 @@ impl TargetAttempt<'_> {
         }
         // Timeouts delay the request, so only the first is repeated, and not at a relay known to be down.
         let is_worth_it = !is_timeout || *reconnects == 0 && relay.is_reachable();
-        let is_last = !untried.iter().any(|other| other.is_reachable());
+        // Another node behind the same address is better than a detour, unless that takes a timeout.
+        let is_better =
+            |other: &Arc<Relay>| other.is_reachable() && (is_timeout || !other.is_detour());
+        let is_last = !untried.iter().any(is_better) && !relay.is_detour();
         if is_last && is_worth_it && *reconnects < MAX_RECONNECTS {
             *reconnects += 1;
             untried.insert(0, relay);
@@ -170,21 +184,28 @@ impl TargetAttempt<'_> {
     }
 
     /// Sends the request to one relay. Gives up on a request that may be repeated as soon as the relay
-    /// fails its probe while one of the `others` is reachable: a frozen relay closes no connection.
+    /// fails its probe while another way is reachable: a frozen relay closes no connection.
     async fn send_unless_lost(
         &mut self,
         relay: &Relay,
-        others: &[Arc<Relay>],
+        (others, known): (&[Arc<Relay>], &[Arc<Relay>]),
         exchange: &Exchange,
         retries: &mut Retries<'_>,
         body: RequestBody,
         waited: &mut Duration,
     ) -> Result<TargetResponse, FailedAttempt> {
         self.is_repeatable = retries.may_repeat();
-        let may_move = self.is_repeatable && !others.is_empty();
+        let (worker, region) =
+            (self.worker, relay.endpoint.address.via.as_deref().unwrap_or_default());
+        let may_move =
+            self.is_repeatable && (!others.is_empty() || worker.relaying.tunnels.is_some());
         let begun = Instant::now();
         let lost = async {
-            while !relay.has_failed_probe() || !others.iter().any(|other| other.is_reachable()) {
+            let has_other = || {
+                others.iter().any(|it| it.is_reachable())
+                    || !new_detours(worker, region, known).is_empty()
+            };
+            while !relay.has_failed_probe() || !has_other() {
                 tokio::time::sleep(PROBE_POLL_INTERVAL).await;
             }
         };
@@ -262,6 +283,14 @@ impl TargetAttempt<'_> {
         ];
         Some(fields.into_iter().chain(affinity.into_iter().flatten()))
     }
+}
+
+/// The detours to a region that work, and are not among the `known` ways.
+fn new_detours(worker: &Worker, region: &str, known: &[Arc<Relay>]) -> Vec<Arc<Relay>> {
+    let is_new = |it: &&Arc<Relay>| {
+        it.is_detour() && it.is_reachable() && !known.iter().any(|other| Arc::ptr_eq(other, it))
+    };
+    worker.relaying.relays.load().of_region(region).iter().filter(is_new).cloned().collect()
 }
 
 /// The pauses before relays that have refused a request are asked again. There are more of them just

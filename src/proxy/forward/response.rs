@@ -132,12 +132,19 @@ fn switch_protocols(
         attempt.fail(Failure::BadResponse);
         return Err(Failure::BadResponse);
     };
-    // How a tunnel ends says nothing about its target.
-    attempt.finish(RequestOutcome::Good, at);
+    if exchange.upgrade.is_bytes() {
+        // The target has only accepted the connection. Its answer to the hello decides.
+        attempt.accept_head(at);
+    } else {
+        // How a tunnel ends says nothing about its target.
+        attempt.finish(RequestOutcome::Good, at);
+    }
     let named = headers::named_by_connection(&parts.headers, presence);
     headers::for_client(&mut parts.headers, presence, &named, Framing::NONE);
     let open = attempt.open_body(exchange);
-    let tunnel = Tunnel::new(target, timeouts(&attempt, exchange), open, exchange.recorder.clone());
+    let mut tunnel =
+        Tunnel::new(target, timeouts(&attempt, exchange), open, exchange.recorder.clone());
+    tunnel.is_passthrough = exchange.upgrade.is_bytes();
     if exchange.upgrade.is_stream() {
         parts.status = StatusCode::OK;
         parts.headers.remove(SEC_WEBSOCKET_ACCEPT);

@@ -61,6 +61,13 @@ impl TargetAttempt<'_> {
                         return Err(FailedAttempt::new(failure, Some(body)));
                     }
                 };
+            if self.passes_bytes(exchange) {
+                // The target has agreed by accepting the connection.
+                let mut head = Response::new(HeaderPresence::default());
+                *head.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+                exchange.upgrade.announce(|name, value| _ = head.headers_mut().insert(name, value));
+                return Ok(TargetResponse { head, lease, at: self.worker.clock.now() });
+            }
             if lease.is_http2() && read_ahead::is_useful(&body, exchange.parts.version) {
                 // Boxed, as most requests have no body.
                 let read = Box::pin(read_ahead::read(body)).await;
@@ -104,6 +111,11 @@ impl TargetAttempt<'_> {
                 }
             }
         }
+    }
+
+    /// Whether this node connects a client that is passed through to the target itself.
+    fn passes_bytes(&self, exchange: &Exchange) -> bool {
+        exchange.upgrade.is_bytes() && matches!(self.way, Way::Direct | Way::Relayed)
     }
 
     /// Polls for the head of the response, and passes on early hints meanwhile.
@@ -161,8 +173,11 @@ impl TargetAttempt<'_> {
             Way::Relay(relay) | Way::Parent(relay) => &relay.endpoint,
             Way::Direct | Way::Relayed => &upstream.known.endpoint,
         };
-        let special =
-            if to.address.scheme == Scheme::Https { for_request(to, exchange) } else { None };
+        let special = match to.address.scheme {
+            _ if self.passes_bytes(exchange) => Some(to.for_bytes()),
+            Scheme::Https => for_request(to, exchange),
+            Scheme::Http | Scheme::H2c => None,
+        };
         let to = special.as_deref().unwrap_or(to);
         let tunnel = self.carries_tunnel(exchange);
         let begun = Instant::now();

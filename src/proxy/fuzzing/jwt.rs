@@ -59,7 +59,7 @@ fn rule() -> TokenAuth {
     TokenAuth {
         keys: KeySource::File("keys.json".to_owned()),
         source: TokenSource::default(),
-        issuer: Some(ISSUER.to_owned()),
+        issuers: vec![ISSUER.to_owned()],
         audience: vec!["shop".to_owned()],
         claims: BTreeMap::from([("role".to_owned(), "admin".to_owned())]),
         copied: Vec::new(),

@@ -1,7 +1,7 @@
 //! Compares the claims of a verified token with what a rule requires (RFC 7519, section 4).
 
 use serde_json::Value;
-use tradewind_platform::telemetry::auth_failure::AuthFailure;
+use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_rules::filters::TokenAuth;
 
 /// By how many seconds the clocks of the issuer and the node may differ.
@@ -17,10 +17,13 @@ pub(super) fn check(claims: &Value, rule: &TokenAuth, now: u64) -> Result<(), Au
     if now >= expires + LEEWAY_SECONDS {
         return Err(AuthFailure::TokenExpired);
     }
+    if !matches!(claims["nbf"], Value::Null | Value::Number(_)) {
+        return Err(AuthFailure::MalformedCredentials);
+    }
     if claims["nbf"].as_f64().is_some_and(|begins| now < begins - LEEWAY_SECONDS) {
         return Err(AuthFailure::TokenNotYetValid);
     }
-    if rule.issuer.as_deref().is_some_and(|issuer| claims["iss"] != issuer) {
+    if !rule.issuers.is_empty() && !rule.issuers.iter().any(|issuer| claims["iss"] == *issuer) {
         return Err(AuthFailure::WrongIssuer);
     }
     let is_audience = |audience: &String| has_value(&claims["aud"], audience);
@@ -86,7 +89,7 @@ mod tests {
         TokenAuth {
             keys: KeySource::File("keys.json".to_owned()),
             source: TokenSource::default(),
-            issuer: Some("https://id.example".to_owned()),
+            issuers: vec!["https://id.example".to_owned(), "id.example".to_owned()],
             audience: vec!["shop".to_owned()],
             claims: claims.iter().map(owned).collect(),
             copied: Vec::new(),
@@ -108,6 +111,9 @@ mod tests {
             (json!({ "exp": null }), Err(AuthFailure::NoExpiry)),
             (json!({ "nbf": 931 }), Err(AuthFailure::TokenNotYetValid)),
             (json!({ "iss": "https://other.example" }), Err(AuthFailure::WrongIssuer)),
+            (json!({ "iss": "id.example" }), Ok(())),
+            (json!({ "iss": null }), Err(AuthFailure::WrongIssuer)),
+            (json!({ "nbf": "tomorrow" }), Err(AuthFailure::MalformedCredentials)),
             (json!({ "aud": "blog" }), Err(AuthFailure::WrongAudience)),
         ] {
             assert_eq!(checked(&more, &[]), expected, "{more}");

@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use serde_json::Value;
-use tradewind_platform::telemetry::auth_failure::AuthFailure;
+use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_rules::filters::TokenAuth;
 
 use super::claims;
@@ -29,7 +29,7 @@ struct Token<'t> {
     /// The encoded header and claims, over which the signature is made.
     message: &'t str,
     encoded_claims: &'t str,
-    signature: Vec<u8>,
+    signature: &'t str,
 }
 
 impl KeySet {
@@ -70,7 +70,7 @@ impl KeySet {
                 AuthFailure::WrongAlgorithm
             });
         }
-        if !keys.any(|key| key.verifies(algorithm, token.message.as_bytes(), &token.signature)) {
+        if !keys.any(|key| key.verifies(algorithm, token.message.as_bytes(), token.signature)) {
             return Err(AuthFailure::BadSignature);
         }
         let claims = decode(token.encoded_claims).ok_or(AuthFailure::MalformedCredentials)?;
@@ -91,7 +91,12 @@ impl Token<'_> {
         let (header, encoded_claims) = message.split_once('.')?;
         // `crit` names extensions that must be understood, and none is (RFC 7515, section 4.1.11).
         let header = decode(header).filter(|header| header["crit"].is_null())?;
-        Some(Token { header, message, encoded_claims, signature: BASE64.decode(signature).ok()? })
+        BASE64.decode(signature).is_ok().then_some(Token {
+            header,
+            message,
+            encoded_claims,
+            signature,
+        })
     }
 }
 

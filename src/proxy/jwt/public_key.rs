@@ -3,11 +3,12 @@
 //! Invariant: a token can only choose among the algorithms for the key's own type, and not even among
 //! those if the key states one.
 
-use aws_lc_rs::signature::{
-    self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm,
-};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::Algorithm::{
+    self, ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512,
+};
+use jsonwebtoken::{DecodingKey, crypto};
 use serde_json::Value;
 
 /// RFC 7518, section 3.3, forbids RSA keys below 2048 bits, and `aws-lc-rs` verifies nothing with them.
@@ -17,24 +18,9 @@ const MIN_MODULUS_BYTES: usize = 256;
 #[derive(Debug)]
 pub(super) struct PublicKey {
     pub(super) id: Option<String>,
-    /// The only algorithm for this key, if the issuer states one.
-    algorithm: Option<String>,
-    material: Material,
-}
-
-/// The numbers of a key, as `aws-lc-rs` reads them. Points of P-256 and P-384 are uncompressed.
-#[derive(Debug)]
-enum Material {
-    Rsa(RsaPublicKeyComponents<Vec<u8>>),
-    P256(Vec<u8>),
-    P384(Vec<u8>),
-    Ed25519(Vec<u8>),
-}
-
-/// A key together with one of its algorithms.
-enum Verifier<'k> {
-    Rsa(&'k RsaPublicKeyComponents<Vec<u8>>, &'static RsaParameters),
-    Curve(&'k [u8], &'static dyn VerificationAlgorithm),
+    /// Those of its type, or the one of them that the issuer states.
+    algorithms: Vec<Algorithm>,
+    key: DecodingKey,
 }
 
 impl PublicKey {
@@ -43,53 +29,37 @@ impl PublicKey {
         if jwk["use"].as_str().is_some_and(|used| used != "sig") {
             return None;
         }
-        let material = match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
+        let (key, mut algorithms) = match (jwk["kty"].as_str()?, jwk["crv"].as_str()) {
             ("RSA", _) => {
                 let n = integer(&jwk["n"]).filter(|n| n.len() >= MIN_MODULUS_BYTES)?;
-                Material::Rsa(RsaPublicKeyComponents { n, e: integer(&jwk["e"])? })
+                let key = DecodingKey::from_rsa_raw_components(&n, &integer(&jwk["e"])?);
+                (key, vec![RS256, RS384, RS512, PS256, PS384, PS512])
             }
-            ("EC", Some("P-256")) => Material::P256(point(jwk, 32)?),
-            ("EC", Some("P-384")) => Material::P384(point(jwk, 48)?),
-            ("OKP", Some("Ed25519")) => Material::Ed25519(bytes(&jwk["x"])?),
+            ("EC", Some("P-256")) => (DecodingKey::from_ec_der(&point(jwk, 32)?), vec![ES256]),
+            ("EC", Some("P-384")) => (DecodingKey::from_ec_der(&point(jwk, 48)?), vec![ES384]),
+            ("OKP", Some("Ed25519")) => (DecodingKey::from_ed_der(&bytes(&jwk["x"])?), vec![EdDSA]),
             _ => return None,
         };
-        let text = |name: &str| jwk[name].as_str().map(str::to_owned);
-        let key = PublicKey { id: text("kid"), algorithm: text("alg"), material };
-        key.algorithm.as_deref().is_none_or(|stated| key.is_for(stated)).then_some(key)
+        if let Some(stated) = jwk["alg"].as_str() {
+            algorithms = vec![stated.parse().ok().filter(|it| algorithms.contains(it))?];
+        }
+        Some(PublicKey { id: jwk["kid"].as_str().map(str::to_owned), algorithms, key })
     }
 
     /// Whether the key may be used with this value of `alg`.
     pub(super) fn is_for(&self, algorithm: &str) -> bool {
-        self.verifier(algorithm).is_some()
+        self.allowed(algorithm).is_some()
     }
 
-    pub(super) fn verifies(&self, algorithm: &str, message: &[u8], signature: &[u8]) -> bool {
-        match self.verifier(algorithm) {
-            Some(Verifier::Rsa(key, padding)) => key.verify(padding, message, signature).is_ok(),
-            Some(Verifier::Curve(key, curve)) => {
-                UnparsedPublicKey::new(curve, key).verify(message, signature).is_ok()
-            }
-            None => false,
-        }
-    }
-
-    fn verifier(&self, algorithm: &str) -> Option<Verifier<'_>> {
-        use Material::{Ed25519, P256, P384, Rsa};
-        if self.algorithm.as_deref().is_some_and(|stated| stated != algorithm) {
-            return None;
-        }
-        Some(match (&self.material, algorithm) {
-            (Rsa(key), "RS256") => Verifier::Rsa(key, &signature::RSA_PKCS1_2048_8192_SHA256),
-            (Rsa(key), "RS384") => Verifier::Rsa(key, &signature::RSA_PKCS1_2048_8192_SHA384),
-            (Rsa(key), "RS512") => Verifier::Rsa(key, &signature::RSA_PKCS1_2048_8192_SHA512),
-            (Rsa(key), "PS256") => Verifier::Rsa(key, &signature::RSA_PSS_2048_8192_SHA256),
-            (Rsa(key), "PS384") => Verifier::Rsa(key, &signature::RSA_PSS_2048_8192_SHA384),
-            (Rsa(key), "PS512") => Verifier::Rsa(key, &signature::RSA_PSS_2048_8192_SHA512),
-            (P256(key), "ES256") => Verifier::Curve(key, &signature::ECDSA_P256_SHA256_FIXED),
-            (P384(key), "ES384") => Verifier::Curve(key, &signature::ECDSA_P384_SHA384_FIXED),
-            (Ed25519(key), "EdDSA") => Verifier::Curve(key, &signature::ED25519),
-            _ => return None,
+    /// The signature is in base64url.
+    pub(super) fn verifies(&self, algorithm: &str, message: &[u8], signature: &str) -> bool {
+        self.allowed(algorithm).is_some_and(|algorithm| {
+            crypto::verify(signature, message, &self.key, algorithm).unwrap_or(false)
         })
+    }
+
+    fn allowed(&self, algorithm: &str) -> Option<Algorithm> {
+        algorithm.parse().ok().filter(|it| self.algorithms.contains(it))
     }
 }
 

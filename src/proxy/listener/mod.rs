@@ -2,6 +2,9 @@
 //! protocol and TLS.
 
 mod connection;
+mod detours;
+mod handshake;
+mod passthrough;
 pub(crate) mod proxy_protocol;
 pub mod quic;
 mod reactor;

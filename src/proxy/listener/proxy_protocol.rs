@@ -6,10 +6,12 @@
 //! Reads nothing behind the header.
 
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
+
+use crate::transport::proxy_header::SIGNATURE;
 
 /// What a header says.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -17,6 +19,7 @@ pub(crate) struct Announced {
     /// The client's address; `None` where the load balancer uses the connection itself, does not
     /// know the client, or announces an address of another protocol than TCP.
     pub(crate) client: Option<IpAddr>,
+    pub(crate) port: Option<u16>,
     /// Whether the client connected to the load balancer over TLS.
     pub(crate) uses_tls: bool,
 }
@@ -54,18 +57,22 @@ pub(crate) async fn read(stream: &mut TcpStream) -> io::Result<Announced> {
         line.extend_from_slice(&ahead[..length]);
     }
     let client = std::str::from_utf8(&line).ok().and_then(version_1).ok_or_else(malformed)?;
-    Ok(Announced { client, uses_tls: false })
+    Ok(Announced {
+        client: client.map(|it| it.ip()),
+        port: client.map(|it| it.port()),
+        uses_tls: false,
+    })
 }
 
 /// Parses `PROXY TCP4 192.0.2.1 198.51.100.1 56324 443` and a line end; `None` where the line is
 /// malformed.
-fn version_1(line: &str) -> Option<Option<IpAddr>> {
+fn version_1(line: &str) -> Option<Option<SocketAddr>> {
     let words: Vec<&str> = line.strip_suffix("\r\n")?.split(' ').collect();
     if words.get(..2) == Some(&["PROXY", "UNKNOWN"]) {
         return Some(None);
     }
     let ["PROXY", family, source, destination, from, to] = words[..] else { return None };
-    from.parse::<u16>().ok()?;
+    let port = from.parse().ok()?;
     to.parse::<u16>().ok()?;
     let (source, destination): (IpAddr, IpAddr) = (source.parse().ok()?, destination.parse().ok()?);
     let matches_family = match family {
@@ -73,14 +80,16 @@ fn version_1(line: &str) -> Option<Option<IpAddr>> {
         "TCP6" => source.is_ipv6() && destination.is_ipv6(),
         _ => false,
     };
-    matches_family.then_some(Some(source))
+    matches_family.then_some(Some(SocketAddr::new(source, port)))
 }
 
 /// Parses the binary header; `None` where it is malformed. Of the extensions behind the addresses
 /// only the one about TLS is read.
 fn version_2(command: u8, family: u8, rest: &[u8]) -> Option<Announced> {
-    let tcp = |client, length| {
-        Some(Announced { client: Some(client), uses_tls: uses_tls(rest.get(length..)?) })
+    let tcp = |client, length: usize| {
+        let port = u16::from_be_bytes(*rest.get(length - 4..)?.first_chunk()?);
+        let uses_tls = uses_tls(rest.get(length..)?);
+        Some(Announced { client: Some(client), port: Some(port), uses_tls })
     };
     match (command, family) {
         // LOCAL: the load balancer's own connection; or a client with an unspecified address.
@@ -119,8 +128,6 @@ fn malformed() -> io::Error {
     ErrorKind::InvalidData.into()
 }
 
-/// The first bytes of version 2.
-const SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
 /// The longest line of version 1, including its end.
 const V1_BYTES_MAX: usize = 107;
 /// Addresses and extensions of version 2; common load balancers send far fewer bytes.
@@ -133,10 +140,10 @@ mod tests {
     #[test]
     fn lines_are_read_strictly() {
         let good = |line: &str| version_1(line).unwrap_or_else(|| panic!("{line:?} is refused"));
-        assert_eq!(good("PROXY TCP4 192.0.2.1 198.51.100.1 5 443\r\n"), "192.0.2.1".parse().ok());
+        assert_eq!(good("PROXY TCP4 192.0.2.1 198.51.100.1 5 443\r\n"), "192.0.2.1:5".parse().ok());
         assert_eq!(
             good("PROXY TCP6 2001:db8::1 2001:db8::2 65535 1\r\n"),
-            "2001:db8::1".parse().ok()
+            "[2001:db8::1]:65535".parse().ok()
         );
         assert_eq!(good("PROXY UNKNOWN\r\n"), None);
         assert_eq!(good("PROXY UNKNOWN ffff::1 ffff::2 1 2\r\n"), None);
@@ -171,7 +178,15 @@ mod tests {
             (&[0x20, 0], false),
         ] {
             let header = version_2(0x21, 0x11, &[&v4[..], extensions].concat());
-            assert_eq!(header, Some(Announced { client, uses_tls }), "{extensions:?}");
+            assert_eq!(
+                header,
+                Some(Announced {
+                    client,
+                    port: Some(u16::from_be_bytes([v4[8], v4[9]])),
+                    uses_tls
+                }),
+                "{extensions:?}"
+            );
         }
         assert_eq!(version_2(0x21, 0x11, &v4[..11]), None, "cut short");
         let nothing = Some(Announced::default());

@@ -39,7 +39,7 @@ use crate::exchange::bounds::Bounds;
 use crate::exchange::shedding::Shedding;
 use crate::exchange::worker::Worker;
 use crate::listener::connection;
-use crate::listener::connection::Port;
+use crate::listener::handshake::Port;
 use crate::listener::quic::endpoint;
 use crate::listener::quic::endpoint::{EndpointSettings, ThreadSockets};
 use crate::listener::quic::sockets::{Http3Sockets, RunningSockets};
@@ -337,8 +337,9 @@ pub(crate) fn pipeline(
 }
 
 fn pool(config: &ProxyConfig, tally: Arc<Tally>) -> Rc<Pool> {
+    let own_tls = config.tls.as_ref().map(|tls| tls.addresses.clone()).unwrap_or_default();
     let dialer = Dialer {
-        resolver: Resolver::new(config.policy.clone()),
+        resolver: Resolver::new(config.policy.clone()).with_own_tls(own_tls),
         distance: config.distance.clone(),
         tls: config.target_tls.clone(),
         descriptors: config.bounds.descriptors,

@@ -9,6 +9,7 @@ use http::{Response, Version};
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::url::split_port;
+use crate::transport::failure::Failure;
 
 /// The field, as it was last made.
 #[derive(Debug, Default)]
@@ -16,13 +17,23 @@ pub(crate) struct AltSvc(RefCell<Option<(u16, HeaderValue)>>);
 
 impl AltSvc {
     /// Adds the field to the response to a request, unless a rule has set it.
-    pub(crate) fn announce(&self, exchange: &Exchange, response: &mut Response<ProxyBody>) {
+    pub(crate) fn announce(
+        &self,
+        exchange: &Exchange,
+        response: &mut Response<ProxyBody>,
+        failure: Option<Failure>,
+    ) {
         let parts = &exchange.parts;
         let response = response.headers_mut();
-        if !exchange.client.may_use_http3()
-            || parts.version == Version::HTTP_3
-            || response.contains_key(ALT_SVC)
-        {
+        if !exchange.client.may_use_http3() || response.contains_key(ALT_SVC) {
+            return;
+        }
+        // A handshake of QUIC never asks for a client certificate, and is never passed through.
+        if exchange.client.chain().is_some() || failure.is_some_and(Failure::needs_own_handshake) {
+            response.insert(ALT_SVC, HeaderValue::from_static("clear"));
+            return;
+        }
+        if parts.version == Version::HTTP_3 {
             return;
         }
         let host = || parts.headers.get(HOST).and_then(|host| split_port(host.to_str().ok()?).1);

@@ -45,9 +45,12 @@ pub(crate) fn decide(
         return;
     }
     let crowded = is_crowded(&exchange.worker);
-    let is_drained = ends_for_drain(exchange, response.status());
+    // The filter is newer than the connection, so it applies only to the next handshake.
+    let is_outdated = failure.is_some_and(Failure::needs_own_handshake)
+        && exchange.client.server_name() == Some(&exchange.url().authority.host);
+    let reconnects = is_outdated || ends_for_drain(exchange, response.status());
     if version >= Version::HTTP_2 {
-        if is_drained {
+        if reconnects {
             activity.set_goes_away();
         }
         if crowded || failure == Some(Failure::Overloaded) {
@@ -56,7 +59,7 @@ pub(crate) fn decide(
         return;
     }
     let ends =
-        is_local && activity.is_unread() || must_close(&exchange.worker, failure) || is_drained;
+        is_local && activity.is_unread() || must_close(&exchange.worker, failure) || reconnects;
     if ends && !crowded {
         activity.set_closing();
     }

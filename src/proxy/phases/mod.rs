@@ -13,6 +13,7 @@ pub mod explain;
 pub(super) mod keep_alive;
 pub(super) mod local;
 pub(super) mod observe;
+pub(super) mod passthrough;
 pub(super) mod preconditions;
 pub(super) mod purge;
 pub mod rate_limit;

@@ -24,7 +24,8 @@ pub(crate) fn begin(exchange: &mut Exchange) {
 pub(super) fn begin_trace(exchange: &mut Exchange) {
     if let Some(tracer) = &exchange.worker.tracer {
         let rng = &mut *exchange.worker.rng.borrow_mut();
-        let trace = RequestTrace::begin(tracer, &exchange.parts, rng);
+        let (scheme, client) = (exchange.scheme(), exchange.client_text());
+        let trace = RequestTrace::begin(tracer, &exchange.parts, scheme, client, rng);
         exchange.trace = Some(exchange.recorder.trace(trace));
     }
 }

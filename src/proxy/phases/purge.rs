@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use http::{Method, Response};
 use tradewind_model::network::Network;
-use tradewind_model::protocol::purge::{Purge, PurgeScope};
+use tradewind_model::protocol::purge::Purge;
 use tradewind_model::rule::HostPattern;
+use tradewind_routing::cache::purge_request;
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_rules::schema::text::host_pattern;
 
@@ -21,9 +22,9 @@ use crate::routes::active::ActiveRoute;
 use crate::routes::sites::Routes;
 use crate::transport::failure::Failure;
 
-pub(super) const METHOD: &str = "PURGE";
+pub(crate) const METHOD: &str = "PURGE";
 
-/// Ends a `PURGE` request, unless its URL has no `purgeFrom`.
+/// Ends a `PURGE` request, unless its URL has no `purgeFrom`. Nothing waits before its purges are queued.
 #[inline]
 pub(crate) async fn answer(exchange: &mut Exchange) -> Result<(), Reply> {
     if exchange.parts.method != METHOD {
@@ -42,8 +43,7 @@ pub(super) fn rule_for(
     ["https", "http"].into_iter().find_map(|scheme| {
         let url = RequestUrl { scheme, ..url.clone() };
         let method = Method::GET;
-        let get =
-            MatchInput { client: asked.client, headers: asked.headers, ..url.match_input(&method) };
+        let get = MatchInput { scheme, method: method.as_str(), ..*asked };
         let matched = route::rule_for(routes, &url, &method, &get);
         let mut held = None;
         let route = routes.with_sites(&sites, &[], matched, &mut held)?.route;
@@ -72,35 +72,25 @@ async fn issue(exchange: &mut Exchange) -> Result<(), Reply> {
     if !allows(&route, client) {
         return Err(Failure::PurgeDenied.into());
     }
-    let purge = purge_of(&exchange.url(), client)?;
+    let purges = purges_of(exchange)?;
     let queue = exchange.worker.relaying.purge_queue.as_ref().ok_or(Failure::PurgeUnavailable)?;
     queue.admit(&route.id, exchange.worker.clock.now())?;
-    queue.issue(purge).await?;
+    queue.issue(purges).await?;
     Err(Response::new(ProxyBody::empty()).into())
 }
 
-fn purge_of(url: &RequestUrl<'_>, client: IpAddr) -> Result<Purge, Failure> {
+fn purges_of(exchange: &Exchange) -> Result<Vec<Purge>, Failure> {
+    let url = exchange.url();
     let Ok(host @ HostPattern::Exact(_)) = host_pattern(&url.authority.host) else {
         return Err(Failure::BadRequest("a purge needs the name of one host"));
     };
-    Ok(Purge {
-        hosts: vec![host],
-        scope: scope_of(&url.path, url.uri.query()),
-        soft: false,
-        author: format!("PURGE from {client}"),
+    let scopes = purge_request::scopes(&url.path, url.uri.query(), &exchange.parts.headers);
+    let purge = |(scope, soft)| Purge {
+        hosts: vec![host.clone()],
+        scope,
+        soft,
+        author: format!("PURGE from {}", exchange.client_address()),
         rule_prefixes: Vec::new(),
-    })
-}
-
-/// Purges compare whole segments and whole queries, so a final `*` covers all of the one that it ends.
-fn scope_of(path: &str, query: Option<&str>) -> PurgeScope {
-    if !path.ends_with('*') {
-        let query = query.filter(|query| !query.is_empty() && !query.ends_with('*'));
-        return PurgeScope::Url { path: path.to_owned(), query: query.map(str::to_owned) };
-    }
-    let (folder, _) = path.rsplit_once('/').unwrap_or_default();
-    match folder.trim_end_matches('/') {
-        "" => PurgeScope::All,
-        folder => PurgeScope::Prefix(folder.to_owned()),
-    }
+    };
+    Ok(scopes.map_err(Failure::BadRequest)?.into_iter().map(purge).collect())
 }

@@ -68,7 +68,7 @@ pub(crate) fn leads_elsewhere<T>(
 ) -> bool {
     match &matched.route.rule.action {
         Action::Redirect(rule) => {
-            let captured = matched.route.captured(matched.alternative, asked);
+            let captured = matched.route.capture(matched.alternative, asked);
             let input = FilterInput::of_captured(captured);
             // One that can't be made of this request is refused once the rule is chosen.
             let rule = Filler { url, asked, input: &input, headers: asked }.redirect(rule);

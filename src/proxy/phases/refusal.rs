@@ -11,7 +11,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::network::is_private;
 use tradewind_model::reports::clients::ClientSet;
 use tradewind_model::reports::refusal::{RefusalCause, RefusalReason};
-use tradewind_platform::telemetry::auth_failure::AuthFailure;
+use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_platform::telemetry::refusals::Refusal;
 use tradewind_rules::filters::{ActiveFilters, AuthMethod};
 
@@ -42,6 +42,7 @@ pub(crate) fn record_failure(exchange: &Exchange, failure: Failure) {
         Failure::BadRequest(_)
         | Failure::TargetTooLong
         | Failure::Misdirected
+        | Failure::PassedThrough
         | Failure::MethodRefused
         | Failure::SlowRequest => (RefusalCause::BadRequest, None),
         _ => return,
@@ -76,6 +77,7 @@ pub(super) fn record_authentication(exchange: &Exchange, method: &AuthMethod, re
         _ => RefusalCause::Authentication,
     };
     let filter = Some(match method {
+        AuthMethod::Certificate(_) => "clientCertificate",
         AuthMethod::Basic(_) => "basicAuth",
         AuthMethod::Forward(_) => "forwardAuth",
         AuthMethod::Token(_) => "jwt",
@@ -114,7 +116,7 @@ fn record_denial(exchange: &Exchange) {
     record(exchange, Refusal { cause: RefusalCause::Access, filter: Some(filter) }, by);
 }
 
-fn record(exchange: &Exchange, refusal: Refusal, by: Option<&RuleId>) {
+pub(super) fn record(exchange: &Exchange, refusal: Refusal, by: Option<&RuleId>) {
     let rule = if refusal.cause == RefusalCause::NoRule {
         let url = exchange.url();
         exchange.worker.routes.load().former.find(&exchange.match_input(&url)).cloned()
@@ -123,7 +125,7 @@ fn record(exchange: &Exchange, refusal: Refusal, by: Option<&RuleId>) {
     };
     let reason = RefusalReason { cause: refusal.cause, by: by.cloned() };
     let client = ClientSet::of(counted_address(exchange));
-    exchange.worker.tally.refusals.count(rule, reason, client);
+    exchange.worker.tally.refusals.count(rule, reason, client, exchange.recorder.auth_failure());
     exchange.recorder.refused(refusal, by.cloned());
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use http::header::{HeaderMap, HeaderValue};
+use http::header::{HeaderMap, HeaderValue, UPGRADE};
 use http::uri::PathAndQuery;
 use http::{Response, StatusCode, Uri, request};
 use tokio::time::Instant;
@@ -22,6 +22,7 @@ use crate::cache::bypass::Bypass;
 use crate::cache::parent::ChildRequest;
 use crate::cache::status::{CacheStatus, Forward};
 use crate::exchange::body::response::ProxyBody;
+use crate::exchange::upgrade::{BYTES, UpgradeRequest};
 use crate::exchange::{Exchange, OutgoingUrl, url};
 use crate::forward::{for_node, parent_distances};
 use crate::phases::{keep_alive, observe};
@@ -64,6 +65,12 @@ async fn respond(
     }
     let Some(request) = ChildRequest::of(exchange) else {
         let (route, target) = relayed_target(exchange).ok_or(RelayFailure::Relay)?;
+        let is_connection = exchange.parts.headers.get(UPGRADE).is_some_and(|it| it == BYTES);
+        if is_connection != route.payload.policy.passthrough.is_some() {
+            return Err(RelayFailure::Relay);
+        } else if is_connection {
+            exchange.upgrade = UpgradeRequest::Bytes;
+        }
         prepare(exchange, &route);
         return pass_on(exchange, &route, target).await;
     };

@@ -30,7 +30,7 @@ pub(crate) fn find(exchange: &mut Exchange) -> Result<(), Failure> {
     let matched = matched.ok_or(refusal.unwrap_or(Failure::NoRoute))?;
     let route = matched.route.clone();
     route.payload.prefetch();
-    let captured = route.captured(matched.alternative, &asked);
+    let captured = route.capture(matched.alternative, &asked);
     let input = route.payload.policy.filters.input(&asked, captured);
     exchange.prefix = matched.prefix;
     exchange.input = input;
@@ -70,10 +70,9 @@ fn first_match<'t>(
     method: &Method,
     asked: &MatchInput<'_>,
 ) -> Option<Matched<'t, ActiveRule>> {
-    let header = |name: &str| asked.headers?.get(name)?.to_str().ok();
-    let matched = routes
-        .find_matched(asked, &header, &|matched| redirect::may_match(matched, url, method, asked));
-    matched.or_else(|| routes.find_where(asked, &header, &|_, _| true))
+    let matched =
+        routes.first_wanted(asked, &|matched| redirect::may_match(matched, url, method, asked));
+    matched.or_else(|| routes.first_match(asked))
 }
 
 /// The rule whose `cors` responds to a preflight. The preflight does not meet the conditions of that

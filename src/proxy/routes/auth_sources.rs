@@ -73,6 +73,7 @@ impl AuthSources {
             AuthMethod::Basic(basic) => basic.file.clone().map(Name::Users),
             AuthMethod::Token(token) => Some(Name::Keys(token.keys.clone())),
             AuthMethod::Forward(forward) => Some(Name::Service(forward.rule.clone())),
+            AuthMethod::Certificate(_) => None,
         });
         RuleSources(names.map(|name| self.lock().find_or_add(name)).collect())
     }

@@ -45,8 +45,7 @@ impl FormerRules {
         if self.0.is_empty() {
             return None;
         }
-        let header = |name: &str| request.headers?.get(name)?.to_str().ok();
-        let matched = self.0.find_where(request, &header, &|route, _| route.payload.is_recent())?;
+        let matched = self.0.first_wanted(request, &|it| it.route.payload.is_recent())?;
         Some(&matched.route.payload.rule)
     }
 }

@@ -2,6 +2,7 @@
 //! active health checks, and the sources that authentication reads.
 
 pub mod active;
+mod asking_hosts;
 pub mod auth_sources;
 pub(crate) mod checks;
 pub(crate) mod former;

@@ -10,9 +10,11 @@ use std::sync::{Arc, Weak};
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::given::Given;
+use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Balance, Buffering, Filter, Limits, Outlier, Retry, Rule, Timeouts};
 use tradewind_rules::filters;
 use tradewind_rules::filters::ActiveFilters;
+use tradewind_rules::filters::connections::closing_filter;
 
 use crate::routes::active::{ActiveRoute, RuleStats};
 use crate::routes::auth_sources::{AuthSources, RuleSources};
@@ -34,6 +36,9 @@ pub struct RulePolicy {
     pub(crate) limits: Limits,
     pub(crate) buffering: Buffering,
     pub(crate) filters: ActiveFilters,
+    pub(crate) passthrough: Option<Passthrough>,
+    /// With `passthrough`: a site and its filter that no connection can pass.
+    pub(crate) closed_by: Option<Box<(RuleId, &'static str)>>,
     /// The password files and keys of the filters.
     pub(crate) auth_sources: RuleSources,
     /// What the sites of the host allow all of their rules together, with the requests in progress.
@@ -86,6 +91,8 @@ impl RulePolicy {
             buffering: rule.buffering.clone(),
             auth_sources: sources.of_filters(&filters),
             filters,
+            passthrough: Passthrough::of(rule),
+            closed_by: None,
             site_limits: Vec::new(),
             levels: Vec::new(),
             given: rule.given.clone(),
@@ -118,11 +125,15 @@ impl RulePolicy {
         let of_sites = sites.iter().map(|site| &*site.payload.policy);
         let levels: Vec<&RulePolicy> = own.into_iter().chain(of_sites).collect();
         let first = levels[0];
-        let nothing = Given::default();
-        let given = levels.iter().fold(nothing, |given, level| match &level.given {
-            Some(more) => given.or(more),
-            None => given,
-        });
+        let closing = |site: &&Arc<ActiveRoute>| {
+            Some(Box::new((site.id.clone(), closing_filter(&site.rule)?)))
+        };
+        let closed_by =
+            first.passthrough.and_then(|_| sites.iter().chain(protecting).find_map(closing));
+        // A site's timeouts and retries are meant for requests.
+        let settings = if first.passthrough.is_some() { &levels[..1] } else { &levels[..] };
+        let given = settings.iter().filter_map(|level| level.given.as_deref());
+        let given = given.fold(Given::default(), |given, more| given.or(more));
         let filters: Vec<&ActiveFilters> = levels.iter().map(|level| &level.filters).collect();
         let (of_rule, of_sites) = filters.split_at(usize::from(own.is_some()));
         let protecting = protecting.iter().map(|route| &*route.payload.policy);
@@ -138,8 +149,12 @@ impl RulePolicy {
         );
         if rule.is_some_and(ActiveRoute::is_ready_rule) {
             filters = filters.only_access();
+        } else if first.passthrough.is_some() {
+            filters = filters.for_connections();
         }
-        let site_limits = sites.iter().filter_map(|site| {
+        // Connections that last for hours would use up what a site allows for the requests of its other hosts.
+        let limiting = sites.iter().filter(|_| first.passthrough.is_none());
+        let site_limits = limiting.filter_map(|site| {
             let most = site.payload.policy.limits.max_in_flight?;
             Some(SiteLimit { most, stats: site.payload.stats.clone() })
         });
@@ -148,7 +163,7 @@ impl RulePolicy {
             timeouts: given.timeouts.complete(),
             retry: given.retry.complete(),
             has_default_retry_on: given.retry.on.is_empty(),
-            hedge: levels.iter().find_map(|level| level.hedge),
+            hedge: settings.iter().find_map(|level| level.hedge),
             retry_methods: first_given(levels.iter().map(|level| &level.retry_methods)),
             grpc_statuses: first_given(levels.iter().map(|level| &level.grpc_statuses)),
             outlier: first.outlier.clone(),
@@ -158,6 +173,8 @@ impl RulePolicy {
             },
             buffering: first.buffering.clone(),
             filters,
+            passthrough: first.passthrough,
+            closed_by,
             auth_sources,
             site_limits: site_limits.collect(),
             levels: routes.map(PolicyLevel::of).collect(),

@@ -72,6 +72,7 @@ fn probed_endpoint(check: &Check) -> Endpoint {
     };
     let port = options.port.unwrap_or(own.port);
     endpoint.address = Arc::new(TargetAddress { scheme, port, ..own.clone() });
+    endpoint.announces = options.announces;
     endpoint
 }
 

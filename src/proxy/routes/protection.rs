@@ -21,6 +21,7 @@ use tradewind_routing::matching::table::{Matched, Table};
 use tradewind_rules::wire::readable_part::ReadablePart;
 
 use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic};
+use crate::routes::asking_hosts::AskingHosts;
 
 /// The memory for the expressions of rejected rules. It is apart from that of active rules, because a
 /// lack of that is one reason for a rejection. Beyond it, an expression closes all that it may match.
@@ -36,6 +37,7 @@ pub(crate) struct Protection {
     /// Rules whose active version serves nothing, because it is exposed.
     withdrawn: OrdSet<RuleId>,
     expression_sizes: RegexSizes,
+    pub(super) asking: AskingHosts,
 }
 
 /// The newest version of a rule, which this node has rejected.
@@ -75,12 +77,15 @@ impl Protection {
             outdated: OrdSet::new(),
             withdrawn: OrdSet::new(),
             expression_sizes: RegexSizes::new(REJECTED_EXPRESSION_BYTES),
+            asking: AskingHosts::default(),
         }
     }
 
     /// Records the active version of a rule, or that it has none.
     pub(super) fn set_active(&mut self, id: &RuleId, route: Option<&Arc<ActiveRoute>>) {
-        match route.filter(|route| route.rule.protects()) {
+        self.asking.set(id, route.map(|route| &*route.rule));
+        // What a rule with `passthrough` protects, no other rule can take.
+        match route.filter(|it| it.rule.protects() && it.payload.policy.passthrough.is_none()) {
             None => self.active.remove(id),
             Some(route) => {
                 let created = (!route.is_site()).then_some(route.created);
@@ -196,7 +201,9 @@ impl Protection {
             return true;
         }
         // Only a target reads a path in another way.
-        let Some(taken) = taken.filter(|taken| taken.forwards()) else {
+        let Some(taken) =
+            taken.filter(|it| it.forwards() && it.payload.policy.passthrough.is_none())
+        else {
             return false;
         };
         match protecting.rule.action {

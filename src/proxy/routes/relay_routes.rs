@@ -200,6 +200,7 @@ pub(crate) fn settings_digest(route: &ActiveRoute, index: usize) -> u64 {
         millis(idle),
         route.rule.limits.max_request_body.unwrap_or(u64::MAX),
     ];
-    // Without `targetTls`, the digest is that of earlier releases.
-    hash::identity(settings.map(u64::to_be_bytes).as_flattened()) ^ tls.trust
+    let passes = u64::from(route.payload.policy.passthrough.is_some());
+    // Without `targetTls` and `passthrough`, the digest is that of earlier releases.
+    hash::identity(settings.map(u64::to_be_bytes).as_flattened()) ^ tls.trust ^ passes
 }

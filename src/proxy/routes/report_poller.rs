@@ -114,10 +114,16 @@ impl Region {
         let mut polls = JoinSet::new();
         for relay in self.relaying.relays.load().of_region(&self.name) {
             let (endpoint, pool, clock) = (relay.endpoint.clone(), self.pool.clone(), self.clock);
-            if relay.is_reachable() && !self.unsupported.borrow().contains_key(&endpoint.address) {
+            let is_used = relay.is_reachable() && (!relay.is_detour() || relay.is_taken());
+            if is_used && !self.unsupported.borrow().contains_key(&endpoint.address) {
+                let relay = relay.clone();
                 polls.spawn_local(async move {
-                    let polled = poll_relay(&endpoint, &pool, clock).await?;
-                    Some((endpoint.address, polled))
+                    let polled = poll_relay(&endpoint, &pool, clock).await;
+                    if polled.is_none() {
+                        // Its probes then find out soon, and look for a detour.
+                        relay.note_request();
+                    }
+                    Some((endpoint.address, polled?))
                 });
             }
         }

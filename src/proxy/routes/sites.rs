@@ -70,6 +70,11 @@ impl Routes {
         self.protection.of_request(&self.table, request, matched, sites)
     }
 
+    /// Whether the handshake for this name asks the client for a certificate.
+    pub(crate) fn asks_for_certificate(&self, name: Option<&str>) -> bool {
+        self.protection.asking.asks(name)
+    }
+
     /// What takes a request whose host has these sites: the rule that matches, with what they say, or they
     /// alone; and with the protection of the routes in `protecting`. Copies are kept in `held`.
     pub(crate) fn with_sites<'r>(

@@ -22,6 +22,7 @@ use tokio::sync::Notify;
 use tradewind_model::ids::{ClusterId, RuleId, Version};
 use tradewind_model::moment::WallTime;
 use tradewind_model::reports::outcome_counts::Observed;
+use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Alternative, Rule};
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 use tradewind_routing::balance::sticky::CookieKey;
@@ -209,7 +210,12 @@ impl RoutesState {
         let route = |rule: &Rule| {
             // The sender has matched and filtered the request: a relay needs no expressions or keys.
             let alternatives = vec![Alternative::default()];
-            let bare = Arc::new(Rule { alternatives, filters: Vec::new(), ..rule.clone() });
+            let passing = rule.filters.iter().filter(|it| it.settings::<Passthrough>().is_some());
+            let bare = Arc::new(Rule {
+                alternatives,
+                filters: passing.cloned().collect(),
+                ..rule.clone()
+            });
             let stats: Arc<RuleStats> = Arc::default();
             let upstreams = Upstreams::new(self.target_list(id, rule), &stats);
             let policy = self.policies.of(id, &bare, &self.auth_sources);

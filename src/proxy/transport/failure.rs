@@ -12,6 +12,12 @@ pub enum Failure {
     TargetTooLong,
     /// The connection's certificate does not cover the request's host.
     Misdirected,
+    /// TLS for the request's host is passed through, so it needs a connection of its own.
+    PassedThrough,
+    /// The rule needs a client certificate, and the handshake has not asked for one.
+    CertificateNotRequested,
+    /// The client certificate is missing, or the rule does not accept it.
+    CertificateRefused,
     /// The proxy does not serve this method.
     MethodRefused,
     /// No rule matches the request.
@@ -91,7 +97,9 @@ impl Failure {
         match self {
             Failure::BadRequest(_) => StatusCode::BAD_REQUEST,
             Failure::TargetTooLong => StatusCode::URI_TOO_LONG,
-            Failure::Misdirected => StatusCode::MISDIRECTED_REQUEST,
+            Failure::Misdirected | Failure::PassedThrough | Failure::CertificateNotRequested => {
+                StatusCode::MISDIRECTED_REQUEST
+            }
             Failure::MethodRefused => StatusCode::METHOD_NOT_ALLOWED,
             Failure::NoRoute => StatusCode::NOT_FOUND,
             Failure::Loop => StatusCode::LOOP_DETECTED,
@@ -118,7 +126,9 @@ impl Failure {
             Failure::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Failure::Limited(_) => StatusCode::TOO_MANY_REQUESTS,
             Failure::Denied(status) => status,
-            Failure::PurgeDenied | Failure::Closed => StatusCode::FORBIDDEN,
+            Failure::PurgeDenied | Failure::CertificateRefused | Failure::Closed => {
+                StatusCode::FORBIDDEN
+            }
             Failure::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
@@ -138,12 +148,19 @@ impl Failure {
         })
     }
 
+    /// Whether only a new handshake over TCP, for the request's host, helps the client.
+    pub(crate) fn needs_own_handshake(self) -> bool {
+        matches!(self, Failure::CertificateNotRequested | Failure::PassedThrough)
+    }
+
     /// The error type of RFC 9209, section 2.3.
     pub fn cause(self) -> &'static str {
         match self {
             Failure::BadRequest(_)
             | Failure::TargetTooLong
             | Failure::Misdirected
+            | Failure::PassedThrough
+            | Failure::CertificateNotRequested
             | Failure::MethodRefused
             | Failure::SlowRequest
             | Failure::TooLarge => "http_request_error",
@@ -151,6 +168,7 @@ impl Failure {
             | Failure::Overloaded
             | Failure::Limited(_)
             | Failure::Denied(_)
+            | Failure::CertificateRefused
             | Failure::PurgeDenied
             | Failure::Closed => "http_request_denied",
             Failure::NoRoute => "destination_not_found",
@@ -207,6 +225,13 @@ impl Failure {
             Failure::RuleFull => "the rule's limit of concurrent requests is reached",
             Failure::AuthUnavailable => "authentication is unavailable",
             Failure::ProtectionRejected => "a rule that protects this request cannot be used here",
+            Failure::CertificateNotRequested => {
+                "the request needs a client certificate; connect over TCP with this host as server name (SNI)"
+            }
+            Failure::PassedThrough => {
+                "this host ends TLS itself; connect over TCP with it as server name (SNI)"
+            }
+            Failure::CertificateRefused => "the request needs a valid client certificate",
             Failure::PurgeDenied => "this client may not purge",
             Failure::PurgeUnavailable => "this node cannot issue the purge; send it again",
             Failure::Limited(_) => "too many requests; come again later",

@@ -16,6 +16,7 @@ pub(crate) mod lent;
 pub(crate) mod loops;
 pub mod node_identity;
 pub(crate) mod parent_headers;
+pub(crate) mod proxy_header;
 pub(crate) mod read_ahead;
 pub(crate) mod received_stream;
 pub(crate) mod relay_headers;

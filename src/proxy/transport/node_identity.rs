@@ -82,8 +82,18 @@ pub(crate) const RELAY_PROBE_ALPN: &[u8] = b"tradewind-relay-probe";
 pub(crate) const PROBE_SERVING: u8 = b's';
 /// The answer to a probe from a relay that is taken out of service.
 pub(crate) const PROBE_DRAINING: u8 = b'd';
+/// The protocol of a detour. The node sends `TUNNEL_FOR_PROBES` or `TUNNEL_FOR_REQUESTS`, and the name
+/// of a region after its length in one byte. The relay connects to a relay of that region, answers
+/// `TUNNEL_OPEN`, and carries bytes from then on. It answers `TUNNEL_FULL` at its limit, and refuses
+/// for other reasons by closing the connection.
+pub(crate) const RELAY_TUNNEL_ALPN: &[u8] = b"tradewind-relay-tunnel";
+pub(crate) const TUNNEL_FOR_PROBES: u8 = b'p';
+pub(crate) const TUNNEL_FOR_REQUESTS: u8 = b'r';
+pub(crate) const TUNNEL_OPEN: u8 = b'o';
+pub(crate) const TUNNEL_FULL: u8 = b'f';
 /// The protocols that a relay speaks, in the order of its preference.
-pub(crate) const RELAY_PROTOCOLS: [&[u8]; 3] = [RELAY_PROBE_ALPN, RELAY_ALPN, RELAY_HTTP1_ALPN];
+pub(crate) const RELAY_PROTOCOLS: [&[u8]; 4] =
+    [RELAY_TUNNEL_ALPN, RELAY_PROBE_ALPN, RELAY_ALPN, RELAY_HTTP1_ALPN];
 
 /// The settings for a connection to a relay.
 pub(crate) fn client_config(identity: &dyn NodeIdentity, protocols: &[&[u8]]) -> ClientConfig {

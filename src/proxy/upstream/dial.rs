@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tradewind_model::rule::{Scheme, TargetAddress};
@@ -18,6 +19,7 @@ use tradewind_platform::tls::client_files::Alpn;
 
 use crate::transport::failure::Failure;
 use crate::transport::node_identity::OwnCertificate;
+use crate::transport::proxy_header;
 use crate::upstream::distance::Delayed;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::happy_eyeballs;
@@ -119,15 +121,15 @@ impl Dialer {
             let connect = |address| self.connect(endpoint, address, distance);
             let connected = happy_eyeballs::first(&mut addresses, &mut newer, connect).await;
             let connected = connected.map_err(|failure| failure.unwrap_or(Failure::NameUnknown))?;
-            let (rtt, ip) = (connected.rtt, connected.address.ip());
+            let ip = connected.address.ip();
             if connected.stream.as_raw_fd() >= self.descriptors {
                 return Err(Failure::Overloaded);
             }
-            if self.resolver.refuses(&connected.stream, endpoint.address.port) {
+            if self.resolver.refuses(&connected.stream, endpoint) {
                 return Err(Failure::AddressRefused);
             }
-            match self.negotiate(endpoint, connected, distance, for_tunnel).await {
-                Ok(opened) => return Ok((opened, rtt)),
+            match self.negotiate(endpoint, connected, for_tunnel).await {
+                Ok(opened) => return Ok(opened),
                 Err(failure) => {
                     endpoint.replica.iter().for_each(|replica| replica.connected(ip, false));
                     if addresses.is_empty()
@@ -152,7 +154,32 @@ impl Dialer {
         let mut newer = self.resolver.newer(endpoint, &addresses);
         let connected = happy_eyeballs::first(&mut addresses, &mut newer, connect).await;
         let connected = connected.map_err(|failure| failure.unwrap_or(Failure::NameUnknown))?;
-        Ok(connected.rtt)
+        Ok(self.whole_way(endpoint, connected).await?.1)
+    }
+
+    /// The stream to the far end of an endpoint, which may be a detour, and the round trip to there.
+    async fn whole_way(
+        &self,
+        endpoint: &Endpoint,
+        Connected { mut stream, rtt, .. }: Connected,
+    ) -> Result<(Box<dyn Stream>, Duration), Failure> {
+        // Without the option requests are slower, not wrong.
+        let _ = stream.set_nodelay(true);
+        tcp::enable_keep_alive(&stream);
+        if endpoint.announces {
+            stream
+                .write_all(&proxy_header::of_node())
+                .await
+                .map_err(|_| Failure::ConnectRefused)?;
+        }
+        let stream: Box<dyn Stream> = match &self.distance {
+            Some(delay) if !delay(&endpoint.address).is_zero() => {
+                let (delay, address) = (delay.clone(), endpoint.address.clone());
+                Box::new(Delayed::varying(stream, move || delay(&address)))
+            }
+            _ => Box::new(stream),
+        };
+        self.relaying.enter_detour((stream, rtt), endpoint).await
     }
 
     async fn connect(
@@ -188,20 +215,13 @@ impl Dialer {
         &self,
         endpoint: &Endpoint,
         connected: Connected,
-        distance: Option<Duration>,
         for_tunnel: bool,
-    ) -> Result<Opened, Failure> {
-        let Connected { stream, address, rtt } = connected;
+    ) -> Result<(Opened, Duration), Failure> {
+        let address = connected.address;
         let is_other = endpoint.ip().is_some_and(|own| own != address.ip());
         let stands_in = endpoint.replica.clone().zip(is_other.then_some(address.ip()));
         let mut remote = Remote { stands_in, is_relay: endpoint.is_relay, own_certificate: None };
-        // Without the option requests are slower, not wrong.
-        let _ = stream.set_nodelay(true);
-        tcp::enable_keep_alive(&stream);
-        let stream: Box<dyn Stream> = match distance {
-            None => Box::new(stream),
-            Some(delay) => Box::new(Delayed::new(stream, delay)),
-        };
+        let (stream, rtt) = self.whole_way(endpoint, connected).await?;
         let (stream, http2) = match endpoint.address.scheme {
             Scheme::Http => (stream, false),
             Scheme::H2c => (stream, true),
@@ -229,9 +249,9 @@ impl Dialer {
             }
         };
         if http2 {
-            return Ok(Opened::Http2(Multiplexed::open(stream, remote).await?));
+            return Ok((Opened::Http2(Multiplexed::open(stream, remote).await?), rtt));
         }
-        Ok(Opened::Http1(Box::new(Connection::to(stream, remote, rtt))))
+        Ok((Opened::Http1(Box::new(Connection::to(stream, remote, rtt))), rtt))
     }
 }
 

@@ -19,7 +19,7 @@ use crate::upstream::stream::Stream;
 /// A connection with a simulated distance.
 pub struct Delayed<T> {
     inner: T,
-    delay: Duration,
+    delay: Box<dyn Fn() -> Duration + Send + Sync>,
     incoming: Line,
     ended: bool,
     outgoing: Line,
@@ -38,9 +38,17 @@ struct Line {
 impl<T> Delayed<T> {
     /// `delay` is one way: a round trip takes twice as long.
     pub fn new(inner: T, delay: Duration) -> Delayed<T> {
+        Delayed::varying(inner, move || delay)
+    }
+
+    /// The same with a delay that may change. A very long one stands for a broken link.
+    pub(crate) fn varying(
+        inner: T,
+        delay: impl Fn() -> Duration + Send + Sync + 'static,
+    ) -> Delayed<T> {
         Delayed {
             inner,
-            delay,
+            delay: Box::new(delay),
             incoming: Line::default(),
             ended: false,
             outgoing: Line::default(),
@@ -79,7 +87,7 @@ impl<T: AsyncRead + Unpin> Delayed<T> {
                 Poll::Ready(Err(error)) => return Err(error),
                 Poll::Ready(Ok(())) if buffer.filled().is_empty() => self.ended = true,
                 Poll::Ready(Ok(())) => {
-                    let due = Instant::now() + self.delay;
+                    let due = Instant::now() + (self.delay)();
                     self.incoming.push(due, Bytes::copy_from_slice(buffer.filled()));
                 }
             }
@@ -159,7 +167,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Delayed<T> {
         if this.outgoing.bytes >= IN_FLIGHT_MAX {
             ready!(moved);
         }
-        let due = Instant::now() + this.delay;
+        let due = Instant::now() + (this.delay)();
         this.outgoing.push(due, Bytes::copy_from_slice(bytes));
         // Sets the timer for these bytes.
         let _ = this.send_due(cx)?;

@@ -38,6 +38,10 @@ pub struct Endpoint {
     pub(crate) trust: Option<TargetTrust>,
     /// Whether it is a node that passes requests on to targets of its region.
     pub(crate) is_relay: bool,
+    /// Whether connections begin with a PROXY header. Only for health checks, which share none.
+    pub(crate) announces: bool,
+    /// Whether its connections carry a client's own TLS.
+    pub(crate) is_passed: bool,
     /// No part of the identity.
     pub learned: Arc<Learned>,
 }
@@ -53,6 +57,8 @@ pub struct Learned {
     pub(crate) behind_relay: BehindRelay,
     /// Present if the endpoint is a parent of the cache.
     pub(super) certificates: Option<Arc<SeenCertificates>>,
+    /// Present if the endpoint is a detour: the region of the relay at its address.
+    pub(super) middle_region: Option<Arc<str>>,
     /// Few targets need them.
     round_trips: OnceLock<Box<RoundTrips>>,
 }
@@ -111,6 +117,8 @@ impl Endpoint {
             is_named_by_host: false,
             trust: None,
             is_relay: false,
+            announces: false,
+            is_passed: false,
             learned: Arc::default(),
         }
     }
@@ -153,6 +161,13 @@ impl Endpoint {
                 ..self.clone()
             })
         })
+    }
+
+    /// The endpoint for a connection that is passed through: the node adds no protocol of its own.
+    pub(crate) fn for_bytes(&self) -> Box<Endpoint> {
+        let address = Arc::new(TargetAddress { scheme: Scheme::Http, ..(*self.address).clone() });
+        // No connection for requests is taken in its place.
+        Box::new(Endpoint { hash: !self.hash, address, is_passed: true, ..self.clone() })
     }
 
     /// What to ask for if the handshake has failed in this way: the target may refuse what `for_request`
@@ -203,10 +218,21 @@ impl Endpoint {
         region: &str,
         certificates: Arc<SeenCertificates>,
     ) -> Endpoint {
-        let address = Endpoint::of_relay(at, region.into()).address;
+        let learned = Learned { certificates: Some(certificates), ..Learned::default() };
+        Endpoint::of_own_connections(at, region, learned)
+    }
+
+    /// A detour to `region` through the relay of `middle` at this address. It shares no connection with
+    /// an earlier one, whose relay may be about to stop.
+    pub(super) fn of_detour(at: SocketAddr, middle: &str, region: &str) -> Endpoint {
+        let learned = Learned { middle_region: Some(middle.into()), ..Learned::default() };
+        Endpoint::of_own_connections(at, region, learned)
+    }
+
+    fn of_own_connections(at: SocketAddr, region: &str, learned: Learned) -> Endpoint {
+        let (address, learned) = (Endpoint::of_relay(at, region.into()).address, Arc::new(learned));
         // Connections to relays do not use the server name.
         let unique = format!("{:032x}", rand::random::<u128>());
-        let learned = Arc::new(Learned { certificates: Some(certificates), ..Learned::default() });
         Endpoint { is_relay: true, learned, ..Endpoint::new(address, Some(unique.into()), false) }
     }
 

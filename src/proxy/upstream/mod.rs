@@ -2,6 +2,7 @@
 //! HTTP/2.
 
 pub(crate) mod connection_auth;
+mod detour;
 pub mod dial;
 pub mod distance;
 pub(crate) mod endpoint;

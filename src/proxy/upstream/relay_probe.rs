@@ -10,15 +10,16 @@ use std::time::Duration;
 use h2::client::{Connection, SendRequest};
 use h2::{Ping, PingPong};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_rustls::client::TlsStream;
 use tradewind_model::ids::NodeId;
 use tradewind_model::protocol::relay::ProbeAnswer;
 
 use crate::transport::failure::Failure;
-use crate::transport::node_identity::{NodePeer, PROBE_DRAINING, RELAY_ALPN, RELAY_PROBE_ALPN};
-use crate::upstream::relays::Relaying;
+use crate::transport::node_identity::{
+    NodePeer, PROBE_DRAINING, RELAY_ALPN, RELAY_PROBE_ALPN, TUNNEL_FOR_PROBES,
+};
+use crate::upstream::relays::{Link, Relaying};
 
 /// The answer to a probe with the connection for the next one, or why there is no answer.
 pub type ProbeResult = Result<(ProbeAnswer, ProbeConnection), Failure>;
@@ -27,12 +28,16 @@ pub type ProbeResult = Result<(ProbeAnswer, ProbeConnection), Failure>;
 pub struct ProbeConnection {
     relay: NodePeer,
     protocol: Protocol,
+    /// That of the last probe.
+    pub round_trip: Duration,
+    /// Whether the last probe has opened it, because the other side had closed the one before.
+    pub is_replacement: bool,
 }
 
 enum Protocol {
-    Probes(Box<TlsStream<TcpStream>>),
+    Probes(Box<TlsStream<Box<dyn Link>>>),
     Http2 {
-        connection: Box<Connection<TlsStream<TcpStream>>>,
+        connection: Box<Connection<TlsStream<Box<dyn Link>>>>,
         pings: PingPong,
         /// The connection closes when this is dropped.
         _sender: SendRequest<bytes::Bytes>,
@@ -46,43 +51,72 @@ pub async fn probe(
     address: SocketAddr,
     kept: Option<ProbeConnection>,
 ) -> ProbeResult {
+    probe_over(relaying, region, kept, relaying.link_to(region, address)).await
+}
+
+/// The same through a detour, whose relay in the region `middle` has this address.
+pub async fn probe_detour(
+    relaying: &Relaying,
+    region: &str,
+    (middle, address): (&str, SocketAddr),
+    kept: Option<ProbeConnection>,
+) -> ProbeResult {
+    let tunnel = async {
+        let link = relaying.link_to(middle, address).await?;
+        let (tunnel, ..) = relaying.open_tunnel(link, (middle, region), TUNNEL_FOR_PROBES).await?;
+        Ok(Box::new(tunnel) as Box<dyn Link>)
+    };
+    probe_over(relaying, region, kept, tunnel).await
+}
+
+async fn probe_over(
+    relaying: &Relaying,
+    region: &str,
+    kept: Option<ProbeConnection>,
+    new_link: impl Future<Output = Result<Box<dyn Link>, Failure>>,
+) -> ProbeResult {
+    let is_replacement = kept.is_some();
     // The relay may have a new certificate, if the one of this connection is no longer valid.
     if let Some(kept) = kept.filter(|kept| (kept.relay.counts)()) {
-        match kept.ask().await {
+        match (ProbeConnection { is_replacement: false, ..kept }).ask().await {
             // The relay may have closed the connection, for example in a hand-over.
             Err(Failure::ConnectionEnded) => {}
             result => return result,
         }
     }
-    let opened = timeout(CONNECT_TIMEOUT, ProbeConnection::open(relaying, region, address)).await;
-    opened.map_err(|_| Failure::ConnectTimeout)??.ask().await
+    let opening = async { ProbeConnection::open(relaying, region, new_link.await?).await };
+    let opened = timeout(CONNECT_TIMEOUT, opening).await.map_err(|_| Failure::ConnectTimeout)??;
+    ProbeConnection { is_replacement, ..opened }.ask().await
 }
 
 impl ProbeConnection {
+    fn new(relay: NodePeer, protocol: Protocol) -> ProbeConnection {
+        ProbeConnection { relay, protocol, round_trip: Duration::ZERO, is_replacement: false }
+    }
+
     async fn open(
         relaying: &Relaying,
         region: &str,
-        address: SocketAddr,
+        stream: Box<dyn Link>,
     ) -> Result<ProbeConnection, Failure> {
-        let stream = TcpStream::connect(address).await.map_err(|_| Failure::ConnectRefused)?;
-        // Without the option a probe is slower, not wrong.
-        let _ = stream.set_nodelay(true);
         let protocols = [RELAY_PROBE_ALPN, RELAY_ALPN];
         let (stream, relay) = relaying.handshake(stream, Some(region), &protocols).await?;
         if stream.get_ref().1.alpn_protocol() == Some(RELAY_PROBE_ALPN) {
-            return Ok(ProbeConnection { relay, protocol: Protocol::Probes(Box::new(stream)) });
+            return Ok(ProbeConnection::new(relay, Protocol::Probes(Box::new(stream))));
         }
         let opened = h2::client::handshake(stream).await;
         let (_sender, mut connection) = opened.map_err(|_| Failure::ConnectionEnded)?;
         let pings = connection.ping_pong().ok_or(Failure::Internal)?;
         let protocol = Protocol::Http2 { connection: Box::new(connection), pings, _sender };
-        Ok(ProbeConnection { relay, protocol })
+        Ok(ProbeConnection::new(relay, protocol))
     }
 
     async fn ask(mut self) -> ProbeResult {
         let node = NodeId::parse(&self.relay.name).ok_or(Failure::TlsCertificate)?;
+        let begun = Instant::now();
         let answered = timeout(ANSWER_TIMEOUT, self.protocol.exchange()).await;
         let is_draining = answered.map_err(|_| Failure::ResponseTimeout)??;
+        self.round_trip = begun.elapsed();
         Ok((ProbeAnswer { node, is_draining }, self))
     }
 }
@@ -112,7 +146,7 @@ impl Protocol {
 
 /// The byte that is sent. Relays answer any value.
 const PROBE: u8 = b'?';
-/// For TCP and TLS: two round trips between continents, and one lost packet.
+/// For TCP and TLS: two round trips between continents and one lost packet, or the four of a detour.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// For the answer: one round trip, and one lost packet.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);

@@ -7,17 +7,19 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8};
+use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tradewind_model::protocol::relay::RelayState;
 use tradewind_model::rule::TargetAddress;
+use tradewind_platform::net::tcp;
 
 use crate::applied_purges::PurgeProgress;
 use crate::client_purges::PurgeQueue;
@@ -25,6 +27,8 @@ use crate::transport::failure::Failure;
 use crate::transport::node_identity::{
     NodeIdentity, NodePeer, RELAY_ALPN, RELAY_HTTP1_ALPN, client_config,
 };
+use crate::upstream::dial::Distance;
+use crate::upstream::distance::Delayed;
 use crate::upstream::endpoint::Endpoint;
 use crate::upstream::parents::Parents;
 use crate::upstream::relay_stream::RelayStream;
@@ -49,18 +53,32 @@ pub struct Relaying {
     pub listen: Vec<SocketAddr>,
     /// Whether this node is taken out of service, which it says in its answers to probes.
     pub is_draining: Arc<AtomicBool>,
+    /// The tunnels that it carries for each other node. None if it neither carries nor takes detours.
+    pub tunnels: Option<Arc<Mutex<BTreeMap<String, usize>>>>,
+    /// For probes and tunnels in demonstrations.
+    pub distance: Option<Distance>,
 }
 
-/// The relays that this node knows, by region.
+/// A connection that a probe or a tunnel opens to a relay.
+pub(crate) trait Link: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Link for T {}
+
+/// The relays that this node knows, by region. The detours to a region follow its relays.
 #[derive(Default)]
 pub struct Relays(BTreeMap<Arc<str>, Vec<Arc<Relay>>>);
 
-/// One relay.
+/// One relay, or a detour that leads to one.
 pub struct Relay {
     /// The name of the node; its address where that is not known.
     pub node: Box<str>,
     pub endpoint: Endpoint,
+    /// Of a detour, it is that of the relay in the middle.
     pub address: SocketAddr,
+    /// Present if it is a detour.
+    pub through: Option<Middle>,
+    /// Whether it is a detour that requests try first.
+    is_taken: AtomicBool,
     /// A random number, from which each thread derives its own order of relays.
     seed: u64,
     /// The discriminant of a `RelayState`.
@@ -69,6 +87,16 @@ pub struct Relay {
     requested: AtomicBool,
     /// Whether a request failed at it since `take_failed`. It is unreachable while this is set.
     failed: AtomicBool,
+}
+
+/// The relay in the middle of a detour.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Middle {
+    pub node: String,
+    pub region: String,
+    pub address: SocketAddr,
+    /// A detour with another number shares no connection with this one.
+    pub generation: u32,
 }
 
 impl Relaying {
@@ -80,6 +108,29 @@ impl Relaying {
     /// Whether this node has joined at a seed, and still waits for its certificate.
     pub(crate) fn is_provisional(&self) -> bool {
         self.identity.as_ref().is_some_and(|identity| !identity.has_certificate())
+    }
+
+    /// Connects to the relay of a region.
+    pub(crate) async fn link_to(
+        &self,
+        region: &str,
+        at: SocketAddr,
+    ) -> Result<Box<dyn Link>, Failure> {
+        let delay = self.distance.clone().map(|distance| {
+            let address = Endpoint::of_relay(at, region.into()).address;
+            move || distance(&address)
+        });
+        if let Some(delay) = &delay {
+            tokio::time::sleep(delay() * 2).await;
+        }
+        let stream = TcpStream::connect(at).await.map_err(|_| Failure::ConnectRefused)?;
+        // Without the option it is slower, not wrong.
+        let _ = stream.set_nodelay(true);
+        tcp::enable_keep_alive(&stream);
+        Ok(match delay {
+            Some(delay) => Box::new(Delayed::varying(stream, delay)),
+            None => Box::new(stream),
+        })
     }
 
     /// Sets up TLS with a relay. The connection fails once the relay is revoked.
@@ -149,14 +200,34 @@ impl Relays {
         relays
     }
 
-    /// The relays of a region.
+    /// Adds a detour to the relay `node` of a region. What is known of it is kept from `before`.
+    pub fn add_detour(
+        &mut self,
+        region: &str,
+        node: &str,
+        through: Middle,
+        before: &Relays,
+    ) -> &Relay {
+        let same =
+            |held: &&Arc<Relay>| held.through.as_ref() == Some(&through) && *held.node == *node;
+        let detour = before.of_region(region).iter().find(same).cloned().unwrap_or_else(|| {
+            let endpoint = Endpoint::of_detour(through.address, &through.region, region);
+            let relay = Relay::new(node.into(), endpoint, through.address);
+            Arc::new(Relay { through: Some(through), ..relay })
+        });
+        let of_region = self.0.entry(region.into()).or_default();
+        of_region.push(detour);
+        &of_region[of_region.len() - 1]
+    }
+
+    /// The relays of a region, and the detours to it.
     pub fn of_region(&self, region: &str) -> &[Arc<Relay>] {
         self.0.get(region).map_or(&[], Vec::as_slice)
     }
 
-    /// How many there are in a region.
+    /// How many relays there are in a region.
     pub fn count(&self, region: &str) -> usize {
-        self.of_region(region).len()
+        self.of_region(region).iter().filter(|relay| !relay.is_detour()).count()
     }
 
     /// All relays, each with its region.
@@ -167,12 +238,18 @@ impl Relays {
     /// The relays of a region in the order in which a thread tries them: by their state, and then in an
     /// order that depends on `turn` (rendezvous hashing). So threads spread over the relays, and each
     /// stays with its relay and its connections while other relays come and go.
+    /// The detour that is taken comes first, and the others follow the reachable relays.
     pub(crate) fn in_order(&self, region: &str, turn: usize) -> Vec<Arc<Relay>> {
-        let mut ordered = self.of_region(region).to_vec();
+        let (direct, detours) = self.of_region(region).split_at(self.count(region));
+        let mut ordered = direct.to_vec();
         let weight = |relay: &Relay| (relay.seed ^ turn as u64).wrapping_mul(HASH_MULTIPLIER);
         // Cached, because another thread may change a state during the sort.
         ordered.sort_by_cached_key(|relay| (relay.state(), weight(relay)));
         ordered.truncate(TRIED_MAX);
+        if !detours.is_empty() {
+            ordered.extend_from_slice(detours);
+            ordered.sort_by_cached_key(|relay| (!relay.is_reachable(), !relay.is_taken()));
+        }
         ordered
     }
 }
@@ -184,11 +261,26 @@ impl Relay {
             node,
             endpoint,
             address,
+            through: None,
+            is_taken: AtomicBool::new(false),
             seed: rand::random(),
             state: AtomicU8::new(RelayState::Unprobed as u8),
             requested: AtomicBool::new(false),
             failed: AtomicBool::new(false),
         }
+    }
+
+    pub fn is_detour(&self) -> bool {
+        self.through.is_some()
+    }
+
+    /// Whether it is a detour that requests try first.
+    pub fn is_taken(&self) -> bool {
+        self.is_taken.load(Relaxed)
+    }
+
+    pub fn set_taken(&self, is_taken: bool) {
+        self.is_taken.store(is_taken, Relaxed);
     }
 
     /// False from a failed request or probe until a probe succeeds.

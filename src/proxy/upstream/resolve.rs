@@ -44,6 +44,8 @@ pub type LocalTargets = Arc<ArcSwap<BTreeSet<SocketAddr>>>;
 pub(crate) struct Resolver {
     policy: Arc<AddressPolicy>,
     query: Query,
+    /// Where this node listens for TLS.
+    own_tls: Vec<SocketAddr>,
 }
 
 /// A function that resolves a name.
@@ -69,16 +71,17 @@ impl AddressPolicy {
         self.loopback.iter().any(|network| network.contains(address.ip()))
             || self.local_targets.load().contains(&address)
     }
+}
 
-    /// Whether this connection leads to a control port that listens on all addresses. That shows
-    /// only once it is open: both ends have the same address.
-    pub(crate) fn is_own(&self, stream: &TcpStream, port: u16) -> bool {
-        let everywhere = |own: &SocketAddr| own.ip().is_unspecified() && own.port() == port;
-        self.own.iter().any(everywhere)
-            && stream
-                .local_addr()
-                .is_ok_and(|here| stream.peer_addr().is_ok_and(|there| there.ip() == here.ip()))
-    }
+/// Whether a connection to `port` leads to one of these listeners of this machine. For one that listens on
+/// all addresses, that shows only once the connection is open: both ends have the same address.
+fn leads_to(listeners: &[SocketAddr], stream: &TcpStream, port: u16) -> bool {
+    listeners.iter().filter(|own| own.port() == port).any(|own| {
+        let (Ok(here), Ok(there)) = (stream.local_addr(), stream.peer_addr()) else { return false };
+        let there = there.ip().to_canonical();
+        let is_this_machine = there == here.ip().to_canonical() || there.is_loopback();
+        own.ip() == there || own.ip().is_unspecified() && is_this_machine
+    })
 }
 
 /// Keys are fetched only from addresses that a target may have, also after a redirect.
@@ -90,7 +93,12 @@ impl AddressFilter for AddressPolicy {
 
 impl Resolver {
     pub(crate) fn new(policy: Arc<AddressPolicy>) -> Resolver {
-        Resolver { policy, query: |name| Box::pin(system_query(name)) }
+        Resolver { policy, query: |name| Box::pin(system_query(name)), own_tls: Vec::new() }
+    }
+
+    /// The resolver of a node that listens for TLS at these addresses.
+    pub(crate) fn with_own_tls(self, own_tls: Vec<SocketAddr>) -> Resolver {
+        Resolver { own_tls, ..self }
     }
 
     /// A resolver that uses `query` instead of the system's one.
@@ -99,9 +107,12 @@ impl Resolver {
         Resolver { query, ..self }
     }
 
-    /// Whether the address policy forbids a connection that was opened to `port`.
-    pub(crate) fn refuses(&self, stream: &TcpStream, port: u16) -> bool {
-        self.policy.is_own(stream, port)
+    /// Whether a new connection leads back to a control port of this node. One that is passed through must
+    /// not lead to the node's TLS port either, because it has no `Via` header that would end the loop.
+    pub(crate) fn refuses(&self, stream: &TcpStream, to: &Endpoint) -> bool {
+        let port = to.address.port;
+        leads_to(&self.policy.own, stream, port)
+            || to.is_passed && leads_to(&self.own_tls, stream, port)
     }
 
     /// The allowed addresses of an endpoint, in the order in which to try them.
@@ -291,14 +302,10 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let at = listener.local_addr().unwrap();
         let stream = TcpStream::connect(at).await.unwrap();
-        let policy = |ip: [u8; 4], port| AddressPolicy {
-            loopback: Network::everywhere(),
-            own: vec![SocketAddr::from((ip, port))],
-            ..AddressPolicy::default()
-        };
-        assert!(policy([0; 4], at.port()).is_own(&stream, at.port()));
-        assert!(!policy([0; 4], 1).is_own(&stream, at.port()));
-        assert!(!policy([192, 0, 2, 1], at.port()).is_own(&stream, at.port()));
+        let is_own = |ip: [u8; 4], port| leads_to(&[(ip, port).into()], &stream, at.port());
+        assert!(is_own([0; 4], at.port()) && is_own([127, 0, 0, 1], at.port()));
+        assert!(!is_own([0; 4], 1));
+        assert!(!is_own([192, 0, 2, 1], at.port()));
     }
 
     #[test]

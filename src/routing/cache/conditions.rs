@@ -100,8 +100,8 @@ pub fn range_applies(request: &HeaderMap, stored: &HeaderMap) -> bool {
 
 /// The validator that changes with every byte of the body, if there is one (RFC 9110, section 8.8).
 pub fn strong_validator(response: &HeaderMap) -> Option<&http::HeaderValue> {
-    if let Some(tag) = response.get(ETAG) {
-        return Some(tag).filter(|tag| tag.as_bytes().starts_with(b"\""));
+    if let Some(tag) = response.get(ETAG).filter(|tag| tag.as_bytes().starts_with(b"\"")) {
+        return Some(tag);
     }
     let is_settled = date(response, &DATE)? > date(response, &LAST_MODIFIED)?;
     response.get(LAST_MODIFIED).filter(|_| is_settled)

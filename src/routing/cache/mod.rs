@@ -17,6 +17,7 @@ pub mod vary;
 pub mod conditions;
 pub mod stored_head;
 
+pub mod purge_request;
 pub mod resource;
 mod spelling;
 pub mod stamps;

@@ -1,4 +1,5 @@
-//! The tags by which responses are purged: `Cache-Groups` (RFC 9875), `Surrogate-Key` and `Cache-Tag`.
+//! The tags by which responses are purged: `Cache-Groups` (RFC 9875), `Surrogate-Key`, `Cache-Tag`
+//! and `xkey`.
 
 use std::collections::BTreeSet;
 
@@ -14,6 +15,8 @@ pub const MAX_TAGS: usize = 1_024;
 const CACHE_GROUPS: HeaderName = HeaderName::from_static("cache-groups");
 /// Words with spaces between them.
 const SURROGATE_KEY: HeaderName = HeaderName::from_static("surrogate-key");
+/// The same for Varnish. It stays in the response, for a Varnish in front of the fleet.
+const XKEY: HeaderName = HeaderName::from_static("xkey");
 /// Words with commas between them.
 const CACHE_TAG: HeaderName = HeaderName::from_static("cache-tag");
 
@@ -28,14 +31,9 @@ impl Tags {
     /// # Errors
     /// There are more than `MAX_TAGS`. Dropping some would make their purges miss the response.
     pub fn of(response: &HeaderMap) -> Result<Tags, Unstored> {
-        let lines = |name: HeaderName| response.get_all(name).into_iter().map(|it| it.as_bytes());
-        let keys = lines(SURROGATE_KEY).flat_map(|line| line.split(u8::is_ascii_whitespace));
-        let listed = lines(CACHE_TAG).flat_map(|line| line.split(|byte| *byte == b','));
-        let words = keys.chain(listed).map(|tag| tag.trim_ascii().to_vec());
-        let groups = members(response, &CACHE_GROUPS).map(group_name);
         let mut tags = BTreeSet::new();
-        for tag in words.chain(groups).filter(|tag| !tag.is_empty()) {
-            tags.insert(String::from_utf8_lossy(&tag).into_owned() + "\n");
+        for tag in listed(response) {
+            tags.insert(tag + "\n");
             if tags.len() > MAX_TAGS {
                 return Err(Unstored::TooManyTags);
             }
@@ -57,6 +55,34 @@ impl Tags {
     pub fn size(&self) -> usize {
         self.0.len()
     }
+}
+
+/// The fields that `listed` reads.
+pub const FIELDS: [HeaderName; 4] = [CACHE_GROUPS, SURROGATE_KEY, CACHE_TAG, XKEY];
+
+/// The tags that a response has, or that a `PURGE` request names.
+pub fn listed(fields: &HeaderMap) -> impl Iterator<Item = String> {
+    let lines = fields.get_all(CACHE_TAG).into_iter();
+    let tags = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
+    let groups = members(fields, &CACHE_GROUPS).filter_map(|member| text(&group_name(member)));
+    let tags = tags.filter_map(|tag| text(tag.trim_ascii()));
+    tags.chain(groups).chain(words(fields, SURROGATE_KEY)).chain(words(fields, XKEY))
+}
+
+/// The words of a field. A comma separates them for Varnish and API Platform, but not for Fastly, so
+/// `a,b` has both meanings.
+pub fn words(fields: &HeaderMap, name: HeaderName) -> impl Iterator<Item = String> {
+    let lines = fields.get_all(name).into_iter();
+    lines.flat_map(|line| line.as_bytes().split(u8::is_ascii_whitespace)).flat_map(|word| {
+        let word = word.strip_suffix(b",").unwrap_or(word);
+        word.split(|byte| *byte == b',')
+            .chain(word.contains(&b',').then_some(word))
+            .filter_map(text)
+    })
+}
+
+fn text(tag: &[u8]) -> Option<String> {
+    (!tag.is_empty()).then(|| String::from_utf8_lossy(tag).into_owned())
 }
 
 /// Removes the fields with tags from a response for a client.

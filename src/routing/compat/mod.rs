@@ -1,12 +1,13 @@
-//! The released signatures of target selection, which only the crate `tradewind` exports.
+//! The released signatures of matching and target selection, which only the crate `tradewind` exports.
 //!
-//! Each type wraps the one of the same name in [`balance`](crate::balance), and each function forwards
+//! Each type wraps the one of the same name in the product, and each function forwards
 //! to it, so the product's own types can change. Nothing else in the workspace imports this module.
 
 mod budget;
 mod cell;
 mod choice;
 mod handicap;
+mod matching;
 mod outcome;
 mod selector;
 mod snapshot;
@@ -21,6 +22,7 @@ pub use self::choice::{
     stops_before_priority, unmeasured, unmeasured_steered,
 };
 pub use self::handicap::Handicap;
+pub use self::matching::{Asked, MatchInput, allows, rejected};
 pub use self::outcome::Outcome;
 pub use self::selector::Selector;
 pub use self::snapshot::{Snapshot, Typical};

@@ -7,6 +7,7 @@ use regex_automata::meta::Regex;
 use regex_automata::util::primitives::PatternID;
 use tradewind_model::rule::{Alternative, HostPattern, PathMatch, Rule};
 
+use super::condition::Conditions;
 use super::expression::{self, RegexRefused};
 use super::matcher::MatchInput;
 
@@ -16,6 +17,14 @@ pub const SUBDOMAIN: &str = "subdomain";
 /// Finds the parts that the alternatives of a rule capture.
 #[derive(Debug)]
 pub struct Capturing(Vec<Groups>);
+
+/// Finds the parts that the `when` of one filter captures.
+#[derive(Debug)]
+pub struct FilterGroups {
+    /// A space and the scope, which follow each name.
+    suffix: String,
+    alternatives: Vec<(Conditions, Groups)>,
+}
 
 /// Of one alternative.
 #[derive(Debug, Default)]
@@ -38,6 +47,45 @@ pub fn names(pattern: &str) -> Vec<String> {
     groups_of(&regex).map(str::to_owned).collect()
 }
 
+/// The names that each of these alternatives captures.
+pub fn common_names(alternatives: &[Alternative]) -> Vec<String> {
+    let of = |alternative: &Alternative| -> Vec<String> {
+        expressions(alternative).into_iter().flatten().flat_map(names).collect()
+    };
+    let keep_shared = |mut names: Vec<String>, other: Vec<String>| {
+        names.retain(|name| other.contains(name));
+        names
+    };
+    alternatives.iter().map(of).reduce(keep_shared).unwrap_or_default()
+}
+
+/// The expressions for the path and for the host.
+fn expressions(alternative: &Alternative) -> [Option<&str>; 2] {
+    let path = match &alternative.path {
+        Some(PathMatch::Regex(pattern)) => Some(&**pattern),
+        _ => None,
+    };
+    [path, alternative.further.as_ref().and_then(|further| further.host.as_deref())]
+}
+
+impl FilterGroups {
+    /// # Errors
+    /// Says which expression can't be compiled.
+    pub fn compile(when: &[Alternative], scope: &str) -> Result<FilterGroups, RegexRefused> {
+        let compile =
+            |one| Ok((Conditions::compile(std::slice::from_ref(one))?, Groups::compile(one)?));
+        let alternatives = when.iter().map(compile).collect::<Result<_, _>>()?;
+        Ok(FilterGroups { suffix: format!(" {scope}"), alternatives })
+    }
+
+    /// Adds the groups of the first alternative that a request matches.
+    pub fn capture(&self, request: &MatchInput<'_>, captured: &mut Captured) {
+        if let Some((_, groups)) = self.alternatives.iter().find(|(it, _)| it.are_met_by(request)) {
+            groups.capture(request, &self.suffix, captured);
+        }
+    }
+}
+
 impl Capturing {
     /// For the alternatives of a rule.
     ///
@@ -48,24 +96,16 @@ impl Capturing {
     }
 
     /// What a request has that matched this alternative of the rule.
-    pub fn captured(&self, rule: &Rule, alternative: usize, request: &MatchInput<'_>) -> Captured {
-        let mut found = Vec::new();
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn capture(&self, rule: &Rule, alternative: usize, request: &MatchInput<'_>) -> Captured {
+        let mut found = Captured::default();
         if let Some(subdomain) = subdomain(rule, request.host) {
-            found.push((SUBDOMAIN.to_owned(), subdomain.to_owned()));
+            found.0.push((SUBDOMAIN.to_owned(), subdomain.to_owned()));
         }
         if let Some(groups) = self.0.get(alternative) {
-            for (regex, text) in [(&groups.path, request.path), (&groups.host, request.host)] {
-                let Some(regex) = regex else { continue };
-                let mut captures = regex.create_captures();
-                regex.captures(text, &mut captures);
-                for name in groups_of(regex) {
-                    let span = captures.get_group_by_name(name);
-                    let value = span.and_then(|span| text.get(span.range())).unwrap_or_default();
-                    found.push((name.to_owned(), value.to_owned()));
-                }
-            }
+            groups.capture(request, "", &mut found);
         }
-        Captured(found)
+        found
     }
 }
 
@@ -75,13 +115,22 @@ fn groups_of(regex: &Regex) -> impl Iterator<Item = &str> {
 
 impl Groups {
     fn compile(alternative: &Alternative) -> Result<Groups, RegexRefused> {
-        let path = match &alternative.path {
-            Some(PathMatch::Regex(pattern)) => Some(expression::compile_capturing(pattern)?),
-            _ => None,
-        };
-        let host = alternative.further.as_ref().and_then(|further| further.host.as_deref());
-        let host = host.map(expression::compile_capturing).transpose()?;
-        Ok(Groups { path, host })
+        let [path, host] = expressions(alternative).map(|it| it.map(expression::compile_capturing));
+        Ok(Groups { path: path.transpose()?, host: host.transpose()? })
+    }
+
+    /// Adds the value of each group under its name and `suffix`.
+    fn capture(&self, request: &MatchInput<'_>, suffix: &str, captured: &mut Captured) {
+        for (regex, text) in [(&self.path, request.path), (&self.host, request.host)] {
+            let Some(regex) = regex else { continue };
+            let mut captures = regex.create_captures();
+            regex.captures(text, &mut captures);
+            for name in groups_of(regex) {
+                let span = captures.get_group_by_name(name);
+                let value = span.and_then(|span| text.get(span.range())).unwrap_or_default();
+                captured.0.push(([name, suffix].concat(), value.to_owned()));
+            }
+        }
     }
 }
 

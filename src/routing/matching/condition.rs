@@ -11,7 +11,7 @@ use http::{HeaderMap, HeaderName};
 use memchr::memchr2_iter;
 use percent_encoding::percent_decode;
 use regex_automata::meta::Regex;
-use tradewind_model::network::NetworkSet;
+use tradewind_model::network::{NetworkSet, Party};
 use tradewind_model::rule::condition::{FurtherConditions, TextCondition, TextMatch};
 use tradewind_model::rule::{Alternative, PathMatch};
 
@@ -34,7 +34,8 @@ pub struct Condition {
 /// The further conditions of an alternative.
 #[derive(Debug)]
 pub struct FurtherMatcher {
-    client_addresses: NetworkSet,
+    clients: NetworkSet,
+    peers: NetworkSet,
     host: Option<Regex>,
     headers: Vec<TextMatcher>,
     query: Vec<TextMatcher>,
@@ -53,7 +54,7 @@ struct TextMatcher {
 /// The first further condition that a request does not meet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unmet<'m> {
-    /// The client's address.
+    /// The address of the client or of the peer.
     ClientAddress,
     /// The host.
     Host,
@@ -75,7 +76,8 @@ impl Conditions {
     }
 
     /// Whether the request meets one of them.
-    pub fn hold(&self, request: &MatchInput<'_>) -> bool {
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn are_met_by(&self, request: &MatchInput<'_>) -> bool {
         self.0.iter().any(|condition| condition.holds(request))
     }
 
@@ -96,10 +98,9 @@ impl Condition {
     }
 
     fn holds(&self, request: &MatchInput<'_>) -> bool {
-        let header = |name: &str| request.headers?.get(name)?.to_str().ok();
         self.has_path(request)
-            && matcher::allows(&self.alternative, request, &header)
-            && self.further.as_ref().is_none_or(|further| further.unmet(request).is_none())
+            && matcher::allows(&self.alternative, request, &|name| request.header(name))
+            && self.further.as_ref().is_none_or(|further| further.first_unmet(request).is_none())
     }
 
     /// Whether the request meets the condition on its path.
@@ -124,8 +125,10 @@ impl FurtherMatcher {
         let texts = |texts: &[TextMatch]| {
             texts.iter().map(TextMatcher::compile).collect::<Result<Vec<_>, _>>()
         };
+        let networks = |party| NetworkSet::new(&Vec::from_iter(conditions.networks(party)));
         Ok(FurtherMatcher {
-            client_addresses: NetworkSet::new(&conditions.client_addresses),
+            clients: networks(Party::Client),
+            peers: networks(Party::Peer),
             host: conditions.host.as_deref().map(expression::compile).transpose()?,
             headers: texts(&conditions.headers)?,
             query: texts(&conditions.query)?,
@@ -141,11 +144,23 @@ impl FurtherMatcher {
     }
 
     /// The first condition that is not met, in the order in which people look at a request.
-    pub fn unmet(&self, request: &MatchInput<'_>) -> Option<Unmet<'_>> {
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn first_unmet(&self, request: &MatchInput<'_>) -> Option<Unmet<'_>> {
         self.unmet_with(request, |_| None, |condition| condition.holds(request))
     }
 
-    /// The same where `assumed` may decide a condition on a header in place of the request's value, and
+    /// Whose address is not in its networks.
+    pub(super) fn unmet_address(&self, request: &MatchInput<'_>) -> Option<Party> {
+        let excludes = |networks: &NetworkSet, address: Option<IpAddr>| {
+            !networks.is_empty() && !address.is_some_and(|address| networks.contains(address))
+        };
+        if excludes(&self.clients, request.client) {
+            return Some(Party::Client);
+        }
+        excludes(&self.peers, request.peer).then_some(Party::Peer)
+    }
+
+    /// Like `first_unmet`, where `assumed` may decide a condition on a header in place of the request's value, and
     /// `holds` decides the conditions in `not`.
     pub(super) fn unmet_with(
         &self,
@@ -153,8 +168,7 @@ impl FurtherMatcher {
         assumed: impl Fn(&TextMatch) -> Option<bool>,
         holds: impl Fn(&Condition) -> bool,
     ) -> Option<Unmet<'_>> {
-        let is_in = |address: IpAddr| self.client_addresses.contains(address);
-        if !self.client_addresses.is_empty() && !request.client.is_some_and(is_in) {
+        if self.unmet_address(request).is_some() {
             return Some(Unmet::ClientAddress);
         }
         if self.host.as_ref().is_some_and(|regex| !regex.is_match(request.host)) {

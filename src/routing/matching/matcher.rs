@@ -29,12 +29,18 @@ pub struct MatchInput<'a> {
     pub query: Option<&'a str>,
     /// The client's address, as trusted proxies tell it; without one no condition on it is met.
     pub client: Option<IpAddr>,
+    /// The address of the connection, which is that of a proxy in front if there is one.
+    pub peer: Option<IpAddr>,
     /// All headers, for conditions on parts of their texts.
     pub headers: Option<&'a HeaderMap>,
 }
 
-/// The name of [`MatchInput`] in release 0.1.0.
-pub type Asked<'a> = MatchInput<'a>;
+impl<'a> MatchInput<'a> {
+    /// The first value of a header, if it is text.
+    pub fn header(&self, name: &str) -> Option<&'a str> {
+        self.headers?.get(name)?.to_str().ok()
+    }
+}
 
 /// Order among alternatives of one host and one path: the least comes first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

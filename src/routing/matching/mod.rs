@@ -15,4 +15,5 @@ pub mod table;
 
 pub mod regex_sizes;
 pub mod rejected;
+mod required_text;
 pub mod shadowing;

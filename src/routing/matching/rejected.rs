@@ -7,9 +7,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use tradewind_model::ids::RuleId;
+use tradewind_model::network::Party;
 use tradewind_model::rule::{Action, Alternative, HostPattern, PathMatch, Rule};
 
-use super::condition::Unmet;
+use super::condition::{FurtherMatcher, Unmet};
 use super::matcher::{MatchInput, covers, parameter};
 use super::table::Route;
 
@@ -60,7 +61,7 @@ pub fn rejected<'t, 'h, T: 't>(
             let alternatives = route.rule.alternatives.iter().enumerate();
             let why = alternatives.map(|(index, alternative)| {
                 let is_path = takes_path(route, index, alternative, request.path);
-                let further = || route.unmet(index, request).map(|unmet| described(unmet, request));
+                let further = || described(route.further(index)?, request);
                 mismatch(alternative, is_path, request, header, further)
             });
             Some(Rejected { rule: route.id.clone(), why: why.min()? })
@@ -127,17 +128,22 @@ fn mismatch<'h>(
 }
 
 /// A further condition that the request does not meet, for people.
-fn described(unmet: Unmet<'_>, request: &MatchInput<'_>) -> String {
-    match unmet {
-        Unmet::ClientAddress => match request.client {
-            Some(address) => format!("{address} is none of its clientAddress"),
-            None => "the client's address is not known".to_owned(),
+fn described(further: &FurtherMatcher, request: &MatchInput<'_>) -> Option<String> {
+    Some(match further.first_unmet(request)? {
+        Unmet::ClientAddress => match (further.unmet_address(request)?, request) {
+            (Party::Client, MatchInput { client: Some(address), .. }) => {
+                format!("{address} is none of its clientAddress")
+            }
+            (Party::Peer, MatchInput { peer: Some(address), .. }) => {
+                format!("{address} is none of its peerAddress")
+            }
+            _ => "the client's address is not known".to_owned(),
         },
         Unmet::Host => "the host does not match its hostRegex".to_owned(),
         Unmet::Header(name) => format!("the header {name} is not as headerText asks"),
         Unmet::Query(name) => format!("the parameter {name} is not as queryText asks"),
         Unmet::Not => "it matches what is in its not".to_owned(),
-    }
+    })
 }
 
 impl fmt::Display for Mismatch {
@@ -209,7 +215,7 @@ mod tests {
             ..MatchInput::default()
         };
         let none = |_: &str| None;
-        let taken = table.find(&request, &none).map(|matched| matched.route.id.clone());
+        let taken = table.first_match(&request).map(|matched| matched.route.id.clone());
         let found = rejected(table.routes(), &request, &none, taken.as_ref(), 20);
         let found: Vec<String> =
             found.iter().map(|one| format!("{}: {}", one.rule, one.why)).collect();

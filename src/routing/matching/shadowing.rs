@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
+use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Action, Alternative, HostPattern, NodeSelector, PathMatch, Rule};
 
 /// The conditions of all rules, kept up to date with them.
@@ -61,6 +62,10 @@ impl Shadowing {
         }
         if matches!(rule.action, Action::Ready(_) | Action::Drain(_) | Action::Pool(_)) {
             // No ordinary rule hides a `ready` rule, and drains and pools take no request.
+            return;
+        }
+        if Passthrough::of(rule).is_some() {
+            // It takes connections, and leaves requests in clear text to the other rules.
             return;
         }
         let hosts: Vec<Option<&HostPattern>> = match rule.hosts.as_slice() {

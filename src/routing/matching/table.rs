@@ -30,6 +30,7 @@ macro_rules! impl_default {
 
 mod branch;
 mod bucket;
+mod expressions;
 pub mod guards;
 mod hosts;
 mod readiness;
@@ -42,6 +43,7 @@ use regex_automata::meta::Regex;
 use tradewind_model::ids::RuleId;
 use tradewind_model::limits::REGEX_NODE_BYTES;
 use tradewind_model::moment::WallTime;
+use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Action, PathMatch, Rule};
 
 use self::hosts::Hosts;
@@ -52,6 +54,7 @@ use super::condition::{FurtherMatcher, Unmet};
 use super::expression::{self, RegexRefused};
 use super::matcher::{self, MatchInput};
 use super::regex_sizes::{self, RegexSizes};
+use super::required_text::{self, Requirement};
 
 /// Rules by what they match.
 #[derive(Debug)]
@@ -68,6 +71,9 @@ pub struct Table<T> {
     // The same for sites, which take no request.
     sited: usize,
     sites: Hosts<T>,
+    // The same for rules with `passthrough`, which take everything over TLS for their hosts.
+    passed: usize,
+    passing: Hosts<T>,
     regex_sizes: RegexSizes,
 }
 
@@ -90,7 +96,7 @@ pub struct Route<T> {
 #[derive(Debug)]
 struct Regexes {
     /// For the path.
-    all: Vec<(usize, Regex)>,
+    all: Vec<(usize, Regex, Vec<Requirement>)>,
     further: Vec<(usize, FurtherMatcher)>,
     /// Where the rule uses captured parts.
     capturing: Option<Capturing>,
@@ -156,22 +162,26 @@ impl<T> Route<T> {
 
     /// Whether the expression of this alternative takes a path.
     pub(super) fn matches(&self, alternative: usize, path: &str) -> bool {
-        self.regexes.as_ref().is_some_and(|regexes| {
-            let all = &regexes.all;
-            let at = all.binary_search_by_key(&alternative, |it| it.0);
-            at.is_ok_and(|at| all[at].1.is_match(path))
-        })
+        self.expression(alternative).is_some_and(|(regex, _)| regex.is_match(path))
+    }
+
+    /// The path expression of this alternative, and the texts that it requires.
+    fn expression(&self, alternative: usize) -> Option<(&Regex, &[Requirement])> {
+        let all = &self.regexes.as_ref()?.all;
+        let (_, regex, required) = &all[all.binary_search_by_key(&alternative, |it| it.0).ok()?];
+        Some((regex, required))
     }
 
     /// The parts of a request that this alternative has captured, if the rule uses them.
-    pub fn captured(&self, alternative: usize, request: &MatchInput<'_>) -> Option<Captured> {
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn capture(&self, alternative: usize, request: &MatchInput<'_>) -> Option<Captured> {
         let capturing = self.regexes.as_ref()?.capturing.as_ref()?;
-        Some(capturing.captured(&self.rule, alternative, request))
+        Some(capturing.capture(&self.rule, alternative, request))
     }
 
     /// The first further condition of this alternative that a request does not meet.
-    pub(super) fn unmet(&self, alternative: usize, request: &MatchInput<'_>) -> Option<Unmet<'_>> {
-        self.further(alternative)?.unmet(request)
+    pub(crate) fn unmet(&self, alternative: usize, request: &MatchInput<'_>) -> Option<Unmet<'_>> {
+        self.further(alternative)?.first_unmet(request)
     }
 
     /// The further conditions of this alternative, if it has any.
@@ -189,7 +199,8 @@ impl Regexes {
         let (mut all, mut further) = (Vec::new(), Vec::new());
         for (index, alternative) in rule.alternatives.iter().enumerate() {
             if let Some(PathMatch::Regex(pattern)) = &alternative.path {
-                all.push((index, expression::compile(pattern)?));
+                let regex = expression::compile(pattern)?;
+                all.push((index, regex, required_text::requirements(pattern)));
             }
             if let Some(conditions) = &alternative.further {
                 further.push((index, FurtherMatcher::compile(conditions)?));
@@ -214,6 +225,8 @@ impl<T> Table<T> {
             maintenance: Hosts::default(),
             sited: 0,
             sites: Hosts::default(),
+            passed: 0,
+            passing: Hosts::default(),
             regex_sizes: RegexSizes::new(REGEX_NODE_BYTES),
         }
     }
@@ -243,6 +256,7 @@ impl<T> Table<T> {
         self.readiness.insert(&route);
         self.maintained += usize::from(route.is_maintenance());
         self.sited += usize::from(route.is_site());
+        self.passed += usize::from(Passthrough::of(&route.rule).is_some());
         self.routes.insert(route.id.clone(), route);
     }
 
@@ -254,6 +268,7 @@ impl<T> Table<T> {
         self.readiness.remove(id);
         self.maintained -= usize::from(route.is_maintenance());
         self.sited -= usize::from(route.is_site());
+        self.passed -= usize::from(Passthrough::of(&route.rule).is_some());
         Some(route)
     }
 
@@ -290,41 +305,28 @@ impl<T> Table<T> {
     /// The rule that takes a request: a `ready` rule, one for maintenance, then the first in the order of
     /// host, path, method, scheme, headers, query, age and id (Gateway API, HTTPRoute precedence).
     /// Rules with another region's `home` give way if one with this node's matches for the same host pattern.
-    pub fn find<'t, 'h>(
-        &'t self,
-        request: &MatchInput<'_>,
-        header: &impl Fn(&str) -> Option<&'h str>,
-    ) -> Option<Matched<'t, T>> {
-        self.find_where(request, header, &|_, _| true)
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn first_match(&self, request: &MatchInput<'_>) -> Option<Matched<'_, T>> {
+        self.first_wanted(request, &|_| true)
     }
 
-    /// The same among the rules that are `wanted`, which is called for those that match alone, with
-    /// the bytes of the path that a prefix took.
-    pub fn find_where<'t, 'h>(
+    /// The same among the rules that are `wanted`, which is called only for those that match.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn first_wanted<'t>(
         &'t self,
         request: &MatchInput<'_>,
-        header: &impl Fn(&str) -> Option<&'h str>,
-        wanted: &impl Fn(&Route<T>, Option<usize>) -> bool,
-    ) -> Option<Matched<'t, T>> {
-        self.find_matched(request, header, &|matched| wanted(matched.route, matched.prefix))
-    }
-
-    /// The same where more than the rule decides whether it is wanted.
-    pub fn find_matched<'t, 'h>(
-        &'t self,
-        request: &MatchInput<'_>,
-        header: &impl Fn(&str) -> Option<&'h str>,
         wanted: &impl Fn(&Matched<'t, T>) -> bool,
     ) -> Option<Matched<'t, T>> {
+        let header = |name: &str| request.header(name);
         let meets = |route: &Route<T>, alternative: usize| {
-            matcher::allows(&route.rule.alternatives[alternative], request, header)
+            matcher::allows(&route.rule.alternatives[alternative], request, &header)
                 && route.unmet(alternative, request).is_none()
         };
         self.find_meeting(request, &meets, wanted)
     }
 
     /// The same where `meets` checks the conditions of an alternative other than host and path.
-    pub(super) fn find_meeting<'t>(
+    pub(crate) fn find_meeting<'t>(
         &'t self,
         request: &MatchInput<'_>,
         meets: &impl Fn(&Route<T>, usize) -> bool,
@@ -342,7 +344,23 @@ impl<T> Table<T> {
                 return found;
             }
         }
+        if self.passes(request.host) && request.scheme == "https" {
+            return self.passing.find(self.seed, request, meets, wanted);
+        }
         self.hosts.find(self.seed, request, meets, wanted)
+    }
+
+    /// Whether any rule has `passthrough`.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn has_passthrough(&self) -> bool {
+        self.passed > 0
+    }
+
+    /// Whether TLS for this host is passed through: no rule for HTTPS has a more specific pattern for it.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn passes(&self, host: &str) -> bool {
+        let passing = if self.passed > 0 { self.passing.specificity(self.seed, host) } else { 0 };
+        passing > 0 && passing >= self.hosts.specificity(self.seed, host)
     }
 
     /// The sites of a host, the most specific one first. Of several for one pattern it returns the
@@ -354,7 +372,8 @@ impl<T> Table<T> {
     /// Pairs of rules that only age and id tell apart where both match.
     pub fn conflicts(&self) -> Vec<(RuleId, RuleId)> {
         let ties = self.maintenance.ties().chain(self.sites.ties()).chain(self.hosts.ties());
-        let mut pairs: Vec<_> = ties.chain(self.readiness.hosts.ties()).collect();
+        let mut pairs: Vec<_> =
+            ties.chain(self.passing.ties()).chain(self.readiness.hosts.ties()).collect();
         pairs.sort();
         pairs.dedup();
         pairs
@@ -370,6 +389,7 @@ impl<T> Table<T> {
             Action::Site => &mut self.sites,
             Action::Ready(_) => &mut self.readiness.hosts,
             Action::Drain(_) | Action::Pool(_) => return,
+            _ if Passthrough::of(&route.rule).is_some() => &mut self.passing,
             _ => &mut self.hosts,
         };
         change(hosts, self.seed, route);
@@ -385,6 +405,8 @@ impl_clone!(Table {
     maintenance,
     sited,
     sites,
+    passed,
+    passing,
     regex_sizes
 });
 

@@ -11,7 +11,7 @@ use http::{HeaderMap, HeaderName, Method, Response, StatusCode};
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::{Alternative, Filter, Redirect, Rewrite};
 use tradewind_routing::cache::settings::CacheFilter;
-use tradewind_routing::matching::captures::Captured;
+use tradewind_routing::matching::captures::{Captured, FilterGroups};
 use tradewind_routing::matching::condition::Conditions;
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_routing::matching::preflight::Preflight;
@@ -19,7 +19,7 @@ use tradewind_routing::matching::protection::conditions::{
     Expressions, ProtectingConditions, Sense,
 };
 
-use super::active_limit::ActiveLimit;
+use super::active_limit::{self, ActiveLimit};
 use super::auth::AuthMethod;
 use super::coding::CompressResponse;
 use super::error_response::ReplaceError;
@@ -58,6 +58,8 @@ pub struct ActiveFilters {
     pub errors: Stage<dyn ReplaceError>,
     /// Compress responses: the first that applies.
     pub compression: Stage<dyn CompressResponse>,
+    /// Whether requests are in the access log: the first that applies decides.
+    pub access_log: Stage<bool>,
 }
 
 /// The conditions of one filter.
@@ -66,6 +68,8 @@ pub(super) enum When {
     Plain(Conditions),
     /// They are compared with every reading of the request, and doubt counts against the request.
     Protecting(ProtectingConditions),
+    /// Templates of the filter use their groups.
+    Capturing(Box<When>, FilterGroups),
 }
 
 /// What filters do at one stage, in order.
@@ -197,7 +201,13 @@ impl ActiveFilters {
         if self.conditions.is_empty() {
             return input;
         }
-        let hold = self.conditions.iter().map(|conditions| conditions.hold(request));
+        let hold = self.conditions.iter().map(|conditions| {
+            let holds = conditions.hold(request);
+            if holds && let When::Capturing(_, groups) = &**conditions {
+                groups.capture(request, input.captured.get_or_insert_default());
+            }
+            holds
+        });
         input.applying = Some(hold.collect());
         input
     }
@@ -224,6 +234,15 @@ impl EditHead for VaryBy {
 
 impl When {
     fn of(filter: &Filter, when: &[Alternative]) -> When {
+        let conditions = When::without_groups(filter, when);
+        let Some(scope) = filter.template_parts().find_map(|part| part.scope()) else {
+            return conditions;
+        };
+        let groups = FilterGroups::compile(when, scope).expect("it was compiled for its names");
+        When::Capturing(Box::new(conditions), groups)
+    }
+
+    fn without_groups(filter: &Filter, when: &[Alternative]) -> When {
         let sense = match filter.settings::<CacheFilter>() {
             // If targets differ in how they read a path, its response is not stored.
             Some(cache) => Some(if cache.off { Sense::Possibly } else { Sense::Certainly }),
@@ -238,8 +257,9 @@ impl When {
 
     fn hold(&self, request: &MatchInput<'_>) -> bool {
         match self {
-            When::Plain(conditions) => conditions.hold(request),
+            When::Plain(conditions) => conditions.are_met_by(request),
             When::Protecting(conditions) => conditions.hold(request),
+            When::Capturing(conditions, _) => conditions.hold(request),
         }
     }
 }
@@ -313,6 +333,12 @@ impl Activation<'_> {
         self.filters.compression.0.push(step);
     }
 
+    /// It turns the access log off or on.
+    pub(super) fn access_log(&mut self, is_on: bool) {
+        let step = self.step(Arc::new(is_on));
+        self.filters.access_log.0.push(step);
+    }
+
     /// It replaces errors.
     pub(super) fn replace_error(&mut self, does: Arc<impl ReplaceError + 'static>) {
         let step = self.step::<dyn ReplaceError>(does);
@@ -355,6 +381,13 @@ impl Stage<dyn EditHead> {
         for step in self.0.iter().filter(|step| request.input.includes(step.when)) {
             step.does.keyed_fields(request, step.when.is_some(), visit);
         }
+    }
+}
+
+impl Stage<ActiveLimit> {
+    /// Takes over what clients have used of the limits of an `earlier` version of the rule.
+    pub fn succeed(&self, earlier: &Stage<ActiveLimit>) {
+        active_limit::succeed(self.all().collect(), earlier.all().collect());
     }
 }
 

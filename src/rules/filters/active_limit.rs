@@ -13,7 +13,6 @@ use tradewind_model::rule::rate_limit::{BucketId, RateLimit};
 use tradewind_model::rule::{RequestValue, TemplatePart};
 use tradewind_routing::balance::hash;
 
-use super::active::Stage;
 use super::received_request::{ReceivedRequest, cookie};
 use super::{client_name, template};
 
@@ -194,24 +193,19 @@ impl LimitClient {
     }
 }
 
-impl Stage<ActiveLimit> {
-    /// Lets the limits of a new version of a rule take over what clients have used of the `earlier` ones.
-    /// Limits with the same key are paired: first unchanged ones, then those with the same unit of time, then
-    /// the others in their order.
-    pub fn succeed(&self, earlier: &Stage<ActiveLimit>) {
-        let likenesses: [fn(&RateLimit, &RateLimit) -> bool; 3] =
-            [|old, new| old == new, |old, new| old.window == new.window, |_, _| true];
-        let mut old_limits: Vec<&ActiveLimit> = earlier.all().collect();
-        let mut new_limits: Vec<&ActiveLimit> = self.all().collect();
-        for is_like in likenesses {
-            new_limits.retain(|new| {
-                let fits =
-                    |old: &&ActiveLimit| old.key == new.key && is_like(&old.limit, &new.limit);
-                let Some(place) = old_limits.iter().position(fits) else { return true };
-                new.succeed(old_limits.remove(place));
-                false
-            });
-        }
+/// Lets the limits of a new version of a rule take over what clients have used of the old ones. Limits with
+/// the same key are paired: first unchanged ones, then those with the same unit of time, then the others in
+/// their order.
+pub(super) fn succeed(mut new_limits: Vec<&ActiveLimit>, mut old_limits: Vec<&ActiveLimit>) {
+    let likenesses: [fn(&RateLimit, &RateLimit) -> bool; 3] =
+        [|old, new| old == new, |old, new| old.window == new.window, |_, _| true];
+    for is_like in likenesses {
+        new_limits.retain(|new| {
+            let fits = |old: &&ActiveLimit| old.key == new.key && is_like(&old.limit, &new.limit);
+            let Some(place) = old_limits.iter().position(fits) else { return true };
+            new.succeed(old_limits.remove(place));
+            false
+        });
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use http::header::{AUTHORIZATION, HeaderName};
 use tradewind_model::ids::RuleId;
 use tradewind_model::login::{KeySource, User};
+use tradewind_model::rule::Rule;
 
 use crate::schema::problems::{Flaw, quoted};
 use crate::schema::text;
@@ -17,6 +18,38 @@ pub enum AuthMethod {
     Basic(BasicAuth),
     Forward(ForwardAuth),
     Token(TokenAuth),
+    /// Connections remember their result by this pointer.
+    Certificate(Arc<CertificateAuth>),
+}
+
+/// What `clientCertificate` says.
+#[derive(Clone, Debug, PartialEq)]
+pub struct CertificateAuth {
+    /// The certificates of the CAs, in DER.
+    pub authorities: Vec<Vec<u8>>,
+    /// The certificate must have one of these; none means any.
+    pub names: Vec<String>,
+    /// Whether a client without a certificate passes.
+    pub is_optional: bool,
+    /// Fields that the target gets as headers.
+    pub copied: Vec<(CertificateField, HeaderName)>,
+}
+
+/// What a target can be told about a client certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CertificateField {
+    Name,
+    Subject,
+    Issuer,
+    Pem,
+    Verified,
+}
+
+impl CertificateAuth {
+    /// The filters of this kind in a rule.
+    pub fn of(rule: &Rule) -> impl Iterator<Item = &CertificateAuth> {
+        rule.filters.iter().filter_map(|filter| filter.parts().0.settings())
+    }
 }
 
 /// What `basicAuth` says.
@@ -62,7 +95,8 @@ pub struct RememberBy {
 pub struct TokenAuth {
     pub keys: KeySource,
     pub source: TokenSource,
-    pub issuer: Option<String>,
+    /// The spellings of the issuer; none means any.
+    pub issuers: Vec<String>,
     /// One of these has to be in the token; none means any.
     pub audience: Vec<String>,
     /// Claims with their values, which the token must have.
@@ -94,12 +128,20 @@ impl TokenSource {
 impl AuthMethod {
     /// The headers that the method can set for the target.
     pub fn headers(&self) -> impl Iterator<Item = &HeaderName> {
-        let (named, claims) = match self {
-            AuthMethod::Basic(basic) => (basic.user_header.as_slice(), &[][..]),
-            AuthMethod::Forward(forward) => (&forward.copied[..], &[][..]),
-            AuthMethod::Token(token) => (&[][..], &token.copied[..]),
+        let (named, claims, fields): (&[_], &[_], &[_]) = match self {
+            AuthMethod::Basic(basic) => (basic.user_header.as_slice(), &[], &[]),
+            AuthMethod::Forward(forward) => (&forward.copied, &[], &[]),
+            AuthMethod::Token(token) => (&[], &token.copied, &[]),
+            AuthMethod::Certificate(certificate) => (&[], &[], &certificate.copied),
         };
-        named.iter().chain(claims.iter().map(|(_, header)| header))
+        let named = named.iter().chain(claims.iter().map(|(_, header)| header));
+        named.chain(fields.iter().map(|(_, header)| header))
+    }
+
+    /// Whether the response may be meant for one client. A target that is told nothing about a
+    /// certificate cannot depend on it, and a CDN that has one would otherwise lose most cache hits.
+    pub fn is_credential(&self) -> bool {
+        !matches!(self, AuthMethod::Certificate(certificate) if certificate.copied.is_empty())
     }
 }
 

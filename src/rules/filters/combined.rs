@@ -7,6 +7,7 @@
 use http::HeaderName;
 
 use super::active::{ActiveFilters, EditHead, Stage, Step};
+use super::auth::AuthMethod;
 use super::source::FilterSource;
 
 /// The filters of one level, and how far the numbers of its conditions are moved.
@@ -38,9 +39,12 @@ impl ActiveFilters {
         let answering = if is_maintenance { of_rule } else { &levels };
         let mut answer = most_specific_first(answering, |filters| &filters.answer);
         answer.0.sort_by_key(|step| step.order);
+        let mut auth = most_specific_first(answering, |filters| &filters.auth);
+        // An auth service gets the fields of the certificate, and is not asked about a bad one.
+        auth.0.sort_by_key(|step| !matches!(*step.does, AuthMethod::Certificate(_)));
         ActiveFilters {
             answer,
-            auth: most_specific_first(answering, |filters| &filters.auth),
+            auth,
             limits: most_specific_first(answering, |filters| &filters.limits),
             rewrite: most_specific_first(&levels, |filters| &filters.rewrite),
             request: edits(&levels, |filters| &filters.request),
@@ -51,15 +55,22 @@ impl ActiveFilters {
             own_errors: edits(of_sites, |filters| &filters.response),
             errors: most_specific_first(&levels, |filters| &filters.errors),
             compression: most_specific_first(&levels, |filters| &filters.compression),
+            access_log: most_specific_first(&levels, |filters| &filters.access_log),
             conditions,
         }
     }
 
-    /// The `access` filters, without the others.
+    /// The `access` and `accessLog` filters, without the others.
     pub fn only_access(self) -> ActiveFilters {
-        let ActiveFilters { conditions, mut answer, .. } = self;
+        let ActiveFilters { conditions, mut answer, access_log, .. } = self;
         answer.0.retain(|step| step.does.protects());
-        ActiveFilters { conditions, answer, ..ActiveFilters::default() }
+        ActiveFilters { conditions, answer, access_log, ..ActiveFilters::default() }
+    }
+
+    /// Those that apply to a connection that is passed through.
+    pub fn for_connections(self) -> ActiveFilters {
+        let protection = self.protection();
+        ActiveFilters { access_log: self.access_log, ..protection }
     }
 
     /// The filters that protect, without the others.

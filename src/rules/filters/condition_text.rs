@@ -2,6 +2,7 @@
 //!
 //! Headers and query parameters appear by name only, because their values may be API keys.
 
+use tradewind_model::network::Party;
 use tradewind_model::rule::{Alternative, PathMatch};
 
 /// How many alternatives, or networks of one alternative, are named.
@@ -31,9 +32,11 @@ pub(crate) fn of(alternative: &Alternative) -> String {
     parts.extend(headers.iter().map(|(name, _)| format!("with a certain header {name}")));
     parts.extend(query.iter().map(|(name, _)| format!("with a certain parameter {name}")));
     if let Some(further) = further {
-        if !further.client_addresses.is_empty() {
-            let networks = further.client_addresses.iter().map(ToString::to_string);
-            parts.push(format!("from {}", first_few(networks, ", ")));
+        for (party, word) in [(Party::Client, "from"), (Party::Peer, "through")] {
+            let networks = Vec::from_iter(further.networks(party).map(|it| it.to_string()));
+            if !networks.is_empty() {
+                parts.push(format!("{word} {}", first_few(networks.into_iter(), ", ")));
+            }
         }
         parts.extend(further.host.iter().map(|pattern| format!("to hosts like {pattern}")));
         parts.extend(further.headers.iter().map(|it| format!("by their header {}", it.name)));

@@ -7,8 +7,8 @@ use tradewind_routing::matching::captures::Captured;
 pub struct FilterInput {
     /// Which conditional filters apply, by their numbers; none where the rule has none.
     pub(super) applying: Option<Box<[bool]>>,
-    /// What the conditions of the rule have captured, where it uses that.
-    captured: Option<Box<Captured>>,
+    /// What the conditions of the rule and of its filters have captured, where templates use that.
+    pub(super) captured: Option<Box<Captured>>,
 }
 
 impl FilterInput {

@@ -1,6 +1,9 @@
 //! What a kind of filter consists of, and what its settings are read with.
 
-use tradewind_model::rule::Filter;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use tradewind_model::rule::{Alternative, Filter};
+use tradewind_routing::matching::captures::common_names;
 
 use super::active::Activate;
 use crate::schema::problems::Findings;
@@ -30,11 +33,28 @@ pub(crate) struct Reading<'r> {
 }
 
 /// What filters need to know of the conditions of their rule.
+#[derive(Default)]
 pub(crate) struct RuleMatch {
+    /// Whether it names hosts.
+    pub(crate) has_hosts: bool,
     /// Whether every alternative asks for a prefix, or is too malformed to tell.
     pub(crate) only_prefixes: bool,
     /// The names of the parts that every alternative captures.
     pub(crate) captures: Vec<String>,
     /// Whether the conditions have problems, so that they may be meant to capture more.
     pub(crate) has_problems: bool,
+}
+
+impl RuleMatch {
+    /// What a filter with this `when` sees. For a name that both capture, `match` takes precedence.
+    pub(super) fn with_groups_of(&self, when: &[Alternative]) -> RuleMatch {
+        let mut captures = self.captures.clone();
+        for name in common_names(when) {
+            // Equal conditions capture the same, also in a site, so only they share a scope.
+            let mut scope = DefaultHasher::new();
+            format!("{when:?}").hash(&mut scope);
+            captures.push(format!("{name} {:x}", scope.finish()));
+        }
+        RuleMatch { captures, ..*self }
+    }
 }

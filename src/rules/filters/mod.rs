@@ -11,6 +11,7 @@ mod coding;
 mod combined;
 pub mod compressed_head;
 pub mod condition_text;
+pub mod connections;
 pub mod entity_tag;
 mod error_response;
 mod filter_input;
@@ -32,7 +33,10 @@ use tradewind_model::rule::{ConditionalFilter, Filter};
 
 pub use self::active::{ActiveFilters, Answer, AnswerRequest, EditHead, Stage};
 pub use self::active_limit::{ActiveLimit, ClientBuckets, LimitClient};
-pub use self::auth::{AuthMethod, BasicAuth, ForwardAuth, RememberBy, TokenAuth, TokenSource};
+pub use self::auth::{
+    AuthMethod, BasicAuth, CertificateAuth, CertificateField, ForwardAuth, RememberBy, TokenAuth,
+    TokenSource,
+};
 pub use self::coding::{AcceptEncoding, Coding, CompressResponse};
 pub use self::error_response::ErrorResponse;
 pub use self::filter_input::FilterInput;
@@ -42,8 +46,9 @@ pub use self::kinds::access::{only_denied, reason as access_reason};
 pub(crate) use self::kinds::header_edits::fixed_headers;
 pub(crate) use self::kinds::redirect::read_redirect;
 use self::kinds::{
-    access, basic_auth, cache, compression, cors, errors, forward_auth, jwt, rate_limit, redirect,
-    request_headers, response_headers, rewrite, target_tls,
+    access, access_log, basic_auth, cache, client_certificate, client_headers, compression, cors,
+    errors, forward_auth, jwt, passthrough, rate_limit, redirect, request_headers,
+    response_headers, rewrite, target_tls,
 };
 pub(crate) use self::origin::is_app_origin;
 pub use self::received_request::{ReceivedRequest, TemplateHeaders, cookie, cookie_pairs, cookies};
@@ -57,21 +62,25 @@ use crate::schema::section::Section;
 use crate::schema::tree::Tree;
 
 /// Every kind of filter, in the order in which requests pass them.
-const KINDS: [Kind; 14] = [
+const KINDS: [Kind; 18] = [
     access::KIND,
     redirect::KIND,
     cors::KIND,
     rate_limit::KIND,
+    client_certificate::KIND,
     basic_auth::KIND,
     forward_auth::KIND,
     jwt::KIND,
     rewrite::KIND,
+    client_headers::KIND,
     request_headers::KIND,
     cache::KIND,
     target_tls::KIND,
+    passthrough::KIND,
     response_headers::KIND,
     errors::KIND,
     compression::KIND,
+    access_log::KIND,
 ];
 
 /// Reads `filters`.
@@ -98,10 +107,14 @@ pub(crate) fn read(
         }
         let Some(kind) = KINDS.iter().find(|known| Some(known.name) == kind) else { continue };
         let settings = section.section(kind.name, findings);
-        let filter = settings.and_then(|mut it| (kind.read)(&mut it, reading, findings));
+        let matching = &reading.matching.with_groups_of(&when);
+        let mut reading = Reading { matching, state: reading.state };
+        let filter = settings.and_then(|mut it| (kind.read)(&mut it, &mut reading, findings));
         let Some(filter) = filter else { continue };
-        if kind.name == target_tls::KIND.name && (is_site || section.has("when")) {
-            let flaw = Flaw::new("targetTls applies to all connections of one rule");
+        let is_of_connections =
+            [target_tls::KIND.name, passthrough::KIND.name].contains(&kind.name);
+        if is_of_connections && (is_site || section.has("when")) {
+            let flaw = Flaw::new(format!("{} applies to all connections of one rule", kind.name));
             let hint = "write it without `when`, in the rule that has the targets";
             findings.add(&section.at, flaw.code(ProblemCode::Conflict).hint(hint));
         } else if section.has("when") {

@@ -62,7 +62,7 @@ pub fn show(parts: &[TemplatePart]) -> String {
             let name = VALUES.iter().find(|(_, known)| known == value).map(|(name, _)| *name);
             format!("{{{}}}", name.unwrap_or_default())
         }
-        TemplatePart::Captured(name) => format!("{{{name}}}"),
+        TemplatePart::Captured(name) => format!("{{{}}}", unscoped(name)),
         TemplatePart::Header(name) => format!("{{{HEADER}{name}}}"),
         TemplatePart::Parameter(name) => format!("{{{PARAMETER}{name}}}"),
     };
@@ -72,7 +72,7 @@ pub fn show(parts: &[TemplatePart]) -> String {
 /// Whether a template names a header or a query parameter.
 pub(crate) fn has_named_value(template: &str) -> bool {
     // With this, every other name is taken for a captured part.
-    let matching = RuleMatch { only_prefixes: false, captures: Vec::new(), has_problems: true };
+    let matching = RuleMatch { has_problems: true, ..RuleMatch::default() };
     let parts = parse(template, &matching).unwrap_or_default();
     parts.iter().any(TemplatePart::is_named_value)
 }
@@ -110,8 +110,8 @@ fn named(name: &str, matching: &RuleMatch) -> Result<TemplatePart, Flaw> {
         return Ok(TemplatePart::Value(*value));
     }
     // Before the prefixes, because the name of a group may contain a dot.
-    if captures.iter().any(|known| known == name) {
-        return Ok(TemplatePart::Captured(name.to_owned()));
+    if let Some(known) = captures.iter().find(|known| unscoped(known) == name) {
+        return Ok(TemplatePart::Captured(known.clone()));
     }
     if let Some(header) = name.strip_prefix(HEADER) {
         return header_part(header);
@@ -123,11 +123,17 @@ fn named(name: &str, matching: &RuleMatch) -> Result<TemplatePart, Flaw> {
         return Ok(TemplatePart::Captured(name.to_owned()));
     }
     let names = VALUES.iter().map(|(name, _)| *name).chain(["header.NAME", "query.NAME"]);
-    let names: Vec<&str> = names.chain(captures.iter().map(String::as_str)).collect();
+    let names: Vec<&str> = names.chain(captures.iter().map(|it| unscoped(it))).collect();
     let flaw = Flaw::new(format!("{} is not one of {}", quoted(name), names.join(", ")));
-    let captured = "a part that is captured needs a named group, (?<name>…), in every alternative";
+    let captured = "a part that is captured needs a named group, (?<name>…), in every alternative \
+                    of `match` or of the filter's `when`";
     let meant = variable::in_template(name).or_else(|| closest(name, &names).map(str::to_owned));
     Err(flaw.hint(meant.map_or(captured.to_owned(), |name| format!("did you mean {{{name}}}?"))))
+}
+
+/// The name of a group as the rule has it.
+fn unscoped(name: &str) -> &str {
+    name.split_once(' ').map_or(name, |(name, _)| name)
 }
 
 fn header_part(name: &str) -> Result<TemplatePart, Flaw> {
@@ -169,7 +175,7 @@ mod tests {
         let value = TemplatePart::Value;
         let text = |text: &str| TemplatePart::Text(text.to_owned());
         let captures = vec!["id".to_owned(), "query.old".to_owned()];
-        let matching = RuleMatch { only_prefixes: false, captures, has_problems: false };
+        let matching = RuleMatch { captures, ..RuleMatch::default() };
         for (template, parts) in [
             ("{clientAddress}", vec![value(ClientAddress)]),
             ("{scheme}://{host}{path}", vec![value(Scheme), text("://"), value(Host), value(Path)]),

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use tradewind_model::limits::{CLIENT_ADDRESSES, CONDITIONS, REGEX_BYTES};
-use tradewind_model::network::Network;
+use tradewind_model::network::{Network, Party};
 use tradewind_model::rule::condition::{FurtherConditions, TextCondition, TextMatch};
 use tradewind_model::rule::{Alternative, PathMatch};
 use tradewind_routing::matching::expression;
@@ -96,11 +96,15 @@ fn further(
     state: &mut ReadState,
     findings: &mut Findings,
 ) -> FurtherConditions {
-    let client_addresses = section.read_list("clientAddress", CLIENT_ADDRESSES, network, findings);
-    if state.is_new() && section.has_empty_list("clientAddress") {
-        let flaw = Flaw::new("has no address, so that it would match every client");
-        let hint = "list the addresses, or leave it out for all clients";
-        findings.add(&section.place("clientAddress"), flaw.hint(hint));
+    let mut client_addresses = Vec::new();
+    for (key, party) in [("clientAddress", Party::Client), ("peerAddress", Party::Peer)] {
+        let networks = section.read_list(key, CLIENT_ADDRESSES, network, findings);
+        client_addresses.extend(networks.into_iter().map(|network| network.of(party)));
+        if state.is_new() && section.has_empty_list(key) {
+            let flaw = Flaw::new("has no address, so that it would match every client");
+            let hint = "list the addresses, or leave it out for all clients";
+            findings.add(&section.place(key), flaw.hint(hint));
+        }
     }
     let host = |text: &str| regex(text, state, expression::compiled_bytes);
     let host = section.read("hostRegex", host, findings);
@@ -322,6 +326,8 @@ mod tests {
         for (condition, at, says) in [
             ("clientAddress: [10.0.0.0/33]", "clientAddress/0", "10.0.0.0/8"),
             ("clientAddress: []", "clientAddress", "would match every client"),
+            ("peerAddress: []", "peerAddress", "would match every client"),
+            ("peerAddress: [10.0.0.0/33]", "peerAddress/0", "10.0.0.0/8"),
             ("clientAddress: ['::ffff:10.0.0.1']", "clientAddress/0", "write it as IPv4"),
             ("headerText: [{ name: a }]", "headerText/0", "needs one of exact, contains, regex"),
             ("headerText: [{ contains: a }]", "headerText/0/name", "is required"),

@@ -277,29 +277,12 @@ pub fn closest<'c>(written: &str, candidates: &[&'c str]) -> Option<&'c str> {
     }
     let (best, distance) = candidates
         .iter()
-        .map(|candidate| (candidate, edit_distance(&plain_key(written), &plain_key(candidate))))
+        .map(|candidate| {
+            (candidate, strsim::osa_distance(&plain_key(written), &plain_key(candidate)))
+        })
         .min_by_key(|(_, distance)| *distance)?;
     let close = distance <= 2 && distance * 2 < best.len().max(2);
     close.then_some(*best)
-}
-
-/// Insertions, deletions, replacements and swaps of neighbours from one text to the other.
-fn edit_distance(from: &str, to: &str) -> usize {
-    let (from, to): (Vec<char>, Vec<char>) = (from.chars().collect(), to.chars().collect());
-    let mut rows = vec![(0..=to.len()).collect::<Vec<usize>>()];
-    for i in 1..=from.len() {
-        let mut row = vec![i];
-        for j in 1..=to.len() {
-            let replaced = rows[i - 1][j - 1] + usize::from(from[i - 1] != to[j - 1]);
-            let mut best = replaced.min(rows[i - 1][j] + 1).min(row[j - 1] + 1);
-            if i > 1 && j > 1 && from[i - 1] == to[j - 2] && from[i - 2] == to[j - 1] {
-                best = best.min(rows[i - 2][j - 2] + 1);
-            }
-            row.push(best);
-        }
-        rows.push(row);
-    }
-    rows[from.len()][to.len()]
 }
 
 #[cfg(test)]

@@ -130,7 +130,8 @@ fn any_field(field: &Field, path: &str) -> BoxedStrategy<Value> {
             any.prop_map(Value::from).boxed()
         }
         Kind::Map(_) => {
-            let name = "[a-z][a-z0-9-]{0,8}";
+            // The keys of `copyFields` are words of the schema.
+            let name = "[a-z][a-z0-9-]{0,8}|subject";
             let any = proptest::collection::btree_map(name, any_text(&format!("{path}.*")), 0..3);
             return any.prop_map(|entries| json!(entries)).boxed();
         }

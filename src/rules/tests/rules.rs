@@ -198,11 +198,11 @@ fn what_is_no_document_is_told_with_its_place() {
         ),
         ("just text", "document: wrong_type: expected a mapping, found the text \"just text\""),
         (
-            "id: a\ndata:\n  match: { any: [{ path: /api }] }\n  targets: [http://a]\n",
+            "id: a\ndata:\n  match: { any: [{ path: /api }] }\n  targets: [a:80]\n",
             "/data/match/any/0/path: wrong_type: expected a mapping, found the text \"/api\" \
              (write path: { prefix: \"/api\" })\n\
-             /data/targets/0: wrong_type: expected a mapping, found the text \"http://a\" \
-             (write { url: \"http://a\" })",
+             /data/targets/0: wrong_type: expected a mapping, found the text \"a:80\" \
+             (write { url: \"http://a:80\" })",
         ),
         ("{}", "/id: missing: is required\n/data: missing: is required"),
     ] {
@@ -317,4 +317,18 @@ fn what_a_hint_proposes_is_valid() {
         proposed += 1;
     }
     assert!(proposed >= 8, "{proposed}");
+}
+
+#[test]
+fn a_url_alone_is_a_target_without_other_settings() {
+    let data = |targets| rules_from_yaml_or_json(&format!("id: a\ndata: {{ {targets} }}"));
+    for pool in ["", "pool: { name: shop }, "] {
+        let short =
+            data(format!("{pool}targets: ['http://a:3000', {{ url: 'http://b', weight: 2 }}]"));
+        let long = format!(
+            "{pool}targets: [{{ url: 'http://a:3000' }}, {{ url: 'http://b', weight: 2 }}]"
+        );
+        assert_eq!(short.unwrap(), data(long).unwrap());
+    }
+    assert!(data("targets: ['ftp://a']".to_owned()).is_err());
 }

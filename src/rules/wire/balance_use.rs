@@ -8,6 +8,7 @@ use tradewind_model::rule::NAME_OF_HOST;
 use tradewind_model::rule::balance::{RegionName, RegionPreference};
 use tradewind_proto::v1 as proto;
 
+use super::format::{GROUPS_OF_WHEN, uses_groups_of_when};
 use super::protection::newest;
 use crate::schema::descriptor::rule_data;
 use crate::schema::message::has_text;
@@ -20,6 +21,12 @@ const TARGET_TLS_FORMAT: u32 = 8;
 const HEDGE_FORMAT: u32 = 9;
 /// The one that introduced further retries, and options of health checks.
 const RETRY_FORMAT: u32 = 10;
+/// The one that introduced `clientHeaders`.
+const CLIENT_HEADERS_FORMAT: u32 = 11;
+/// The one that introduced `passthrough`.
+const PASSTHROUGH_FORMAT: u32 = 13;
+/// The one that introduced `accessLog`.
+const ACCESS_LOG_FORMAT: u32 = 14;
 
 /// The sticky cookie of a rule.
 #[derive(Debug)]
@@ -32,11 +39,20 @@ pub struct StickyUse {
 
 /// The newest field that a rule has for choosing and reaching its targets, with its format.
 pub fn balance_field(data: &Bytes) -> Option<(&'static str, u32)> {
+    let has_groups = uses_groups_of_when(&newest(data));
     let data = proto::RuleData::decode(newest(data)).ok()?;
     let (retry, balance) = (data.retry.unwrap_or_default(), data.balance.unwrap_or_default());
     let check = data.health.and_then(|health| health.active).unwrap_or_default();
     let any_target = |has: fn(&proto::Target) -> bool| data.targets.iter().any(has);
     let fields = [
+        ("accessLog", ACCESS_LOG_FORMAT, data.filters.iter().any(|it| it.access_log.is_some())),
+        ("passthrough", PASSTHROUGH_FORMAT, data.filters.iter().any(|it| it.passthrough.is_some())),
+        (
+            "clientHeaders",
+            CLIENT_HEADERS_FORMAT,
+            data.filters.iter().any(|it| it.client_headers.is_some()),
+        ),
+        ("a template with a group of when", GROUPS_OF_WHEN, has_groups),
         ("retry.methods", RETRY_FORMAT, !retry.methods.is_empty()),
         ("retry.grpcStatuses", RETRY_FORMAT, !retry.grpc_statuses.is_empty()),
         ("health.active.port", RETRY_FORMAT, check.port.is_some()),

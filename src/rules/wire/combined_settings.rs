@@ -129,7 +129,7 @@ const FIRST_COUNTS: [&str; 14] = [
 ];
 
 /// Filters of which the most specific one without conditions settles the matter.
-const ONE_COUNTS: [&str; 2] = ["cors", "rewrite"];
+const ONE_COUNTS: [&str; 3] = ["cors", "rewrite", "accessLog"];
 
 #[cfg(test)]
 mod tests {

@@ -7,6 +7,7 @@
 use tradewind_model::limits::DOCUMENT_DEPTH;
 use tradewind_model::rule::{NAME_OF_HOST, RULE_FORMAT};
 
+use super::document::decode_rule_data;
 use crate::filters;
 use crate::schema::descriptor::{Content, MessageType, rule_data};
 
@@ -80,11 +81,31 @@ const FIELDS: &[(u32, &str, &str)] = &[
     (9, "Retry", "hedge"),
     (10, "Retry", "methods grpcStatuses"),
     (10, "ActiveHealth", "port scheme statuses"),
+    (11, "Filter", "clientHeaders"),
+    (12, "Alternative", "peerAddress"),
+    (12, "Condition", "peerAddress"),
+    (12, "Filter", "clientCertificate"),
+    (12, "ClientCertificate", "ca names optional copyFields"),
+    (13, "Filter", "passthrough"),
+    (13, "Passthrough", "proxyProtocol"),
+    (14, "Jwt", "issuers"),
+    (14, "Filter", "accessLog"),
+    (14, "AccessLog", "off"),
 ];
+
+/// The format in which templates see the groups of their filter's `when`.
+pub(super) const GROUPS_OF_WHEN: u32 = 11;
 
 /// The lowest format that has all fields of one version of a rule.
 pub(super) fn needed_format(data: &[u8]) -> u32 {
-    of_message(rule_data(), data, DOCUMENT_DEPTH)
+    let of_groups = if uses_groups_of_when(data) { GROUPS_OF_WHEN } else { 0 };
+    of_message(rule_data(), data, DOCUMENT_DEPTH).max(of_groups)
+}
+
+/// Only a rule with a named group is read for this.
+pub(super) fn uses_groups_of_when(data: &[u8]) -> bool {
+    data.windows(3).any(|it| it == b"(?<" || it == b"(?P")
+        && decode_rule_data(data).is_ok_and(|rule| rule.uses_groups_of_when())
 }
 
 fn of_message(message: &MessageType, bytes: &[u8], levels: usize) -> u32 {
@@ -163,6 +184,12 @@ mod tests {
         let data = |text: &str| {
             rules_from_yaml_or_json(&format!("{{ id: a, data: {text} }}")).unwrap().remove(0).data
         };
+        let grouped = |path: &str| {
+            let filter = "redirect: { pathTemplate: '/b/{name}' }, when: [{ path: { regex: '/a/(?<name>.*)' } }]";
+            format!(
+                "{{ respond: {{}}, match: {{ any: [{{ path: {{ regex: '{path}' }} }}] }}, filters: [{{ {filter} }}] }}"
+            )
+        };
         let cases = [
             ("{ respond: {}, match: { any: [{ scheme: https, headers: { a: b } }] } }", 0),
             ("{ site: {} }", 1),
@@ -179,6 +206,9 @@ mod tests {
             ("{ site: {}, retry: { methods: [POST] } }", 10),
             ("{ targets: [{ url: 'https://a', serverName: b }] }", 0),
             ("{ targets: [{ url: 'https://a', serverName: '{host}' }] }", 10),
+            ("{ site: {}, filters: [{ clientHeaders: {} }] }", 11),
+            (&grouped("/(?<other>.*)"), 11),
+            (&grouped("/(?<name>.*)"), 1),
             ("{ ready: {}, match: { any: [{ path: { exact: /ready } }] } }", 5),
             (
                 "{ site: {}, filters: [{ rateLimit: { rate: 1/s, key: { template: '{header.a}' } } }] }",

@@ -11,6 +11,7 @@ use tradewind_proto::v1 as proto;
 
 use super::format::needed_format;
 use super::rollout_proto::{rollout_of, shown};
+use crate::filters::kinds::authorities::certificates;
 use crate::schema::descriptor::{Content, Field, MessageType, rule_data};
 use crate::schema::quantity::parse_duration;
 use crate::schema::text;
@@ -59,6 +60,7 @@ impl OutlineReader for StoredRules {
             is_site: decoded.site.is_some(),
             has_limits: decoded.limits.is_some(),
             has_cache: decoded.filters.iter().any(|one| one.cache.is_some()),
+            names_peer: names_peer(&data),
             protections: rule.all("filters").filter_map(protection).collect(),
             auth_rules: decoded.filters.iter().filter_map(auth_rule).collect(),
             auth_rules_of_all_urls: of_all_urls.filter_map(auth_rule).collect(),
@@ -78,12 +80,29 @@ pub fn has_cache(data: &[u8]) -> bool {
     Encoded::rule(&shown(data)).all("filters").any(|filter| filter.has("cache"))
 }
 
+/// Whether one version of a rule has the filter `passthrough`.
+pub fn has_passthrough(data: &[u8]) -> bool {
+    Encoded::rule(&shown(data)).all("filters").any(|filter| filter.has("passthrough"))
+}
+
+/// Whether one version of a rule has a condition `peerAddress`.
+pub fn names_peer(data: &[u8]) -> bool {
+    Encoded::rule(&shown(data)).has_anywhere("peerAddress")
+}
+
 /// Whether one version of a rule has `forwardAuth.remember` without `rememberBy`.
 pub fn remembers_by_url(data: &[u8]) -> bool {
     let filters = proto::RuleData::decode(&*shown(data)).unwrap_or_default().filters;
     filters.iter().flat_map(|filter| &filter.forward_auth).any(|auth| {
         auth.remember_by.is_none() && parse_duration(&auth.remember).is_ok_and(|it| !it.is_zero())
     })
+}
+
+/// The CAs of each `clientCertificate` filter in one version of a rule, in DER.
+pub fn client_authorities(data: &[u8]) -> Vec<Vec<Vec<u8>>> {
+    let filters = proto::RuleData::decode(&*shown(data)).unwrap_or_default().filters;
+    let settings = filters.iter().flat_map(|filter| &filter.client_certificate);
+    settings.filter_map(|it| certificates(&it.ca).ok()).collect()
 }
 
 /// The newest version of a rule: in a rollout the one that takes over.
@@ -112,7 +131,9 @@ fn protecting(filter: Encoded<'_>) -> Option<(ProtectionKind, Encoded<'_>)> {
 pub(super) fn protection_kind(filter: &str, is_dry_run: bool) -> Option<ProtectionKind> {
     match filter {
         "access" => Some(ProtectionKind::Access),
-        "basicAuth" | "forwardAuth" | "jwt" => Some(ProtectionKind::Authentication),
+        "basicAuth" | "forwardAuth" | "jwt" | "clientCertificate" => {
+            Some(ProtectionKind::Authentication)
+        }
         "rateLimit" if !is_dry_run => Some(ProtectionKind::RateLimit),
         _ => None,
     }
@@ -141,6 +162,10 @@ impl<'b> Encoded<'b> {
         self.message.fields(self.bytes).any(|(field, _)| field.is_ok_and(|it| it.name == name))
     }
 
+    fn has_anywhere(self, name: &str) -> bool {
+        self.has(name) || self.messages().any(|(_, inner)| inner.has_anywhere(name))
+    }
+
     fn copy(self) -> Bytes {
         Bytes::copy_from_slice(self.bytes)
     }
@@ -149,6 +174,7 @@ impl<'b> Encoded<'b> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use serde_json::{Value, json};
     use tradewind_model::rule::Action;
 
     use super::*;
@@ -180,5 +206,16 @@ mod tests {
             let data = rules_from_yaml_or_json(&text).unwrap().remove(0).data;
             assert_eq!(StoredRules.protects(&data), protects);
         }
+    }
+
+    #[test]
+    fn a_peer_address_is_found_at_any_depth() {
+        let names = |alternative: Value| {
+            let data = json!({ "match": { "any": [alternative] }, "respond": { "status": 403 } });
+            names_peer(&rule_data_from_json("a", &data).unwrap().data)
+        };
+        assert!(names(json!({ "peerAddress": ["10.0.0.0/8"] })));
+        assert!(names(json!({ "not": [{ "peerAddress": ["10.0.0.0/8"] }] })));
+        assert!(!names(json!({ "clientAddress": ["10.0.0.0/8"] })));
     }
 }

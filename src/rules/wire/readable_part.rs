@@ -128,6 +128,8 @@ impl Stored {
     fn may_protect(&self, at: &str) -> bool {
         let settings = |name| Some((name, self.tree.at(at)?.get(name)?));
         match filters::names().find_map(settings) {
+            // Its hosts must not go to a wildcard rule.
+            Some(("passthrough", _)) => true,
             Some((name, settings)) => {
                 protection_kind(name, settings.get("dryRun").is_some()).is_some()
             }

@@ -13,3 +13,4 @@ mod several_orchestrators;
 mod shares;
 mod site_changes;
 mod sync_prefix;
+mod targets;

@@ -180,7 +180,7 @@ fn every_node_answers_challenges_and_serves_the_certificates() {
     fleet.apply("hello");
     let names = ["a.example.com", "b.example.com", "c.example.com"];
     let why = fleet.nodes[0].get(names[0], &authority.root, "hello").unwrap_err();
-    assert!(why.contains("AccessDenied"), "there is no certificate yet: {why}");
+    assert!(why.contains("UnknownIssuer"), "the fleet has only its self-signed one: {why}");
     let added = fleet.ok(&["certificate", "add", names[0], names[1], names[2]]);
     assert_eq!(added.lines().filter(|line| line.contains("a certificate until")).count(), 3);
     let mut asked = authority.state().asked.clone();

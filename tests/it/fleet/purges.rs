@@ -1,7 +1,8 @@
 //! `tradewind purge` and `POST /v1/purge` with real processes: what is purged, who may, and what happens
 //! without an orchestrator.
 
-use std::net::SocketAddr;
+use std::io::Write;
+use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
@@ -316,4 +317,22 @@ fn the_method_purge_at_one_node_purges_its_host_at_all_nodes() {
         });
         assert_eq!(purged, expected, "{path}");
     }
+}
+
+#[test]
+fn tags_are_purged_for_a_client_that_has_closed_before_the_node_reads_its_request() {
+    let origin = Origin::start();
+    let rule = origin.rule("shop", SHOP).replace("{}", r#"{ "purgeFrom": ["127.0.0.1"] }"#);
+    let node = RulesNode::serving("one", &rule, TIMEOUT);
+    let urls @ [product, _] = ["shop.example/product", "shop.example/"];
+    let purged = origin.purged_by(&[node.traffic], &urls, || {
+        let others: String = (0..1_500).map(|number| format!("a{number} ")).collect();
+        let request =
+            format!("PURGE / HTTP/1.1\r\nhost: {SHOP}\r\nxkey: {others}product-7\r\n\r\n");
+        node.process.signal("STOP");
+        TcpStream::connect(node.traffic).unwrap().write_all(request.as_bytes()).unwrap();
+        node.process.signal("CONT");
+        eventually(TIMEOUT, "the purge", || get(node.traffic, product).filter(|it| it.body == "1"));
+    });
+    assert_eq!(purged, [product]);
 }

@@ -39,7 +39,7 @@ fn a_selection_reaches_rules_that_the_document_leaves_out_also_without_an_orches
         let ids = all(&sorted["rules"], "id");
         assert_eq!((ids[0], ids.len(), sorted["total"].as_u64()), ("r0449", 200, Some(450)));
         assert_eq!(list(at, "list=rules&sort=region")["code"], "bad_query");
-        assert_eq!(list(at, "list=targets")["code"], "bad_query");
+        assert_eq!(list(at, "list=pools")["code"], "bad_query");
         assert_eq!(list(at, "sort=any&cachebuster=1")["version"], 1);
     };
     check(fleet.http);

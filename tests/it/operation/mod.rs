@@ -8,4 +8,5 @@ mod observability;
 mod refusals;
 mod service_manager;
 mod starting;
+mod telemetry;
 mod verdicts;

@@ -282,6 +282,7 @@ fn start() -> Fleet {
     let address = free_ports(1)[0].to_string();
     let tls = ["--listen-tls", &address, "--certificate", &certificate];
     fleet.nodes[0].arguments.extend(tls.map(str::to_string));
+    fleet.nodes[0].arguments.push("--metrics-status-codes".to_owned());
     fleet.start_orchestrator();
     for node in &mut fleet.nodes {
         node.start();

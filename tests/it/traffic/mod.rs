@@ -10,3 +10,4 @@ mod relay_discovery;
 mod relay_problems;
 pub mod relays;
 mod steering;
+mod trust_store;

@@ -39,7 +39,7 @@ FAINT = """(() => {
 DISCS = """[...document.querySelectorAll('.disc')].map((disc) => disc.getBoundingClientRect())
   .map(({ x, y, width }) => [x + width / 2, y + width / 2, width / 2])"""
 
-PAGES = ["", "problems", "traffic", "nodes", "rules", "changes", "changes/12", "cache", "certificates",
+PAGES = ["", "problems", "traffic", "nodes", "rules", "targets", "changes", "changes/12", "cache", "certificates",
          "relays", "sources"]
 
 OVERFLOW = "document.documentElement.scrollWidth - document.documentElement.clientWidth"
@@ -240,7 +240,8 @@ def large_and_hostile(setting):
             text = screen.show(fleet)
             equal("<img src=x" in text, document is documents.hostile, "markup as text")
             details = [f"rules/{urllib.parse.quote(fleet['rules'][1]['id'])}",
-                       f"nodes/{urllib.parse.quote(fleet['nodes'][0]['name'])}"]
+                       f"nodes/{urllib.parse.quote(fleet['nodes'][0]['name'])}",
+                       f"targets/{urllib.parse.quote(fleet['targets'][0]['url'], safe='')}"]
             for page in PAGES + details:
                 text = screen.tab.visit(page, r"(?s)\A(?!.*Loading)")
                 case = f"#{page} of {document.__name__} at {width} px, {scheme}"

@@ -11,13 +11,14 @@ import base64
 import pathlib
 import subprocess
 import time
+import urllib.parse
 
 from dashboard_tour import running_demo
 from fleet_page import until
 
 IMAGES = pathlib.Path(__file__).parents[3] / "docs" / "images"
 PAGES = ["", "problems", "traffic", "nodes", "nodes/sin3", "rules", "rules/demo", "rules/demo-site",
-         "changes", "changes/3", "cache", "explain"]
+         "targets", "changes", "changes/3", "cache", "explain"]
 LOOKS = [(1440, "light"), (1440, "dark"), (390, "light")]
 #: The seconds of traffic before the first picture, which fill the sparklines.
 WARM_UP = 90
@@ -38,13 +39,14 @@ def take_for_manual(tab, page, name):
     subprocess.run(["pngquant", "--force", "--nofs", "--ext", ".png", IMAGES / name], check=True)
 
 
-def take_every_page(tab, directory, state):
+def take_every_page(tab, directory, state, target):
     if directory is None:
         return
     directory.mkdir(parents=True, exist_ok=True)
     for width, scheme in LOOKS:
-        for page in PAGES:
-            name = f"{state}-{width}-{scheme}-{page.replace('/', '-') or 'overview'}.png"
+        for page in [*PAGES, target]:
+            title = "target" if page == target else page.replace("/", "-") or "overview"
+            name = f"{state}-{width}-{scheme}-{title}.png"
             take(tab, page, directory / name, width, scheme)
 
 
@@ -57,6 +59,7 @@ def main():
     with running_demo(arguments.binary) as demo:
         tab = demo.tab
         tab.call("Emulation.setScrollbarsHidden", hidden=True)
+        target = "targets/" + urllib.parse.quote(f"http://{demo.addresses['targets'][0]}", safe="")
 
         def read_news(seconds):
             for number in range(5 * seconds):
@@ -66,7 +69,7 @@ def main():
         demo.greet("hello")
         demo.greet("good morning")
         read_news(WARM_UP)
-        take_every_page(tab, arguments.every_page, "healthy")
+        take_every_page(tab, arguments.every_page, "healthy", target)
 
         demo.slow_down_fra()
         read_news(20)
@@ -76,12 +79,13 @@ def main():
         tab.visit("", r"fed by a neighbour: 1")
         take_for_manual(tab, "", "page.png")
         take_for_manual(tab, "rules/demo", "rule.png")
+        take_for_manual(tab, target, "target.png")
 
         if arguments.every_page:
             demo.disturb("kill", "iad2")
             demo.commit_a_wrong_port()
             read_news(15)
-            take_every_page(tab, arguments.every_page, "incident")
+            take_every_page(tab, arguments.every_page, "incident", target)
 
 
 if __name__ == "__main__":

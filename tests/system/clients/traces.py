@@ -93,6 +93,8 @@ def spans(setting):
     equal(server.name, "GET traced", "name")
     known = attributes(server)
     equal((known["url.path"], known["http.response.status_code"]), ("/b", 200), "attributes")
+    equal((known["url.scheme"], known["server.address"], known["server.port"]),
+          ("http", "127.0.0.1", listen), "the URL")
     check(all(span.parent_span_id == server.span_id for span in attempts), found)
     last = max(attempts, key=lambda span: span.start_time_unix_nano)
     equal(seen["traceparent"], f"00-{TRACE}-{last.span_id.hex()}-01", "traceparent")

@@ -8,6 +8,7 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 import tempfile
 import threading
 import time
@@ -131,6 +132,21 @@ def machines(binary, addresses, names, elsewhere=False):
         for machine in made:
             machine.end(failed)
         subprocess.run(["ip", "netns", "del", f"{ID}-switch"], check=False)
+
+
+def far_away(there, one_way):
+    """Puts these machines behind a long link."""
+    switch = ["ip", "-n", f"{ID}-switch", "link"]
+    run(*switch, "add", "far", "type", "bridge")
+    run(*switch, "set", "far", "up")
+    for bridge, end in [("bridge", "near-end"), ("far", "far-end")]:
+        run(*switch, "add", f"{bridge}-port", "type", "veth", "peer", "name", end)
+        run(*switch, "set", f"{bridge}-port", "master", bridge, "up")
+        run(*switch, "set", end, "up")
+    for number in there:
+        run(*switch, "set", f"port{number}", "master", "far")
+    inside = ["ip", "netns", "exec", f"{ID}-switch"]
+    return subprocess.Popen([*inside, sys.executable, f"{ROOT}/tests/system/netns/distance.py", "near-end", "far-end", str(one_way)])
 
 
 class Clients:

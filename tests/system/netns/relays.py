@@ -15,11 +15,10 @@ import argparse
 import itertools
 import os
 import re
-import subprocess
 import sys
 import time
 
-from network import ID, ROOT, Clients, connected, machines, run, until
+from network import Clients, connected, far_away, machines, run, until
 
 FRA, IAD, SIN1, SIN2, TARGET = (f"10.202.0.{number}" for number in range(1, 6))
 PRIVATE, PORT, ORIGIN = "10.204.0.5", 9000, 9001
@@ -88,21 +87,6 @@ data:
   match: {{ any: [{{ path: {{ prefix: /relayed }} }}] }}
   targets: [{{ url: "http://{PRIVATE}:{ORIGIN}", region: sin, via: region }}]
 """
-
-
-def far_away(there):
-    """Puts these machines behind a long link."""
-    switch = ["ip", "-n", f"{ID}-switch", "link"]
-    run(*switch, "add", "far", "type", "bridge")
-    run(*switch, "set", "far", "up")
-    for bridge, end in [("bridge", "near-end"), ("far", "far-end")]:
-        run(*switch, "add", f"{bridge}-port", "type", "veth", "peer", "name", end)
-        run(*switch, "set", f"{bridge}-port", "master", bridge, "up")
-        run(*switch, "set", end, "up")
-    for number in there:
-        run(*switch, "set", f"port{number}", "master", "far")
-    inside = ["ip", "netns", "exec", f"{ID}-switch"]
-    return subprocess.Popen([*inside, sys.executable, f"{ROOT}/tests/system/netns/distance.py", "near-end", "far-end", str(ONE_WAY)])
 
 
 def start_orchestrator(fra):
@@ -188,7 +172,7 @@ def restart_in_turn(relays, nodes, seconds):
 def main(binary, more, outage):
     hosts = [f"{FRA} one.example.com\n"] * 5
     with machines(binary, (FRA, IAD, SIN1, SIN2, TARGET), hosts) as (fra, iad, sin1, sin2, target):
-        link = far_away((3, 4, 5))
+        link = far_away((3, 4, 5), ONE_WAY)
         try:
             orchestrator, nodes = start(fra, iad, sin1, sin2, target)
             assert fra.tries(f"curl -s -m 2 http://{PRIVATE}:{PORT}/") is None, "only sin reaches the target"

@@ -22,7 +22,7 @@ app.kubernetes.io/managed-by: {{ .root.Release.Service }}
 name: {{ include "tradewind.name" .root }}-{{ .name | default .part }}
 namespace: {{ .root.Release.Namespace | quote }}
 labels:
-  {{- include "tradewind.labels" . | nindent 2 }}
+  {{- merge (deepCopy (.labels | default dict)) (include "tradewind.labels" . | fromYaml) | toYaml | nindent 2 }}
 {{- with .annotations }}
 annotations:
   {{- toYaml . | nindent 2 }}

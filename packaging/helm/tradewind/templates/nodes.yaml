@@ -63,6 +63,12 @@ spec:
             {{- if $values.http3 }}
             - --http3
             {{- end }}
+            {{- range $values.trustedProxies }}
+            - {{ printf "--trusted-proxies=%s" . | quote }}
+            {{- end }}
+            {{- range $values.proxyProtocol }}
+            - {{ printf "--proxy-protocol=%s" . | quote }}
+            {{- end }}
             {{- if $values.relay.enabled }}
             - --relay-listen=:7600
             {{- end }}

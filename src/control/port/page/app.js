@@ -7,7 +7,9 @@ import { parameter, setParameter } from "./base/routes.js";
 import { listenTogether } from "./base/stream.js";
 import { drawPage, drawStatus } from "./frame.js";
 import { momentAfter, momentAt } from "./graphics/chart.js";
+import { drawnRegions } from "./graphics/picture.js";
 import { explain } from "./pages/explain.js";
+import { isSmall } from "./pages/overview.js";
 
 /** Between two documents without a stream. */
 const PAUSE = 2_000;
@@ -17,9 +19,12 @@ const CHART_KEYS = { ArrowLeft: -1, ArrowRight: 1, Home: -Infinity, End: Infinit
 const at = (id) => document.getElementById(id);
 /**
  * What the reader has opened, and the sizes to draw for. `moment` is the time that the chart reads
- * out, and `spread` names the animation of a new revision.
+ * out, `spread` names the animation of a new revision, and `chosen` is the key of the node or region
+ * whose links stand out.
  */
-const ui = { open: new Set(), width: 0, pictureSize: { x: 900, y: 450 }, moment: null, spread: null };
+const ui = {
+  open: new Set(), width: 0, pictureSize: { x: 900, y: 450 }, moment: null, spread: null, chosen: null,
+};
 const connection = { receivedAt: null, lostAt: null };
 let fleet = null;
 let isFollowingLink = false;
@@ -36,16 +41,22 @@ function draw() {
   drawConnection();
   // A hidden tab fetches no details.
   if (!fleet || (document.hidden && ui.width > 0)) return;
-  ui.width = at("page").clientWidth;
+  ui.width ||= at("page").clientWidth;
   drawPage(fleet, ui);
-  if (measurePicture()) drawPage(fleet, ui);
+  if ([measureChart(), measurePicture()].includes(true)) drawPage(fleet, ui);
   drawDialog(fleet);
+}
+
+function measureChart() {
+  const before = ui.width;
+  ui.width = document.querySelector(".chart")?.clientWidth ?? before;
+  return ui.width !== before;
 }
 
 /** Only a new size of the window places the regions again. A headline that grows just scales them. */
 function measurePicture() {
   const canvas = document.querySelector(".canvas");
-  const measuredFor = `${innerWidth} ${innerHeight} ${fleet.regions?.length}`;
+  const measuredFor = `${innerWidth} ${innerHeight} ${drawnRegions(fleet).length} ${isSmall(fleet)}`;
   if (!canvas || ui.measuredFor === measuredFor) return false;
   Object.assign(ui, { measuredFor, pictureSize: { x: canvas.clientWidth, y: canvas.clientHeight } });
   return true;
@@ -99,6 +110,11 @@ const clicks = {
     setParameter("sort", sort);
     draw();
   },
+  choose({ parameter: key, value }) {
+    setParameter(key, value);
+    draw();
+  },
+  history: () => document.querySelector("[data-key=History]")?.scrollIntoView(),
   replay() {
     ui.spread = Date.now();
     draw();
@@ -129,7 +145,7 @@ document.addEventListener("click", (event) => {
 });
 
 addEventListener("hashchange", () => {
-  ui.spread = null;
+  Object.assign(ui, { spread: null, chosen: null });
   at("dialog").close();
   draw();
   const search = document.querySelector("[name=search]");
@@ -148,7 +164,16 @@ document.addEventListener("input", ({ target }) => {
 for (const kind of ["pointermove", "pointerdown"]) {
   document.addEventListener(kind, ({ target, clientX }) => {
     const left = target.closest?.("[data-chart]")?.getBoundingClientRect().left;
-    readChartAt(left === undefined ? null : momentAt(fleet, clientX - left, ui));
+    readChartAt(left === undefined ? null : momentAt(clientX - left));
+  });
+}
+
+for (const kind of ["pointerover", "focusin"]) {
+  document.addEventListener(kind, ({ target }) => {
+    const chosen = target.closest?.(".canvas a")?.dataset.key ?? null;
+    if (chosen === ui.chosen) return;
+    ui.chosen = chosen;
+    draw();
   });
 }
 
@@ -157,7 +182,7 @@ at("page").addEventListener("keydown", (event) => {
   if (event.key === "Escape") readChartAt(null);
   if (!Object.hasOwn(CHART_KEYS, event.key)) return;
   event.preventDefault();
-  readChartAt(momentAfter(fleet, CHART_KEYS[event.key], ui));
+  readChartAt(momentAfter(ui.moment, CHART_KEYS[event.key]));
 });
 
 at("page").addEventListener("focusout", ({ target }) => {

@@ -20,13 +20,16 @@ const FILES: &[(&str, &str)] = files! {
     "app.js" "frame.js" "icon.svg" "incident.svg" "login.js" "overview.css" "style.css"
     "base/actions.js" "base/commands.js" "base/conditions.js" "base/dialog.js" "base/diff.js"
     "base/dom.js" "base/fetched.js" "base/format.js" "base/requests.js" "base/rights.js"
-    "base/routes.js" "base/shell.js" "base/stream.js" "base/tables.js" "base/worker.js"
+    "base/routes.js" "base/shell.js" "base/stream.js" "base/tables.js" "base/targets.js"
+    "base/worker.js"
     "graphics/chart.js" "graphics/edges.js" "graphics/layout.js" "graphics/matrix.js"
-    "graphics/order.js" "graphics/picture.js" "graphics/tiles.js" "graphics/timeline.js"
+    "graphics/order.js" "graphics/picture.js" "graphics/shelf.js" "graphics/tiles.js"
+    "graphics/timeline.js"
     "pages/cache.js" "pages/certificates.js" "pages/changes.js" "pages/explain.js" "pages/health.js"
+    "pages/history.js" "pages/leaders.js"
     "pages/node.js" "pages/nodes.js" "pages/overview.js" "pages/refusals.js" "pages/regions.js"
     "pages/relays.js" "pages/rollouts.js" "pages/rule.js" "pages/rules.js" "pages/sources.js"
-    "pages/steps.js" "pages/traffic.js"
+    "pages/steps.js" "pages/target.js" "pages/targets.js" "pages/traffic.js"
 };
 
 /// The content of a file of the dashboard.

@@ -33,7 +33,10 @@ pub(super) async fn fleet(
         Ok(Ok(selection)) => selection,
         Ok(Err(invalid)) => return problem::bad_query(&invalid.to_string()),
         Err(_) => {
-            return problem::bad_query("the query takes list, name, search and sort, once each");
+            return problem::bad_query(
+                "the query takes list, name, search, sort, period, rule, region, state and a \
+                 number as limit, once each",
+            );
         }
     };
     let headers = [(CONTENT_TYPE, "application/json"), (CACHE_CONTROL, "no-store")];

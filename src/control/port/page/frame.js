@@ -17,6 +17,8 @@ import { relaysPage } from "./pages/relays.js";
 import { rulePage } from "./pages/rule.js";
 import { rulesPage } from "./pages/rules.js";
 import { sourcesPage } from "./pages/sources.js";
+import { targetPage } from "./pages/target.js";
+import { targetsPage } from "./pages/targets.js";
 import { trafficPage } from "./pages/traffic.js";
 
 /** Without a message for this long, the document counts as old. */
@@ -29,6 +31,7 @@ const PAGES = new Map([
   ["traffic", { title: "Traffic", page: trafficPage }],
   ["nodes", { title: "Nodes", page: nodesPage, detail: nodePage }],
   ["rules", { title: "Rules", page: rulesPage, detail: rulePage }],
+  ["targets", { title: "Targets", page: targetsPage, detail: targetPage }],
   ["changes", { title: "Changes", page: changesPage, detail: changePage }],
   ["cache", { title: "Cache", page: cachePage, isUnused: (it) => !it.cache && !it.purges?.length }],
   ["certificates", { title: "Certificates", page: certificatesPage,

@@ -18,9 +18,11 @@ use serde_json::{Map, Value};
 
 use self::changes::{Change, RolloutEntry};
 use self::inventory::{CertificateEntry, RelayEntry, SyncEntry};
-use self::nodes::{Distance, NodeEntry, RegionEntry};
+use self::nodes::{Detour, Distance, NodeEntry, RegionEntry};
 use self::rules::RuleEntry;
-use self::traffic::{Cache, Figures, Flow, History, Refusal, RegionFlow, TargetEntry};
+use self::traffic::{
+    Cache, Figures, Flow, History, Refusal, RegionFlow, RegionTargets, TargetEntry,
+};
 use crate::wire::groups_proto::GroupRow;
 use crate::wire::purges::response::PurgeEntry;
 
@@ -43,9 +45,12 @@ pub struct FleetDocument {
     pub problems: Vec<ProblemEntry>,
     pub regions: Vec<RegionEntry>,
     pub targets: Vec<TargetEntry>,
+    pub targets_total: usize,
+    pub region_targets: Vec<RegionTargets>,
     pub flows: Vec<Flow>,
     pub region_flows: Vec<RegionFlow>,
     pub distances: Vec<Distance>,
+    pub detours: Vec<Detour>,
     pub changes: Vec<Change>,
     pub nodes: Vec<NodeEntry>,
     pub nodes_total: usize,

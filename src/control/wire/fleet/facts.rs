@@ -14,7 +14,7 @@ use tradewind_model::words;
 
 use super::document::Source;
 use super::document::changes::Change;
-use super::document::nodes::Arrival;
+use super::document::nodes::{Addresses, Arrival};
 use super::selection::Selection;
 
 /// What a document is made from.
@@ -57,6 +57,7 @@ pub struct NodeRow {
     pub last_message: Option<Moment>,
     /// The address on which it is a relay.
     pub relay_address: Option<SocketAddr>,
+    pub addresses: Option<Addresses>,
     pub group: Option<String>,
     /// None if it is not known.
     pub feed: Option<Feed>,

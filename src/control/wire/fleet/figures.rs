@@ -1,5 +1,7 @@
 //! How the fleet document writes its numbers.
 
+use std::time::Duration;
+
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::traffic::{Requests, share};
 
@@ -27,6 +29,10 @@ pub(super) fn figures(
 
 pub(super) fn quantile_ms(latencies: &Latencies, quantile: f64) -> Option<f64> {
     latencies.quantile(quantile).map(|ms| rounded(ms, 10.0))
+}
+
+pub(super) fn rounded_ms(time: Duration) -> f64 {
+    rounded(time.as_secs_f64() * 1e3, 10.0)
 }
 
 /// Requests per second.

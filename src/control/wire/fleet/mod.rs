@@ -14,6 +14,7 @@ pub mod writer;
 mod balance;
 mod cache;
 mod figures;
+mod history;
 pub mod inventory;
 mod nodes;
 mod pools;

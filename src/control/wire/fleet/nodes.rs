@@ -3,16 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tradewind_engine::problems::detour_problems::detours_by_regions;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::{Moment, millis};
+use tradewind_model::protocol::report_details::DetourLink;
 use tradewind_model::protocol::report_details::NeighbourLink;
 
+use super::document::nodes::Detour;
 use super::document::nodes::{
-    Distance, LatencyEntry, Links, NeighbourEntry, NodeEntry, RegionEntry,
+    Distance, LatencyEntry, Links, NeighbourEntry, NodeEntry, ProcessEntry, RegionEntry,
 };
 use super::facts::{Feed, FleetFacts, NodeRow};
-use super::figures::{figures, rate, rounded};
+use super::figures::{figures, rate, rounded, rounded_ms};
 use super::refusals;
 
 /// The dashboard draws the nodes of a region one by one up to this number (`picture.js`).
@@ -57,6 +60,7 @@ pub(super) fn nodes(facts: &FleetFacts<'_>, regions: &[RegionEntry]) -> (Vec<Nod
             arrival: row.arrival,
             neighbours: small.contains(&row.region).then(names),
             links: if facts.selection.is_detailed() { links(row, facts) } else { None },
+            addresses: if facts.selection.is_detailed() { row.addresses.clone() } else { None },
         }
     });
     (facts.selection.first_nodes(entries), rows.len())
@@ -109,11 +113,13 @@ fn links(row: &NodeRow, facts: &FleetFacts<'_>) -> Option<Links> {
         neighbours: neighbours.collect(),
         targets: targets.collect(),
         more_targets: links.has_more_targets,
+        process: links.process.map(|process| ProcessEntry {
+            started_at: facts.wall_at(*at).saturating_sub(millis(process.uptime)),
+            memory_bytes: process.memory,
+            memory_limit_bytes: process.memory_limit,
+            connections: process.connections,
+        }),
     })
-}
-
-fn rounded_ms(time: Duration) -> f64 {
-    rounded(time.as_secs_f64() * 1e3, 10.0)
 }
 
 pub(super) fn regions(
@@ -160,4 +166,18 @@ pub(super) fn distances(traffic: &FleetTraffic, now: Moment) -> Vec<Distance> {
         rtt_ms: rounded_ms(rtt),
     });
     listed.collect()
+}
+
+/// The detours that running nodes take, one for each pair of regions.
+pub(super) fn detours(facts: &FleetFacts<'_>) -> Vec<Detour> {
+    const MAX_DETOURS: usize = 100;
+    let reporting: BTreeSet<_> = facts.traffic.nodes(facts.now).map(|(node, _)| node).collect();
+    let running = facts.nodes.iter().filter(|node| reporting.contains(&node.name));
+    let links = running.filter_map(|node| Some((&*node.region, &*node.links.as_ref()?.1)));
+    let detour = |((from, to), link): ((&str, &str), &DetourLink)| Detour {
+        from: from.to_owned(),
+        to: to.to_owned(),
+        through: link.through.clone(),
+    };
+    detours_by_regions(links).into_iter().map(detour).take(MAX_DETOURS).collect()
 }

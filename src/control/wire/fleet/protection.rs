@@ -23,7 +23,8 @@ const MAX_LISTED: usize = 20;
 /// How many filters the page of a rule lists.
 const MAX_FILTERS: usize = 100;
 /// Of these kinds, only the most specific matching filter applies.
-const EXCLUSIVE_KINDS: [&str; 5] = ["redirect", "cors", "rewrite", "cache", "compression"];
+const EXCLUSIVE_KINDS: [&str; 6] =
+    ["redirect", "cors", "rewrite", "cache", "compression", "accessLog"];
 
 /// The sites of one set of rules.
 #[derive(Default)]

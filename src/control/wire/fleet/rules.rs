@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tradewind_engine::traffic::outcomes::Unanswered;
 use tradewind_engine::traffic::overview::Overview;
 use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::network::Party;
 use tradewind_model::reports::hedges::HedgeCounts;
 use tradewind_model::reports::traffic::share;
 use tradewind_model::rule::extensions::RuleExtensions;
@@ -53,7 +54,7 @@ pub(super) fn rules(
         let left = unanswered.rules.get(id).copied();
         let own = sums.get(id).or(left.and(Some(&none)));
         let all = own.map(|own| figures(own.requests, left.unwrap_or(0), &own.latencies, seconds));
-        let mut figures = Figures { p50_ms: None, ..all.unwrap_or_default() };
+        let mut figures = all.unwrap_or_default();
         refusals::add_share(&mut figures, refusals.rules.get(id));
         figures.rejected_share = own.zip(unanswered.rejected.get(id)).map(|(own, rejected)| {
             rounded(share(*rejected, own.requests.answered + left.unwrap_or(0)).min(1.0), 1e5)
@@ -172,8 +173,10 @@ fn path(alternative: &Alternative) -> Option<String> {
     parts.extend(alternative.query.iter().map(|(name, value)| format!("?{name}={value}")));
     parts.extend(alternative.scheme.map(|scheme| format!("over {}", scheme.as_str())));
     if let Some(further) = &alternative.further {
-        parts.extend(further.client_addresses.first().map(|network| format!("from {network}")));
-        let more = further.count() - usize::from(!further.client_addresses.is_empty());
+        let first = |(party, word)| Some(format!("{word} {}", further.networks(party).next()?));
+        let named = [(Party::Client, "from"), (Party::Peer, "through")].map(first);
+        let more = further.count() - named.iter().flatten().count();
+        parts.extend(named.into_iter().flatten());
         parts.extend((more > 0).then(|| format!("and {more} more conditions")));
     }
     (!parts.is_empty()).then(|| parts.join(" "))

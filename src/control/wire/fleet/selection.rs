@@ -1,6 +1,6 @@
 //! One list of the fleet document, searched and sorted: `GET /v1/fleet?list=rules&search=shop`.
 //!
-//! The whole document lists only some rules and nodes of a large fleet. A selection reaches all.
+//! The whole document lists only some rules, nodes and targets of a large fleet. A selection reaches all.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -8,48 +8,74 @@ use std::collections::BTreeSet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tradewind_model::ids::RuleId;
+use tradewind_engine::traffic::timelines::Subject;
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_proto::v1::GetFleetRequest;
 
 use super::document::FleetDocument;
 use super::document::nodes::NodeEntry;
 use super::document::rules::RuleEntry;
-use super::document::traffic::{Flow, TargetEntry};
+use super::document::traffic::{Flow, History, TargetEntry};
 
-/// The rules, and the nodes, that one response lists.
+/// The entries that one response lists by default, and with `limit`.
 pub const MAX_LISTED: usize = 200;
+pub const MAX_LIMIT: u32 = 50_000;
+/// The words of `TargetState`.
+pub const TARGET_STATES: [&str; 5] = ["ok", "draining", "slow", "ejected", "unreachable"];
 const RULE_ORDERS: &[&str] = &["name", "requests", "failed", "refused", "p99"];
 const NODE_ORDERS: &[&str] = &["name", "region", "state", "revision", "requests", "failed", "p99"];
+const TARGET_ORDERS: &[&str] = &["name", "region", "state", "requests", "failed", "p99"];
+/// The periods of a history, in steps of ten seconds.
+const PERIODS: [(&str, u32); 4] = [("15m", 90), ("1h", 360), ("6h", 2_160), ("24h", 8_640)];
 
 /// What a reader asks for; by default the whole document. `GetFleetRequest` describes the fields.
-#[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(default)]
 pub struct Selection {
     pub list: String,
     pub name: String,
     pub search: String,
     pub sort: String,
+    pub period: String,
+    pub rule: String,
+    /// Empty for the targets without a region.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    pub state: String,
+    pub limit: u32,
 }
 
 /// The response to a selection.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub struct FleetList {
-    at: u64,
+    pub at: u64,
     /// How many entries match.
-    total: usize,
-    nodes: Vec<NodeEntry>,
-    rules: Vec<RuleEntry>,
-    /// Those of the matching rules alone.
-    targets: Vec<TargetEntry>,
-    flows: Vec<Flow>,
+    pub total: usize,
+    pub nodes: Vec<NodeEntry>,
+    pub rules: Vec<RuleEntry>,
+    /// In a list of rules, those of the matching rules alone.
+    pub targets: Vec<TargetEntry>,
+    pub flows: Vec<Flow>,
+    /// Only with `period`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<History>,
 }
 
 /// Why a selection is not valid.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidSelection {
-    #[error("`list` is rules or nodes")]
+    #[error("`list` is rules, nodes or targets")]
     List,
     #[error("`sort` is one of {}, with a leading - for the descending order", .0.join(", "))]
     Sort(&'static [&'static str]),
+    #[error("`period` is 15m, 1h, 6h or 24h")]
+    Period,
+    #[error("`state` is one of {}", TARGET_STATES.join(", "))]
+    State,
+    #[error("`rule`, `region`, `state` and `limit` apply only to the list of targets")]
+    OnlyForTargets,
+    #[error("`limit` is at most {MAX_LIMIT}")]
+    Limit,
 }
 
 /// What entries are sorted by. An unknown number is the smallest.
@@ -66,10 +92,24 @@ impl Selection {
             "" => return Ok(Selection::default()),
             "rules" => RULE_ORDERS,
             "nodes" => NODE_ORDERS,
+            "targets" => TARGET_ORDERS,
             _ => return Err(InvalidSelection::List),
         };
         if !self.sort.is_empty() && !orders.contains(&self.order()) {
             return Err(InvalidSelection::Sort(orders));
+        }
+        if !self.period.is_empty() && self.period_steps().is_none() {
+            return Err(InvalidSelection::Period);
+        }
+        if !self.state.is_empty() && !TARGET_STATES.contains(&&*self.state) {
+            return Err(InvalidSelection::State);
+        }
+        if self.limit > MAX_LIMIT {
+            return Err(InvalidSelection::Limit);
+        }
+        let has_filter = !self.rule.is_empty() || self.region.is_some() || !self.state.is_empty();
+        if !self.is_of_targets() && (has_filter || self.limit > 0) {
+            return Err(InvalidSelection::OnlyForTargets);
         }
         Ok(Selection { search: self.search.trim().to_lowercase(), ..self })
     }
@@ -80,6 +120,29 @@ impl Selection {
 
     pub fn is_of_rules(&self) -> bool {
         self.list == "rules"
+    }
+
+    pub fn is_of_targets(&self) -> bool {
+        self.list == "targets"
+    }
+
+    /// The rule or node whose history is asked for, and the number of steps.
+    pub(super) fn timeline(&self) -> Option<(Subject, u32)> {
+        let subject = match &*self.list {
+            "rules" => Subject::Rule(RuleId::parse(&self.name)?),
+            "nodes" => Subject::Node(NodeId::parse(&self.name)?),
+            _ => return None,
+        };
+        Some((subject, self.period_steps()?))
+    }
+
+    fn period_steps(&self) -> Option<u32> {
+        PERIODS.iter().find(|(name, _)| *name == self.period).map(|(_, steps)| *steps)
+    }
+
+    pub(super) fn includes_target(&self, region: &str, state: &str) -> bool {
+        self.region.as_ref().is_none_or(|wanted| wanted == region)
+            && (self.state.is_empty() || self.state == state)
     }
 
     /// Whether it asks for one entry with its details.
@@ -119,10 +182,16 @@ impl Selection {
         if self.is_whole() {
             return json!(document);
         }
-        let FleetDocument { at, nodes, rules, targets, flows, .. } = document;
-        let empty = FleetList { at, ..FleetList::default() };
+        let FleetDocument { at, nodes, rules, targets, mut flows, history, .. } = document;
+        let history = self.timeline().map(|_| history);
+        let empty = FleetList { at, history, ..FleetList::default() };
         if self.is_of_rules() {
             json!(FleetList { total: document.rules_total, rules, targets, flows, ..empty })
+        } else if self.is_of_targets() {
+            if !self.is_detailed() {
+                flows.clear();
+            }
+            json!(FleetList { total: document.targets_total, targets, flows, ..empty })
         } else {
             json!(FleetList { total: document.nodes_total, nodes, ..empty })
         }
@@ -152,20 +221,51 @@ impl Selection {
         })
     }
 
+    /// The first of these targets in the requested order, each with what it is paired with.
+    pub(super) fn first_targets<T>(
+        &self,
+        all: impl Iterator<Item = (T, TargetEntry)>,
+    ) -> Vec<(T, TargetEntry)> {
+        self.first(all, |(_, target)| match self.order() {
+            "region" => SortKey::Text(&target.region),
+            "state" => SortKey::Text(&target.state),
+            "requests" => SortKey::Number(Some(target.requests_per_second)),
+            "failed" => SortKey::Number(target.failed_share),
+            "p99" => SortKey::Number(target.p99_ms),
+            _ => SortKey::Text(&target.url),
+        })
+    }
+
     fn first<T>(&self, all: impl Iterator<Item = T>, key: impl Fn(&T) -> SortKey<'_>) -> Vec<T> {
+        let limit = if self.limit == 0 { MAX_LISTED } else { self.limit as usize };
         if self.sort.is_empty() {
-            return all.take(MAX_LISTED).collect();
+            return all.take(limit).collect();
         }
         let mut all: Vec<T> = all.collect();
         all.sort_by(|one, other| {
             let ascending = key(one).partial_cmp(&key(other)).unwrap_or(Ordering::Equal);
             if self.sort.starts_with('-') { ascending.reverse() } else { ascending }
         });
-        all.truncate(MAX_LISTED);
+        all.truncate(limit);
         all
     }
 
     fn order(&self) -> &str {
         self.sort.strip_prefix('-').unwrap_or(&self.sort)
+    }
+}
+
+impl From<GetFleetRequest> for Selection {
+    fn from(request: GetFleetRequest) -> Selection {
+        let GetFleetRequest { list, name, search, sort, period, rule, region, state, limit } =
+            request;
+        Selection { list, name, search, sort, period, rule, region, state, limit }
+    }
+}
+
+impl From<Selection> for GetFleetRequest {
+    fn from(selection: Selection) -> GetFleetRequest {
+        let Selection { list, name, search, sort, period, rule, region, state, limit } = selection;
+        GetFleetRequest { list, name, search, sort, period, rule, region, state, limit }
     }
 }

@@ -1,55 +1,194 @@
-//! The keys `targets`, `flows` and `regionFlows` of the fleet document.
+//! The keys `targets`, `regionTargets`, `flows` and `regionFlows` of the fleet document.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use tradewind_engine::problems::target_problems::faults;
-use tradewind_engine::traffic::overview::{Overview, TargetOverview, TargetState};
+use tradewind_engine::problems::target_problems::{faults, hanging};
+use tradewind_engine::traffic::overview::{Overview, TargetOverview, TargetState, troubled_rules};
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::Moment;
+use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::latency::LatencySource;
 use tradewind_model::reports::traffic::{Attempts, share};
 use tradewind_model::rule::TargetAddress;
 
-use super::document::traffic::{Flow, RegionFlow, TargetEntry};
+use super::document::traffic::{Flow, RegionFlow, RegionTargets, TargetEntry, TargetUser};
 use super::facts::FleetFacts;
-use super::figures::{quantile_ms, rate, rounded};
+use super::figures::{quantile_ms, rate, rounded, rounded_ms};
 
-/// Targets that are listed.
+/// The targets that the whole document lists.
 const TARGETS: usize = 300;
+/// The rules that are named for a target in a list, and for one that is asked for alone.
+const USERS_IN_LIST: usize = 3;
+const USERS_IN_DETAIL: usize = 200;
+
+type Known<'a> = (&'a TargetAddress, &'a TargetOverview);
+/// What is wrong with each target, and since when.
+type Reasons<'a> = BTreeMap<&'a TargetAddress, (String, Option<Moment>)>;
 
 /// The targets in the document: flows and rules name them by their place.
 pub(super) struct Targets<'a> {
-    chosen: Vec<(&'a TargetAddress, &'a TargetOverview)>,
+    pub(super) entries: Vec<TargetEntry>,
+    /// How many the selection includes.
+    pub(super) total: usize,
     pub(super) places: BTreeMap<&'a TargetAddress, usize>,
 }
 
 impl<'a> Targets<'a> {
-    /// Those in trouble and the busiest, by region.
-    pub(super) fn choose(overview: &'a Overview) -> Targets<'a> {
-        let mut chosen: Vec<_> = overview.targets.iter().collect();
-        if chosen.len() > TARGETS {
-            let is_fine = |target: &TargetOverview| target.state < TargetState::Draining;
-            chosen.sort_by_key(|(_, of)| (is_fine(of), Reverse(of.attempts.total())));
-            chosen.truncate(TARGETS);
+    /// Those that the selection asks for. Otherwise those in trouble and the busiest, by region.
+    pub(super) fn choose(facts: &FleetFacts<'a>, seconds: f64) -> Targets<'a> {
+        let FleetFacts { overview, selection, .. } = *facts;
+        let faults = reasons(facts);
+        let mut known: Vec<Known<'a>> = overview.targets.iter().collect();
+        known.retain(|(_, of)| selection.includes_target(&of.region, of.state.as_str()));
+        known.sort_by_cached_key(|(address, of)| {
+            let is_down = matches!(of.state, TargetState::Unreachable { .. });
+            let is_fine = of.state <= TargetState::Draining && !faults.contains_key(address);
+            (!is_down, is_fine, Reverse(of.attempts.total()))
+        });
+        let mut total = known.len();
+        if !selection.is_of_targets() {
+            known.truncate(TARGETS);
+            known.sort_by_key(|(address, of)| (&of.region, *address));
         }
-        chosen.sort_by_key(|(address, of)| (&of.region, *address));
-        let numbered = chosen.iter().enumerate();
-        let places = numbered.map(|(place, (address, _))| (*address, place)).collect();
-        Targets { chosen, places }
+        let mut listed = entries(&known, &faults, facts, seconds);
+        if selection.is_of_targets() {
+            listed.retain(|(_, entry)| selection.includes(&entry.url, || search_text(entry)));
+            total = listed.len();
+            listed = selection.first_targets(listed.into_iter());
+            add_details(&mut listed, facts, seconds);
+        }
+        let places = listed.iter().enumerate().map(|(at, (address, _))| (*address, at)).collect();
+        Targets { entries: listed.into_iter().map(|(_, entry)| entry).collect(), total, places }
     }
+}
 
-    pub(super) fn listed(&self, facts: &FleetFacts<'_>, seconds: f64) -> Vec<TargetEntry> {
-        let faults = faults(facts.overview, facts.traffic, facts.rules, facts.now);
-        let listed = self.chosen.iter().map(|(address, of)| TargetEntry {
+fn reasons<'a>(facts: &FleetFacts<'a>) -> Reasons<'a> {
+    let FleetFacts { overview, traffic, rules, now, .. } = *facts;
+    let hanging = hanging(overview, traffic, rules, now).into_iter().map(|(address, since)| {
+        (address, ("does not answer before clients give up".to_owned(), Some(since)))
+    });
+    let troubled = troubled_rules(traffic, rules, now);
+    let faults = faults(overview, traffic, rules, now).into_iter().map(|(address, mut fault)| {
+        // Rules have health checks of their own, so a shared target may be fine for the others.
+        if let Some(target) = overview.targets.get(address)
+            && let [rule] = Vec::from_iter(troubled.get(address).into_iter().flatten())[..]
+            && target.rules > 1
+            && matches!(target.state, TargetState::Ejected { .. })
+        {
+            fault.text = format!("for {rule}, {}", fault.text);
+        }
+        (address, (fault.text, fault.since))
+    });
+    hanging.chain(faults).collect()
+}
+
+fn entries<'a>(
+    known: &[Known<'a>],
+    faults: &Reasons<'_>,
+    facts: &FleetFacts<'_>,
+    seconds: f64,
+) -> Vec<(&'a TargetAddress, TargetEntry)> {
+    let mut from_regions: BTreeMap<_, Vec<&Latencies>> =
+        known.iter().map(|(address, _)| (*address, Vec::new())).collect();
+    for ((_, address), (_, latencies)) in &facts.overview.flows {
+        if let Some(all) = from_regions.get_mut(address) {
+            all.push(latencies);
+        }
+    }
+    let entry = |&(address, of): &Known<'a>| {
+        let mut latencies = Latencies::default();
+        from_regions[address].iter().for_each(|more| latencies += more);
+        let (attempts, fault) = (of.attempts.total(), faults.get(address));
+        let entry = TargetEntry {
             url: address.to_string(),
             region: of.region.clone(),
             rules: of.rules,
-            requests_per_second: rate(of.attempts.total(), seconds),
+            requests_per_second: rate(attempts, seconds),
+            failed_share: (attempts > 0).then(|| failed_share(of.attempts)),
+            p99_ms: quantile_ms(&latencies, 0.99),
             state: of.state.as_str().to_owned(),
             detail: of.state.detail(),
-            fault: faults.get(address).map(|fault| fault.text.clone()),
-            since: faults.get(address).and_then(|fault| fault.since).map(|at| facts.wall_at(at)),
-        });
-        listed.collect()
+            fault: fault.map(|(text, _)| text.clone()),
+            since: fault.and_then(|(_, since)| *since).map(|at| facts.wall_at(at)),
+            ..TargetEntry::default()
+        };
+        (address, entry)
+    };
+    known.iter().map(entry).collect()
+}
+
+fn search_text(target: &TargetEntry) -> String {
+    let TargetEntry { url, region, state, .. } = target;
+    format!("{url} {region} {state} {}", target.fault.as_deref().unwrap_or_default()).to_lowercase()
+}
+
+/// Adds the rules of each target, those in trouble and then the busiest first, and for a single one
+/// the estimates of nodes.
+fn add_details(listed: &mut [(&TargetAddress, TargetEntry)], facts: &FleetFacts<'_>, seconds: f64) {
+    let mut users: BTreeMap<&TargetAddress, BTreeMap<&RuleId, u64>> =
+        listed.iter().map(|(address, _)| (*address, BTreeMap::new())).collect();
+    let written = facts.rules.iter().flat_map(|(id, (_, rule))| {
+        rule.targets().iter().map(move |target| (id, &target.address, 0))
+    });
+    let used = facts.overview.shares.iter().map(|((id, address), count)| (id, address, *count));
+    for (id, address, attempts) in written.chain(used) {
+        if let Some(rules) = users.get_mut(address) {
+            rules.insert(id, attempts);
+        }
     }
+    let is_detailed = facts.selection.is_detailed();
+    let mut all_troubled = troubled_rules(facts.traffic, facts.rules, facts.now);
+    for (address, entry) in listed {
+        let mut rules = Vec::from_iter(&users[address]);
+        let troubled = all_troubled.remove(*address).unwrap_or_default();
+        rules.sort_by_key(|(id, attempts)| Reverse((troubled.contains(**id), **attempts)));
+        rules.truncate(if is_detailed { USERS_IN_DETAIL } else { USERS_IN_LIST });
+        let user = |(id, attempts): (&&RuleId, &u64)| TargetUser {
+            rule: id.to_string(),
+            requests_per_second: rate(*attempts, seconds),
+            failing: troubled.contains(*id).then_some(true),
+        };
+        entry.used_by = Some(rules.into_iter().map(user).collect());
+        entry.estimates_ms = is_detailed.then(|| estimates(&entry.url, facts));
+    }
+}
+
+/// For each region, the median of what its nodes expect of a target. They know it without requests too.
+fn estimates(url: &str, facts: &FleetFacts<'_>) -> BTreeMap<String, f64> {
+    let mut by_region: BTreeMap<&String, Vec<_>> = BTreeMap::new();
+    for node in &facts.nodes {
+        let links = node.links.iter().flat_map(|(_, links)| &links.targets);
+        for link in links.filter(|it| it.url == url && it.source != LatencySource::Default.as_str())
+        {
+            by_region.entry(&node.region).or_default().push(link.latency);
+        }
+    }
+    let medians = by_region.into_iter().map(|(region, mut latencies)| {
+        latencies.sort();
+        (region.clone(), rounded_ms(latencies[latencies.len() / 2]))
+    });
+    medians.collect()
+}
+
+/// These also cover the targets that are not listed.
+pub(super) fn region_targets(overview: &Overview, seconds: f64) -> Vec<RegionTargets> {
+    let mut sums: BTreeMap<&str, (BTreeMap<&str, usize>, u64)> = BTreeMap::new();
+    for target in overview.targets.values() {
+        let (states, attempts) = sums.entry(&target.region).or_default();
+        *states.entry(target.state.as_str()).or_default() += 1;
+        *attempts += target.attempts.total();
+    }
+    let listed = sums.into_iter().map(|(region, (states, attempts))| RegionTargets {
+        region: region.to_owned(),
+        states: states.into_iter().map(|(state, count)| (state.to_owned(), count)).collect(),
+        requests_per_second: rate(attempts, seconds),
+    });
+    listed.collect()
+}
+
+fn failed_share(attempts: Attempts) -> f64 {
+    rounded(share(attempts.unsuccessful(), attempts.total()), 1e4)
 }
 
 pub(super) fn flows(overview: &Overview, targets: &Targets<'_>, seconds: f64) -> Vec<Flow> {
@@ -65,7 +204,7 @@ pub(super) fn flows(overview: &Overview, targets: &Targets<'_>, seconds: f64) ->
             target,
             share: rounded(share(attempts.total(), total), 1e4),
             requests_per_second: rate(attempts.total(), seconds),
-            failed_share: rounded(share(attempts.unsuccessful(), attempts.total()), 1e4),
+            failed_share: failed_share(*attempts),
             latency_ms: quantile_ms(latencies, 0.5),
             p99_ms: quantile_ms(latencies, 0.99),
         })
@@ -85,7 +224,7 @@ pub(super) fn region_flows(overview: &Overview, seconds: f64) -> Vec<RegionFlow>
         from: from.to_owned(),
         to: to.to_owned(),
         requests_per_second: rate(attempts.total(), seconds),
-        failed_share: rounded(share(attempts.unsuccessful(), attempts.total()), 1e4),
+        failed_share: failed_share(attempts),
     });
     listed.collect()
 }

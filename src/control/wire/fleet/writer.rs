@@ -5,24 +5,22 @@
 
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::Finding;
-use tradewind_engine::traffic::fleet_traffic::STEP;
 use tradewind_model::ids::{NodeId, RuleId};
-use tradewind_model::moment::{Moment, millis};
-use tradewind_model::reports::latencies::Latencies;
-use tradewind_model::reports::traffic::Requests;
+use tradewind_model::moment::millis;
 
-use super::document::traffic::{Figures, History};
+use super::document::traffic::Figures;
 use super::document::{FleetDocument, LedgerPosition, ProblemEntry};
 use super::facts::FleetFacts;
-use super::figures::{figures, quantile_ms, rate, rounded};
-use super::targets::{Targets, flows, region_flows};
+use super::figures::figures;
+use super::history::history;
+use super::targets::{Targets, flows, region_flows, region_targets};
 use super::{cache, nodes, refusals, rules};
 
 /// The document.
 pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
     let FleetFacts { overview, traffic, now, problems, position, .. } = facts;
-    let targets = Targets::choose(overview);
     let seconds = overview.covered.as_secs_f64();
+    let targets = Targets::choose(&facts, seconds);
     let errors = problems.iter().filter(|problem| problem.severity == Severity::Error);
     let unanswered = traffic.recent_unanswered(now);
     let abandoned = unanswered.regions.values().sum();
@@ -31,8 +29,6 @@ pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
     if traffic.nodes(now).next().is_none() {
         totals = Figures::default();
     }
-    let mut history = history(&facts);
-    refusals::add_history(&mut history, &traffic.refusal_hour(now));
     let regions = nodes::regions(&facts, &unanswered.regions, seconds);
     let (nodes, nodes_total) = nodes::nodes(&facts, &regions);
     FleetDocument {
@@ -45,14 +41,17 @@ pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
         problems: problems.iter().map(|one| problem(one, &facts)).collect(),
         regions,
         region_flows: region_flows(overview, seconds),
-        targets: targets.listed(&facts, seconds),
+        region_targets: region_targets(overview, seconds),
         flows: flows(overview, &targets, seconds),
         distances: nodes::distances(traffic, now),
+        detours: nodes::detours(&facts),
         nodes,
         nodes_total,
         rules: rules::rules(&facts, &targets, &unanswered, seconds),
         rules_total: facts.rules_total,
-        history,
+        targets_total: targets.total,
+        targets: targets.entries,
+        history: history(&facts),
         refusals: refusals::reasons(&overview.refusals, seconds),
         cache: cache::cache(traffic, now, seconds),
         cluster: facts.cluster,
@@ -75,33 +74,6 @@ fn problem(problem: &Finding, facts: &FleetFacts<'_>) -> ProblemEntry {
         command: problem.command.clone(),
         revision: problem.revision.map(|revision| revision.0),
         since: problem.since.map(|since| facts.wall_at(since)),
-    }
-}
-
-/// The last hour; `null` where nothing was heard.
-fn history(facts: &FleetFacts<'_>) -> History {
-    let hour = facts.traffic.hour(facts.now);
-    let seconds = STEP.as_secs_f64();
-    let series = |of: &dyn Fn(&Requests, &Latencies) -> Option<f64>| -> Vec<Option<f64>> {
-        hour.iter().map(|step| step.and_then(|step| of(&step.requests, &step.latencies))).collect()
-    };
-    let details = facts.traffic.detailed_hour(facts.now);
-    let since_end = millis(facts.now.since(Moment::START)) % millis(STEP);
-    History {
-        step_ms: millis(STEP),
-        end: facts.wall.0.saturating_sub(since_end),
-        requests_per_second: series(&|requests, _| Some(rate(requests.answered, seconds))),
-        failed_share: series(&|requests, _| {
-            (requests.answered > 0).then(|| rounded(requests.failed_share(), 1e5))
-        }),
-        p50_ms: series(&|_, latencies| quantile_ms(latencies, 0.5)),
-        p99_ms: series(&|_, latencies| quantile_ms(latencies, 0.99)),
-        nodes: details.iter().map(|step| step.and_then(|step| step.nodes)).collect(),
-        hit_share: details
-            .iter()
-            .map(|step| step.and_then(|it| cache::hit_share(&it.cache)))
-            .collect(),
-        ..History::default()
     }
 }
 

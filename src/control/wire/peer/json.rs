@@ -14,7 +14,9 @@ mod relay_list;
 pub use digest::{digest_from_json, digest_to_json, reply_from_json, reply_to_json};
 pub use latency_info::{latency_info_from_json, latency_info_to_json};
 pub use neighbour_list::{ListedNeighbour, neighbour_list_from_json, neighbour_list_to_json};
-pub use relay_list::{parent_list_from_json, relay_list_from_json, relay_list_to_json};
+pub use relay_list::{
+    parent_list_from_json, relay_list_from_json, relay_list_to_json, relays_with_detours_to_json,
+};
 
 #[cfg(test)]
 mod schemas;

@@ -7,8 +7,8 @@ use prost::Message;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::millis;
 use tradewind_model::protocol::report_details::{
-    MAX_LINKS, MAX_SIGHTED_REJECTIONS, MAX_SIGHTINGS, NeighbourLink, NodeLinks, ReportDetails,
-    Sighting, TargetLink,
+    BalancerSettings, DetourLink, MAX_LINKS, MAX_SIGHTED_REJECTIONS, MAX_SIGHTINGS, NeighbourLink,
+    NodeLinks, ProcessFigures, ReportDetails, Sighting, TargetLink,
 };
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
@@ -27,9 +27,20 @@ pub fn add_details(message: &mut proto::FollowRequest, details: &ReportDetails) 
     if let Some(proto::follow_request::Kind::Report(report)) = &mut message.kind {
         report.sightings = details.sightings.iter().map(sighting_message).collect();
         report.keeps_drain = details.keeps_drain;
+        report.balancer = details.balancer.map(balancer_message);
         report.ahead_of_beacon_ms = details.ahead_of_beacon_ms;
         report.links = details.links.as_deref().map(links_message);
     }
+}
+
+pub(crate) fn balancer_message(settings: BalancerSettings) -> proto::BalancerSettings {
+    let BalancerSettings { trusted_proxies, proxy_protocol } = settings;
+    proto::BalancerSettings { trusted_proxies, proxy_protocol }
+}
+
+pub(crate) fn read_balancer(message: proto::BalancerSettings) -> BalancerSettings {
+    let proto::BalancerSettings { trusted_proxies, proxy_protocol } = message;
+    BalancerSettings { trusted_proxies, proxy_protocol }
 }
 
 /// The details of a message; empty unless it is a report or a summary.
@@ -45,6 +56,7 @@ pub fn read_details(message: &proto::FollowRequest) -> Result<ReportDetails, Wir
     Ok(ReportDetails {
         sightings: report.sightings.iter().map(read_sighting).collect::<Result<_, _>>()?,
         keeps_drain: report.keeps_drain,
+        balancer: report.balancer.map(read_balancer),
         ahead_of_beacon_ms: report.ahead_of_beacon_ms,
         outcomes: None,
         links: report.links.as_ref().and_then(read_links).map(Arc::new),
@@ -65,10 +77,24 @@ fn links_message(links: &NodeLinks) -> proto::NodeLinks {
         source: link.source,
         handicap: link.handicap,
     });
+    let detours = links.detours.iter().cloned().map(|link| proto::DetourLink {
+        region: link.region,
+        through: link.through,
+        rtt_us: micros(link.rtt),
+        direct_rtt_us: link.direct_rtt.map(micros),
+        only_way: link.is_only_way,
+    });
     proto::NodeLinks {
+        detours: detours.collect(),
         neighbours: neighbours.collect(),
         targets: targets.collect(),
         more_targets: links.has_more_targets,
+        process: links.process.map(|process| proto::ProcessFigures {
+            uptime_ms: millis(process.uptime),
+            memory_bytes: process.memory,
+            memory_limit_bytes: process.memory_limit,
+            connections: process.connections,
+        }),
     }
 }
 
@@ -86,10 +112,24 @@ fn read_links(message: &proto::NodeLinks) -> Option<NodeLinks> {
         source: link.source,
         handicap: link.handicap,
     });
+    let detours = message.detours.iter().take(MAX_LINKS).cloned().map(|link| DetourLink {
+        region: link.region,
+        through: link.through,
+        rtt: Duration::from_micros(link.rtt_us),
+        direct_rtt: link.direct_rtt_us.map(Duration::from_micros),
+        is_only_way: link.only_way,
+    });
     (message.encoded_len() <= MAX_LINK_BYTES).then(|| NodeLinks {
+        detours: detours.collect(),
         neighbours: neighbours.collect(),
         targets: targets.collect(),
         has_more_targets: message.more_targets,
+        process: message.process.map(|process| ProcessFigures {
+            uptime: Duration::from_millis(process.uptime_ms),
+            memory: process.memory_bytes,
+            memory_limit: process.memory_limit_bytes,
+            connections: process.connections,
+        }),
     })
 }
 

@@ -52,6 +52,7 @@ impl Followers {
     ) {
         let Some(reporter) = self.on_stream(node, stream) else { return };
         reporter.keeps_drain = details.keeps_drain;
+        reporter.balancer = details.balancer;
         if let Some(links) = details.links {
             reporter.links = Some((now, links));
         }

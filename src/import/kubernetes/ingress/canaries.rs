@@ -7,8 +7,8 @@ use super::paths::is_protection;
 use super::routes::{Ingress, backends};
 use super::spec::Entry;
 use crate::draft::Draft;
+use crate::kubernetes::cluster::Cluster;
 use crate::kubernetes::nginx::Canary;
-use crate::kubernetes::objects::Cluster;
 use crate::missing::Note;
 
 /// The drafts of a path that has a canary. `draft` is that of the main Ingress, without targets.

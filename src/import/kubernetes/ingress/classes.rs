@@ -1,9 +1,11 @@
 //! Ingress classes: which of them this fleet serves, and which of them belong to Traefik.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
 
 use crate::choices::{Choices, Entrance, MissingChoice};
-use crate::kubernetes::objects::{Cluster, Object, annotations};
+use crate::kubernetes::api::object::{Ingress, IngressClass, IngressRoute, Object};
+use crate::kubernetes::cluster::Cluster;
 use crate::missing::Note;
 use crate::translation::Translation;
 
@@ -13,7 +15,7 @@ const TRAEFIK_CLASS: &str = "traefik";
 /// The classes of the input. The empty name stands for objects whose class is not known.
 pub(crate) struct Classes<'a> {
     /// The IngressClass objects; of an API server only those of this controller.
-    declared: BTreeMap<&'a str, &'a Object>,
+    declared: BTreeMap<&'a str, &'a IngressClass>,
     default: &'a str,
     /// The declared classes and those that objects name; of an API server only chosen ones.
     names: BTreeSet<&'a str>,
@@ -21,6 +23,23 @@ pub(crate) struct Classes<'a> {
     chosen: Vec<String>,
     is_final: bool,
     is_live: bool,
+}
+
+/// An object that has a class.
+pub(crate) trait Routed: Deref<Target = Object> {
+    fn class_name(&self) -> Option<&str>;
+}
+
+impl Routed for Ingress {
+    fn class_name(&self) -> Option<&str> {
+        self.spec.ingress_class_name.as_deref()
+    }
+}
+
+impl Routed for IngressRoute {
+    fn class_name(&self) -> Option<&str> {
+        self.spec.ingress_class_name.as_deref()
+    }
 }
 
 /// What becomes of an object because of its class.
@@ -33,15 +52,15 @@ pub(crate) enum Admission {
 
 impl<'a> Classes<'a> {
     pub(crate) fn read(cluster: &'a Cluster, choices: &Choices) -> Classes<'a> {
-        let is_ours = |class: &&Object| {
-            cluster.controller.as_ref().is_none_or(|name| class.spec()["controller"] == **name)
-        };
-        let declared = cluster.of_kind("IngressClass").filter(is_ours);
-        let declared: BTreeMap<&str, &Object> = declared.map(|one| (one.name(), one)).collect();
+        let is_ours =
+            |it: &&IngressClass| !cluster.is_live() || it.spec.controller == cluster.controller;
+        let declared = cluster.all().filter(is_ours);
+        let declared: BTreeMap<&str, &IngressClass> =
+            declared.map(|one| (one.name(), one)).collect();
         let mut defaults = declared.iter().filter(|(_, class)| {
-            let annotations = &class.body["metadata"]["annotations"];
-            let flag = &annotations["ingressclass.kubernetes.io/is-default-class"];
-            *flag == "true" || *flag == true
+            let flag =
+                class.metadata.annotations.get("ingressclass.kubernetes.io/is-default-class");
+            flag.is_some_and(|flag| *flag == "true" || *flag == true)
         });
         let default = match (defaults.next(), defaults.next()) {
             (Some((name, _)), None) => *name,
@@ -73,24 +92,28 @@ impl<'a> Classes<'a> {
     }
 
     /// The class of an Ingress or IngressRoute.
-    pub(crate) fn of(&self, object: &'a Object) -> &'a str {
-        let annotation = &object.body["metadata"]["annotations"]["kubernetes.io/ingress.class"];
-        let named = object.spec()["ingressClassName"].as_str().or(annotation.as_str());
+    pub(crate) fn of(&self, object: &'a dyn Routed) -> &'a str {
+        let named = object.class_name().or(object.annotation("kubernetes.io/ingress.class"));
         named.unwrap_or(if object.key.0 == "IngressRoute" { TRAEFIK_CLASS } else { self.default })
     }
 
+    /// The classes that objects may have.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &'a str> {
+        self.names.iter().copied()
+    }
+
     /// The IngressClass object of a class, if the input has it.
-    pub(crate) fn object(&self, class: &str) -> Option<&'a Object> {
+    pub(crate) fn object(&self, class: &str) -> Option<&'a IngressClass> {
         self.declared.get(class).copied()
     }
 
     /// Whether an Ingress is translated as routers of Traefik.
-    pub(crate) fn is_for_traefik(&self, ingress: &'a Object) -> bool {
+    pub(crate) fn is_for_traefik(&self, ingress: &'a Ingress) -> bool {
         self.of_traefik.contains(self.of(ingress))
             && matches!(self.admit(ingress), Admission::Served)
     }
 
-    pub(crate) fn admit(&self, object: &'a Object) -> Admission {
+    pub(crate) fn admit(&self, object: &'a dyn Routed) -> Admission {
         let class = self.of(object);
         if self.is_live && !self.names.contains(class) {
             return Admission::LeftOut;
@@ -115,6 +138,7 @@ impl<'a> Classes<'a> {
     /// Reports a missing choice, the objects that are left out, and flags that name no class.
     pub(crate) fn report(&self, cluster: &'a Cluster, all: &mut Translation) {
         let mut is_needed = false;
+        let is_left_out = |it| matches!(self.admit(it), Admission::LeftOut);
         for object in routed(cluster) {
             let class = self.of(object);
             match self.admit(object) {
@@ -135,7 +159,11 @@ impl<'a> Classes<'a> {
             let flag = format!("--ingress-class {name}");
             if self.is_live && self.object(name).is_none() {
                 let what = "no IngressClass of this name and of --controller was found";
-                all.note_gap(&flag, what, "create it, or correct the flags");
+                all.note(&flag, Note::fault(what, "create it, or correct the flags"));
+                // A wrong flag must not delete the rules of the Ingresses that it was meant for.
+                if !self.names.contains(name.as_str()) && routed(cluster).any(is_left_out) {
+                    (all.input.is_incomplete, all.input.hides_ingresses) = (true, true);
+                }
             } else if !self.names.contains(name.as_str()) {
                 all.note(
                     &flag,
@@ -160,13 +188,13 @@ impl<'a> Classes<'a> {
     ) -> BTreeSet<&'a str> {
         let annotated = |prefix: &str| -> BTreeSet<&'a str> {
             let has_prefix =
-                |one: &&Object| annotations(one).any(|(key, _)| key.starts_with(prefix));
-            cluster.of_kind("Ingress").filter(has_prefix).map(|one| self.of(one)).collect()
+                |one: &&Ingress| one.annotations().any(|(key, _)| key.starts_with(prefix));
+            cluster.all().filter(has_prefix).map(|one| self.of(one)).collect()
         };
         let for_traefik = annotated("traefik.ingress.kubernetes.io/");
         let for_nginx = annotated("nginx.ingress.kubernetes.io/");
         let name_of = |class: &'a str| {
-            self.object(class).and_then(|one| one.spec()["controller"].as_str()).unwrap_or(class)
+            self.object(class).and_then(|one| one.spec.controller.as_deref()).unwrap_or(class)
         };
         let is_used = |part: &str| used.iter().any(|class| name_of(class).contains(part));
         // Traefik serves the Ingresses without a class, and its entry points may protect them.
@@ -182,6 +210,7 @@ impl<'a> Classes<'a> {
 }
 
 /// The objects that have a class.
-fn routed(cluster: &Cluster) -> impl Iterator<Item = &Object> {
-    cluster.of_kind("Ingress").chain(cluster.of_kind("IngressRoute"))
+fn routed(cluster: &Cluster) -> impl Iterator<Item = &dyn Routed> {
+    let ingresses = cluster.all::<Ingress>().map(|it| it as &dyn Routed);
+    ingresses.chain(cluster.all::<IngressRoute>().map(|it| it as &dyn Routed))
 }

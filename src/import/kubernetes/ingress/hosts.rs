@@ -3,14 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::paths::{is_protected, uses_expressions};
 use super::routes::Ingress;
-use super::spec::{Entry, PathKind};
+use super::spec::Entry;
+use crate::client_check::ClientCheck;
 use crate::draft::Draft;
 use crate::host_patterns::covering;
-use crate::kubernetes::objects::{Object, list};
+use crate::kubernetes::api::ingress::{IngressTls, PathKind};
+use crate::kubernetes::nginx::Annotations;
 use crate::missing::Note;
 
 /// The hosts of the served Ingresses, without canaries. The empty name stands for every host.
@@ -22,6 +24,8 @@ pub(super) struct Host<'a> {
     pub(super) aliases: BTreeSet<&'a str>,
     /// About settings that protect all its paths.
     pub(super) notes: BTreeSet<&'a Note>,
+    pub(super) passes_tls: bool,
+    pub(super) client_checks: BTreeSet<&'a ClientCheck>,
     /// The Ingresses that have a `server-snippet`.
     pub(super) snippet_owners: BTreeSet<String>,
     /// nginx then reads all its paths as regular expressions.
@@ -41,11 +45,16 @@ impl<'a> Hosts<'a> {
             let solved = ingress.solvers.iter().flat_map(|entry| &entry.hosts);
             with_plain_http.extend(solved.flat_map(|name| covering(name)));
             let annotations = &ingress.annotations;
-            let certified = certified_hosts(ingress.object);
+            let certified = certified_hosts(&ingress.object.spec.tls);
             for entry in &ingress.entries {
                 for name in &entry.hosts {
                     let host = hosts.entry(name.as_str()).or_default();
-                    host.notes.extend(&annotations.host_notes);
+                    host.passes_tls |= annotations.passes_tls;
+                    match &annotations.client_check {
+                        Some(Ok(check)) => _ = host.client_checks.insert(check),
+                        Some(Err(note)) => _ = host.notes.insert(note),
+                        None => {}
+                    }
                     if annotations.has_server_snippet {
                         host.snippet_owners.insert(ingress.object.full_name());
                     }
@@ -136,6 +145,27 @@ impl<'a> Hosts<'a> {
 }
 
 impl Host<'_> {
+    /// Whether connections for the host go to the Service of this entry, as those for `/` do in ingress-nginx.
+    pub(super) fn passes_to(&self, entry: &Entry) -> bool {
+        self.passes_tls && is_root(entry)
+    }
+
+    /// Closes a host with `ssl-passthrough` that has no Service for connections, or whose other paths have
+    /// protection that connections would bypass.
+    pub(super) fn passthrough_note(&self, name: &str, ingress: &Ingress<'_>) -> Option<Note> {
+        if name.is_empty() || !self.paths.iter().any(|(_, entry)| is_root(entry)) {
+            let what = "ssl-passthrough: it needs a host with the path /";
+            return Some(Note::closing(what, "add that path, or remove the annotation"));
+        }
+        let (other, _) = self.paths.iter().find(|(other, _)| {
+            let Annotations { template, external_auth, .. } = &other.annotations;
+            !std::ptr::eq(*other, ingress) && (is_protected(template) || external_auth.is_some())
+        })?;
+        let what =
+            format!("ssl-passthrough: it would bypass the protection of {}", other.object.source());
+        Some(Note::closing(what, "give that Ingress a host of its own"))
+    }
+
     /// After the `rewrite` of a snippet, nginx applies the protection of the new path. Rules do not,
     /// so this closes an Ingress whose filters could bypass another one of its namespace.
     pub(super) fn bypass_note(&self, ingress: &Ingress<'_>) -> Option<Note> {
@@ -168,6 +198,10 @@ impl Host<'_> {
     }
 }
 
+fn is_root(entry: &Entry) -> bool {
+    entry.path == "/" || entry.kind == PathKind::DefaultBackend
+}
+
 pub(super) fn add_https_redirect(draft: &mut Draft) {
     let redirect = json!({ "scheme": "https", "status": 308 });
     draft.filters.add_when("redirect", redirect, json!([{ "scheme": "http" }]));
@@ -179,11 +213,10 @@ pub(super) fn specificity(host: &str) -> usize {
 }
 
 /// The names in `spec.tls`. An entry without hosts applies to all hosts, and gives the empty name.
-fn certified_hosts(ingress: &Object) -> BTreeSet<String> {
+fn certified_hosts(entries: &[IngressTls]) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    for tls in list(&ingress.spec()["tls"]) {
-        let hosts = list(&tls["hosts"]);
-        names.extend(hosts.iter().filter_map(Value::as_str).map(str::to_ascii_lowercase));
+    for IngressTls { hosts, .. } in entries {
+        names.extend(hosts.iter().map(|host| host.to_ascii_lowercase()));
         if hosts.is_empty() {
             names.insert(String::new());
         }

@@ -2,9 +2,10 @@
 
 use serde_json::{Map, Value, json};
 
-use super::spec::{Entry, PathKind};
+use super::spec::Entry;
 use crate::draft::Draft;
 use crate::expression::{literal, literal_start, template, whole, with_named_groups};
+use crate::kubernetes::api::ingress::PathKind;
 use crate::kubernetes::nginx::Annotations;
 use crate::missing::Note;
 use crate::sticky::allows_path;
@@ -68,7 +69,9 @@ pub(super) fn is_protected(draft: &Draft) -> bool {
 
 /// Whether a filter refuses some clients.
 pub(super) fn is_protection(filter: &Map<String, Value>) -> bool {
-    ["access", "basicAuth", "forwardAuth"].iter().any(|key| filter.contains_key(*key))
+    ["access", "basicAuth", "forwardAuth", "clientCertificate"]
+        .iter()
+        .any(|key| filter.contains_key(*key))
 }
 
 /// ingress-nginx does not rewrite if the target equals the path.

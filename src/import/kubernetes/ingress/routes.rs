@@ -6,14 +6,15 @@ use serde_json::{Map, json};
 
 use super::classes::{Admission, Classes};
 use super::hosts::{Hosts, add_https_redirect, specificity};
-use super::spec::{Entry, PathKind, entries, is_solver};
+use super::spec::{Entry, entries, is_solver};
 use super::{canaries, paths, solvers};
 use crate::draft::Draft;
+use crate::kubernetes::api::ingress::PathKind;
+use crate::kubernetes::api::object::{self, Object, Service};
 use crate::kubernetes::backends::{Backends, Reference};
-use crate::kubernetes::nginx::{Annotations, ConfigMaps};
-use crate::kubernetes::objects::{Cluster, Object, list};
+use crate::kubernetes::cluster::Cluster;
+use crate::kubernetes::nginx::{Annotations, ConfigMaps, check_clients};
 use crate::kubernetes::other_controllers::protection_of_service;
-use crate::kubernetes::own_filters::split_by_captures;
 use crate::missing::Note;
 use crate::order::Order;
 use crate::translation::Translation;
@@ -22,7 +23,7 @@ pub(super) const PROXY: &str = "ingress";
 
 /// An Ingress that has been read.
 pub(super) struct Ingress<'a> {
-    pub(super) object: &'a Object,
+    pub(super) object: &'a object::Ingress,
     /// Its paths, without those of ACME solvers.
     pub(super) entries: Vec<Entry>,
     pub(super) solvers: Vec<Entry>,
@@ -40,6 +41,8 @@ type Place<'a> = (&'a str, &'a str, PathKind);
 struct Context<'a> {
     cluster: &'a Cluster,
     hosts: Hosts<'a>,
+    /// Whether an Ingress asks for client certificates, so that pods may trust `ssl-client-*`.
+    has_client_checks: bool,
     canaries: BTreeMap<Place<'a>, (&'a Ingress<'a>, &'a Entry)>,
 }
 
@@ -48,8 +51,10 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
     let classes = Classes::read(cluster, &all.choices);
     classes.report(cluster, all);
     let mut config_maps = ConfigMaps::find(cluster, &all.choices);
+    all.input.stored.config_maps =
+        config_maps.to_store(classes.names().map(|it| (it, classes.object(it))));
     let mut served = Vec::new();
-    for (position, object) in cluster.of_kind("Ingress").enumerate() {
+    for (position, object) in cluster.all::<object::Ingress>().enumerate() {
         let doubt = match classes.admit(object) {
             Admission::Served if !classes.is_for_traefik(object) => None,
             Admission::Doubtful(note) => Some(note),
@@ -58,6 +63,9 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
         let class = classes.of(object);
         let global = config_maps.of_class(class, classes.object(class), all);
         let annotations = Annotations::read(object, global, cluster);
+        if annotations.template.filters.reads_client_address() {
+            all.input.balancer.add(global.balancer);
+        }
         let ingress = Ingress::new(object, annotations, position, cluster);
         match doubt {
             None => served.push(ingress),
@@ -70,7 +78,8 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
     let (canaries, mains): (Vec<&Ingress<'_>>, Vec<&Ingress<'_>>) =
         served.iter().partition(|ingress| ingress.annotations.canary.is_some());
     let hosts = Hosts::gather(mains.iter().copied());
-    let mut context = Context { cluster, hosts, canaries: BTreeMap::new() };
+    let has_client_checks = mains.iter().any(|it| it.annotations.client_check.is_some());
+    let mut context = Context { cluster, hosts, has_client_checks, canaries: BTreeMap::new() };
     let main_entries = mains.iter().flat_map(|ingress| &ingress.entries);
     let taken: BTreeSet<Place<'_>> = main_entries.flat_map(places).collect();
     for canary in canaries {
@@ -79,14 +88,13 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
     for ingress in mains {
         all.drafts.extend(context.redirect_rules(ingress));
         for entry in &ingress.entries {
-            all.drafts
-                .extend(context.drafts(ingress, entry).into_iter().flat_map(split_by_captures));
+            all.drafts.extend(context.drafts(ingress, entry));
         }
         all.drafts
             .extend(ingress.solvers.iter().map(|entry| solvers::draft(ingress, entry, cluster)));
     }
     all.drafts.extend(context.hosts.not_found_rules());
-    all.has_nginx_class = served.iter().any(|ingress| ingress.annotations.has_nginx_class);
+    all.input.has_nginx_class = served.iter().any(|ingress| ingress.annotations.has_nginx_class);
     all.drafts.extend(context.hosts.redirect_sites());
 }
 
@@ -97,7 +105,7 @@ pub(super) fn backends(
     annotations: Option<&Annotations>,
     cluster: &Cluster,
 ) -> Backends {
-    let mut backends = Backends::new();
+    let mut backends = Backends::default();
     if let Some(service) = &entry.service {
         let scheme = annotations.map_or("http", |it| it.scheme);
         let mut reference =
@@ -110,18 +118,17 @@ pub(super) fn backends(
 
 impl<'a> Ingress<'a> {
     fn new(
-        object: &'a Object,
+        object: &'a object::Ingress,
         annotations: Annotations,
         position: usize,
         cluster: &Cluster,
     ) -> Ingress<'a> {
         let mut entries = entries(object);
-        let rules = list(&object.spec()["rules"]);
+        let rules = &object.spec.rules;
         for entry in &mut entries {
             // ingress-nginx limits the default backend to the hosts of the rules, if there are any.
             if entry.kind == PathKind::DefaultBackend && !rules.is_empty() {
-                let hosts = rules.iter().map(|rule| rule["host"].as_str().unwrap_or_default());
-                let hosts: BTreeSet<String> = hosts.map(str::to_ascii_lowercase).collect();
+                let hosts: BTreeSet<String> = rules.iter().map(|rule| rule.host()).collect();
                 entry.hosts = hosts.into_iter().collect();
             }
             if let Some(backend) = &entry.service
@@ -131,7 +138,7 @@ impl<'a> Ingress<'a> {
                 entry.notes.extend(protection_of_service(service));
             }
         }
-        let time = object.body["metadata"]["creationTimestamp"].as_str().unwrap_or_default();
+        let time = object.metadata.creation_timestamp.as_deref().unwrap_or_default();
         let digits: String = time.chars().filter(char::is_ascii_digit).collect();
         let created = digits.parse().unwrap_or(i64::MAX);
         let solvers = entries.extract_if(.., |entry| is_solver(entry)).collect();
@@ -216,10 +223,18 @@ impl<'a> Context<'a> {
     /// The drafts of one path. Its hosts share a draft unless they are treated differently.
     fn drafts(&self, ingress: &'a Ingress<'a>, entry: &'a Entry) -> Vec<Draft> {
         let mut groups: Vec<(Draft, Option<(&Ingress<'_>, &Entry)>)> = Vec::new();
+        let mut drafts = Vec::new();
         for place in places(entry) {
+            let host = self.hosts.get(place.0);
+            if let Some(host) = host.filter(|host| host.passes_to(entry) && !place.0.is_empty()) {
+                drafts.push(self.passing_draft(ingress, entry, place.0));
+                if host.has_redirect_site && host.aliases.is_empty() {
+                    continue;
+                }
+            }
             let canary = self.canaries.get(&place).copied();
             let canary_name = canary.map(|(_, entry)| &entry.name);
-            let aliases = self.hosts.get(place.0).into_iter().flat_map(|host| &host.aliases);
+            let aliases = host.into_iter().flat_map(|host| &host.aliases);
             for name in [place.0].into_iter().chain(aliases.copied()) {
                 let draft = self.draft(ingress, entry, place.0, name);
                 let same = groups.iter_mut().find(|(known, other)| {
@@ -235,7 +250,6 @@ impl<'a> Context<'a> {
                 }
             }
         }
-        let mut drafts = Vec::new();
         for (index, (mut draft, canary)) in groups.into_iter().enumerate() {
             draft.hosts.sort();
             draft.hosts.dedup();
@@ -262,6 +276,27 @@ impl<'a> Context<'a> {
         drafts
     }
 
+    /// The draft for the connections of a host with `ssl-passthrough`. ingress-nginx ignores all other
+    /// annotations for them, but here their protection applies.
+    fn passing_draft(&self, ingress: &Ingress<'_>, entry: &Entry, host: &str) -> Draft {
+        let mut draft = self.draft(ingress, entry, host, host);
+        draft.name = format!("{}.{host}.tls", ingress.object.id());
+        draft.alternatives.clear();
+        draft.data.clear();
+        draft.notes.retain(|note| note.closes);
+        draft.pass_through();
+        let mut backends = Backends::default();
+        if let Some(service) = &entry.service {
+            let namespace = ingress.object.namespace();
+            backends.add(
+                &Reference::new(namespace, &service.name, &service.port, "https"),
+                self.cluster,
+            );
+        }
+        backends.write(&mut draft);
+        draft
+    }
+
     /// The draft of a path, without targets. `name` is the host itself or one of its aliases.
     fn draft(&self, ingress: &Ingress<'_>, entry: &Entry, host: &str, name: &str) -> Draft {
         let annotations = &ingress.annotations;
@@ -286,11 +321,27 @@ impl<'a> Context<'a> {
         {
             add_https_redirect(&mut draft);
         }
+        if let Some(host) = shared.filter(|_| self.has_client_checks) {
+            check_clients(&host.client_checks, &mut draft);
+        }
         if let Some(auth) = &annotations.external_auth {
             auth.apply(host, &|host, path| self.service_url(host, path), &mut draft);
         }
         let has_expressions = shared.is_some_and(|host| host.has_expressions);
         paths::apply(entry, annotations, has_expressions, &mut draft);
+        if let Some(shared) = shared.filter(|it| it.passes_tls) {
+            let note = shared.passthrough_note(host, ingress);
+            // Nodes end TLS for a host whose rule for connections is closed.
+            draft
+                .alternatives
+                .iter_mut()
+                .filter(|_| note.is_none())
+                .for_each(|it| _ = it.insert("scheme".to_owned(), json!("http")));
+            draft.notes.extend(note);
+        }
+        if !self.cluster.published.has_place(name, &draft) {
+            draft.notes.extend(annotations.note_for_new_routes.clone());
+        }
         if entry.service.is_none() && !draft.data.contains_key("redirect") {
             let what = "backend: it is not a Service";
             draft.note(Note::new(what, "write a rule with the address of that resource"));
@@ -304,11 +355,10 @@ impl<'a> Context<'a> {
         let (ingress, entry) = self.hosts.find(host, path)?;
         let service = entry.service.as_ref()?;
         let namespace = ingress.object.namespace();
-        let port = service.port.as_u64().or_else(|| {
-            let ports =
-                list(&self.cluster.get("Service", namespace, &service.name)?.spec()["ports"]);
-            ports.iter().find(|port| port["name"] == service.port)?["port"].as_u64()
-        })?;
+        let named = || {
+            self.cluster.find::<Service>(namespace, &service.name)?.spec.port(&service.port)?.port
+        };
+        let port = service.port.number().or_else(named)?;
         let scheme = ingress.annotations.scheme;
         Some(format!("{scheme}://{}.{namespace}.svc.cluster.local:{port}", service.name))
     }

@@ -9,7 +9,7 @@ use serde_json::{Map, json};
 use super::routes::{Ingress, PROXY, backends};
 use super::spec::Entry;
 use crate::draft::Draft;
-use crate::kubernetes::objects::Cluster;
+use crate::kubernetes::cluster::Cluster;
 use crate::order::Order;
 
 pub(super) fn draft(ingress: &Ingress<'_>, entry: &Entry, cluster: &Cluster) -> Draft {

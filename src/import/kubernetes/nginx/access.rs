@@ -9,7 +9,8 @@ use tradewind_rules::schema::quantity::show_duration;
 use super::config_map::Global;
 use super::settings::Settings;
 use crate::draft::Draft;
-use crate::kubernetes::objects::{Cluster, Object};
+use crate::kubernetes::api::object::Object;
+use crate::kubernetes::cluster::Cluster;
 use crate::kubernetes::secrets;
 use crate::missing::{Missing, Note};
 
@@ -62,13 +63,10 @@ pub(super) fn passwords(
         "digest" => return draft.note(Missing::Digest.note("auth-type")),
         _ => return settings.reject("auth-type", &kind),
     }
-    let (_, namespace, name) = secrets::key(&secret, ingress);
-    if cluster.is_live() && namespace != ingress.namespace() && !global.shares_secrets {
-        let what = format!("auth-secret: the Secret {secret} is in another namespace");
-        let instead = "copy it, or set allow-cross-namespace-resources in the ConfigMap";
-        return draft.note(Note::closing(what, instead));
-    }
-    let mut data = secrets::data(cluster, &namespace, &name);
+    let mut data = match global.secret("auth-secret", &secret, ingress, cluster) {
+        Ok(data) => data,
+        Err(note) => return draft.note(note),
+    };
     let users = match settings.text("auth-secret-type").as_deref() {
         Some("auth-map") => {
             data.iter().map(|(user, hash)| format!("{user}:{}", hash.trim())).collect()
@@ -76,6 +74,7 @@ pub(super) fn passwords(
         _ => secrets::lines(&data.remove("auth").unwrap_or_default()),
     };
     if users.is_empty() {
+        let (_, namespace, name) = secrets::key(&secret, ingress);
         let what = format!("auth-secret: no users were found in the Secret {namespace}/{name}");
         return draft.note(Note::closing(what, secrets::how_to_provide(cluster)));
     }

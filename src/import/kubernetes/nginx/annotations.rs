@@ -3,10 +3,12 @@
 use super::canary::Canary;
 use super::config_map::Global;
 use super::external_auth::ExternalAuth;
-use super::settings::Settings;
-use super::{access, backend_protocol, proxying, redirects, untranslated};
+use super::settings::{Settings, is_off};
+use super::{access, backend_protocol, client_certificates, proxying, redirects, untranslated};
+use crate::client_check::ClientCheck;
 use crate::draft::Draft;
-use crate::kubernetes::objects::{Cluster, Key, Object, annotations};
+use crate::kubernetes::api::object::{Ingress, Key};
+use crate::kubernetes::cluster::Cluster;
 use crate::kubernetes::other_controllers::{Effect, effect};
 use crate::kubernetes::own_filters::OwnFilters;
 use crate::kubernetes::{regions, secrets};
@@ -18,8 +20,12 @@ const PREFIX: &str = "nginx.ingress.kubernetes.io/";
 pub(crate) struct Annotations {
     /// The draft that all paths begin with: everything that depends on neither path nor host.
     pub(crate) template: Draft,
-    /// About settings that protect all paths of its hosts, including those of other Ingresses.
-    pub(crate) host_notes: Vec<Note>,
+    /// `ssl-passthrough`, which applies to all paths of its hosts, including those of other Ingresses.
+    pub(crate) passes_tls: bool,
+    /// What it requires of the clients of all those paths, or the note that closes them.
+    pub(crate) client_check: Option<Result<ClientCheck, Note>>,
+    /// Closes the paths that the fleet does not serve yet.
+    pub(crate) note_for_new_routes: Option<Note>,
     pub(crate) has_server_snippet: bool,
     pub(crate) own_filters: OwnFilters,
     pub(crate) external_auth: Option<ExternalAuth>,
@@ -42,13 +48,17 @@ pub(crate) struct Annotations {
 }
 
 impl Annotations {
-    pub(crate) fn read(ingress: &Object, global: &Global, cluster: &Cluster) -> Annotations {
+    pub(crate) fn read(ingress: &Ingress, global: &Global, cluster: &Cluster) -> Annotations {
         let mut template = Draft::default();
         let mut settings = Settings::default();
         let mut requires_https = false;
-        for (key, value) in annotations(ingress) {
+        for (key, value) in ingress.annotations() {
             if let Some(name) = key.strip_prefix(PREFIX) {
                 settings.insert(name, value);
+                continue;
+            }
+            // Strimzi writes it for other controllers too.
+            if key.ends_with("/ssl-passthrough") && asks_for_passthrough(ingress) {
                 continue;
             }
             match effect(key, value) {
@@ -60,10 +70,7 @@ impl Annotations {
                 Effect::Untranslated(note) => template.note(note),
             }
         }
-        let written = &ingress.body["metadata"]["annotations"];
-        if !written.is_null() && !written.is_object() {
-            template.note(Note::unknown("metadata.annotations"));
-        }
+        template.notes.extend(ingress.metadata.annotations.notes("metadata.annotations"));
         let is_for_nginx = global.is_for_nginx() || !settings.values.is_empty();
         let has_cookie_path = settings.values.contains_key("session-cookie-path");
         regions::read(ingress, &mut template);
@@ -88,7 +95,9 @@ impl Annotations {
         template.notes.extend(snippet_note(&mut settings, &own_filters));
         own_filters.apply(&mut template);
         let mut read = Annotations {
-            host_notes: untranslated::of_host(&mut settings, ingress),
+            passes_tls: settings.text("ssl-passthrough").is_some_and(|value| !is_off(&value)),
+            client_check: client_certificates::read(&mut settings, ingress, global, cluster),
+            note_for_new_routes: global.note_for_new_routes.clone(),
             has_server_snippet: settings.text("server-snippet").is_some(),
             own_filters,
             external_auth: ExternalAuth::read(&mut settings, &mut template),
@@ -112,6 +121,12 @@ impl Annotations {
     }
 }
 
+fn asks_for_passthrough(ingress: &Ingress) -> bool {
+    ingress.annotations().any(|(key, value)| {
+        key.strip_prefix(PREFIX) == Some("ssl-passthrough") && (value == "true" || value == true)
+    })
+}
+
 fn snippet_note(settings: &mut Settings, own_filters: &OwnFilters) -> Option<Note> {
     let snippet = settings.text("configuration-snippet")?;
     let mut note = own_filters.snippet_note("configuration-snippet", "this Ingress")?;
@@ -123,9 +138,11 @@ fn snippet_note(settings: &mut Settings, own_filters: &OwnFilters) -> Option<Not
 }
 
 /// The Secrets that the annotations of an Ingress name.
-pub(crate) fn secret_references(ingress: &Object) -> impl Iterator<Item = Key> {
-    annotations(ingress).filter_map(|(key, value)| match key.strip_prefix(PREFIX)? {
-        "auth-secret" | "proxy-ssl-secret" => Some(secrets::key(value.as_str()?.trim(), ingress)),
+pub(crate) fn secret_references(ingress: &Ingress) -> impl Iterator<Item = Key> {
+    ingress.annotations().filter_map(|(key, value)| match key.strip_prefix(PREFIX)? {
+        "auth-secret" | "auth-tls-secret" | "proxy-ssl-secret" => {
+            Some(secrets::key(value.as_str()?.trim(), ingress))
+        }
         _ => None,
     })
 }

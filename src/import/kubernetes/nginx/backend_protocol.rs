@@ -4,7 +4,8 @@ use serde_json::json;
 
 use super::settings::{Settings, is_off};
 use crate::draft::Draft;
-use crate::kubernetes::objects::{Cluster, Object};
+use crate::kubernetes::api::object::Object;
+use crate::kubernetes::cluster::Cluster;
 use crate::kubernetes::secrets;
 use crate::missing::Note;
 

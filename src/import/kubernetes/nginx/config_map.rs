@@ -3,13 +3,18 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use tradewind_model::protocol::report_details::BalancerSettings;
 
 use super::default_headers::DefaultHeaders;
+use super::external_auth::is_implied;
 use super::settings::{Settings, is_listed, is_off};
 use super::untranslated::{ignored, no_such_setting};
 use crate::draft::Draft;
-use crate::kubernetes::objects::{Cluster, Object};
-use crate::kubernetes::own_filters::OwnFilters;
+use crate::fields::boolean;
+use crate::kubernetes::api::object::{ConfigMap, Ingress, Object};
+use crate::kubernetes::cluster::Cluster;
+use crate::kubernetes::own_filters::{self, OwnFilters};
+use crate::kubernetes::secrets;
 use crate::missing::{Missing, Note};
 use crate::translation::Translation;
 
@@ -25,6 +30,10 @@ const SNIPPETS: &str = "main-snippet http-snippet server-snippet location-snippe
 /// Keys that correspond to flags of nodes.
 const OF_NODES: &str = "use-forwarded-headers use-proxy-protocol enable-real-ip proxy-real-ip-cidr \
     forwarded-for-header forwarded-for-proxy-protocol-header compute-full-forwarded-for";
+
+/// The other keys that affect rules.
+const OF_RULES: &str =
+    "global-auth-* block-* hsts hsts-* plugins bind-address allow-cross-namespace-resources";
 
 /// Keys that change requests or responses, but protect nothing.
 const NOT_PROTECTING: &str = "add-headers hide-headers proxy-set-headers use-gzip \
@@ -64,14 +73,35 @@ pub(crate) struct Global {
     /// Alternatives for requests that are refused.
     blocked: Vec<Value>,
     pub(super) closing_notes: Vec<Note>,
+    /// Closes the paths that the fleet does not serve yet.
+    pub(super) note_for_new_routes: Option<Note>,
+    /// How the controller finds the address of a client.
+    pub(crate) balancer: BalancerSettings,
     /// Whether an Ingress may use the passwords of another namespace.
-    pub(super) shares_secrets: bool,
+    shares_secrets: bool,
     own_filters: OwnFilters,
     /// None for the classes of other controllers.
     headers: Option<DefaultHeaders>,
 }
 
 impl Global {
+    /// The contents of the Secret that an Ingress names at `place`, if it may use that Secret.
+    pub(super) fn secret(
+        &self,
+        place: &str,
+        secret: &str,
+        ingress: &Object,
+        cluster: &Cluster,
+    ) -> Result<BTreeMap<String, String>, Note> {
+        let (_, namespace, name) = secrets::key(secret, ingress);
+        if cluster.is_live() && namespace != ingress.namespace() && !self.shares_secrets {
+            let what = format!("{place}: the Secret {secret} is in another namespace");
+            let instead = "copy it, or set allow-cross-namespace-resources in the ConfigMap";
+            return Err(Note::closing(what, instead));
+        }
+        Ok(secrets::data(cluster, &namespace, &name))
+    }
+
     /// The settings of an nginx class whose ConfigMap is not in the input.
     pub(super) fn without_config_map(headers: DefaultHeaders) -> Global {
         Global { headers: Some(headers), ..Global::default() }
@@ -81,12 +111,19 @@ impl Global {
         self.headers.is_some()
     }
 
-    pub(super) fn read(object: &Object, all: &mut Translation) -> Global {
+    pub(super) fn read(object: &ConfigMap, all: &mut Translation) -> Global {
         let mut settings = Settings::default();
-        for (key, value) in object.body["data"].as_object().into_iter().flatten() {
+        for (key, value) in &object.spec.data {
             settings.insert(key, value);
         }
+        let is_on =
+            |key: &str| settings.values.get(key).is_some_and(|it| boolean(it) == Some(true));
+        // With the PROXY protocol, nginx takes the address from nothing else.
+        let proxy_protocol = is_on("use-proxy-protocol");
+        let trusted_proxies =
+            !proxy_protocol && (is_on("use-forwarded-headers") || is_on("enable-real-ip"));
         let mut global = Global {
+            balancer: BalancerSettings { trusted_proxies, proxy_protocol },
             blocked: blocked(&mut settings),
             shares_secrets: settings.flag("allow-cross-namespace-resources") == Some(true),
             own_filters: OwnFilters::of(object),
@@ -116,7 +153,7 @@ impl Global {
                 if !is_off(&value) {
                     let what =
                         format!("{key}: flags of nodes say how the client's address is found");
-                    all.note(&source, Note::advice(what, "docs/guides/behind-a-load-balancer.md"));
+                    all.note(&source, Note::advice(what, "docs/guides/behind-a-cdn.md"));
                 }
             } else if is_listed(&key, NOT_PROTECTING) {
                 if !is_off(&value) {
@@ -132,7 +169,7 @@ impl Global {
     /// Adds the defaults to the annotations of an Ingress, and the rest to its draft.
     pub(super) fn apply(
         &self,
-        ingress: &Object,
+        ingress: &Ingress,
         cluster: &Cluster,
         settings: &mut Settings,
         draft: &mut Draft,
@@ -158,6 +195,25 @@ impl Global {
             draft.note(note.clone());
         }
     }
+}
+
+/// A manifest of the ConfigMap that gives the same rules. The text of a snippet is left out, because it
+/// may hold secrets.
+pub(super) fn to_store(config_map: &ConfigMap) -> Value {
+    let mut data = config_map.spec.data.clone();
+    data.retain(|key, _| {
+        [DEFAULTS, OF_NODES, OF_RULES, SNIPPETS].iter().any(|it| is_listed(key, it))
+    });
+    for (key, text) in data.iter_mut().filter(|(key, _)| key.ends_with("-snippet")) {
+        let is_harmless =
+            |text: &str| text.trim().is_empty() || key.contains("auth") && is_implied(text);
+        if !text.as_str().is_none_or(is_harmless) {
+            *text = json!("not stored");
+        }
+    }
+    let annotations = BTreeMap::from_iter(own_filters::annotation(config_map));
+    let (_, namespace, name) = &config_map.key;
+    json!({ "metadata": { "namespace": namespace, "name": name, "annotations": annotations }, "data": data })
 }
 
 /// The `block-…` keys. A header value that begins with `~` is an expression.

@@ -1,14 +1,19 @@
-//! Finds the ConfigMap of ingress-nginx for each ingress class.
+//! Finds the ConfigMap of ingress-nginx for each ingress class. While it is missing, the copy that
+//! `sync` has stored applies.
 //!
 //! Invariant: in a cluster, a ConfigMap in a team's namespace never applies, whatever it is called.
 
 use std::collections::BTreeMap;
 
-use super::config_map::Global;
+use serde_json::Value;
+
+use super::config_map::{Global, to_store};
 use super::default_headers::DefaultHeaders;
 use super::settings::is_listed;
 use crate::choices::Choices;
-use crate::kubernetes::objects::{Cluster, Key, Object};
+use crate::kubernetes::api::object::{AnyObject, ConfigMap, IngressClass, Key, Object};
+use crate::kubernetes::cluster::Cluster;
+use crate::kubernetes::published::Published;
 use crate::kubernetes::unreadable::ALLOW;
 use crate::missing::Note;
 use crate::translation::Translation;
@@ -24,22 +29,22 @@ const NAMESPACES: &str = "ingress-nginx kube-system ingress";
 /// The ConfigMaps of ingress-nginx in the input, and what they say for each class.
 pub(crate) struct ConfigMaps<'a> {
     cluster: &'a Cluster,
-    objects: Vec<&'a Object>,
-    /// Whether a flag names the ConfigMap, which then applies to every class.
-    is_named: bool,
+    objects: Vec<&'a ConfigMap>,
+    /// The namespace and name of the ConfigMap that a flag names, which applies to every class.
+    named: Option<(String, String)>,
     by_class: BTreeMap<String, Global>,
 }
 
 impl<'a> ConfigMaps<'a> {
     pub(crate) fn find(cluster: &'a Cluster, choices: &Choices) -> ConfigMaps<'a> {
         let objects = match &choices.nginx_config_map {
-            Some((namespace, name)) => Vec::from_iter(cluster.get("ConfigMap", namespace, name)),
-            None => cluster.of_kind("ConfigMap").filter(|one| is_of_controller(one)).collect(),
+            Some((namespace, name)) => Vec::from_iter(cluster.find(namespace, name)),
+            None => cluster.all().filter(|one| is_of_controller(one)).collect(),
         };
         ConfigMaps {
             cluster,
             objects,
-            is_named: choices.nginx_config_map.is_some(),
+            named: choices.nginx_config_map.clone(),
             by_class: BTreeMap::new(),
         }
     }
@@ -49,11 +54,25 @@ impl<'a> ConfigMaps<'a> {
         self.objects.iter().map(|object| object.key.clone())
     }
 
+    /// The stored copies, with those of these classes renewed.
+    pub(crate) fn to_store<'c>(
+        &self,
+        classes: impl Iterator<Item = (&'c str, Option<&'c IngressClass>)>,
+    ) -> BTreeMap<String, Value> {
+        let mut stored = self.cluster.published.input.config_maps.clone();
+        for (name, class) in classes {
+            if let Some(found) = only(&self.candidates(name, class)) {
+                stored.insert(name.to_owned(), to_store(found));
+            }
+        }
+        stored
+    }
+
     /// The settings for a class. `class` is its IngressClass, if the input has that.
     pub(crate) fn of_class(
         &mut self,
         name: &str,
-        class: Option<&Object>,
+        class: Option<&IngressClass>,
         all: &mut Translation,
     ) -> &Global {
         if !self.by_class.contains_key(name) {
@@ -62,44 +81,99 @@ impl<'a> ConfigMaps<'a> {
         &self.by_class[name]
     }
 
-    fn read(&self, name: &str, class: Option<&Object>, all: &mut Translation) -> Global {
-        let controller = class.and_then(|class| class.spec()["controller"].as_str());
-        let controller = controller.or(self.cluster.controller.as_deref());
-        let is_nginx = self.is_named
-            || name.contains("nginx")
-            || controller.is_some_and(|it| it.contains("nginx"));
-        let own = self.candidates(class, is_nginx || controller.is_none());
-        match own[..] {
-            [] if !is_nginx => Global::default(),
-            [] => {
-                if self.cluster.is_live() || self.is_named {
-                    self.report_missing(name, all);
-                }
-                if self.is_named || self.is_unreadable() {
-                    Global::without_config_map(DefaultHeaders::unknown())
-                } else {
-                    Global::without_config_map(DefaultHeaders::assumed())
-                }
-            }
-            [first, ..] if own.iter().all(|one| one.body["data"] == first.body["data"]) => {
-                Global::read(first, all)
-            }
-            _ => {
-                let what = "there are several ConfigMaps of ingress-nginx, and any may apply";
-                all.lacks_nginx_config_map = true;
-                let mut global = Global::without_config_map(DefaultHeaders::unknown());
-                global.closing_notes.push(Note::closing(what, "name one with --nginx-config-map"));
-                global
-            }
+    fn read(&self, name: &str, class: Option<&IngressClass>, all: &mut Translation) -> Global {
+        let candidates = self.candidates(name, class);
+        if let Some(found) = only(&candidates) {
+            return Global::read(found, all);
         }
+        let is_nginx = self.is_nginx(name, class) == Some(true);
+        // The Ingresses of a new class may come from any former one.
+        let copies = match self.stored(name) {
+            Some(own) => vec![own],
+            None => self.all_stored().filter(|_| is_nginx).collect(),
+        };
+        let copies: Vec<&ConfigMap> = copies.iter().filter_map(AnyObject::typed).collect();
+        let stored = only(&copies);
+        if candidates.is_empty() && copies.is_empty() && !is_nginx {
+            return Global::default();
+        }
+        all.input.lacks_nginx_config_map = true;
+        let mut global = Global::without_config_map(DefaultHeaders::unknown());
+        if !candidates.is_empty() || stored.is_none() && !copies.is_empty() {
+            let what = "there are several ConfigMaps of ingress-nginx, and any may apply";
+            global.closing_notes.push(Note::closing(what, "name one with --nginx-config-map"));
+            return global;
+        }
+        let place = format!("ingress class {name}");
+        let wanted = self.named.as_ref().map(|(namespace, name)| format!("{namespace}/{name}"));
+        let (why, instead) = self.why_missing(wanted.clone().or(stored.map(|it| it.full_name())));
+        if let Some(stored) = stored {
+            let keys = Vec::from_iter(
+                stored.spec.data.keys().chain(stored.metadata.annotations.keys()).cloned(),
+            );
+            let instead = format!(
+                "{instead}; it needs these keys, or the routes lose them; their values are in the \
+                 rule {}sync.input",
+                self.cluster.published.prefix
+            );
+            let keys = if keys.is_empty() { "only defaults".to_owned() } else { keys.join(", ") };
+            let what =
+                format!("{why}, so the stored copy of {} applies: {keys}", stored.full_name());
+            all.note(&place, Note::fault(what, instead.as_str()));
+            global = Global::read(stored, all);
+        } else if self.cluster.is_live() || wanted.is_some() {
+            // Otherwise a list that was edited while `sync` was down would be inherited beside the new one.
+            let (was_incomplete, has_nothing_to_keep) =
+                (all.input.is_incomplete, self.has_never_applied());
+            all.note_gap(&place, &why, &instead);
+            all.input.is_incomplete = was_incomplete || !has_nothing_to_keep;
+            all.input.stored.began_without_config_map = has_nothing_to_keep;
+        }
+        if wanted.is_some() && wanted != stored.map(|it| it.full_name()) && self.cluster.is_live() {
+            global.note_for_new_routes =
+                Some(Note::closing(format!("{why}, and has never been read"), instead));
+        } else if wanted.is_none() && stored.is_none() && !self.is_unreadable() {
+            global = Global::without_config_map(DefaultHeaders::assumed());
+        }
+        global
     }
 
-    fn candidates(&self, class: Option<&Object>, may_be_nginx: bool) -> Vec<&'a Object> {
+    /// Whether it is certain that no published rule has protection from a ConfigMap.
+    fn has_never_applied(&self) -> bool {
+        let Published { input, hsts: hosts, .. } = &self.cluster.published;
+        let has_no_route = hosts.keys().all(|host| host.ends_with(".owner.invalid"));
+        self.cluster.is_live()
+            && input.config_maps.is_empty()
+            && (input.began_without_config_map || has_no_route)
+    }
+
+    /// None if nothing names the controller of the class.
+    fn is_nginx(&self, name: &str, class: Option<&IngressClass>) -> Option<bool> {
+        if self.named.is_some() || name.contains("nginx") {
+            return Some(true);
+        }
+        let controller = class.and_then(|class| class.spec.controller.as_ref());
+        Some(controller.or(self.cluster.controller.as_ref())?.contains("nginx"))
+    }
+
+    /// The stored copy for a class. That of a named ConfigMap serves every class.
+    fn stored(&self, class: &str) -> Option<AnyObject> {
+        let is_named = |it: &AnyObject| self.named == Some((it.key.1.clone(), it.key.2.clone()));
+        let own = || read_copy(self.cluster.published.input.config_maps.get(class)?);
+        self.all_stored().find(is_named).or_else(own)
+    }
+
+    fn all_stored(&self) -> impl Iterator<Item = AnyObject> {
+        self.cluster.published.input.config_maps.values().filter_map(read_copy)
+    }
+
+    fn candidates(&self, name: &str, class: Option<&IngressClass>) -> Vec<&'a ConfigMap> {
         let mut trusted = self.objects.clone();
-        if self.cluster.is_live() && !self.is_named {
-            let annotations = class.map(|class| &class.body["metadata"]["annotations"]);
-            let of_release =
-                annotations.and_then(|it| it["meta.helm.sh/release-namespace"].as_str());
+        if self.named.is_some() {
+            return trusted;
+        }
+        if self.cluster.is_live() {
+            let of_release = class.and_then(|it| it.annotation("meta.helm.sh/release-namespace"));
             trusted.retain(|one| {
                 of_release == Some(one.namespace()) || is_listed(one.namespace(), NAMESPACES)
             });
@@ -108,30 +182,53 @@ impl<'a> ConfigMaps<'a> {
         let instance = class.and_then(|class| label(class, "instance"));
         let mut own = trusted.clone();
         own.retain(|one| instance.is_some() && label(one, "instance") == instance);
-        if own.is_empty() && may_be_nginx { trusted } else { own }
+        match self.stored(name) {
+            _ if !own.is_empty() => own,
+            // The ConfigMap of a second, public controller does not replace that of a private one.
+            Some(stored) => {
+                self.objects.iter().copied().filter(|it| it.key == stored.key).collect()
+            }
+            None if self.is_nginx(name, class) == Some(false) => own,
+            None => trusted,
+        }
     }
 
     fn is_unreadable(&self) -> bool {
         self.cluster.unreadable.contains("ConfigMap") || self.cluster.has_unread_config_map
     }
 
-    fn report_missing(&self, class: &str, all: &mut Translation) {
-        all.lacks_nginx_config_map = true;
-        let place = format!("ingress class {class}");
+    /// The cause and the next step. `wanted` is the name of the ConfigMap, if that is known.
+    fn why_missing(&self, wanted: Option<String>) -> (String, String) {
         if self.is_unreadable() {
-            return all.note_gap(&place, "the ConfigMap of ingress-nginx cannot be read", ALLOW);
+            return ("the ConfigMap of ingress-nginx cannot be read".to_owned(), ALLOW.to_owned());
         }
-        let instead = match &all.choices.nginx_config_map {
-            Some((namespace, name)) => format!("create the ConfigMap {namespace}/{name}"),
-            None => "name it, or an empty one, with --nginx-config-map NAMESPACE/NAME".to_owned(),
+        let instead = match wanted {
+            Some(name) => {
+                format!("create the ConfigMap {name}, or name another one with --nginx-config-map")
+            }
+            None => {
+                "name it with --nginx-config-map NAMESPACE/NAME; an empty one will do if it had \
+                     no allow list or authentication"
+                    .to_owned()
+            }
         };
-        all.note_gap(&place, "the ConfigMap of ingress-nginx was not found", &instead);
+        ("the ConfigMap of ingress-nginx was not found".to_owned(), instead)
     }
 }
 
-fn is_of_controller(config_map: &Object) -> bool {
+fn read_copy(manifest: &Value) -> Option<AnyObject> {
+    AnyObject::of_kind("ConfigMap", manifest.clone())
+}
+
+/// The first candidate, if there is one and all say the same.
+fn only<'a>(candidates: &[&'a ConfigMap]) -> Option<&'a ConfigMap> {
+    candidates.first().copied().filter(|first| candidates.iter().all(|one| one.spec == first.spec))
+}
+
+/// Whether a ConfigMap looks like that of ingress-nginx.
+pub fn is_of_controller(config_map: &ConfigMap) -> bool {
     let name = config_map.name();
-    let mut keys = config_map.body["data"].as_object().into_iter().flat_map(|data| data.keys());
+    let mut keys = config_map.spec.data.keys();
     let is_nginx = name.contains("nginx") || label(config_map, "name") == Some("ingress-nginx");
     is_nginx && name.ends_with("-controller")
         || is_listed(name, "nginx-load-balancer-conf nginx-load-balancer-microk8s-conf")
@@ -140,5 +237,5 @@ fn is_of_controller(config_map: &Object) -> bool {
 }
 
 fn label<'a>(object: &'a Object, name: &str) -> Option<&'a str> {
-    object.body["metadata"]["labels"][format!("app.kubernetes.io/{name}")].as_str()
+    object.label(&format!("app.kubernetes.io/{name}"))
 }

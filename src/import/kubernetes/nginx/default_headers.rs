@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::settings::Settings;
 use crate::draft::Draft;
-use crate::kubernetes::objects::{Object, list};
+use crate::kubernetes::api::object::Ingress;
 use crate::kubernetes::published::Published;
 
 /// The default of `hsts-max-age`: one year.
@@ -46,14 +46,8 @@ impl DefaultHeaders {
         DefaultHeaders { hsts: None, is_assumed: true }
     }
 
-    pub(super) fn apply(&self, ingress: &Object, published: &Published, draft: &mut Draft) {
-        for (scheme, port) in [("http", "80"), ("https", "443")] {
-            let set = json!({ "set": [
-                { "name": "x-real-ip", "template": "{clientAddress}" },
-                { "name": "x-forwarded-port", "value": port },
-            ] });
-            draft.filters.add_when("requestHeaders", set, json!([{ "scheme": scheme }]));
-        }
+    pub(super) fn apply(&self, ingress: &Ingress, published: &Published, draft: &mut Draft) {
+        draft.filters.add("clientHeaders", json!({}));
         let kept = if self.is_assumed { published_hsts(ingress, published) } else { None };
         if let Some(hsts) = kept.unwrap_or(&self.hsts) {
             let set = json!({ "set": [{ "name": HSTS_HEADER, "value": hsts }] });
@@ -64,8 +58,8 @@ impl DefaultHeaders {
 
 /// The HSTS that a ConfigMap has added to a rule or a site in its JSON form.
 pub fn hsts_of_rule(data: &Value) -> Option<&str> {
-    list(&data["filters"]).iter().find_map(|filter| {
-        let [header] = list(&filter["responseHeaders"]["set"]) else { return None };
+    data["filters"].as_array()?.iter().find_map(|filter| {
+        let [header] = &filter["responseHeaders"]["set"].as_array()?[..] else { return None };
         let is_hsts =
             header["name"] == HSTS_HEADER && filter["when"] == json!([{ "scheme": "https" }]);
         if is_hsts { header["value"].as_str() } else { None }
@@ -74,10 +68,9 @@ pub fn hsts_of_rule(data: &Value) -> Option<&str> {
 
 /// What the published hosts of an Ingress send; none if it has no such host. One value applies to
 /// all its hosts, because different filters would split its rules and change their ids.
-fn published_hsts<'a>(ingress: &Object, published: &'a Published) -> Option<&'a Option<String>> {
-    let rules = list(&ingress.spec()["rules"]);
-    let host = |rule: &Value| rule["host"].as_str().unwrap_or_default().to_ascii_lowercase();
-    let hosts = rules.iter().map(host).chain(rules.is_empty().then(String::new));
+fn published_hsts<'a>(ingress: &Ingress, published: &'a Published) -> Option<&'a Option<String>> {
+    let rules = &ingress.spec.rules;
+    let hosts = rules.iter().map(|rule| rule.host()).chain(rules.is_empty().then(String::new));
     // A host without HSTS sorts first.
     hosts.filter_map(|host| published.hsts.get(&host)).min()
 }

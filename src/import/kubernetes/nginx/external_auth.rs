@@ -56,9 +56,7 @@ impl ExternalAuth {
         auth.response_headers = settings.texts("auth-response-headers");
         // The cookies of an approval always reach the client.
         auth.response_headers.retain(|name| !name.eq_ignore_ascii_case("set-cookie"));
-        let snippet = settings.text("auth-snippet").unwrap_or_default();
-        let mut lines = snippet.split(';').map(str::trim).filter(|line| !line.is_empty());
-        if lines.any(|line| !IMPLIED_LINES.contains(&line)) {
+        if !is_implied(&settings.text("auth-snippet").unwrap_or_default()) {
             draft.note(Missing::Snippet.note("auth-snippet"));
         }
         if settings.text("auth-proxy-set-headers").is_some() {
@@ -124,4 +122,9 @@ impl ExternalAuth {
         }
         &self.path
     }
+}
+
+/// Whether an `auth-snippet` does nothing that `forwardAuth` would not do.
+pub(super) fn is_implied(snippet: &str) -> bool {
+    snippet.split(';').map(str::trim).all(|line| line.is_empty() || IMPLIED_LINES.contains(&line))
 }

@@ -9,6 +9,7 @@ mod settings;
 mod access;
 mod backend_protocol;
 mod canary;
+mod client_certificates;
 mod config_map;
 mod config_map_search;
 mod default_headers;
@@ -19,5 +20,7 @@ mod untranslated;
 
 pub(super) use annotations::{Annotations, secret_references};
 pub(super) use canary::Canary;
+pub(super) use client_certificates::check_clients;
 pub(super) use config_map_search::ConfigMaps;
+pub use config_map_search::is_of_controller;
 pub use default_headers::hsts_of_rule;

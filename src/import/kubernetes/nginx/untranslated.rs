@@ -2,12 +2,7 @@
 
 use super::settings::{Settings, is_listed, is_off};
 use crate::draft::Draft;
-use crate::kubernetes::objects::Object;
 use crate::missing::{Missing, Note};
-
-/// Annotations that apply to the whole `server` block of a host.
-const OF_HOST: [(&str, Missing); 2] =
-    [("auth-tls-secret", Missing::ClientCertificate), ("ssl-passthrough", Missing::Tcp)];
 
 /// Annotations that need a feature that rules lack.
 const MISSING: [(&str, Missing); 9] = [
@@ -28,14 +23,14 @@ const INCOMPLETE: &str = "auth-secret auth-tls-verify-client auth-tls-match-cn";
 /// Annotations that change requests or responses, but protect nothing.
 const NOT_PROTECTING: &str = "custom-headers proxy-cookie-domain proxy-cookie-path \
     proxy-redirect-from proxy-redirect-to limit-rate ssl-ciphers use-port-in-redirects \
-    enable-opentelemetry enable-opentracing";
+    enable-opentelemetry enable-opentracing auth-tls-error-page auth-tls-verify-depth";
 
 /// Annotations that tune nginx, or that only refine another annotation.
 const HARMLESS: &str = "auth-realm auth-secret-type auth-signin auth-signin-redirect-param \
     auth-response-headers auth-method auth-cache-key auth-cache-duration auth-proxy-set-headers \
     auth-request-redirect auth-always-set-cookie auth-snippet auth-keepalive \
-    auth-keepalive-requests auth-keepalive-share-vars auth-keepalive-timeout auth-tls-verify-depth \
-    auth-tls-pass-certificate-to-upstream auth-tls-error-page enable-global-auth \
+    auth-keepalive-requests auth-keepalive-share-vars auth-keepalive-timeout \
+    auth-tls-pass-certificate-to-upstream enable-global-auth \
     affinity-mode affinity-canary-behavior session-cookie-* upstream-hash-by-subset \
     upstream-hash-by-subset-size limit-rate-after global-rate-limit-* modsecurity-transaction-id \
     proxy-buffering proxy-buffers* proxy-buffer-size proxy-busy-buffers-size \
@@ -45,27 +40,6 @@ const HARMLESS: &str = "auth-realm auth-secret-type auth-signin auth-signin-redi
     relative-redirects http2-push-preload proxy-ssl-* ssl-prefer-server-ciphers mirror-request-body \
     mirror-host load-balance disable-proxy-intercept-errors fastcgi-index fastcgi-params-configmap \
     opentelemetry-operation-name opentelemetry-trust-incoming-span opentracing-trust-incoming-span";
-
-/// Closing notes for all paths of the Ingress's hosts.
-pub(super) fn of_host(settings: &mut Settings, ingress: &Object) -> Vec<Note> {
-    if settings.values.get("auth-tls-verify-client").is_some_and(|value| is_off(value)) {
-        settings.text("auth-tls-secret");
-        settings.text("auth-tls-match-cn");
-    }
-    if settings.values.contains_key("auth-tls-secret") {
-        settings.text("auth-tls-verify-client");
-        settings.text("auth-tls-match-cn");
-    }
-    let mut notes = Vec::new();
-    for (name, missing) in OF_HOST {
-        if settings.text(name).is_some_and(|value| !is_off(&value)) {
-            let place = format!("{name} of the Ingress {}/{}", ingress.namespace(), ingress.name());
-            // With TLS passthrough, the target may be the one that checks client certificates.
-            notes.push(Note { closes: true, ..missing.note(&place) });
-        }
-    }
-    notes
-}
 
 /// Adds notes for everything that has not been taken.
 pub(super) fn rest(settings: Settings, draft: &mut Draft) {

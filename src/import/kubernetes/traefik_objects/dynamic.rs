@@ -2,7 +2,9 @@
 
 use serde_json::{Value, json};
 
-use crate::kubernetes::objects::{Object, list};
+use crate::kubernetes::api::checked::Checked;
+use crate::kubernetes::api::object::Object;
+use crate::kubernetes::api::traefik::Name;
 
 /// A router with this priority gets only the requests that no other router matches.
 pub(super) const LOWEST_PRIORITY: u64 = 1;
@@ -20,7 +22,7 @@ impl Dynamic {
     /// Adds a router. Each of `unknown` names a setting that may protect it, and becomes the kind
     /// of a middleware, because a middleware of an unknown kind closes its router.
     pub(super) fn add_router(&mut self, name: &str, mut router: Value, unknown: &[String]) {
-        let mut middlewares = list(&router["middlewares"]).to_vec();
+        let mut middlewares = router["middlewares"].as_array().cloned().unwrap_or_default();
         for (index, setting) in unknown.iter().enumerate() {
             let middleware = format!("{name}.untranslated.{}", index + 1);
             self.add("middlewares", &middleware, json!({ setting: true }));
@@ -36,30 +38,28 @@ pub(super) fn name_of(object: &Object) -> String {
     qualified(object.namespace(), object.name())
 }
 
-/// Resolves a reference with `name` and an optional `namespace`. A name with a provider is
-/// complete.
-pub(super) fn reference(reference: &Value, namespace: &str) -> String {
-    let name = reference["name"].as_str().or(reference.as_str()).unwrap_or_default();
+/// The full name of another object. A name with a provider is complete.
+pub(super) fn reference(Name { name, namespace: own }: &Name, namespace: &str) -> String {
     if name.contains('@') {
-        return name.to_owned();
-    }
-    qualified(reference["namespace"].as_str().unwrap_or(namespace), name)
-}
-
-/// Resolves a list of references. Anything else gives a name that does not exist.
-pub(super) fn references(references: &Value, namespace: &str) -> Value {
-    match references {
-        Value::Array(items) => items.iter().map(|one| reference(one, namespace)).collect(),
-        Value::Null => json!([]),
-        _ => json!(["(not a list)"]),
+        name.clone()
+    } else {
+        qualified(own.as_deref().unwrap_or(namespace), name)
     }
 }
 
-/// A copy of a mapping without these keys.
-pub(super) fn without(value: &Value, keys: &[&str]) -> Value {
-    let mut entries = value.as_object().cloned().unwrap_or_default();
-    entries.retain(|key, _| !keys.contains(&key.as_str()));
-    Value::Object(entries)
+pub(super) fn references(names: &[Name], namespace: &str) -> Value {
+    names.iter().map(|one| reference(one, namespace)).collect()
+}
+
+/// Names the fields that could not be read, as settings that the translation does not know.
+pub(super) fn unread<T>(checked: &Checked<T>) -> impl Iterator<Item = String> {
+    checked.flaws.iter().map(|flaw| format!("the field spec{}", flaw.path))
+}
+
+/// The settings of an object, with an unknown one for each field that could not be read.
+pub(super) fn with_unread<T>(mut settings: Value, spec: &Checked<T>) -> Value {
+    unread(spec).for_each(|key| settings[key] = json!(true));
+    settings
 }
 
 /// Traefik replaces each run of other characters than letters and digits by a hyphen.

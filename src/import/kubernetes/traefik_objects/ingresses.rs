@@ -6,8 +6,10 @@ use super::dynamic::LOWEST_PRIORITY;
 use super::services::Services;
 use crate::expression::literal;
 use crate::fields::{boolean, text_of};
-use crate::kubernetes::ingress::spec::{Entry, PathKind, entries};
-use crate::kubernetes::objects::{Object, annotations};
+use crate::kubernetes::api::ingress::PathKind;
+use crate::kubernetes::api::object::{Ingress, Object};
+use crate::kubernetes::api::traefik::Backend;
+use crate::kubernetes::ingress::spec::{Entry, entries};
 use crate::kubernetes::other_controllers::{Effect, effect};
 use crate::missing::Note;
 use crate::translation::Translation;
@@ -22,7 +24,7 @@ struct Shared {
     unknown: Vec<String>,
 }
 
-pub(super) fn add_routers(ingress: &Object, services: &mut Services<'_>, all: &mut Translation) {
+pub(super) fn add_routers(ingress: &Ingress, services: &mut Services<'_>, all: &mut Translation) {
     let shared = read_annotations(ingress, all);
     for entry in entries(ingress) {
         let mut unknown = shared.unknown.clone();
@@ -47,7 +49,7 @@ fn read_annotations(ingress: &Object, all: &mut Translation) -> Shared {
     let mut router = json!({});
     let mut path_matcher = "PathPrefix".to_owned();
     let mut unknown = Vec::new();
-    for (key, value) in annotations(ingress) {
+    for (key, value) in ingress.annotations() {
         let Some(name) = key.strip_prefix(PREFIX) else {
             match effect(key, value) {
                 Effect::Untranslated(note) if note.closes => unknown.push(key.clone()),
@@ -93,18 +95,20 @@ fn read_annotations(ingress: &Object, all: &mut Translation) -> Shared {
 }
 
 /// The backend as a reference of an IngressRoute, with the annotations of its Service.
-fn target(entry: &Entry, services: &Services<'_>, unknown: &mut Vec<String>) -> Value {
-    let Some(service) = &entry.service else { return json!({}) };
-    let mut target = json!({ "name": service.name, "port": service.port });
-    let object = services.cluster.get("Service", services.namespace, &service.name);
+fn target(entry: &Entry, services: &Services<'_>, unknown: &mut Vec<String>) -> Backend {
+    let Some(service) = entry.service.clone() else { return Backend::default() };
+    let mut target = Backend { name: service.name, port: service.port, ..Backend::default() };
+    let object = services.cluster.get("Service", services.namespace, &target.name);
     let mut is_sticky = None;
     let mut cookie = json!({});
-    for (key, value) in object.into_iter().flat_map(annotations) {
+    for (key, value) in object.into_iter().flat_map(|it| it.annotations()) {
         let Some(name) = key.strip_prefix(PREFIX) else { continue };
         match name.to_ascii_lowercase().as_str() {
-            "service.serversscheme" => target["scheme"] = value.clone(),
-            "service.serverstransport" => target["serversTransport"] = value.clone(),
-            "service.passhostheader" => target["passHostHeader"] = value.clone(),
+            "service.serversscheme" => target.scheme = text_of(value),
+            "service.serverstransport" => target.servers_transport = text_of(value),
+            "service.passhostheader" => {
+                _ = target.rest.insert("passHostHeader".into(), value.clone())
+            }
             "service.nativelb" | "service.nodeportlb" => {}
             "service.sticky.cookie" => is_sticky = text_of(value).and_then(|it| boolean(&it)),
             name if name.starts_with("service.sticky.") => {
@@ -116,7 +120,7 @@ fn target(entry: &Entry, services: &Services<'_>, unknown: &mut Vec<String>) -> 
         }
     }
     if is_sticky.unwrap_or(cookie != json!({})) {
-        target["sticky"] = json!({ "cookie": cookie });
+        target.rest.insert("sticky".to_owned(), json!({ "cookie": cookie }));
     }
     target
 }

@@ -2,12 +2,18 @@
 
 use serde_json::{Value, json};
 
-use super::dynamic::{Dynamic, LOWEST_PRIORITY, name_of, reference, references, without};
+use super::dynamic::{
+    Dynamic, LOWEST_PRIORITY, name_of, reference, references, unread, with_unread,
+};
 use super::ingresses;
 use super::services::Services;
 use crate::fields::Fields;
+use crate::kubernetes::api::object::{
+    IngressRoute, Middleware, ServersTransport, TLSOption, TraefikService,
+};
+use crate::kubernetes::api::traefik::{Referring, RouteTls};
+use crate::kubernetes::cluster::{Cluster, TRAEFIK_KINDS};
 use crate::kubernetes::ingress::classes::{Admission, Classes};
-use crate::kubernetes::objects::{Cluster, Object, TRAEFIK_KINDS, list};
 use crate::kubernetes::secrets;
 use crate::missing::Note;
 use crate::traefik::Configuration;
@@ -27,25 +33,24 @@ pub(crate) fn add_traefik_objects(
         let mut services = Services { cluster, namespace, dynamic: Dynamic::default() };
         let name = name_of(object);
         let mut provider = "kubernetescrd";
-        match object.key.0.as_str() {
-            "IngressRoute" => add_routes(object, classes.admit(object), &mut services, all),
-            "Middleware" => {
-                services.dynamic.add("middlewares", &name, middleware(object, cluster, all))
-            }
-            "TraefikService" => services.add_traefik_service(&name, object.spec()),
-            "ServersTransport" => {
-                services.dynamic.add("serversTransports", &name, transport(object))
-            }
-            "TLSOption" => {
-                // The option of this name applies to all routers, whatever its namespace is.
-                let name = if object.name() == "default" { "default" } else { name.as_str() };
-                services.dynamic.0["tls"]["options"][name] = tls_option(object);
-            }
-            _ if classes.is_for_traefik(object) => {
-                provider = "kubernetes";
-                ingresses::add_routers(object, &mut services, all);
-            }
-            _ => continue,
+        if let Some(routes) = object.typed::<IngressRoute>() {
+            add_routes(routes, classes.admit(routes), &mut services, all);
+        } else if let Some(object) = object.typed() {
+            services.dynamic.add("middlewares", &name, middleware(object, cluster, all));
+        } else if let Some(service) = object.typed::<TraefikService>() {
+            services.add_traefik_service(&name, &service.spec);
+        } else if let Some(object) = object.typed() {
+            services.dynamic.add("serversTransports", &name, transport(object));
+        } else if let Some(object) = object.typed::<TLSOption>() {
+            // The option of this name applies to all routers, whatever its namespace is.
+            let name = if object.name() == "default" { "default" } else { name.as_str() };
+            services.dynamic.0["tls"]["options"][name] = tls_option(object, cluster);
+        } else if let Some(ingress) = object.typed().filter(|it| classes.is_for_traefik(it)) {
+            provider = "kubernetes";
+            ingresses::add_routers(ingress, &mut services, all);
+        }
+        if object.key.0.ends_with("TCP") {
+            services.dynamic.0 = json!({ "tcp": services.dynamic.0["http"] });
         }
         configuration.add_from(
             provider,
@@ -58,18 +63,18 @@ pub(crate) fn add_traefik_objects(
 
 /// Adds a router for each route of an IngressRoute.
 fn add_routes(
-    object: &Object,
+    object: &IngressRoute,
     admission: Admission,
     services: &mut Services<'_>,
     all: &mut Translation,
 ) {
-    let spec = object.spec();
-    let namespace = object.namespace();
-    let others = without(spec, &["routes", "entryPoints", "tls", "ingressClassName"]);
-    let others = Fields::of(others).rest().into_iter();
-    let mut unknown: Vec<String> = others.map(|(key, _)| format!("spec.{key}")).collect();
+    let (spec, namespace) = (&object.spec, object.namespace());
+    let others = Fields::of(json!(spec.rest)).rest().into_iter();
+    let mut unknown: Vec<String> =
+        others.map(|(key, _)| format!("spec.{key}")).chain(unread(spec)).collect();
     // The routes of a child match only what its parent passes on.
-    let mut is_last = !list(&spec["parentRefs"]).is_empty();
+    let mut is_last = !spec.parent_refs.is_empty();
+    unknown.extend(is_last.then(|| "spec.parentRefs".to_owned()));
     match admission {
         Admission::Served => {}
         Admission::LeftOut => return,
@@ -79,31 +84,26 @@ fn add_routes(
             is_last = true;
         }
     }
-    if list(&spec["routes"]).is_empty() {
+    if spec.routes.is_empty() {
         all.note(&object.source(), Note::new("spec.routes: it lists no route", "check the object"));
     }
-    for (index, route) in list(&spec["routes"]).iter().enumerate() {
+    for (index, route) in spec.routes.iter().enumerate() {
         let name = format!("{}.route.{:02}", object.id(), index + 1);
-        let mut router = without(route, &["kind", "match", "syntax", "services"]);
-        router["rule"] = route["match"].clone();
-        router["middlewares"] = references(&route["middlewares"], namespace);
-        for (key, value) in
-            [("ruleSyntax", &route["syntax"]), ("entryPoints", &spec["entryPoints"])]
-        {
-            if !value.is_null() {
-                router[key] = value.clone();
-            }
-        }
+        let mut router = json!(route.rest);
+        router["rule"] = route.r#match.clone();
+        router["ruleSyntax"] = route.syntax.clone();
+        router["entryPoints"] = spec.entry_points.clone();
+        router["middlewares"] = references(&route.middlewares, namespace);
         if is_last {
             router["priority"] = json!(LOWEST_PRIORITY);
         }
-        if !spec["tls"].is_null() {
-            router["tls"] = router_tls(&spec["tls"], namespace);
+        if let Some(tls) = &spec.tls {
+            router["tls"] = router_tls(tls, namespace);
         }
-        router["service"] = json!(if let [only] = list(&route["services"]) {
+        router["service"] = json!(if let [only] = &route.services[..] {
             services.add(&name, only)
         } else {
-            let children = services.add_weighted(&name, &route["services"]);
+            let children = services.add_weighted(&name, &route.services);
             services.dynamic.add(
                 "services",
                 &name,
@@ -111,63 +111,67 @@ fn add_routes(
             );
             name.clone()
         });
+        let unknown: Vec<String> = unknown.iter().cloned().chain(unread(route)).collect();
         services.dynamic.add_router(&name, router, &unknown);
     }
 }
 
-fn router_tls(tls: &Value, namespace: &str) -> Value {
-    let mut settings = without(tls, &["secretName", "store", "options"]);
-    match tls["options"]["name"].as_str() {
-        Some("default") => {}
-        None if tls["options"].is_null() || tls["options"] == json!({}) => {}
-        _ => settings["options"] = json!(reference(&tls["options"], namespace)),
+fn router_tls(tls: &RouteTls, namespace: &str) -> Value {
+    let mut settings = json!(tls.rest);
+    if tls.options != Default::default() && tls.options.name != "default" {
+        settings["options"] = json!(reference(&tls.options, namespace));
     }
     settings
 }
 
-fn middleware(object: &Object, cluster: &Cluster, all: &mut Translation) -> Value {
-    let spec = object.spec();
-    let namespace = object.namespace();
-    let mut settings = without(spec, &[]);
-    if settings == json!({}) {
-        return json!({ "a spec without settings": true });
-    }
-    if spec["chain"].is_object() {
-        settings["chain"]["middlewares"] = references(&spec["chain"]["middlewares"], namespace);
-    }
-    if spec["errors"].is_object() {
-        settings["errors"]["service"] = json!(reference(&spec["errors"]["service"], namespace));
-    }
-    if let Some(secret) = spec["basicAuth"]["secret"].as_str() {
+fn middleware(object: &Middleware, cluster: &Cluster, all: &mut Translation) -> Value {
+    let (spec, namespace) = (&object.spec, object.namespace());
+    let mut settings = with_unread(json!(spec.rest), spec);
+    for (kind, own) in
+        [("chain", &spec.chain), ("errors", &spec.errors), ("basicAuth", &spec.basic_auth)]
+    {
+        let Some(Referring { middlewares, service, secret, rest }) = own else { continue };
+        settings[kind] = json!(rest);
+        settings[kind]["middlewares"] =
+            json!(middlewares.as_ref().map(|it| references(it, namespace)));
+        settings[kind]["service"] = json!(service.as_ref().map(|it| reference(it, namespace)));
+        let Some(secret) = secret else { continue };
         // Traefik expects one key. A Secret with two holds a name and a password in clear text.
         let files: Vec<String> = secrets::data(cluster, namespace, secret).into_values().collect();
-        settings["basicAuth"] = without(&spec["basicAuth"], &["secret"]);
         if let [file] = &files[..] {
-            settings["basicAuth"]["users"] = json!(secrets::lines(file));
+            settings[kind]["users"] = json!(secrets::lines(file));
         } else {
-            let what = format!("basicAuth: the input has no Secret {secret} with an htpasswd file");
+            let what = format!("{kind}: the input has no Secret {secret} with an htpasswd file");
             all.note(&object.source(), Note::new(what, "import that Secret too"));
         }
     }
-    settings
+    if settings == json!({}) { json!({ "a spec without settings": true }) } else { settings }
 }
 
-fn tls_option(object: &Object) -> Value {
-    let mut settings = without(object.spec(), &[]);
-    rename(&mut settings["clientAuth"], "secretNames", "caFiles");
-    if settings["clientAuth"].is_null() { without(&settings, &["clientAuth"]) } else { settings }
-}
-
-fn transport(object: &Object) -> Value {
-    let mut settings = without(object.spec(), &[]);
-    rename(&mut settings, "rootCAsSecrets", "rootCAs");
-    rename(&mut settings, "certificatesSecrets", "certificates");
-    settings
-}
-
-/// Gives a key the name that it has in Traefik's files.
-fn rename(settings: &mut Value, old: &str, new: &str) {
-    if let Some(value) = settings.as_object_mut().and_then(|entries| entries.remove(old)) {
-        settings[new] = value;
+fn tls_option(object: &TLSOption, cluster: &Cluster) -> Value {
+    let spec = &object.spec;
+    let mut settings = with_unread(json!(spec.rest), spec);
+    if let Some(client_auth) = &spec.client_auth {
+        settings["clientAuth"] = json!(client_auth.rest);
+        let ca = |name: &String| {
+            let mut data = secrets::data(cluster, object.namespace(), name);
+            data.remove("tls.ca")
+                .or_else(|| data.remove("ca.crt"))
+                .unwrap_or(format!("Secret {name}"))
+        };
+        settings["clientAuth"]["caFiles"] = client_auth.secret_names.iter().map(ca).collect();
     }
+    settings
+}
+
+fn transport(ServersTransport { spec, .. }: &ServersTransport) -> Value {
+    let mut settings = with_unread(json!(spec.rest), spec);
+    for (key, secrets) in
+        [("rootCAs", &spec.root_cas), ("certificates", &spec.certificates_secrets)]
+    {
+        if !secrets.is_null() {
+            settings[key] = secrets.clone();
+        }
+    }
+    settings
 }

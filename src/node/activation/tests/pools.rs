@@ -65,7 +65,7 @@ impl Node {
 
     fn rule_for_path(&self, host: &str, path: &str) -> String {
         let request = MatchInput { host, path, method: "GET", ..MatchInput::default() };
-        self.routes().find(&request, &|_| None).unwrap().route.id.to_string()
+        self.routes().first_match(&request).unwrap().route.id.to_string()
     }
 }
 

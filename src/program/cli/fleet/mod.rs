@@ -7,6 +7,9 @@ pub(super) mod nodes;
 pub(super) mod purge;
 pub(super) mod status;
 pub(super) mod tap;
+pub(super) mod targets;
 pub(super) mod top;
 
+mod document;
+mod figures;
 mod node_status;

@@ -29,7 +29,8 @@ pub(crate) struct PurgeArguments {
     /// Purge this path and everything below it, by whole segments (repeatable)
     #[arg(long, value_name = "PATH")]
     prefix: Vec<String>,
-    /// Purge the responses with this tag in Cache-Groups, Surrogate-Key or Cache-Tag (repeatable)
+    /// Purge the responses with this tag in Cache-Groups, Surrogate-Key, Cache-Tag or xkey
+    /// (repeatable)
     #[arg(long)]
     tag: Vec<String>,
     /// Purge all responses of the hosts

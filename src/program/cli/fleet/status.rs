@@ -6,16 +6,20 @@ use tradewind_model::text::plural::plural;
 
 use super::node_status::NodeStatus;
 use crate::cli::access::groups;
+use crate::cli::completion;
 use crate::cli::connection::{ClientArguments, FleetArguments};
 use crate::console::client::{Fleet, NodeRow, Problem};
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::http::read;
 use crate::console::output::{self, Format, say};
-use crate::console::propagation::{ago, propagation_text};
+use crate::console::propagation::{ago, propagation_text, span};
 
 #[derive(Debug, Args)]
 pub(crate) struct StatusArguments {
+    /// Only the node with this name
+    #[arg(add = completion::nodes())]
+    pub(crate) name: Option<String>,
     /// List every member of each node group, not only those that need attention
     #[arg(long)]
     pub(crate) all: bool,
@@ -25,8 +29,10 @@ pub(crate) struct StatusArguments {
 
 /// `tradewind status`.
 pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), Failure> {
-    let StatusArguments { all, client } = arguments;
-    if let Some(node) = client.node().await? {
+    let StatusArguments { name, all, client } = arguments;
+    if name.is_none()
+        && let Some(node) = client.node().await?
+    {
         let value = node.node_status().await?;
         let status: NodeStatus = read(&value)?;
         let known = match value["notFollowing"].is_null() && value["feed"] != "lost" {
@@ -40,7 +46,11 @@ pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), Failure> {
         });
     }
     let orchestrator = client.connect_or_name_nodes("status").await?;
-    let fleet = orchestrator.nodes().await?;
+    let mut fleet = orchestrator.nodes().await?;
+    let drained_regions = super::drain::status(&orchestrator, &fleet).await?;
+    if let Some(name) = name {
+        keep_only(&mut fleet, name)?;
+    }
     let value = json!({
         "epoch": fleet.epoch,
         "revision": fleet.revision,
@@ -48,16 +58,38 @@ pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), Failure> {
         "nodes": fleet.nodes,
         "groups": fleet.groups,
         "problems": fleet.problems,
-        "drainedRegions": super::drain::status(&orchestrator, &fleet).await?,
+        "drainedRegions": drained_regions,
     });
-    output::print(client.fleet.output, &value, || fleet_text(&fleet, *all))
+    output::print(client.fleet.output, &value, || fleet_text(&fleet, *all || name.is_some()))
+}
+
+/// Leaves out everything that is not about this node.
+fn keep_only(fleet: &mut Fleet, name: &str) -> Result<(), Failure> {
+    fleet.nodes.retain(|node| node.node == name);
+    fleet.problems.retain(|problem| problem.node.as_deref() == Some(name));
+    fleet.groups.clear();
+    if fleet.nodes.is_empty() {
+        let cause = format!("the fleet has no node {name}");
+        return Err(Failure::failed(cause).next("tradewind status --all"));
+    }
+    Ok(())
+}
+
+/// For how long a node has lacked the newest revision. That says nothing about one that does not run.
+fn behind(node: &NodeRow) -> String {
+    let has_stopped = matches!(node.state.as_str(), "gone" | "shut_down") && node.fed_by.is_empty();
+    match node.behind_ms {
+        ms if ms == 0 || has_stopped => "-".to_owned(),
+        ms @ ..10_000 => format!("{ms} ms"),
+        ms => span(ms),
+    }
 }
 
 /// The tables, where the fleet is, and what needs attention; with `all` every node of each group.
 fn fleet_text(fleet: &Fleet, all: bool) -> String {
-    let unless_none = |count: u64, unit: &str| match count {
+    let unless_none = |count: u64| match count {
         0 => "-".to_string(),
-        count => format!("{count}{unit}"),
+        count => count.to_string(),
     };
     let rows = fleet.nodes.iter().filter(|node| all || !node.is_summarised()).map(|node| {
         let seen = match node.last_seen_ms {
@@ -69,10 +101,10 @@ fn fleet_text(fleet: &Fleet, all: bool) -> String {
             node.region.clone(),
             node.shown_state(),
             node.active_revision.map_or("-".to_string(), |at| at.to_string()),
-            unless_none(node.behind_ms, " ms"),
-            unless_none(node.rejected.len() as u64, ""),
-            unless_none(node.overrides, ""),
-            unless_none(node.requests, ""),
+            behind(node),
+            unless_none(node.rejected.len() as u64),
+            unless_none(node.overrides),
+            unless_none(node.requests),
             seen,
             node.program_version.clone(),
             node.relay_address.clone(),
@@ -189,3 +221,22 @@ fn summary(nodes: &[NodeRow], revision: u64, warnings: usize) -> String {
 
 /// Nodes report once a second.
 const JUST_NOW_MS: u64 = 2_500;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_node_that_may_run_is_behind_and_a_long_time_is_not_in_milliseconds() {
+        for (state, behind_ms, shown) in [
+            ("live", 0, "-"),
+            ("behind", 1_200, "1200 ms"),
+            ("silent", 115_022, "115 s"),
+            ("gone", 115_022, "-"),
+            ("shut_down", 115_022, "-"),
+        ] {
+            let node = NodeRow { state: state.to_owned(), behind_ms, ..NodeRow::default() };
+            assert_eq!(behind(&node), shown, "{state}");
+        }
+    }
+}

@@ -2,32 +2,41 @@
 
 use std::time::Duration;
 
-use serde_json::Value;
+use clap::Args;
+use serde_json::json;
 use tradewind_control::wire::fleet::document::FleetDocument;
 use tradewind_control::wire::fleet::document::traffic::{Figures, TargetEntry};
+use tradewind_control::wire::fleet::selection::{FleetList, Selection};
 use tradewind_model::reports::cache_traffic::CacheResult;
 
+use super::document::DocumentSource;
+use super::figures::{millis, number, percent};
+use crate::cli::completion;
 use crate::cli::connection::ClientArguments;
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::http::read;
 use crate::console::output::{self, Format, say};
 
+#[derive(Debug, Args)]
+pub(crate) struct TopArguments {
+    /// Only the requests and the targets of this rule
+    #[arg(long, add = completion::rules())]
+    rule: Option<String>,
+    #[command(flatten)]
+    client: ClientArguments,
+}
+
 /// Shows the traffic until Ctrl-C; once where the output is no terminal.
-pub(crate) async fn run(client: &ClientArguments) -> Result<(), Failure> {
-    let node = client.node().await?;
-    let orchestrator = match node {
-        Some(_) => None,
-        None => Some(client.connect_or_name_nodes("top").await?),
-    };
+pub(crate) async fn run(TopArguments { rule, client }: &TopArguments) -> Result<(), Failure> {
+    let source = DocumentSource::connect(client, "top").await?;
     let format = client.fleet.output;
     let screen = output::terminal();
     loop {
-        let json = match (&node, &orchestrator) {
-            (Some(node), _) => node.get("/v1/fleet").await?,
-            (None, Some(orchestrator)) => orchestrator.fleet_document().await?,
-            (None, None) => Value::Null,
-        };
+        let mut json = source.read(&Selection::default()).await?;
+        if let Some(id) = rule {
+            json = json!(of_rule(read(&json)?, id, source.rule(id).await?));
+        }
         if format != Format::Table {
             return output::print(format, &json, String::new);
         }
@@ -39,6 +48,35 @@ pub(crate) async fn run(client: &ClientArguments) -> Result<(), Failure> {
         print!("\x1b[H\x1b[2J");
         say!("{}", first_lines(&text(&document), output::terminal().unwrap_or(screen)));
         tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// What a document and the list with one rule say about that rule.
+fn of_rule(fleet: FleetDocument, id: &str, list: FleetList) -> FleetDocument {
+    let FleetDocument { at, window_ms, detached, mut problems, mut refusals, mut cache, .. } =
+        fleet;
+    let FleetList { rules, targets, flows, .. } = list;
+    let sites = rules.iter().flat_map(|rule| &rule.sites);
+    let applies = |by: &Option<String>| {
+        by.as_ref().is_some_and(|by| by == id || sites.clone().any(|site| site == by))
+    };
+    problems.retain(|it| {
+        applies(&it.rule) || targets.iter().any(|target| Some(&target.url) == it.target.as_ref())
+    });
+    refusals.retain(|refusal| applies(&refusal.rule));
+    cache.iter_mut().for_each(|cache| cache.rules.retain(|rule| rule.id == id));
+    FleetDocument {
+        traffic: rules.first().map(|rule| rule.figures.clone()).unwrap_or_default(),
+        at,
+        window_ms,
+        detached,
+        problems,
+        refusals,
+        cache,
+        rules,
+        targets,
+        flows,
+        ..FleetDocument::default()
     }
 }
 
@@ -143,19 +181,6 @@ fn append(text: &mut String, heading: &[&str], rows: Vec<Vec<String>>) {
     if !rows.is_empty() {
         text.push_str(&format!("\n\n{}", output::table(heading, rows)));
     }
-}
-
-fn number(value: Option<f64>) -> String {
-    let digits = |number: f64| if number < 10.0 { 1 } else { 0 };
-    value.map_or("-".to_owned(), |number| format!("{number:.*}", digits(number)))
-}
-
-fn percent(share: Option<f64>) -> String {
-    share.map_or("-".to_owned(), |share| format!("{:.2} %", share * 100.0))
-}
-
-fn millis(value: Option<f64>) -> String {
-    value.map_or("-".to_owned(), |ms| format!("{ms:.0} ms"))
 }
 
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -171,6 +171,9 @@ pub(crate) struct ExplainArguments {
     /// The address of its client, for rules that depend on it
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) from: Option<String>,
+    /// The address of the CDN or proxy through which it comes, for `peerAddress` [default: that of --from]
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) peer: Option<String>,
     #[command(flatten)]
     pub(crate) client: ClientArguments,
 }

@@ -31,8 +31,8 @@ pub(crate) async fn run(arguments: &ExplainArguments) -> Result<(), Failure> {
     for header in &arguments.header {
         path.push_str(&format!("&header={}", encode(header)));
     }
-    if let Some(address) = &arguments.from {
-        path.push_str(&format!("&client={}", encode(address)));
+    for (name, address) in [("client", &arguments.from), ("peer", &arguments.peer)] {
+        path.extend(address.iter().map(|address| format!("&{name}={}", encode(address))));
     }
     let json = node.get(&path).await?;
     let format = arguments.client.fleet.output;

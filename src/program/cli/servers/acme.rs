@@ -33,7 +33,8 @@ pub(crate) struct AcmeArguments {
     /// URL receives URL?domain=NAME, and allows the order with any 2xx status
     #[arg(long, env = "TRADEWIND_ACME_ASK", value_name = "URL")]
     acme_ask: Option<String>,
-    /// Verify the application of --acme-ask with the CAs in this PEM file [default: the public CAs]
+    /// Verify the application of --acme-ask with the CAs in this PEM file [default: the public CAs and
+    /// the machine's]
     #[arg(long, env = "TRADEWIND_ACME_ASK_CA", value_name = "FILE")]
     acme_ask_ca: Option<PathBuf>,
     /// A program that adds and removes the TXT records for wildcard certificates and for
@@ -50,7 +51,8 @@ pub(crate) struct AcmeArguments {
     /// A file with the key for --acme-account, in base64 as the CA shows it
     #[arg(long, env = "TRADEWIND_ACME_ACCOUNT_KEY_FILE", value_name = "FILE")]
     acme_account_key_file: Option<PathBuf>,
-    /// Verify the ACME server with the CAs in this PEM file [default: the public CAs]
+    /// Verify the ACME server with the CAs in this PEM file [default: the public CAs and
+    /// the machine's]
     #[arg(long, env = "TRADEWIND_ACME_CA", value_name = "FILE")]
     acme_ca: Option<PathBuf>,
     /// Skip the check that a new name resolves to the fleet. Use this if the orchestrator cannot

@@ -1,5 +1,6 @@
 //! The commands that run a node, an orchestrator or both, and their flags.
 
+mod access_log;
 pub(super) mod acme;
 mod control_certificate;
 pub(super) mod joining;

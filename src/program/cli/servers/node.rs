@@ -310,12 +310,13 @@ pub(super) fn node_options(
         trusted: trusted.into_iter().chain(joined.as_ref().map(|joined| joined.key)).collect(),
         token: token::read(arguments.token_file.as_deref())?,
         peer_auth: arguments.peer_auth,
-        access_log: access_log(&arguments.common.access_log)?,
+        access_log: Some(Arc::new(arguments.common.access_log.open()?)),
         joined,
         allow_targets,
         local_targets: Arc::default(),
         relays,
         simulated_delay,
+        simulated_identity: None,
         pace: Pace::default(),
     })
 }
@@ -365,22 +366,6 @@ fn with_host_label(
         labels.entry("host".to_owned()).or_insert(host);
     }
     labels
-}
-
-fn access_log(path: &Path) -> Result<Option<Arc<AccessLog>>, Failure> {
-    let path = match path.to_str() {
-        Some("off" | "false") => {
-            let opened = AccessLog::unwritten();
-            let opened = opened.map_err(|error| Failure::failed(format!("no thread: {error}")))?;
-            return Ok(Some(Arc::new(opened)));
-        }
-        Some("on" | "true") => Path::new("-"),
-        _ => path,
-    };
-    let opened = AccessLog::open(path).map_err(|error| {
-        Failure::configuration(format!("--access-log {}: {error}", path.display()))
-    })?;
-    Ok(Some(Arc::new(opened)))
 }
 
 fn read_distances(path: &Path) -> Result<Arc<Distances>, String> {

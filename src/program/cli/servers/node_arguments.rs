@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use tradewind_node::PeerAuth;
 
+use super::access_log::AccessLogArguments;
 use super::control_certificate::ControlCertificateArguments;
 use super::traffic::TrafficArguments;
 use crate::cli::values::listener;
@@ -134,9 +135,8 @@ pub(crate) struct CommonArguments {
         value_delimiter = ','
     )]
     pub(crate) allow_target: Vec<String>,
-    /// Where to write the access log: a file, - for standard output, or off
-    #[arg(long, env = "TRADEWIND_ACCESS_LOG", value_name = "FILE", default_value = "-")]
-    pub(crate) access_log: PathBuf,
+    #[command(flatten)]
+    pub(super) access_log: AccessLogArguments,
     /// On shutdown, how long the node reports that it is not ready before it refuses connections
     #[arg(long, env = "TRADEWIND_DRAIN_DELAY", default_value = "500ms")]
     pub(crate) drain_delay: String,

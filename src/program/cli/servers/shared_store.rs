@@ -13,7 +13,8 @@ use crate::console::token;
 /// How to authenticate to etcd.
 #[derive(Debug, Args)]
 pub(crate) struct EtcdArguments {
-    /// Verify etcd with the CAs in this PEM file [default: the public CAs]
+    /// Verify etcd with the CAs in this PEM file [default: the public CAs and
+    /// the machine's]
     #[arg(long, env = "TRADEWIND_ETCD_CA", value_name = "PATH")]
     etcd_ca: Option<PathBuf>,
     /// The client certificate for etcd, in the forms of a node's --certificate

@@ -4,15 +4,17 @@ use std::path::PathBuf;
 
 use clap::Args;
 use tradewind_platform::http_client::dialer::Dialer;
-use tradewind_platform::telemetry::tracer::{Collector, TraceOptions};
+use tradewind_platform::telemetry::otlp::Collector;
+use tradewind_platform::telemetry::tracer::TraceOptions;
 
 #[derive(Debug, Args)]
 pub(crate) struct TraceArguments {
     /// Export traces to an OpenTelemetry collector: its URL for OTLP over HTTP, such as
     /// http://127.0.0.1:4318 or https://otel.example.com:4318
-    #[arg(long, env = "TRADEWIND_OTLP", value_name = "URL")]
+    #[arg(long, env = "TRADEWIND_OTLP", value_name = "URL", hide_env_values = true)]
     otlp: Option<String>,
-    /// Verify the collector of --otlp with the CAs in this PEM file [default: the public CAs]
+    /// Verify the collector of --otlp with the CAs in this PEM file [default: the public CAs and
+    /// the machine's]
     #[arg(long, env = "TRADEWIND_OTLP_CA", value_name = "FILE")]
     otlp_ca: Option<PathBuf>,
     /// The share of new traces that is sampled, from 0 to 1. A request with a traceparent header
@@ -28,7 +30,7 @@ impl TraceArguments {
             note(format!("--trace-ratio {} is not from 0 to 1", self.trace_ratio));
         }
         let url = self.otlp.as_deref().map(str::trim).filter(|url| !url.is_empty())?;
-        let collector = Collector::parse(url).map_err(|why| note(format!("--otlp {url}: {why}")));
+        let collector = Collector::parse(url).map_err(|why| note(format!("--otlp {why}")));
         let dialer = Dialer::external(self.otlp_ca.as_deref());
         let dialer = dialer.map_err(|why| note(format!("--otlp-ca {why}")));
         Some(TraceOptions {

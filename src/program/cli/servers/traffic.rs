@@ -8,6 +8,7 @@ use std::sync::Arc;
 use clap::Args;
 use tradewind_model::network::Network;
 use tradewind_node::{HttpsRedirect, NodeLimits, TrafficOptions};
+use tradewind_platform::telemetry::request_metrics::MetricOptions;
 use tradewind_platform::tls::client::KeyExchange;
 use tradewind_platform::tls::store::Certificates;
 use tradewind_proxy::exchange::shedding;
@@ -61,6 +62,10 @@ pub(crate) struct TrafficArguments {
         value_parser = relay_address
     )]
     relay_advertise: Option<SocketAddr>,
+    /// Whether requests for `via: region` may go through a third region while the direct way is broken
+    /// or slower, and whether this relay carries such requests of others
+    #[arg(long, env = "TRADEWIND_DETOURS", value_name = "on|off", default_value = "on", value_parser = ["on", "off"], hide_possible_values = true)]
+    detours: String,
     /// A PEM file with a certificate chain and its key, or a directory of such files, of certbot or
     /// of a Kubernetes secret. The key can also be in a file of the same name that ends in .key.
     /// The client's server name (SNI) selects the certificate, and the first one is the default.
@@ -89,7 +94,8 @@ pub(crate) struct TrafficArguments {
     )]
     trusted_proxies: Vec<String>,
     /// Verify https targets with the CAs in this PEM file, or in a directory of such files
-    /// (repeatable) [default: the public CAs]
+    /// (repeatable) [default: the public CAs and
+    /// the machine's]
     #[arg(
         long = "target-ca",
         env = "TRADEWIND_TARGET_CA",
@@ -138,6 +144,14 @@ pub(crate) struct TrafficArguments {
     /// no limit]
     #[arg(long, env = "TRADEWIND_MAX_REQUEST_BODY", value_name = "SIZE")]
     max_request_body: Option<String>,
+    /// Whether each target has a histogram of its response times, or only each rule, which makes
+    /// far fewer series
+    #[arg(long, env = "TRADEWIND_METRICS_HISTOGRAMS", value_name = "target|rule")]
+    #[arg(default_value = "target", value_parser = ["target", "rule"], hide_possible_values = true)]
+    metrics_histograms: String,
+    /// Count the responses of each rule by their exact status too
+    #[arg(long, env = "TRADEWIND_METRICS_STATUS_CODES")]
+    metrics_status_codes: bool,
     #[command(flatten)]
     traces: TraceArguments,
 }
@@ -222,6 +236,7 @@ impl TrafficArguments {
             redirect_https: self.redirect_https.unwrap_or_default(),
             listen_relay: self.listen_relay.clone(),
             relay_advertise: self.relay_advertise,
+            without_detours: self.detours == "off",
             certificates,
             target_authorities: paths(&self.target_ca),
             target_key_exchange: match &*self.target_key_exchange {
@@ -229,6 +244,10 @@ impl TrafficArguments {
                 _ => KeyExchange::PostQuantum,
             },
             target_identity: self.target_certificate.clone(),
+            metrics: MetricOptions {
+                histograms_by_rule: self.metrics_histograms == "rule",
+                status_codes: self.metrics_status_codes,
+            },
             traces: self.traces.options(note),
         }
     }

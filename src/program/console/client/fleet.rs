@@ -4,6 +4,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::Value;
 use tradewind_control::wire::fleet::document::{FleetDocument, ProblemEntry};
+use tradewind_control::wire::fleet::selection::Selection;
 use tradewind_control::wire::groups_proto::GroupRow;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
@@ -205,7 +206,13 @@ impl Client {
 
     /// The document of `GET /v1/fleet`.
     pub(crate) async fn fleet_document(&self) -> Result<Value, Failure> {
-        let (mut client, request) = (self.fleet(), self.request(proto::GetFleetRequest::default()));
+        self.fleet_selection(&Selection::default()).await
+    }
+
+    /// That document, or one of its lists.
+    pub(crate) async fn fleet_selection(&self, selection: &Selection) -> Result<Value, Failure> {
+        let request = self.request(proto::GetFleetRequest::from(selection.clone()));
+        let mut client = self.fleet();
         let answer = client.get_fleet(request);
         let answer = self.ask("the traffic of the fleet cannot be read", answer).await?;
         serde_json::from_str(&answer.document)

@@ -39,7 +39,8 @@ pub(crate) enum DemoCommand {
         #[arg(value_parser = |by: &str| parse_duration(by).map_err(|_| "not a duration like 1s"))]
         by: Duration,
     },
-    /// Stop the orchestrator or a target: `demo cut orchestrator`, `demo cut 127.0.0.1:9001`
+    /// Stop the orchestrator or a target, or break the link between two regions: `demo cut orchestrator`,
+    /// `demo cut 127.0.0.1:9001`, `demo cut fra-sin`
     Cut {
         /// What to cut
         what: String,

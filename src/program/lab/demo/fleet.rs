@@ -16,7 +16,9 @@ use tradewind_orchestrator::{Orchestrator, OrchestratorOptions};
 use tradewind_platform::telemetry::access_log::AccessLog;
 
 use super::arguments::DemoCommand;
+use super::certificates::RelayAuthority;
 use super::clients::{self, Entry, READY_PATH};
+use super::links::Links;
 use super::load::Tally;
 use super::target::Target;
 use crate::build_info::{RELEASE, local_orchestrator};
@@ -36,6 +38,8 @@ pub(super) struct Places {
     traffic: Vec<SocketAddr>,
     peers: Vec<SocketAddr>,
     targets: Vec<SocketAddr>,
+    /// One for each region, at its first node.
+    relays: Vec<SocketAddr>,
 }
 
 /// The whole fleet; clones are handles to the same one.
@@ -48,6 +52,7 @@ struct Inner {
     orchestrator: Mutex<Option<Orchestrator>>,
     nodes: Vec<Member>,
     targets: Vec<Target>,
+    links: Arc<Links>,
     rate: u32,
     begun: Instant,
 }
@@ -68,6 +73,12 @@ const NEWS_RULE: &str = "- id: news
     filters: [{ cache: {} }]
     targets:
 ";
+/// A rule without its targets, which other regions reach only over the relay of the last one.
+const ORDERS_RULE: &str = "- id: orders
+  data:
+    match: { any: [{ path: { prefix: /orders } }] }
+    targets:
+";
 /// Regions, and the round trips between them.
 const REGIONS: [&str; 3] = ["fra", "iad", "sin"];
 const RTT: [(&str, &str, u64); 3] = [("fra", "iad", 88), ("fra", "sin", 160), ("iad", "sin", 220)];
@@ -85,6 +96,7 @@ impl Places {
             (7400..).take(2 + NODES).chain((8081..).take(NODES)).chain((7501..).take(NODES));
         let all: Vec<SocketAddr> = ports
             .chain((9001..).take(TARGETS))
+            .chain((7601..).take(REGIONS.len()))
             .map(|port| SocketAddr::from(([127, 0, 0, 1], port)))
             .collect();
         Places::at(&all)
@@ -92,13 +104,14 @@ impl Places {
 
     /// Free ports, so that a check does not collide with a running demo.
     pub(super) fn anywhere() -> Result<Places, Failure> {
-        Ok(Places::at(&free_ports::<{ 2 + 3 * NODES + TARGETS }>()?))
+        Ok(Places::at(&free_ports::<{ 2 + 3 * NODES + TARGETS + REGIONS.len() }>()?))
     }
 
     fn at(all: &[SocketAddr]) -> Places {
         let (gates, others) = all[2..].split_at(NODES);
         let (nodes, targets) = others.split_at(2 * NODES);
         let (traffic, peers) = nodes.split_at(NODES);
+        let (targets, relays) = targets.split_at(TARGETS);
         Places {
             grpc: all[0],
             http: all[1],
@@ -106,6 +119,7 @@ impl Places {
             traffic: traffic.to_vec(),
             peers: peers.to_vec(),
             targets: targets.to_vec(),
+            relays: relays.to_vec(),
         }
     }
 
@@ -131,10 +145,14 @@ impl Places {
             let region = REGIONS[index / TARGETS_PER_REGION];
             text.push_str(&format!("      - {{ url: \"http://{at}\", region: {region} }}\n"));
         }
-        text.push_str(NEWS_RULE);
-        for at in &self.targets[TARGETS - TARGETS_PER_REGION..] {
-            let region = REGIONS[REGIONS.len() - 1];
-            text.push_str(&format!("      - {{ url: \"http://{at}\", region: {region} }}\n"));
+        for (rule, via) in [(NEWS_RULE, ""), (ORDERS_RULE, ", via: region")] {
+            text.push_str(rule);
+            for at in &self.targets[TARGETS - TARGETS_PER_REGION..] {
+                let region = REGIONS[REGIONS.len() - 1];
+                text.push_str(&format!(
+                    "      - {{ url: \"http://{at}\", region: {region}{via} }}\n"
+                ));
+            }
         }
         let matching = format!("{{ any: [{{ path: {{ exact: {READY_PATH} }} }}] }}");
         text.push_str(&format!("- id: ready\n  data: {{ match: {matching}, ready: {{}} }}\n"));
@@ -156,11 +174,14 @@ impl Fleet {
         let orchestrator = start_orchestrator(directory, &places).await?;
         let client = Client::connect(&format!("http://{}", places.grpc), None).await?;
         client.apply(&Write::all_of(&places.rules())?, false).await?;
-        let distances = Arc::new(places.distances());
+        let links = Links::new(places.distances(), places.relays.iter().copied().zip(REGIONS));
+        let authority = RelayAuthority::new(directory);
         let mut nodes = Vec::new();
         for index in 0..places.peers.len() {
             let gate = Gate::start(places.gates[index], places.grpc.to_string()).await?;
-            let options = node_options(directory, &places, index, distances.clone());
+            let mut options = node_options(directory, &places, index, links.clone());
+            let certify = |it: &RelayAuthority| it.certify(options.id.as_str(), &options.region);
+            options.simulated_identity = authority.as_ref().and_then(certify);
             let started = Node::start(options.clone()).await;
             let fail = |error| Failure::failed(format!("a node cannot start: {error}"));
             let running = Mutex::new(Some(started.map_err(fail)?));
@@ -172,6 +193,7 @@ impl Fleet {
             orchestrator: Mutex::new(Some(orchestrator)),
             nodes,
             targets,
+            links,
             rate,
             begun: Instant::now(),
         })))
@@ -272,6 +294,9 @@ impl Fleet {
                 self.target(&target)?.slow(ms);
                 format!("{target} answers {ms} ms later")
             }
+            DemoCommand::Cut { what } if self.0.links.cut(&what) => {
+                format!("the link {what} drops all traffic to relays")
+            }
             DemoCommand::Cut { what } => {
                 if what != "orchestrator" {
                     self.target(&what)?.cut(true);
@@ -338,6 +363,7 @@ impl Fleet {
 
     /// Undoes everything that was done.
     async fn heal(&self) -> Result<(), String> {
+        self.0.links.heal();
         for target in &self.0.targets {
             target.slow(0);
             target.cut(false);
@@ -445,14 +471,11 @@ fn by_distance_from(home: usize) -> Vec<usize> {
     nodes
 }
 
-fn node_options(
-    directory: &Path,
-    places: &Places,
-    index: usize,
-    distances: Arc<Distances>,
-) -> NodeOptions {
+fn node_options(directory: &Path, places: &Places, index: usize, links: Arc<Links>) -> NodeOptions {
     let region = REGIONS[index / NODES_PER_REGION];
     let name = format!("{region}{}", index % NODES_PER_REGION + 1);
+    let relay =
+        index.is_multiple_of(NODES_PER_REGION).then(|| places.relays[index / NODES_PER_REGION]);
     let first = places.peers[0];
     let seeds = if index == 0 { places.peers[1..2].to_vec() } else { vec![first] };
     NodeOptions {
@@ -462,7 +485,10 @@ fn node_options(
         region: region.to_string(),
         labels: BTreeMap::new(),
         listen: vec![places.traffic[index]],
-        traffic: TrafficOptions::default(),
+        traffic: TrafficOptions {
+            listen_relay: Vec::from_iter(relay),
+            ..TrafficOptions::default()
+        },
         traffic_threads: 1,
         peer_listen: places.peers[index],
         peer_advertise: None,
@@ -482,7 +508,8 @@ fn node_options(
         allow_targets: Vec::new(),
         local_targets: Arc::default(),
         relays: Vec::new(),
-        simulated_delay: Some(distances.delays_from(region.to_string())),
+        simulated_delay: Some(Arc::new(move |to| links.one_way(region, to))),
+        simulated_identity: None,
         pace: Pace::default(),
     }
 }

@@ -6,8 +6,10 @@
 pub(crate) mod arguments;
 pub(crate) mod command;
 
+mod certificates;
 mod clients;
 mod control;
 mod fleet;
+mod links;
 mod load;
 mod target;

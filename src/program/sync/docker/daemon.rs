@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use serde_json::Value;
 use serde_json::json;
 use tokio::time::Instant;
 use tradewind_import::choices::Choices;
@@ -53,7 +54,7 @@ impl Docker {
 
     /// What distinguishes this daemon from others.
     pub(crate) async fn source(&self) -> Result<Source, Failure> {
-        let info = self.api.get("/info").await.map_err(|refused| {
+        let info: Value = self.api.get("/info").await.map_err(|refused| {
             Failure::failed("the Docker daemon does not answer")
                 .evidence(refused.why)
                 .next("name its socket: --socket PATH; its group or root may use it")
@@ -155,7 +156,7 @@ impl Docker {
     /// The rules that the containers and Traefik's files stand for.
     async fn rules(&mut self, prefix: &mut Prefix, ids: &str) -> Result<Import, Ended> {
         // Stopped containers are listed too, because Traefik's container may be among them.
-        let listed = self.api.get("/containers/json?all=1").await?;
+        let listed: Value = self.api.get("/containers/json?all=1").await?;
         let listing = Listing::new(&listed, &self.addressing);
         self.traefiks.update(&listing, &self.api).await?;
         let mut containers = listing.applications();
@@ -212,7 +213,7 @@ async fn wait(
     let ended = || Refused::lost("the Docker daemon has ended the events");
     let deadline = Instant::now() + next_comparison;
     let first = loop {
-        let event = tokio::time::timeout(FILE_POLL_INTERVAL, events.next()).await;
+        let event = tokio::time::timeout(FILE_POLL_INTERVAL, events.next::<Value>()).await;
         let has_changed = files.reload();
         if files.are_rejected() {
             let cause = "Traefik's files have an error, so their previous contents remain in use";
@@ -228,7 +229,7 @@ async fn wait(
     };
     first?.ok_or_else(ended)?;
     for _ in 0..MAX_BATCH {
-        match tokio::time::timeout(BATCH_WINDOW, events.next()).await {
+        match tokio::time::timeout(BATCH_WINDOW, events.next::<Value>()).await {
             Ok(next) => drop(next?.ok_or_else(ended)?),
             Err(_) => break,
         }

@@ -1,17 +1,23 @@
 //! Where the API server is and how to authenticate: a kubeconfig, or the service account of a pod.
 
 use std::path::Path;
+use std::time::Duration;
 
 use http::StatusCode;
+use tokio::time::{sleep, timeout};
 use tradewind_platform::http_client::dialer::Dialer;
 
 use super::kubeconfig;
 use crate::console::failure::Failure;
 use crate::sync::api::{Api, Refused, Token};
-use crate::sync::api_tls;
+use crate::sync::connection;
 
 /// What a pod finds about its account.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+
+/// How long an API server may answer 403 while it starts. Some never show that they are ready.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The server of a kubeconfig; without one that of the cluster around this process, or of the user.
 pub(crate) fn find(kubeconfig: Option<&Path>) -> Result<Api, Failure> {
@@ -27,7 +33,7 @@ pub(crate) fn find(kubeconfig: Option<&Path>) -> Result<Api, Failure> {
         let account = Path::new(ACCOUNT);
         let server_ca = kubeconfig::read(&account.join("ca.crt"))?;
         let dialer =
-            Dialer { tls: Some(api_tls::config(Some(&server_ca), None)?), ..Dialer::default() };
+            Dialer { tls: Some(connection::tls(Some(&server_ca), None)?), ..Dialer::default() };
         let host = if host.contains(':') { format!("[{host}]") } else { host };
         let token = Token::File(account.join("token"));
         return Ok(Api::new(dialer, format!("https://{host}:{port}"), token));
@@ -37,6 +43,18 @@ pub(crate) fn find(kubeconfig: Option<&Path>) -> Result<Api, Failure> {
         Some(path) => kubeconfig::api(&path),
         None => Err(Failure::usage("no cluster of Kubernetes is named").next("--kubeconfig FILE")),
     }
+}
+
+/// Waits while the API server says that it is not ready. Until it has loaded its roles, it answers 403
+/// to everything, so only a 403 after this shows a missing permission.
+pub(super) async fn wait_until_started(api: &Api) {
+    let is_starting = |it: StatusCode| it == StatusCode::FORBIDDEN || it.is_server_error();
+    let started = async {
+        while api.lines("/readyz").await.is_err_and(|it| it.status.is_some_and(is_starting)) {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    drop(timeout(START_TIMEOUT, started).await);
 }
 
 /// The failure of a request to the API server, with the next step for its cause.

@@ -7,9 +7,11 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use serde_json::{Value, json};
-use tradewind_import::kubernetes::{Cluster, Key, Object, Served, list};
+use tradewind_import::kubernetes::api::object::{Key, Object, Service};
+use tradewind_import::kubernetes::api::status::StatusAddress;
+use tradewind_import::kubernetes::{Cluster, Served};
 
-use super::status::{Patch, add};
+use super::status::Patch;
 
 /// The name under which the API server records the fields that these patches write.
 const FIELD_MANAGER: &str = "tradewind-addresses";
@@ -35,10 +37,10 @@ impl Publish {
     pub(super) fn addresses(&self, cluster: &Cluster) -> Option<Vec<Address>> {
         let all: BTreeSet<Address> = match self {
             Publish::Addresses(addresses) => addresses.iter().cloned().collect(),
-            Publish::Service { namespace, name } => {
-                let texts = of_service(cluster.get("Service", namespace, name)?);
-                texts.into_iter().filter_map(Value::as_str).filter_map(Address::parse).collect()
-            }
+            Publish::Service { namespace, name } => of_service(cluster.find(namespace, name)?)
+                .into_iter()
+                .filter_map(Address::parse)
+                .collect(),
         };
         Some(all.into_iter().take(MAX_ADDRESSES).collect())
     }
@@ -79,19 +81,18 @@ pub(super) fn patches(
     closed: &BTreeSet<&str>,
     addresses: &[Address],
 ) -> Vec<Patch> {
-    let served = served.ingresses.iter().chain(&served.gateways);
-    let served: BTreeSet<&Key> = served.map(|object| &object.key).collect();
+    let gateways = served.gateways.iter().map(|it| &it.key);
+    let served: BTreeSet<&Key> =
+        served.ingresses.iter().map(|it| &it.key).chain(gateways).collect();
     let for_ingresses: Vec<Value> = addresses.iter().map(Address::for_ingress).collect();
     let for_gateways: Vec<Value> = addresses.iter().map(Address::for_gateway).collect();
     let mut patches = Vec::new();
     for object in cluster.of_kind("Ingress").chain(cluster.of_kind("Gateway")) {
         let is_ingress = object.key.0 == "Ingress";
-        let status = &object.body["status"];
-        let held = list(if is_ingress {
-            &status["loadBalancer"]["ingress"]
-        } else {
-            &status["addresses"]
-        });
+        let status = &object.status;
+        let held = if is_ingress { &status.load_balancer.ingress } else { &status.addresses };
+        let is_same =
+            held.iter().map(|it| Address::parse(it.text())).eq(addresses.iter().cloned().map(Some));
         let ours = if is_ingress { &for_ingresses } else { &for_gateways };
         let is_served = served.contains(&object.key);
         let is_held_back = closed.contains(object.source().as_str()) && !is_written_by_sync(object);
@@ -99,19 +100,16 @@ pub(super) fn patches(
             continue;
         }
         let new = if is_served && !ours.is_empty() {
-            (held != ours).then(|| json!(ours))
+            (!is_same).then(|| json!(ours))
         } else {
             // Other addresses on an object that is not served are those of a `sync` for another fleet.
-            let is_stale = !held.is_empty() && (is_served || held == ours);
+            let is_stale = !held.is_empty() && (is_served || is_same);
             (is_stale && is_written_by_sync(object)).then_some(Value::Null)
         };
-        match new {
-            None => {}
-            Some(new) if is_ingress => {
-                add(object, json!({ "loadBalancer": { "ingress": new } }), &mut patches);
-            }
-            Some(new) => add(object, json!({ "addresses": new }), &mut patches),
-        }
+        patches.extend(new.map(|new| match is_ingress {
+            true => Patch::of(object, json!({ "loadBalancer": { "ingress": new } })),
+            false => Patch::of(object, json!({ "addresses": new })),
+        }));
     }
     for patch in &mut patches {
         patch.path = format!("{}?fieldManager={FIELD_MANAGER}", patch.path);
@@ -120,24 +118,21 @@ pub(super) fn patches(
 }
 
 fn is_written_by_sync(object: &Object) -> bool {
-    list(&object.body["metadata"]["managedFields"]).iter().any(|entry| {
-        let status = &entry["fieldsV1"]["f:status"];
-        let fields = [&status["f:loadBalancer"]["f:ingress"], &status["f:addresses"]];
-        entry["manager"] == FIELD_MANAGER && fields.iter().any(|field| !field.is_null())
-    })
+    let paths = ["/f:status/f:loadBalancer/f:ingress", "/f:status/f:addresses"];
+    let mut own = object.metadata.managed_fields.iter().filter(|it| it.manager == FIELD_MANAGER);
+    own.any(|entry| paths.iter().any(|path| entry.fields_v1.pointer(path).is_some()))
 }
 
 /// The addresses of a Service for clients. A cluster IP is used only if there will be no other address.
-fn of_service(service: &Object) -> Vec<&Value> {
-    let spec = service.spec();
-    let balancers = list(&service.body["status"]["loadBalancer"]["ingress"]).iter();
-    let balancers =
-        balancers.map(|one| if one["ip"].is_null() { &one["hostname"] } else { &one["ip"] });
-    let mut all: Vec<&Value> = balancers.chain(list(&spec["externalIPs"])).collect();
-    if spec["type"] == "ExternalName" {
-        all.push(&spec["externalName"]);
-    } else if all.is_empty() && spec["type"] != "LoadBalancer" {
-        all.extend(list(&spec["clusterIPs"]).iter().filter(|ip| *ip != "None"));
+fn of_service(service: &Service) -> Vec<&str> {
+    let spec = &service.spec;
+    let balancers = service.status.load_balancer.ingress.iter().map(StatusAddress::text);
+    let mut all: Vec<&str> =
+        balancers.chain(spec.external_ips.iter().map(String::as_str)).collect();
+    if spec.r#type == "ExternalName" {
+        all.extend(spec.external_name.as_deref());
+    } else if all.is_empty() && spec.r#type != "LoadBalancer" {
+        all.extend(spec.cluster_ips.iter().map(String::as_str).filter(|ip| *ip != "None"));
     }
     all
 }

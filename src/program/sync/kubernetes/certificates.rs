@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::Value;
+use tradewind_import::kubernetes::api::object::SecretData;
 use tradewind_import::kubernetes::{SecretName, TlsReference};
 use tradewind_model::ledger::certificate::{DEFAULT_SOURCE, chain_digest};
 use tradewind_model::moment::WallTime;
@@ -34,9 +34,9 @@ pub(super) struct Plan<'a> {
 }
 
 /// Reads the certificate of a Secret.
-pub(super) fn content(secret: &Value) -> Content {
+pub(super) fn content(secret: &SecretData) -> Content {
     let entry = |key: &str| {
-        let bytes = secret["data"][key].as_str().and_then(|text| STANDARD.decode(text).ok());
+        let bytes = secret.data.get(key).and_then(|text| STANDARD.decode(text).ok());
         bytes.filter(|bytes| !bytes.is_empty()).ok_or_else(|| format!("{key} is empty"))
     };
     let files = CertificateFiles::of_secret(entry("tls.crt")?, entry("tls.key")?);

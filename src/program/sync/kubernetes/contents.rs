@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use http::StatusCode;
-use serde_json::Value;
 use tokio::time::{Instant, timeout};
-use tradewind_import::kubernetes::{Cluster, Key, Object};
+use tradewind_import::kubernetes::Cluster;
+use tradewind_import::kubernetes::api::object::{AnyObject, Key};
 
 use super::backoff::Backoff;
 use super::resources::object_path;
@@ -23,7 +23,7 @@ pub(super) struct Contents {
     /// The metadata of all objects, which the caller keeps up to date.
     pub(super) index: Cluster,
     /// The version that the index had when each object was read.
-    read_at: BTreeMap<Key, Value>,
+    read_at: BTreeMap<Key, Option<String>>,
     /// Why an object was not read, and when the next attempt is due.
     failure: Option<(Refused, Instant)>,
     backoff: Backoff,
@@ -39,8 +39,8 @@ impl Contents {
         let existing = needed
             .iter()
             .filter_map(|(kind, namespace, name)| self.index.get(kind, namespace, name));
-        let versions: BTreeMap<&Key, &Value> =
-            existing.map(|it| (&it.key, &it.body["metadata"]["resourceVersion"])).collect();
+        let versions: BTreeMap<&Key, &Option<String>> =
+            existing.map(|it| (&it.key, &it.metadata.resource_version)).collect();
         let gone = self.read_at.keys().filter(|key| !versions.contains_key(key));
         let mut changes: Vec<Change> = gone.cloned().map(Change::Removed).collect();
         self.read_at.retain(|key, _| versions.contains_key(key));
@@ -57,7 +57,7 @@ impl Contents {
             let read = timeout(READ_TIMEOUT, api.get(&object_path(key))).await;
             match read.unwrap_or_else(|_| Err(Refused::lost("the API server does not respond"))) {
                 Ok(body) => {
-                    changes.extend(Object::of_kind(&key.0, body).map(Change::Put));
+                    changes.extend(AnyObject::of_kind(&key.0, body).map(Change::Put));
                     self.read_at.insert(key.clone(), version.clone());
                 }
                 // The watch is about to report that it was deleted.

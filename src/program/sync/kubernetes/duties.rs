@@ -84,7 +84,7 @@ impl RunningDuties {
         outcome.tls_references.clone_from(&all);
         outcome.secret_faults = Some(self.faults.borrow().clone());
         let wants_placeholder =
-            outcome.import.has_nginx_class && self.duties.default_certificate.is_none();
+            outcome.import.input.has_nginx_class && self.duties.default_certificate.is_none();
         let references =
             Some(References { all, wants_placeholder, are_incomplete: cluster.hides_entrances() });
         if *self.references.borrow() != references {

@@ -7,9 +7,8 @@
 use std::collections::BTreeSet;
 
 use tradewind_import::choices::Choices;
-use tradewind_import::kubernetes::{
-    Cluster, Gateways, Object, Served, has_default_port, is_for_http, is_named, list,
-};
+use tradewind_import::kubernetes::api::object::{Gateway, IngressClass};
+use tradewind_import::kubernetes::{Cluster, Gateways, Served, is_named};
 
 use super::gateway_status::{has_private_mark, was_not_chosen};
 
@@ -44,12 +43,11 @@ impl Entrances {
     pub(super) fn update(&mut self, cluster: &Cluster) -> Choices {
         self.update_mixed_gateways(cluster);
         let Entrances { flags, gateways, classes, mixed_gateways } = self;
-        let marked = cluster.of_kind("Gateway").filter(|gateway| was_not_chosen(gateway));
-        let marked = marked.map(Object::full_name).collect();
-        let is_ours =
-            |class: &&Object| class.spec()["controller"].as_str() == cluster.controller.as_deref();
-        let class_names =
-            cluster.of_kind("IngressClass").filter(is_ours).map(|it| it.name().to_owned());
+        let marked = cluster.all::<Gateway>().filter(|gateway| was_not_chosen(gateway));
+        let marked = marked.map(|it| it.full_name()).collect();
+        let ours =
+            cluster.all::<IngressClass>().filter(|it| it.spec.controller == cluster.controller);
+        let class_names = ours.map(|it| it.name().to_owned());
         Choices {
             gateways: gateways.update(
                 &Gateways::of(cluster, flags).names,
@@ -77,11 +75,12 @@ impl Entrances {
     }
 
     fn update_mixed_gateways(&mut self, cluster: &Cluster) {
-        for gateway in cluster.of_kind("Gateway").filter(|gateway| cluster.has_gateway(gateway)) {
-            let listeners = list(&gateway.spec()["listeners"]);
-            if !listeners.iter().any(|it| is_for_http(it) && !has_default_port(it)) {
+        for gateway in cluster.gateways() {
+            let listeners = &gateway.spec.listeners;
+            if !listeners.iter().any(|it| it.is_supported() && !it.has_default_port()) {
                 self.mixed_gateways.remove(&gateway.full_name());
-            } else if listeners.iter().any(has_default_port) || has_private_mark(gateway) {
+            } else if listeners.iter().any(|it| it.has_default_port()) || has_private_mark(gateway)
+            {
                 self.mixed_gateways.insert(gateway.full_name());
             }
         }

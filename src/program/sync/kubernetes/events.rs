@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use http::StatusCode;
 use serde_json::{Value, json};
 use tokio::sync::watch::Receiver;
-use tradewind_import::kubernetes::{Cluster, Object};
+use tradewind_import::kubernetes::Cluster;
+use tradewind_import::kubernetes::api::object::Object;
 use tradewind_import::missing::Note;
 use tradewind_model::moment::WallTime;
 
@@ -20,13 +21,13 @@ use crate::sync::api::Api;
 /// How often an Event is repeated. By default, Kubernetes deletes Events after an hour.
 const REPEAT_INTERVAL_MS: u64 = 50 * 60_000;
 
-/// The Events that should exist now, by their names.
-pub(super) type Events = BTreeMap<String, Value>;
+/// The Events that should exist now, by their namespaces and names.
+pub(super) type Events = BTreeMap<(String, String), Value>;
 
 pub(super) fn events(cluster: &Cluster, warnings: &Warnings, now: WallTime) -> Events {
-    let kinds = ["Ingress", "Gateway", "HTTPRoute", "GRPCRoute", "ConfigMap"];
+    let kinds = ["Ingress", "Gateway", "HTTPRoute", "GRPCRoute", "TLSRoute", "ConfigMap"];
     let objects = kinds.iter().flat_map(|kind| cluster.of_kind(kind));
-    let objects: BTreeMap<String, &Object> = objects.map(|it| (it.source(), it)).collect();
+    let objects: BTreeMap<String, &Object> = objects.map(|it| (it.source(), &**it)).collect();
     let mut events = Events::new();
     for (note, sources) in &warnings.0 {
         events.extend(sources.iter().filter_map(|it| Some(event(objects.get(it)?, note, now))));
@@ -34,7 +35,7 @@ pub(super) fn events(cluster: &Cluster, warnings: &Warnings, now: WallTime) -> E
     events
 }
 
-fn event(object: &Object, note: &Note, now: WallTime) -> (String, Value) {
+fn event(object: &Object, note: &Note, now: WallTime) -> ((String, String), Value) {
     let (kind, namespace, name) = &object.key;
     let version = version_path(kind).trim_start_matches("/apis/").trim_start_matches("/api/");
     let involved = json!({
@@ -42,7 +43,7 @@ fn event(object: &Object, note: &Note, now: WallTime) -> (String, Value) {
         "kind": kind,
         "namespace": namespace,
         "name": name,
-        "uid": object.body["metadata"]["uid"],
+        "uid": object.metadata.uid,
     });
     let reason = match note {
         Note { closes: true, .. } => "Closed",
@@ -63,7 +64,7 @@ fn event(object: &Object, note: &Note, now: WallTime) -> (String, Value) {
         "lastTimestamp": time(now.0),
         "count": 1,
     });
-    (event_name, event)
+    ((namespace.clone(), event_name), event)
 }
 
 /// Creates the Events that are new, until the sender is dropped.
@@ -75,8 +76,7 @@ pub(super) async fn create(api: Api, mut newest: Receiver<Events>) {
         let mut events = newest.borrow_and_update().clone();
         sent.retain(|name| events.remove(name).is_some());
         for (name, event) in events {
-            let namespace = event["metadata"]["namespace"].as_str().unwrap_or_default();
-            match api.post(&format!("/api/v1/namespaces/{namespace}/events"), &event).await {
+            match api.post(&format!("/api/v1/namespaces/{}/events", name.0), &event).await {
                 Err(refused) if refused.affects_all() => {
                     tokio::time::sleep(backoff.after(&refused)).await;
                     newest.mark_changed();

@@ -56,16 +56,18 @@ impl Kubernetes {
         let (sender, mut changes) = mpsc::channel(CHANGES);
         let mut tasks = JoinSet::new();
         let mut follower = self.start(prefix, &sender, now, &mut tasks);
-        let mut next_comparison = RESYNC_INTERVAL;
+        let mut next_comparison = Instant::now() + RESYNC_INTERVAL;
         let mut logged = String::new();
         loop {
-            for change in next_batch(&mut changes, next_comparison).await {
-                follower.objects.apply(change);
+            let batch = next_batch(&mut changes, next_comparison - Instant::now()).await;
+            let mut is_due = next_comparison <= Instant::now();
+            for change in batch {
+                is_due |= follower.objects.apply(change);
             }
-            if !follower.objects.are_listed() {
+            if !is_due {
                 continue;
             }
-            next_comparison = match follower.update(prefix).await {
+            let pause = match follower.update(prefix).await {
                 Ok(pause) => pause,
                 Err(NotWritten::Refused(failure)) => return failure,
                 Err(NotWritten::Failed(failure)) => {
@@ -78,6 +80,7 @@ impl Kubernetes {
                     RETRY_INTERVAL
                 }
             };
+            next_comparison = Instant::now() + pause;
         }
     }
 
@@ -122,6 +125,9 @@ impl Kubernetes {
 impl Follower {
     /// Writes the rules and the statuses, and returns when to compare them again.
     async fn update(&mut self, prefix: &mut Prefix) -> Result<Duration, NotWritten> {
+        if !self.objects.are_listed() {
+            return Ok(RESYNC_INTERVAL);
+        }
         let health = prefix.shared().health.clone();
         if !self.knows_published || self.entrances.is_undecided() {
             self.objects.set_published(prefix.published().await.map_err(NotWritten::Failed)?);
@@ -141,7 +147,7 @@ impl Follower {
             return Ok(RETRY_INTERVAL);
         };
         let reliance = Reliance {
-            lacks_nginx_config_map: outcome.import.lacks_nginx_config_map,
+            lacks_nginx_config_map: outcome.import.input.lacks_nginx_config_map,
             mixed_gateways: choices.mixed_gateways,
         };
         if reliance != self.reliance {
@@ -149,6 +155,7 @@ impl Follower {
             self.knows_published = false;
             return Ok(Duration::ZERO);
         }
+        health.rely_on(outcome.import.input.balancer);
         let is_in_force = write_rules(prefix, outcome).await?;
         self.duties.update(cluster, outcome);
         let now = (self.now)();

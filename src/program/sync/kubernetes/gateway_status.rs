@@ -2,16 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
+use serde_json::json;
+use tradewind_import::kubernetes::api::gateway::{Listener, RouteKind};
+use tradewind_import::kubernetes::api::object::Gateway;
+use tradewind_import::kubernetes::api::status::{ListenerStatus, StatusCondition};
 use tradewind_import::kubernetes::{
-    Cluster, Condition, GATEWAY_GROUP, Gateways, Object, RouteState, Served, has_default_port,
-    has_unknown_parameters, is_for_http, list,
+    Cluster, Condition, GATEWAY_GROUP, Gateways, RouteState, Served, has_unknown_parameters,
 };
 
 use super::certificates::SecretFaults;
-use super::status::{Outcome, Patch, add, merged};
+use super::status::{Outcome, Patch, conditions_patch, merged};
 
-const ROUTE_KINDS: [&str; 2] = ["HTTPRoute", "GRPCRoute"];
 const NOT_CHOSEN_REASON: &str = "NotChosen";
 /// The cause and the next step for a Gateway that no fleet serves.
 pub(super) const NOT_CHOSEN: (&str, &str) = (
@@ -43,15 +44,14 @@ pub(super) fn add_patches(
 ) {
     let Outcome { gateways, routes, .. } = outcome;
     let context = Context { cluster, outcome, attached: attached_routes(routes), is_in_force, now };
-    for gateway in cluster.of_kind("Gateway").filter(|gateway| cluster.has_gateway(gateway)) {
+    for gateway in cluster.gateways() {
         let name = gateway.full_name();
-        // A Gateway without a listener for HTTP needs no choice.
+        // A Gateway without a supported listener needs no choice.
         if gateways.serves(&name) || !gateways.names.contains(&name) {
-            add(gateway, context.gateway_status(gateway), patches);
+            patches.extend(context.gateway_patch(gateway));
         } else if is_unclaimed(gateway, gateways) {
             let conditions = [("Accepted", not_chosen()), ("Programmed", not_chosen())];
-            let conditions = merged(gateway, &gateway.body["status"], &conditions, now);
-            add(gateway, json!({ "conditions": conditions }), patches);
+            patches.extend(conditions_patch(gateway, &conditions, now));
         }
     }
 }
@@ -61,28 +61,30 @@ pub(super) fn not_chosen() -> Condition {
 }
 
 /// Whether a `sync` has marked a Gateway as not chosen.
-pub(super) fn was_not_chosen(gateway: &Object) -> bool {
-    list(&gateway.body["status"]["conditions"]).iter().any(|one| one["reason"] == NOT_CHOSEN_REASON)
+pub(super) fn was_not_chosen(gateway: &Gateway) -> bool {
+    gateway.status.conditions.iter().any(|one| one.reason == NOT_CHOSEN_REASON)
 }
 
 /// Whether a `sync` has marked a listener of a Gateway as possibly private.
-pub(super) fn has_private_mark(gateway: &Object) -> bool {
-    let listeners = list(&gateway.body["status"]["listeners"]).iter();
-    listeners.flat_map(|it| list(&it["conditions"])).any(|one| one["type"] == MAY_BE_PRIVATE)
+pub(super) fn has_private_mark(gateway: &Gateway) -> bool {
+    gateway
+        .status
+        .listeners
+        .iter()
+        .flat_map(|it| &it.conditions)
+        .any(|it| it.r#type == MAY_BE_PRIVATE)
 }
 
 /// Whether neither this fleet nor another one serves a Gateway. A fleet that does so writes the
 /// status of its listeners.
-pub(super) fn is_unclaimed(gateway: &Object, gateways: &Gateways) -> bool {
+pub(super) fn is_unclaimed(gateway: &Gateway, gateways: &Gateways) -> bool {
     let name = gateway.full_name();
-    gateways.names.contains(&name)
-        && !gateways.serves(&name)
-        && list(&gateway.body["status"]["listeners"]).is_empty()
+    gateways.names.contains(&name) && !gateways.serves(&name) && gateway.status.listeners.is_empty()
 }
 
 impl Context<'_> {
-    fn gateway_status(&self, gateway: &Object) -> Value {
-        let listeners = list(&gateway.spec()["listeners"]);
+    fn gateway_patch(&self, gateway: &Gateway) -> Option<Patch> {
+        let listeners = &gateway.spec.listeners;
         let refused = listeners.iter().filter(|it| !self.acceptance(gateway, it).holds).count();
         let accepted = if has_unknown_parameters(gateway) {
             Condition::fails("InvalidParameters", "the kind of parametersRef is not supported")
@@ -97,13 +99,19 @@ impl Context<'_> {
             ("Programmed", self.programmed(gateway, &[&accepted])),
         ];
         let listeners = listeners.iter().map(|it| self.listener_status(gateway, it, &accepted));
-        json!({
-            "conditions": merged(gateway, &gateway.body["status"], &conditions, self.now),
-            "listeners": listeners.collect::<Vec<_>>(),
+        let (listeners, held) = (Vec::from_iter(listeners), &gateway.status);
+        let conditions = merged(gateway, &held.conditions, &conditions, self.now);
+        (conditions != held.conditions || listeners != held.listeners).then(|| {
+            Patch::of(gateway, json!({ "conditions": conditions, "listeners": listeners }))
         })
     }
 
-    fn listener_status(&self, gateway: &Object, listener: &Value, of_gateway: &Condition) -> Value {
+    fn listener_status(
+        &self,
+        gateway: &Gateway,
+        listener: &Listener,
+        of_gateway: &Condition,
+    ) -> ListenerStatus {
         let accepted = self.acceptance(gateway, listener);
         let faults = self.outcome.secret_faults.as_ref();
         let secrets =
@@ -111,35 +119,38 @@ impl Context<'_> {
         let secrets = secrets.unwrap_or_else(|| Condition::holds("ResolvedRefs"));
         let programmed = self.programmed(gateway, &[of_gateway, &accepted, &secrets]);
         let kinds = supported_kinds(listener);
-        let resolved = if kinds.len() < list(&listener["allowedRoutes"]["kinds"]).len() {
-            Condition::fails("InvalidRouteKinds", "only HTTPRoute and GRPCRoute are supported")
+        let resolved = if kinds.len() < listener.allowed_routes.kinds.len() {
+            Condition::fails(
+                "InvalidRouteKinds",
+                "the listener does not support one of these kinds",
+            )
         } else {
             secrets
         };
-        let mut all = list(&gateway.body["status"]["listeners"]).iter();
-        let held = all.find(|held| held["name"] == listener["name"]).unwrap_or(&Value::Null);
+        let name = listener.name.clone().unwrap_or_default();
+        let held = gateway.status.listeners.iter().find(|held| held.name == name);
         let mut conditions =
             vec![("Accepted", accepted), ("ResolvedRefs", resolved), ("Programmed", programmed)];
         let is_mixed = self.outcome.gateways.choices.mixed_gateways.contains(&gateway.full_name());
-        let may_be_private = is_mixed && is_for_http(listener) && !has_default_port(listener);
+        let may_be_private = is_mixed && listener.is_supported() && !listener.has_default_port();
         if may_be_private {
             let message = "this port takes new routes only if --listener-port names it".to_owned();
             let mark = Condition { holds: true, reason: "BesideDefaultPort", message };
             conditions.push((MAY_BE_PRIVATE, mark));
         }
+        let held = held.map_or(&[][..], |it| &it.conditions);
         let mut conditions = merged(gateway, held, &conditions, self.now);
-        conditions.retain(|one| may_be_private || one["type"] != MAY_BE_PRIVATE);
-        json!({
-            "name": listener["name"],
-            "supportedKinds": kinds,
-            "attachedRoutes": self.routes(gateway, listener),
-            "conditions": conditions,
-        })
+        conditions.retain(|one| may_be_private || one.r#type != MAY_BE_PRIVATE);
+        let attached_routes = self.routes(gateway, listener);
+        ListenerStatus { name, supported_kinds: kinds, attached_routes, conditions }
     }
 
-    fn acceptance(&self, gateway: &Object, listener: &Value) -> Condition {
-        if !is_for_http(listener) {
-            return Condition::fails("UnsupportedProtocol", "rules are for HTTP and HTTPS");
+    fn acceptance(&self, gateway: &Gateway, listener: &Listener) -> Condition {
+        if !listener.is_supported() {
+            return Condition::fails(
+                "UnsupportedProtocol",
+                "rules are for HTTP, HTTPS, and TLS in the mode Passthrough",
+            );
         }
         if !self.outcome.gateways.serves_port(listener, gateway, self.cluster)
             && self.routes(gateway, listener) == 0
@@ -152,13 +163,12 @@ impl Context<'_> {
         Condition::holds("Accepted")
     }
 
-    fn programmed(&self, gateway: &Object, required: &[&Condition]) -> Condition {
+    fn programmed(&self, gateway: &Gateway, required: &[&Condition]) -> Condition {
         // A replica that sees the nodes a moment later must not take the condition back.
-        let was_programmed = list(&gateway.body["status"]["conditions"]).iter().any(|one| {
-            one["type"] == "Programmed"
-                && one["status"] == "True"
-                && one["observedGeneration"] == gateway.body["metadata"]["generation"]
-        });
+        let is_current =
+            |it: &StatusCondition| it.observed_generation == gateway.metadata.generation;
+        let was_programmed =
+            gateway.status.conditions.iter().any(|it| it.is_true("Programmed") && is_current(it));
         match required.iter().find(|condition| !condition.holds) {
             Some(unmet) => Condition::fails("Invalid", &unmet.message),
             None if self.is_in_force || was_programmed => Condition::holds("Programmed"),
@@ -166,32 +176,34 @@ impl Context<'_> {
         }
     }
 
-    fn routes(&self, gateway: &Object, listener: &Value) -> usize {
-        let name = listener["name"].as_str().unwrap_or_default();
+    fn routes(&self, gateway: &Gateway, listener: &Listener) -> usize {
+        let name = listener.name.as_deref().unwrap_or_default();
         self.attached.get(&(gateway.full_name().as_str(), name)).copied().unwrap_or_default()
     }
 }
 
-fn supported_kinds(listener: &Value) -> Vec<Value> {
-    let wanted = list(&listener["allowedRoutes"]["kinds"]);
+fn supported_kinds(listener: &Listener) -> Vec<RouteKind> {
+    let wanted = &listener.allowed_routes.kinds;
     let is_wanted = |kind: &&str| {
-        let names_it = |one: &Value| {
-            one["kind"] == *kind && one["group"].as_str().unwrap_or(GATEWAY_GROUP) == GATEWAY_GROUP
+        let names_it = |it: &RouteKind| {
+            it.kind == *kind && it.group.as_ref().is_none_or(|it| it == GATEWAY_GROUP)
         };
-        is_for_http(listener) && (wanted.is_empty() || wanted.iter().any(names_it))
+        wanted.is_empty() || wanted.iter().any(names_it)
     };
-    ROUTE_KINDS
-        .into_iter()
+    listener
+        .route_kinds()
+        .iter()
+        .copied()
         .filter(is_wanted)
-        .map(|kind| json!({ "group": GATEWAY_GROUP, "kind": kind }))
+        .map(|kind| RouteKind { group: Some(GATEWAY_GROUP.to_owned()), kind: kind.to_owned() })
         .collect()
 }
 
 /// Why a listener cannot use one of its certificates.
 fn unresolved_secret(
     cluster: &Cluster,
-    gateway: &Object,
-    listener: &Value,
+    gateway: &Gateway,
+    listener: &Listener,
     faults: &SecretFaults,
 ) -> Option<Condition> {
     let mut secrets = Served::secrets_of_listener(cluster, gateway, listener).into_iter();

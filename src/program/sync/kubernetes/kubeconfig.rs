@@ -1,59 +1,136 @@
 //! Reads kubeconfig files, and merges a list of them as kubectl does.
+//!
+//! Invariant: every key of the chosen cluster and user is applied, known to be harmless, or refused.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
+use tradewind_import::kubernetes::api::checked::Checked;
 use tradewind_model::text::file_text;
-use tradewind_platform::http_client::dialer::Dialer;
+use tradewind_platform::http_client::dialer::{Destination, Dialer};
 
 use crate::console::failure::Failure;
 use crate::sync::api::{Api, Token};
-use crate::sync::api_tls;
-use crate::sync::exec_plugin::ExecPlugin;
+use crate::sync::connection;
+use crate::sync::exec_plugin::{ExecPlugin, ExecSettings};
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+struct Config {
+    current_context: Value,
+    contexts: Vec<Entry>,
+    clusters: Vec<Entry>,
+    users: Vec<Entry>,
+}
+
+/// An entry of a list. Its content is decoded only if it is the chosen one.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Entry {
+    name: Value,
+    #[serde(alias = "context", alias = "cluster", alias = "user", alias = "extension")]
+    content: Value,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Context {
+    cluster: Value,
+    user: Value,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+struct Cluster {
+    server: String,
+    tls_server_name: String,
+    insecure_skip_tls_verify: bool,
+    certificate_authority: String,
+    certificate_authority_data: String,
+    proxy_url: String,
+    extensions: Vec<Entry>,
+    #[serde(rename = "disable-compression")]
+    _disable_compression: IgnoredAny,
+    /// RKE writes it.
+    #[serde(rename = "api-version")]
+    _api_version: IgnoredAny,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+struct User {
+    client_certificate: String,
+    client_certificate_data: String,
+    client_key: String,
+    client_key_data: String,
+    token: String,
+    #[serde(rename = "tokenFile")]
+    token_file: String,
+    username: String,
+    password: String,
+    exec: Option<ExecSettings>,
+    auth_provider: Option<IgnoredAny>,
+    r#as: String,
+    as_uid: String,
+    as_groups: Vec<String>,
+    as_user_extra: BTreeMap<String, Vec<String>>,
+    #[serde(rename = "extensions")]
+    _extensions: IgnoredAny,
+}
 
 /// A file, or one context, cluster or user in it.
 #[derive(Default)]
-struct Section {
+struct Section<T> {
     /// Relative paths in the section start at the folder of this file.
     file: PathBuf,
-    content: Value,
+    content: T,
 }
 
 /// The server of the current context. `list` is a file, or several that are separated as in `PATH`.
 pub(super) fn api(list: &Path) -> Result<Api, Failure> {
     let files = read_files(list)?;
     let wrong = |why: &str| Failure::configuration(format!("{}: {why}", list.display()));
-    let mut current = files.iter().map(|file| &file.content["current-context"]);
+    let mut current = files.iter().map(|file| &file.content.current_context);
     let current = current.find(|name| !name.is_null() && **name != "").unwrap_or(&Value::Null);
-    let context = named(&files, "context", current);
+    let context = named::<Context>(&files, |it| &it.contexts, current)?;
     let context = context.ok_or_else(|| wrong("current-context names no context"))?.content;
-    let cluster = named(&files, "cluster", &context["cluster"]);
+    let cluster = named::<Cluster>(&files, |it| &it.clusters, &context.cluster)?;
     let cluster = cluster.ok_or_else(|| wrong("the context names no cluster"))?;
-    let user = named(&files, "user", &context["user"]).unwrap_or_default();
+    let user = named::<User>(&files, |it| &it.users, &context.user)?.unwrap_or_default();
 
-    let server = cluster.content["server"].as_str().unwrap_or_default();
-    let no_url = || cluster.wrong(&format!("{server} is no URL"));
-    let uri: http::Uri = server.parse().map_err(|_| no_url())?;
-    let address = uri.authority().ok_or_else(no_url)?;
-    let is_tls = uri.scheme_str() == Some("https");
-    let mut dialer = Dialer::default();
-    let mut server_ca = None;
-    if is_tls {
-        server_ca = cluster.data("certificate-authority")?;
-        if server_ca.is_none() && cluster.content["insecure-skip-tls-verify"] == true {
-            let why =
-                "the cluster has no certificate-authority, and connections are always checked";
-            return Err(cluster.wrong(why));
+    let Cluster { server, certificate_authority: file, certificate_authority_data: data, .. } =
+        &cluster.content;
+    let uri: http::Uri = server.parse().unwrap_or_default();
+    let address = uri.authority().ok_or_else(|| cluster.wrong(&format!("{server} is no URL")))?;
+    // As in kubectl, a server without a scheme has TLS if it has a CA.
+    let default_scheme = if file.is_empty() && data.is_empty() { "http" } else { "https" };
+    let scheme = uri.scheme_str().unwrap_or(default_scheme);
+    let (mut dialer, mut server_ca) = (Dialer::default(), None);
+    if scheme == "https" {
+        server_ca = cluster.data("certificate-authority", data, file)?;
+        if server_ca.is_none() && cluster.content.insecure_skip_tls_verify {
+            let failure = cluster.wrong("insecure-skip-tls-verify is not supported");
+            return Err(failure
+                .next("put the CA, or the server's own certificate, into certificate-authority"));
         }
-        let certificate = user.data("client-certificate")?.zip(user.data("client-key")?);
-        dialer.tls = Some(api_tls::config(server_ca.as_deref(), certificate)?);
+        dialer = Dialer::with_tls(connection::tls(server_ca.as_deref(), user.certificate()?)?);
     }
-    let scheme = if is_tls { "https" } else { "http" };
+    cluster.direct(&mut dialer)?;
     let base = format!("{scheme}://{address}{}", uri.path().trim_end_matches('/'));
-    Ok(Api::new(dialer, base, token(&user, &cluster.content, server_ca)?))
+    let token = user.token(&cluster.content, &dialer, server_ca)?;
+    let mut api = Api::new(dialer, base, token);
+    api.headers.extend(
+        user.headers().ok_or_else(|| user.wrong("a name of its user is not valid in a header"))?,
+    );
+    Ok(api)
 }
 
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
@@ -63,7 +140,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
 }
 
 /// Files of a list that do not exist are skipped, unless none exists.
-fn read_files(list: &Path) -> Result<Vec<Section>, Failure> {
+fn read_files(list: &Path) -> Result<Vec<Section<Config>>, Failure> {
     let mut paths: Vec<PathBuf> = std::env::split_paths(list).filter(|one| one.exists()).collect();
     if paths.is_empty() || list.exists() {
         paths = vec![list.to_path_buf()];
@@ -76,55 +153,145 @@ fn read_files(list: &Path) -> Result<Vec<Section>, Failure> {
                 section.wrong(&format!("no kubeconfig: {}", error.without_snippet()))
             })?;
         }
-        Ok(section)
+        section.decoded()
     };
     paths.into_iter().map(parse).collect()
 }
 
 /// The context, cluster or user with this name in the first file that has one.
-fn named(files: &[Section], kind: &str, name: &Value) -> Option<Section> {
-    files.iter().find_map(|file| {
-        let entries = file.content[format!("{kind}s")].as_array()?;
-        let entry = entries.iter().find(|entry| entry["name"] == *name)?;
-        Some(Section { file: file.file.clone(), content: entry[kind].clone() })
-    })
+fn named<T: DeserializeOwned + Default>(
+    files: &[Section<Config>],
+    entries: fn(&Config) -> &Vec<Entry>,
+    name: &Value,
+) -> Result<Option<Section<T>>, Failure> {
+    let found = files.iter().find_map(|file| {
+        let entry = entries(&file.content).iter().find(|entry| entry.name == *name)?;
+        Some(Section { file: file.file.clone(), content: entry.content.clone() })
+    });
+    found.map(Section::decoded).transpose()
 }
 
-fn token(user: &Section, cluster: &Value, server_ca: Option<Vec<u8>>) -> Result<Token, Failure> {
-    let text = |key: &str| user.content[key].as_str().filter(|text| !text.is_empty());
-    if let Some(token) = text("token") {
-        return Ok(Token::Text(token.to_owned()));
-    }
-    if let Some(file) = text("tokenFile") {
-        return Ok(Token::File(user.folder().join(file)));
-    }
-    let exec = &user.content["exec"];
-    if exec.is_object() {
-        let mut extensions = cluster["extensions"].as_array().into_iter().flatten();
-        let config = extensions.find(|one| one["name"] == "client.authentication.k8s.io/exec");
-        let info = json!({
-            "server": cluster["server"],
-            "certificate-authority-data": server_ca.as_ref().map(|ca| STANDARD.encode(ca)),
-            "config": config.map(|one| &one["extension"]),
+impl Section<Value> {
+    /// No message has a value, because that may be a credential.
+    fn decoded<T: DeserializeOwned + Default>(mut self) -> Result<Section<T>, Failure> {
+        let checked = Checked::<T>::read(self.content.take());
+        let Some(flaw) = checked.flaws.first() else {
+            return Ok(Section { file: self.file, content: checked.into_inner() });
+        };
+        let failure = self.wrong(&match flaw.path.strip_prefix('.') {
+            None => "it is no kubeconfig".to_owned(),
+            Some(key) if flaw.is_unknown => {
+                format!("the key {key} is not known, and may change the connection or the identity")
+            }
+            Some(key) => format!("the value of {key} has the wrong type"),
         });
-        let plugin = ExecPlugin::new(exec, user.folder(), info, server_ca);
-        return Ok(Token::Plugin(Arc::new(plugin.map_err(|why| user.wrong(&why))?)));
+        Err(failure.next(
+            "correct or remove that; `kubectl config view --minify` shows what kubectl reads",
+        ))
     }
-    if user.content["auth-provider"].is_object() {
-        let failure = user.wrong("its user has an auth-provider, which is not supported");
-        return Err(failure.next("use an exec plugin, or a token: kubectl create token NAME"));
-    }
-    Ok(Token::None)
 }
 
-impl Section {
-    /// The content of the field `KEY-data`, or of the file that the field `KEY` names.
-    fn data(&self, key: &str) -> Result<Option<Vec<u8>>, Failure> {
-        if let Some(text) = self.content[format!("{key}-data")].as_str() {
-            let decoded = STANDARD.decode(text.trim());
-            return decoded.map(Some).map_err(|error| self.wrong(&format!("{key}-data: {error}")));
+impl Section<Cluster> {
+    /// Applies `proxy-url` and `tls-server-name`.
+    fn direct(&self, dialer: &mut Dialer) -> Result<(), Failure> {
+        let Cluster { proxy_url, tls_server_name: name, .. } = &self.content;
+        if !proxy_url.is_empty() {
+            let wrong =
+                || self.wrong("proxy-url must be a URL that begins with http:// or socks5://");
+            dialer.destination = Destination::proxy(proxy_url).ok_or_else(wrong)?;
         }
-        self.content[key].as_str().map(|file| read(&self.folder().join(file))).transpose()
+        if !name.is_empty() {
+            let wrong = |_| self.wrong(&format!("tls-server-name {name} is no host name"));
+            dialer.server_name = Some(name.clone().try_into().map_err(wrong)?);
+        }
+        Ok(())
+    }
+}
+
+/// A certificate chain and its key, as PEM.
+type ChainAndKey = (Vec<u8>, Vec<u8>);
+
+impl Section<User> {
+    fn certificate(&self) -> Result<Option<ChainAndKey>, Failure> {
+        let user = &self.content;
+        let chain = self.data(
+            "client-certificate",
+            &user.client_certificate_data,
+            &user.client_certificate,
+        )?;
+        let key = self.data("client-key", &user.client_key_data, &user.client_key)?;
+        if chain.is_some() && key.is_none() {
+            return Err(self.wrong("its user has a client-certificate, but no client-key"));
+        }
+        Ok(chain.zip(key))
+    }
+
+    fn token(
+        &self,
+        cluster: &Cluster,
+        dialer: &Dialer,
+        server_ca: Option<Vec<u8>>,
+    ) -> Result<Token, Failure> {
+        let User { token, token_file, exec, auth_provider, .. } = &self.content;
+        // As in kubectl, the file takes precedence if it exists, because its token is renewed.
+        let file = self.folder().join(token_file);
+        if !token_file.is_empty() && (token.is_empty() || file.exists()) {
+            return Ok(Token::File(file));
+        }
+        if !token.is_empty() {
+            return Ok(Token::Text(token.clone()));
+        }
+        if let Some(exec) = exec.clone() {
+            let config =
+                cluster.extensions.iter().find(|it| it.name == "client.authentication.k8s.io/exec");
+            let info = json!({
+                "server": cluster.server,
+                "tls-server-name": cluster.tls_server_name,
+                "proxy-url": cluster.proxy_url,
+                "certificate-authority-data": server_ca.as_ref().map(|ca| STANDARD.encode(ca)),
+                "config": config.map(|one| &one.content),
+            });
+            let plugin = ExecPlugin::new(exec, self.folder(), info, dialer.clone(), server_ca);
+            return Ok(Token::Plugin(Arc::new(plugin.map_err(|why| self.wrong(&why))?)));
+        }
+        if auth_provider.is_some() {
+            let failure = self.wrong("its user has an auth-provider, which is not supported");
+            return Err(failure.next("use an exec plugin, or a token: kubectl create token NAME"));
+        }
+        Ok(Token::None)
+    }
+
+    /// The headers for impersonation and for Basic authentication, which a token replaces.
+    fn headers(&self) -> Option<HeaderMap> {
+        let User { username, password, r#as, as_uid, as_groups, as_user_extra, .. } = &self.content;
+        let basic = format!("Basic {}", STANDARD.encode(format!("{username}:{password}")));
+        let mut all =
+            vec![("impersonate-user".to_owned(), r#as), ("impersonate-uid".to_owned(), as_uid)];
+        all.extend((!username.is_empty()).then(|| ("authorization".to_owned(), &basic)));
+        all.extend(as_groups.iter().map(|group| ("impersonate-group".to_owned(), group)));
+        for (key, values) in as_user_extra {
+            let name = format!("impersonate-extra-{}", utf8_percent_encode(key, NON_ALPHANUMERIC));
+            all.extend(values.iter().map(|value| (name.clone(), value)));
+        }
+        all.retain(|(_, value)| !value.is_empty());
+        let header = |(name, value): (String, &String)| {
+            Some((HeaderName::try_from(name).ok()?, HeaderValue::try_from(value.as_bytes()).ok()?))
+        };
+        all.into_iter().map(header).collect()
+    }
+}
+
+impl<T> Section<T> {
+    /// The content of the field `KEY-data`, or of the file that the field `KEY` names.
+    fn data(&self, key: &str, data: &str, file: &str) -> Result<Option<Vec<u8>>, Failure> {
+        let data: String = data.split_whitespace().collect();
+        if !data.is_empty() {
+            return STANDARD
+                .decode(data)
+                .map(Some)
+                .map_err(|_| self.wrong(&format!("{key}-data is not base64")));
+        }
+        (!file.is_empty()).then(|| read(&self.folder().join(file))).transpose()
     }
 
     fn folder(&self) -> &Path {

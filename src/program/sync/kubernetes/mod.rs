@@ -26,11 +26,12 @@ mod watch;
 use std::path::Path;
 
 use tradewind_import::choices::Choices;
+use tradewind_import::kubernetes::api::object::Document;
 use tradewind_model::protocol::sync_source::SourceKind;
 
 pub(crate) use self::addresses::{Address, Publish};
 pub(crate) use self::duties::Duties;
-use super::api::Api;
+use super::api::{Api, Refused};
 use super::prefix::Source;
 use crate::console::failure::Failure;
 
@@ -57,11 +58,16 @@ impl Kubernetes {
 
     /// What distinguishes this cluster from others.
     pub(crate) async fn source(&self) -> Result<Source, Failure> {
-        let found = self.api.get("/api/v1/namespaces/kube-system").await;
-        let namespace = found.map_err(|refused| {
+        let read = || self.api.get("/api/v1/namespaces/kube-system");
+        let mut found = read().await;
+        if found.as_ref().is_err_and(Refused::is_forbidden) {
+            access::wait_until_started(&self.api).await;
+            found = read().await;
+        }
+        let Document { metadata, .. } = found.map_err(|refused| {
             access::failure("the Kubernetes cluster cannot be read", &refused)
         })?;
-        let identity = namespace["metadata"]["uid"].as_str().unwrap_or_default().to_owned();
+        let identity = metadata.uid.unwrap_or_default();
         Ok(Source { kind: SourceKind::Kubernetes, name: identity.clone(), identity })
     }
 }
@@ -85,3 +91,7 @@ mod status_tests;
 #[cfg(test)]
 #[path = "../tests/hsts.rs"]
 mod hsts_tests;
+
+#[cfg(test)]
+#[path = "../tests/stored_input.rs"]
+mod stored_input_tests;

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use http::StatusCode;
 use tradewind_import::choices::Choices;
-use tradewind_import::kubernetes::{Cluster, Key, Published, needed_contents};
+use tradewind_import::kubernetes::api::object::Key;
+use tradewind_import::kubernetes::{Cluster, Published, is_of_controller, needed_contents};
 
 use super::contents::Contents;
 use super::resources::{Resource, is_fetched};
@@ -19,6 +19,8 @@ pub(super) struct Objects {
     /// The kinds of which nothing has been reported yet.
     awaited: BTreeSet<&'static str>,
     contents: Contents,
+    /// The ConfigMaps and Secrets that the last translation would read.
+    needed: BTreeSet<Key>,
     /// Whether the contents that were needed at the start have been read or forbidden.
     has_contents: bool,
     translator: Translator,
@@ -31,6 +33,7 @@ impl Objects {
             cluster,
             awaited,
             contents: Contents::default(),
+            needed: BTreeSet::new(),
             has_contents: false,
             translator: Translator::default(),
         }
@@ -41,18 +44,22 @@ impl Objects {
         self.awaited.is_empty()
     }
 
-    /// Applies what a watch has reported.
-    pub(super) fn apply(&mut self, change: Change) {
+    /// Applies what a watch has reported, and returns whether that can change a rule or a status.
+    pub(super) fn apply(&mut self, change: Change) -> bool {
         self.awaited.retain(|kind| change.kind() != Some(kind));
         if !change.kind().is_some_and(is_fetched) || matches!(change, Change::Forbidden(_)) {
-            return self.change_cluster(change);
+            self.change_cluster(change);
+            return true;
         }
+        let matters = change.key().is_none_or(|key| self.needed.contains(key))
+            || matches!(&change, Change::Put(it) if it.typed().is_some_and(is_of_controller));
         if let Change::Listed(kind, _) = change
             && self.cluster.unreadable.remove(kind)
         {
             self.translator = Translator::default();
         }
         change.apply(&mut self.contents.index);
+        matters
     }
 
     fn change_cluster(&mut self, change: Change) {
@@ -69,8 +76,8 @@ impl Objects {
 
     /// Reads the ConfigMaps and Secrets that the translation needs, and returns why one is missing.
     pub(super) async fn fetch(&mut self, api: &Api, choices: &Choices) -> Option<Refused> {
-        let needed = needed_contents(&self.cluster, &self.contents.index, choices);
-        for change in self.contents.changes(api, &needed).await {
+        self.needed = needed_contents(&self.cluster, &self.contents.index, choices);
+        for change in self.contents.changes(api, &self.needed).await {
             self.change_cluster(change);
         }
         let is_unread = |(kind, namespace, name): &Key| {
@@ -78,13 +85,13 @@ impl Objects {
                 && self.contents.index.get(kind, namespace, name).is_some()
                 && self.cluster.get(kind, namespace, name).is_none()
         };
-        let has_unread_config_map = needed.iter().any(is_unread);
+        let has_unread_config_map = self.needed.iter().any(is_unread);
         if self.cluster.has_unread_config_map != has_unread_config_map {
             self.cluster.has_unread_config_map = has_unread_config_map;
             self.translator = Translator::default();
         }
         let failure = self.contents.failure();
-        self.has_contents |= failure.is_none_or(|it| it.status == Some(StatusCode::FORBIDDEN));
+        self.has_contents |= failure.is_none_or(Refused::is_forbidden);
         failure.cloned()
     }
 
@@ -94,7 +101,9 @@ impl Objects {
         choices: &Choices,
         ids: &str,
     ) -> Option<(&Cluster, &mut Outcome)> {
-        self.has_contents
-            .then(|| (&self.cluster, self.translator.update(&self.cluster, choices, ids)))
+        let outcome =
+            self.has_contents.then(|| self.translator.update(&self.cluster, choices, ids))?;
+        self.cluster.published.input.clone_from(&outcome.import.input.stored);
+        Some((&self.cluster, outcome))
     }
 }

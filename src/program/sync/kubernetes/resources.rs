@@ -1,6 +1,6 @@
 //! The kinds of objects that `sync` reads, and their paths at the API server.
 
-use tradewind_import::kubernetes::Key;
+use tradewind_import::kubernetes::api::object::{Key, Object};
 
 const CORE: &str = "/api/v1";
 const NETWORKING: &str = "/apis/networking.k8s.io/v1";
@@ -19,6 +19,15 @@ pub(super) const RESOURCES: &[Resource] = &[
     Resource::new("Gateway", &[GATEWAY], Need::IfInstalled),
     Resource::new("HTTPRoute", &[GATEWAY], Need::IfInstalled),
     Resource::new("GRPCRoute", &[GATEWAY], Need::IfInstalled),
+    Resource::new(
+        "TLSRoute",
+        &[
+            GATEWAY,
+            "/apis/gateway.networking.k8s.io/v1alpha3",
+            "/apis/gateway.networking.k8s.io/v1alpha2",
+        ],
+        Need::IfInstalled,
+    ),
     Resource::new(
         "ReferenceGrant",
         &["/apis/gateway.networking.k8s.io/v1beta1", GATEWAY],
@@ -79,8 +88,21 @@ pub(super) fn version_path(kind: &str) -> &'static str {
     RESOURCES.iter().find(|one| one.kind == kind).map_or(CORE, |one| one.versions[0])
 }
 
-pub(super) fn object_path((kind, namespace, name): &Key) -> String {
+pub(super) fn object_path(key: &Key) -> String {
+    path_in(version_path(&key.0), key)
+}
+
+/// The path of an object's status, in the API version in which it was read.
+pub(super) fn status_path(Object { key, api_version, .. }: &Object) -> String {
+    let path = match api_version.as_str() {
+        "" => object_path(key),
+        version => path_in(&format!("/apis/{version}"), key),
+    };
+    path + "/status"
+}
+
+fn path_in(version: &str, (kind, namespace, name): &Key) -> String {
     let scope =
         if kind == "GatewayClass" { String::new() } else { format!("/namespaces/{namespace}") };
-    format!("{}{scope}/{}/{name}", version_path(kind), plural(kind))
+    format!("{version}{scope}/{}/{name}", plural(kind))
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
+use tradewind_import::kubernetes::api::object::Secret;
 use tradewind_import::kubernetes::{SecretName, TlsReference};
 use tradewind_model::moment::WallTime;
 
@@ -75,11 +76,15 @@ impl SecretSync {
         loop {
             tokio::select! {
                 changed = references.changed() => if changed.is_err() { return },
-                Some(change) = changes.recv() => self.apply(change),
+                Some(change) = changes.recv() => {
+                    if !self.apply(change, references.borrow().as_ref()) {
+                        continue;
+                    }
+                }
                 () = sleep_until(next_comparison) => {}
             }
             while let Ok(change) = changes.try_recv() {
-                self.apply(change);
+                self.apply(change, None);
             }
             let newest = references.borrow_and_update().clone();
             let mut pause = RESYNC_INTERVAL;
@@ -98,9 +103,14 @@ impl SecretSync {
         }
     }
 
-    fn apply(&mut self, change: Change) {
+    /// Returns whether the change can concern one of the `references`.
+    fn apply(&mut self, change: Change, references: Option<&References>) -> bool {
+        let mut named =
+            references.iter().flat_map(|it| &it.all).map(|it| (&it.secret.0, &it.secret.1));
+        let matters = change.key().is_none_or(|key| named.any(|it| it == (&key.1, &key.2)));
         self.is_listed |= matches!(change, Change::Listed(..));
         change.apply(&mut self.fetched.index);
+        matters
     }
 
     /// Makes the uploads equal to the Secrets, and reports the result. Returns whether all went well.
@@ -136,8 +146,11 @@ impl SecretSync {
             needed.insert(("Secret".to_owned(), secret.0.clone(), secret.1.clone()));
         }
         for change in self.fetched.changes(&self.api, &needed).await {
-            if let Change::Put(secret) = change {
-                self.contents.insert((secret.key.1, secret.key.2), content(&secret.body));
+            if let Change::Put(object) = change
+                && let Some(secret) = object.typed::<Secret>()
+            {
+                let (_, namespace, name) = secret.key.clone();
+                self.contents.insert((namespace, name), content(&secret.spec));
             }
         }
         Some(access::failure("a Secret cannot be read", self.fetched.failure()?))

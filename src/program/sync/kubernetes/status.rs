@@ -7,15 +7,17 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use tradewind_import::kubernetes::api::object::{GatewayClass, Object};
+use tradewind_import::kubernetes::api::status::{ParentStatus, StatusCondition};
 use tradewind_import::kubernetes::{
-    Cluster, Condition, Gateways, Object, Parent, RouteState, TlsReference, list,
+    Cluster, Condition, Gateways, Parent, RouteState, TlsReference,
 };
 use tradewind_import::translation::Import;
 
 use super::acceptance::{Acceptance, ClosedRules};
 use super::certificates::SecretFaults;
 use super::gateway_status::{self, not_chosen};
-use super::resources::object_path;
+use super::resources::status_path;
 use crate::sync::fallbacks::Refusal;
 
 /// A change of a status.
@@ -24,7 +26,20 @@ pub(super) struct Patch {
     pub(super) path: String,
     /// Distinguishes the object from an earlier one with the same name.
     pub(super) uid: String,
-    pub(super) change: Value,
+    /// The `resourceVersion` that it was computed from.
+    pub(super) version: Option<String>,
+    pub(super) status: Value,
+}
+
+impl Patch {
+    pub(super) fn of(object: &Object, status: Value) -> Patch {
+        Patch {
+            path: status_path(object),
+            uid: object.metadata.uid.clone().unwrap_or_default(),
+            version: object.metadata.resource_version.clone(),
+            status,
+        }
+    }
 }
 
 /// What became of the objects of a cluster.
@@ -52,12 +67,8 @@ pub(super) fn patches(
         return patches;
     }
     let controller = cluster.controller.as_deref().unwrap_or_default();
-    for class in cluster.of_kind("GatewayClass") {
-        if class.spec()["controllerName"] == json!(controller) {
-            let held = &class.body["status"];
-            let accepted = [("Accepted", Condition::holds("Accepted"))];
-            add(class, json!({ "conditions": merged(class, held, &accepted, now) }), &mut patches);
-        }
+    for class in cluster.all::<GatewayClass>().filter(|it| it.spec.controller_name == controller) {
+        patches.extend(conditions_patch(class, &[("Accepted", Condition::holds("Accepted"))], now));
     }
     gateway_status::add_patches(cluster, outcome, is_in_force, now, &mut patches);
     let closed = ClosedRules::of(&outcome.import, &outcome.refused);
@@ -65,27 +76,22 @@ pub(super) fn patches(
         let (kind, namespace, name) = &state.route;
         let Some(route) = cluster.get(kind, namespace, name) else { continue };
         let parents = route_parents(route, state, &closed.acceptance(state), controller, now);
-        if parents != list(&route.body["status"]["parents"]) {
-            add(route, json!({ "parents": parents }), &mut patches);
+        if parents != route.status.parents {
+            patches.push(Patch::of(route, json!({ "parents": parents })));
         }
     }
     patches
 }
 
-/// Adds a patch unless the object has this status.
-pub(super) fn add(object: &Object, status: Value, patches: &mut Vec<Patch>) {
-    let held = &object.body["status"];
-    let is_same =
-        status.as_object().is_some_and(|all| all.iter().all(|(key, value)| held[key] == *value));
-    if !is_same {
-        let metadata = &object.body["metadata"];
-        let version = json!({ "resourceVersion": metadata["resourceVersion"] });
-        patches.push(Patch {
-            path: format!("{}/status", object_path(&object.key)),
-            uid: metadata["uid"].as_str().unwrap_or_default().to_owned(),
-            change: json!({ "metadata": version, "status": status }),
-        });
-    }
+/// The patch that gives an object these conditions, unless it has them.
+pub(super) fn conditions_patch(
+    object: &Object,
+    ours: &[(&str, Condition)],
+    now: &str,
+) -> Option<Patch> {
+    let conditions = merged(object, &object.status.conditions, ours, now);
+    (conditions != object.status.conditions)
+        .then(|| Patch::of(object, json!({ "conditions": conditions })))
 }
 
 /// The new `status.parents`. Entries keep their places, or two controllers would reorder them
@@ -96,40 +102,37 @@ fn route_parents(
     acceptance: &Acceptance,
     controller: &str,
     now: &str,
-) -> Vec<Value> {
-    let entry = |parent: &Parent, held: &Value| {
+) -> Vec<ParentStatus> {
+    let entry = |parent: &Parent, held: &[StatusCondition]| {
         let conditions = route_conditions(parent, state, acceptance);
         let mut conditions = merged(route, held, &conditions, now);
         if !parent.accepted.holds || !matches!(acceptance, Acceptance::Partial(_)) {
-            conditions.retain(|one| one["type"] != "PartiallyInvalid");
+            conditions.retain(|one| one.r#type != "PartiallyInvalid");
         }
-        json!({
-            "parentRef": parent.reference,
-            "controllerName": controller,
-            "conditions": conditions,
-        })
+        let parent_ref = json!(parent.reference);
+        ParentStatus { parent_ref, controller_name: controller.to_owned(), conditions }
     };
     let mut missing: Vec<&Parent> = state.parents.iter().collect();
     let mut entries = Vec::new();
-    for held in list(&route.body["status"]["parents"]) {
-        let reference = &held["parentRef"];
-        if held["controllerName"] != controller || state.unserved.contains(reference) {
+    for held in &route.status.parents {
+        let is_meant = |reference| json!(reference) == held.parent_ref;
+        if held.controller_name != controller || state.unserved.iter().any(is_meant) {
             entries.push(held.clone());
-        } else if let Some(index) = missing.iter().position(|one| one.reference == *reference) {
-            entries.push(entry(missing.remove(index), held));
+        } else if let Some(index) = missing.iter().position(|one| is_meant(&one.reference)) {
+            entries.push(entry(missing.remove(index), &held.conditions));
         }
     }
-    entries.extend(missing.into_iter().map(|parent| entry(parent, &Value::Null)));
+    entries.extend(missing.into_iter().map(|parent| entry(parent, &[])));
     // A fleet that serves such a Gateway replaces the entry.
     for reference in &state.unserved {
-        if !entries.iter().any(|known| known["parentRef"] == *reference) {
+        if !entries.iter().any(|known| known.parent_ref == json!(reference)) {
             let parent = Parent {
                 reference: reference.clone(),
                 gateway: String::new(),
                 listeners: Vec::new(),
                 accepted: not_chosen(),
             };
-            entries.push(entry(&parent, &Value::Null));
+            entries.push(entry(&parent, &[]));
         }
     }
     entries
@@ -160,38 +163,29 @@ fn route_conditions(
 }
 
 /// The conditions of a status, with ours in place of those of the same type. The controllers of
-/// policies add conditions of other types.
+/// policies add conditions of other types. A condition keeps its time while its state is the same.
 pub(super) fn merged(
     object: &Object,
-    held: &Value,
+    held: &[StatusCondition],
     ours: &[(&str, Condition)],
     now: &str,
-) -> Vec<Value> {
-    let mut conditions = list(&held["conditions"]).to_vec();
+) -> Vec<StatusCondition> {
+    let mut conditions = held.to_vec();
     for (kind, state) in ours {
-        let condition = condition(object, held, kind, state, now);
-        match conditions.iter_mut().find(|known| known["type"] == condition["type"]) {
+        let status = if state.holds { "True" } else { "False" };
+        let same = held.iter().find(|known| known.r#type == *kind && known.status == status);
+        let condition = StatusCondition {
+            r#type: (*kind).to_owned(),
+            status: status.to_owned(),
+            reason: state.reason.to_owned(),
+            message: state.message.clone(),
+            observed_generation: object.metadata.generation,
+            last_transition_time: same.map_or(now, |it| &it.last_transition_time).to_owned(),
+        };
+        match conditions.iter_mut().find(|known| known.r#type == *kind) {
             Some(known) => *known = condition,
             None => conditions.push(condition),
         }
     }
     conditions
-}
-
-/// A condition; it keeps its time while its state is the same.
-fn condition(object: &Object, held: &Value, kind: &str, state: &Condition, now: &str) -> Value {
-    let holds = if state.holds { "True" } else { "False" };
-    let conditions = list(&held["conditions"]);
-    let known = conditions
-        .iter()
-        .find(|known| known["type"] == json!(kind) && known["status"] == json!(holds));
-    let since = known.map_or(json!(now), |known| known["lastTransitionTime"].clone());
-    json!({
-        "type": kind,
-        "status": holds,
-        "reason": state.reason,
-        "message": state.message,
-        "observedGeneration": object.body["metadata"]["generation"],
-        "lastTransitionTime": since,
-    })
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use http::StatusCode;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
 
@@ -28,7 +28,7 @@ pub(super) struct StatusWriter {
 
 struct Write {
     /// The `resourceVersion` that was patched.
-    version: Value,
+    version: Option<String>,
     /// The status without its times.
     content: Value,
     /// How often the same content was written in a row.
@@ -89,8 +89,8 @@ impl StatusWriter {
 
     async fn write_one(&mut self, patch: &Patch) -> Result<(), Refused> {
         let key = (patch.uid.clone(), patch.path.clone());
-        let version = patch.change["metadata"]["resourceVersion"].clone();
-        let content = without_times(&patch.change["status"]);
+        let version = patch.version.clone();
+        let content = without_times(&patch.status);
         let last = self.recent.get(&key);
         // The watch has not delivered the result of the last patch yet.
         if last.is_some_and(|last| last.version == version) {
@@ -100,7 +100,8 @@ impl StatusWriter {
         if count > MAX_REPEATS {
             return Ok(());
         }
-        match self.api.patch(&patch.path, &patch.change).await {
+        let change = json!({ "metadata": { "resourceVersion": version }, "status": patch.status });
+        match self.api.patch(&patch.path, &change).await {
             Ok(_) => {}
             // The object was changed or deleted meanwhile. Its watch event leads to a new patch.
             Err(Refused { status: Some(StatusCode::CONFLICT | StatusCode::NOT_FOUND), .. }) => {

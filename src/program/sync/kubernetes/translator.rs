@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_import::choices::Choices;
-use tradewind_import::kubernetes::{Cluster, Gateways, Key, Object, refresh_pools, translate};
+use tradewind_import::kubernetes::api::object::Key;
+use tradewind_import::kubernetes::{Cluster, Gateways, refresh_pools, translate};
 use tradewind_import::translation::Translation;
 
 use super::status::Outcome;
@@ -24,7 +25,7 @@ impl Translator {
     /// Notes a change that has not been applied to the cluster yet.
     pub(super) fn note(&mut self, change: &Change, cluster: &Cluster) {
         let former_service = |(kind, namespace, name): &Key| {
-            cluster.get(kind, namespace, name).and_then(Object::service_of_slice)
+            cluster.get(kind, namespace, name).and_then(|it| it.service_of_slice())
         };
         match change {
             Change::Put(slice) if slice.key.0 == "EndpointSlice" => {
@@ -78,12 +79,13 @@ pub(super) fn outcome(cluster: &Cluster, choices: &Choices, ids: &str) -> Outcom
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
+    use tradewind_import::kubernetes::api::object::AnyObject;
 
     use super::*;
 
     fn put(kind: &str, name: &str, mut body: Value) -> Change {
         body["metadata"]["name"] = json!(name);
-        Change::Put(Object::of_kind(kind, body).unwrap())
+        Change::Put(AnyObject::of_kind(kind, body).unwrap())
     }
 
     fn slice(name: &str, service: &str, address: &str) -> Change {

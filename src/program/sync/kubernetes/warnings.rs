@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tradewind_import::kubernetes::{Cluster, Object};
+use tradewind_import::kubernetes::Cluster;
 use tradewind_import::missing::Note;
 use tradewind_model::protocol::sync_source::SyncFailure;
 
@@ -19,7 +19,7 @@ impl Warnings {
     pub(super) fn of(cluster: &Cluster, outcome: &Outcome) -> Warnings {
         let mut warnings = Warnings(BTreeMap::new());
         // Other advice is about objects that another fleet may serve.
-        let config_maps: Vec<String> = cluster.of_kind("ConfigMap").map(Object::source).collect();
+        let config_maps: Vec<String> = cluster.of_kind("ConfigMap").map(|it| it.source()).collect();
         let is_shown = |(place, note): &(&str, &Note)| {
             !note.is_advice || config_maps.iter().any(|it| it == place)
         };
@@ -39,7 +39,7 @@ impl Warnings {
                 warnings.add(&reference.object, Note::fault(fault, "create or correct the Secret"));
             }
         }
-        for gateway in cluster.of_kind("Gateway").filter(|it| is_unclaimed(it, &outcome.gateways)) {
+        for gateway in cluster.gateways().filter(|it| is_unclaimed(it, &outcome.gateways)) {
             warnings.add(&gateway.source(), Note::fault(NOT_CHOSEN.0, NOT_CHOSEN.1));
         }
         warnings

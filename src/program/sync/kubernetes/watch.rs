@@ -5,15 +5,17 @@
 use std::time::Duration;
 
 use http::StatusCode;
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::Value;
 use tokio::sync::mpsc::Sender;
 use tokio::time::{sleep, timeout};
-use tradewind_import::kubernetes::{Cluster, Key, Object, list};
+use tradewind_import::kubernetes::Cluster;
+use tradewind_import::kubernetes::api::object::{AnyObject, Key, Page};
 
 use super::access;
 use super::backoff::Backoff;
 use super::resources::{Need, Resource, SECRETS, is_fetched, plural};
-use crate::sync::api::{Api, Lines, Refused};
+use crate::sync::api::{Api, ErrorBody, Lines, Refused};
 use crate::sync::docker::encoded;
 use crate::sync::health::{Activity, Health};
 
@@ -21,21 +23,51 @@ use crate::sync::health::{Activity, Health};
 #[derive(Debug)]
 pub(super) enum Change {
     /// These, and no others.
-    Listed(&'static str, Vec<Object>),
+    Listed(&'static str, Vec<AnyObject>),
     /// The role does not allow listing them. Those that are known stay valid.
     Forbidden(&'static str),
-    Put(Object),
+    Put(AnyObject),
     Removed(Key),
     /// No object has changed, but a status may have to: a Secret has become usable or unusable.
     SecretsChecked,
 }
 
+/// A line of a watch.
+#[derive(Deserialize)]
+#[serde(tag = "type", content = "object", rename_all = "UPPERCASE")]
+enum Event {
+    #[serde(alias = "MODIFIED")]
+    Added(Value),
+    Deleted(Value),
+    Bookmark(Page),
+    Error(ErrorBody),
+}
+
+/// The kinds of an API version.
+#[derive(Deserialize)]
+struct Discovery {
+    resources: Vec<Discovered>,
+}
+
+#[derive(Deserialize)]
+struct Discovered {
+    kind: String,
+}
+
 impl Change {
+    /// The object, if the change is about a single one.
+    pub(super) fn key(&self) -> Option<&Key> {
+        match self {
+            Change::Put(object) => Some(&object.key),
+            Change::Removed(key) => Some(key),
+            _ => None,
+        }
+    }
+
     pub(super) fn kind(&self) -> Option<&str> {
         match self {
             Change::Listed(kind, _) | Change::Forbidden(kind) => Some(kind),
-            Change::Put(Object { key, .. }) | Change::Removed(key) => Some(&key.0),
-            Change::SecretsChecked => None,
+            other => other.key().map(|key| key.0.as_str()),
         }
     }
 
@@ -61,8 +93,15 @@ pub(super) async fn watch(api: Api, resource: Resource, changes: Sender<Change>,
         Watcher { api, resource, changes, health, path: String::new(), version: None };
     let mut backoff = Backoff::default();
     let mut logged = String::new();
+    let mut was_forbidden = false;
     while !watcher.changes.is_closed() {
-        let Err(refused) = watcher.follow().await else {
+        let followed = watcher.follow().await;
+        let is_forbidden = followed.as_ref().is_err_and(Refused::is_forbidden);
+        if !std::mem::replace(&mut was_forbidden, is_forbidden) && is_forbidden {
+            access::wait_until_started(&watcher.api).await;
+            continue;
+        }
+        let Err(refused) = followed else {
             backoff = Backoff::default();
             continue;
         };
@@ -78,7 +117,7 @@ pub(super) async fn watch(api: Api, resource: Resource, changes: Sender<Change>,
             sleep(MISSING_KIND_INTERVAL).await;
             continue;
         }
-        let goes_on = need != Need::Always && refused.status == Some(StatusCode::FORBIDDEN);
+        let goes_on = need != Need::Always && is_forbidden;
         if goes_on {
             let _ = watcher.changes.send(Change::Forbidden(kind)).await;
         }
@@ -129,24 +168,29 @@ impl Watcher {
 
     /// A watch that ends, breaks or stays silent for too long goes on from the same version.
     async fn read_events(&mut self, mut events: Lines) -> Result<(), Refused> {
-        while let Ok(Ok(Some(mut event))) =
+        while let Ok(Ok(Some(event))) =
             timeout(WATCH_TIMEOUT + RESPONSE_TIMEOUT, events.next()).await
         {
-            let object = event["object"].take();
-            if event["type"] == json!("ERROR") {
-                let code = object["code"].as_u64().and_then(|code| u16::try_from(code).ok());
-                let status = code.and_then(|code| StatusCode::from_u16(code).ok());
-                let why = object["message"].as_str().unwrap_or("the watch has failed").to_owned();
-                return Err(Refused { status, ..Refused::lost(why) });
-            }
-            if let Some(newer) = object["metadata"]["resourceVersion"].as_str() {
-                self.version = Some(newer.to_owned());
-            }
-            match (event["type"].as_str(), self.object(object)) {
-                (Some("ADDED" | "MODIFIED"), Some(object)) => self.send(Change::Put(object)).await,
-                (Some("DELETED"), Some(object)) => self.send(Change::Removed(object.key)).await,
-                _ => {}
-            }
+            let (body, is_deleted) = match event {
+                Event::Added(body) => (body, false),
+                Event::Deleted(body) => (body, true),
+                Event::Bookmark(mark) => {
+                    self.version = Some(mark.metadata.resource_version);
+                    continue;
+                }
+                Event::Error(ErrorBody { code, message }) => {
+                    let status = StatusCode::from_u16(code).ok();
+                    return Err(Refused { status, ..Refused::lost(message) });
+                }
+            };
+            let Some(object) = self.object(body) else { continue };
+            self.version = object.metadata.resource_version.clone().or(self.version.take());
+            self.send(if is_deleted {
+                Change::Removed(object.key.clone())
+            } else {
+                Change::Put(object)
+            })
+            .await;
         }
         Ok(())
     }
@@ -168,14 +212,11 @@ impl Watcher {
         let (mut objects, mut next) = (Vec::new(), String::new());
         loop {
             let path = format!("{}?limit={PAGE}&continue={}", self.path, encoded(&next));
-            let mut page = self.api.get(&path).await?;
-            if let Value::Array(items) = page["items"].take() {
-                objects.extend(items.into_iter().filter_map(|item| self.object(item)));
-            }
-            let text = |key: &str| page["metadata"][key].as_str().unwrap_or_default().to_owned();
-            next = text("continue");
+            let page: Page = self.api.get(&path).await?;
+            objects.extend(page.items.into_iter().flatten().filter_map(|item| self.object(item)));
+            next = page.metadata.r#continue;
             if next.is_empty() {
-                self.version = Some(text("resourceVersion"));
+                self.version = Some(page.metadata.resource_version);
                 self.send(Change::Listed(self.resource.kind, objects)).await;
                 return Ok(());
             }
@@ -185,13 +226,13 @@ impl Watcher {
     /// Whether the cluster does not have the kind. The server checks permissions before it looks
     /// for a kind, but everybody may read which kinds an API version has.
     async fn is_missing(&self, refused: &Refused) -> bool {
-        if refused.status != Some(StatusCode::FORBIDDEN) {
+        if !refused.is_forbidden() {
             return refused.status == Some(StatusCode::NOT_FOUND);
         }
         for version in self.resource.versions {
             let may_have_it = match self.api.get(version).await {
-                Ok(kinds) => {
-                    list(&kinds["resources"]).iter().any(|it| it["kind"] == self.resource.kind)
+                Ok(Discovery { resources }) => {
+                    resources.iter().any(|it| it.kind == self.resource.kind)
                 }
                 Err(refused) => refused.status != Some(StatusCode::NOT_FOUND),
             };
@@ -202,13 +243,9 @@ impl Watcher {
         true
     }
 
-    fn object(&self, mut body: Value) -> Option<Object> {
-        if is_fetched(self.resource.kind) {
-            // kubectl copies the contents into an annotation.
-            let metadata = body.get_mut("metadata")?.as_object_mut()?;
-            metadata.retain(|key, _| key != "annotations" && key != "managedFields");
-        }
-        Object::of_kind(self.resource.kind, body)
+    fn object(&self, body: Value) -> Option<AnyObject> {
+        let object = AnyObject::of_kind(self.resource.kind, body)?;
+        Some(if is_fetched(self.resource.kind) { object.outline() } else { object })
     }
 
     async fn send(&self, change: Change) {

@@ -1,9 +1,12 @@
-//! Lists of kubeconfig files, and `exec` plugins.
+//! Kubeconfigs: lists of files, their keys, and `exec` plugins.
 
 use std::path::Path;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use http::StatusCode;
 use serde_json::{Value, json};
+use tradewind_test_support::repository_path;
 
 use super::tests::serve;
 use super::{Kubernetes, kubeconfig};
@@ -57,7 +60,7 @@ async fn the_first_file_of_a_list_that_has_an_entry_takes_precedence() {
     std::fs::write(path("empty"), "").unwrap();
     std::fs::write(path("rest"), config(&url, &json!({ "token": "second" })).to_string()).unwrap();
     let list = std::env::join_paths(["missing", "empty", "user/config", "rest"].map(path)).unwrap();
-    kubeconfig::api(Path::new(&list)).unwrap().get("/").await.unwrap();
+    kubeconfig::api(Path::new(&list)).unwrap().get::<Value>("/").await.unwrap();
     assert_eq!(script.lock().unwrap().credentials, ["Bearer first"]);
     assert!(kubeconfig::api(&path("missing")).is_err());
 }
@@ -74,8 +77,8 @@ async fn the_token_of_a_plugin_is_used_until_it_expires_or_is_refused() {
         let url = script.lock().unwrap().url.clone();
         let folder = tempfile::tempdir().unwrap();
         let api = with_plugin(folder.path(), &url, &numbered_tokens(expires));
-        api.get("/").await.unwrap();
-        api.get("/").await.unwrap();
+        api.get::<Value>("/").await.unwrap();
+        api.get::<Value>("/").await.unwrap();
         let expected: Vec<String> = tokens.iter().map(|one| format!("Bearer {one}")).collect();
         assert_eq!(script.lock().unwrap().credentials, expected, "{expires}");
         let runs = std::fs::read_to_string(folder.path().join("runs")).unwrap();
@@ -91,7 +94,7 @@ async fn a_failing_plugin_is_reported_without_its_output() {
         let (_, script) = serve(answers(&[200])).await;
         let url = script.lock().unwrap().url.clone();
         let folder = tempfile::tempdir().unwrap();
-        let why = with_plugin(folder.path(), &url, plugin).get("/").await.unwrap_err().why;
+        let why = with_plugin(folder.path(), &url, plugin).get::<Value>("/").await.unwrap_err().why;
         assert!(why.contains(reason) && !why.contains("secret"), "{why}");
         assert!(script.lock().unwrap().asked.is_empty());
     }
@@ -106,7 +109,8 @@ async fn the_next_step_fits_the_reason_why_the_cluster_cannot_be_read() {
         (&working, 403, "give the account the role"),
         (&working, 503, "check that the API server works"),
     ] {
-        let (_, script) = serve(answers(&[status, status])).await;
+        let (_, script) =
+            serve(answers(&[status, if status == 403 { 200 } else { status }, status])).await;
         let url = script.lock().unwrap().url.clone();
         let folder = tempfile::tempdir().unwrap();
         let api = with_plugin(folder.path(), &url, plugin);
@@ -120,5 +124,64 @@ async fn the_next_step_fits_the_reason_why_the_cluster_cannot_be_read() {
         };
         let failure = cluster.source().await.unwrap_err();
         assert!(failure.next_step().unwrap().contains(step), "{failure}");
+    }
+}
+
+/// The client for a kubeconfig whose cluster has these further keys.
+fn with_keys(url: &str, cluster: &Value, user: &Value) -> Result<Api, String> {
+    let mut config = config(url, user);
+    let keys = cluster.as_object().into_iter().flatten();
+    keys.for_each(|(key, value)| config["clusters"][0]["cluster"][key] = value.clone());
+    config["users"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({ "name": "other", "user": { "later": 1 } }));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, config.to_string()).unwrap();
+    kubeconfig::api(file.path()).map_err(|failure| failure.summary())
+}
+
+#[tokio::test]
+async fn a_user_with_as_is_impersonated_in_every_request() {
+    let (_, script) = serve(answers(&[200])).await;
+    let url = script.lock().unwrap().url.clone();
+    let user = json!({
+        "token": "t", "as": "reader", "as-groups": ["a", "b"], "as-user-extra": { "a.test/team": ["x"] },
+    });
+    with_keys(&url, &Value::Null, &user).unwrap().get::<Value>("/").await.unwrap();
+    let headers = script.lock().unwrap().headers.clone();
+    assert_eq!(headers["impersonate-user"], "reader");
+    assert_eq!(Vec::from_iter(headers.get_all("impersonate-group")), ["a", "b"]);
+    assert_eq!(headers["impersonate-extra-a%2etest%2fteam"], "x");
+    assert!(!headers.contains_key("impersonate-uid"));
+}
+
+#[test]
+fn a_key_that_is_not_applied_is_refused_without_showing_a_value() {
+    let pem = std::fs::read(repository_path("tests/data/certificates/version1.pem")).unwrap();
+    let lines = pem.chunks(48).map(|part| STANDARD.encode(part) + "\n");
+    let wrapped: String = lines.collect();
+    let none = json!({});
+    for (cluster, user, cause) in [
+        (json!({ "certificate-authority-data": wrapped }), none.clone(), None),
+        (json!({ "certificate-authority-data": "", "api-version": "v1" }), none.clone(), None),
+        (
+            none.clone(),
+            json!({ "client-certificate-data": wrapped, "client-key-data": wrapped }),
+            None,
+        ),
+        (none.clone(), json!({ "client-key-data": "", "as-user-extra": null, "exec": null }), None),
+        (none.clone(), json!({ "client-certificate-data": wrapped }), Some("no client-key")),
+        (none.clone(), json!({ "as-role": "secret" }), Some("the key as-role is not known")),
+        (none.clone(), json!({ "token": ["secret"] }), Some("token has the wrong type")),
+        (json!({ "proxy-url": "https://a:secret@b" }), none.clone(), Some("proxy-url must")),
+        (json!({ "tls-server-name": "a b" }), none.clone(), Some("is no host name")),
+        (json!({ "insecure-skip-tls-verify": true }), none.clone(), Some("not supported")),
+    ] {
+        let why = with_keys("https://127.0.0.1:1", &cluster, &user).err();
+        assert_eq!(why.is_some(), cause.is_some(), "{cluster} {user}: {why:?}");
+        let is_clear =
+            |(why, cause): (&String, &str)| why.contains(cause) && !why.contains("secret");
+        assert!(why.as_ref().zip(cause).is_none_or(is_clear), "{why:?}");
     }
 }

@@ -7,7 +7,8 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use tradewind_import::choices::Choices;
-use tradewind_import::kubernetes::{Cluster, Object, SecretName, Served};
+use tradewind_import::kubernetes::api::object::AnyObject;
+use tradewind_import::kubernetes::{Cluster, SecretName, Served};
 use tradewind_model::ledger::certificate::chain_digest;
 use tradewind_model::moment::WallTime;
 
@@ -26,7 +27,7 @@ fn put(cluster: &mut Cluster, kind: &str, full_name: &str, mut body: Value) {
     let (namespace, name) = full_name.split_once('/').unwrap();
     body["metadata"]["namespace"] = json!(namespace);
     body["metadata"]["name"] = json!(name);
-    cluster.put(Object::of_kind(kind, body).unwrap());
+    cluster.put(AnyObject::of_kind(kind, body).unwrap());
 }
 
 fn cluster() -> Cluster {
@@ -51,7 +52,10 @@ fn secret(namespace: &str, names: &[&str]) -> (SecretName, Content) {
         "tls.crt": STANDARD.encode(made.cert.pem()),
         "tls.key": STANDARD.encode(made.signing_key.serialize_pem()),
     });
-    ((namespace.to_owned(), "tls".to_owned()), content(&json!({ "data": data })))
+    (
+        (namespace.to_owned(), "tls".to_owned()),
+        content(&serde_json::from_value(json!({ "data": data })).unwrap()),
+    )
 }
 
 /// Carries out the plan on `held`, and returns its steps.
@@ -160,7 +164,7 @@ fn uploads_follow_the_life_of_a_secret_and_leave_other_sources_alone() {
     assert_eq!(synced(&cluster, &first, held), ["+a.example shop"]);
     assert!(synced(&cluster, &first, held).is_empty(), "nothing has changed");
     assert_eq!(synced(&cluster, &valid(), held), ["+a.example shop"], "renewed");
-    let broken = Secrets::from([(secret("shop", &["a.example"]).0, content(&json!({})))]);
+    let broken = Secrets::from([(secret("shop", &["a.example"]).0, content(&Default::default()))]);
     assert!(synced(&cluster, &broken, held).is_empty(), "the last certificate stays");
     assert_eq!(synced(&cluster, &Secrets::new(), held), ["-a.example"], "deleted");
     assert_eq!(synced(&cluster, &first, held), ["+a.example shop"]);
@@ -226,7 +230,7 @@ fn an_address_is_removed_only_if_sync_has_written_it() {
         put(&mut cluster, "Ingress", "shop/web", object);
         let served = Served::of(&cluster, &Choices::default());
         let patch = addresses::patches(&cluster, &served, &[].into(), addresses).pop();
-        let new = patch.map(|patch| patch.change["status"]["loadBalancer"]["ingress"].clone());
+        let new = patch.map(|patch| patch.status["loadBalancer"]["ingress"].clone());
         assert_eq!(new, *expected, "{class} {held} {manager}");
     }
 }

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use serde_json::{Value, json};
 use tradewind_import::deny_all;
-use tradewind_import::translation::Import;
-use tradewind_model::ids::RuleId;
+use tradewind_import::input_state::InputState;
 use tradewind_rules::wire::document::{rule_data_from_json, rule_data_to_json};
 
 use super::former_prefixes::find;
-use super::inherited::Inherited;
-use crate::console::client::{Stored, Write};
+use super::inherited::{Inherited, Wanted};
+use crate::console::client::Stored;
 
 fn stored(id: &str, data: &Value) -> Stored {
     let data = Some(rule_data_from_json(id, data).unwrap().data);
@@ -21,17 +21,30 @@ fn route(pod: &str, filters: &[Value]) -> Value {
     json!({ "filters": filters, "targets": [{ "url": format!("http://{pod}") }] })
 }
 
+/// What becomes of the rule `a`, of which the translation has the `new` version or none.
+fn after(
+    inherited: &mut Inherited,
+    input: &InputState,
+    held: &Value,
+    new: Option<Value>,
+) -> Option<Bytes> {
+    let new = new.map(|data| rule_data_from_json("a", &data).unwrap());
+    let mut wanted = Vec::from_iter(new.iter().map(|it| Wanted {
+        id: &it.id,
+        rule: &it.rule,
+        data: it.data.clone(),
+    }));
+    let mut kept = inherited.preserve(input, &[&stored("a", held)], &mut wanted);
+    wanted.pop().map(|it| it.data).or_else(|| Some(kept.pop()?.1))
+}
+
 #[test]
 fn an_incomplete_source_keeps_what_it_cannot_explain_and_updates_the_rest() {
     let office = [json!({ "access": { "allow": [{ "clientAddress": ["192.0.2.0/24"] }] } })];
-    let held = [stored("a", &route("old", &office))];
     let written = |inherited: &mut Inherited, is_incomplete, new: Option<Value>| {
-        let mut import = Import::default();
-        import.is_incomplete = is_incomplete;
-        let data = new.and_then(|new| stored("a", &new).data);
-        let mut writes = [Write::new(RuleId::parse("a").unwrap(), data)];
-        inherited.preserve(&import, &held, &mut writes);
-        writes[0].data.as_ref().map(|data| rule_data_to_json(data).unwrap().to_string())
+        let input = InputState { is_incomplete, hides_routes: true, ..InputState::default() };
+        let data = after(inherited, &input, &route("old", &office), new)?;
+        Some(rule_data_to_json(&data).unwrap().to_string())
     };
     let inherited = &mut Inherited::default();
     assert_eq!(written(inherited, false, None), None);
@@ -80,10 +93,8 @@ fn an_unreadable_secret_closes_no_route_and_an_unreadable_policy_sends_no_clear_
         (pool("k/a/b/443/https/b.internal"), pool("k/a/b/443"), pool("k/a/b/443/https/b.internal")),
         (pool("k/a/b/80"), pool("k/a/b/443"), pool("k/a/b/443")),
     ] {
-        let mut import = Import::default();
-        import.is_incomplete = true;
-        let mut writes = [Write::new(RuleId::parse("a").unwrap(), stored("a", &new).data)];
-        Inherited::default().preserve(&import, &[stored("a", &former)], &mut writes);
-        assert_eq!(writes[0].data, stored("a", &expected).data, "{former} {new}");
+        let input = InputState { is_incomplete: true, ..InputState::default() };
+        let data = after(&mut Inherited::default(), &input, &former, Some(new.clone()));
+        assert_eq!(data, stored("a", &expected).data, "{former} {new}");
     }
 }

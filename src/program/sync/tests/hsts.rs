@@ -1,9 +1,10 @@
-//! HSTS while the ConfigMap of ingress-nginx is not known.
+//! HSTS while the ConfigMap of ingress-nginx has never been read.
 
 use http::StatusCode;
 use serde_json::{Value, json};
 use tradewind_import::choices::Choices;
-use tradewind_import::kubernetes::{Cluster, Object, Published};
+use tradewind_import::kubernetes::api::object::AnyObject;
+use tradewind_import::kubernetes::{Cluster, Published};
 use tradewind_import::translation::{Import, Imported};
 use tradewind_rules::wire::document::rule_data_to_json;
 
@@ -15,12 +16,12 @@ use crate::sync::inherited::published;
 
 const DEFAULT: &str = "max-age=31536000; includeSubDomains";
 
-fn object(kind: &str, name: &str, mut body: Value) -> Object {
+fn object(kind: &str, name: &str, mut body: Value) -> AnyObject {
     body["metadata"]["name"] = json!(name);
-    Object::of_kind(kind, body).unwrap()
+    AnyObject::of_kind(kind, body).unwrap()
 }
 
-fn config_map(data: &Value) -> Object {
+fn config_map(data: &Value) -> AnyObject {
     let body = json!({ "metadata": { "namespace": "ingress-nginx" }, "data": data });
     object("ConfigMap", "ingress-nginx-controller", body)
 }
@@ -67,7 +68,7 @@ fn a_published_host_keeps_its_hsts_and_a_new_one_gets_none_from_an_unreadable_co
             (&missing, &Choices::default(), Some(DEFAULT)),
         ] {
             let import = outcome(cluster, choices, "").import;
-            assert!(import.is_incomplete && import.lacks_nginx_config_map);
+            assert!(import.input.is_incomplete && import.input.lacks_nginx_config_map);
             let hsts = in_fleet(&import).hsts;
             assert_eq!(hsts["old.test"].as_deref(), sent, "{data}");
             assert_eq!(hsts["new.test"].as_deref(), of_new_host, "{data}");

@@ -15,11 +15,12 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tradewind_import::choices::Choices;
-use tradewind_import::kubernetes::{Cluster, Object};
+use tradewind_import::kubernetes::Cluster;
+use tradewind_import::kubernetes::api::object::AnyObject;
 use tradewind_platform::http_client::dialer::Dialer;
 
 use super::follower::{MAX_BATCH_DELAY, next_batch};
-use super::resources::{RESOURCES, SECRETS};
+use super::resources::{RESOURCES, SECRETS, plural};
 use super::status::{Patch, patches};
 use super::translator::outcome;
 use super::watch::{Change, watch};
@@ -33,6 +34,8 @@ pub(super) struct Script {
     pub(super) asked: Vec<String>,
     /// The `Authorization` header of each request.
     pub(super) credentials: Vec<String>,
+    pub(super) headers: http::HeaderMap,
+    connections: usize,
     pub(super) url: String,
 }
 
@@ -44,11 +47,13 @@ pub(super) async fn serve(answers: Vec<(StatusCode, String)>) -> (Api, Arc<Mutex
     tokio::spawn(async move {
         loop {
             let (stream, _) = listener.accept().await.unwrap();
+            shared.lock().unwrap().connections += 1;
             let shared = shared.clone();
             let answer = move |request: Request<Incoming>| {
                 let next = {
                     let mut script = shared.lock().unwrap();
                     script.asked.push(request.uri().to_string());
+                    script.headers.clone_from(request.headers());
                     let credential = request.headers().get("authorization");
                     script
                         .credentials
@@ -71,6 +76,12 @@ pub(super) async fn serve(answers: Vec<(StatusCode, String)>) -> (Api, Arc<Mutex
     let base = format!("http://127.0.0.1:{port}");
     script.lock().unwrap().url.clone_from(&base);
     (Api::new(Dialer::default(), base, Token::Text("secret".to_owned())), script)
+}
+
+/// A 403 that remains after the server has said that it is ready, and what follows it.
+fn forbidden_and(next: (StatusCode, String)) -> Vec<(StatusCode, String)> {
+    let forbidden = (StatusCode::FORBIDDEN, "{}".to_owned());
+    vec![forbidden.clone(), (StatusCode::OK, "ok".to_owned()), forbidden, next]
 }
 
 fn service(name: &str, version: u32) -> Value {
@@ -111,7 +122,7 @@ async fn a_watch_survives_bookmarks_lost_connections_and_expired_versions() {
     while seen.len() < 4 {
         seen.push(match changes.recv().await.unwrap() {
             Change::Listed(_, objects) => {
-                let names: Vec<&str> = objects.iter().map(Object::name).collect();
+                let names: Vec<&str> = objects.iter().map(|it| it.name()).collect();
                 format!("listed {}", names.join(" "))
             }
             Change::Put(object) => format!("put {}", object.name()),
@@ -130,8 +141,7 @@ async fn a_watch_survives_bookmarks_lost_connections_and_expired_versions() {
 #[tokio::test]
 async fn a_needed_kind_that_cannot_be_listed_is_reported_until_it_can() {
     for (kind, is_needed) in [("Service", true), ("Secret", true), ("Namespace", false)] {
-        let (api, _) =
-            serve(vec![(StatusCode::FORBIDDEN, "{}".to_owned()), list(&[], 1, "")]).await;
+        let (api, _) = serve(forbidden_and(list(&[], 1, ""))).await;
         let resource =
             *RESOURCES.iter().chain([&SECRETS]).find(|resource| resource.kind == kind).unwrap();
         let ((sender, mut changes), health) = (mpsc::channel(16), Health::starting());
@@ -161,7 +171,7 @@ async fn a_forbidden_kind_is_empty_only_if_the_cluster_does_not_have_it() {
         ((StatusCode::NOT_FOUND, String::new()), true),
         ((StatusCode::FORBIDDEN, String::new()), false),
     ] {
-        let (api, _) = serve(vec![(StatusCode::FORBIDDEN, "{}".to_owned()), discovery]).await;
+        let (api, _) = serve(forbidden_and(discovery)).await;
         let resource = *RESOURCES.iter().find(|resource| resource.kind == "GRPCRoute").unwrap();
         let (sender, mut changes) = mpsc::channel(16);
         let task = tokio::spawn(watch(api, resource, sender, Health::starting()));
@@ -169,6 +179,32 @@ async fn a_forbidden_kind_is_empty_only_if_the_cluster_does_not_have_it() {
         task.abort();
         assert_eq!(matches!(change, Change::Listed(..)), is_empty, "{change:?}");
     }
+}
+
+#[tokio::test]
+async fn the_403_of_a_starting_server_is_no_missing_permission() {
+    let answer = |code| (StatusCode::from_u16(code).unwrap(), "{}".to_owned());
+    let (api, script) =
+        serve(vec![answer(403), answer(403), answer(500), answer(200), list(&["a"], 1, "")]).await;
+    let resource = *RESOURCES.iter().find(|resource| resource.kind == "Ingress").unwrap();
+    let (sender, mut changes) = mpsc::channel(16);
+    let task = tokio::spawn(watch(api, resource, sender, Health::starting()));
+    let change = changes.recv().await.unwrap();
+    task.abort();
+    assert!(matches!(change, Change::Listed(..)), "{change:?}");
+    assert_eq!(script.lock().unwrap().asked[1..4], ["/readyz"; 3]);
+}
+
+#[tokio::test]
+async fn requests_share_a_connection_and_name_the_program() {
+    let (api, script) = serve(vec![(StatusCode::OK, "{}".to_owned()); 20]).await;
+    for _ in 0..20 {
+        api.get::<Value>("/").await.unwrap();
+    }
+    let script = script.lock().unwrap();
+    // A connection returns to the pool in a task of its own, which a request can overtake.
+    assert!(script.connections < 5, "{}", script.connections);
+    assert!(script.headers["user-agent"].to_str().unwrap().starts_with("tradewind/"));
 }
 
 #[tokio::test]
@@ -199,9 +235,8 @@ async fn a_cluster_that_is_never_silent_does_not_delay_a_change() {
     assert!(start.elapsed() < MAX_BATCH_DELAY * 2, "{:?}", start.elapsed());
 }
 
-fn cluster() -> Cluster {
-    let mut cluster = Cluster::for_controller(Some("example.com/edge".to_owned()));
-    let objects = [
+fn manifests() -> [(&'static str, Value); 4] {
+    [
         (
             "GatewayClass",
             json!({ "metadata": { "name": "edge" }, "spec": { "controllerName": "example.com/edge" } }),
@@ -235,9 +270,7 @@ fn cluster() -> Cluster {
                 "spec": { "parentRefs": [{ "name": "edge" }], "hostnames": ["a.test"], "rules": [{}] },
             }),
         ),
-    ];
-    objects.into_iter().for_each(|(kind, body)| cluster.put(Object::of_kind(kind, body).unwrap()));
-    cluster
+    ]
 }
 
 fn patches_of(cluster: &Cluster, is_in_force: bool, now: &str) -> Vec<Patch> {
@@ -253,11 +286,14 @@ pub(super) fn state(status: &Value, kind: &str) -> String {
 
 #[test]
 fn statuses_say_what_became_of_gateways_and_routes_and_are_written_once() {
-    let mut cluster = cluster();
+    let mut cluster = Cluster::for_controller(Some("example.com/edge".to_owned()));
+    for (kind, body) in manifests() {
+        cluster.put(AnyObject::of_kind(kind, body).unwrap());
+    }
     let first = patches_of(&cluster, false, "2026-01-01T00:00:00Z");
     let status = |patches: &[Patch], end: &str| {
         let patch = patches.iter().find(|patch| patch.path.ends_with(end));
-        patch.unwrap_or_else(|| panic!("{end}: {patches:?}")).change["status"].clone()
+        patch.unwrap_or_else(|| panic!("{end}: {patches:?}")).status.clone()
     };
     let gateway = status(&first, "/namespaces/shop/gateways/edge/status");
     assert_eq!(state(&gateway, "Accepted"), "True Accepted");
@@ -272,20 +308,16 @@ fn statuses_say_what_became_of_gateways_and_routes_and_are_written_once() {
     assert!(first.iter().any(|patch| patch.path.ends_with("/gatewayclasses/edge/status")));
 
     // The server has them now.
-    let kinds = ["GatewayClass", "Gateway", "HTTPRoute"];
-    let held: Vec<Object> = kinds.iter().flat_map(|kind| cluster.of_kind(kind)).cloned().collect();
-    for mut object in held {
-        let plural = if object.key.0 == "GatewayClass" { "es" } else { "s" };
-        let end =
-            format!("/{}{plural}/{}/status", object.key.0.to_ascii_lowercase(), object.name());
-        object.body["status"] = status(&first, &end);
-        cluster.put(object);
+    for (kind, mut body) in manifests() {
+        let name = body["metadata"]["name"].as_str().unwrap();
+        body["status"] = status(&first, &format!("/{}/{name}/status", plural(kind)));
+        cluster.put(AnyObject::of_kind(kind, body).unwrap());
     }
     assert_eq!(patches_of(&cluster, false, "2026-01-01T00:00:05Z"), []);
     let later = patches_of(&cluster, true, "2026-01-01T00:00:07Z");
     let [patch] = &later[..] else { panic!("{later:?}") };
-    assert_eq!(state(&patch.change["status"], "Programmed"), "True Programmed");
-    let conditions = &patch.change["status"]["conditions"];
+    assert_eq!(state(&patch.status, "Programmed"), "True Programmed");
+    let conditions = &patch.status["conditions"];
     assert_eq!(
         conditions[0]["lastTransitionTime"],
         json!("2026-01-01T00:00:00Z"),

@@ -3,7 +3,8 @@
 use http::StatusCode;
 use serde_json::{Value, json};
 use tradewind_import::choices::Choices;
-use tradewind_import::kubernetes::{Cluster, Object};
+use tradewind_import::kubernetes::Cluster;
+use tradewind_import::kubernetes::api::object::AnyObject;
 
 use super::entrances::Entrances;
 use super::status::{Patch, patches};
@@ -17,7 +18,7 @@ const CONTROLLER: &str = "example.com/edge";
 fn put(cluster: &mut Cluster, kind: &str, name: &str, mut body: Value) {
     body["metadata"]["name"] = json!(name);
     body["metadata"]["resourceVersion"] = json!("7");
-    cluster.put(Object::of_kind(kind, body).unwrap());
+    cluster.put(AnyObject::of_kind(kind, body).unwrap());
 }
 
 fn add_gateway(cluster: &mut Cluster, name: &str, namespaces: &Value) {
@@ -47,7 +48,9 @@ fn route(gateways: &[&str]) -> Value {
 fn patch_for(route: &Value, cluster: &mut Cluster, choices: &Choices) -> Option<Value> {
     put(cluster, "HTTPRoute", "web", route.clone());
     let all = patches(cluster, &outcome(cluster, choices, ""), true, "2026-01-01T00:00:00Z");
-    all.into_iter().find(|patch| patch.path.contains("/httproutes/")).map(|patch| patch.change)
+    all.into_iter().find(|patch| patch.path.contains("/httproutes/")).map(
+        |patch| json!({ "metadata": { "resourceVersion": patch.version }, "status": patch.status }),
+    )
 }
 
 fn rules(cluster: &Cluster, choices: &Choices) -> String {
@@ -175,16 +178,16 @@ fn what_is_published_stays_served_unless_valid_flags_say_otherwise() {
 
     let status = gateway_status(&cluster, &chosen(&cluster, &[]), "internal");
     assert_eq!(state(&status, "Accepted"), "False NotChosen");
-    let mut internal = cluster.get("Gateway", "default", "internal").unwrap().clone();
-    internal.body["status"] = status;
-    cluster.replace("Gateway", vec![internal]);
+    let spec = json!({ "gatewayClassName": "edge", "listeners": [{ "name": "http", "port": 80 }] });
+    cluster.replace("Gateway", Vec::new());
+    put(&mut cluster, "Gateway", "internal", json!({ "spec": spec, "status": status }));
     assert_eq!(chosen(&cluster, &[]).gateways, [""; 0], "deleting the other does not publish it");
 }
 
 fn gateway_status(cluster: &Cluster, choices: &Choices, name: &str) -> Value {
     let all = patches(cluster, &outcome(cluster, choices, ""), true, "2026-01-01T00:00:00Z");
     let patch = all.iter().find(|patch| patch.path.contains(&format!("/gateways/{name}/")));
-    patch.unwrap().change["status"].clone()
+    patch.unwrap().status.clone()
 }
 
 #[test]
@@ -347,8 +350,11 @@ async fn a_status_that_is_undone_again_and_again_is_not_written_forever() {
     let steps = [(1, "a", 1), (2, "a", 2), (2, "a", 2), (3, "a", 3), (4, "a", 3), (5, "b", 4)];
     for (version, content, requests) in steps {
         let status = json!({ "message": content, "lastTransitionTime": version });
-        let change = json!({ "metadata": { "resourceVersion": version }, "status": status });
-        writer.write(&[Patch { path: "/a".to_owned(), uid: String::new(), change }]).await.unwrap();
+        let held = Some(version.to_string());
+        writer
+            .write(&[Patch { path: "/a".to_owned(), uid: String::new(), version: held, status }])
+            .await
+            .unwrap();
         assert_eq!(script.lock().unwrap().asked.len(), requests, "version {version}");
     }
 }

@@ -1,13 +1,13 @@
 //! What the store notes when a fetch begins, so that a purge during the fetch covers its response.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use tradewind_model::lock::Locked;
 use tradewind_routing::cache::resource::Resource;
 use tradewind_routing::cache::stamps::Stamp;
 
 use super::urls::UrlVersion;
+use crate::sharded::Sharded;
 
 /// A running fetch or revalidation.
 pub(crate) struct FetchTicket {
@@ -19,11 +19,12 @@ pub(crate) struct FetchTicket {
 
 /// How many fetches with each stamp are running.
 #[derive(Default)]
-pub(super) struct RunningFetches(Mutex<BTreeMap<Stamp, usize>>);
+pub(super) struct RunningFetches(Sharded<BTreeMap<Stamp, usize>>);
 
 /// Counts as one of `RunningFetches` until it is dropped.
 pub(super) struct RunningFetch {
     stamp: Stamp,
+    shard: u8,
     all: Arc<RunningFetches>,
 }
 
@@ -41,24 +42,40 @@ impl FetchTicket {
 
 impl RunningFetches {
     pub(super) fn begin(self: &Arc<Self>, stamp: Stamp) -> RunningFetch {
-        *self.0.locked().entry(stamp).or_default() += 1;
-        RunningFetch { stamp, all: self.clone() }
+        let shard = rand::random();
+        *self.0.lock(shard).entry(stamp).or_default() += 1;
+        RunningFetch { stamp, shard, all: self.clone() }
     }
 
     /// The stamp of the oldest one.
     pub(super) fn oldest(&self) -> Option<Stamp> {
-        self.0.locked().keys().next().copied()
+        self.0.each().filter_map(|counts| counts.keys().next().copied()).min()
     }
 }
 
 impl Drop for RunningFetch {
     fn drop(&mut self) {
-        let mut counts = self.all.0.locked();
+        let mut counts = self.all.0.lock(self.shard);
         if let Some(count) = counts.get_mut(&self.stamp) {
             *count -= 1;
             if *count == 0 {
                 counts.remove(&self.stamp);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_fetch_is_found_in_whichever_shard_it_is() {
+        let all = Arc::<RunningFetches>::default();
+        let running: Vec<_> = (0..200).map(|number| all.begin(Stamp(number / 2))).collect();
+        for fetch in running {
+            assert_eq!(all.oldest(), Some(fetch.stamp));
+        }
+        assert_eq!(all.oldest(), None);
     }
 }

@@ -73,7 +73,7 @@ fn client(
     let address = connection.remote_address().ip();
     let is_trusted =
         pipeline.worker.trusted_proxies.iter().any(|network| network.contains(address));
-    let gateway = Gateway { announces: false, is_trusted, ended_tls: false };
+    let gateway = Gateway { is_trusted, ..Gateway::default() };
     Some(Client::new(address, Some(identity), gateway))
 }
 

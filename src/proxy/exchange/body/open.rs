@@ -73,7 +73,8 @@ impl OpenBody {
         self.decide(RequestOutcome::Good);
     }
 
-    fn decide(&mut self, outcome: RequestOutcome) {
+    /// Reports the outcome, unless it is known already.
+    pub(super) fn decide(&mut self, outcome: RequestOutcome) {
         if let Some(mut undecided) = self.undecided.take() {
             let Undecided { observation, worker, .. } = &mut *undecided;
             observation.end(&self.route.payload, worker, outcome, worker.clock.now());

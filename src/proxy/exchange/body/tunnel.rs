@@ -4,18 +4,18 @@
 use std::cell::Cell;
 use std::future::{Future, pending, poll_fn};
 use std::io::{self, ErrorKind};
-use std::mem::MaybeUninit;
-use std::pin::Pin;
+use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Poll, ready};
 
 use bytes::Bytes;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::task::yield_now;
 use tokio::time::Instant;
 use tradewind_platform::telemetry::request_record::Outcome;
 
 use crate::exchange::body::open::OpenBody;
+use crate::exchange::outcome;
 use crate::exchange::recorder::RequestRecorder;
 use crate::transport::activity::Activity;
 use crate::transport::body::BodyTimeouts;
@@ -27,7 +27,10 @@ pub(crate) struct Tunnel {
     /// The connection to the target, and what was read of it behind the head of the response.
     target: (Box<dyn Stream>, Bytes),
     timeouts: BodyTimeouts,
-    _open: OpenBody,
+    /// Whether it carries a connection that is passed through, whose resets are passed on, and whose
+    /// target is judged by its first bytes.
+    pub(crate) is_passthrough: bool,
+    open: OpenBody,
     recorder: Rc<RequestRecorder>,
 }
 
@@ -40,7 +43,7 @@ impl Tunnel {
     ) -> Tunnel {
         recorder.ends(Outcome::Tunnelled);
         recorder.activity.allow_pause(timeouts.idle);
-        Tunnel { target, timeouts, _open: open, recorder }
+        Tunnel { target, timeouts, is_passthrough: false, open, recorder }
     }
 
     /// That of the client's connection.
@@ -48,13 +51,17 @@ impl Tunnel {
         self.recorder.activity.clone()
     }
 
-    /// Carries bytes until the end; `early` was read behind the client's request already.
-    pub(crate) async fn carry<C>(mut self, client: C, early: &[u8])
+    /// Carries bytes until the end; `early` was read behind the client's request already. Returns whether
+    /// both sides closed in order.
+    pub(crate) async fn carry<C>(mut self, client: C, early: impl Into<Bytes>) -> bool
     where
         C: AsyncRead + AsyncWrite,
     {
-        // How a tunnel ended matters to neither side: both connections are closed.
-        self.run(client, early, pending()).await;
+        let is_in_order = self.run(client, early.into(), pending()).await;
+        if !is_in_order && self.is_passthrough {
+            self.reset_on_drop();
+        }
+        is_in_order
     }
 
     /// Carries bytes over a stream, until the client resets it at the latest. Where one side breaks
@@ -64,35 +71,30 @@ impl Tunnel {
     where
         C: AsyncRead + AsyncWrite,
     {
-        if !self.run(client, &[], reset).await {
+        if !self.run(client, Bytes::new(), reset).await {
             self.reset_on_drop();
         }
     }
 
     /// Returns whether both sides closed in order.
-    async fn run<C>(&mut self, client: C, early: &[u8], reset: impl Future<Output = ()>) -> bool
+    async fn run<C>(&mut self, client: C, early: Bytes, reset: impl Future<Output = ()>) -> bool
     where
         C: AsyncRead + AsyncWrite,
     {
-        let (target, behind_head) = &mut self.target;
-        let recorder = &self.recorder;
+        let (target, behind_head) = (&mut self.target.0, std::mem::take(&mut self.target.1));
+        let is_passthrough = self.is_passthrough;
+        let (open, recorder) = (&mut self.open, &self.recorder);
         let (moved, ended, broken) =
             (Cell::new(Instant::now()), Cell::new(false), Cell::new(false));
-        let is_writing = Cell::new(false);
+        let (is_writing, has_client_ended) = (Cell::new(false), Cell::new(false));
         let (mut from_client, mut to_client) = tokio::io::split(client);
         let (mut from_target, mut to_target) = tokio::io::split(target);
         let received = |bytes| recorder.received(bytes);
         let up = async {
-            match copy(
-                early,
-                &mut from_client,
-                &mut to_target,
-                (&moved, &Cell::default()),
-                received,
-            )
-            .await
-            {
+            let progress = (&moved, &Cell::default());
+            match copy(early, &mut from_client, &mut to_target, progress, received).await {
                 Ok(()) => {
+                    has_client_ended.set(true);
                     broken.set(to_target.shutdown().await.is_err());
                 }
                 // What the target has sent before may still arrive.
@@ -103,17 +105,25 @@ impl Tunnel {
         };
         let sent = |bytes| recorder.sent(bytes);
         let down = async {
-            let in_order = match copy(
-                behind_head,
-                &mut from_target,
-                &mut to_client,
-                (&moved, &is_writing),
-                sent,
-            )
-            .await
-            {
-                // Many servers close TLS without close_notify.
-                Err(Failed::Reading(error)) => error.kind() == ErrorKind::UnexpectedEof,
+            let copied = async {
+                let mut first = Ok(behind_head);
+                if is_passthrough {
+                    if first.as_ref().is_ok_and(Bytes::is_empty) {
+                        first = read(&mut from_target, MIN_READ_BYTES).await.map(Bytes::from);
+                    }
+                    let byte = first.as_ref().ok().and_then(|bytes| bytes.first().copied());
+                    let outcome = outcome::of_answer_to_hello(byte, has_client_ended.get());
+                    open.decide(outcome);
+                    recorder.hello_answered(outcome);
+                }
+                let first = first.map_err(Failed::Reading)?;
+                copy(first, &mut from_target, &mut to_client, (&moved, &is_writing), sent).await
+            };
+            let in_order = match copied.await {
+                // Many servers close TLS without close_notify. A relay does so after a reset.
+                Err(Failed::Reading(error)) => {
+                    error.kind() == ErrorKind::UnexpectedEof && !is_passthrough
+                }
                 Err(Failed::Writing) => false,
                 Ok(()) => true,
             };
@@ -147,15 +157,15 @@ impl Tunnel {
 }
 
 /// Why one direction ended early.
-enum Failed {
+pub(crate) enum Failed {
     Reading(io::Error),
     Writing,
 }
 
 /// Copies one direction to its end, beginning with what was read before; the other direction may go
 /// on. `carried` is told how many bytes were written.
-async fn copy<R, W>(
-    early: &[u8],
+pub(crate) async fn copy<R, W>(
+    early: Bytes,
     mut from: R,
     mut to: W,
     (moved, is_writing): (&Cell<Instant>, &Cell<bool>),
@@ -165,10 +175,13 @@ where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
 {
-    write(early, &mut to).await?;
+    write(&early, &mut to).await?;
     carried(early.len());
+    drop(early);
+    let mut size = MIN_READ_BYTES;
     loop {
-        let bytes = read(&mut from).await.map_err(Failed::Reading)?;
+        let bytes = read(&mut from, size).await.map_err(Failed::Reading)?;
+        size = (2 * bytes.len()).clamp(MIN_READ_BYTES, MAX_READ_BYTES);
         moved.set(Instant::now());
         if bytes.is_empty() {
             return Ok(());
@@ -186,13 +199,12 @@ async fn write<W: AsyncWrite + Unpin>(bytes: &[u8], to: &mut W) -> Result<(), Fa
     to.flush().await.map_err(|_| Failed::Writing)
 }
 
-/// Reads what there is; takes memory only when there is something.
-async fn read<R: AsyncRead + Unpin>(from: &mut R) -> io::Result<Vec<u8>> {
+/// Reads what there is, up to `size` bytes. It holds no memory while it waits.
+async fn read<R: AsyncRead + Unpin>(from: &mut R, size: usize) -> io::Result<Vec<u8>> {
     poll_fn(|cx| {
-        let mut space = [MaybeUninit::uninit(); MOST_AT_ONCE];
-        let mut buffer = ReadBuf::uninit(&mut space);
-        ready!(Pin::new(&mut *from).poll_read(cx, &mut buffer))?;
-        Poll::Ready(Ok(buffer.filled().to_vec()))
+        let mut bytes = Vec::with_capacity(size);
+        ready!(pin!(from.read_buf(&mut bytes)).poll(cx))?;
+        Poll::Ready(Ok(bytes))
     })
     .await
 }
@@ -208,5 +220,6 @@ async fn silence(moved: &Cell<Instant>, waits_for_client: &Cell<bool>, timeouts:
     timeouts.expire();
 }
 
-/// Bytes carried in one step.
-const MOST_AT_ONCE: usize = 16 << 10;
+/// The room for a read is twice the length of the last one, within these bounds.
+const MIN_READ_BYTES: usize = 8 << 10;
+const MAX_READ_BYTES: usize = 64 << 10;

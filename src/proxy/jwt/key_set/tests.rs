@@ -53,7 +53,7 @@ fn verified(jwk: &Value, token: &str) -> Result<(), AuthFailure> {
     let rule = TokenAuth {
         keys: KeySource::File("keys.json".to_owned()),
         source: TokenSource::default(),
-        issuer: None,
+        issuers: Vec::new(),
         audience: Vec::new(),
         claims: BTreeMap::new(),
         copied: Vec::new(),

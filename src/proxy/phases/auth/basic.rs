@@ -1,7 +1,7 @@
 //! Basic authentication (RFC 7617).
 
 use http::header::{AUTHORIZATION, HeaderMap, HeaderValue};
-use tradewind_platform::telemetry::auth_failure::AuthFailure;
+use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_rules::filters::BasicAuth;
 use tradewind_rules::filters::kinds::passwords;
 

@@ -6,7 +6,9 @@ use http::header::{AUTHORIZATION, HeaderMap, WWW_AUTHENTICATE};
 use tradewind_rules::filters::AuthMethod;
 
 use super::state::AuthState;
-use super::{basic, forward, identity, jwt, service_cookies, shared_caches, token_source};
+use super::{
+    basic, certificate, forward, identity, jwt, service_cookies, shared_caches, token_source,
+};
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::reply::Reply;
@@ -35,6 +37,9 @@ async fn run_methods(state: &AuthState, exchange: &mut Exchange) -> Result<(), R
     keep_first_authorization(&mut exchange.parts.headers);
     for method in &methods {
         let found = match method {
+            AuthMethod::Certificate(settings) => {
+                certificate::check(settings, exchange).map_err(Reply::from)
+            }
             AuthMethod::Basic(settings) => {
                 basic::check(state, sources, settings, exchange).await.map_err(Reply::from)
             }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use http::header::{HeaderValue, WWW_AUTHENTICATE};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, Method, Response, StatusCode};
-use tradewind_platform::telemetry::auth_failure::AuthFailure;
+use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_rules::filters::ForwardAuth;
 
 use super::approval::ApprovalKeys;

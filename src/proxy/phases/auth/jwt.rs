@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use http::StatusCode;
 use http::header::HeaderValue;
 use serde_json::Value;
-use tradewind_platform::telemetry::auth_failure::AuthFailure;
+use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_rules::filters::TokenAuth;
 
 use super::identity::Identity;

@@ -1,6 +1,7 @@
 //! Authentication: `check` runs the methods of a rule, and `identity` guards the headers that they
 //! set. `state` holds the remembered `results` that all traffic threads share.
 //!
+//! - `certificate` verifies the client certificate of the connection.
 //! - `basic` reads the credentials, and `password` checks them.
 //! - `jwt` finds the token with `token_source`, and verifies it with `proxy/jwt/`.
 //! - `forward` sends a `service_request`, remembers the `approval`, and passes on `service_cookies`.
@@ -9,6 +10,7 @@
 
 mod approval;
 mod basic;
+mod certificate;
 mod check;
 mod forward;
 mod identity;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use http::HeaderMap;
-use tradewind_platform::telemetry::auth_failure::AuthFailure;
+use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_rules::filters::{AuthMethod, Stage};
 
 use super::{basic, forward, identity, token_source};
@@ -15,6 +15,7 @@ use crate::routes::sites::Routes;
 
 /// What is left to decide about a request that a method does not refuse at once.
 pub(crate) enum Pending<'r> {
+    Certificate,
     Password,
     Token,
     /// The decision of the auth service with this rule.
@@ -33,6 +34,7 @@ pub(crate) fn preview<'r>(
     let mut headers = headers.clone();
     identity::remove_from_client(methods, &mut headers);
     match method {
+        AuthMethod::Certificate(_) => Ok(Pending::Certificate),
         AuthMethod::Basic(settings) => {
             basic::credentials(settings, lacks_source, &headers).map(|_| Pending::Password)
         }

@@ -3,18 +3,19 @@
 
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
-use std::sync::Mutex;
 use std::time::Duration;
 
-use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
+
+use crate::sharded::{SHARDS, Sharded};
 
 /// The most results of one kind.
 const MAX_RESULTS: usize = 16_384;
+const SHARD_RESULTS: usize = MAX_RESULTS / SHARDS;
 
 /// Results of one kind, each with the time at which it expires.
 #[derive(Debug, Default)]
-pub(super) struct Results<T>(Mutex<HashMap<Key, (Moment, T)>>);
+pub(super) struct Results<T>(Sharded<HashMap<Key, (Moment, T)>>);
 
 /// A digest of everything that a result depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -27,13 +28,13 @@ pub(super) struct Digest(blake3::Hasher);
 impl<T: Clone> Results<T> {
     /// The result under this key, unless it has expired.
     pub(super) fn get(&self, key: &Key, now: Moment) -> Option<T> {
-        let results = self.0.locked();
+        let results = self.0.lock(key.0[0]);
         results.get(key).filter(|(until, _)| *until > now).map(|(_, result)| result.clone())
     }
 
     /// Extends the life of a result that has not expired; returns whether there is one.
     pub(super) fn renew(&self, key: &Key, now: Moment, lifetime: Duration) -> bool {
-        let mut results = self.0.locked();
+        let mut results = self.0.lock(key.0[0]);
         let Some((until, _)) = results.get_mut(key).filter(|(until, _)| *until > now) else {
             return false;
         };
@@ -43,11 +44,11 @@ impl<T: Clone> Results<T> {
 
     /// Remembers a result for at most `lifetime`.
     pub(super) fn insert(&self, key: Key, result: T, now: Moment, lifetime: Duration) {
-        let mut results = self.0.locked();
-        if results.len() >= MAX_RESULTS {
+        let mut results = self.0.lock(key.0[0]);
+        if results.len() >= SHARD_RESULTS {
             results.retain(|_, (until, _)| *until > now);
             // With little room, the next insertions would go through all results again.
-            if results.len() > MAX_RESULTS / 4 * 3 {
+            if results.len() > SHARD_RESULTS / 4 * 3 {
                 results.clear();
             }
         }
@@ -127,14 +128,16 @@ mod tests {
         let results = Results::default();
         let later = Moment::START + MINUTE;
         results.insert(key(&"lasting"), true, Moment::START, MINUTE * 5);
-        for number in 1..MAX_RESULTS {
-            results.insert(key(&number), true, Moment::START, MINUTE);
+        let mut same_shard =
+            (0..).map(|number| key(&number)).filter(|it| it.0[0] == key(&"lasting").0[0]);
+        for key in same_shard.by_ref().take(SHARD_RESULTS - 1) {
+            results.insert(key, true, Moment::START, MINUTE);
         }
-        results.insert(key(&"new"), true, later, MINUTE);
+        results.insert(same_shard.next().unwrap(), true, later, MINUTE);
         assert_eq!(results.get(&key(&"lasting"), later), Some(true));
-        for number in 0..MAX_RESULTS {
+        for number in 0..MAX_RESULTS * 2 {
             results.insert(key(&number), true, later, MINUTE);
         }
-        assert!(results.0.lock().unwrap().len() <= MAX_RESULTS);
+        assert!(results.0.each().map(|shard| shard.len()).sum::<usize>() <= MAX_RESULTS);
     }
 }

@@ -88,7 +88,7 @@ pub(super) fn look_up(
         // Only such a request has forwarding headers that count.
         is_from_trusted_proxy: true,
     };
-    let credentials = Credentials::of(&fields, !methods.is_empty());
+    let credentials = Credentials::of(&fields, methods.iter().any(|it| it.is_credential()));
     trace.steps.push(request.step(source, describe_key(&key_source, credentials)));
 
     let Some(node) = request.node else { return Ok(()) };

@@ -5,7 +5,7 @@ use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Method, Request, Uri, Version};
 use percent_encoding::percent_decode_str;
 
-use crate::phases::explain::request::ClientAddress;
+use crate::phases::explain::request::{ClientAddress, PeerAddress};
 
 /// The request that a query describes:
 /// `?method=GET&url=http://shop.example/api&header=x-beta:%201&client=203.0.113.9`.
@@ -18,6 +18,7 @@ pub fn described_request(query: &str) -> Result<Request<()>, String> {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let spaced = value.replace('+', " ");
         let value = percent_decode_str(&spaced).decode_utf8_lossy();
+        let address = || value.parse().map_err(|_| format!("{value:?} is not an address"));
         match name {
             "method" => {
                 *request.method_mut() = Method::from_bytes(value.as_bytes())
@@ -29,10 +30,8 @@ pub fn described_request(query: &str) -> Result<Request<()>, String> {
                     .ok_or_else(|| format!("the header {value:?} is not NAME: VALUE"))?;
                 request.headers_mut().append(name, value);
             }
-            "client" => {
-                let address = value.parse().map_err(|_| format!("{value:?} is not an address"))?;
-                request.extensions_mut().insert(ClientAddress(address));
-            }
+            "client" => _ = request.extensions_mut().insert(ClientAddress(address()?)),
+            "peer" => _ = request.extensions_mut().insert(PeerAddress(address()?)),
             other => return Err(format!("the parameter {other:?} is not known")),
         }
     }

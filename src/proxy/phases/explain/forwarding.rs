@@ -183,6 +183,9 @@ pub(super) fn choose_target(request: &Routed<'_>, known: &[ExplainedTarget]) -> 
         Balance::Hash(_) => "by a hash",
     };
     let mut text = match rule.targets() {
+        [only] if request.route.payload.policy.passthrough.is_some() => {
+            format!("connects to {}", only.address)
+        }
         [only] => format!("sends the request to {}", only.address),
         several => format!("chooses one of {} {policy}", plural(several.len(), "target")),
     };

@@ -2,7 +2,7 @@
 
 use http::StatusCode;
 use http::header::{AUTHORIZATION, HeaderValue, LOCATION};
-use tradewind_platform::telemetry::auth_failure::AuthFailure;
+use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_rules::filters::{
     AuthMethod, FilterSource, ReceivedRequest, TokenSource, access_reason,
 };
@@ -17,6 +17,20 @@ use crate::transport::failure::Failure;
 
 /// The action of a request that authentication ends.
 const AUTHENTICATION: &str = "authentication";
+
+/// What a rule with `passthrough` does with a connection for the host.
+pub(super) fn check_passthrough(request: &Routed<'_>, trace: &mut Trace) -> Flow {
+    let policy = &request.route.payload.policy;
+    let step = |text: String| Step::new("passthrough", Some(request.route), text);
+    if let Some((site, filter)) = policy.closed_by.as_deref() {
+        let text =
+            format!("closes the connection, because the {filter} of site `{site}` needs a request");
+        return Err(step(text).refuses("access", Failure::Closed).with_next("tradewind check"));
+    }
+    let text = "passes the whole TLS connection through, whatever its requests are";
+    trace.steps.extend(policy.passthrough.map(|_| step(text.to_owned())));
+    Ok(())
+}
 
 /// `access`, the filter `redirect`, and the preflights of `cors`.
 pub(super) fn check_access(request: &Routed<'_>, trace: &mut Trace) -> Flow {
@@ -104,7 +118,7 @@ pub(super) fn check_limits(request: &Routed<'_>, trace: &mut Trace) -> Flow {
     Ok(())
 }
 
-/// `basicAuth`, `forwardAuth` and `jwt`, as far as they decide without verifying credentials.
+/// The authentication methods, as far as they decide without verifying credentials.
 pub(super) fn authenticate(request: &Routed<'_>, trace: &mut Trace) -> Flow {
     let methods = &request.filters().auth;
     for filter in methods.sourced(&request.input) {
@@ -118,6 +132,21 @@ pub(super) fn authenticate(request: &Routed<'_>, trace: &mut Trace) -> Flow {
         let pending =
             preview(method, methods, &request.parts.headers, request.routes, lacks_source);
         let (text, assumption) = match pending.map_err(|why| refusal(method, why, step))? {
+            Pending::Certificate if matches!(method, AuthMethod::Certificate(it) if it.is_optional) => {
+                (
+                    "verifies the client certificate, if there is one".into(),
+                    "the client has a valid certificate or none".into(),
+                )
+            }
+            Pending::Certificate if request.url.scheme == "http" => {
+                let step = step("needs a client certificate, which plain HTTP cannot have".into());
+                let verdict = step.refuses(AUTHENTICATION, Failure::CertificateRefused);
+                return Err(verdict.with_next("explain the URL with https:// instead"));
+            }
+            Pending::Certificate => (
+                "needs a client certificate, which `explain` does not verify".into(),
+                "the client has a valid certificate".into(),
+            ),
             Pending::Password if lacks_source => (
                 "this node cannot read the password file, so only the users in the rule get in"
                     .into(),
@@ -163,7 +192,7 @@ fn refusal(method: &AuthMethod, why: AuthFailure, step: impl Fn(String) -> Step)
         (AuthMethod::Basic(_), AuthFailure::NoCredentials) => {
             ("needs a password".to_owned(), ANY_PASSWORD.to_owned())
         }
-        (AuthMethod::Basic(_), _) => (
+        (AuthMethod::Basic(_) | AuthMethod::Certificate(_), _) => (
             "needs a password, and `authorization` holds no Basic credentials".to_owned(),
             ANY_PASSWORD.to_owned(),
         ),

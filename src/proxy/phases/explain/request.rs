@@ -16,6 +16,10 @@ use crate::transport::headers::REQUEST_ID;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClientAddress(pub(crate) IpAddr);
 
+/// The address of the proxy through which the client comes, likewise.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PeerAddress(pub(super) IpAddr);
+
 /// The headers of a described request for templates. Values that only a real request has are replaced
 /// by the name of their header in upper case.
 pub(super) struct DescribedHeaders<'r> {
@@ -44,8 +48,10 @@ pub(super) fn match_input<'r>(
     parts: &'r request::Parts,
     url: &'r RequestUrl<'_>,
 ) -> MatchInput<'r> {
+    let client = parts.extensions.get().map(|ClientAddress(address)| *address);
     MatchInput {
-        client: parts.extensions.get().map(|ClientAddress(address)| *address),
+        client,
+        peer: parts.extensions.get().map(|PeerAddress(address)| *address).or(client),
         headers: Some(&parts.headers),
         ..url.match_input(&parts.method)
     }

@@ -46,8 +46,9 @@ pub fn explain(routes: &Routes, request: &Request<()>, node: Option<NodeState<'_
     let asked = match_input(&parts, &url);
     let taken = route::rule_for(routes, &url, &parts.method, &asked).map(|it| it.route);
     let is_readiness_check = taken.is_some_and(|route| route.is_ready_rule());
-    if let Some(certificates) =
-        node.and_then(|it| it.certificates).filter(|_| url.scheme == "https")
+    if let Some(certificates) = node
+        .and_then(|it| it.certificates)
+        .filter(|_| url.scheme == "https" && !routes.passes(&url.authority.host))
     {
         handshake(certificates, &url.authority.host, &mut trace);
     }
@@ -78,7 +79,7 @@ fn handshake(certificates: &Certificates, host: &str, trace: &mut Trace) {
             let (text, assumption) = if certificates.are_on_demand() {
                 ("asks the fleet to order one", "the fleet orders a certificate on demand")
             } else {
-                ("the handshake fails", "the client does without a valid certificate")
+                ("clients that verify it fail", "the client does without a valid certificate")
             };
             trace.assume(assumption.to_owned());
             let text = format!("the node has no certificate for {host}, and {text}");
@@ -181,11 +182,7 @@ fn routed<'r>(
         route,
         levels: rule.iter().chain(&sites).chain(&further.routes).copied().collect(),
         prefix: matched.prefix,
-        input: route
-            .payload
-            .policy
-            .filters
-            .input(asked, route.captured(matched.alternative, asked)),
+        input: route.payload.policy.filters.input(asked, route.capture(matched.alternative, asked)),
     };
     let targets = node.map_or_else(Vec::new, |node| targets::targets(route, node.clock.now()));
     let verdict = decide(&request, &targets, &mut trace);
@@ -222,6 +219,8 @@ fn decide(request: &Routed<'_>, targets: &[ExplainedTarget], trace: &mut Trace) 
 }
 
 fn before_target(request: &Routed<'_>, trace: &mut Trace) -> Flow {
+    // Phase: passthrough::check
+    protection::check_passthrough(request, trace)?;
     // Phase: access::check
     protection::check_access(request, trace)?;
     // Phase: rate_limit::count
@@ -320,4 +319,5 @@ const FORWARDED_CLIENT: &str = "the client's address is not taken from `X-Forwar
                                 as it is for a request from a trusted proxy. `--from` is the address of the \
                                 client behind the trusted proxies";
 const UNKNOWN_CLIENT: &str = "the result may depend on the client's address. None is given (`--from`), so no \
-                              `clientAddress` matches and no limit per address is reached";
+                              `clientAddress` matches, no limit per address is reached, and `peerAddress` \
+                              matches only with `--peer`";

@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::millis;
 use tradewind_model::rule::extensions::{CheckOptions, RuleExtensions};
+use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{ActiveHealth, Filter, HostPattern, NAME_OF_HOST, Probe, Rule, Scheme};
 use tradewind_routing::balance::{TargetCell, hash};
@@ -226,6 +227,7 @@ fn check_id(endpoint: &Endpoint, Settings { health, options, .. }: &Settings) ->
     text.extend(options.port.map(|port| format!("\nport {port}")));
     text.extend(options.scheme.map(|scheme| format!("\nscheme {}", scheme.as_str())));
     text.extend(options.statuses.iter().map(|(first, last)| format!("\nstatus {first}-{last}")));
+    text.extend(options.announces.then_some("\nproxy protocol"));
     hash::identity(text.as_bytes())
 }
 
@@ -236,9 +238,13 @@ pub(crate) fn settings(rule: &Rule, server_name: Option<&str>) -> Option<Setting
         Probe::Tcp => None,
         _ => health.host.clone().or_else(|| request_host(rule, server_name)),
     };
+    let mut options = RuleExtensions::of(rule).check.clone();
+    // Another port is another service.
+    options.announces =
+        options.port.is_none() && Passthrough::of(rule).is_some_and(|it| it.proxy_protocol);
     Some(Settings {
         health: ActiveHealth { host, ..health.clone() },
-        options: RuleExtensions::of(rule).check.clone(),
+        options,
         is_host_given: health.host.is_some(),
     })
 }

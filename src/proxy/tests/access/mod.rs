@@ -3,6 +3,7 @@
 mod approvals;
 pub(super) mod auth_bed;
 mod auth_service;
+mod client_certificates;
 mod clients;
 mod connection_auth;
 mod identity_headers;

@@ -137,9 +137,9 @@ impl Configuration {
     /// Whether the page is protected, by the documented meaning of rules and conditions alone.
     fn protects(&self, path: &str) -> bool {
         let request = MatchInput { scheme: "http", method: "GET", path, ..MatchInput::default() };
-        let taken = &self.routes.find(&request, &|_| None).unwrap().route.id;
+        let taken = &self.routes.first_match(&request).unwrap().route.id;
         let applies = |id: &RuleId| id == taken || self.routes.route(id).unwrap().is_site();
-        self.refused.iter().any(|(id, conditions)| applies(id) && conditions.hold(&request))
+        self.refused.iter().any(|(id, conditions)| applies(id) && conditions.are_met_by(&request))
     }
 
     /// Whether a request reaches a target; `None` if its path is refused as malformed.

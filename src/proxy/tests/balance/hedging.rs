@@ -34,7 +34,10 @@ fn hedged(target: &Value) -> (Value, Arc<AtomicUsize>) {
         target["url"] = json!(format!("h2c://{}", origin.address));
         target
     });
-    (json!({ "targets": targets, "retry": { "hedge": true } }), attempts)
+    // Over a shared connection, responses stand in for the distance at first. A target that got only
+    // the slower ones would seem too far away for a copy.
+    let balance = json!({ "policy": "round_robin" });
+    (json!({ "targets": targets, "retry": { "hedge": true }, "balance": balance }), attempts)
 }
 
 fn assert_one_copy_wins(bed: &Bed, attempts: &AtomicUsize) {

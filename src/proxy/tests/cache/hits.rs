@@ -179,7 +179,7 @@ fn an_error_is_kept_for_seconds_unless_the_rule_asks_for_more() {
         let bed = CacheBed::with(&json!({ "filters": [{ "cache": settings }] }));
         let client = bed.send("GET /", "");
         bed.target.next().respond(status, FRESH, "error");
-        client.reply();
+        assert_eq!(client.reply().cache_status(), "fwd=uri-miss; stored");
         let ttl: u32 = bed.hit("GET /", "").cache_status()["hit; ttl=".len()..].parse().unwrap();
         assert!(seconds.contains(&ttl), "{status}: {ttl}");
     }

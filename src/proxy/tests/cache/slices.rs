@@ -25,6 +25,10 @@ struct File {
     /// A request that begins here gets a 503, unless it asks for all the rest.
     fails_at: Option<usize>,
     ranges: Vec<Range<usize>>,
+    /// Its ETag is weak, all versions have one date, and ranges are not announced.
+    is_weak: bool,
+    /// A request that begins here or later gets the whole file.
+    ignores_ranges_from: Option<usize>,
 }
 
 /// The bytes show their version and their offset. A user has a private version.
@@ -36,10 +40,12 @@ fn content(version: u8, bytes: Range<usize>) -> Vec<u8> {
 const PRIVATE: u8 = 255;
 
 fn answer(mut asked: Asked, file: &Mutex<File>) {
-    let range = asked.field("range").and_then(|text| {
+    let range: Option<Range<usize>> = asked.field("range").and_then(|text| {
         let (first, last) = text.strip_prefix("bytes=")?.split_once('-')?;
         Some(first.parse().ok()?..last.parse::<usize>().ok()? + 1)
     });
+    let ignored_from = file.lock().unwrap().ignores_ranges_from;
+    let range = range.filter(|it| ignored_from.is_none_or(|first| it.start < first));
     let (version, length) = {
         let mut file = file.lock().unwrap();
         file.ranges.extend(range.clone());
@@ -53,9 +59,16 @@ fn answer(mut asked: Asked, file: &Mutex<File>) {
         format!("206 Part\r\ncontent-range: bytes {}-{}/{length}", it.start, it.end - 1)
     });
     let body = content(version, range.unwrap_or(0..length));
-    let fields = "connection: close\r\naccept-ranges: bytes\r\ncache-control: max-age=600";
+    let validator = if file.lock().unwrap().is_weak {
+        "last-modified: Mon, 01 Sep 2025 10:00:00 GMT\r\netag: W/"
+    } else {
+        "accept-ranges: bytes\r\netag: "
+    };
+    let date = httpdate::fmt_http_date(std::time::SystemTime::now());
+    let fields =
+        format!("date: {date}\r\nconnection: close\r\ncache-control: max-age=600\r\n{validator}");
     let head = format!(
-        "HTTP/1.1 {status}\r\n{fields}\r\netag: \"{version}\"\r\ncontent-length: {}\r\n\r\n",
+        "HTTP/1.1 {status}\r\n{fields}\"{version}\"\r\ncontent-length: {}\r\n\r\n",
         body.len()
     );
     // The proxy may want only the head.
@@ -116,6 +129,7 @@ fn a_file_of_more_than_half_of_the_cache_passes_through() {
 fn no_response_mixes_versions_or_has_one_that_is_purged_or_private() {
     for seed in 0..12 {
         let ((bed, file), mut rng) = (start(LENGTH), ChaCha8Rng::seed_from_u64(seed));
+        file.lock().unwrap().is_weak = seed % 2 == 1;
         let (mut oldest, mut newest) = (0, 0);
         for step in 0..12 {
             if rng.random_ratio(1, 4) {
@@ -130,7 +144,8 @@ fn no_response_mixes_versions_or_has_one_that_is_purged_or_private() {
             let bytes = start..rng.random_range(start + 1..=LENGTH);
             let reply =
                 get(&bed, &bytes, if is_user { "authorization: Bearer anna\r\n" } else { "" });
-            let version: u8 = reply.field("etag").unwrap().trim_matches('"').parse().unwrap();
+            let version: u8 =
+                reply.field("etag").unwrap().trim_matches(['W', '/', '"']).parse().unwrap();
             let allowed = if is_user { PRIVATE..=PRIVATE } else { oldest..=newest };
             assert!(allowed.contains(&version), "seed {seed}, step {step}: version {version}");
             assert!(
@@ -163,11 +178,39 @@ fn a_download_is_complete_after_a_replacement_a_failed_slice_and_with_slices_tha
         let (bed, file) = start(LENGTH);
         get(&bed, &(0..9), "");
         bed.await_in_flight(0);
-        *file.lock().unwrap() = File { version, fails_at, length: LENGTH, ranges: Vec::new() };
+        *file.lock().unwrap() = File { version, fails_at, length: LENGTH, ..File::default() };
         assert!(
             bed.send("GET /", headers).reply().body == content(version, 0..LENGTH),
             "{fails_at:?} {headers}"
         );
         assert!(fails_at.is_some() || file.lock().unwrap().ranges.len() == 1);
     }
+}
+
+#[test]
+fn a_file_with_a_weak_tag_is_stored_although_ranges_are_not_announced() {
+    let (bed, file) = start(LENGTH);
+    file.lock().unwrap().is_weak = true;
+    assert!(get(&bed, &(1..LENGTH), "").body == content(0, 1..LENGTH));
+    bed.await_in_flight(0);
+    assert!(bed.hit("GET /", "").body == content(0, 0..LENGTH));
+}
+
+#[test]
+fn a_file_arrives_whole_from_a_server_that_ignores_ranges() {
+    let (bed, file) = start(LENGTH);
+    *file.lock().unwrap() =
+        File { length: LENGTH, is_weak: true, ignores_ranges_from: Some(0), ..File::default() };
+    let part = get(&bed, &(MIB..MIB + 9), "");
+    assert!(part.body == content(0, if part.status() == 206 { MIB..MIB + 9 } else { 0..LENGTH }));
+    assert!(bed.send("GET /", "").reply().body == content(0, 0..LENGTH));
+}
+
+#[test]
+fn a_download_is_complete_if_only_its_later_ranges_are_ignored() {
+    let (bed, file) = start(LENGTH);
+    file.lock().unwrap().ignores_ranges_from = Some(2 * MIB);
+    get(&bed, &(0..9), "");
+    bed.await_in_flight(0);
+    assert!(bed.send("GET /", "").reply().body == content(0, 0..LENGTH));
 }

@@ -13,6 +13,7 @@ mod idle_connections;
 mod impatient_clients;
 mod key_exchange;
 mod lingering;
+mod passthrough;
 mod proxy_protocol;
 pub(super) mod tls;
 mod trusted_proxies;

@@ -9,10 +9,13 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use rcgen::{CertificateParams, KeyPair};
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls::{
+    ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion,
+};
 use tempfile::TempDir;
 use tradewind_model::network::Network;
 use tradewind_model::rule::{Action, PathRewrite, Redirect};
+use tradewind_platform::tls::client as tls_client;
 use tradewind_platform::tls::store::Certificates;
 
 use super::http2::{ask, get, whole};
@@ -81,19 +84,30 @@ impl Wardrobe {
     pub(crate) fn client(&self, alpn: &[&str]) -> Arc<ClientConfig> {
         client(&self.shown, alpn)
     }
+
+    pub(crate) fn client_of(&self, versions: &[&'static SupportedProtocolVersion]) -> ClientConfig {
+        client_of(&self.shown, versions)
+    }
 }
 
 pub(crate) fn client(roots: &[CertificateDer<'static>], alpn: &[&str]) -> Arc<ClientConfig> {
+    let mut config = client_of(roots, rustls::DEFAULT_VERSIONS);
+    config.alpn_protocols = alpn.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
+    Arc::new(config)
+}
+
+fn client_of(
+    roots: &[CertificateDer<'static>],
+    versions: &[&'static SupportedProtocolVersion],
+) -> ClientConfig {
     let mut store = RootCertStore::empty();
     for root in roots {
         store.add(root.clone()).unwrap();
     }
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder = ClientConfig::builder_with_provider(provider);
-    let builder = builder.with_safe_default_protocol_versions().unwrap();
-    let mut config = builder.with_root_certificates(store).with_no_client_auth();
-    config.alpn_protocols = alpn.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
-    Arc::new(config)
+    let builder = builder.with_protocol_versions(versions).unwrap();
+    builder.with_root_certificates(store).with_no_client_auth()
 }
 
 pub(crate) type Stream = StreamOwned<ClientConnection, TcpStream>;
@@ -478,4 +492,26 @@ fn a_connection_behind_tls_rests_and_wakes_up() {
     }
     block_on(bed.drain(PATIENCE));
     assert_eq!(stream.read(&mut [0; 1]).unwrap(), 0, "an end that was said, not a cut");
+}
+
+#[test]
+fn a_self_signed_certificate_is_served_only_while_the_fleet_is_known_to_have_none() {
+    let (origin, certificates) = (Origin::start(ok), Arc::new(Certificates::of_fleet()));
+    let setup = Setup { certificates: Some(certificates.clone()), ..Setup::default() };
+    let bed = Bed::set_up(forward(&[origin.address]), setup);
+    let careless = Arc::new(tls_client::config(tls_client::Trust::Any, None).unwrap());
+    let is_refused = || {
+        let connection =
+            ClientConnection::new(careless.clone(), "shop.example".try_into().unwrap());
+        connection.unwrap().complete_io(&mut bed.client()).is_err()
+    };
+    assert!(is_refused());
+    certificates.set_fleet_has_none(true);
+    let mut stream = connect(&bed, careless.clone(), "shop.example");
+    assert_eq!(status(&exchange(&mut stream, "shop.example")), 200);
+    assert!(
+        certificates.expiries().is_empty() && !certificates.covers("fallback.tradewind.invalid")
+    );
+    certificates.set_fleet_has_none(false);
+    assert!(is_refused());
 }

@@ -56,3 +56,53 @@ fn a_redirect_keeps_the_scheme_that_the_client_used() {
     let answer = Bed::set_up(rule, trusting("127.0.0.1")).raw(ASK);
     assert_eq!(field(&answer, "location"), Some("https://a/there"), "{answer}");
 }
+
+#[test]
+fn client_headers_have_the_address_and_the_port_that_the_client_used() {
+    let origin = Origin::start(ok);
+    let targets = [json!({ "url": format!("http://{}", origin.address) })];
+    let data = json!({ "filters": [{ "clientHeaders": {} }], "targets": targets });
+    let direct = |host: &str| format!("GET / HTTP/1.0\r\nhost: {host}\r\n\r\n");
+    for (trusted, request, address, port) in [
+        ("127.0.0.0/8", ASK.replace("port: 443", "port: 8443"), "203.0.113.9", "8443"),
+        ("127.0.0.0/8", ASK.replace("x-forwarded-port: 443\r\n", ""), "203.0.113.9", "443"),
+        ("192.0.2.0/24", ASK.to_owned(), "127.0.0.1", "80"),
+        ("192.0.2.0/24", direct("a:8080"), "127.0.0.1", "8080"),
+        ("192.0.2.0/24", direct("[::1]"), "127.0.0.1", "80"),
+    ] {
+        let bed = Bed::set_up(rule_data_from_json("one", &data).unwrap().rule, trusting(trusted));
+        assert_eq!(status(&bed.raw(&request)), 200);
+        let (_, head) = origin.next();
+        let sent = (field(&head, "x-real-ip"), field(&head, "x-forwarded-port"));
+        assert_eq!(sent, (Some(address), Some(port)), "{head}");
+        assert!(!head.contains("6.6.6.6"), "{head}");
+    }
+}
+
+#[test]
+fn peer_address_is_that_of_the_connection_whatever_the_headers_say() {
+    let status_with = |filter: &serde_json::Value, setup: Setup, request: &str| {
+        let data = json!({ "filters": [filter], "respond": {} });
+        status(&Bed::set_up(rule_data_from_json("one", &data).unwrap().rule, setup).raw(request))
+    };
+    let (visitor, cdn) = (["203.0.113.9"], ["127.0.0.0/8"]);
+    for (condition, expected) in [
+        (json!({ "peerAddress": cdn }), 200),
+        (json!({ "peerAddress": visitor }), 403),
+        (json!({ "clientAddress": cdn }), 403),
+        (json!({ "peerAddress": cdn, "clientAddress": visitor }), 200),
+        (json!({ "peerAddress": visitor, "clientAddress": visitor }), 403),
+        (json!({ "peerAddress": cdn, "clientAddress": cdn }), 403),
+        (json!({ "not": [{ "peerAddress": cdn }] }), 403),
+    ] {
+        let filter = json!({ "access": { "allow": [condition] } });
+        assert_eq!(status_with(&filter, trusting(cdn[0]), ASK), expected, "{condition}");
+    }
+    let filter = json!({ "access": { "allow": [{ "peerAddress": ["198.51.100.0/24"] }] } });
+    for (announced, expected) in [("198.51.100.7", 200), ("192.0.2.7", 403)] {
+        let proxy_protocol_peers = vec![Network::parse("127.0.0.1").unwrap()];
+        let setup = Setup { proxy_protocol_peers, ..trusting("198.51.100.0/24") };
+        let request = format!("PROXY TCP4 {announced} 127.0.0.1 5555 80\r\n{ASK}");
+        assert_eq!(status_with(&filter, setup, &request), expected, "{announced}");
+    }
+}

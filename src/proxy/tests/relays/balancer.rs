@@ -1,23 +1,33 @@
 //! Relays behind one address, as with `--relay-advertise`.
 
+use std::io::Write;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::requests::{address, first, only_from_sin, post, relay};
-use crate::tests::bed::{Origin, echo, status};
+use rustls::ClientConnection;
+use tradewind_model::network::Network;
+
+use super::requests::{address, first, node, only_from_sin, post, relay};
+use crate::tests::bed::{Bed, Origin, Setup, echo, eventually, status};
+use crate::tests::downstream::tls::Wardrobe;
 
 /// A TCP load balancer that closes its first `dead` connections, as if their nodes were gone, and passes
-/// the others to `backend`. Returns its address and the number of its connections.
-fn balancer(dead: usize, backend: SocketAddr) -> (SocketAddr, Arc<AtomicUsize>) {
+/// the others to `backend`, after `header`. Returns its address and the number of its connections.
+fn balancer(
+    dead: usize,
+    backend: SocketAddr,
+    header: &'static str,
+) -> (SocketAddr, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (address, accepted) = (listener.local_addr().unwrap(), Arc::<AtomicUsize>::default());
     let counter = accepted.clone();
     std::thread::spawn(move || {
         for client in listener.incoming().flatten() {
             if counter.fetch_add(1, Relaxed) >= dead {
-                let server = TcpStream::connect(backend).unwrap();
+                let mut server = TcpStream::connect(backend).unwrap();
+                server.write_all(header.as_bytes()).unwrap();
                 copy(client.try_clone().unwrap(), server.try_clone().unwrap());
                 copy(server, client);
             }
@@ -39,7 +49,7 @@ fn the_only_address_of_a_region_is_tried_again_over_a_few_new_connections() {
     let rule = only_from_sin(&[origin.address]);
     let relay = relay(rule.clone(), &Arc::default());
     for (dead, expected) in [(3, 200), (4, 502)] {
-        let (balancer, accepted) = balancer(dead, address(&relay));
+        let (balancer, accepted) = balancer(dead, address(&relay), "");
         let mut rule = rule.clone();
         rule.retry.attempts = 1;
         let answer = post(&first(rule, &[balancer]), "whole");
@@ -47,4 +57,26 @@ fn the_only_address_of_a_region_is_tried_again_over_a_few_new_connections() {
         assert_eq!(answer.ends_with("whole"), expected == 200, "{answer}");
         assert_eq!(accepted.load(Relaxed), 4);
     }
+}
+
+#[test]
+fn nodes_need_no_proxy_header_but_may_have_one_and_clients_always_need_it() {
+    let (origin, wardrobe) = (Origin::start(echo), Wardrobe::new());
+    let rule = only_from_sin(&[origin.address]);
+    let mut relaying = node("sin", &Arc::default());
+    relaying.listen = vec![SocketAddr::from(([127, 0, 0, 1], 0))];
+    let proxy_protocol_peers = vec![Network::parse("127.0.0.0/8").unwrap()];
+    let certificates = Some(wardrobe.certificates.clone());
+    let setup = Setup { relaying, proxy_protocol_peers, certificates, ..Setup::default() };
+    let relay = Bed::set_up(rule.clone(), setup);
+    for header in ["", "PROXY TCP4 203.0.113.9 127.0.0.1 5555 7600\r\n"] {
+        let (balancer, _) = balancer(0, address(&relay), header);
+        assert_eq!(status(&post(&first(rule.clone(), &[balancer]), "whole")), 200, "{header}");
+    }
+    for port in [address(&relay), relay.client().peer_addr().unwrap()] {
+        let client =
+            ClientConnection::new(wardrobe.client(&[]), "shop.example".try_into().unwrap());
+        assert!(client.unwrap().complete_io(&mut TcpStream::connect(port).unwrap()).is_err());
+    }
+    eventually("both are counted", || relay.metrics.unannounced.load(Relaxed) == 2);
 }

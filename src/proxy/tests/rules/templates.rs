@@ -144,3 +144,41 @@ fn a_rate_limit_counts_every_spelling_of_a_parameter_together() {
         assert_eq!(bed.status(&format!("GET /?{query}"), ""), expected, "{query}");
     }
 }
+
+#[test]
+fn each_filter_sees_the_groups_of_its_own_when() {
+    let when = |mut filter: Value, expressions: &[&str]| {
+        filter["when"] = expressions.iter().map(|it| json!({ "path": { "regex": it } })).collect();
+        filter
+    };
+    let bed = AuthBed::start(&[
+        when(rewrite("/api/{part}"), &["/v1/(?<part>[^/]*)/.*", "/v2/[^/]*/(?<part>.*)"]),
+        when(setting("requestHeaders", "{part}"), &["/(?<part>v[0-9])/.*"]),
+    ]);
+    for (path, sent, made) in
+        [("/v1/a/b", "/api/a", Some("v1")), ("/v2/a/b", "/api/b", Some("v2")), ("/c", "/c", None)]
+    {
+        let head = bed.forwarded(&format!("GET {path}"), "");
+        assert_eq!((path_of(&head), field(&head, "x-made")), (sent, made), "{head}");
+    }
+    let of_other = [when(rewrite("/"), &["/(?<part>.*)"]), setting("requestHeaders", "{part}")];
+    let in_one_alternative = [when(rewrite("/{part}"), &["/a/(?<part>.*)", "/b"])];
+    for filters in [&of_other[..], &in_one_alternative] {
+        let data = json!({ "filters": filters, "targets": [{ "url": "http://a" }] });
+        assert!(rule_data_from_json("a", &data).unwrap_err().to_string().contains("named group"));
+    }
+}
+
+#[test]
+fn a_rate_limit_counts_each_value_of_a_group_by_itself() {
+    let paths = json!([{ "path": { "regex": "/(?<team>[a-z]+)/.*" } }]);
+    let limit = json!({ "rate": "1/h", "key": { "template": "{team}" } });
+    for data in [
+        json!({ "match": { "any": paths }, "filters": [{ "rateLimit": limit }], "respond": {} }),
+        json!({ "filters": [{ "rateLimit": limit, "when": paths }], "respond": {} }),
+    ] {
+        let bed = Bed::set_up(rule_data_from_json("one", &data).unwrap().rule, Default::default());
+        let statuses = ["/a/1", "/b/1", "/a/2"].map(|path| status(&get(&bed, path, "")));
+        assert_eq!(statuses, [200, 200, 429], "{data}");
+    }
+}

@@ -14,6 +14,7 @@ fn request<'r>(headers: &'r HeaderMap, query: Option<&'r str>) -> MatchInput<'r>
         method: "GET",
         path: "/a/b",
         query,
+        peer: None,
         client: Some(IpAddr::from([203, 0, 113, 9])),
         headers: Some(headers),
     }
@@ -22,7 +23,7 @@ fn request<'r>(headers: &'r HeaderMap, query: Option<&'r str>) -> MatchInput<'r>
 fn holds(further: FurtherConditions, headers: &HeaderMap, query: Option<&str>) -> bool {
     let further = Some(Box::new(further));
     let conditions = Conditions::compile(&[Alternative { further, ..Alternative::default() }]);
-    conditions.unwrap().hold(&request(headers, query))
+    conditions.unwrap().are_met_by(&request(headers, query))
 }
 
 fn text(name: &str, text: TextCondition) -> TextMatch {
@@ -110,5 +111,9 @@ fn all_conditions_have_to_hold_and_none_of_those_in_not() {
     assert!(!holds(not(vec![below("/b"), below("/a")]), &none, None));
     let unknown = MatchInput { client: None, ..request(&none, None) };
     let further = FurtherMatcher::compile(&from("0.0.0.0/0")).unwrap();
-    assert_eq!(further.unmet(&unknown), Some(Unmet::ClientAddress), "who is unknown is nobody");
+    assert_eq!(
+        further.first_unmet(&unknown),
+        Some(Unmet::ClientAddress),
+        "who is unknown is nobody"
+    );
 }

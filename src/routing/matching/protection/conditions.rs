@@ -141,7 +141,7 @@ impl ProtectingCondition {
             && match &self.further {
                 Further::Fixed(holds) => *holds,
                 Further::Matcher(matcher) => {
-                    matcher.unmet(request).is_none()
+                    matcher.first_unmet(request).is_none()
                         && (self.sense == Sense::Possibly
                             || matcher.holds_for_all_parameters(request.query))
                 }

@@ -141,7 +141,7 @@ fn no_request_finds_a_rule_that_never_matches() {
                     query: None,
                     ..MatchInput::default()
                 };
-                let found = table.find(&asked, &|_: &str| None::<&str>);
+                let found = table.first_match(&asked);
                 let found = found.map(|matched| matched.route.id.clone());
                 assert!(found.is_none_or(|id| !hidden.contains(&id)), "{asked:?}");
             }

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use tradewind_model::ids::RuleId;
-use tradewind_model::rule::PathMatch;
+use tradewind_model::protocol::acme;
+use tradewind_model::rule::{ClientScheme, PathMatch};
 
 use super::bucket::{Bucket, Entry};
+use super::expressions::Expressions;
 use super::trie::{IsEmpty, Seed, Trie};
 use super::{Matched, Route};
 use crate::matching::matcher::MatchInput;
@@ -26,7 +28,7 @@ pub(super) struct Branch<T> {
 /// What is seldom looked at.
 #[derive(Debug)]
 struct Rest<T> {
-    regex: Bucket<T>,
+    regex: Expressions<T>,
     /// Lengths of prefixes and how many have them, in order; at most as many as bytes in a prefix.
     lengths: Vec<(usize, usize)>,
 }
@@ -34,12 +36,30 @@ struct Rest<T> {
 impl<T> Branch<T> {
     /// Takes in every alternative of a rule.
     pub(super) fn insert(&mut self, seed: Seed, route: &Arc<Route<T>>) {
-        self.each_bucket(seed, route, |bucket, entry| bucket.insert(entry));
+        self.each_bucket(seed, route, Bucket::insert, Expressions::insert);
     }
 
     /// Gives every alternative of a rule away.
     pub(super) fn remove(&mut self, seed: Seed, route: &Arc<Route<T>>) {
-        self.each_bucket(seed, route, |bucket, entry| bucket.remove(&entry));
+        let from_bucket = |bucket: &mut Bucket<T>, entry| bucket.remove(&entry);
+        self.each_bucket(seed, route, from_bucket, |expressions, entry| expressions.remove(&entry));
+    }
+
+    /// Whether any rule is meant for HTTPS, unlike a redirect from HTTP or the solver of an ACME challenge.
+    pub(super) fn serves_https(&self) -> bool {
+        let is_meant = |matched: &Matched<'_, T>| {
+            let alternative = &matched.route.rule.alternatives[matched.alternative];
+            let is_solver = matches!(
+                &alternative.path,
+                Some(PathMatch::Exact(path) | PathMatch::Prefix(path)) if path.starts_with(acme::PATH)
+            );
+            alternative.scheme != Some(ClientScheme::Http) && !is_solver
+        };
+        let serves = |bucket: &Bucket<T>| bucket.find(&|_, _| true, &is_meant, None).is_some();
+        serves(&self.any)
+            || self.rest.as_ref().is_some_and(|rest| serves(rest.regex.all()))
+            || self.prefix.values().into_iter().any(serves)
+            || self.exact.values().into_iter().any(serves)
     }
 
     fn each_bucket(
@@ -47,6 +67,7 @@ impl<T> Branch<T> {
         seed: Seed,
         route: &Arc<Route<T>>,
         change: impl Fn(&mut Bucket<T>, Entry<T>),
+        change_expressions: impl Fn(&mut Expressions<T>, Entry<T>),
     ) {
         for (index, alternative) in route.rule.alternatives.iter().enumerate() {
             let entry = Entry::new(route, index);
@@ -56,7 +77,7 @@ impl<T> Branch<T> {
                 // for a path that is not given.
                 Some(PathMatch::Prefix(path)) if path == "/" => change(&mut self.any, entry),
                 Some(PathMatch::Regex(_)) => {
-                    self.change_rest(|rest| change(&mut rest.regex, entry));
+                    self.change_rest(|rest| change_expressions(&mut rest.regex, entry));
                 }
                 Some(PathMatch::Exact(path)) => {
                     self.exact.change(seed, path, |bucket| change(bucket, entry));
@@ -112,11 +133,7 @@ impl<T> Branch<T> {
                 }
             }
         }
-        let matches = |matched: &Matched<'t, T>| {
-            matched.route.matches(matched.alternative, request.path) && wanted(matched)
-        };
-        let regex = self.rest.as_ref().map(|rest| &rest.regex);
-        let by_regex = regex.and_then(|bucket| bucket.find(meets, &matches, None));
+        let by_regex = self.rest.as_ref().and_then(|it| it.regex.find(request.path, meets, wanted));
         by_regex.or_else(|| self.any.find(meets, wanted, None))
     }
 
@@ -141,7 +158,7 @@ impl<T> Branch<T> {
     /// Pairs of rules that only age and id tell apart.
     pub(super) fn ties(&self) -> Vec<(RuleId, RuleId)> {
         let by_path = self.exact.values().into_iter().chain(self.prefix.values());
-        let regex = self.rest.as_ref().map(|rest| &rest.regex);
+        let regex = self.rest.as_ref().map(|rest| rest.regex.all());
         by_path.chain(regex).chain([&self.any]).flat_map(Bucket::ties).collect()
     }
 }

@@ -12,6 +12,7 @@ use tradewind_model::rule::{Alternative, PathMatch};
 use super::trie::IsEmpty;
 use super::{Matched, Route};
 use crate::matching::matcher::Rank;
+use crate::matching::required_text::Requirement;
 
 /// Alternatives with the same path condition, in order.
 #[derive(Debug, Default)]
@@ -47,14 +48,28 @@ impl<T> Entry<T> {
         Entry { route: route.clone(), alternative: alternative as u32, open, alone: false }
     }
 
-    fn rank(&self) -> Rank {
+    /// Its place in the order of precedence.
+    pub(super) fn rank(&self) -> Rank {
         let index = self.alternative as usize;
         let conditions = &self.route.rule.alternatives[index];
         Rank::of(conditions, index, self.route.created, &self.route.id)
     }
 
-    fn takes(&self, meets: &impl Fn(&Route<T>, usize) -> bool) -> bool {
-        self.open || meets(&self.route, self.alternative as usize)
+    /// The texts that its path expression requires.
+    pub(super) fn requirements(&self) -> &[Requirement] {
+        self.route.expression(self.alternative as usize).map_or(&[], |(_, required)| required)
+    }
+
+    /// The match, if the request `meets` its conditions and `also` holds.
+    pub(super) fn matched<'t>(
+        &'t self,
+        meets: &impl Fn(&Route<T>, usize) -> bool,
+        also: &impl Fn(&Matched<'t, T>) -> bool,
+        prefix: Option<usize>,
+    ) -> Option<Matched<'t, T>> {
+        let alternative = self.alternative as usize;
+        let matched = Matched { route: &self.route, alternative, prefix };
+        ((self.open || meets(&self.route, alternative)) && also(&matched)).then_some(matched)
     }
 }
 
@@ -94,6 +109,24 @@ impl<T> Bucket<T> {
         }
     }
 
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Bucket::None => 0,
+            Bucket::One(_) => 1,
+            Bucket::Many(many) => many.len(),
+        }
+    }
+
+    /// All of them, in order.
+    pub(super) fn entries(&self) -> impl Iterator<Item = &Entry<T>> {
+        let (one, many) = match self {
+            Bucket::None => (None, None),
+            Bucket::One(entry) => (Some(entry), None),
+            Bucket::Many(many) => (None, Some(many.values())),
+        };
+        one.into_iter().chain(many.into_iter().flatten())
+    }
+
     /// Notes whether the branch holds nothing besides.
     pub(super) fn note_alone(&mut self, alone: bool) {
         if let Bucket::One(entry) = self {
@@ -113,11 +146,7 @@ impl<T> Bucket<T> {
         also: &impl Fn(&Matched<'t, T>) -> bool,
         prefix: Option<usize>,
     ) -> Option<Matched<'t, T>> {
-        let matched = |entry: &'t Entry<T>| {
-            let alternative = entry.alternative as usize;
-            let matched = Matched { route: &entry.route, alternative, prefix };
-            (entry.takes(meets) && also(&matched)).then_some(matched)
-        };
+        let matched = |entry: &'t Entry<T>| entry.matched(meets, also, prefix);
         match self {
             Bucket::None => None,
             Bucket::One(entry) => matched(entry),

@@ -264,10 +264,9 @@ impl<'r, R> Routed<'r, R> {
         if taken.is_some() && reading.path == self.request.path {
             return [taken, None];
         }
-        let header = |name: &str| self.request.headers?.get(name)?.to_str().ok();
         let request = MatchInput { path: reading.path, ..*self.request };
         // A redirect may pass the request on to the next rule.
-        let found = self.table.find_matched(&request, &header, &|found| {
+        let found = self.table.first_wanted(&request, &|found| {
             self.is_certain(found) && !matches!(found.route.rule.action, Action::Redirect(_))
         });
         [taken, found]

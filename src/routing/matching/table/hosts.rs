@@ -76,6 +76,16 @@ impl<T> Hosts<T> {
         found
     }
 
+    /// How many bytes of the host the most specific pattern with a rule for HTTPS has; 0 if there is none.
+    pub(super) fn specificity(&self, seed: Seed, host: &str) -> usize {
+        if self.exact.find(seed, host).is_some_and(Branch::serves_https) {
+            return host.len();
+        }
+        let mut ends = host.match_indices('.').map(|(at, _)| &host[at + 1..]);
+        ends.find(|suffix| self.suffix.find(seed, suffix).is_some_and(Branch::serves_https))
+            .map_or(0, str::len)
+    }
+
     /// Pairs of rules that only age and id tell apart where both match.
     pub(super) fn ties(&self) -> impl Iterator<Item = (RuleId, RuleId)> {
         let by_host = self.exact.values().into_iter().chain(self.suffix.values());

@@ -171,12 +171,12 @@ proptest! {
         }
         let headers: Vec<(String, String)> =
             if header { vec![("h".to_string(), "1".to_string())] } else { vec![] };
-        let asked = MatchInput { scheme, host, method, path, query, ..MatchInput::default() };
-        let find = |name: &str| {
-            headers.iter().find(|(n, _)| n == name).map(|(_, value)| value.as_str())
-        };
+        let sent = headers.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
+        let sent = &sent.collect();
+        let asked =
+            MatchInput { scheme, host, method, path, query, headers: Some(sent), ..MatchInput::default() };
         for (table, routes) in [(&table, &routes), (&before, &all)] {
-            let matched = table.find(&asked, &find);
+            let matched = table.first_match(&asked);
             if let Some(matched) = &matched {
                 let taken = match &matched.route.rule.alternatives[matched.alternative].path {
                     Some(PathMatch::Prefix(prefix)) if prefix != "/" => Some(prefix.len()),
@@ -189,8 +189,7 @@ proptest! {
             prop_assert_eq!(table.len(), routes.len());
             // A rule that the caller does not want is as if it were not there.
             if let Some((unwanted, others)) = routes.split_first() {
-                let wanted = |route: &Route<()>, _: Option<usize>| route.id != unwanted.id;
-                let found = table.find_where(&asked, &find, &wanted);
+                let found = table.first_wanted(&asked, &|it| it.route.id != unwanted.id);
                 let found = found.map(|matched| (matched.route.id.clone(), matched.alternative));
                 prop_assert_eq!(found, reference(others, &asked, &headers));
             }
@@ -221,9 +220,8 @@ fn a_change_to_one_host_shares_every_other_branch() {
         query: None,
         ..MatchInput::default()
     };
-    let none = |_: &str| None;
-    assert_eq!(before.find(&asked, &none).unwrap().route.created, WallTime(1));
-    assert_eq!(table.find(&asked, &none).unwrap().route.created, WallTime(2));
+    assert_eq!(before.first_match(&asked).unwrap().route.created, WallTime(1));
+    assert_eq!(table.first_match(&asked).unwrap().route.created, WallTime(2));
 }
 
 #[test]
@@ -243,8 +241,9 @@ fn very_many_alternatives_of_one_path_come_and_go_in_their_order() {
         ..MatchInput::default()
     };
     let found = |table: &Table<()>, value: &str| {
-        let header = |_: &str| Some(value);
-        table.find(&asked, &header).map(|matched| matched.route.id.as_str().to_string())
+        let headers = [("h".parse().unwrap(), value.parse().unwrap())].into_iter().collect();
+        let asked = MatchInput { headers: Some(&headers), ..asked };
+        table.first_match(&asked).map(|matched| matched.route.id.as_str().to_string())
     };
     assert_eq!(found(&table, "999"), Some("r999".to_string()));
     for number in 0..999 {
@@ -327,7 +326,7 @@ fn lengths_of_prefixes_follow_what_is_in_force() {
         query: None,
         ..MatchInput::default()
     };
-    let taken = |table: &Table<()>| table.find(&asked, &|_| None).unwrap().prefix;
+    let taken = |table: &Table<()>| table.first_match(&asked).unwrap().prefix;
     assert_eq!(taken(&table), Some(100));
     table.remove(&RuleId::parse("r3").unwrap());
     assert_eq!(taken(&table), None);
@@ -360,7 +359,7 @@ fn a_prefix_of_everything_hides_nobody() {
             query: None,
             ..MatchInput::default()
         };
-        let found = table.find(&asked, &|_| None).unwrap();
+        let found = table.first_match(&asked).unwrap();
         assert_eq!(found.route.id, RuleId::parse(&format!("r{number}")).unwrap(), "{asked:?}");
     }
     table.insert(route(3, 4, rule(vec![], vec![path(None)])));
@@ -388,8 +387,8 @@ fn a_rule_whose_expressions_do_not_fit_leaves_its_last_version_in_force() {
         query: None,
         ..MatchInput::default()
     };
-    assert!(table.find(&asked, &|_| None).is_some(), "its last version");
+    assert!(table.first_match(&asked).is_some(), "its last version");
     table.remove(&RuleId::parse("r0").unwrap());
     table.try_insert(route(1, 3, with("/[a-z]{100}"))).unwrap();
-    assert!(table.find(&asked, &|_| None).is_none());
+    assert!(table.first_match(&asked).is_none());
 }

@@ -28,7 +28,8 @@ fn read(
         Some(_) => settings.read("keysFile", file_name, findings).map(KeySource::File),
         None => None,
     };
-    let issuer = settings.read("issuer", some_text, findings);
+    let mut issuers = Vec::from_iter(settings.read("issuer", some_text, findings));
+    issuers.extend(settings.read_list("issuers", CONDITIONS, some_text, findings));
     let audience = settings.read_list("audience", CONDITIONS, some_text, findings);
     let readers = (some_text as fn(&str) -> _, some_text as fn(&str) -> _);
     let claims = settings.read_pairs("claims", CONDITIONS, "claim", readers, findings);
@@ -48,7 +49,7 @@ fn read(
     Some(Filter::Other(Arc::new(TokenAuth {
         keys: keys?,
         source,
-        issuer,
+        issuers,
         audience,
         claims,
         copied,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tradewind_model::rule::rate_limit::RateLimit;
-use tradewind_model::rule::{Filter, FilterSettings, same};
+use tradewind_model::rule::{Filter, FilterSettings, TemplatePart, same};
 
 use crate::filters::active::Activation;
 use crate::filters::active_limit::{ActiveLimit, ClientKey};
@@ -94,7 +94,16 @@ fn describe(filter: &Filter) -> Option<String> {
     Some(format!("{} per {key}{scope}{dry_run}", rate.normal()))
 }
 
+/// Whether it is a limit that tells clients apart by their addresses.
+pub(crate) fn is_by_address(filter: &Filter) -> bool {
+    filter.settings::<LimitSettings>().is_some_and(|settings| settings.key == ClientKey::Address)
+}
+
 impl FilterSettings for LimitSettings {
+    fn template_parts(&self) -> &[TemplatePart] {
+        if let ClientKey::Template(parts) = &self.key { parts } else { &[] }
+    }
+
     fn equals(&self, other: &dyn FilterSettings) -> bool {
         same(self, other)
     }

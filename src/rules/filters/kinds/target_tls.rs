@@ -4,13 +4,12 @@
 
 use std::sync::Arc;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use tradewind_model::rule::Filter;
 use tradewind_model::rule::target_trust::TargetTrust;
 
+use super::authorities::certificates;
 use crate::filters::kind::{Kind, Reading};
-use crate::schema::problems::{Findings, Flaw};
+use crate::schema::problems::Findings;
 use crate::schema::section::Section;
 
 pub(crate) const KIND: Kind = Kind {
@@ -28,26 +27,14 @@ fn read(
     findings: &mut Findings,
 ) -> Option<Filter> {
     let trust = match settings.choice(&["ca", "insecureSkipVerify"], findings)? {
-        "ca" => TargetTrust::Authorities(settings.read("ca", certificates, findings)?),
+        "ca" => TargetTrust::Authorities(settings.read(
+            "ca",
+            |pem| certificates(pem).map(|_| pem.into()),
+            findings,
+        )?),
         flag => settings.only_true(flag, findings).map(|()| TargetTrust::Any)?,
     };
     Some(Filter::Other(Arc::new(trust)))
-}
-
-/// No message quotes the text, because it may contain a private key.
-fn certificates(pem: &str) -> Result<Arc<str>, Flaw> {
-    let is_certificate = |block: &str| {
-        let body = block.strip_prefix("CERTIFICATE-----").and_then(|it| it.split_once("-----END "));
-        body.is_some_and(|(it, _)| {
-            STANDARD.decode(it.split_whitespace().collect::<String>()).is_ok()
-        })
-    };
-    let mut blocks = pem.split("-----BEGIN ").skip(1).peekable();
-    if blocks.peek().is_some() && blocks.all(is_certificate) && pem.trim().contains('\n') {
-        return Ok(pem.into());
-    }
-    let flaw = Flaw::new("is not a list of certificates in PEM form");
-    Err(flaw.hint("write `ca: |`, and below it the lines of the CA's file, without any key"))
 }
 
 fn describe(filter: &Filter) -> Option<String> {

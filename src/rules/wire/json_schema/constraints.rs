@@ -48,13 +48,19 @@ pub(super) fn of_message(message: &MessageType) -> Option<Value> {
             "required": ["identityHeader"],
             "anyOf": each_required(&["cookies", "headers"]),
         }),
+        "ClientCertificate" => json!({ "required": ["ca"] }),
         "RateLimit" => json!({ "required": ["rate"] }),
         "Cors" => json!({ "required": ["origins"] }),
         "Errors" => json!({ "required": ["pages"] }),
         "RegionPreference" => json!({ "required": ["use"] }),
         "Sticky" => json!({ "required": ["cookie"] }),
         "Drain" => json!({ "required": ["region"] }),
-        "Target" => one_of(&["url", "pool"]),
+        "Target" => json!({
+            "type": ["object", "string"],
+            "pattern": TARGET_URL,
+            "if": { "type": "object" },
+            "then": one_of(&["url", "pool"]),
+        }),
         _ => return None,
     })
 }
@@ -123,7 +129,8 @@ pub(super) fn needs_items(message: &MessageType, field: &Field) -> bool {
     matches!(
         (message.name.as_str(), field.name.as_str()),
         ("Filter", "when")
-            | ("Alternative" | "Condition", "clientAddress")
+            | ("Alternative" | "Condition", "clientAddress" | "peerAddress")
+            | ("ClientCertificate", "names")
             | ("Cache", "sessionCookies")
             | ("ForwardAuth", "copyCookies")
             | ("Cors", "origins")

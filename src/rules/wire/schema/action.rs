@@ -79,6 +79,14 @@ fn target_list(
     mut entries: Option<&mut Vec<PoolEntry>>,
     findings: &mut Findings,
 ) -> Vec<Target> {
+    if let Some(Tree::List(items)) = data.tree_mut("targets") {
+        // A URL alone stands for a target without other settings.
+        for item in
+            items.iter_mut().filter(|it| matches!(it, Tree::Text(url) if url.contains("://")))
+        {
+            *item = Tree::Map(vec![("url".to_owned(), item.clone())]);
+        }
+    }
     let mut targets = Vec::new();
     let mut seen: BTreeSet<TargetAddress> = BTreeSet::new();
     for element in data.elements("targets", TARGETS_PER_RULE, findings) {

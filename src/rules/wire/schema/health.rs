@@ -71,6 +71,7 @@ fn check_options(active: &mut Section<'_>, findings: &mut Findings) -> CheckOpti
         port: port.and_then(|port| port.try_into().ok()),
         scheme,
         statuses: statuses.into_iter().map(|Statuses(first, last)| (first, last)).collect(),
+        announces: false,
     }
 }
 

@@ -4,7 +4,7 @@
 //! alternative.
 
 use tradewind_model::limits::{ALTERNATIVES_PER_RULE, HOSTS_PER_RULE};
-use tradewind_model::rule::{Alternative, HostPattern, PathMatch};
+use tradewind_model::rule::{Alternative, HostPattern};
 use tradewind_routing::matching::captures;
 
 use crate::filters::RuleMatch;
@@ -28,11 +28,8 @@ pub(super) fn read(
     findings: &mut Findings,
 ) -> Matching {
     let known_problems = findings.count();
-    let mut matching = Matching {
-        hosts: Vec::new(),
-        alternatives: Vec::new(),
-        for_filters: RuleMatch { only_prefixes: false, captures: Vec::new(), has_problems: false },
-    };
+    let mut matching =
+        Matching { hosts: Vec::new(), alternatives: Vec::new(), for_filters: RuleMatch::default() };
     if let Some(mut section) = data.section("match", findings) {
         let is_new = state.is_new();
         let host = |text: &str| {
@@ -49,6 +46,7 @@ pub(super) fn read(
         }
         matching.for_filters.captures = captures(&matching.hosts, &matching.alternatives);
     }
+    matching.for_filters.has_hosts = !matching.hosts.is_empty();
     matching.for_filters.only_prefixes = data.tree("match").is_some_and(may_ask_for_prefixes);
     matching.for_filters.has_problems = findings.count() > known_problems;
     if matching.alternatives.is_empty() {
@@ -59,19 +57,7 @@ pub(super) fn read(
 
 /// The names of what a request has captured, whichever host and alternative it matches.
 fn captures(hosts: &[HostPattern], alternatives: &[Alternative]) -> Vec<String> {
-    let of = |alternative: &Alternative| {
-        let path = match &alternative.path {
-            Some(PathMatch::Regex(pattern)) => captures::names(pattern),
-            _ => Vec::new(),
-        };
-        let host = alternative.further.as_ref().and_then(|further| further.host.as_deref());
-        path.into_iter().chain(host.map(captures::names).unwrap_or_default()).collect()
-    };
-    let mut all = alternatives.iter().map(of);
-    let first: Vec<String> = all.next().unwrap_or_default();
-    let mut names = all.fold(first, |names: Vec<String>, other: Vec<String>| {
-        names.into_iter().filter(|name| other.contains(name)).collect()
-    });
+    let mut names = captures::common_names(alternatives);
     if !hosts.is_empty() && hosts.iter().all(|host| matches!(host, HostPattern::Suffix(_))) {
         names.push(captures::SUBDOMAIN.to_owned());
     }

@@ -11,12 +11,14 @@ mod action;
 mod balance;
 mod health;
 mod matching;
+mod passthrough;
 mod policies;
 mod pools;
 mod readiness;
 
 use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::given::Given;
+use tradewind_model::rule::passthrough::{IDLE_TIMEOUT, Passthrough};
 use tradewind_model::rule::pool::UsedPools;
 use tradewind_model::rule::{Action, Health, Probe, Rule, Scheme, Target};
 
@@ -60,7 +62,7 @@ pub(crate) fn read_data(
     }
     let (balance, balance_options) = balance::read(&mut data, findings);
     let mut extensions = RuleExtensions::NONE;
-    let given = Given {
+    let mut given = Given {
         timeouts: policies::timeouts(&mut data, findings),
         retry: policies::retry(&mut data, &mut extensions, findings),
     };
@@ -70,10 +72,7 @@ pub(crate) fn read_data(
     let nodes = policies::nodes(&mut data, findings);
     let home = pools::home(&mut data, findings);
     if let Some(Action::Forward(targets)) = &action {
-        // Another port may speak HTTP/2.
-        if extensions.check.port.is_none() {
-            refuse_grpc_over_http1(&data, &health, targets, findings);
-        }
+        refuse_grpc_over_http1(&data, &health, targets, findings);
         // After another problem, it is not known which regions and targets are meant.
         if let Some(options) = &balance_options
             && findings.count() == known_problems
@@ -81,8 +80,10 @@ pub(crate) fn read_data(
             balance::check_regions(&data, &options.regions, targets, findings);
         }
     }
+    let passes = filters.iter().any(|filter| filter.settings::<Passthrough>().is_some());
+    given.timeouts.idle = given.timeouts.idle.or(passes.then_some(IDLE_TIMEOUT));
     filters.extend(extensions.into_entry());
-    Some(Rule {
+    let rule = Rule {
         hosts: matching.hosts,
         alternatives: matching.alternatives,
         filters,
@@ -99,7 +100,11 @@ pub(crate) fn read_data(
         pools: (!entries.is_empty())
             .then(|| Box::new(UsedPools { entries, ..UsedPools::default() })),
         given: (given != Given::default()).then(|| Box::new(given)),
-    })
+    };
+    if passes && findings.count() == known_problems {
+        passthrough::check(&data, &rule, findings);
+    }
+    Some(rule)
 }
 
 /// A rule that answers by itself has nothing to choose, to wait for, to try again, to count or to
@@ -153,7 +158,9 @@ fn refuse_grpc_over_http1(
     targets: &[Target],
     findings: &mut Findings,
 ) {
-    let asks = health.active.as_ref().is_some_and(|it| matches!(it.probe, Probe::Grpc(_)));
+    // Another port may speak HTTP/2.
+    let asks = health.active.as_ref().is_some_and(|it| matches!(it.probe, Probe::Grpc(_)))
+        && data.tree("health").and_then(|it| it.at("/active/port")).is_none();
     let plain = targets.iter().find(|target| target.address.scheme == Scheme::Http);
     if let Some(target) = plain.filter(|_| asks) {
         let flaw = Flaw::new(format!("{} does not speak HTTP/2", target.address));

@@ -51,9 +51,12 @@ pub(super) fn check_ready(
     }
     let Some(Tree::List(entries)) = data.tree("filters") else { return };
     for (index, entry) in entries.iter().enumerate() {
-        for kind in filters::names().filter(|kind| *kind != "access" && entry.get(kind).is_some()) {
+        for kind in filters::names()
+            .filter(|kind| !matches!(*kind, "access" | "accessLog") && entry.get(kind).is_some())
+        {
             let at = format!("{}/{index}/{kind}", data.place("filters"));
-            let detail = "has no effect in a rule with ready, to which only access applies";
+            let detail =
+                "has no effect in a rule with ready, to which only access and accessLog apply";
             findings.note(&at, ProblemCode::Conflict, detail);
         }
     }

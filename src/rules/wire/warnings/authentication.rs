@@ -39,7 +39,7 @@ pub(super) fn check(filters: &[proto::Filter], warnings: &mut Vec<Problem>) {
 /// Identity providers sign the tokens of many applications, and some those of all tenants, with the
 /// same keys (RFC 8725, sections 3.8 and 3.9).
 fn unchecked_claims(jwt: &proto::Jwt, warn: &mut impl FnMut(&str, &str, &str)) {
-    if jwt.issuer.is_empty() && !jwt.claims.contains_key("iss") {
+    if jwt.issuer.is_empty() && jwt.issuers.is_empty() && !jwt.claims.contains_key("iss") {
         let detail = "has no issuer, so it accepts tokens of every tenant that shares these keys";
         warn("jwt", detail, "set issuer to the claim iss of your tokens");
     }
@@ -55,7 +55,8 @@ fn identity_headers(filter: &proto::Filter) -> impl Iterator<Item = &str> {
     let user = filter.basic_auth.iter().map(|basic| &basic.user_header);
     let copied = filter.forward_auth.iter().flat_map(|forward| &forward.copy_headers);
     let claims = filter.jwt.iter().flat_map(|jwt| jwt.copy_claims.values());
-    let names = user.chain(copied).chain(claims).map(String::as_str);
+    let fields = filter.client_certificate.iter().flat_map(|it| it.copy_fields.values());
+    let names = user.chain(copied).chain(claims).chain(fields).map(String::as_str);
     names.filter(|name| !name.is_empty() && *name != "authorization")
 }
 
@@ -101,6 +102,7 @@ mod tests {
             ("", vec!["issuer", "audience"]),
             ("issuer: a", vec!["audience"]),
             ("audience: [a]", vec!["issuer"]),
+            ("issuers: [a, b], audience: [a]", vec![]),
             ("issuer: a, audience: [a]", vec![]),
             ("claims: { iss: a, aud: a }", vec![]),
         ] {

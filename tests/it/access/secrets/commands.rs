@@ -58,6 +58,7 @@ const COMMANDS: &[&str] = &[
     "neighbours fra2",
     "check",
     "check --node NODE",
+    "targets",
     "top",
     "top --node NODE",
     "drain absent",

@@ -3,7 +3,7 @@
 import { command } from "./commands.js";
 import { visible } from "./format.js";
 import { get } from "./requests.js";
-import { parameter } from "./routes.js";
+import { currentRoute, parameter } from "./routes.js";
 import { quoted } from "./shell.js";
 
 const MAX_KEPT = 50;
@@ -33,20 +33,27 @@ function fetched(key, path, mark) {
   return entry;
 }
 
-/** One of the "rules" or "nodes" in detail. */
-export const detailOf = (list, name, fleet) =>
-  fetched(`${list}/${name}`, `v1/fleet?${new URLSearchParams({ list, name })}`, fleet.at);
+/** The periods of a chart, as the server names them and in words. */
+export const PERIODS = new Map([["15m", "15 min"], ["1h", "1 h"], ["6h", "6 h"], ["24h", "24 h"]]);
 
-/** The "rules" or "nodes" that the URL selects. The server searches, because it has all of them. */
+export const chosenPeriod = () => (PERIODS.has(parameter("period")) ? parameter("period") : "1h");
+
+/** One of the "rules", "nodes" or "targets" in detail, with its history. */
+export const detailOf = (list, name, fleet) => fetched(`${list}/${name}`,
+  `v1/fleet?${new URLSearchParams({ list, name, period: chosenPeriod() })}`, fleet.at);
+
+/** The "rules", "nodes" or "targets" that the URL selects. The server searches, because it has all of them. */
 export function selectionOf(list, fleet) {
   const query = { list, search: parameter("search").trim(), sort: parameter("sort") };
-  const whole = { ...fleet, total: fleet[`${list}Total`] };
-  if (!query.search && !query.sort) {
+  if (list === "targets") {
+    // The document has neither the targets of idle rules, nor the rules of each target.
+    if (currentRoute().query.has("region")) query.region = parameter("region");
+  } else if (!query.search && !query.sort) {
     entries.delete(list);
-    return whole;
+    return { ...fleet, total: fleet[`${list}Total`] };
   }
   const { value, failure } = fetched(list, `v1/fleet?${new URLSearchParams(query)}`, fleet.at);
-  return value ?? { failure: failure ?? "Searching …" };
+  return value ?? { failure: failure ?? "Loading …" };
 }
 
 /** The rules that a search for this text finds, once they are known. */

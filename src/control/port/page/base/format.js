@@ -102,3 +102,18 @@ export function someOf(names, most, total = names.length) {
 }
 
 export const sumOf = (items, valueOf) => items.reduce((sum, item) => sum + (valueOf(item) ?? 0), 0);
+
+/** 812 KiB, 38 MiB, 1.5 GiB. */
+export function size(bytes) {
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(bytes, 1)) / 10));
+  return `${count(bytes / 1024 ** power)}${SPACE}${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
+
+const CHARACTER_WIDTH = 7.5;
+
+/** What fits into this many pixels of a picture. Names often differ only at their ends, so the middle goes. */
+export function abbreviated(text, width) {
+  const room = Math.floor(width / CHARACTER_WIDTH);
+  const half = Math.floor((room - 1) / 2);
+  return text.length <= room + 1 ? text : `${text.slice(0, half)}…${text.slice(-half)}`;
+}

@@ -10,14 +10,14 @@ import { visible } from "./format.js";
 const LOCAL = new RegExp("^tradewind (demo|serve|node|orchestrator(?! recover)|validate|schema|import"
   + "|keys rotate|password|cluster|login|logout|healthcheck|bench|completion|version)( |$)");
 /** Commands that a node can answer without an orchestrator. */
-const AT_NODE = new RegExp("^tradewind (status|check|top|tap|explain|latency|get|purge"
+const AT_NODE = new RegExp("^tradewind (status|check|top|targets|tap|explain|latency|get|purge"
   + "|rule (get|list|delete)|undrain --region)( |=|$)");
 /** A command that takes at most one argument besides its flags, with its subcommand. */
 const WITH_ARGUMENT = new RegExp("^tradewind ((rule|rollout|maintenance|certificate) (?!list)[a-z]+"
   + "|get|rollback|explain|neighbours|propagation|drain|undrain|forget|revoke|token|password)( |$)");
 /** A command that takes only flags. */
 const WITHOUT_ARGUMENT = new RegExp("^tradewind ((rule|maintenance|certificate|cluster) list"
-  + "|orchestrator recover|keys retire|keys|status|check|top|tap|latency|join-token)( |$)");
+  + "|orchestrator recover|keys retire|keys|status|check|top|targets|tap|latency|join-token)( |$)");
 /** Flags without a value. */
 const SWITCH = /^--(dry-run|yes|force|all|now|dns|replace|effective|tokens-only)$|=/;
 /** What advice writes where the reader has to fill something in. */

@@ -1,4 +1,4 @@
-// Requests by status class, failures, refusals and latency over time, with changes as markers.
+// Requests by status class or outcome, failures, refusals and latency over time, with changes as markers.
 //
 // The time axis covers the steps for which there is data. No series is told apart by colour alone:
 // areas have patterns, and lines have dashes.
@@ -6,7 +6,7 @@
 import { h, svg } from "../base/dom.js";
 import { count, duration, exactTime, isKnown, percent, plural, time, visible } from "../base/format.js";
 import { urlOf } from "../base/routes.js";
-import { axisEnd, STATUS_CLASSES, stepsOf, timeTicks } from "./timeline.js";
+import { axisEnd, layersOf, stepsOf, timeTicks } from "./timeline.js";
 
 const LEFT = 56;
 const RIGHT = 12;
@@ -22,23 +22,25 @@ const HEIGHT = BOTTOM + 24;
 const APART = 26;
 /** The width that a label of the time axis needs. */
 const TICK_WIDTH = 72;
-/** The stacked areas, from the bottom. */
-const LAYERS = [...STATUS_CLASSES, "other"];
+
+/** The chart that was drawn last. A page has at most one. */
+let drawn = { steps: [], width: 0 };
 
 /** The time that the chart covers, or null if there is no data yet. */
-export function chartSpan(fleet) {
-  const steps = stepsOf(fleet.history);
+export function chartSpan(history) {
+  const steps = stepsOf(history);
   return steps.length === 0 ? null : steps.at(-1).to - steps[0].from;
 }
 
-export function chart(fleet, ui) {
-  const steps = stepsOf(fleet.history);
+export function chart(history, changes, ui) {
+  const steps = stepsOf(history);
   if (steps.length === 0) return null;
-  const width = widthOf(ui);
+  const width = Math.max(280, ui.width);
   const [from, to] = [steps[0].from, steps.at(-1).to];
   const x = (at) => LEFT + ((Math.min(at, to) - from) / (to - from)) * (width - LEFT - RIGHT);
-  const view = { steps, x, width };
-  const markers = markerGroups(fleet.changes ?? [], view);
+  const view = { steps, x, width, layers: layersOf(history) };
+  drawn = view;
+  const markers = markerGroups(changes, view);
   const chosen = steps.find((step) => step.from <= ui.moment && ui.moment < step.to);
   const panels = [requests(view), shares(view), latency(view)];
   return h("div", { class: "chart", "data-key": "chart" },
@@ -46,6 +48,7 @@ export function chart(fleet, ui) {
       "data-chart": "", "aria-label": summary(steps) },
     patterns(),
     timeAxis(from, to, view),
+    outages(view),
     panels.map((panel) => svg("g", {}, panel.drawing)),
     markers.map(({ at }) => svg("line", { class: "change",
       x1: at, x2: at, y1: MARKERS - 6, y2: BOTTOM })),
@@ -56,40 +59,46 @@ export function chart(fleet, ui) {
     h("div", { "data-key": "reading", role: "status" }, chosen ? reading(chosen, view) : null));
 }
 
-const widthOf = (ui) => Math.max(280, ui.width);
 const middle = (step) => (step.from + step.to) / 2;
 
 /** The middle of the step that is this many pixels from the chart's left edge, or null. */
-export function momentAt(fleet, offset, ui) {
-  const steps = stepsOf(fleet.history);
-  const step = steps[Math.floor(((offset - LEFT) / (widthOf(ui) - LEFT - RIGHT)) * steps.length)];
+export function momentAt(offset) {
+  const { steps, width } = drawn;
+  const step = steps[Math.floor(((offset - LEFT) / (width - LEFT - RIGHT)) * steps.length)];
   return step ? middle(step) : null;
 }
 
-/** The middle of the step that is `by` steps after the chosen one; at first the newest step. */
-export function momentAfter(fleet, by, ui) {
-  const steps = stepsOf(fleet.history);
-  const at = steps.findIndex((step) => step.from <= ui.moment && ui.moment < step.to);
+/** The middle of the step that is `by` steps after the chosen `moment`; at first the newest step. */
+export function momentAfter(moment, by) {
+  const { steps } = drawn;
+  const at = steps.findIndex((step) => step.from <= moment && moment < step.to);
   const last = steps.length - 1;
   const index = at < 0 && Number.isFinite(by) ? last : Math.max(0, Math.min(last, at + by));
   return steps[index] ? middle(steps[index]) : null;
 }
 
 function requests(view) {
-  const { steps } = view;
+  const { steps, layers } = view;
   const y = scale(REQUESTS, axisEnd(steps.map((step) => step.requests), 1));
-  const has = (layer) => steps.some((step) => step.byStatus[layer] > 0);
-  const isClassified = STATUS_CLASSES.some(has);
-  const entries = STATUS_CLASSES.map((layer) => [swatch(layer), layer]);
-  if (has("other")) entries.push([swatch("other"), "other"]);
+  const used = [...layers, "other"].filter((layer) => steps.some((step) => step.layers[layer] > 0));
+  const isDivided = used[0] !== "other";
   return {
     drawing: [
       valueAxis(y, view, count),
-      LAYERS.filter(has).map((layer) => svg("path", { "data-key": layer,
-        class: `layer status-${isClassified ? layer : "2xx"}`, d: band(layer, y, view) })),
+      used.map((layer, at) => svg("path", { "data-key": layer,
+        class: `layer status-${isDivided ? layer : layers[0]}`, d: band(used.slice(0, at), layer, y, view) })),
     ],
-    legend: legend(REQUESTS, "Requests/s", isClassified ? entries : []),
+    legend: legend(REQUESTS, "Requests/s", isDivided ? used.map((layer) => [swatch(layer), layer]) : []),
   };
+}
+
+/** How many targets were down in each step. Retries can hide that from all other series. */
+function outages({ steps, x }) {
+  const down = steps.filter((step) => step.unusable > 0);
+  const most = Math.max(...down.map((step) => step.unusable));
+  const d = down.map((step) => `M${point(x(step.from), SHARES.top + SHARES.height)}H${x(step.to).toFixed(1)}`
+    + `v-${(SHARES.height * step.unusable / most).toFixed(1)}H${x(step.from).toFixed(1)}Z`).join("");
+  return d && svg("path", { class: "status-outage", "data-key": "outages", d });
 }
 
 function shares(view) {
@@ -104,7 +113,8 @@ function shares(view) {
       svg("path", { class: failed, d: line("failed", y, view) }),
     ],
     legend: legend(SHARES, "Share", [[stroke(failed), "failed"],
-      hasRefused ? [stroke("line refused"), "refused"] : null]),
+      hasRefused ? [stroke("line refused"), "refused"] : null,
+      steps.some((step) => step.unusable > 0) ? [swatch("outage"), "targets down"] : null]),
   };
 }
 
@@ -142,13 +152,12 @@ function timeAxis(from, to, { x, width }) {
 
 const point = (x, y) => `${x.toFixed(1)} ${y.toFixed(1)}`;
 
-/** The area of one status class, on top of those below it. */
-function band(layer, y, { steps, x }) {
+/** The area of one layer, on top of those `below` it. */
+function band(below, layer, y, { steps, x }) {
   const edge = (layers) => steps.flatMap((step) => {
-    const height = y(layers.reduce((sum, one) => sum + step.byStatus[one], 0));
+    const height = y(layers.reduce((sum, one) => sum + step.layers[one], 0));
     return [point(x(step.from), height), point(x(step.to), height)];
   });
-  const below = LAYERS.slice(0, LAYERS.indexOf(layer));
   return `M${[...edge([...below, layer]), ...edge(below).reverse()].join("L")}Z`;
 }
 
@@ -183,13 +192,14 @@ function legend({ top }, title, entries) {
 }
 
 /** The figures of one step, beside it. */
-function reading(step, { x, width }) {
-  const classes = STATUS_CLASSES.filter((layer) => step.byStatus[layer] > 0);
+function reading(step, { x, width, layers }) {
+  const classes = layers.filter((layer) => step.layers[layer] > 0);
   const rows = [
     ["requests/s", count(step.requests)],
-    ...classes.map((layer) => [[swatch(layer), layer], count(step.byStatus[layer])]),
+    ...classes.map((layer) => [[swatch(layer), layer], count(step.layers[layer])]),
     ["failed", percent(step.failed)],
     isKnown(step.refused) ? ["refused", percent(step.refused)] : null,
+    step.unusable > 0 ? ["targets down", count(step.unusable)] : null,
     ["p99", duration(step.p99)],
     ["p50", duration(step.p50)],
   ];
@@ -203,7 +213,9 @@ function reading(step, { x, width }) {
 function summary(steps) {
   const most = (series) => Math.max(0, ...steps.map((step) => step[series]).filter(isKnown));
   const refused = most("refused") > 0 ? `${percent(most("refused"))} refused, ` : "";
-  return `At most ${count(most("requests"))} requests/s, ${percent(most("failed"))} failed, `
+  const outage = steps.find((step) => step.unusable > 0);
+  const onset = outage ? `Targets were first down at ${exactTime(outage.from)}. ` : "";
+  return `${onset}At most ${count(most("requests"))} requests/s, ${percent(most("failed"))} failed, `
     + `${refused}p99 ${duration(most("p99"))}. The arrow keys read each step.`;
 }
 

@@ -22,12 +22,16 @@ const LABEL = { x: 72, y: 18 };
 /** The neighbour whose arrow leads to each fed node. Neighbours take turns, but the arrow stays. */
 let reporters = new Map();
 
-export function edges(regions, fleet) {
+/** The links between neighbours are faint, except for those of the `chosen` one and during a `spread`. */
+export function edges(regions, fleet, { chosen, spread }) {
   const drawn = new Map(regions.flatMap((region) => region.drawn).map((node) => [node.name, node]));
   const arrows = flowArrows(regions, fleet);
   const links = [...nodeLinks(drawn), ...regionLinks(regions)];
+  const lines = (some) => some.map(({ from, to }) => `M${xy(from)}L${xy(to)}`).join("");
   return svg("g", { class: "edges" },
-    svg("path", { class: "neighbours", d: links.map(([from, to]) => `M${xy(from)}L${xy(to)}`).join("") }),
+    svg("path", { class: spread ? "neighbours spreading" : "neighbours", "data-key": `links ${spread}`,
+      d: lines(links) }),
+    svg("path", { class: "neighbours chosen", d: lines(links.filter(({ ends }) => ends.includes(chosen))) }),
     svg("g", {}, arrows.map((one) => one.drawing)),
     svg("g", {}, feedArrows(drawn)),
     svg("g", {}, apart([...arrows, ...roundTripLabels(regions, fleet)], regions)
@@ -51,7 +55,8 @@ const halfway = (from, to, aside) => towards(from, to, distance(from, to) / 2, a
 function nodeLinks(drawn) {
   const isRunning = (node) => node && !isAbsent(conditionOf(node));
   return [...drawn.values()].flatMap((node) =>
-    (node.neighbours ?? []).map((one) => drawn.get(one)).filter(isRunning).map((other) => [node, other]));
+    (node.neighbours ?? []).map((one) => drawn.get(one)).filter(isRunning)
+      .map((other) => ({ from: node, to: other, ends: [`node ${node.name}`, `node ${other.name}`] })));
 }
 
 /** One line stands for all links of a collapsed region with another region. */
@@ -60,12 +65,13 @@ function regionLinks(regions) {
     .filter((to) => to !== from && from.links?.[to.name] > 0 && !(from.drawn[0] && to.drawn[0]))
     .sort((one, other) => from.links[other.name] - from.links[one.name])
     .slice(0, MAX_REGION_LINKS)
-    .map((to) => [towards(from, to, from.radius), towards(to, from, to.radius)]));
+    .map((to) => ({ from: towards(from, to, from.radius), to: towards(to, from, to.radius),
+      ends: [`region ${from.name}`, `region ${to.name}`] })));
 }
 
 /** A bent arrow that keeps `gap` pixels from both points, and the place of its label. */
-function arrow(from, to, { gap, width, kind, title }) {
-  const control = halfway(from, to, BEND * distance(from, to));
+function arrow(from, to, { gap, width, kind, title, bend = BEND }) {
+  const control = halfway(from, to, bend * distance(from, to));
   const start = towards(from, control, gap);
   const tip = towards(to, control, gap);
   const base = (aside) => towards(tip, control, 7 + width, aside * (3 + width));
@@ -74,6 +80,15 @@ function arrow(from, to, { gap, width, kind, title }) {
     svg("path", { d: `M${xy(start)}Q${xy(control)} ${xy(base(0))}`, "stroke-width": width }),
     svg("path", { class: "tip", d: `M${xy(tip)}L${xy(base(1))}L${xy(base(-1))}Z` }));
   return { drawing, ...halfway(halfway(start, tip), control) };
+}
+
+/** Two arrows that meet at the region in the middle. The label is on the second one. */
+function detourArrow([from, through, to], style) {
+  const title = `${style.title}, through ${regionName(through.name)}`;
+  const legs = [[from, through], [through, to]].map(([start, end]) =>
+    arrow(start, end, { ...style, title, kind: `${style.kind} detour`, bend: 2 * BEND }));
+  const key = `detour from ${from.name} to ${to.name}`;
+  return { ...legs[1], drawing: svg("g", { "data-key": key }, legs.map((leg) => leg.drawing)) };
 }
 
 function feedArrows(drawn) {
@@ -88,7 +103,7 @@ function feedArrows(drawn) {
 function flowArrows(regions, fleet) {
   const byName = new Map(regions.map((region) => [region.name, region]));
   const flows = (fleet.regionFlows ?? [])
-    .filter(({ from, to }) => to && from !== to && byName.has(from) && byName.has(to))
+    .filter(({ from, to }) => from !== to && byName.has(from) && byName.has(to))
     .map((flow) => ({ ...flow, fails: flow.failedShare >= FAILING_SHARE,
       share: Math.min(1, flow.requestsPerSecond / byName.get(flow.from).requestsPerSecond) }))
     .filter((flow) => flow.share >= MIN_FLOW_SHARE)
@@ -98,7 +113,11 @@ function flowArrows(regions, fleet) {
     const title = `${regionName(from)} to ${regionName(to)}: ${text}, ${percent(failedShare)} failed`;
     const style = { gap: regions[0].radius + 3, width: 1.5 + 5 * share, title,
       kind: fails ? "traffic bad" : "traffic" };
-    return { ...arrow(byName.get(from), byName.get(to), style), text, tone: fails ? "bad" : "rate" };
+    const detour = fleet.detours?.find((one) => one.from === from && one.to === to);
+    const drawn = byName.has(detour?.through)
+      ? detourArrow([from, detour.through, to].map((name) => byName.get(name)), style)
+      : arrow(byName.get(from), byName.get(to), style);
+    return { ...drawn, text, tone: fails ? "bad" : "rate" };
   });
 }
 
@@ -115,7 +134,7 @@ function roundTripLabels(regions, fleet) {
 
 /** The labels that cover no region and no earlier label. */
 function apart(labels, regions) {
-  const taken = regions.map(({ centre, box }) => ({ ...centre, box }));
+  const taken = regions.flatMap((region) => region.areas);
   return labels.filter(({ x, y }) => {
     const covers = (other) => Math.abs(other.x - x) < (other.box.x + LABEL.x) / 2
       && Math.abs(other.y - y) < (other.box.y + LABEL.y) / 2;

@@ -7,13 +7,13 @@ import { h, name } from "../base/dom.js";
 import { count, duration, isKnown, percent, plural, regionName, shortUrl, UNKNOWN, visible }
   from "../base/format.js";
 import { FAILING_SHARE } from "../base/tables.js";
+import { targetLink, targetStyle } from "../base/targets.js";
 import { distancesOf, regionOrder } from "./order.js";
 
 /** More targets than these are grouped by region. */
 const SINGLE = 16;
 /** More regions than these have narrow columns, with the distances in the empty cells. */
 const WIDE = 8;
-export const TARGET_TONES = { ejected: "bad", unreachable: "bad", slow: "warn", draining: "off" };
 
 export function matrix(fleet, ui) {
   const order = regionOrder(fleet);
@@ -69,7 +69,7 @@ function groupRows({ region, targets }, view) {
   const open = `targets ${region}`;
   const isOpen = view.ui.open.has(open);
   const rate = targets.reduce((sum, target) => sum + (target.requestsPerSecond ?? 0), 0);
-  const listed = isOpen ? targets : targets.filter((target) => TARGET_TONES[target.state]);
+  const listed = isOpen ? targets : targets.filter((target) => target.state !== "ok");
   return [
     h("tr", { class: "first", "data-key": open },
       h("th", { scope: "row", class: "to" },
@@ -103,10 +103,10 @@ export function mergedFlows(all) {
 }
 
 function targetRow(target, view, { class: kind, place }) {
-  const state = TARGET_TONES[target.state];
+  const state = target.state !== "ok" && targetStyle(target).tone;
   return h("tr", { class: kind, "data-key": `target ${target.url}` },
     h("th", { scope: "row", class: "to" },
-      h("span", { class: "url", title: visible(target.url) }, name(shortUrl(target.url)),
+      h("span", { class: "url", title: visible(target.url) }, targetLink(target.url),
         place ? h("small", {}, ` ${place}`) : null),
       state ? h("span", { class: `state ${state}`, title: visible(target.detail) },
         visible(target.detail || target.state)) : null),
@@ -130,8 +130,14 @@ function cell(flow, from, region, { isWide, between }, target) {
   const kind = target?.state === "slow" ? "flow slow" : "flow";
   return h("td", { class: fails ? "flow failing" : kind, vars: { share: (flow.share ?? 0).toFixed(3) }, title },
     h("b", {}, isWide ? percent(flow.share) : `${Math.max(1, Math.round(flow.share * 100))}%`),
-    " ", h("span", {}, isWide ? duration(flow.latencyMs) : bareMs(flow.latencyMs)),
-    fails ? h("em", {}, ` ${percent(flow.failedShare)}`, isWide ? h("i", {}, " failed") : " ✕") : null);
+    isKnown(flow.latencyMs) && [" ", h("span", {}, isWide ? duration(flow.latencyMs) : bareMs(flow.latencyMs))],
+    fails && h("em", {}, failing(flow.failedShare, isWide)));
+}
+
+/** In words, so that it is not taken for a second share of the region's requests. */
+function failing(share, isWide) {
+  if (share >= 0.995) return isWide ? [h("i", {}, " of which"), " all fail"] : " all ✕";
+  return isWide ? [h("i", {}, " of which"), ` ${percent(share)} fail`] : ` ${percent(share)} ✕`;
 }
 
 function bareMs(ms) {

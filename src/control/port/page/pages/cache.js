@@ -2,10 +2,8 @@
 
 import { actionButton } from "../base/dialog.js";
 import { h, name } from "../base/dom.js";
-import { count, percent, plural, time, visible, words } from "../base/format.js";
+import { count, percent, plural, size, time, visible, words } from "../base/format.js";
 import { note, ruleLink, section, sorted, state, table } from "../base/tables.js";
-
-const UNITS = ["B", "KiB", "MiB", "GiB", "TiB"];
 
 export function cachePage(fleet) {
   const { hitShare, entries, bytes, limitBytes, rules = [] } = fleet.cache ?? {};
@@ -52,9 +50,4 @@ export function cacheResults(rule) {
   const all = Object.entries(rule.results ?? {}).filter(([, share]) => share > 0);
   all.sort(([, one], [, other]) => other - one);
   return all.map(([result, share]) => `${percent(share)} ${words(result)}`).join(", ");
-}
-
-function size(bytes) {
-  const unit = Math.min(UNITS.length - 1, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
-  return `${count(bytes / 1024 ** unit)} ${UNITS[unit]}`;
 }

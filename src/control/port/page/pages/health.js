@@ -45,11 +45,17 @@ export function headline(fleet) {
   return fleetTone(fleet) === "good" ? "The fleet is healthy" : figures(fleet);
 }
 
-/** The top of the overview. */
-export function verdict(fleet) {
+/** The top of the overview, with the buttons of its `actions`. */
+export function verdict(fleet, actions = []) {
   const worst = worstProblem(fleet);
   const tone = fleetTone(fleet);
   return h("section", { class: `card banner is-${tone}`, "data-key": "verdict", "aria-label": "Health" },
+    h("div", { class: "finding" }, finding(fleet, worst, tone)),
+    actions.some(Boolean) && h("div", { class: "buttons" }, actions));
+}
+
+function finding(fleet, worst, tone) {
+  return [
     h("p", { class: `verdict ${tone}`, role: "status" },
       fleet.ageMs > OLD ? `At ${time(fleet.at)}: ` : "", withCode(headline(fleet))),
     tone === "good" && h("p", { class: "off" }, figures(fleet)),
@@ -58,7 +64,8 @@ export function verdict(fleet) {
       commit(worst, fleet), advice(worst, fleet)),
     isOutage(fleet) && h("p", { class: "detached", "data-key": "detached" },
       `This node works without an orchestrator: ${visible(fleet.detached)}. `,
-      "It goes on with the rules that it has."));
+      "It goes on with the rules that it has."),
+  ];
 }
 
 export function problemsPage(fleet) {
@@ -96,12 +103,24 @@ function advice(problem, fleet) {
   const link = (page, subject, text) => subject && subject !== currentRoute().subject
     && h("a", { href: urlOf(page, subject) }, text);
   return h("div", { class: "advice" },
-    (problem.next || problem.command) && next(problem.next, problem.command),
+    nextStep(problem, fleet),
     rule && isKnown(problem.revision) && actionButton("rollback", { rule, to }, fleet),
     problem.command?.startsWith("tradewind rollback ")
       && actionButton("undo", { revision: problem.revision }, fleet),
     problem.kind === "maintenance" && h("a", { href: "#problems" }, "End it"),
-    link("rules", problem.rule, "Open the rule"), link("nodes", problem.node, "Open the node"));
+    link("rules", problem.rule, "Open the rule"), link("targets", problem.target, "Open the target"),
+    link("nodes", problem.node, "Open the node"));
+}
+
+/** The page of a rule has its history, so it offers no command for that. */
+function nextStep({ next: text = "", command }, fleet) {
+  const { page, subject } = currentRoute();
+  const hasHistory = page === "rules" && fleet.source?.kind === "orchestrator";
+  if (!hasHistory || !subject || !command?.startsWith("tradewind rule history ")) {
+    return (text || command) && next(text, command);
+  }
+  return [next(text.replace(command, "").replace(/: $/, "")),
+    h("button", { class: "quiet", "data-do": "history" }, "see the history below")];
 }
 
 /** The commit that caused a problem, which leads to its difference. */

@@ -1,15 +1,16 @@
-// The page of one node: its feed, its neighbours, and its latencies to targets.
+// The page of one node: its process, its chart, its feed, its neighbours, and its latencies to targets.
 
 import { command, next } from "../base/commands.js";
 import { conditionLabel, conditionOf, isAbsent, styleOf } from "../base/conditions.js";
 import { actionButton } from "../base/dialog.js";
 import { h, name } from "../base/dom.js";
 import { detailOf } from "../base/fetched.js";
-import { count, duration, isKnown, regionName, relative, shortUrl, visible, words }
-  from "../base/format.js";
+import { count, duration, isKnown, regionName, relative, size, visible, words } from "../base/format.js";
 import { option } from "../base/shell.js";
 import { facts, failures, nodeLink, note, regionLink, section, sorted, table } from "../base/tables.js";
+import { targetLink } from "../base/targets.js";
 import { problemList } from "./health.js";
+import { nodeChart } from "./history.js";
 import { nodeDetail } from "./nodes.js";
 
 const NEIGHBOUR_KINDS = new Map([
@@ -20,7 +21,7 @@ const LATENCY_SOURCES = new Map([["peer", "learnt from a neighbour"], ["default"
 /** Links that are older than this are marked as such. */
 const OLD_LINKS = 15_000;
 
-export function nodePage(id, fleet) {
+export function nodePage(id, fleet, ui) {
   const { value, failure } = detailOf("nodes", id, fleet);
   const node = value?.nodes.find((one) => one.name === id);
   const title = h("h2", {}, h("span", {}, "Node "), name(visible(id)));
@@ -40,17 +41,32 @@ export function nodePage(id, fleet) {
       ["Requests/s", count(node.requestsPerSecond)],
       ["Failed", failures(node.failedShare)],
       ["p99", duration(node.p99Ms)],
-      ["Relay", visible(node.relayAddress)],
-      ["Version", visible(node.programVersion)],
     ]),
     node.next ? h("div", { class: `card banner is-${styleOf(condition).tone}`, "data-key": "state" },
       h("p", {}, detail), h("div", { class: "remedy" }, h("div", { class: "advice" }, next(node.next))))
       : detail && note(detail),
     problemList(problems, fleet),
+    nodeChart(id, fleet, ui),
+    section("Process", processFacts(node, value.at)),
     section("Feed", feed(node, fleet)),
     node.links ? links(node, value.at) : section("Neighbours and targets",
       note("This node has not reported them here. Its own dashboard is at its peer port.")),
   ];
+}
+
+function processFacts(node, now) {
+  const { startedAt, memoryBytes, memoryLimitBytes, connections } =
+    (!isAbsent(conditionOf(node)) && node.links?.process) || {};
+  return facts([
+    ["Clients connect to", visible(node.addresses?.traffic.join(", "))],
+    ["Peer address", visible(node.addresses?.peer)],
+    ["Relay", visible(node.relayAddress)],
+    ["Version", visible(node.programVersion)],
+    ["Uptime", isKnown(startedAt) && duration(Math.round((now - startedAt) / 1_000) * 1_000)],
+    ["Memory", isKnown(memoryBytes)
+      && [size(memoryBytes), isKnown(memoryLimitBytes) && h("small", {}, ` of ${size(memoryLimitBytes)}`)]],
+    ["Connections", isKnown(connections) && count(connections)],
+  ]);
 }
 
 function feed(node, fleet) {
@@ -99,7 +115,7 @@ const NEIGHBOUR_COLUMNS = [
 ];
 
 const latencyColumns = (reportAge, slowest) => [
-  { title: "target", sort: "target", by: (one) => one.url, cell: (one) => [name(shortUrl(one.url)),
+  { title: "target", sort: "target", by: (one) => one.url, cell: (one) => [targetLink(one.url),
     one.handicap && h("small", { class: "line-of-text warn" }, visible(one.handicap))] },
   { title: "latency", sort: "latency", by: (one) => one.latencyMs, cell: (one) => one.latencyMs > 0
     && [duration(one.latencyMs), h("div", { class: "bar", vars: { share: one.latencyMs / slowest || 0 } })] },

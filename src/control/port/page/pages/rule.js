@@ -1,4 +1,4 @@
-// The page of one rule: the way of its requests, its outcomes and targets, its YAML and its history.
+// The page of one rule: the way of its requests, its outcomes, chart and targets, its YAML and its history.
 
 import { block } from "../base/commands.js";
 import { actionButton, actionOrCommand } from "../base/dialog.js";
@@ -6,13 +6,15 @@ import { difference, yaml } from "../base/diff.js";
 import { h, name, withCode } from "../base/dom.js";
 import { contentOf, detailOf, rulesWith, storedRule, versionsOf } from "../base/fetched.js";
 import { count, duration, percent, regionName, shortUrl, sumOf, time, visible } from "../base/format.js";
-import { byTone, facts, FAILING_SHARE, failures, note, regionLink, ruleLink, section, shortened, sorted, state,
+import { facts, failures, isTrouble, note, regionLink, ruleLink, section, shortened, sorted, state,
   table } from "../base/tables.js";
-import { matrix, mergedFlows, TARGET_TONES } from "../graphics/matrix.js";
+import { targetLink, targetReason, targetStyle } from "../base/targets.js";
+import { matrix, mergedFlows } from "../graphics/matrix.js";
 import { cacheResults } from "./cache.js";
 import { tlsOfRule } from "./certificates.js";
 import { reach } from "./changes.js";
 import { problemList } from "./health.js";
+import { ruleChart } from "./history.js";
 import { ruleTone } from "./refusals.js";
 import { rollouts } from "./rollouts.js";
 import { ruleAction, ruleLabels, ruleMatch } from "./rules.js";
@@ -34,7 +36,7 @@ export function rulePage(id, fleet, ui) {
     || targets.some((target) => target.url === problem.target);
   const stored = storedRule(id, fleet);
   return [
-    h("div", { class: "head" }, title, h("div", { class: "buttons" }, ruleButtons(rule, fleet))),
+    h("div", { class: "head" }, title, h("div", { class: "buttons" }, rollbackButton(id, fleet), ruleButtons(rule, fleet))),
     problemList((fleet.problems ?? []).filter(isRelated), fleet),
     fleet.maintenance?.filter((host) => host === "*" || rule.hosts?.includes(host)).map((host) =>
       h("p", { class: "card banner is-warn" },
@@ -43,6 +45,7 @@ export function rulePage(id, fleet, ui) {
     rollouts(fleet.rollouts?.filter((it) => it.rules.includes(id) || it.id === stored?.rollout?.id)),
     section("What the rollout changes", stored?.rollout && difference(stored.data, stored.rollout.data)),
     section("Outcomes", !["pool", "drain", "ready"].includes(rule.action) && outcomes(rule, fleet)),
+    !["pool", "drain", "ready", "site"].includes(rule.action) && ruleChart(id, "Requests", fleet, ui),
     section("Used by", users(rule, fleet)),
     section(stored?.rollout ? "Targets at the nodes with the old version" : "Targets",
       targetTable(own, stored?.data, ui), poolSources(rule)),
@@ -52,6 +55,12 @@ export function rulePage(id, fleet, ui) {
       section("YAML", stored?.data && block(`${yaml({ id, data: stored.data }).map(visible).join("\n")}\n`)),
       ruleHistory(id, fleet, ui)),
   ];
+}
+
+/** Back to the version before the newest one. */
+function rollbackButton(id, fleet) {
+  const previous = versionsOf(id, fleet).versions?.[1];
+  return previous?.data && actionButton("rollback", { rule: id, to: previous.version }, fleet);
 }
 
 function ruleButtons({ action, hosts = [], filters }, fleet) {
@@ -90,12 +99,15 @@ function users({ id, pool, rulesAffected }, fleet) {
 }
 
 function outcomes(rule, fleet) {
-  if (!(rule.requestsPerSecond > 0)) return note(`No requests in the last ${duration(fleet.windowMs)}.`);
+  const counted = rule.filters?.some(({ kind }) => kind === "passthrough") ? "New connections" : "Requests";
+  if (!(rule.requestsPerSecond > 0)) {
+    return note(`No ${counted.toLowerCase()} in the last ${duration(fleet.windowMs)}.`);
+  }
   const { failedShare, rejectedShare, refusedShare, abandonedShare } = rule;
   const served = 1 - sumOf([failedShare, rejectedShare, refusedShare, abandonedShare], (share) => share);
   const cached = fleet.cache?.rules.find((one) => one.id === rule.id);
   return facts([
-    ["Requests/s", count(rule.requestsPerSecond)],
+    [`${counted}/s`, count(rule.requestsPerSecond)],
     ["Served", percent(served)],
     ["Failed", failures(failedShare)],
     ["Rejected by a target", rule.action === "forward" && percent(rejectedShare ?? 0)],
@@ -110,14 +122,12 @@ function outcomes(rule, fleet) {
 
 function targetTable({ targets, flows }, data, ui) {
   const total = sumOf(targets, (target) => target.requestsPerSecond);
-  const rows = targets.map((target, index) => ({
-    ...mergedFlows(flows.filter((flow) => flow.target === index)),
-    ...target,
-    share: target.requestsPerSecond / total || 0,
-    tone: TARGET_TONES[target.state] ?? (target.fault ? "warn" : "good"),
-    reason: target.fault || target.detail
-      || (total > 0 && target.requestsPerSecond === 0 && whyUnused(target, data)),
-  })).sort(byTone((row) => row.tone));
+  const rows = targets.map((target, index) => {
+    const row = { ...mergedFlows(flows.filter((flow) => flow.target === index)), ...target };
+    const isUnused = total > 0 && row.requestsPerSecond === 0 && !row.fault && !row.detail;
+    return { ...row, share: row.requestsPerSecond / total || 0, tone: targetStyle(row).tone,
+      reason: isUnused ? whyUnused(row, data) : targetReason(row) };
+  }).sort((one, other) => isTrouble(other.tone) - isTrouble(one.tone));
   const { shown, more } = shortened(sorted(rows, TARGET_COLUMNS), TARGET_ROWS, "targets", ui);
   return [table("targets", TARGET_COLUMNS, shown, { key: (row) => row.url }), more];
 }
@@ -131,11 +141,8 @@ function whyUnused(target, data) {
 
 const TARGET_COLUMNS = [
   { title: "target", sort: "target", by: (row) => row.url, cell: (row) =>
-    [name(shortUrl(row.url)), h("small", {}, ` ${visible(row.region)}`)] },
-  { title: "state", cell: ({ tone, reason, since, failedShare }) =>
-    (tone === "good" && failedShare >= FAILING_SHARE
-      ? state("warn", "some requests fail")
-      : state(tone, [visible(reason || "healthy"), since && `, since ${time(since)}`])) },
+    [targetLink(row.url), h("small", {}, ` ${visible(row.region)}`)] },
+  { title: "state", cell: ({ tone, reason }) => state(tone, reason) },
   { title: "share", kind: "share", sort: "share", by: (row) => row.share, cell: ({ share }) =>
     [percent(share), h("div", { class: "bar", vars: { share } })] },
   { title: "req/s", kind: "number", cell: (row) => count(row.requestsPerSecond) },

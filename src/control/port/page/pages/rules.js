@@ -14,6 +14,7 @@ const TARGETS = 2;
 const FILTER_KINDS = new Map([
   ["access", "access rule"], ["basicAuth", "Basic authentication"],
   ["forwardAuth", "forward authentication"], ["jwt", "JWT"], ["rateLimit", "rate limit"],
+  ["clientCertificate", "client certificate"],
 ]);
 
 export function rulesPage(fleet, ui) {

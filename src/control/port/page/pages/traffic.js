@@ -8,12 +8,12 @@ import { matrix } from "../graphics/matrix.js";
 import { refusals } from "./refusals.js";
 
 export function trafficPage(fleet, ui) {
-  const span = chartSpan(fleet);
+  const span = chartSpan(fleet.history);
   const covered = duration(span).replace(/^1\smin$/, "minute").replace(/^1\sh$/, "hour");
   return [
     h("div", { class: "head" }, h("h2", {}, span ? `Requests in the last ${covered}` : "No requests yet"),
       h("small", {}, `times in ${zone}`)),
-    chart(fleet, ui),
+    chart(fleet.history, fleet.changes ?? [], ui),
     section("Where traffic goes", matrix(fleet, ui)),
     section("Refused by the proxy", refusals(fleet.refusals, fleet)),
   ];

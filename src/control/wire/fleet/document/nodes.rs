@@ -47,6 +47,28 @@ pub struct NodeEntry {
     /// Only if this node alone was asked for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub links: Option<Links>,
+    /// Only if this node alone was asked for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub addresses: Option<Addresses>,
+}
+
+/// Where a node is reached.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Addresses {
+    pub traffic: Vec<String>,
+    pub peer: Option<String>,
+}
+
+/// The process of a node.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ProcessEntry {
+    pub started_at: u64,
+    pub memory_bytes: Option<u64>,
+    pub memory_limit_bytes: Option<u64>,
+    /// The open connections of clients.
+    pub connections: u64,
 }
 
 /// How the newest revision has reached a node.
@@ -57,7 +79,7 @@ pub struct Arrival {
     pub by_stream: bool,
 }
 
-/// The neighbours and targets of a node, as it reported them at the time `at`.
+/// The neighbours, the targets and the process of a node, as it reported them at the time `at`.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Links {
@@ -65,6 +87,8 @@ pub struct Links {
     pub neighbours: Vec<NeighbourEntry>,
     pub targets: Vec<LatencyEntry>,
     pub more_targets: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub process: Option<ProcessEntry>,
 }
 
 /// One neighbour of a node.
@@ -128,6 +152,15 @@ pub struct Drained {
 pub struct NotReady {
     pub nodes: usize,
     pub cause: String,
+}
+
+/// The third region through which nodes of one region reach another.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Detour {
+    pub from: String,
+    pub to: String,
+    pub through: String,
 }
 
 /// The shortest round trip between two regions.

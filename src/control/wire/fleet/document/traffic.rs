@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The recent requests of the fleet, a region or a rule.
-#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Figures {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -34,6 +34,10 @@ pub struct TargetEntry {
     pub region: String,
     pub rules: usize,
     pub requests_per_second: f64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed_share: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub p99_ms: Option<f64>,
     pub state: String,
     pub detail: String,
     /// What `check` says about it, and since when.
@@ -41,6 +45,33 @@ pub struct TargetEntry {
     pub fault: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<u64>,
+    /// Only in the list of targets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub used_by: Option<Vec<TargetUser>>,
+    /// The latency that the nodes of each region expect, if this target alone was asked for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub estimates_ms: Option<BTreeMap<String, f64>>,
+}
+
+/// A rule that has a target, and the requests that it sends there.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct TargetUser {
+    pub rule: String,
+    pub requests_per_second: f64,
+    /// True if most of them fail, or if a node does not use the target for this rule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failing: Option<bool>,
+}
+
+/// The targets in one region together.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RegionTargets {
+    pub region: String,
+    /// How many have each `state`.
+    pub states: BTreeMap<String, usize>,
+    pub requests_per_second: f64,
 }
 
 /// The requests from one region to one target.
@@ -68,7 +99,7 @@ pub struct RegionFlow {
     pub failed_share: f64,
 }
 
-/// The last hour, with `null` for each step without reports.
+/// The last hour of the fleet, or a period of a rule or a node, with `null` for each step without reports.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct History {
@@ -85,6 +116,12 @@ pub struct History {
     pub refused_share: Option<Vec<Option<f64>>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by_status: Option<BTreeMap<String, Vec<Option<f64>>>>,
+    /// For a rule or a node: the requests a second with each outcome.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub by_outcome: Option<BTreeMap<String, Vec<Option<f64>>>>,
+    /// For a rule or a node: the most targets of one rule that were down or ejected at one node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unusable_targets: Option<Vec<Option<u32>>>,
 }
 
 /// A cause of refusals, with the rule or site that decided.

@@ -9,10 +9,12 @@ use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::ids::{Epoch, Revision, Version};
 use tradewind_model::ledger::head::Position;
-use tradewind_model::moment::WallTime;
+use tradewind_model::moment::{Moment, WallTime};
+use tradewind_model::reports::latencies::Latencies;
+use tradewind_model::reports::outcome_counts::{OutcomeSummary, RuleOutcomes, Symptom};
 use tradewind_model::reports::refusal::{RefusalSummary, StatusClasses};
 use tradewind_model::reports::traffic::{
-    Attempts, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
+    Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
 };
 use tradewind_rules::wire::document::rules_from_yaml_or_json;
 
@@ -74,6 +76,17 @@ fn document(traffic: &FleetTraffic, nodes: usize, now: Moment) -> Value {
 }
 
 fn document_of(rules: &Rules, traffic: &FleetTraffic, nodes: usize, now: Moment) -> Value {
+    selected(json!({}), rules, traffic, nodes, now)
+}
+
+fn selected(
+    query: Value,
+    rules: &Rules,
+    traffic: &FleetTraffic,
+    nodes: usize,
+    now: Moment,
+) -> Value {
+    let selection = serde_json::from_value::<Selection>(query).unwrap().checked().unwrap();
     let overview = Overview::new(traffic, rules, now);
     let problems = traffic_problems(&overview, traffic, rules, &Default::default(), now);
     let node = |number: usize| NodeRow {
@@ -93,10 +106,11 @@ fn document_of(rules: &Rules, traffic: &FleetTraffic, nodes: usize, now: Moment)
         program_version: "0.1.0".to_owned(),
         last_message: Some(now),
         relay_address: None,
+        addresses: None,
     };
     let document = fleet_document(FleetFacts {
         source: Source::default(),
-        selection: &Selection::default(),
+        selection: &selection,
         cluster: "abc".to_owned(),
         position: Position { epoch: Epoch(1), revision: Revision(9) },
         now,
@@ -110,7 +124,7 @@ fn document_of(rules: &Rules, traffic: &FleetTraffic, nodes: usize, now: Moment)
         nodes: (1..=nodes).map(node).collect(),
         changes: Vec::new(),
     });
-    json!(document)
+    selection.response(document)
 }
 
 #[test]
@@ -202,4 +216,137 @@ fn a_failing_rule_makes_it_unhealthy_and_has_a_time_and_a_next_step() {
     assert_eq!(problem["since"], 1_800_000_000_000u64 - 10_000);
     assert!(problem["next"].as_str().unwrap().contains("tradewind rule history shop"));
     assert_eq!(shown["targets"][0]["state"], "unreachable");
+}
+
+/// The target in fra has refused all connections since second 20.
+fn with_a_dead_target() -> FleetTraffic {
+    let (mut traffic, node) = (FleetTraffic::default(), NodeId::parse("fra1").unwrap());
+    for second in 0..40 {
+        let failed = if second < 20 { 0 } else { 90 };
+        traffic.add_summary(&node, "fra", &summary(failed), None, at(second));
+    }
+    traffic
+}
+
+#[test]
+fn targets_are_counted_by_region_and_selected_by_region_state_and_text() {
+    let traffic = with_a_dead_target();
+    let regions = &document(&traffic, 1, at(40))["regionTargets"];
+    let dead =
+        json!({ "region": "fra", "states": { "unreachable": 1 }, "requestsPerSecond": 90.0 });
+    assert_eq!((&regions[0], &regions[1]["states"]), (&dead, &json!({ "ok": 1 })));
+
+    let (fra, iad) = ("http://10.0.0.1:8080", "http://10.0.0.2:8080");
+    for (mut query, total, urls) in [
+        (json!({}), 2, vec![fra, iad]),
+        (json!({ "sort": "requests" }), 2, vec![iad, fra]),
+        (json!({ "limit": 1 }), 2, vec![fra]),
+        (json!({ "region": "iad" }), 1, vec![iad]),
+        (json!({ "region": "" }), 0, vec![]),
+        (json!({ "state": "unreachable" }), 1, vec![fra]),
+        (json!({ "search": "Refuses" }), 1, vec![fra]),
+        (json!({ "name": iad }), 1, vec![iad]),
+    ] {
+        query["list"] = json!("targets");
+        let list = selected(query.clone(), &rules(), &traffic, 1, at(40));
+        let listed = list["targets"].as_array().unwrap().iter().map(|it| &it["url"]);
+        assert_eq!(
+            (&list["total"], json!(Vec::from_iter(listed))),
+            (&json!(total), json!(urls)),
+            "{query}"
+        );
+    }
+    let detail = selected(json!({ "list": "targets", "name": iad }), &rules(), &traffic, 1, at(40));
+    assert_eq!(
+        detail["targets"][0]["usedBy"],
+        json!([{ "rule": "shop", "requestsPerSecond": 10.0 }])
+    );
+    assert_eq!((&detail["flows"][0]["target"], &detail["flows"][1]), (&json!(0), &Value::Null));
+}
+
+#[test]
+fn a_shared_target_names_the_rule_for_which_it_fails_first() {
+    let mut both = rules();
+    both.insert(RuleId::parse("wiki").unwrap(), both.values().next().unwrap().clone());
+    let mut traffic = FleetTraffic::default();
+    for second in 0..20 {
+        let (mut all, mut wiki) = (summary(0), summary(90).rules.remove(0));
+        wiki.rule = RuleId::parse("wiki").unwrap();
+        wiki.targets[0].attempts = Attempts::default();
+        all.rules.push(wiki);
+        traffic.add_summary(&NodeId::parse("fra1").unwrap(), "fra", &all, None, at(second));
+    }
+    let list = selected(json!({ "list": "targets" }), &both, &traffic, 1, at(20));
+    let (shared, users) = (&list["targets"][0], &list["targets"][0]["usedBy"]);
+    assert_eq!(shared["fault"], "for wiki, 1 node does not use it");
+    assert_eq!((&users[0]["rule"], &users[0]["failing"]), (&json!("wiki"), &json!(true)));
+    assert_eq!((&users[1]["rule"], &users[1]["failing"]), (&json!("shop"), &Value::Null));
+}
+
+#[test]
+fn the_only_target_of_a_rule_has_a_fault_while_its_clients_give_up() {
+    let alone = rules_from_yaml_or_json("id: shop\ndata: { targets: ['http://10.0.0.1:8080'] }");
+    let (id, rule) = alone.unwrap().pop().map(|it| (it.id, Arc::new(it.rule))).unwrap();
+    let rules = Rules::from([(id.clone(), (Version::new(3).unwrap(), rule))]);
+    for (abandoned, fault) in
+        [(100, json!("does not answer before clients give up")), (0, Value::Null)]
+    {
+        let mut traffic = FleetTraffic::default();
+        for second in 0..120 {
+            let mut own = RuleOutcomes {
+                rule: id.clone(),
+                outcomes: Default::default(),
+                ended: 100,
+                rejected_with: 0,
+                rejected_at: Vec::new(),
+                hedges: Default::default(),
+            };
+            own.outcomes.requests = 100;
+            own.outcomes[Symptom::Abandoned] = if second < 60 { 0 } else { abandoned };
+            let outcomes =
+                OutcomeSummary { total: own.outcomes, rules: vec![own], ..Default::default() };
+            let all = TrafficSummary { rules: Vec::new(), ..summary(0) };
+            traffic.add_summary(
+                &NodeId::parse("fra1").unwrap(),
+                "fra",
+                &all,
+                Some(&outcomes),
+                at(second),
+            );
+        }
+        assert_eq!(document_of(&rules, &traffic, 1, at(120))["targets"][0]["fault"], fault);
+    }
+}
+
+#[test]
+fn the_history_of_a_rule_or_a_node_shows_when_a_target_died() {
+    let traffic = with_a_dead_target();
+    let history = |list, name, period| {
+        let query = json!({ "list": list, "name": name, "period": period });
+        selected(query, &rules(), &traffic, 1, at(40))["history"].take()
+    };
+    for history in [history("rules", "shop", "15m"), history("nodes", "fra1", "15m")] {
+        let last = |key: &str| json!(history[key].as_array().unwrap()[85..]);
+        assert_eq!(last("failedShare"), json!([null, 0.0, 0.0, 0.9, 0.9]));
+        assert_eq!(last("unusableTargets"), json!([null, 0, 0, 1, 1]));
+    }
+    let day = history("rules", "shop", "24h");
+    assert_eq!((&day["stepMs"], &day["failedShare"][179]), (&json!(480_000), &json!(0.45)));
+    assert_eq!(history("rules", "shop", ""), Value::Null);
+}
+
+#[test]
+fn a_selection_that_cannot_be_applied_is_refused() {
+    for query in [
+        json!({ "list": "targets", "state": "asleep" }),
+        json!({ "list": "targets", "sort": "revision" }),
+        json!({ "list": "nodes", "region": "fra" }),
+        json!({ "list": "rules", "name": "shop", "period": "7d" }),
+        json!({ "list": "targets", "limit": 1_000_000 }),
+    ] {
+        assert!(
+            serde_json::from_value::<Selection>(query.clone()).unwrap().checked().is_err(),
+            "{query}"
+        );
+    }
 }

@@ -16,14 +16,26 @@ pub(super) struct RelayJson {
     region: String,
     node: String,
     address: SocketAddr,
+    /// The regions that the node reaches through this relay at present.
+    #[serde(default, rename = "detourTo", skip_serializing_if = "Vec::is_empty")]
+    detour_to: Vec<String>,
 }
 
 /// Relays as JSON.
 pub fn relay_list_to_json(relays: &[RelayNode]) -> Vec<u8> {
+    relays_with_detours_to_json(relays, |_| Vec::new())
+}
+
+/// The same with the regions that the node reaches through each.
+pub fn relays_with_detours_to_json(
+    relays: &[RelayNode],
+    detours_through: impl Fn(&RelayNode) -> Vec<String>,
+) -> Vec<u8> {
     let json = |relay: &RelayNode| RelayJson {
         region: relay.region.clone(),
         node: relay.node.as_str().to_owned(),
         address: relay.address,
+        detour_to: detours_through(relay),
     };
     write(&relays.iter().map(json).collect::<Vec<RelayJson>>())
 }
@@ -41,7 +53,7 @@ pub fn parent_list_from_json(bytes: &[u8]) -> Result<Vec<RelayNode>, WireError> 
 fn list_from_json(bytes: &[u8], limit: usize) -> Result<Vec<RelayNode>, WireError> {
     let json: Vec<RelayJson> = read(bytes, "relay list")?;
     field::at_most(json.len(), limit, "relays")?;
-    let relay = |RelayJson { region, node, address }| {
+    let relay = |RelayJson { region, node, address, .. }| {
         let (region, node) = (field::word(region, "region")?, field::node_id(&node)?);
         Ok(RelayNode { region, node, address })
     };

@@ -12,6 +12,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::StatusCode;
 use serde_json::{Value, json};
+use tradewind_import::kubernetes::api::object::{AnyObject, Secret, SecretData};
 use tradewind_model::moment::WallTime;
 use tradewind_orchestrator::Orchestrator;
 use tradewind_platform::identity::grant::Grant;
@@ -83,7 +84,10 @@ impl TokenKeeper {
         check_not_revoked(&rights.holder, orchestrator)?;
         let path = format!("/api/v1/namespaces/{namespace}/secrets/{name}");
         let secret = self.api.get(&path).await.map_err(inaccessible)?;
-        let stored = stored_tokens(&secret);
+        let secret = AnyObject::of_kind("Secret", secret);
+        let secret = secret.as_ref().and_then(AnyObject::typed::<Secret>);
+        let secret = secret.ok_or_else(|| Failure::failed("the API server has sent no Secret"))?;
+        let stored = stored_tokens(&secret.spec);
         // After the loss of its volume, an orchestrator must not take `sync` from the running nodes.
         if stored.values().any(|token| token.cluster != orchestrator.cluster()) {
             return Err(Failure::failed("it has the token of another fleet").next(
@@ -98,7 +102,7 @@ impl TokenKeeper {
         // A revocation just before the token was issued would not apply to it.
         check_not_revoked(&rights.holder, orchestrator)?;
         let mut change = json!({
-            "metadata": { "resourceVersion": secret["metadata"]["resourceVersion"] },
+            "metadata": { "resourceVersion": secret.metadata.resource_version },
             "data": { key: STANDARD.encode(token) },
         });
         for removed in plan.removed_keys {
@@ -165,12 +169,12 @@ fn check_not_revoked(holder: &Holder, orchestrator: &Orchestrator) -> Result<(),
 }
 
 /// The tokens in a Secret by their keys. Other data is ignored.
-pub(super) fn stored_tokens(secret: &Value) -> BTreeMap<String, StoredToken> {
-    let parse = |(key, value): (&String, &Value)| {
-        let text = String::from_utf8(STANDARD.decode(value.as_str()?).ok()?).ok()?;
+pub(super) fn stored_tokens(secret: &SecretData) -> BTreeMap<String, StoredToken> {
+    let parse = |(key, value): (&String, &String)| {
+        let text = String::from_utf8(STANDARD.decode(value).ok()?).ok()?;
         Some((key.clone(), StoredToken::parse(&text)?))
     };
-    secret["data"].as_object().into_iter().flatten().filter_map(parse).collect()
+    secret.data.iter().filter_map(parse).collect()
 }
 
 fn inaccessible(refused: Refused) -> Failure {

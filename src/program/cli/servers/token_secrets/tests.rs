@@ -13,6 +13,8 @@ use tradewind_platform::telemetry::clock::Clock;
 use super::keeper::{TokenKeeper, stored_tokens};
 use super::plan::plan;
 use super::setting::{Rights, TokenSecret};
+use tradewind_import::kubernetes::api::checked::Checked;
+use tradewind_import::kubernetes::api::object::SecretData;
 
 const GROUP: &str = "group=edge,region=fra,prefix=a-";
 const WRITER: &str = "writer=sync,prefix=a-,pool=prod/*";
@@ -26,10 +28,14 @@ struct Fixture {
     _directory: tempfile::TempDir,
 }
 
+fn empty_secret() -> Value {
+    json!({ "metadata": { "name": "tokens" } })
+}
+
 impl Fixture {
     async fn start() -> Fixture {
         let directory = tempfile::tempdir().unwrap();
-        let secret = Secret::default();
+        let secret = Secret::new(empty_secret().into());
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = format!("http://{}", listener.local_addr().unwrap());
         let router = axum::Router::new()
@@ -64,8 +70,12 @@ impl Fixture {
         self.secret.lock().unwrap().clone()
     }
 
+    fn data(&self) -> SecretData {
+        Checked::<SecretData>::read(self.secret()).into_inner()
+    }
+
     fn rights(&self, key: &str) -> Option<Rights> {
-        stored_tokens(&self.secret()).remove(key).map(|token| token.rights)
+        stored_tokens(&self.data()).remove(key).map(|token| token.rights)
     }
 }
 
@@ -78,7 +88,7 @@ async fn merge(State(secret): State<Secret>, body: String) -> String {
     let mut secret = secret.lock().unwrap();
     let version = &mut secret["metadata"]["resourceVersion"];
     assert_eq!(change["metadata"]["resourceVersion"], *version);
-    *version = json!(version.as_u64().unwrap_or(0) + 1);
+    *version = json!(format!("{}1", version.as_str().unwrap_or_default()));
     for (key, value) in change["data"].as_object().unwrap() {
         secret["data"][key] = value.clone();
     }
@@ -128,7 +138,7 @@ async fn a_token_of_another_cluster_key_is_replaced_and_passes_on_no_rights() {
     fixture.update(WRITER, 0).await.unwrap();
     let key = PrivateKey::from_seed([1; 32]).public();
     for wanted in [WRITER, "key=new,writer=sync,prefix=b-"].map(setting) {
-        let planned = plan(&wanted, stored_tokens(&fixture.secret()), key, Clock::new().wall());
+        let planned = plan(&wanted, stored_tokens(&fixture.data()), key, Clock::new().wall());
         assert_eq!(planned.unwrap().rights, wanted.rights);
     }
 }
@@ -143,7 +153,7 @@ async fn a_revoked_name_gets_no_token_but_another_name_does() {
     for fields in [WRITER, GROUP, "group=retired"] {
         assert!(fixture.update(fields, 0).await.unwrap_err().contains("was revoked"), "{fields}");
     }
-    assert_eq!(fixture.secret(), Value::Null);
+    assert_eq!(fixture.secret(), empty_secret());
     assert_eq!(fixture.update("group=edge-2", 0).await, Ok(true));
 }
 

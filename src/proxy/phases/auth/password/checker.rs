@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tradewind_model::login::User;
-use tradewind_platform::telemetry::auth_failure::AuthFailure;
+use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_rules::filters::kinds::hash_cost::MAX_PASSWORD_BYTES;
 
 use super::equal_time;

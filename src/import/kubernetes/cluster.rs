@@ -2,36 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::Value;
 
-use super::policies::is_policy;
+use super::api::object::{
+    AnyObject, EndpointSlice, Gateway, GatewayClass, Key, Kind, Page, Policy, Route,
+};
 use super::published::Published;
-use crate::fields::text_of;
 use crate::missing::{Missing, Note};
 use crate::translation::Translation;
 
 pub const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
 
-/// Kind, namespace and name of an object.
-pub type Key = (String, String, String);
-
-/// One object.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Object {
-    pub key: Key,
-    pub body: Value,
-    /// The file, where there is one.
-    file: String,
-}
-
 /// What manifests or an API server have.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
-    objects: BTreeMap<Key, Object>,
+    objects: BTreeMap<Key, AnyObject>,
     /// The EndpointSlices in `objects`, by the namespace and name of their Service.
     slices: BTreeMap<(String, String), BTreeSet<Key>>,
     /// The policies in manifests. Those of different groups can have the same key.
-    policies: Vec<Object>,
+    policies: Vec<AnyObject>,
     /// The controller whose gateways count. None for manifests: there everything counts, and
     /// services are reached at their names.
     pub controller: Option<String>,
@@ -48,10 +38,11 @@ pub struct Cluster {
 }
 
 /// Kinds that are read.
-const KINDS: [&str; 12] = [
+const KINDS: [&str; 13] = [
     "Namespace",
     "HTTPRoute",
     "GRPCRoute",
+    "TLSRoute",
     "Gateway",
     "GatewayClass",
     "Ingress",
@@ -64,8 +55,15 @@ const KINDS: [&str; 12] = [
 ];
 
 /// The kinds of Traefik's API groups that are read.
-pub(super) const TRAEFIK_KINDS: [&str; 5] =
-    ["IngressRoute", "Middleware", "TraefikService", "TLSOption", "ServersTransport"];
+pub(super) const TRAEFIK_KINDS: [&str; 7] = [
+    "IngressRoute",
+    "IngressRouteTCP",
+    "Middleware",
+    "MiddlewareTCP",
+    "TraefikService",
+    "TLSOption",
+    "ServersTransport",
+];
 
 /// Groups of further kinds that say something to a proxy.
 const GROUPS: [&str; 9] = [
@@ -80,70 +78,6 @@ const GROUPS: [&str; 9] = [
     "configuration.konghq.com",
 ];
 
-impl Object {
-    /// Reads an object; none where it has no kind or name.
-    pub(crate) fn read(body: Value, file: &str) -> Option<Object> {
-        let text =
-            |value: &Value| value.as_str().filter(|text| !text.is_empty()).map(str::to_owned);
-        let metadata = &body["metadata"];
-        let namespace = text(&metadata["namespace"]).unwrap_or_else(|| "default".to_owned());
-        let key = (text(&body["kind"])?, namespace, text_of(&metadata["name"])?);
-        Some(Object { key, body, file: file.to_owned() })
-    }
-
-    /// Reads an object from a list of its kind, which does not name it again.
-    pub fn of_kind(kind: &str, mut body: Value) -> Option<Object> {
-        body["kind"] = json!(kind);
-        Object::read(body, "")
-    }
-
-    pub fn spec(&self) -> &Value {
-        &self.body["spec"]
-    }
-
-    pub(crate) fn namespace(&self) -> &str {
-        &self.key.1
-    }
-
-    pub fn name(&self) -> &str {
-        &self.key.2
-    }
-
-    /// `NAMESPACE/NAME`.
-    pub fn full_name(&self) -> String {
-        format!("{}/{}", self.namespace(), self.name())
-    }
-
-    /// Whether the object states its namespace. If not, it is kept under `default`.
-    pub(super) fn has_namespace(&self) -> bool {
-        self.body["metadata"]["namespace"].as_str().is_some_and(|text| !text.is_empty())
-    }
-
-    /// The API group; empty for the core group.
-    pub(super) fn group(&self) -> &str {
-        let version = self.body["apiVersion"].as_str().unwrap_or_default();
-        version.split_once('/').map_or("", |(group, _)| group)
-    }
-
-    /// The namespace and name of the Service, if this is an EndpointSlice.
-    pub fn service_of_slice(&self) -> Option<(String, String)> {
-        let name = self.body["metadata"]["labels"]["kubernetes.io/service-name"].as_str()?;
-        (self.key.0 == "EndpointSlice").then(|| (self.namespace().to_owned(), name.to_owned()))
-    }
-
-    /// For people: `HTTPRoute shop/web of a.yaml`.
-    pub fn source(&self) -> String {
-        let (kind, namespace, name) = &self.key;
-        let file = if self.file.is_empty() { String::new() } else { format!(" of {}", self.file) };
-        format!("{kind} {namespace}/{name}{file}")
-    }
-
-    /// The beginning of the ids of its rules. No namespace has a dot in it.
-    pub(super) fn id(&self) -> String {
-        format!("{}.{}", self.namespace(), self.name())
-    }
-}
-
 impl Cluster {
     /// Of an API server, for one controller; of manifests for none.
     pub fn for_controller(controller: Option<String>) -> Cluster {
@@ -151,16 +85,17 @@ impl Cluster {
     }
 
     /// Adds a document: an object, or a list of them.
-    pub(crate) fn add(&mut self, mut body: Value, file: &str, all: &mut Translation) {
-        let is_list = body["kind"].as_str().is_some_and(|kind| kind.ends_with("List"));
-        if let (true, Value::Array(items)) = (is_list, body["items"].take()) {
+    pub(crate) fn add(&mut self, body: Value, file: &str, all: &mut Translation) {
+        if let Ok(Page { kind, items: Some(items), .. }) = Page::deserialize(&body)
+            && kind.ends_with("List")
+        {
             return items.into_iter().for_each(|item| self.add(item, file, all));
         }
-        let Some(object) = Object::read(body, file) else { return };
-        if is_policy(&object) {
+        let Some(object) = AnyObject::read(None, body, file) else { return };
+        if object.typed::<Policy>().is_some_and(|it| it.spec.affects_routes(&it.group)) {
             return self.policies.push(object);
         }
-        let group = object.group();
+        let group = object.group.as_str();
         // Istio has a kind with the same name.
         let is_other_gateway = object.key.0 == "Gateway" && group != GATEWAY_GROUP;
         if KINDS.contains(&&*object.key.0) && !is_other_gateway
@@ -171,7 +106,7 @@ impl Cluster {
                 return all.note(&object.source(), Note::new(what, "remove one of them"));
             }
             self.put(object);
-        } else if matches!(&*object.key.0, "TCPRoute" | "TLSRoute" | "UDPRoute") {
+        } else if matches!(&*object.key.0, "TCPRoute" | "UDPRoute") {
             all.note(&object.source(), Missing::Tcp.note(&object.key.0));
         } else if GROUPS.contains(&group) {
             let what = format!("objects of {group} of this kind are not read");
@@ -182,7 +117,7 @@ impl Cluster {
     }
 
     /// Adds or replaces an object.
-    pub fn put(&mut self, object: Object) {
+    pub fn put(&mut self, object: AnyObject) {
         self.remove(&object.key);
         if let Some(service) = object.service_of_slice() {
             self.slices.entry(service).or_default().insert(object.key.clone());
@@ -203,53 +138,65 @@ impl Cluster {
     }
 
     /// Replaces all objects of a kind.
-    pub fn replace(&mut self, kind: &str, objects: Vec<Object>) {
+    pub fn replace(&mut self, kind: &str, objects: Vec<AnyObject>) {
         let keys: Vec<Key> = self.of_kind(kind).map(|object| object.key.clone()).collect();
         keys.iter().for_each(|key| self.remove(key));
         objects.into_iter().for_each(|object| self.put(object));
     }
 
-    pub fn of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a Object> {
+    pub fn of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a AnyObject> {
         self.starting_at(kind, "").take_while(move |object| object.key.0 == kind)
     }
 
-    pub(super) fn in_namespace<'a>(
-        &'a self,
-        kind: &'a str,
-        namespace: &'a str,
-    ) -> impl Iterator<Item = &'a Object> {
-        let objects = self.starting_at(kind, namespace);
-        objects.take_while(move |object| object.key.0 == kind && object.namespace() == namespace)
+    pub fn all<T: Kind>(&self) -> impl Iterator<Item = &T> {
+        self.of_kind(T::NAME).filter_map(AnyObject::typed)
+    }
+
+    pub(super) fn in_namespace<T: Kind>(&self, namespace: &str) -> impl Iterator<Item = &T> {
+        let objects = self.starting_at(T::NAME, namespace);
+        objects.take_while(move |it| it.namespace() == namespace).map_while(AnyObject::typed)
     }
 
     /// The objects in the order of their keys, from the first one of this kind and namespace.
-    fn starting_at(&self, kind: &str, namespace: &str) -> impl Iterator<Item = &Object> {
+    fn starting_at(&self, kind: &str, namespace: &str) -> impl Iterator<Item = &AnyObject> {
         let first = (kind.to_owned(), namespace.to_owned(), String::new());
         self.objects.range(first..).map(|(_, object)| object)
     }
 
-    /// All HTTPRoutes and GRPCRoutes.
-    pub(super) fn routes(&self) -> impl Iterator<Item = &Object> {
-        self.of_kind("HTTPRoute").chain(self.of_kind("GRPCRoute"))
+    /// All HTTPRoutes, GRPCRoutes and TLSRoutes.
+    pub(super) fn routes(&self) -> impl Iterator<Item = &Route> {
+        ["HTTPRoute", "GRPCRoute", "TLSRoute"]
+            .into_iter()
+            .flat_map(|kind| self.of_kind(kind))
+            .filter_map(AnyObject::typed)
     }
 
-    pub(super) fn policies(&self) -> impl Iterator<Item = &Object> {
-        self.objects.values().filter(|object| is_policy(object)).chain(&self.policies)
+    pub(super) fn policies(&self) -> impl Iterator<Item = &Policy> {
+        let all = self.objects.values().chain(&self.policies).filter_map(AnyObject::typed);
+        all.filter(|policy: &&Policy| policy.spec.affects_routes(&policy.group))
     }
 
     /// The EndpointSlices of a Service.
-    pub(super) fn slices(&self, namespace: &str, name: &str) -> impl Iterator<Item = &Object> {
+    pub(super) fn slices(
+        &self,
+        namespace: &str,
+        name: &str,
+    ) -> impl Iterator<Item = &EndpointSlice> {
         let keys = self.slices.get(&(namespace.to_owned(), name.to_owned()));
-        keys.into_iter().flatten().filter_map(|key| self.objects.get(key))
+        keys.into_iter().flatten().filter_map(|key| self.objects.get(key)?.typed())
     }
 
     /// An object that states no namespace, such as a Namespace or a GatewayClass.
-    pub(super) fn unscoped(&self, kind: &str, name: &str) -> Option<&Object> {
+    pub(super) fn unscoped(&self, kind: &str, name: &str) -> Option<&AnyObject> {
         self.get(kind, "default", name).filter(|object| !object.has_namespace())
     }
 
-    pub fn get(&self, kind: &str, namespace: &str, name: &str) -> Option<&Object> {
+    pub fn get(&self, kind: &str, namespace: &str, name: &str) -> Option<&AnyObject> {
         self.objects.get(&(kind.to_owned(), namespace.to_owned(), name.to_owned()))
+    }
+
+    pub fn find<T: Kind>(&self, namespace: &str, name: &str) -> Option<&T> {
+        self.get(T::NAME, namespace, name)?.typed()
     }
 
     /// Whether this comes from an API server, which has everything that is referred to.
@@ -264,24 +211,18 @@ impl Cluster {
     }
 
     /// Whether a gateway belongs to this controller.
-    pub fn has_gateway(&self, gateway: &Object) -> bool {
+    pub fn has_gateway(&self, gateway: &Gateway) -> bool {
         let Some(controller) = &self.controller else { return true };
-        let class = gateway.spec()["gatewayClassName"].as_str().unwrap_or_default();
-        let class = self.unscoped("GatewayClass", class);
-        class.is_some_and(|class| class.spec()["controllerName"] == json!(controller))
+        let class = self.find::<GatewayClass>("default", &gateway.spec.gateway_class_name);
+        class.is_some_and(|class| class.spec.controller_name == *controller)
+    }
+
+    /// The gateways of this controller.
+    pub fn gateways(&self) -> impl Iterator<Item = &Gateway> {
+        self.all().filter(|gateway| self.has_gateway(gateway))
     }
 }
 
 fn is_traefik_object(group: &str, kind: &str) -> bool {
     matches!(group, "traefik.io" | "traefik.containo.us") && TRAEFIK_KINDS.contains(&kind)
-}
-
-/// The annotations of an object.
-pub(super) fn annotations(object: &Object) -> impl Iterator<Item = (&String, &Value)> {
-    object.body["metadata"]["annotations"].as_object().into_iter().flatten()
-}
-
-/// The entries of a list; none where there is none.
-pub fn list(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
 }

@@ -2,7 +2,7 @@
 //!
 //! Clients are not told these reasons, because some reveal which users exist.
 
-/// The reason for a refusal by `basicAuth`, `jwt` or `forwardAuth`.
+/// The reason for a refusal by `clientCertificate`, `basicAuth`, `jwt` or `forwardAuth`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AuthFailure {
     /// The request has no password or token, like the first request of every browser.
@@ -37,6 +37,23 @@ pub enum AuthFailure {
     ServiceRefused,
     /// The auth service has no rule, does not respond, or responds with a server error.
     ServiceUnavailable,
+    /// The client has sent no certificate, or does not use TLS.
+    NoCertificate,
+    /// The handshake has not asked for a certificate: it was for another name, or over QUIC.
+    CertificateNotRequested,
+    /// No CA of the rule has issued the certificate, or an intermediate one is missing.
+    UnknownCa,
+    /// The certificate, an intermediate one or the CA has expired.
+    CertificateExpired,
+    CertificateNotYetValid,
+    /// The certificate is of X.509 version 1, which has no extensions.
+    CertificateVersion1,
+    /// The certificate is only for servers, or is that of a CA.
+    NotAClientCertificate,
+    /// The certificate is malformed, violates a constraint, or has an unsupported algorithm.
+    BadCertificate,
+    /// The certificate has none of the rule's names.
+    WrongName,
 }
 
 impl AuthFailure {
@@ -63,6 +80,17 @@ impl AuthFailure {
             AuthFailure::KeysUnavailable => "keys_unavailable",
             AuthFailure::ServiceRefused => "service_refused",
             AuthFailure::ServiceUnavailable => "service_unavailable",
+            AuthFailure::NoCertificate => "no_certificate",
+            AuthFailure::CertificateNotRequested => "certificate_not_requested",
+            AuthFailure::UnknownCa => "unknown_ca",
+            AuthFailure::CertificateExpired => {
+                tradewind_model::reports::refusal::CERTIFICATE_EXPIRED
+            }
+            AuthFailure::CertificateNotYetValid => "certificate_not_yet_valid",
+            AuthFailure::CertificateVersion1 => "certificate_version_1",
+            AuthFailure::NotAClientCertificate => "not_a_client_certificate",
+            AuthFailure::BadCertificate => "bad_certificate",
+            AuthFailure::WrongName => "wrong_name",
         }
     }
 }

@@ -1,0 +1,54 @@
+// How the state of a target is worded, and the links to targets.
+
+import { h, name } from "./dom.js";
+import { shortUrl, time, visible, words } from "./format.js";
+import { urlOf } from "./routes.js";
+import { FAILING_SHARE, state } from "./tables.js";
+
+/** The worst first. */
+export const TARGET_STATES = new Map([
+  ["unreachable", { text: "down", tone: "bad" }],
+  ["ejected", { text: "ejected", tone: "bad" }],
+  ["slow", { text: "slow", tone: "warn" }],
+  ["draining", { text: "draining", tone: "off" }],
+  ["ok", { text: "healthy", tone: "good" }],
+]);
+
+export const stateStyle = (word) => TARGET_STATES.get(word) ?? { text: words(word), tone: "warn" };
+
+/** The `text` and the `tone` of a target. One that nodes use can still have a fault. */
+export function targetStyle({ state: word = "ok", fault, failedShare, requestsPerSecond }) {
+  if (word !== "ok") return stateStyle(word);
+  if (fault) return { text: "faulty", tone: "warn" };
+  if (failedShare >= FAILING_SHARE) return { text: "some requests fail", tone: "warn" };
+  // Without requests or a health check, nobody knows whether it is healthy.
+  return requestsPerSecond > 0 ? stateStyle(word) : { text: "no requests", tone: "off" };
+}
+
+/** The reason for its state, or else the state. */
+export function targetReason(target) {
+  const reason = visible(target.fault || target.detail || targetStyle(target).text);
+  return target.since ? `${reason}, since ${time(target.since)}` : reason;
+}
+
+export const targetState = (target) => state(targetStyle(target).tone, targetReason(target));
+
+export const targetLink = (url) => h("a", { href: urlOf("targets", url) }, name(shortUrl(url)));
+
+export const regionTargetsUrl = (region) => `#targets?region=${encodeURIComponent(region)}`;
+
+/** `{ region, states, requestsPerSecond }` for each region. Older documents have only single targets. */
+export function targetsByRegion({ regionTargets, targets = [] }) {
+  return regionTargets ?? [...Map.groupBy(targets, (target) => target.region ?? "")].map(([region, some]) => ({
+    region,
+    states: Object.fromEntries([...Map.groupBy(some, (it) => it.state)].map(([word, all]) => [word, all.length])),
+    requestsPerSecond: some.reduce((sum, target) => sum + target.requestsPerSecond, 0),
+  }));
+}
+
+/** How many targets a region has, and `{ text, tone, targets }` of its worst state if that needs attention. */
+export function regionHealth({ states }) {
+  const total = Object.values(states).reduce((sum, targets) => sum + targets, 0);
+  const word = ["unreachable", "ejected", "slow"].find((one) => states[one] > 0);
+  return { total, worst: word && { ...stateStyle(word), targets: states[word] } };
+}

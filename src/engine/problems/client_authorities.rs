@@ -1,0 +1,65 @@
+//! The CAs of `clientCertificate` filters that expire.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::WallTime;
+
+use super::expiry::{expires, expiry_problem};
+use crate::fleet::problem::{Finding, named};
+
+/// For how long before and after its end a CA is reported. A filter may keep one beside its successor.
+const NOTICE: Duration = Duration::from_secs(14 * 24 * 3_600);
+
+/// The CAs of one filter by their subjects, with the last end of each. None if one cannot be read.
+pub type Authorities = BTreeMap<String, Option<WallTime>>;
+
+/// One problem for each CA, however many rules have it. It is an error where a filter has no other.
+pub fn authority_problems<'a>(
+    filters: impl Iterator<Item = (&'a RuleId, &'a Authorities)>,
+    now: WallTime,
+) -> Vec<Finding> {
+    let mut found: BTreeMap<_, Vec<&RuleId>> = BTreeMap::new();
+    for (rule, authorities) in filters {
+        let is_over = authorities.values().all(|end| end.is_none_or(|end| end <= now));
+        let is_near = |end: WallTime| Duration::from_millis(end.0.abs_diff(now.0)) <= NOTICE;
+        for (subject, end) in authorities.iter().filter(|it| is_over || it.1.is_none_or(is_near)) {
+            found.entry((subject, *end, is_over)).or_default().push(rule);
+        }
+    }
+    let problem = |((subject, end, is_over), rules): ((_, Option<_>, _), Vec<&RuleId>)| {
+        let state = end.map_or("cannot be read".to_owned(), |end| expires(end, now));
+        let names = named(&Vec::from_iter(rules.iter().map(|id| id.as_str())), "rules");
+        let text = format!("the CA {subject} for client certificates of {names} {state}");
+        let next =
+            "add its successor to clientCertificate.ca, and remove it once no client uses it";
+        expiry_problem("client_ca_expires", text, next, is_over).with_rule(rules[0].clone())
+    };
+    found.into_iter().map(problem).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fleet::node_state::Severity::{Error, Warning};
+
+    #[test]
+    fn a_ca_is_reported_around_its_end_and_for_ever_if_it_was_the_last() {
+        let day = |number: u64| WallTime(number * 86_400_000);
+        let ids = ["api", "www"].map(|id| RuleId::parse(id).unwrap());
+        let found = |ends: &[Option<u64>], today| {
+            let all = ends.iter().enumerate().map(|(at, end)| (format!("CN={at}"), end.map(day)));
+            let all: Authorities = all.collect();
+            let problems = authority_problems(ids.iter().map(|id| (id, &all)), day(today));
+            Vec::from_iter(problems.iter().map(|problem| problem.severity))
+        };
+        assert_eq!(found(&[Some(100)], 85), []);
+        assert_eq!(found(&[Some(100)], 86), [Warning]);
+        assert_eq!(found(&[Some(100)], 500), [Error]);
+        assert_eq!(found(&[Some(100), Some(900)], 101), [Warning]);
+        assert_eq!(found(&[Some(100), Some(900)], 115), []);
+        assert_eq!(found(&[None], 1), [Error]);
+        assert_eq!(found(&[None, Some(900)], 1), [Warning]);
+    }
+}

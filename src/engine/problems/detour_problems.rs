@@ -1,0 +1,82 @@
+//! The detours that nodes take: one problem for each pair of regions, however many nodes have it.
+
+use std::collections::BTreeMap;
+
+use tradewind_model::protocol::report_details::{DetourLink, NodeLinks};
+
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::Finding;
+
+/// The detours by the regions that they lead from and to. `nodes` has the region and the last links of
+/// each running node.
+pub fn detours_by_regions<'a>(
+    nodes: impl Iterator<Item = (&'a str, &'a NodeLinks)>,
+) -> BTreeMap<(&'a str, &'a str), &'a DetourLink> {
+    let mut found = BTreeMap::new();
+    for (from, links) in nodes {
+        for detour in &links.detours {
+            let known: &mut &DetourLink = found.entry((from, &*detour.region)).or_insert(detour);
+            if detour.is_only_way && !known.is_only_way {
+                *known = detour;
+            }
+        }
+    }
+    found
+}
+
+/// Adds the detours to the problems. One that is the only way explains why the relays of its region
+/// seem degraded, so it replaces that problem.
+pub fn add_detours<'a>(
+    problems: &mut Vec<Finding>,
+    nodes: impl Iterator<Item = (&'a str, &'a NodeLinks)>,
+) {
+    for ((from, to), detour) in detours_by_regions(nodes) {
+        let DetourLink { through, rtt, direct_rtt, is_only_way, .. } = detour;
+        // The last round trip of a failing link may be that of a lost packet.
+        let direct = direct_rtt.filter(|direct| !is_only_way || direct < rtt);
+        let direct = direct.map(|it| format!(" instead of {} ms", it.as_millis()));
+        let times = format!("{} ms{}", rtt.as_millis(), direct.unwrap_or_default());
+        let how = if *is_only_way { "only" } else { "faster" };
+        let (severity, next) = if *is_only_way {
+            problems.retain(|it| it.kind != "relay_degraded" || it.region.as_deref() != Some(to));
+            let next = format!(
+                "check the network from {from} to {to}, and the firewalls before the --relay-listen \
+                 ports there; requests return by themselves"
+            );
+            (Severity::Warning, next)
+        } else {
+            let next = "nothing, unless the traffic costs too much: --detours off".to_owned();
+            (Severity::Notice, next)
+        };
+        let text = format!("{from} reaches {to} {how} through {through} ({times})");
+        problems.push(Finding::new(severity, "detour", text, next).with_region(to.to_owned()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn the_nodes_of_a_region_share_one_problem_which_is_a_warning_if_one_has_no_other_way() {
+        let [faster, only] = [false, true].map(|is_only_way| {
+            let (rtt, direct_rtt) = (Duration::from_millis(310), Some(Duration::from_millis(460)));
+            let (region, through) = ("sin".to_owned(), "iad".to_owned());
+            let detours = vec![DetourLink { region, through, rtt, direct_rtt, is_only_way }];
+            NodeLinks { detours, ..NodeLinks::default() }
+        });
+        let found = |nodes: &[&NodeLinks]| {
+            let degraded =
+                Finding::new(Severity::Warning, "relay_degraded", "degraded".to_owned(), "");
+            let mut problems = vec![degraded.with_region("sin".to_owned())];
+            add_detours(&mut problems, nodes.iter().map(|links| ("fra", *links)));
+            Vec::from_iter(problems.into_iter().map(|it| (it.severity, it.text)))
+        };
+        let text = "fra reaches sin only through iad (310 ms)";
+        assert_eq!(found(&[&faster, &only, &faster]), [(Severity::Warning, text.to_owned())]);
+        let text = "fra reaches sin faster through iad (310 ms instead of 460 ms)";
+        assert_eq!(found(&[&faster])[1..], [(Severity::Notice, text.to_owned())]);
+    }
+}

@@ -1,0 +1,52 @@
+//! What another proxy requires of client certificates, as the filter `clientCertificate`.
+
+use serde_json::json;
+
+use crate::draft::Draft;
+
+const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+const END: &str = "-----END CERTIFICATE-----";
+
+/// The settings of the filter.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ClientCheck {
+    ca: String,
+    pub(crate) names: Vec<String>,
+    pub(crate) is_optional: bool,
+    /// Fields of the certificate, and the headers for them.
+    pub(crate) copied: Vec<(&'static str, &'static str)>,
+}
+
+impl ClientCheck {
+    /// Trusts the certificates in these texts, and leaves out whatever else they hold, such as a key.
+    /// None unless there are texts, and each has a certificate.
+    pub(crate) fn trusting(texts: &[String]) -> Option<ClientCheck> {
+        let certificates = |text: &String| {
+            let bodies = text.split(BEGIN).skip(1).filter_map(|rest| rest.split_once(END));
+            let lines = |body: &str| Vec::from_iter(body.split_whitespace()).join("\n");
+            let all = bodies.map(|(body, _)| format!("{BEGIN}\n{}\n{END}\n", lines(body)));
+            Some(String::from_iter(all)).filter(|all| !all.is_empty())
+        };
+        let ca: String = texts.iter().map(certificates).collect::<Option<_>>()?;
+        (!ca.is_empty()).then(|| ClientCheck { ca, ..ClientCheck::default() })
+    }
+
+    /// Adds the filter. With `spares_http`, requests over plain HTTP need no certificate.
+    pub(crate) fn apply(&self, draft: &mut Draft, spares_http: bool) {
+        let mut filter = json!({ "ca": self.ca });
+        if !self.names.is_empty() {
+            filter["names"] = json!(self.names);
+        }
+        if self.is_optional {
+            filter["optional"] = json!(true);
+        }
+        for (field, header) in &self.copied {
+            filter["copyFields"][field] = json!(header);
+        }
+        if spares_http {
+            draft.filters.add_when("clientCertificate", filter, json!([{ "scheme": "https" }]));
+        } else {
+            draft.filters.add("clientCertificate", filter);
+        }
+    }
+}

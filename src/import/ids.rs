@@ -1,0 +1,50 @@
+//! The ids of translated rules.
+
+use std::collections::BTreeSet;
+
+/// The longest id.
+const ID_BYTES: usize = 128;
+
+/// An id that nobody else has. The same name gives the same id again; names that differ in nothing
+/// an id can have are told apart by a hash.
+pub(super) fn id(prefix: &str, name: &str, taken: &mut BTreeSet<String>) -> String {
+    let fits = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-._".contains(c);
+    let lower = format!("{prefix}{name}").to_ascii_lowercase();
+    let text: String = lower.chars().map(|c| if fits(c) { c } else { '-' }).collect();
+    let text = text.trim_matches(['-', '.', '_']);
+    let hash = || blake3::hash(name.as_bytes()).to_hex()[..8].to_owned();
+    let mut id = match text.len() {
+        0 => format!("rule-{}", hash()),
+        1..=ID_BYTES => text.to_owned(),
+        _ => format!("{}-{}", &text[..ID_BYTES - 9], hash()),
+    };
+    if taken.contains(&id) {
+        id = format!("{}-{}", &id[..id.len().min(ID_BYTES - 9)], hash());
+    }
+    let mut number = 2;
+    while !taken.insert(id.clone()) {
+        id = format!("{}.{number}", &id[..id.len().min(ID_BYTES - 6)]);
+        number += 1;
+    }
+    id
+}
+
+#[cfg(test)]
+mod tests {
+    use tradewind_model::ids::RuleId;
+
+    use super::*;
+
+    #[test]
+    fn ids_are_stable_valid_and_different() {
+        let mut taken = BTreeSet::new();
+        let long = "x".repeat(300);
+        let names =
+            ["Shop@docker", "shop-docker", "shop docker", "shop docker", "--", &long, "_a_"];
+        let ids: Vec<String> = names.iter().map(|name| id("", name, &mut taken)).collect();
+        assert_eq!(ids[0], "shop-docker");
+        assert_eq!(ids.iter().collect::<BTreeSet<_>>().len(), names.len(), "{ids:?}");
+        assert!(ids.iter().all(|id| RuleId::parse(id).is_some()), "{ids:?}");
+        assert_eq!(id("", "Shop@docker", &mut BTreeSet::new()), ids[0]);
+    }
+}

@@ -1,0 +1,131 @@
+//! Decodes as much of a document as fits its type, and records the rest.
+//!
+//! A route with an unknown field is closed, and for that its hosts and paths still have to be read.
+
+use std::ops::Deref;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer};
+use serde_json::{Value, json};
+use serde_path_to_error::Segment;
+
+use crate::missing::Note;
+
+/// A value, and what was left out of it. The flaws of an inner `Checked` stay with that one.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Checked<T> {
+    value: T,
+    pub flaws: Vec<Flaw>,
+}
+
+/// A field that is unknown, or whose value does not fit.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Flaw {
+    /// The keys that lead to it, each after a dot.
+    pub path: String,
+    pub is_unknown: bool,
+}
+
+impl<T: DeserializeOwned + Default> Checked<T> {
+    /// Leaves out one field after another until the rest fits. A null is the same as no field.
+    pub fn read(mut document: Value) -> Checked<T> {
+        let mut flaws = Vec::new();
+        loop {
+            let error = match serde_path_to_error::deserialize(&document) {
+                Ok(value) => return Checked { value, flaws },
+                Err(error) => error,
+            };
+            let (path, why) = (Vec::from_iter(error.path()), error.inner().to_string());
+            let misfit = repair(&mut document, &path, why.ends_with("expected a sequence"));
+            if !misfit.as_ref().unwrap_or(&document).is_null() {
+                let keys = path.iter().filter(|it| matches!(it, Segment::Map { .. }));
+                let path = keys.map(|key| format!(".{key}")).collect();
+                flaws.push(Flaw { path, is_unknown: why.starts_with("unknown field") });
+            }
+            if misfit.is_none() {
+                return Checked { value: T::default(), flaws };
+            }
+        }
+    }
+}
+
+impl<T> Checked<T> {
+    pub fn into_inner(self) -> T {
+        self.value
+    }
+
+    /// A closing note for each flaw. `place` names the value.
+    pub(crate) fn notes(&self, place: &str) -> Vec<Note> {
+        let note = |Flaw { path, is_unknown }: &Flaw| {
+            if *is_unknown {
+                return Note::unknown(&format!("{place}{path}"));
+            }
+            let what = format!("{place}{path}: its value is not known, or has the wrong type");
+            Note::closing(what, "correct the value as the API of this object defines it")
+        };
+        self.flaws.iter().map(note).collect()
+    }
+}
+
+impl<T> Deref for Checked<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.value
+    }
+}
+
+impl<'de, T: DeserializeOwned + Default> Deserialize<'de> for Checked<T> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        Value::deserialize(from).map(Checked::read)
+    }
+}
+
+/// Takes the value at a path out, and returns it. One that lacks only its list is put into one, so
+/// that `hostnames: shop.example` closes that host and not all hosts.
+fn repair(document: &mut Value, path: &[&Segment], needs_list: bool) -> Option<Value> {
+    match (document, path) {
+        (value, []) if needs_list && !value.is_null() => {
+            let only = value.take();
+            *value = json!([&only]);
+            Some(only)
+        }
+        (Value::Object(fields), [Segment::Map { key }, rest @ ..]) => {
+            repair(fields.get_mut(key)?, rest, needs_list).or_else(|| fields.remove(key))
+        }
+        (Value::Array(items), [Segment::Seq { index }, rest @ ..]) => {
+            repair(items.get_mut(*index)?, rest, needs_list).or_else(|| Some(items.remove(*index)))
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kubernetes::api::route::RouteSpec;
+
+    #[test]
+    fn a_flaw_stays_with_its_rule_and_the_rest_is_read() {
+        let rules = json!([
+            { "name": "a", "filters": null, "later": null },
+            { "name": "b", "jwt": {}, "backendRefs": [{ "name": "web", "weight": "half" }, 7] },
+        ]);
+        let spec = Checked::<RouteSpec>::read(json!({ "hostnames": "a.test", "rules": rules }));
+        let flaws =
+            |flaws: &[Flaw]| Vec::from_iter(flaws.iter().map(|it| json!([it.path, it.is_unknown])));
+        assert_eq!(flaws(&spec.flaws), [json!([".hostnames", false])]);
+        assert_eq!(spec.hostnames, ["a.test"]);
+        let [first, second] = spec.rules.as_deref().unwrap() else { panic!("{spec:?}") };
+        assert_eq!(first.flaws, []);
+        let expected = [(".backendRefs.weight", false), (".backendRefs", false), (".jwt", true)];
+        assert_eq!(flaws(&second.flaws), expected.map(|it| json!(it)));
+        assert_eq!((second.name.as_deref(), &*second.backend_refs[0].name), (Some("b"), "web"));
+    }
+
+    #[test]
+    fn a_document_of_another_type_is_a_flaw_unless_it_is_absent() {
+        assert_eq!(Checked::<RouteSpec>::read(json!("all")).flaws.len(), 1);
+        assert_eq!(Checked::<RouteSpec>::read(Value::Null), Checked::default());
+    }
+}

@@ -1,0 +1,150 @@
+//! Gateways, their classes, and ReferenceGrants.
+
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+
+use super::checked::Checked;
+use super::references::{ObjectReference, Selector};
+
+lenient! {
+    pub struct GatewayClassSpec {
+        pub controller_name: String,
+    }
+
+    pub struct GrantSpec {
+        pub from: Vec<ObjectReference>,
+        pub to: Vec<ObjectReference>,
+    }
+}
+
+strict! {
+    pub struct GatewaySpec {
+        pub gateway_class_name: String,
+        pub listeners: Vec<Checked<Listener>>,
+        pub infrastructure: Infrastructure,
+        pub tls: GatewayTls,
+        #[serde(rename = "backendTLS")]
+        pub backend_tls: Option<IgnoredAny>,
+        pub addresses: IgnoredAny,
+        pub allowed_listeners: IgnoredAny,
+        pub default_scope: IgnoredAny,
+    }
+
+    pub struct Infrastructure {
+        pub parameters_ref: Option<ObjectReference>,
+        pub labels: IgnoredAny,
+        pub annotations: IgnoredAny,
+    }
+
+    pub struct GatewayTls {
+        pub backend: Option<IgnoredAny>,
+        pub frontend: Frontend,
+    }
+
+    pub struct Frontend {
+        pub default: FrontendTls,
+        pub per_port: Vec<PortTls>,
+    }
+
+    pub struct PortTls {
+        pub port: Option<u64>,
+        pub tls: FrontendTls,
+    }
+
+    pub struct FrontendTls {
+        pub validation: Option<FrontendValidation>,
+    }
+
+    pub struct FrontendValidation {
+        pub ca_certificate_refs: Vec<ObjectReference>,
+        pub mode: Option<String>,
+    }
+
+    pub struct Listener {
+        pub name: Option<String>,
+        hostname: String,
+        pub port: Option<u64>,
+        protocol: Option<String>,
+        pub tls: ListenerTls,
+        pub allowed_routes: AllowedRoutes,
+    }
+
+    pub struct ListenerTls {
+        pub mode: Option<TlsMode>,
+        pub certificate_refs: Vec<ObjectReference>,
+        pub frontend_validation: Option<FrontendValidation>,
+        pub options: TlsOptions,
+    }
+
+    /// These only name server certificates. Others can require client certificates, as Istio's do.
+    pub struct TlsOptions {
+        #[serde(rename = "networking.gke.io/pre-shared-certs")]
+        pub gke: IgnoredAny,
+        #[serde(rename = "networking.gke.io/cert-manager-certs")]
+        pub gke_manager: IgnoredAny,
+        #[serde(rename = "application-networking.k8s.aws/certificate-arn")]
+        pub aws: IgnoredAny,
+    }
+
+    pub struct AllowedRoutes {
+        pub namespaces: RouteNamespaces,
+        pub kinds: Vec<RouteKind>,
+    }
+
+    pub struct RouteNamespaces {
+        pub from: Option<FromNamespaces>,
+        pub selector: Option<Checked<Selector>>,
+    }
+
+    #[derive(Serialize)]
+    pub struct RouteKind {
+        pub group: Option<String>,
+        pub kind: String,
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
+pub enum TlsMode {
+    Terminate,
+    Passthrough,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
+pub enum FromNamespaces {
+    All,
+    Same,
+    Selector,
+}
+
+impl Listener {
+    /// The host pattern in lower case; none for all hosts.
+    pub(crate) fn host(&self) -> Option<String> {
+        (!self.hostname.is_empty()).then(|| self.hostname.to_ascii_lowercase())
+    }
+
+    /// The kinds of routes that it accepts; none if rules cannot serve it.
+    pub fn route_kinds(&self) -> &'static [&'static str] {
+        match (self.protocol.as_deref(), self.tls.mode == Some(TlsMode::Passthrough)) {
+            (None | Some("HTTP" | "HTTPS"), _) => &["HTTPRoute", "GRPCRoute"],
+            (Some("TLS"), true) => &["TLSRoute"],
+            _ => &[],
+        }
+    }
+
+    pub fn is_supported(&self) -> bool {
+        !self.route_kinds().is_empty()
+    }
+
+    pub(crate) fn is_https(&self) -> bool {
+        self.protocol.as_deref() == Some("HTTPS")
+    }
+
+    /// Whether it has a port that is served without `--listener-port`.
+    pub fn has_default_port(&self) -> bool {
+        self.has_port(&[80, 443])
+    }
+
+    pub(crate) fn has_port(&self, ports: &[u16]) -> bool {
+        self.port.is_none_or(|own| ports.iter().any(|port| own == u64::from(*port)))
+    }
+}

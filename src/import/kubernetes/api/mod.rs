@@ -1,0 +1,29 @@
+//! The objects of Kubernetes as types, with only the fields that are used or known to be harmless.
+//!
+//! Where an unknown field could protect a route, the type is strict, and `Checked` reports that field.
+
+/// Types that ignore the fields that they do not have. An absent field has its default.
+macro_rules! lenient {
+    ($($item:item)*) => {$(
+        #[derive(Clone, Debug, Default, PartialEq, serde::Deserialize)]
+        #[serde(default, rename_all = "camelCase")]
+        $item
+    )*};
+}
+
+/// Types for which an unknown field is a flaw.
+macro_rules! strict {
+    ($($item:item)*) => { lenient! { $(#[serde(deny_unknown_fields)] $item)* } };
+}
+
+pub mod checked;
+pub mod object;
+
+pub mod gateway;
+pub mod ingress;
+pub mod policy;
+pub mod references;
+pub mod route;
+pub mod service;
+pub mod status;
+pub mod traefik;

@@ -1,0 +1,269 @@
+//! What all objects have, and which type the `spec` of each kind has.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::ops::Deref;
+use std::sync::Arc;
+
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+
+use super::checked::Checked;
+use super::status::Status;
+use super::{gateway, ingress, policy, route, service, traefik};
+use crate::fields::text_of;
+
+/// Kind, namespace and name of an object.
+pub type Key = (String, String, String);
+
+/// An object without its `spec`.
+#[derive(Clone, Debug)]
+pub struct Object {
+    pub key: Key,
+    pub metadata: Metadata,
+    pub status: Status,
+    /// The API group; empty for the core group.
+    pub(crate) group: String,
+    /// `apiVersion`, which the items of some lists lack.
+    pub api_version: String,
+    /// The file, where there is one.
+    file: String,
+}
+
+/// An object of a known kind.
+#[derive(Debug)]
+pub struct Resource<S> {
+    object: Object,
+    pub spec: Checked<S>,
+}
+
+/// An object of any kind.
+#[derive(Clone, Debug)]
+pub struct AnyObject(Arc<dyn AnyResource>);
+
+trait AnyResource: Any + Debug + Send + Sync + Deref<Target = Object> {}
+
+/// A type that the objects of one kind have.
+pub trait Kind: Any {
+    const NAME: &str;
+}
+
+/// Gives each kind a type of its name, and decodes objects by their kind.
+macro_rules! kinds {
+    ($($kind:ident: $spec:ty,)*) => {
+        $(pub type $kind = Resource<$spec>;
+        impl Kind for $kind {
+            const NAME: &str = stringify!($kind);
+        })*
+
+        fn decode(object: Object, spec: Value) -> AnyObject {
+            match object.key.0.as_str() {
+                $(stringify!($kind) => AnyObject::new::<$spec>(object, spec),)*
+                "HTTPRoute" | "GRPCRoute" | "TLSRoute" => AnyObject::new::<route::RouteSpec>(object, spec),
+                "IngressRouteTCP" => AnyObject::new::<traefik::IngressRouteSpec>(object, spec),
+                "MiddlewareTCP" => AnyObject::new::<traefik::MiddlewareSpec>(object, spec),
+                _ => AnyObject::new::<policy::PolicySpec>(object, spec),
+            }
+        }
+    };
+}
+
+kinds! {
+    ConfigMap: ConfigMapData,
+    EndpointSlice: service::Endpoints,
+    Gateway: gateway::GatewaySpec,
+    GatewayClass: gateway::GatewayClassSpec,
+    Ingress: ingress::IngressSpec,
+    IngressClass: ingress::IngressClassSpec,
+    IngressRoute: traefik::IngressRouteSpec,
+    Middleware: traefik::MiddlewareSpec,
+    ReferenceGrant: gateway::GrantSpec,
+    Secret: SecretData,
+    ServersTransport: traefik::TransportSpec,
+    Service: service::ServiceSpec,
+    TLSOption: traefik::TlsOptionSpec,
+    TraefikService: traefik::TraefikServiceSpec,
+}
+
+/// An HTTPRoute, a GRPCRoute or a TLSRoute.
+pub type Route = Resource<route::RouteSpec>;
+/// An object of any other kind. It is a policy if it has targets.
+pub type Policy = Resource<policy::PolicySpec>;
+
+lenient! {
+    /// An object before its kind is known.
+    pub struct Document {
+        api_version: String,
+        kind: String,
+        pub metadata: Metadata,
+        spec: Value,
+        status: Checked<Status>,
+        /// Some kinds have these fields in place of a `spec`.
+        #[serde(flatten)]
+        rest: Map<String, Value>,
+    }
+
+    /// A list of objects, or a part of one.
+    pub struct Page {
+        pub kind: String,
+        pub metadata: PageMetadata,
+        pub items: Option<Vec<Value>>,
+    }
+
+    pub struct PageMetadata {
+        pub resource_version: String,
+        pub r#continue: String,
+    }
+
+    /// Manifests may have numbers and flags where the API has texts.
+    pub struct Metadata {
+        name: Value,
+        namespace: String,
+        pub labels: Map<String, Value>,
+        pub annotations: Checked<Map<String, Value>>,
+        /// In UTC, so that the texts sort in the order of time.
+        pub creation_timestamp: Option<String>,
+        pub uid: Option<String>,
+        pub resource_version: Option<String>,
+        pub generation: Option<u64>,
+        pub managed_fields: Vec<ManagedFields>,
+    }
+
+    pub struct ManagedFields {
+        pub manager: String,
+        /// The paths of the fields that this manager has written, as a tree.
+        pub fields_v1: Value,
+    }
+
+    pub struct ConfigMapData {
+        pub data: Map<String, Value>,
+    }
+
+    pub struct SecretData {
+        /// In base64.
+        pub data: BTreeMap<String, String>,
+        pub string_data: BTreeMap<String, String>,
+    }
+}
+
+impl AnyObject {
+    /// Reads an object; none if it has no kind or name. Lists name the `kind` only once.
+    pub fn read(kind: Option<&str>, body: Value, file: &str) -> Option<AnyObject> {
+        let document = Checked::<Document>::read(body).into_inner();
+        let Document { api_version, metadata, spec, status, rest, .. } = document;
+        let kind = kind.map_or(document.kind, str::to_owned);
+        let namespace = if metadata.namespace.is_empty() { "default" } else { &metadata.namespace };
+        let key = (kind, namespace.to_owned(), text_of(&metadata.name)?);
+        let group = api_version.split_once('/').map_or("", |(group, _)| group).to_owned();
+        let has_spec = !matches!(&*key.0, "ConfigMap" | "Secret" | "EndpointSlice");
+        let object = Object {
+            key,
+            metadata,
+            status: status.into_inner(),
+            group,
+            api_version,
+            file: file.into(),
+        };
+        (!object.key.0.is_empty())
+            .then(|| decode(object, if has_spec { spec } else { rest.into() }))
+    }
+
+    /// The object without its contents, which kubectl also copies into an annotation.
+    pub fn outline(&self) -> AnyObject {
+        let mut object = Object::clone(self);
+        (object.metadata.annotations, object.metadata.managed_fields) = Default::default();
+        decode(object, Value::Null)
+    }
+
+    /// Reads an object of an API server.
+    pub fn of_kind(kind: &str, body: Value) -> Option<AnyObject> {
+        AnyObject::read(Some(kind), body, "")
+    }
+
+    fn new<S>(object: Object, spec: Value) -> AnyObject
+    where
+        S: Any + Debug + Default + DeserializeOwned + Send + Sync,
+    {
+        AnyObject(Arc::new(Resource::<S> { object, spec: Checked::read(spec) }))
+    }
+
+    /// The object with its `spec`, if it has this type.
+    pub fn typed<T: Any>(&self) -> Option<&T> {
+        (&*self.0 as &dyn Any).downcast_ref()
+    }
+}
+
+impl Page {
+    pub fn objects(&self, kind: &str) -> Vec<AnyObject> {
+        self.items.iter().flatten().filter_map(|it| AnyObject::of_kind(kind, it.clone())).collect()
+    }
+}
+
+impl Object {
+    pub fn namespace(&self) -> &str {
+        &self.key.1
+    }
+
+    pub fn name(&self) -> &str {
+        &self.key.2
+    }
+
+    /// `NAMESPACE/NAME`.
+    pub fn full_name(&self) -> String {
+        format!("{}/{}", self.namespace(), self.name())
+    }
+
+    /// Whether the object states its namespace. If not, it is kept under `default`.
+    pub(crate) fn has_namespace(&self) -> bool {
+        !self.metadata.namespace.is_empty()
+    }
+
+    pub(crate) fn label(&self, key: &str) -> Option<&str> {
+        self.metadata.labels.get(key)?.as_str()
+    }
+
+    pub(crate) fn annotation(&self, key: &str) -> Option<&str> {
+        self.metadata.annotations.get(key)?.as_str()
+    }
+
+    pub(crate) fn annotations(&self) -> impl Iterator<Item = (&String, &Value)> {
+        self.metadata.annotations.iter()
+    }
+
+    /// The namespace and name of the Service, if this is an EndpointSlice.
+    pub fn service_of_slice(&self) -> Option<(String, String)> {
+        let name = self.label("kubernetes.io/service-name")?;
+        (self.key.0 == "EndpointSlice").then(|| (self.namespace().to_owned(), name.to_owned()))
+    }
+
+    /// For people: `HTTPRoute shop/web of a.yaml`.
+    pub fn source(&self) -> String {
+        let (kind, namespace, name) = &self.key;
+        let file = if self.file.is_empty() { String::new() } else { format!(" of {}", self.file) };
+        format!("{kind} {namespace}/{name}{file}")
+    }
+
+    /// The beginning of the ids of its rules. No namespace has a dot in it.
+    pub(crate) fn id(&self) -> String {
+        format!("{}.{}", self.namespace(), self.name())
+    }
+}
+
+impl<S: Any + Debug + Send + Sync> AnyResource for Resource<S> {}
+
+impl<S> Deref for Resource<S> {
+    type Target = Object;
+
+    fn deref(&self) -> &Object {
+        &self.object
+    }
+}
+
+impl Deref for AnyObject {
+    type Target = Object;
+
+    fn deref(&self) -> &Object {
+        &self.0
+    }
+}

@@ -1,0 +1,78 @@
+//! Services and their EndpointSlices.
+
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+
+/// How a route refers to a port of a Service.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
+#[serde(untagged)]
+pub enum Port {
+    #[default]
+    Unset,
+    Number(u64),
+    Name(String),
+}
+
+lenient! {
+    pub struct ServiceSpec {
+        pub r#type: String,
+        pub ports: Vec<ServicePort>,
+        pub selector: Option<IgnoredAny>,
+        pub external_name: Option<String>,
+        #[serde(rename = "clusterIP")]
+        pub cluster_ip: String,
+        #[serde(rename = "clusterIPs")]
+        pub cluster_ips: Vec<String>,
+        #[serde(rename = "externalIPs")]
+        pub external_ips: Vec<String>,
+    }
+
+    /// A port of a Service or of an EndpointSlice.
+    pub struct ServicePort {
+        pub name: String,
+        pub port: Option<u64>,
+        pub target_port: Port,
+        pub protocol: Option<String>,
+        pub app_protocol: Option<String>,
+    }
+
+    pub struct Endpoints {
+        pub ports: Vec<ServicePort>,
+        pub endpoints: Vec<Endpoint>,
+    }
+
+    pub struct Endpoint {
+        pub addresses: Vec<String>,
+        pub conditions: EndpointConditions,
+    }
+
+    pub struct EndpointConditions {
+        pub ready: Option<bool>,
+        pub serving: bool,
+        pub terminating: bool,
+    }
+}
+
+impl Port {
+    pub(crate) fn number(&self) -> Option<u64> {
+        if let Port::Number(number) = self { Some(*number) } else { None }
+    }
+}
+
+impl ServiceSpec {
+    /// The port that a route means. UDP can have the same number.
+    pub(crate) fn port(&self, wanted: &Port) -> Option<&ServicePort> {
+        let is_meant = |own: &&ServicePort| match wanted {
+            Port::Unset => own.name.is_empty(),
+            Port::Number(number) => own.port == Some(*number),
+            Port::Name(name) => own.name == *name,
+        };
+        self.ports.iter().filter(is_meant).min_by_key(|own| !own.is_tcp())
+    }
+}
+
+impl ServicePort {
+    pub(crate) fn is_tcp(&self) -> bool {
+        matches!(self.protocol.as_deref(), None | Some("TCP"))
+    }
+}

@@ -1,0 +1,100 @@
+//! The annotations `auth-tls-*`, which apply to all paths of a host, and the headers `ssl-client-*`.
+
+use std::collections::BTreeSet;
+
+use super::config_map::Global;
+use super::settings::{Settings, is_off};
+use crate::client_check::ClientCheck;
+use crate::draft::Draft;
+use crate::filters::HeaderEdit;
+use crate::kubernetes::api::object::Object;
+use crate::kubernetes::cluster::Cluster;
+use crate::kubernetes::secrets;
+use crate::missing::{Missing, Note};
+
+/// The fields of a certificate, and the headers for them. The last one is sent only on request.
+const HEADERS: [(&str, &str); 4] = [
+    ("verified", "ssl-client-verify"),
+    ("subject", "ssl-client-subject-dn"),
+    ("issuer", "ssl-client-issuer-dn"),
+    ("pem", "ssl-client-cert"),
+];
+
+/// What an Ingress requires of the clients of its hosts, or the note that closes those hosts.
+pub(super) fn read(
+    settings: &mut Settings,
+    ingress: &Object,
+    global: &Global,
+    cluster: &Cluster,
+) -> Option<Result<ClientCheck, Note>> {
+    let is_disabled = settings.values.get("auth-tls-verify-client").is_some_and(|it| is_off(it));
+    let secret = settings.text("auth-tls-secret").filter(|it| !is_off(it));
+    if secret.is_none() && !is_disabled {
+        return None;
+    }
+    let mode = settings.text("auth-tls-verify-client");
+    let pattern = settings.text("auth-tls-match-cn");
+    let passes_pem = settings.flag("auth-tls-pass-certificate-to-upstream") == Some(true);
+    let secret = secret.filter(|_| !is_disabled)?;
+    let place = |name: &str| format!("auth-tls-{name} of the Ingress {}", ingress.full_name());
+    let check =
+        trusting(&secret, &place("secret"), ingress, global, cluster).and_then(|mut check| {
+            check.is_optional = match mode.as_deref() {
+                None | Some("on") => false,
+                // A client without a certificate has no name that could match.
+                Some("optional") => pattern.is_none(),
+                Some(_) => return Err(Missing::ClientCertificate.note(&place("verify-client"))),
+            };
+            if let Some(pattern) = &pattern {
+                check.names = names(pattern).ok_or_else(|| {
+                    let what = format!("{}: it is more than a list of names", place("match-cn"));
+                    Note::closing(what, "write CN=NAME or CN=(NAME|NAME), with whole names")
+                })?;
+            }
+            check.copied = HEADERS[..HEADERS.len() - usize::from(!passes_pem)].to_vec();
+            Ok(check)
+        });
+    Some(check)
+}
+
+fn trusting(
+    secret: &str,
+    place: &str,
+    ingress: &Object,
+    global: &Global,
+    cluster: &Cluster,
+) -> Result<ClientCheck, Note> {
+    let mut data = global.secret(place, secret, ingress, cluster)?;
+    if data.contains_key("ca.crl") {
+        let what =
+            format!("{place}: nodes do not read revocation lists, and the Secret has ca.crl");
+        let instead = "remove ca.crl, and list the valid clients in auth-tls-match-cn";
+        return Err(Note::closing(what, instead));
+    }
+    ClientCheck::trusting(data.remove("ca.crt").as_slice()).ok_or_else(|| {
+        let what = format!("{place}: ca.crt of the Secret {secret} was not found");
+        Note::closing(what, secrets::how_to_provide(cluster))
+    })
+}
+
+/// The names in an expression such as `CN=(billing|shop\.example)$`.
+fn names(pattern: &str) -> Option<Vec<String>> {
+    let list = pattern.trim_start_matches('^').trim_end_matches('$').strip_prefix("CN=")?;
+    let grouped = list.strip_prefix('(').and_then(|list| list.strip_suffix(')'));
+    let names = grouped.map_or(vec![list], |list| list.split('|').collect());
+    let is_plain = |it: char| it.is_alphanumeric() || " .-_:@/".contains(it);
+    let plain = |name: &str| {
+        Some(name.replace("\\.", ".")).filter(|it| !it.is_empty() && it.chars().all(is_plain))
+    };
+    names.into_iter().map(plain).collect()
+}
+
+/// Adds the checks of a host to one of its paths, and removes the headers that they do not set. Else a
+/// client could send those through another Ingress of the same pods.
+pub(crate) fn check_clients(checks: &BTreeSet<&ClientCheck>, draft: &mut Draft) {
+    checks.iter().for_each(|check| check.apply(draft, false));
+    for header in HEADERS.iter().filter(|it| !checks.iter().any(|check| check.copied.contains(it)))
+    {
+        draft.filters.header("requestHeaders", HeaderEdit::Remove, header.1, "");
+    }
+}

@@ -1,0 +1,189 @@
+//! `ssl-passthrough`, TLSRoutes, and Traefik's TCP routers.
+
+use serde_json::{Value, json};
+use tradewind_rules::wire::document::rule_data_to_json;
+
+use super::ingress::ingress;
+use crate::documents::Documents;
+use crate::host::MemoryHost;
+
+const PASS: (&str, &str) = ("ssl-passthrough", "true");
+
+/// The data of the rules, without sites, and the notes.
+fn import(documents: &[Value]) -> (Vec<Value>, String) {
+    let mut all = Documents::default();
+    for (index, document) in documents.iter().enumerate() {
+        all.read(&format!("{index}.yaml"), &document.to_string(), &|_| None).unwrap();
+    }
+    let import = all.translate_on(&MemoryHost(&[])).unwrap().translation.finish("");
+    let rules = import.rules.iter().map(|one| rule_data_to_json(&one.rule.data).unwrap());
+    let notes = import.all_notes().filter(|(_, it)| !it.is_advice).map(|(_, it)| it.what.clone());
+    (rules.filter(|it| it.get("site").is_none()).collect(), Vec::from_iter(notes).join("\n"))
+}
+
+fn has(data: &Value, filter: &str) -> bool {
+    data["filters"].as_array().into_iter().flatten().any(|it| it.get(filter).is_some())
+}
+
+/// The hosts and the first target of each rule that passes TLS through to it.
+fn passed(rules: &[Value]) -> Vec<String> {
+    let is_open =
+        |it: &&Value| has(it, "passthrough") && !it["filters"].to_string().contains("deny");
+    let text = |it: &Value| {
+        format!("{} {}", it["match"]["hosts"], it["targets"][0]["url"]).replace('"', "")
+    };
+    rules.iter().filter(is_open).map(text).collect()
+}
+
+#[test]
+fn an_ingress_passes_its_host_through_and_keeps_its_allow_list() {
+    let annotations = [
+        PASS,
+        ("backend-protocol", "HTTPS"),
+        ("force-ssl-redirect", "true"),
+        ("affinity", "cookie"),
+        ("ingress.kubernetes.io/ssl-passthrough", "true"),
+        ("whitelist-source-range", "10.0.0.0/8"),
+    ];
+    let (rules, notes) = import(&[ingress("argocd", "/", &annotations)]);
+    assert_eq!((rules.len(), &*notes), (1, ""), "{rules:?}");
+    assert!(passed(&rules)[0].contains(" https://") && has(&rules[0], "access"), "{rules:?}");
+    let (rules, _) = import(&[ingress("argocd", "/", &[PASS]), ingress("docs", "/docs", &[])]);
+    let plain = rules.iter().filter(|it| it["match"]["any"][0]["scheme"] == "http");
+    assert_eq!((passed(&rules).len(), plain.count()), (1, 2), "{rules:?}");
+}
+
+#[test]
+fn an_ingress_is_closed_if_connections_would_bypass_protection_or_have_no_service() {
+    let office = ("whitelist-source-range", "10.0.0.0/8");
+    for documents in [
+        vec![ingress("a", "/", &[PASS, ("auth-url", "http://auth.example/check")])],
+        vec![ingress("a", "/", &[PASS, ("configuration-snippet", "deny all;")])],
+        vec![ingress("a", "/", &[PASS]), ingress("b", "/admin", &[office])],
+        vec![ingress("a", "/api", &[PASS])],
+        vec![ingress("a", "/", &[("ingress.kubernetes.io/ssl-passthrough", "true")])],
+    ] {
+        let (rules, notes) = import(&documents);
+        assert!(passed(&rules).is_empty() && !notes.is_empty(), "{rules:?}");
+        let is_closed = |it: &Value| it["filters"].to_string().contains("deny");
+        assert!(rules.iter().any(is_closed), "{rules:?}");
+    }
+}
+
+#[test]
+fn the_oldest_tls_route_at_a_listener_for_passthrough_gets_a_host() {
+    let object = |kind: &str, name: &str, year: u32, spec: Value| {
+        let metadata =
+            json!({ "name": name, "creationTimestamp": format!("{year}-01-01T00:00:00Z") });
+        json!({ "apiVersion": "gateway.networking.k8s.io/v1", "kind": kind, "metadata": metadata, "spec": spec })
+    };
+    let route = |name: &str, year, hosts: &[&str]| {
+        let rules = json!([{ "backendRefs": [{ "name": name, "port": 9093 }] }]);
+        object(
+            "TLSRoute",
+            name,
+            year,
+            json!({ "parentRefs": [{ "name": "edge" }], "hostnames": hosts, "rules": rules }),
+        )
+    };
+    let passed_with = |protocol: &str, mode: &str| {
+        let listener =
+            json!({ "name": "tls", "protocol": protocol, "port": 443, "tls": { "mode": mode } });
+        let gateway = object("Gateway", "edge", 2020, json!({ "listeners": [listener] }));
+        let routes =
+            [route("new", 2025, &["a.example", "b.example"]), route("old", 2021, &["a.example"])];
+        passed(&import(&[&routes[..], &[gateway]].concat()).0)
+    };
+    assert_eq!(
+        passed_with("TLS", "Passthrough"),
+        [
+            "[a.example] https://old.default.svc.cluster.local:9093",
+            "[b.example] https://new.default.svc.cluster.local:9093"
+        ]
+    );
+    assert!(
+        passed_with("TLS", "Terminate").is_empty()
+            && passed_with("HTTPS", "Passthrough").is_empty()
+    );
+}
+
+#[test]
+fn a_tcp_router_of_traefik_needs_certain_names_and_passthrough() {
+    let file = |rule: &str, tls: Value, middleware: Value| {
+        let router = json!({ "rule": rule, "tls": tls, "service": "db", "middlewares": ["db"] });
+        let balancer = json!({ "servers": [{ "address": "10.0.0.1:5432" }], "proxyProtocol": { "version": 2 } });
+        let (services, middlewares) =
+            (json!({ "db": { "loadBalancer": balancer } }), json!({ "db": middleware }));
+        import(&[
+            json!({ "tcp": { "routers": { "db": router }, "services": services, "middlewares": middlewares } }),
+        ])
+    };
+    let (pass, office) = (
+        json!({ "passthrough": true }),
+        json!({ "ipAllowList": { "sourceRange": ["10.0.0.0/8"] } }),
+    );
+    let (rules, notes) =
+        file("HostSNI(`a.example`) && ClientIP(`10.1.0.0/16`)", pass.clone(), office.clone());
+    assert_eq!(
+        (passed(&rules), &*notes),
+        (vec!["[a.example] https://10.0.0.1:5432".to_owned()], "")
+    );
+    let filters = rules[0]["filters"].to_string();
+    assert!(
+        ["10.0.0.0/8", "10.1.0.0/16", "\"proxyProtocol\":true"]
+            .iter()
+            .all(|it| filters.contains(it)),
+        "{filters}"
+    );
+    for (rule, tls) in [
+        ("HostSNI(`*`)", &pass),
+        ("HostSNI(`a.example`)", &json!({})),
+        ("HostSNI(`a.example`) && ALPN(`h2`)", &pass),
+    ] {
+        let (rules, notes) = file(rule, tls.clone(), office.clone());
+        assert!(
+            rules.is_empty() && notes.starts_with("tcp router db") && !notes.contains('\n'),
+            "{rule}: {notes}"
+        );
+    }
+    let (rules, _) = file("HostSNI(`a.example`)", pass, json!({ "inFlightConn": { "amount": 5 } }));
+    assert!(rules.len() == 1 && passed(&rules).is_empty(), "{rules:?}");
+}
+
+#[test]
+fn the_transport_of_a_tcp_service_can_ask_for_the_proxy_header() {
+    let balancer = json!({ "servers": [{ "address": "10.0.0.1:5432" }], "serversTransport": "db" });
+    let (rules, notes) = import(&[json!({ "tcp": {
+        "routers": { "db": { "rule": "HostSNI(`a.example`)", "tls": { "passthrough": true }, "service": "db" } },
+        "services": { "db": { "loadBalancer": balancer } },
+        "serversTransports": { "db": { "proxyProtocol": { "version": 2 }, "dialTimeout": "7s", "dialKeepAlive": "9s" } },
+    } })]);
+    assert_eq!((passed(&rules).len(), &*notes), (1, ""));
+    assert_eq!(rules[0]["filters"][0]["passthrough"]["proxyProtocol"], true);
+    assert_eq!(rules[0]["timeouts"]["connect"], "7s");
+}
+
+#[test]
+fn traefik_also_has_tcp_routers_in_labels_and_in_objects() {
+    let labels = json!({
+        "traefik.http.routers.db.rule": "Host(`admin.example`)",
+        "traefik.http.services.db.loadbalancer.server.port": "8080",
+        "traefik.tcp.routers.db.rule": "HostSNI(`db.example`)",
+        "traefik.tcp.routers.db.tls.passthrough": "true",
+        "traefik.tcp.services.db.loadbalancer.server.port": "5432",
+    });
+    let (rules, notes) =
+        import(&[json!({ "services": { "db": { "image": "db", "labels": labels } } })]);
+    assert_eq!(
+        (rules.len(), passed(&rules), &*notes),
+        (2, vec!["[db.example] https://db:5432".to_owned()], "")
+    );
+    let route =
+        json!({ "match": "HostSNI(`db.example`)", "services": [{ "name": "db", "port": 5432 }] });
+    let spec = json!({ "routes": [route], "tls": { "passthrough": true } });
+    let object = json!({ "apiVersion": "traefik.io/v1alpha1", "kind": "IngressRouteTCP", "metadata": { "name": "db" }, "spec": spec });
+    assert_eq!(
+        passed(&import(&[object]).0),
+        ["[db.example] https://db.default.svc.cluster.local:5432"]
+    );
+}

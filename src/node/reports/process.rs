@@ -1,0 +1,41 @@
+//! The addresses, the uptime, the memory and the connections of this node, for its page in the dashboard.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use tradewind_control::wire::fleet::document::nodes::Addresses;
+use tradewind_engine::config::EngineConfig;
+use tradewind_model::moment::Moment;
+use tradewind_model::protocol::report_details::ProcessFigures;
+use tradewind_platform::telemetry::request_metrics::RequestMetrics;
+
+use crate::traffic::limits::{self, NodeLimits};
+
+pub(crate) struct OwnProcess {
+    pub(super) addresses: Addresses,
+    memory_limit: Option<u64>,
+    requests: Arc<RequestMetrics>,
+    started: Moment,
+}
+
+impl OwnProcess {
+    pub(crate) fn new(
+        config: &EngineConfig,
+        limits: &NodeLimits,
+        requests: Arc<RequestMetrics>,
+        now: Moment,
+    ) -> OwnProcess {
+        let peer = Some(config.peer_address.to_string());
+        let addresses = Addresses { traffic: config.traffic_addresses.clone(), peer };
+        OwnProcess { addresses, memory_limit: limits.memory_limit(), requests, started: now }
+    }
+
+    pub(super) fn figures(&self, now: Moment) -> ProcessFigures {
+        ProcessFigures {
+            uptime: now.since(self.started),
+            memory: limits::resident(),
+            memory_limit: self.memory_limit,
+            connections: self.requests.connections.load(Relaxed).try_into().unwrap_or(0),
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! The targets of all rules, for the list of targets. An overview has only those of the busy rules.
+//!
+//! The index is built when that list is first asked for, and then reads only the rules that have changed.
+
+use std::sync::Mutex;
+
+use tradewind_engine::traffic::overview::{Overview, Rules};
+use tradewind_model::ledger::Ledger;
+use tradewind_model::lock::Locked;
+use tradewind_model::rule::{Rule, Target};
+use tradewind_routing::pools::Pools;
+use tradewind_rules::wire::document::decode_rule_data;
+
+use super::ledger_index::LedgerIndex;
+
+#[derive(Default)]
+pub(crate) struct TargetIndex(Mutex<LedgerIndex<RuleTargets>>);
+
+enum RuleTargets {
+    Own(Vec<Target>),
+    /// Its targets change with other rules.
+    WithPools(Box<Rule>),
+}
+
+impl TargetIndex {
+    /// Adds the targets of all other rules to an overview that was made with `rules`.
+    pub(crate) fn complete(
+        &self,
+        overview: &mut Overview,
+        rules: &Rules,
+        ledger: &Ledger,
+        pools: &Pools,
+    ) {
+        let mut index = self.0.locked();
+        index.follow(ledger, |record| {
+            let data = record.body.data().filter(|_| record.is_live_rule())?;
+            let rule = decode_rule_data(data).ok()?;
+            if rule.pools.is_some() {
+                return Some(RuleTargets::WithPools(Box::new(rule)));
+            }
+            (!rule.targets().is_empty()).then(|| RuleTargets::Own(rule.targets().to_vec()))
+        });
+        for (id, targets) in index.rules.iter().filter(|(id, _)| !rules.contains_key(id)) {
+            match targets {
+                RuleTargets::Own(targets) => overview.add_idle_rule(id, targets),
+                RuleTargets::WithPools(rule) => {
+                    overview
+                        .add_idle_rule(id, pools.join(rule, "").as_ref().unwrap_or(rule).targets());
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Sends spans to a collector with `opentelemetry-otlp`, which encodes them, retries, and reads the
+//! `OTEL_*` variables for headers. Sampling and the queue are in `tracer`.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::{fmt, io};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use http::{Request, Response, Uri};
+use opentelemetry::trace::{self, SpanContext, Status, TraceFlags, TraceState};
+use opentelemetry::{InstrumentationScope, KeyValue};
+use opentelemetry_http::HttpError;
+use opentelemetry_otlp::{Protocol, RetryPolicy, SpanExporter, WithExportConfig, WithHttpConfig};
+use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::resource::EnvResourceDetector;
+use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanExporter as _, SpanLinks};
+use percent_encoding::percent_decode_str;
+use tradewind_model::lock::Locked;
+use tradewind_model::reports::span::{Span, SpanKind, SpanValue};
+
+use super::clock::Clock;
+use crate::http_client::client::{HttpClient, Options};
+use crate::http_client::dialer::Dialer;
+
+/// For one response of the collector.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
+/// Enough for the library's time limit of an export to end the retries, so that a collector can restart.
+const MAX_RETRIES: usize = 100;
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The address of a collector.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Collector {
+    /// Without credentials, so that it can be logged.
+    url: String,
+    /// For the user and the password that the URL had.
+    authorization: Option<String>,
+}
+
+pub(super) struct Exporter {
+    inner: SpanExporter,
+    transport: Arc<Transport>,
+    clock: Clock,
+    last_warning: Option<Instant>,
+}
+
+/// Our HTTP client, for the library.
+struct Transport {
+    client: HttpClient,
+    url: String,
+    /// What became of the last request. The library's errors leave that out.
+    outcome: Mutex<String>,
+}
+
+impl Collector {
+    /// `http://HOST:4318` or `https://HOST:4318`, optionally with credentials or the whole path.
+    pub fn parse(url: &str) -> Result<Collector, &'static str> {
+        let uri: Uri = url.trim().parse().unwrap_or_default();
+        let (Some(scheme @ ("http" | "https")), Some(authority)) =
+            (uri.scheme_str(), uri.authority().map(|it| it.as_str()))
+        else {
+            return Err("is not a URL such as http://127.0.0.1:4318");
+        };
+        let (user, host) = authority.rsplit_once('@').unzip();
+        if user.is_none() && url.contains('@') {
+            return Err("has a password with `/`, `?` or `#`: write %2F, %3F or %23");
+        }
+        let basic =
+            |user| format!("Basic {}", STANDARD.encode(Vec::from_iter(percent_decode_str(user))));
+        let path = if uri.path() == "/" { "/v1/traces" } else { uri.path() };
+        let url = format!("{scheme}://{}{path}", host.unwrap_or(authority));
+        Ok(Collector { url, authorization: user.map(basic) })
+    }
+}
+
+impl Exporter {
+    /// `resource` names this program, unless the variables of OpenTelemetry do.
+    pub(super) fn new(
+        collector: &Collector,
+        dialer: Dialer,
+        resource: Vec<(&'static str, String)>,
+        clock: Clock,
+    ) -> io::Result<Exporter> {
+        let Collector { url, authorization } = collector.clone();
+        let client = HttpClient::new(
+            dialer,
+            Options { idle_connections: 1, ..Options::new(RESPONSE_TIMEOUT) },
+        );
+        let transport = Arc::new(Transport { client, url, outcome: Mutex::default() });
+        let mut inner = SpanExporter::builder()
+            .with_http()
+            .with_protocol(Protocol::HttpBinary)
+            .with_endpoint(&transport.url)
+            .with_headers(HashMap::from_iter(authorization.map(|it| ("authorization".into(), it))))
+            .with_retry_policy(RetryPolicy::recommended().with_max_retries(MAX_RETRIES))
+            .with_shared_http_client(transport.clone())
+            .build()
+            .map_err(io::Error::other)?;
+        let name = std::env::var("OTEL_SERVICE_NAME").ok().filter(|name| !name.is_empty());
+        let resource = Resource::builder_empty()
+            .with_attributes(resource.into_iter().map(|(key, value)| KeyValue::new(key, value)))
+            .with_detector(Box::new(EnvResourceDetector::new()))
+            .with_attributes(name.map(|name| KeyValue::new("service.name", name)));
+        inner.set_resource(&resource.build());
+        Ok(Exporter { inner, transport, clock, last_warning: None })
+    }
+
+    /// Returns whether the collector has taken the spans. Blocks its thread between retries.
+    pub(super) async fn send(&mut self, spans: Vec<Span>) -> bool {
+        let spans = spans.into_iter().map(|span| span_data(span, self.clock)).collect();
+        let is_taken = self.inner.export(spans).await.is_ok();
+        if !is_taken && self.last_warning.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
+            self.last_warning = Some(Instant::now());
+            tracing::warn!(
+                collector = self.transport.url,
+                why = *self.transport.outcome.locked(),
+                "the collector does not take traces: --otlp needs its port for OTLP over HTTP \
+                 (usually 4318), a path has to be whole (…/v1/traces), a key needs \
+                 OTEL_EXPORTER_OTLP_HEADERS, and a private CA --otlp-ca"
+            );
+        }
+        is_taken
+    }
+}
+
+#[async_trait::async_trait]
+impl opentelemetry_http::HttpClient for Transport {
+    async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
+        let response = self.client.fetch(request, MAX_RESPONSE_BYTES).await;
+        *self.outcome.locked() = match &response {
+            Ok(response) => format!("it responded {}", response.status()),
+            Err(error) => error.to_string(),
+        };
+        Ok(response?)
+    }
+}
+
+impl fmt::Debug for Transport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.url)
+    }
+}
+
+impl fmt::Debug for Collector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.url)
+    }
+}
+
+fn span_data(span: Span, clock: Clock) -> SpanData {
+    let time = |at| UNIX_EPOCH + Duration::from_nanos(clock.wall_nanos_at(at));
+    let attribute = |(key, value): (&'static str, _)| match value {
+        SpanValue::Text(text) => KeyValue::new(key, text),
+        SpanValue::Number(number) => KeyValue::new(key, number),
+    };
+    let scope = InstrumentationScope::builder("tradewind").with_version(env!("CARGO_PKG_VERSION"));
+    SpanData {
+        span_context: SpanContext::new(
+            span.trace.into(),
+            span.id.into(),
+            TraceFlags::SAMPLED,
+            false,
+            TraceState::NONE,
+        ),
+        parent_span_id: span.parent.into(),
+        parent_span_is_remote: span.kind == SpanKind::Server && span.parent != 0,
+        span_kind: match span.kind {
+            SpanKind::Server => trace::SpanKind::Server,
+            SpanKind::Client => trace::SpanKind::Client,
+        },
+        name: span.name.into(),
+        start_time: time(span.begun),
+        end_time: time(span.ended),
+        attributes: span.attributes.into_iter().map(attribute).collect(),
+        dropped_attributes_count: 0,
+        events: SpanEvents::default(),
+        links: SpanLinks::default(),
+        status: span.error.map_or(Status::Unset, Status::error),
+        instrumentation_scope: scope.build(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_collector_is_an_http_or_https_url() {
+        let parsed = |url| Collector::parse(url).map(|collector| format!("{collector:?}"));
+        assert_eq!(parsed("http://127.0.0.1:4318").unwrap(), "http://127.0.0.1:4318/v1/traces");
+        assert_eq!(parsed(" http://otel:4318/x ").unwrap(), "http://otel:4318/x");
+        assert_eq!(parsed("https://anna:secret@otel:4318").unwrap(), "https://otel:4318/v1/traces");
+        for wrong in ["grpc://otel:4317", "otel:4318", "4318", "", "http://anna:se/cret@otel"] {
+            assert!(parsed(wrong).is_err(), "{wrong}");
+        }
+    }
+}

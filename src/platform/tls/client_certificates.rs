@@ -1,0 +1,137 @@
+//! Client certificates at traffic ports.
+//!
+//! The handshake only asks for one, and verifies that the client has its key. Whether it is trusted
+//! is decided for each request, with `verify`, so that another host or a resumed session changes nothing.
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerifier};
+use rustls::crypto::aws_lc_rs;
+use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
+
+use super::unverified::AnyCertificate;
+use super::x509::X509;
+use crate::auth_failure::AuthFailure;
+
+/// The longest chain. A connection and its session ticket hold all of it.
+const CHAIN_MAX: usize = 8;
+
+/// Accepts a client with any certificate whose key it has, or with none.
+#[derive(Debug)]
+pub(super) struct AnyClient(AnyCertificate);
+
+impl AnyClient {
+    pub(super) fn new() -> AnyClient {
+        AnyClient(AnyCertificate(aws_lc_rs::default_provider().signature_verification_algorithms))
+    }
+}
+
+impl ClientCertVerifier for AnyClient {
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        if intermediates.len() >= CHAIN_MAX {
+            return Err(CertificateError::ApplicationVerificationFailure.into());
+        }
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.0.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.0.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_verify_schemes()
+    }
+}
+
+/// Verifies a client's chain against these CAs, and returns the last second for which the result
+/// holds. A certificate that is itself among the CAs, such as a self-signed one, needs no issuer.
+pub fn verify(
+    chain: &[CertificateDer<'_>],
+    authorities: &[Vec<u8>],
+    now: UnixTime,
+) -> Result<u64, AuthFailure> {
+    let (own, intermediates) = chain.split_first().ok_or(AuthFailure::NoCertificate)?;
+    let parsed = X509::parse(own).map_err(|_| AuthFailure::BadCertificate)?;
+    let until = valid_until(&parsed, now)?;
+    if authorities.iter().any(|authority| **authority == **own) {
+        return Ok(until);
+    }
+    let authorities: Vec<CertificateDer<'_>> =
+        authorities.iter().map(|der| der.as_slice().into()).collect();
+    let anchor = |der| Some((webpki::anchor_from_trusted_cert(der).ok()?, X509::parse(der).ok()?));
+    let (anchors, authorities): (Vec<TrustAnchor<'_>>, Vec<X509<'_>>) =
+        authorities.iter().filter_map(anchor).unzip();
+    // webpki ignores the dates of a CA. One that was renewed with its key may be listed twice.
+    let authority_until = |path: &VerifiedPath<'_>| {
+        let same = anchors.iter().zip(&authorities).filter(|(it, _)| *it == path.anchor());
+        same.filter_map(|(_, authority)| valid_until(authority, now).ok()).max()
+    };
+    let has_valid_authority = |path: &VerifiedPath<'_>| match authority_until(path) {
+        Some(_) => Ok(()),
+        None => Err(webpki::Error::CertExpired { time: now, not_after: now }),
+    };
+    let own = EndEntityCert::try_from(own).map_err(reason)?;
+    let (algorithms, usage) = (webpki::ALL_VERIFICATION_ALGS, KeyUsage::client_auth());
+    let check: &dyn Fn(&VerifiedPath<'_>) -> _ = &has_valid_authority;
+    let path =
+        own.verify_for_usage(algorithms, &anchors, intermediates, now, usage, None, Some(check));
+    let path = path.map_err(reason)?;
+    // webpki checks only the extended key usage.
+    if !parsed.may_authenticate() {
+        return Err(AuthFailure::NotAClientCertificate);
+    }
+    let expiry = |it: &webpki::Cert<'_>| Some(X509::parse(&it.der()).ok()?.validity().1);
+    let ends = path.intermediate_certificates().filter_map(expiry).chain(authority_until(&path));
+    Ok(ends.fold(until, u64::min))
+}
+
+fn valid_until(certificate: &X509<'_>, now: UnixTime) -> Result<u64, AuthFailure> {
+    match certificate.validity() {
+        (begins, _) if now.as_secs() < begins => Err(AuthFailure::CertificateNotYetValid),
+        (_, ends) if now.as_secs() > ends => Err(AuthFailure::CertificateExpired),
+        (_, ends) => Ok(ends),
+    }
+}
+
+fn reason(error: webpki::Error) -> AuthFailure {
+    use webpki::Error;
+    match error {
+        Error::CertExpired { .. } => AuthFailure::CertificateExpired,
+        Error::CertNotValidYet { .. } => AuthFailure::CertificateNotYetValid,
+        // Another CA may have the same name.
+        Error::UnknownIssuer | Error::InvalidSignatureForPublicKey => AuthFailure::UnknownCa,
+        Error::UnsupportedCertVersion => AuthFailure::CertificateVersion1,
+        Error::RequiredEkuNotFoundContext(_) | Error::CaUsedAsEndEntity => {
+            AuthFailure::NotAClientCertificate
+        }
+        _ => AuthFailure::BadCertificate,
+    }
+}

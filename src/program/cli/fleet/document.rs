@@ -1,0 +1,55 @@
+//! Reads the fleet document, at the node that the command names or else at an orchestrator.
+
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Value, json};
+use tradewind_control::wire::fleet::selection::{FleetList, Selection};
+
+use crate::cli::connection::ClientArguments;
+use crate::console::client::Client;
+use crate::console::failure::Failure;
+use crate::console::http::{Http, read};
+
+pub(super) enum DocumentSource {
+    Node(Box<Http>),
+    Orchestrator(Box<Client>),
+}
+
+impl DocumentSource {
+    pub(super) async fn connect(client: &ClientArguments, command: &str) -> Result<Self, Failure> {
+        Ok(match client.node().await? {
+            Some(node) => DocumentSource::Node(Box::new(node)),
+            None => {
+                DocumentSource::Orchestrator(Box::new(client.connect_or_name_nodes(command).await?))
+            }
+        })
+    }
+
+    pub(super) async fn read(&self, selection: &Selection) -> Result<Value, Failure> {
+        match self {
+            DocumentSource::Node(node) => node.get(&path(selection)).await,
+            DocumentSource::Orchestrator(client) => client.fleet_selection(selection).await,
+        }
+    }
+
+    /// The list that has only this rule, with its targets and its flows.
+    pub(super) async fn rule(&self, id: &str) -> Result<FleetList, Failure> {
+        let (list, name) = ("rules".to_owned(), id.to_owned());
+        let list: FleetList =
+            read(&self.read(&Selection { list, name, ..Default::default() }).await?)?;
+        if list.rules.first().is_none_or(|rule| rule.id != id) {
+            return Err(
+                Failure::failed(format!("there is no rule {id}")).next("tradewind rule list")
+            );
+        }
+        Ok(list)
+    }
+}
+
+fn path(selection: &Selection) -> String {
+    let fields = json!(selection);
+    let pairs = fields.as_object().into_iter().flatten().map(|(key, value)| {
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        format!("{key}={}", utf8_percent_encode(&text, NON_ALPHANUMERIC))
+    });
+    format!("/v1/fleet?{}", pairs.collect::<Vec<_>>().join("&"))
+}

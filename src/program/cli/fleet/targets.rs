@@ -1,0 +1,113 @@
+//! `tradewind targets`: the targets of all rules, as the nodes see them.
+
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use serde_json::json;
+use tradewind_control::wire::fleet::document::traffic::TargetEntry;
+use tradewind_control::wire::fleet::selection::{FleetList, MAX_LIMIT, Selection, TARGET_STATES};
+use tradewind_model::text::plural::plural;
+
+use super::document::DocumentSource;
+use super::figures::{millis, number, percent};
+use crate::cli::completion;
+use crate::cli::connection::ClientArguments;
+use crate::console::failure::Failure;
+use crate::console::http::read;
+use crate::console::output;
+use crate::console::propagation::span;
+
+/// The dashboard's words for two of the states.
+const STATE_ALIASES: [(&str, &str); 2] = [("healthy", "ok"), ("down", "unreachable")];
+
+#[derive(Debug, Args)]
+pub(crate) struct TargetsArguments {
+    /// Only the targets of this rule, with the requests of this rule
+    #[arg(long, add = completion::rules())]
+    rule: Option<String>,
+    /// Only the targets in this region
+    #[arg(long)]
+    region: Option<String>,
+    /// Only the targets in this state; healthy means ok, and down means unreachable
+    #[arg(long, value_parser = state_parser())]
+    state: Option<String>,
+    #[command(flatten)]
+    client: ClientArguments,
+}
+
+fn state_parser() -> impl TypedValueParser<Value = String> {
+    let words = TARGET_STATES.into_iter().chain(STATE_ALIASES.map(|(alias, _)| alias));
+    PossibleValuesParser::new(words).map(|word| {
+        let meant = STATE_ALIASES.iter().find(|(alias, _)| *alias == word);
+        meant.map_or(word, |(_, state)| (*state).to_owned())
+    })
+}
+
+pub(crate) async fn run(arguments: TargetsArguments) -> Result<(), Failure> {
+    let TargetsArguments { rule, region, state, client } = arguments;
+    let source = DocumentSource::connect(&client, "targets").await?;
+    if let Some(rule) = &rule
+        && source.rule(rule).await?.rules.iter().all(|it| it.action == "pool")
+    {
+        let why = format!("{rule} only fills a pool, and takes no requests itself");
+        return Err(
+            Failure::failed(why).next("name a rule that uses the pool, or leave out --rule")
+        );
+    }
+    let selection = Selection {
+        list: "targets".to_owned(),
+        rule: rule.unwrap_or_default(),
+        region,
+        state: state.unwrap_or_default(),
+        limit: MAX_LIMIT,
+        ..Selection::default()
+    };
+    let upgrade = "servers up to 0.3.0 cannot list targets: upgrade this one, or use tradewind top";
+    let list = source.read(&selection).await.and_then(|json| read(&json));
+    let list: FleetList = list.map_err(|failure| failure.or_next(upgrade))?;
+    let value = json!({ "at": list.at, "total": list.total, "targets": list.targets });
+    output::print(client.fleet.output, &value, || text(&list))
+}
+
+fn text(list: &FleetList) -> String {
+    if list.targets.is_empty() {
+        return "no target matches".to_owned();
+    }
+    let heading = ["TARGET", "REGION", "STATE", "REQ/S", "FAILED", "P99", "RULES", "REASON"];
+    let rows = list.targets.iter().map(|target| {
+        vec![
+            target.url.clone(),
+            target.region.clone(),
+            target.state.clone(),
+            number(Some(target.requests_per_second)),
+            percent(target.failed_share),
+            millis(target.p99_ms),
+            rules(target),
+            reason(target, list.at),
+        ]
+    });
+    let mut text = output::table(&heading, rows.collect());
+    if list.total > list.targets.len() {
+        let (listed, all) = (list.targets.len(), plural(list.total, "target"));
+        text.push_str(&format!("\n\n{listed} of {all}; select others with --rule or --region"));
+    }
+    text
+}
+
+/// `shop, wiki and 3 more`.
+fn rules(target: &TargetEntry) -> String {
+    let named: Vec<&str> = target.used_by.iter().flatten().map(|it| it.rule.as_str()).collect();
+    match target.rules.saturating_sub(named.len()) {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
+    }
+}
+
+fn reason(target: &TargetEntry, now: u64) -> String {
+    let reason = target.fault.as_ref().unwrap_or(&target.detail);
+    match target.since {
+        Some(since) => format!("{reason}, for {}", span(now.saturating_sub(since))),
+        // Without requests, `ok` says little.
+        None if reason.is_empty() && target.failed_share.is_none() => "no requests".to_owned(),
+        None => reason.clone(),
+    }
+}

@@ -1,0 +1,45 @@
+//! The flags for the access log.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, value_parser};
+use tradewind_platform::telemetry::access_log::{AccessLog, Selection};
+use tradewind_rules::schema::quantity::parse_duration;
+
+use crate::console::failure::Failure;
+
+#[derive(Debug, Args)]
+pub(crate) struct AccessLogArguments {
+    /// Where to write the access log: a file, - for standard output, or off
+    #[arg(long, env = "TRADEWIND_ACCESS_LOG", value_name = "FILE", default_value = "-")]
+    access_log: PathBuf,
+    /// Log only errors from this status on, such as 400 or 500, and the slow requests of
+    /// --access-log-min-duration
+    #[arg(long, env = "TRADEWIND_ACCESS_LOG_MIN_STATUS", value_name = "STATUS")]
+    #[arg(value_parser = value_parser!(u16).range(100..600))]
+    access_log_min_status: Option<u16>,
+    /// Log only requests that take at least this long, such as 1s, and the errors of
+    /// --access-log-min-status
+    #[arg(long, env = "TRADEWIND_ACCESS_LOG_MIN_DURATION", value_name = "DURATION")]
+    #[arg(value_parser = |text: &str| parse_duration(text).map_err(|_| "write it such as 500ms"))]
+    access_log_min_duration: Option<Duration>,
+}
+
+impl AccessLogArguments {
+    pub(super) fn open(&self) -> Result<AccessLog, Failure> {
+        let opened = match self.access_log.to_str() {
+            Some("off" | "false") => AccessLog::unwritten(),
+            Some("on" | "true") => AccessLog::open(Path::new("-")),
+            _ => AccessLog::open(&self.access_log),
+        };
+        let mut log = opened.map_err(|error| {
+            Failure::configuration(format!("--access-log {}: {error}", self.access_log.display()))
+        })?;
+        log.selection = Selection {
+            min_status: self.access_log_min_status,
+            min_duration: self.access_log_min_duration,
+        };
+        Ok(log)
+    }
+}

@@ -1,0 +1,69 @@
+//! Certificates with which the demo's nodes use each other's relays. The demo has no cluster CA, so
+//! that its APIs stay open to curl.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::pki_types::CertificateDer;
+use rustls::{ClientConfig, ServerConfig};
+use tradewind_model::ledger::key::PrivateKey;
+use tradewind_model::moment::WallTime;
+use tradewind_platform::identity::authority::{Authority, Voucher};
+use tradewind_platform::identity::name::{Identity, Role};
+use tradewind_platform::identity::tls::ControlTls;
+use tradewind_proxy::transport::node_identity::{NodeIdentity, NodePeer};
+
+const LIFETIME: Duration = Duration::from_secs(365 * 24 * 3_600);
+
+/// The CA of one demo.
+pub(super) struct RelayAuthority {
+    key: PrivateKey,
+    authority: Authority,
+}
+
+struct RelayCertificate(Arc<ControlTls>);
+
+impl RelayAuthority {
+    pub(super) fn new(directory: &Path) -> Option<RelayAuthority> {
+        let key = PrivateKey::from_seed(rand::random());
+        let voucher =
+            Voucher { cluster: key.public().cluster(), key: &key, links: &[], vouched: None };
+        let authority = Authority::open(directory, voucher).ok()?;
+        Some(RelayAuthority { key, authority })
+    }
+
+    pub(super) fn certify(&self, name: &str, region: &str) -> Option<Arc<dyn NodeIdentity>> {
+        let identity = Identity {
+            cluster: self.key.public().cluster(),
+            role: Role::Node,
+            name: name.to_owned(),
+            region: region.to_owned(),
+            writes: Vec::new(),
+            hosts: Vec::new(),
+            issued: WallTime(0),
+            issuers: Vec::new(),
+        };
+        let own = self.authority.credentials(&identity, &[], LIFETIME).ok()?;
+        Some(Arc::new(RelayCertificate(ControlTls::new(vec![self.key.public()], Some(own)).ok()?)))
+    }
+}
+
+impl NodeIdentity for RelayCertificate {
+    fn client(&self) -> Arc<ClientConfig> {
+        self.0.client()
+    }
+
+    fn server(&self) -> Option<Arc<ServerConfig>> {
+        self.0.server()
+    }
+
+    fn has_certificate(&self) -> bool {
+        true
+    }
+
+    fn peer(&self, chain: &[CertificateDer<'_>]) -> Option<NodePeer> {
+        let Identity { name, region, .. } = self.0.peer(chain)?.identity;
+        Some(NodePeer { name, region, counts: Box::new(|| true) })
+    }
+}

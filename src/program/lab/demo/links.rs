@@ -1,0 +1,53 @@
+//! The simulated links between the demo's regions, which can be cut for the traffic to relays.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tradewind_model::lock::Locked;
+
+use crate::lab::distances::Distances;
+
+/// What is sent over a cut link arrives after this time, so its connection is lost for good.
+const NEVER: Duration = Duration::from_secs(24 * 3_600);
+
+pub(super) struct Links {
+    distances: Distances,
+    /// The address and the region of each relay.
+    relays: Vec<(String, &'static str)>,
+    /// Pairs of regions, in both orders.
+    cut: Mutex<BTreeSet<(String, String)>>,
+}
+
+impl Links {
+    pub(super) fn new(
+        mut distances: Distances,
+        relays: impl Iterator<Item = (SocketAddr, &'static str)>,
+    ) -> Arc<Links> {
+        let relays = Vec::from_iter(relays.map(|(at, region)| (at.to_string(), region)));
+        relays.iter().for_each(|(at, region)| distances.place(at, region));
+        Arc::new(Links { distances, relays, cut: Mutex::default() })
+    }
+
+    /// Cuts the link that a text such as `fra-sin` names; false if it names none.
+    pub(super) fn cut(&self, name: &str) -> bool {
+        let is_region = |name: &str| self.relays.iter().any(|(_, region)| *region == name);
+        let pair = name.split_once('-').filter(|(a, b)| a != b && is_region(a) && is_region(b));
+        let both = pair.into_iter().flat_map(|(a, b)| [(a, b), (b, a)]);
+        self.cut.locked().extend(both.map(|(from, to)| (from.to_owned(), to.to_owned())));
+        pair.is_some()
+    }
+
+    pub(super) fn heal(&self) {
+        self.cut.locked().clear();
+    }
+
+    /// The one-way delay from a region to `HOST:PORT`.
+    pub(super) fn one_way(&self, from: &str, to: &str) -> Duration {
+        let is_cut = self.relays.iter().any(|(at, region)| {
+            at == to && self.cut.locked().contains(&(from.to_owned(), (*region).to_owned()))
+        });
+        if is_cut { NEVER } else { self.distances.one_way(from, to) }
+    }
+}

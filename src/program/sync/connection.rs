@@ -1,0 +1,41 @@
+//! The connections to an API server: their TLS configuration and their limits.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::ClientConfig;
+use tradewind_platform::http_client::client::Options;
+use tradewind_platform::tls::certified_key::CertificateFiles;
+use tradewind_platform::tls::client::{self, Trust};
+
+use crate::console::failure::Failure;
+
+/// How long an answer may take.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
+/// Each kind of object has a watch, which opens again on the same connection.
+pub(super) const OPTIONS: Options =
+    Options { timeout: TIMEOUT, idle_connections: 32, follows_redirects: false };
+
+/// Trusts only this CA, or the public CAs without one. `certificate` is a chain and its key, as
+/// PEM.
+pub(super) fn tls(
+    server_ca: Option<&[u8]>,
+    certificate: Option<(Vec<u8>, Vec<u8>)>,
+) -> Result<Arc<ClientConfig>, Failure> {
+    let wrong = |error: &dyn std::fmt::Display| {
+        Failure::configuration(format!(
+            "the certificates for the API server cannot be used: {error}"
+        ))
+    };
+    let trust = server_ca.map_or(Ok(Trust::Public), |pem| {
+        Trust::from_pem(&[("certificate-authority".into(), pem.to_vec())])
+    });
+    let trust = trust.map_err(|error| wrong(&error))?;
+    let identity = certificate.map(|(chain, key)| {
+        CertificateFiles::of_entries([("client-certificate", chain), ("client-key", key)])
+            .client_key()
+    });
+    let identity =
+        identity.transpose().map_err(|why| wrong(&format!("client-certificate {why}")))?;
+    client::config(trust, identity).map(Arc::new).map_err(|error| wrong(&error))
+}

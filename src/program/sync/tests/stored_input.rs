@@ -1,0 +1,382 @@
+//! What `sync` writes while a ConfigMap or the ReferenceGrants cannot be read.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rand::RngExt;
+use rand::seq::IndexedRandom;
+use rand_chacha::ChaCha8Rng;
+use serde_json::{Value, json};
+use tradewind_import::choices::Choices;
+use tradewind_import::input_state::StoredInput;
+use tradewind_import::kubernetes::Cluster;
+use tradewind_import::kubernetes::api::object::AnyObject;
+use tradewind_import::translation::Import;
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::WallTime;
+use tradewind_model::protocol::sync_source::{SourceKind, SyncSource};
+use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_routing::matching::table::{Route, Table};
+use tradewind_rules::wire::document::rule_data_to_json;
+use tradewind_test_support::seeds;
+
+use super::objects::Objects;
+use super::translator::outcome;
+use super::watch::Change;
+use crate::console::client::Stored;
+use crate::sync::fallbacks::route_or_site;
+use crate::sync::inherited::{Inherited, Wanted, published};
+use crate::sync::prefix::Source;
+use crate::sync::stored_input;
+
+const OFFICE: &str = "192.0.2.0/24";
+const PATHS: [&str; 4] = ["/", "/jobs", "/payroll", "/payroll/2026"];
+const NAMES: [&str; 3] = ["hr", "shop", "wiki"];
+
+/// A cluster, a `sync` that follows it, and the rules of the fleet.
+struct Bed {
+    cluster: Cluster,
+    choices: Choices,
+    inherited: Inherited,
+    lacked_config_map: bool,
+    rules: BTreeMap<RuleId, Bytes>,
+}
+
+fn source() -> SyncSource {
+    let source = Source { kind: SourceKind::Kubernetes, identity: "a".into(), name: "a".into() };
+    source.with_timeout(Duration::from_secs(60))
+}
+
+fn object(kind: &str, namespace: &str, name: &str, mut body: Value) -> AnyObject {
+    body["metadata"]["namespace"] = json!(namespace);
+    body["metadata"]["name"] = json!(name);
+    AnyObject::of_kind(kind, body).unwrap()
+}
+
+fn config_map(name: &str, data: &Value) -> AnyObject {
+    object("ConfigMap", "ingress-nginx", name, json!({ "data": data }))
+}
+
+impl Bed {
+    /// The ConfigMap allows only the office.
+    fn new(is_named: bool) -> Bed {
+        let name = ("ingress-nginx".to_owned(), "ingress-nginx-controller".to_owned());
+        let choices = Choices { nginx_config_map: is_named.then_some(name), ..Choices::default() };
+        let mut cluster = Cluster::for_controller(Some("ours".to_owned()));
+        cluster.put(object(
+            "IngressClass",
+            "",
+            "nginx",
+            json!({ "spec": { "controller": "ours" } }),
+        ));
+        cluster.put(object(
+            "Service",
+            "default",
+            "web",
+            json!({ "spec": { "ports": [{ "port": 80 }] } }),
+        ));
+        cluster.put(config_map(
+            "ingress-nginx-controller",
+            &json!({ "whitelist-source-range": OFFICE }),
+        ));
+        Bed {
+            cluster,
+            choices,
+            inherited: Inherited::default(),
+            lacked_config_map: false,
+            rules: BTreeMap::new(),
+        }
+    }
+
+    /// Gives the host of an Ingress these paths, or deletes the Ingress if there are none.
+    fn set_paths(&mut self, name: &str, paths: &[&str]) {
+        let backend = json!({ "service": { "name": "web", "port": { "number": 80 } } });
+        let path = |path| json!({ "path": path, "pathType": "Prefix", "backend": backend });
+        let rule = json!({ "host": format!("{name}.test"), "http": { "paths": Vec::from_iter(paths.iter().map(path)) } });
+        let spec = json!({ "ingressClassName": "nginx", "rules": [rule] });
+        let ingress = object("Ingress", "default", name, json!({ "spec": spec }));
+        if paths.is_empty() { self.cluster.remove(&ingress.key) } else { self.cluster.put(ingress) }
+    }
+
+    fn set_pod(&mut self, address: &str) {
+        let labels = json!({ "kubernetes.io/service-name": "web" });
+        let slice = json!({
+            "metadata": { "labels": labels }, "ports": [{ "port": 80 }], "endpoints": [{ "addresses": [address] }],
+        });
+        self.cluster.put(object("EndpointSlice", "default", "web", slice));
+    }
+
+    fn lose_config_map(&mut self, is_forbidden: bool) {
+        self.cluster.replace("ConfigMap", Vec::new());
+        self.cluster.unreadable.extend(is_forbidden.then_some("ConfigMap"));
+    }
+
+    fn read_published(&mut self) {
+        let document =
+            |(id, data): (&RuleId, &Bytes)| (id.to_string(), rule_data_to_json(data).unwrap());
+        self.cluster.published = published("k-", self.rules.iter().map(document).collect());
+    }
+
+    fn restart(&mut self) {
+        self.inherited = Inherited::default();
+        self.read_published();
+    }
+
+    /// Starts a `sync` after a release that has stored no input.
+    fn upgrade(&mut self) {
+        self.rules.retain(|id, _| id.as_str() != stored_input::id("k-"));
+        self.restart();
+    }
+
+    /// Translates and writes, as `Follower` and `Prefix` do.
+    fn update(&mut self) -> Import {
+        let import = outcome(&self.cluster, &self.choices, "k-").import;
+        let lacks = import.input.lacks_nginx_config_map;
+        if std::mem::replace(&mut self.lacked_config_map, lacks) != lacks {
+            self.read_published();
+            return self.update();
+        }
+        self.cluster.published.input.clone_from(&import.input.stored);
+        let marker = stored_input::rule(&import.input.stored, "k-", &source()).unwrap();
+        let rules = import.rules.iter().map(|one| &one.rule).chain(&marker);
+        let mut wanted = Vec::from_iter(rules.map(|it| Wanted {
+            id: &it.id,
+            rule: &it.rule,
+            data: it.data.clone(),
+        }));
+        let stored = |(id, data): (&RuleId, &Bytes)| Stored {
+            id: id.to_string(),
+            data: Some(data.clone()),
+            ..Stored::default()
+        };
+        let held: Vec<Stored> = self.rules.iter().map(stored).collect();
+        let kept = self.inherited.preserve(&import.input, &Vec::from_iter(&held), &mut wanted);
+        self.rules = wanted.into_iter().map(|it| (it.id.clone(), it.data)).chain(kept).collect();
+        import
+    }
+
+    /// The JSON of the rule that takes a request; empty if there is none.
+    fn rule_for(&self, name: &str, path: &str) -> String {
+        let mut table = Table::new(7);
+        for (id, data) in &self.rules {
+            let rule = Arc::new(route_or_site(data).unwrap());
+            table.insert(Arc::new(Route::compile(id.clone(), rule, WallTime(0), |_| ()).unwrap()));
+        }
+        let host = &format!("{name}.test");
+        let request =
+            MatchInput { scheme: "http", host, method: "GET", path, ..MatchInput::default() };
+        let found = table.first_match(&request);
+        found.map_or_else(String::new, |it| {
+            rule_data_to_json(&self.rules[&it.route.id]).unwrap().to_string()
+        })
+    }
+}
+
+fn is_closed(rule: &str) -> bool {
+    rule.contains(r#""deny""#)
+}
+
+fn random_paths(rng: &mut ChaCha8Rng) -> Vec<&'static str> {
+    let count = rng.random_range(0..=3);
+    PATHS.sample(rng, count).copied().collect()
+}
+
+#[test]
+fn no_edit_opens_a_covered_path_or_leaves_a_deleted_ingress_published() {
+    for seed in seeds(24, 400) {
+        let mut rng: ChaCha8Rng = rand::SeedableRng::seed_from_u64(seed);
+        let (is_named, is_upgrade) = (rng.random_bool(0.5), rng.random_bool(0.4));
+        let mut bed = Bed::new(is_named);
+        let mut paths = BTreeMap::from([("hr", vec!["/payroll"]), ("shop", vec!["/", "/jobs"])]);
+        paths.iter().for_each(|(name, paths)| bed.set_paths(name, paths));
+        bed.update();
+        let config_maps: Vec<AnyObject> = bed.cluster.of_kind("ConfigMap").cloned().collect();
+        // Without a stored copy or a name, only a host that is still published shows the list.
+        let mut covered = NAMES.to_vec();
+        let mut is_exact = !is_upgrade;
+        if is_upgrade {
+            bed.lose_config_map(rng.random_bool(0.5));
+            bed.upgrade();
+        }
+        for step in 0..12 {
+            covered.retain(|name| {
+                is_exact || is_named || paths.get(name).is_some_and(|it| !it.is_empty())
+            });
+            match rng.random_range(0..8) {
+                0 | 1 => bed.lose_config_map(rng.random_bool(0.5)),
+                2 => {
+                    Change::Listed("ConfigMap", config_maps.clone()).apply(&mut bed.cluster);
+                    (is_exact, covered) = (true, NAMES.to_vec());
+                }
+                _ => {
+                    let name = *NAMES.choose(&mut rng).unwrap();
+                    paths.insert(name, random_paths(&mut rng));
+                    bed.set_paths(name, &paths[name]);
+                }
+            }
+            if rng.random_bool(0.4) {
+                bed.restart();
+            }
+            let pod = format!("10.0.0.{step}:");
+            bed.set_pod(pod.trim_end_matches(':'));
+            bed.update();
+            for (name, path) in NAMES.into_iter().flat_map(|name| PATHS.map(|path| (name, path))) {
+                let rule = bed.rule_for(name, path);
+                let place = format!("TEST_SEED={seed}, step {step}, {name}{path}: {rule}");
+                let is_routed =
+                    paths.get(name).into_iter().flatten().any(|own| path.starts_with(own));
+                assert_eq!(rule.contains(&pod), is_routed, "{place}");
+                assert_eq!(rule.is_empty(), !is_routed, "{place}");
+                let is_protected = rule.contains(OFFICE) || is_closed(&rule);
+                assert!(is_protected || !is_routed || !covered.contains(&name), "{place}");
+                assert!(!is_closed(&rule) || is_named && !is_exact, "{place}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_named_config_map_that_was_never_read_closes_only_new_paths() {
+    let mut bed = Bed::new(true);
+    bed.set_paths("hr", &["/payroll/"]);
+    bed.update();
+    bed.lose_config_map(false);
+    bed.upgrade();
+    bed.set_paths("hr", &["/jobs", "/payroll/"]);
+    for _ in 0..2 {
+        bed.update();
+        assert!(is_closed(&bed.rule_for("hr", "/jobs")));
+        let old = bed.rule_for("hr", "/payroll");
+        assert!(old.contains(OFFICE) && !is_closed(&old), "{old}");
+        bed.restart();
+    }
+    bed.cluster.put(config_map("ingress-nginx-controller", &json!({})));
+    bed.update();
+    assert!(["/jobs", "/payroll"].iter().all(|path| !bed.rule_for("hr", path).contains("access")));
+}
+
+#[test]
+fn without_any_config_map_a_list_that_is_edited_during_a_restart_replaces_the_old_one() {
+    let mut bed = Bed::new(false);
+    bed.lose_config_map(false);
+    let backend = json!({ "service": { "name": "web", "port": { "number": 80 } } });
+    let paths = json!([{ "path": "/", "pathType": "Prefix", "backend": backend }]);
+    let spec = json!({ "ingressClassName": "nginx", "rules": [{ "host": "hr.test", "http": { "paths": paths } }] });
+    let lists = [OFFICE, "198.51.100.0/24", "203.0.113.0/24"];
+    for list in lists {
+        let annotations = json!({ "nginx.ingress.kubernetes.io/whitelist-source-range": list });
+        let body = json!({ "metadata": { "annotations": annotations }, "spec": spec });
+        bed.cluster.put(object("Ingress", "default", "hr", body));
+        bed.restart();
+        bed.update();
+        let rule = bed.rule_for("hr", "/");
+        assert_eq!(lists.map(|it| rule.contains(it)), lists.map(|it| it == list), "{rule}");
+    }
+}
+
+#[test]
+fn the_stored_copy_gives_the_same_rules_and_no_other_config_map_replaces_it() {
+    let mut bed = Bed::new(false);
+    let data = json!({
+        "block-cidrs": OFFICE, "hsts": "false", "proxy-body-size": "9m", "worker-processes": "2",
+        "global-auth-url": "http://auth.test/", "http-snippet": "set $key hunter2;",
+        "global-auth-snippet": "proxy_set_header Authorization hunter2;",
+    });
+    let body =
+        json!({ "metadata": { "annotations": { "tradewind.dev/filters": "[]" } }, "data": data });
+    bed.cluster.put(object("ConfigMap", "ingress-nginx", "ingress-nginx-controller", body));
+    bed.set_paths("hr", &["/"]);
+    bed.update();
+    let before = bed.rules.clone();
+    bed.cluster.replace("ConfigMap", vec![config_map("public-nginx-controller", &json!({}))]);
+    bed.restart();
+    let import = bed.update();
+    assert_eq!(bed.rules, before);
+    let (_, note) = import.all_notes().find(|(_, note)| note.is_fault).unwrap();
+    assert!(
+        note.what.contains("applies: block-cidrs, global-auth-snippet, global-auth-url, hsts"),
+        "{note:?}"
+    );
+    let stored = json!(import.input.stored).to_string();
+    assert!(!stored.contains("hunter2") && !stored.contains("worker"), "{stored}");
+}
+
+#[test]
+fn the_stored_copy_also_protects_an_ingress_that_moves_to_a_new_class() {
+    let mut bed = Bed::new(false);
+    bed.set_paths("hr", &["/"]);
+    bed.update();
+    bed.lose_config_map(false);
+    let class =
+        object("IngressClass", "", "new-nginx", json!({ "spec": { "controller": "ours" } }));
+    bed.cluster.replace("IngressClass", vec![class]);
+    let backend = json!({ "service": { "name": "web", "port": { "number": 80 } } });
+    let paths = json!([{ "path": "/", "pathType": "Prefix", "backend": backend }]);
+    let rules = json!([{ "host": "wiki.test", "http": { "paths": paths } }]);
+    let spec = json!({ "ingressClassName": "new-nginx", "rules": rules });
+    bed.cluster.put(object("Ingress", "default", "wiki", json!({ "spec": spec })));
+    bed.restart();
+    bed.update();
+    assert!(bed.rule_for("wiki", "/").contains(OFFICE), "{}", bed.rule_for("wiki", "/"));
+}
+
+#[test]
+fn a_long_input_is_stored_completely() {
+    for filler in ["10.0.0.0/8,", "ü"] {
+        let config_maps =
+            BTreeMap::from([("nginx".to_owned(), json!(filler.repeat(200_000 / filler.len())))]);
+        let input = StoredInput { config_maps, ..StoredInput::default() };
+        let rule = stored_input::rule(&input, "k-", &source()).unwrap().unwrap();
+        assert_eq!(stored_input::read(&rule_data_to_json(&rule.data).unwrap()), Some(input));
+    }
+    assert!(stored_input::rule(&StoredInput::default(), "k-", &source()).unwrap().is_none());
+}
+
+#[test]
+fn without_reference_grants_a_route_keeps_its_services_and_gains_none() {
+    let mut bed = Bed::new(false);
+    let listeners = [json!({ "name": "http", "port": 80 })];
+    let grant = json!({ "from": [{ "kind": "HTTPRoute", "namespace": "team" }], "to": [{ "kind": "Service" }] });
+    for (kind, namespace, spec) in [
+        ("GatewayClass", "", json!({ "controllerName": "ours" })),
+        ("Gateway", "team", json!({ "gatewayClassName": "web", "listeners": listeners })),
+        ("ReferenceGrant", "default", grant),
+        ("Service", "vault", json!({ "ports": [{ "port": 80 }] })),
+    ] {
+        bed.cluster.put(object(kind, namespace, "web", json!({ "spec": spec })));
+    }
+    let refused = |bed: &mut Bed, namespaces: &[&str]| {
+        let backend = |it| json!({ "name": "web", "namespace": it, "port": 80 });
+        let rule = json!({ "backendRefs": Vec::from_iter(namespaces.iter().map(backend)) });
+        let spec = json!({ "parentRefs": [{ "name": "web" }], "rules": [rule] });
+        bed.cluster.put(object("HTTPRoute", "team", "web", json!({ "spec": spec })));
+        let import = bed.update();
+        let mut notes =
+            import.all_notes().filter_map(|(_, note)| note.what.split_once("allows the Service "));
+        notes.next().map(|(_, service)| service.to_owned())
+    };
+    assert_eq!(refused(&mut bed, &["default"]), None);
+    bed.cluster.replace("ReferenceGrant", Vec::new());
+    bed.cluster.unreadable.insert("ReferenceGrant");
+    bed.upgrade();
+    assert_eq!(refused(&mut bed, &["default"]), None);
+    for _ in 0..2 {
+        assert_eq!(refused(&mut bed, &["default", "vault"]).as_deref(), Some("vault/web"));
+        bed.restart();
+    }
+    bed.cluster.unreadable.clear();
+    assert_eq!(refused(&mut bed, &["default"]).as_deref(), Some("default/web"));
+}
+
+#[test]
+fn only_a_config_map_or_secret_that_may_be_needed_causes_a_translation() {
+    let mut objects = Objects::new(Bed::new(false).cluster, &[]);
+    let of_team = |kind| object(kind, "team", "settings", json!({}));
+    assert!(!objects.apply(Change::Put(of_team("Secret"))));
+    assert!(!objects.apply(Change::Put(of_team("ConfigMap"))));
+    assert!(!objects.apply(Change::Removed(of_team("ConfigMap").key.clone())));
+    assert!(objects.apply(Change::Put(config_map("ingress-nginx-controller", &Value::Null))));
+    assert!(objects.apply(Change::Put(of_team("Service"))));
+}

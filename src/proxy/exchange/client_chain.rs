@@ -1,0 +1,72 @@
+//! The certificates that a client has sent in its handshake, and what filters have decided about them.
+
+use std::cell::RefCell;
+use std::sync::{Arc, Weak};
+
+use http::header::{HeaderName, HeaderValue};
+use rustls::pki_types::CertificateDer;
+use tradewind_platform::auth_failure::AuthFailure;
+use tradewind_rules::filters::CertificateAuth;
+
+/// How many decisions a connection remembers. That of a CDN carries requests for many rules.
+const DECISIONS_MAX: usize = 16;
+
+/// The headers for the target, or the reason for a refusal.
+pub(crate) type Decision = Result<Vec<(HeaderName, HeaderValue)>, AuthFailure>;
+
+/// The answer of a client that was asked for a certificate.
+pub(crate) struct ClientChain {
+    /// Its own comes first. Empty if it has sent none.
+    certificates: Vec<CertificateDer<'static>>,
+    /// The settings, the decision, and the last second for which it holds. The oldest comes first.
+    decisions: RefCell<Vec<(Weak<CertificateAuth>, Decision, u64)>>,
+}
+
+impl ClientChain {
+    pub(crate) fn new(certificates: &[CertificateDer<'static>]) -> ClientChain {
+        ClientChain { certificates: certificates.to_vec(), decisions: RefCell::default() }
+    }
+
+    /// The decision of a filter. `decide` makes it unless it is remembered, and says until when it
+    /// holds. A changed filter has other settings, so it applies to the next request.
+    pub(crate) fn decision(
+        &self,
+        settings: &Arc<CertificateAuth>,
+        now: u64,
+        decide: impl FnOnce(&[CertificateDer<'static>]) -> (Decision, u64),
+    ) -> Decision {
+        let mut decisions = self.decisions.borrow_mut();
+        decisions.retain(|(_, _, until)| now <= *until);
+        let known = decisions.iter().find(|(of, ..)| of.as_ptr() == Arc::as_ptr(settings));
+        if let Some((_, decision, _)) = known {
+            return decision.clone();
+        }
+        let (decision, until) = decide(&self.certificates);
+        if decisions.len() == DECISIONS_MAX {
+            drop(decisions.remove(0));
+        }
+        decisions.push((Arc::downgrade(settings), decision.clone(), until));
+        decision
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_decision_holds_for_its_own_settings_and_until_its_end() {
+        let settings = || {
+            let (authorities, names, copied) = Default::default();
+            Arc::new(CertificateAuth { authorities, names, is_optional: false, copied })
+        };
+        let (chain, one, other) = (ClientChain::new(&[]), settings(), settings());
+        let refuse = |_: &[_]| (Err(AuthFailure::CertificateExpired), u64::MAX);
+        assert!(chain.decision(&one, 10, |_| (Ok(Vec::new()), 20)).is_ok());
+        assert!(chain.decision(&one, 20, refuse).is_ok());
+        assert!(chain.decision(&other, 20, refuse).is_err());
+        assert!(chain.decision(&one, 21, refuse).is_err());
+        (0..100).for_each(|_| drop(chain.decision(&settings(), 21, refuse)));
+        assert_eq!(chain.decisions.borrow().len(), DECISIONS_MAX);
+    }
+}

@@ -1,0 +1,180 @@
+//! Carries the detours of other nodes: tunnels of bytes to the relays of a third region.
+//!
+//! The two ends have their own TLS, so this node sees only ciphertext and needs no rule.
+//! Invariant: the caller names only a region. This node connects to one of the relays that it knows
+//! there, and only directly. So there is one hop, no loop, and no way to any other address.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::io;
+use std::sync::Mutex;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep_until, timeout};
+use tradewind_model::lock::Locked;
+
+use crate::downstream::drain::Phase;
+use crate::exchange::body::tunnel::copy;
+use crate::exchange::worker::Worker;
+use crate::transport::cuts::{self, Cut};
+use crate::transport::node_identity::{NodePeer, TUNNEL_FOR_PROBES, TUNNEL_FULL, TUNNEL_OPEN};
+use crate::upstream::relays::Link;
+
+/// The tunnels that a relay carries, and those for one node. Each WebSocket has its own.
+const TUNNELS_MAX: usize = 16_384;
+const TUNNELS_PER_NODE_MAX: usize = 4_096;
+/// Further ones for the probes of each node, which must not fail because of its requests.
+const PROBES_PER_NODE_MAX: usize = 64;
+/// For a connection to one relay: a round trip between continents, and one lost packet.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// A tunnel that should end is closed after this silence. The ends send a ping every five seconds for
+/// as long as a request waits.
+const LAST_SILENCE: Duration = Duration::from_secs(10);
+
+/// One of the places for tunnels.
+struct Place<'a> {
+    counts: &'a Mutex<BTreeMap<String, usize>>,
+    node: &'a str,
+}
+
+/// Serves a node that asks for a tunnel. Closing the connection refuses it.
+pub(super) async fn carry(
+    mut near: impl AsyncRead + AsyncWrite + Unpin,
+    node: &NodePeer,
+    worker: &Worker,
+    mut phase: watch::Receiver<Phase>,
+) {
+    let Ok(Ok((purpose, region))) = timeout(worker.bounds.handshake, read_request(&mut near)).await
+    else {
+        return;
+    };
+    let Some(counts) = worker.relaying.tunnels.as_deref() else { return };
+    let is_for_probes = purpose == TUNNEL_FOR_PROBES;
+    let has_room = is_for_probes || !worker.shedding.refuses(&worker.metrics.in_flight);
+    let Some(_place) = Place::take(counts, &node.name, is_for_probes).filter(|_| has_room) else {
+        cuts::note(Cut::Overloaded);
+        // The node learns of the refusal either way.
+        let _ = near.write_u8(TUNNEL_FULL).await.and(near.shutdown().await);
+        return;
+    };
+    let Some(far) = connect(&region, node, worker).await else { return };
+    if near.write_u8(TUNNEL_OPEN).await.is_err() || near.flush().await.is_err() {
+        return;
+    }
+    let (moved, has_half_closed) = (Cell::new(Instant::now()), Notify::new());
+    let ((near_in, near_out), (far_in, far_out)) = (tokio::io::split(near), tokio::io::split(far));
+    let both = async {
+        let up = pass(near_in, far_out, (&moved, &has_half_closed), worker);
+        tokio::try_join!(up, pass(far_in, near_out, (&moved, &has_half_closed), worker))
+    };
+    let ending = async {
+        let mut silence = LAST_SILENCE;
+        tokio::select! {
+            () = has_half_closed.notified() => {}
+            _ = phase.wait_for(|phase| *phase != Phase::Serving) => {
+                // When its probes are cut off, the node sends new requests over new connections. It
+                // needs one answer, though: during a hand-over this process still accepts connections.
+                if is_for_probes {
+                    silence = Duration::from_secs(1);
+                }
+            }
+        }
+        while moved.get().elapsed() < silence {
+            sleep_until(moved.get() + silence).await;
+        }
+    };
+    tokio::select! {
+        _ = both => {}
+        () = ending => {}
+    }
+}
+
+async fn read_request(near: &mut (impl AsyncRead + Unpin)) -> io::Result<(u8, String)> {
+    let purpose = near.read_u8().await?;
+    let mut region = vec![0; usize::from(near.read_u8().await?)];
+    near.read_exact(&mut region).await?;
+    Ok((purpose, String::from_utf8(region).map_err(io::Error::other)?))
+}
+
+/// Connects to a relay of the region. All tunnels of one node lead to the same one while that works.
+async fn connect(region: &str, node: &NodePeer, worker: &Worker) -> Option<Box<dyn Link>> {
+    let turn = BuildHasherDefault::<DefaultHasher>::default().hash_one(&node.name);
+    let relays = worker.relaying.relays.load().in_order(region, turn as usize);
+    for relay in relays.iter().filter(|relay| !relay.is_detour()) {
+        // It is probed often from now on, so that a frozen relay gives way to the next one.
+        relay.note_request();
+        if !relay.is_reachable() {
+            continue;
+        }
+        match timeout(CONNECT_TIMEOUT, worker.relaying.link_to(region, relay.address)).await {
+            Ok(Ok(link)) => return Some(link),
+            _ => relay.note_failure(),
+        }
+    }
+    None
+}
+
+/// Copies one direction, and passes its end on.
+async fn pass(
+    from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+    (moved, has_half_closed): (&Cell<Instant>, &Notify),
+    worker: &Worker,
+) -> Result<(), ()> {
+    let count = |bytes: usize| _ = worker.metrics.detour_bytes.fetch_add(bytes as u64, Relaxed);
+    copy(Bytes::new(), from, &mut to, (moved, &Cell::default()), count).await.map_err(drop)?;
+    has_half_closed.notify_one();
+    to.shutdown().await.map_err(drop)
+}
+
+impl<'a> Place<'a> {
+    fn take(
+        counts: &'a Mutex<BTreeMap<String, usize>>,
+        node: &'a str,
+        is_for_probes: bool,
+    ) -> Option<Place<'a>> {
+        let mut held = counts.locked();
+        let own = held.get(node).copied().unwrap_or_default();
+        let has_room = match is_for_probes {
+            true => own < TUNNELS_PER_NODE_MAX + PROBES_PER_NODE_MAX,
+            false => own < TUNNELS_PER_NODE_MAX && held.values().sum::<usize>() < TUNNELS_MAX,
+        };
+        has_room.then(|| {
+            *held.entry(node.to_owned()).or_default() += 1;
+            Place { counts, node }
+        })
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        let mut held = self.counts.locked();
+        if let Some((node, count @ 2..)) = held.remove_entry(self.node) {
+            held.insert(node, count - 1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_node_takes_all_places_and_a_closed_tunnel_frees_its_own() {
+        let counts = Mutex::default();
+        let all_of =
+            |node| Vec::from_iter(std::iter::from_fn(|| Place::take(&counts, node, false)));
+        let mut held = Vec::from(["a", "b", "c", "d", "e"].map(all_of));
+        assert_eq!(Vec::from_iter(held.iter().map(Vec::len)), [4_096, 4_096, 4_096, 4_096, 0]);
+        assert!(["a", "e"].iter().all(|node| Place::take(&counts, node, true).is_some()));
+        held[0].truncate(4_090);
+        assert_eq!(all_of("e").len(), 6);
+        drop(held);
+        assert!(counts.locked().is_empty());
+    }
+}

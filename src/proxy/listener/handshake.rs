@@ -1,0 +1,144 @@
+//! The TLS handshake at a traffic port: with another node, or with a client, for which the requested
+//! name selects the certificate and decides whether the client is asked for its own, or is passed through.
+
+use std::io;
+use std::sync::Arc;
+
+use rustls::server::Acceptor;
+use tokio::net::TcpStream;
+use tokio_rustls::server::TlsStream;
+use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
+use tradewind_model::reports::connections::ConnectionFault;
+use tradewind_platform::tls::store::{Certificates, Identity, refusal};
+
+use crate::downstream::stall_guard::StallGuard;
+use crate::exchange::client_chain::ClientChain;
+use crate::exchange::worker::Worker;
+use crate::listener::passthrough::Keeping;
+use crate::transport::node_identity::{NodePeer, OwnCertificate, RELAY_PROTOCOLS, server_config};
+
+/// The first byte of a handshake (RFC 8446, section 5.1).
+pub(super) const HANDSHAKE_RECORD: u8 = 22;
+
+type Stream = StallGuard<TcpStream>;
+
+/// What a listening socket serves: clear text, unless it has one of these.
+#[derive(Clone, Default)]
+pub(crate) struct Port {
+    /// For clients over TLS.
+    pub(crate) certificates: Option<Arc<Certificates>>,
+    /// Whether other nodes send requests here for targets of this region.
+    pub(crate) serves_nodes: bool,
+}
+
+/// How a connection to a port for HTTPS has begun.
+pub(super) enum Handshake {
+    /// The stream is boxed: it has a kilobyte, and the callers move it more than once.
+    Secured(Box<TlsStream<Stream>>, Identity, Option<ClientChain>),
+    /// By another node.
+    Node(Box<TlsStream<Stream>>, NodePeer, OwnCertificate),
+    /// With a server name that is passed through, and these bytes.
+    Passed(Stream, (String, Vec<u8>)),
+    /// With a request instead of a handshake.
+    PlainHttp(Stream),
+    /// By a client that lacks the PROXY header, which only nodes may omit.
+    Unannounced,
+}
+
+pub(super) async fn handshake(
+    stream: Stream,
+    port: &Port,
+    is_only_for_nodes: bool,
+    worker: &Worker,
+) -> io::Result<Handshake> {
+    let mut first = [0];
+    // A method begins with a letter.
+    if stream.inner.peek(&mut first).await? == 1 && first[0].is_ascii_uppercase() {
+        return Ok(Handshake::PlainHttp(stream));
+    }
+    let mut kept = worker.routes.load().has_passthrough().then(Vec::new);
+    let read = LazyConfigAcceptor::new(Acceptor::default(), Keeping(stream, kept.as_mut())).await?;
+    let hello = StartHandshake::from_parts(read.accepted, read.io.0);
+    let is_for_nodes = |alpn: &[u8]| RELAY_PROTOCOLS.contains(&alpn);
+    if let Some(nodes) = worker.relaying.identity.as_ref().filter(|_| port.serves_nodes)
+        && hello.client_hello().alpn().is_some_and(|mut offered| offered.any(is_for_nodes))
+    {
+        let own = OwnCertificate::current(nodes);
+        let config = server_config(&**nodes).ok_or(io::ErrorKind::NotFound)?;
+        let stream = hello.into_stream(config).await?;
+        let node = nodes.peer(stream.get_ref().1.peer_certificates().unwrap_or_default());
+        let node = node.ok_or(io::ErrorKind::PermissionDenied)?;
+        return Ok(Handshake::Node(Box::new(stream), node, own));
+    }
+    if is_only_for_nodes {
+        return Ok(Handshake::Unannounced);
+    }
+    if let Some(bytes) = kept.filter(|_| port.certificates.is_some())
+        && let Some(name) =
+            hello.client_hello().server_name().map(|it| it.trim_end_matches('.').to_owned())
+        && worker.routes.load().passes(&name)
+    {
+        return Ok(Handshake::Passed(hello.io, (name, bytes)));
+    }
+    with_client(hello, port.certificates.as_deref(), worker).await
+}
+
+async fn with_client(
+    hello: StartHandshake<Stream>,
+    certificates: Option<&Certificates>,
+    worker: &Worker,
+) -> io::Result<Handshake> {
+    let outcomes = &worker.metrics.connection_outcomes;
+    let name = hello.client_hello().server_name().map(str::to_owned);
+    if let Some(certificates) = certificates {
+        certificates.wait_for(name.as_deref()).await;
+    }
+    let identity = certificates.and_then(|all| all.choose(name.as_deref()));
+    let has_certificate = identity.as_ref().is_some_and(|identity| !identity.is_fallback());
+    if !has_certificate {
+        static LOGGED: std::sync::Once = std::sync::Once::new();
+        LOGGED.call_once(|| {
+            tracing::warn!(
+                name,
+                "there is no certificate for a client of HTTPS; `tradewind check` says how this \
+                 fleet gets one"
+            )
+        });
+        name.iter().for_each(|name| outcomes.handshake(name, false));
+    }
+    let Some(identity) = identity else {
+        hello.into_stream(refusal().map_err(io::Error::other)?).await?;
+        return Err(io::ErrorKind::NotFound.into());
+    };
+    let asks = worker.routes.load().asks_for_certificate(identity.requested_name());
+    let config = if asks { identity.asking_config() } else { Ok(identity.config()) };
+    let stream = hello.into_stream(config.map_err(io::Error::other)?).await;
+    if let Some(name) = name.as_ref().filter(|_| has_certificate) {
+        match (&stream, identity.suits(Some(name))) {
+            (Ok(_), true) => outcomes.handshake(name, true),
+            (Err(error), suits) if !suits || fault(error) == ConnectionFault::Certificate => {
+                outcomes.handshake(name, false);
+            }
+            _ => {}
+        }
+    }
+    let stream = Box::new(stream?);
+    let chain =
+        asks.then(|| ClientChain::new(stream.get_ref().1.peer_certificates().unwrap_or_default()));
+    Ok(Handshake::Secured(stream, identity, chain))
+}
+
+/// Why a handshake has failed.
+pub(super) fn fault(error: &io::Error) -> ConnectionFault {
+    use rustls::AlertDescription::{
+        BadCertificate, CertificateExpired, CertificateRevoked, CertificateUnknown, UnknownCA,
+    };
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(rustls::Error::AlertReceived(
+            BadCertificate | CertificateExpired | CertificateRevoked | CertificateUnknown
+            | UnknownCA,
+        )) => ConnectionFault::Certificate,
+        _ if error.kind() == io::ErrorKind::NotFound => ConnectionFault::Certificate,
+        _ => ConnectionFault::Handshake,
+    }
+}

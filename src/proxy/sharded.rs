@@ -1,0 +1,35 @@
+//! State of all traffic threads that is split into shards, so that they seldom wait for the same lock.
+
+use std::sync::{Mutex, MutexGuard};
+
+use tradewind_model::lock::Locked;
+
+/// Twice the threads of a large machine.
+pub(crate) const SHARDS: usize = 64;
+
+/// A `T` for each shard.
+#[derive(Debug)]
+pub(crate) struct Sharded<T>(Box<[Shard<T>]>);
+
+/// Processors fetch cache lines in pairs, so no two locks lie in one pair.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct Shard<T>(Mutex<T>);
+
+impl<T> Sharded<T> {
+    /// Locks the shard for a byte of a hash, or for a random one.
+    pub(crate) fn lock(&self, byte: u8) -> MutexGuard<'_, T> {
+        self.0[usize::from(byte) % SHARDS].0.locked()
+    }
+
+    /// Locks each shard in turn.
+    pub(crate) fn each(&self) -> impl Iterator<Item = MutexGuard<'_, T>> {
+        self.0.iter().map(|shard| shard.0.locked())
+    }
+}
+
+impl<T: Default> Default for Sharded<T> {
+    fn default() -> Sharded<T> {
+        Sharded((0..SHARDS).map(|_| Shard::default()).collect())
+    }
+}

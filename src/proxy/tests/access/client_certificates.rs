@@ -1,0 +1,349 @@
+//! Client certificates: the handshake only asks, and each request is decided by its own rule.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::sync::Arc;
+
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
+    KeyPair, KeyUsagePurpose, SanType, date_time_ymd,
+};
+use rustls::crypto::aws_lc_rs::sign::any_supported_type;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, ClientConnection, HandshakeKind, ProtocolVersion, StreamOwned};
+use serde_json::{Value, json};
+use tradewind_model::reports::refusal::RefusalCause;
+use tradewind_model::rule::Rule;
+use tradewind_platform::auth_failure::AuthFailure;
+use tradewind_rules::wire::document::rule_data_from_json;
+
+use crate::tests::bed::{
+    Bed, Http3Setup, Origin, PATIENCE, Setup, field, forward, ok, read_all, read_until, status,
+    with_runtime,
+};
+use crate::tests::downstream::tls::{Stream, Wardrobe};
+use crate::tests::downstream::{http2, http3};
+
+const API: &str = "api.shop.example";
+/// An open host with the same certificate.
+const WWW: &str = "www.shop.example";
+const NAME: &str = "billing.partner.example";
+
+type Authority = CertifiedIssuer<'static, KeyPair>;
+
+/// A chain, and the key with which its client signs.
+struct Holder(Vec<CertificateDer<'static>>, KeyPair);
+
+/// A proxy whose rule for all hosts is open, and whose site for `API` has filters.
+struct Shop {
+    bed: Bed,
+    origin: Origin,
+    wardrobe: Wardrobe,
+}
+
+fn authority_params(name: &str) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params
+}
+
+fn authority(name: &str) -> Authority {
+    Authority::self_signed(authority_params(name), KeyPair::generate().unwrap()).unwrap()
+}
+
+fn issue(by: &Authority, change: impl FnOnce(&mut CertificateParams)) -> Holder {
+    let mut params = CertificateParams::new([NAME.to_owned()]).unwrap();
+    params.distinguished_name.push(DnType::CommonName, "Billing");
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    change(&mut params);
+    let key = KeyPair::generate().unwrap();
+    Holder(vec![params.signed_by(&key, by).unwrap().into()], key)
+}
+
+fn site(filters: &Value) -> Rule {
+    let data = json!({ "site": {}, "match": { "hosts": [API] }, "filters": filters });
+    rule_data_from_json("api", &data).unwrap().rule
+}
+
+impl Shop {
+    fn requiring(settings: &Value) -> Shop {
+        Shop::start(&json!([{ "clientCertificate": settings }]), Origin::start(ok))
+    }
+
+    fn start(filters: &Value, origin: Origin) -> Shop {
+        let wardrobe = Wardrobe::new();
+        let certificates = Some(wardrobe.certificates.clone());
+        let http3 = Some(Http3Setup { threads: 1, before: None });
+        let setup = Setup { certificates, http3, ..Setup::default() };
+        let mut bed = Bed::set_up(forward(&[origin.address]), setup);
+        bed.put("api", site(filters));
+        Shop { bed, origin, wardrobe }
+    }
+
+    /// A client with a session cache of its own.
+    fn client(&self, holder: Option<&Holder>) -> Arc<ClientConfig> {
+        self.client_of(rustls::DEFAULT_VERSIONS, holder)
+    }
+
+    fn client_of(
+        &self,
+        versions: &[&'static rustls::SupportedProtocolVersion],
+        holder: Option<&Holder>,
+    ) -> Arc<ClientConfig> {
+        let mut config = self.wardrobe.client_of(versions);
+        if let Some(Holder(chain, key)) = holder {
+            let key = any_supported_type(&PrivateKeyDer::Pkcs8(key.serialize_der().into()));
+            let certified = CertifiedKey::new(chain.clone(), key.unwrap());
+            config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(certified));
+        }
+        Arc::new(config)
+    }
+
+    fn connect(&self, client: &Arc<ClientConfig>, name: &str) -> Stream {
+        let name = ServerName::try_from(name.to_owned()).unwrap();
+        StreamOwned::new(ClientConnection::new(client.clone(), name).unwrap(), self.bed.client())
+    }
+
+    /// The status for a new client of `API`, and the reason in the log.
+    fn outcome(&self, holder: Option<&Holder>) -> (u16, Option<AuthFailure>) {
+        let head = get(&mut self.connect(&self.client(holder), API), API, "/").unwrap();
+        let record = self.bed.records.lock().unwrap().recv_timeout(PATIENCE).unwrap();
+        (status(&head), record.auth_failure)
+    }
+}
+
+/// The head of the response to a request with a forged name; none if the connection fails.
+fn get(stream: &mut (impl Read + Write), host: &str, path: &str) -> Option<String> {
+    let request = format!("GET {path} HTTP/1.1\r\nhost: {host}\r\nX_Client: boss\r\n\r\n");
+    stream.write_all(request.as_bytes()).ok()?;
+    let head = read_until(stream, "\r\n\r\n")?;
+    let length = field(&head, "content-length").map_or(0, |length| length.parse().unwrap());
+    stream.read_exact(&mut vec![0; length]).ok().map(|()| head)
+}
+
+fn status_of(stream: &mut Stream, host: &str, path: &str) -> u16 {
+    status(&get(stream, host, path).unwrap())
+}
+
+#[test]
+fn each_bad_certificate_is_refused_with_its_reason() {
+    use AuthFailure::*;
+    let company = authority("company");
+    let mut former = authority_params("former");
+    former.not_after = date_time_ymd(2001, 1, 1);
+    let former = Authority::self_signed(former, KeyPair::generate().unwrap()).unwrap();
+    let shop = Shop::requiring(&json!({ "ca": company.pem() + &former.pem(), "names": [NAME] }));
+    let for_encryption = vec![KeyUsagePurpose::KeyEncipherment];
+    let for_servers = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    for (holder, reason) in [
+        (issue(&company, |it| it.not_after = date_time_ymd(2001, 1, 1)), CertificateExpired),
+        (issue(&company, |it| it.not_before = date_time_ymd(4000, 1, 1)), CertificateNotYetValid),
+        (issue(&company, |it| it.extended_key_usages = for_servers), NotAClientCertificate),
+        (issue(&company, |it| it.key_usages = for_encryption), NotAClientCertificate),
+        (issue(&company, |it| it.subject_alt_names.clear()), WrongName),
+        (issue(&former, |_| ()), CertificateExpired),
+        (issue(&authority("foreign"), |_| ()), UnknownCa),
+        (issue(&authority("company"), |_| ()), UnknownCa),
+    ] {
+        assert_eq!(shop.outcome(Some(&holder)), (403, Some(reason)));
+    }
+    assert_eq!(shop.outcome(None), (403, Some(NoCertificate)));
+    assert!(shop.origin.is_left_alone());
+    let signing = issue(&company, |it| it.key_usages = vec![KeyUsagePurpose::DigitalSignature]);
+    assert_eq!(shop.outcome(Some(&signing)), (200, None));
+}
+
+#[test]
+fn a_common_name_may_have_any_letters() {
+    let company = authority("company");
+    let shop = Shop::requiring(&json!({ "ca": company.pem(), "names": ["Jörg"] }));
+    for (name, expected) in [("Jörg", 200), ("Jorg", 403)] {
+        let holder = issue(&company, |it| it.distinguished_name.push(DnType::CommonName, name));
+        assert_eq!(shop.outcome(Some(&holder)).0, expected);
+    }
+}
+
+#[test]
+fn a_certificate_is_useless_without_its_key_and_a_resumed_session_keeps_its_own() {
+    let company = authority("company");
+    let shop = Shop::requiring(&json!({ "ca": company.pem() }));
+    let good = issue(&company, |_| ());
+    let stolen = Holder(good.0.clone(), KeyPair::generate().unwrap());
+    for version in rustls::ALL_VERSIONS {
+        let thief = shop.client_of(&[version], Some(&stolen));
+        assert_eq!(get(&mut shop.connect(&thief, API), API, "/"), None);
+        for (holder, expected) in [(None, 403), (Some(&good), 200)] {
+            let client = shop.client_of(&[version], holder);
+            for is_resumed in [false, true] {
+                let mut stream = shop.connect(&client, API);
+                assert_eq!(status_of(&mut stream, API, "/"), expected);
+                let kind = stream.conn.handshake_kind();
+                assert_eq!(kind == Some(HandshakeKind::Resumed), is_resumed);
+                let used: Option<ProtocolVersion> = stream.conn.protocol_version();
+                assert_eq!(used, Some(version.version));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_chain_needs_its_intermediates_and_has_at_most_eight_certificates() {
+    let company = authority("company");
+    let team =
+        Authority::signed_by(authority_params("team"), KeyPair::generate().unwrap(), &company);
+    let (team, shop) = (team.unwrap(), Shop::requiring(&json!({ "ca": company.pem() })));
+    let mut holder = issue(&team, |_| ());
+    assert_eq!(shop.outcome(Some(&holder)), (403, Some(AuthFailure::UnknownCa)));
+    holder.0.resize(8, team.der().clone());
+    assert_eq!(shop.outcome(Some(&holder)), (200, None));
+    holder.0.push(team.der().clone());
+    assert_eq!(get(&mut shop.connect(&shop.client(Some(&holder)), API), API, "/"), None);
+}
+
+#[test]
+fn a_self_signed_certificate_passes_only_if_the_rule_lists_it() {
+    let [listed, other] = [(); 2].map(|()| {
+        let key = KeyPair::generate().unwrap();
+        let certificate = authority_params("device").self_signed(&key).unwrap();
+        (certificate.pem(), Holder(vec![certificate.into()], key))
+    });
+    let shop = Shop::requiring(&json!({ "ca": listed.0 }));
+    assert_eq!(shop.outcome(Some(&listed.1)).0, 200);
+    assert_eq!(shop.outcome(Some(&other.1)).0, 403);
+}
+
+#[test]
+fn a_connection_that_was_not_asked_gets_no_protected_request_through() {
+    let company = authority("company");
+    let mut shop = Shop::requiring(&json!({ "ca": company.pem() }));
+    let client = shop.client(Some(&issue(&company, |_| ())));
+    let mut other = shop.connect(&client, WWW);
+    let head = get(&mut other, API, "/").unwrap();
+    assert_eq!((status(&head), field(&head, "alt-svc")), (421, Some("clear")));
+    // Unlike the 401 before a sign-in, it pauses a rollout: a CDN without SNI never gets through.
+    let record = shop.bed.records.lock().unwrap().recv_timeout(PATIENCE).unwrap();
+    assert_eq!(record.refusal.unwrap().cause, RefusalCause::Authentication);
+    with_runtime(async {
+        let at = shop.bed.proxy.addresses()[0];
+        let quic = http3::Client::try_connect(&shop.wardrobe, at, API).await.unwrap();
+        let (response, ..) = quic.ask(http2::get(&format!("https://{API}/")), b"").await.unwrap();
+        assert_eq!(response.status(), 421);
+        assert_eq!(response.headers()["alt-svc"], "clear");
+    });
+    let mut plain = Bed::start(forward(&[shop.origin.address]));
+    plain.put("api", site(&json!([{ "clientCertificate": { "ca": company.pem() } }])));
+    assert_eq!(status(&get(&mut plain.client(), API, "/").unwrap()), 403);
+    assert!(shop.origin.is_left_alone());
+    // The connection stays, and its own host still learns of HTTP/3.
+    let head = get(&mut other, WWW, "/").unwrap();
+    assert!(field(&head, "alt-svc").unwrap().starts_with("h3="), "{head}");
+    shop.bed.put("api", site(&json!([])));
+    let head = get(&mut shop.connect(&client, API), API, "/").unwrap();
+    assert!(field(&head, "alt-svc").unwrap().starts_with("h3="), "it is no longer asked: {head}");
+}
+
+#[test]
+fn a_change_of_the_filter_applies_to_open_connections_and_earlier_sessions() {
+    let (company, next) = (authority("company"), authority("next"));
+    let trusting = |ca: &Authority| site(&json!([{ "clientCertificate": { "ca": ca.pem() } }]));
+    let mut shop = Shop::start(&json!([]), Origin::start(ok));
+    let client = shop.client(Some(&issue(&company, |_| ())));
+    let mut earlier = shop.connect(&client, API);
+    assert_eq!(status_of(&mut earlier, API, "/"), 200);
+
+    shop.bed.put("api", trusting(&company));
+    assert_eq!(status_of(&mut earlier, API, "/"), 421);
+    assert_eq!(read_all(&mut earlier), "", "it is closed, so that the client connects again");
+    let mut asked = shop.connect(&client, API);
+    assert_eq!(status_of(&mut asked, API, "/"), 200, "the ticket from before is not used");
+
+    shop.bed.put("api", trusting(&next));
+    assert_eq!(status_of(&mut asked, API, "/"), 403);
+    assert_eq!(status_of(&mut shop.connect(&client, API), API, "/"), 403);
+}
+
+#[test]
+fn the_target_gets_the_fields_of_a_verified_certificate_and_never_forged_ones() {
+    let company = authority("company");
+    let fields = json!({
+        "name": "x-client", "subject": "x-subject", "issuer": "x-issuer", "pem": "x-pem",
+        "verified": "x-verified",
+    });
+    let uri = "spiffe://example.com/shop";
+    let settings =
+        json!({ "ca": company.pem(), "optional": true, "names": [uri], "copyFields": fields });
+    let shop = Shop::requiring(&settings);
+    let good =
+        issue(&company, |it| it.subject_alt_names.push(SanType::URI(uri.try_into().unwrap())));
+    assert_eq!(shop.outcome(Some(&good)).0, 200);
+    let (_, head) = shop.origin.next();
+    let seen = ["x-client", "x-subject", "x-issuer", "x-verified"].map(|name| field(&head, name));
+    assert_eq!(seen, [uri, "CN=Billing", "CN=company", "SUCCESS"].map(Some));
+    let pem = percent_encoding::percent_decode_str(field(&head, "x-pem").unwrap());
+    let pem = tradewind_platform::tls::pem::Pem::read(&Vec::from_iter(pem)).unwrap();
+    assert_eq!(pem.certificates, good.0);
+
+    assert_eq!(shop.outcome(None).0, 200);
+    let (_, head) = shop.origin.next();
+    assert_eq!(field(&head, "x-verified"), Some("NONE"));
+    assert!(!head.contains("boss") && !head.contains("x-client"), "{head}");
+    assert_eq!(shop.outcome(Some(&issue(&authority("foreign"), |_| ()))).0, 403);
+}
+
+#[test]
+fn a_single_path_is_protected_in_every_spelling() {
+    let when = json!([{ "path": { "prefix": "/orders" } }]);
+    let filters =
+        json!([{ "clientCertificate": { "ca": authority("company").pem() }, "when": when }]);
+    let shop = Shop::start(&filters, Origin::start(ok));
+    let mut stream = shop.connect(&shop.client(None), API);
+    for (path, expected) in
+        [("/docs", 200), ("/orders", 403), ("//orders", 403), ("/%6frders", 403)]
+    {
+        assert_eq!(status_of(&mut stream, API, path), expected, "{path}");
+    }
+}
+
+#[test]
+fn a_cdn_gets_cache_hits_unless_the_target_is_told_who_it_is() {
+    fn cacheable(_: &str, stream: &mut TcpStream) -> bool {
+        write!(stream, "HTTP/1.1 200 OK\r\ncache-control: max-age=60\r\ncontent-length: 0\r\n\r\n")
+            .is_ok()
+    }
+    let cdn = authority("cdn");
+    for (fields, is_stored) in [(json!({}), true), (json!({ "name": "x-client" }), false)] {
+        let settings = json!({ "ca": cdn.pem(), "copyFields": fields });
+        let filters = json!([{ "clientCertificate": settings }, { "cache": {} }]);
+        let shop = Shop::start(&filters, Origin::start(cacheable));
+        let mut stream = shop.connect(&shop.client(Some(&issue(&cdn, |_| ()))), API);
+        let [_, second] = [(); 2].map(|()| get(&mut stream, API, "/").unwrap());
+        assert_eq!(field(&second, "cache-status").unwrap().contains("hit"), is_stored, "{second}");
+        assert_eq!(status_of(&mut shop.connect(&shop.client(None), API), API, "/"), 403);
+    }
+}
+
+#[test]
+fn an_approval_is_remembered_for_one_certificate_also_if_a_site_checks_it() {
+    let (company, service) = (authority("company"), Origin::start(ok));
+    let settings = json!({ "ca": company.pem(), "copyFields": { "name": "x-client" } });
+    let mut shop = Shop::requiring(&settings);
+    let rule = |data: Value, target: &Origin| {
+        let mut data = data;
+        data["targets"] = json!([{ "url": format!("http://{}", target.address) }]);
+        rule_data_from_json("any", &data).unwrap().rule
+    };
+    shop.bed.put("login", rule(json!({ "match": { "hosts": ["login.invalid"] } }), &service));
+    let login = json!({ "rule": "login", "path": "/", "remember": "1m" });
+    shop.bed.put("one", rule(json!({ "filters": [{ "forwardAuth": login }] }), &shop.origin));
+    let (billing, other) =
+        (issue(&company, |_| ()), issue(&company, |it| it.subject_alt_names.clear()));
+    for holder in [&billing, &billing, &other] {
+        assert_eq!(status_of(&mut shop.connect(&shop.client(Some(holder)), API), API, "/"), 200);
+    }
+    for name in [NAME, "Billing"] {
+        assert_eq!(field(&service.next().1, "x-client"), Some(name));
+    }
+    assert!(service.is_left_alone());
+}

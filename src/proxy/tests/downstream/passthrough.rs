@@ -1,0 +1,364 @@
+//! TLS passthrough. The targets here are plain sockets, so the tests see every byte.
+
+use std::io::{ErrorKind, Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use rustls::{ClientConnection, StreamOwned};
+use serde_json::{Value, json};
+use tradewind_model::network::Network;
+use tradewind_model::rule::Rule;
+use tradewind_platform::telemetry::request_record::{Outcome, PASSED_TLS, RequestRecord};
+use tradewind_rules::wire::document::rule_data_from_json;
+
+use super::tls::Wardrobe;
+use super::{http2, http3};
+use crate::exchange::bounds::Bounds;
+use crate::tests::bed::{
+    Bed, Http3Setup, Origin, PATIENCE, Setup, closed_port, eventually, field, forward, ok,
+    read_all, read_until, status, with_runtime,
+};
+use crate::tests::relays::health::start_prober;
+use crate::tests::relays::requests::{address, knowing, relay};
+use crate::transport::proxy_header;
+use crate::upstream::relays::Relaying;
+
+const DB: &str = "db.shop.example";
+const WWW: &str = "www.shop.example";
+
+/// A proxy that serves all hosts, but passes `DB` through.
+struct Shop {
+    bed: Bed,
+    origin: Origin,
+    target: TcpListener,
+    wardrobe: Wardrobe,
+}
+
+fn rule(data: &Value) -> Rule {
+    rule_data_from_json("rule", data).unwrap().rule
+}
+
+fn passing(target: SocketAddr) -> Value {
+    json!({
+        "match": { "hosts": [DB] },
+        "filters": [{ "passthrough": {} }],
+        "targets": [{ "url": format!("https://{target}") }],
+    })
+}
+
+impl Shop {
+    fn start(change: impl FnOnce(&mut Value, &mut Setup)) -> Shop {
+        let (origin, wardrobe) = (Origin::start(ok), Wardrobe::new());
+        let target = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut data = passing(target.local_addr().unwrap());
+        let certificates = Some(wardrobe.certificates.clone());
+        let mut setup = Setup { certificates, ..Setup::default() };
+        change(&mut data, &mut setup);
+        let mut bed = Bed::set_up(forward(&[origin.address]), setup);
+        bed.put("db", rule(&data));
+        Shop { bed, origin, target, wardrobe }
+    }
+
+    fn connection(&self, name: &str) -> ClientConnection {
+        ClientConnection::new(self.wardrobe.client(&[]), name.to_owned().try_into().unwrap())
+            .unwrap()
+    }
+
+    fn hello(&self, name: &str) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.connection(name).write_tls(&mut bytes).unwrap();
+        bytes
+    }
+
+    /// The two ends of a connection whose hello has arrived as it was sent.
+    fn open(&self, hello: &[u8]) -> (TcpStream, TcpStream) {
+        let mut client = self.bed.client();
+        client.write_all(hello).unwrap();
+        (client, self.accept(hello))
+    }
+
+    fn accept(&self, expected: &[u8]) -> TcpStream {
+        // The timeout for reads also ends the wait for a connection.
+        socket2::SockRef::from(&self.target).set_read_timeout(Some(PATIENCE)).unwrap();
+        let (mut server, _) = self.target.accept().unwrap();
+        server.set_read_timeout(Some(PATIENCE)).unwrap();
+        if server.peek(&mut [0]).unwrap() == 0 {
+            // The node has only measured the round trip to a target that it had not used.
+            return self.accept(expected);
+        }
+        let mut received = vec![0; expected.len()];
+        server.read_exact(&mut received).unwrap();
+        assert_eq!(received, expected);
+        server
+    }
+
+    /// The record of a connection that is closed without a byte.
+    fn refused(&self) -> RequestRecord {
+        let mut client = self.bed.client();
+        client.write_all(&self.hello(DB)).unwrap();
+        assert_eq!(read_all(&mut client), "");
+        self.record()
+    }
+
+    fn record(&self) -> RequestRecord {
+        self.bed.records.lock().unwrap().recv_timeout(PATIENCE).unwrap()
+    }
+
+    /// The head of the response to a request over a connection for `name`.
+    fn get(&self, name: &str, host: &str) -> String {
+        let mut stream = StreamOwned::new(self.connection(name), self.bed.client());
+        write!(stream, "GET / HTTP/1.1\r\nhost: {host}\r\n\r\n").unwrap();
+        read_until(&mut stream, "\r\n\r\n").unwrap()
+    }
+}
+
+/// The same hello in records of this size.
+fn split(hello: &[u8], size: usize) -> Vec<u8> {
+    let record = |part: &[u8]| [&hello[..3], &(part.len() as u16).to_be_bytes(), part].concat();
+    hello[5..].chunks(size).flat_map(record).collect()
+}
+
+fn reset(stream: TcpStream) {
+    rustix::net::sockopt::set_socket_linger(&stream, Some(Duration::ZERO)).unwrap();
+}
+
+/// Each direction ends by itself, and a reset stays one.
+fn carries_ends(shop: &Shop) {
+    let hello = shop.hello(DB);
+    let (mut client, mut server) = shop.open(&hello);
+    client.write_all(b"question").unwrap();
+    client.shutdown(Shutdown::Write).unwrap();
+    assert_eq!(read_all(&mut server), "question");
+    server.write_all(b"\x16answer").unwrap();
+    drop(server);
+    let mut answer = String::new();
+    client.read_to_string(&mut answer).unwrap();
+    assert_eq!(answer, "\x16answer");
+    let record = shop.record();
+    assert_eq!((record.protocol, record.outcome), (PASSED_TLS, Outcome::Tunnelled));
+    assert_eq!((record.received, record.sent), (hello.len() as u64 + 8, 7));
+    let ((client, server), (other_client, other_server)) = (shop.open(&hello), shop.open(&hello));
+    for (resetting, mut other) in [(client, server), (other_server, other_client)] {
+        reset(resetting);
+        assert_eq!(other.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+    }
+    eventually("nothing is open", || shop.bed.metrics.in_flight.load(Relaxed) == 0);
+}
+
+#[test]
+fn a_fin_and_a_reset_are_passed_on_and_the_connection_is_recorded() {
+    let shop = Shop::start(|_, _| ());
+    carries_ends(&shop);
+    assert!(shop.bed.shown().contains("protocol=\"tls\"} 3"), "{}", shop.bed.shown());
+}
+
+#[test]
+fn the_same_holds_over_a_relay_which_opens_no_other_rule_in_this_way() {
+    let mut sin = None;
+    let shop = Shop::start(|data, setup| {
+        data["targets"][0]["region"] = json!("sin");
+        data["targets"][0]["via"] = json!("region");
+        let bed = sin.insert(relay(forward(&[closed_port()]), &Arc::default()));
+        bed.put("db", rule(data));
+        setup.relaying = knowing(&[address(bed)], &Arc::default());
+    });
+    carries_ends(&shop);
+    let url = format!("https://{}", shop.target.local_addr().unwrap());
+    let for_requests = json!({ "targets": [{ "url": url, "region": "sin", "via": "region" }] });
+    let mut other = relay(forward(&[closed_port()]), &Arc::default());
+    other.put("db", rule(&for_requests));
+    let shop = Shop::start(|data, setup| {
+        data["targets"] = for_requests["targets"].clone();
+        setup.relaying = knowing(&[address(&other)], &Arc::default());
+    });
+    assert_eq!(shop.refused().status, 502);
+}
+
+#[test]
+fn the_target_gets_exactly_the_bytes_that_came_however_they_are_split() {
+    let shop = Shop::start(|_, _| ());
+    for (name, size) in [(DB, 1), ("DB.Shop.example", 100), (DB, 16_000)] {
+        let sent = [split(&shop.hello(name), size), b"early data".to_vec()].concat();
+        shop.open(&sent);
+        let mut client = shop.bed.client();
+        client.set_nodelay(true).unwrap();
+        sent.chunks(3).for_each(|part| client.write_all(part).unwrap());
+        shop.accept(&sent);
+    }
+}
+
+#[test]
+fn a_hello_that_is_slow_oversized_or_no_hello_reaches_no_target() {
+    let shop = Shop::start(|_, setup| {
+        setup.bounds = Bounds { handshake: Duration::from_millis(200), ..Bounds::default() };
+    });
+    let hello = shop.hello(DB);
+    let oversized = [&hello[..5], &[1, 0, 0xff, 0], &[0; 60_000]].concat();
+    for sent in [&hello[..hello.len() - 1], &split(&oversized, 1), b"\0\0\0\x08\x04\xd2\x16\x2f"] {
+        let mut client = shop.bed.client();
+        // The node may close the connection before all is written.
+        let _ = client.write_all(sent);
+        let ended = client.read_to_end(&mut Vec::new());
+        assert!(!ended.is_err_and(|error| error.kind() == ErrorKind::WouldBlock));
+    }
+    shop.target.set_nonblocking(true).unwrap();
+    assert!(shop.target.accept().is_err());
+}
+
+#[test]
+fn a_request_for_a_passed_host_gets_a_421_unless_it_is_in_clear_text() {
+    let shop = Shop::start(|_, setup| setup.http3 = Some(Http3Setup { threads: 1, before: None }));
+    let head = shop.get(WWW, DB);
+    assert_eq!((status(&head), field(&head, "alt-svc")), (421, Some("clear")));
+    with_runtime(async {
+        let at = shop.bed.proxy.addresses()[0];
+        let quic = http3::Client::try_connect(&shop.wardrobe, at, DB).await.unwrap();
+        let (response, ..) = quic.ask(http2::get(&format!("https://{DB}/")), b"").await.unwrap();
+        assert_eq!(response.status(), 421);
+    });
+    assert!(shop.origin.is_left_alone());
+    assert_eq!(status(&shop.get(WWW, WWW)), 200);
+    let plain = Shop::start(|data, setup| {
+        data["filters"] = json!([{ "passthrough": {} }, { "access": { "deny": [{ "clientAddress": ["127.0.0.1"] }] } }]);
+        setup.certificates = None;
+    });
+    let upgrade = "connection: upgrade, close\r\nupgrade: tradewind-tcp";
+    assert_eq!(
+        status(&plain.bed.raw(&format!("GET / HTTP/1.1\r\nhost: {DB}\r\n{upgrade}\r\n\r\n"))),
+        200
+    );
+    assert!(!plain.origin.next().1.contains("tradewind-tcp"));
+}
+
+#[test]
+fn the_most_specific_host_decides_and_open_connections_survive_edits() {
+    let mut shop = Shop::start(|data, _| data["match"]["hosts"] = json!(["*.shop.example"]));
+    let (mut client, mut server) = shop.open(&shop.hello(WWW));
+    let serving =
+        |host: &str| rule(&json!({ "match": { "hosts": [host] }, "respond": { "status": 204 } }));
+    for alternative in [
+        json!({ "scheme": "http" }),
+        json!({ "path": { "exact": "/.well-known/acme-challenge/a" } }),
+    ] {
+        let plain = json!({ "match": { "hosts": [WWW], "any": [alternative] }, "respond": {} });
+        shop.bed.put("www", rule(&plain));
+        shop.open(&shop.hello(WWW));
+    }
+    shop.bed.put("www", serving(WWW));
+    assert_eq!(status(&shop.get(WWW, WWW)), 204);
+    shop.bed.put("www", serving("*.shop.example"));
+    shop.open(&shop.hello(WWW));
+    shop.bed.put("db", serving(DB));
+    assert_eq!(status(&shop.get(DB, DB)), 204);
+    server.write_all(b"still here\n").unwrap();
+    assert!(read_until(&mut client, "here\n").is_some());
+}
+
+#[test]
+fn there_is_no_way_around_a_site_or_maintenance() {
+    let mut shop = Shop::start(|_, _| ());
+    let site =
+        |filters: Value| json!({ "site": {}, "timeouts": { "total": "1ms" }, "filters": filters });
+    let local = json!([{ "clientAddress": ["127.0.0.0/8"] }]);
+    let admin = json!([{ "path": { "prefix": "/admin" } }]);
+    for (data, expected) in [
+        (site(json!([{ "access": { "deny": local } }])), 403),
+        (site(json!([{ "access": { "deny": admin } }])), 403),
+        (site(json!([{ "basicAuth": { "usersFile": "staff" }, "when": admin }])), 403),
+        (json!({ "match": { "hosts": [DB] }, "maintenance": {} }), 503),
+    ] {
+        shop.bed.put("other", rule(&data));
+        assert_eq!(shop.refused().status, expected, "{data}");
+    }
+    let redirect = json!({ "redirect": { "host": WWW } });
+    let filters =
+        json!([{ "access": { "allow": local } }, { "rateLimit": { "rate": "1/h" } }, redirect]);
+    shop.bed.put("other", rule(&site(filters)));
+    let _open = shop.open(&shop.hello(DB));
+    assert_eq!(shop.refused().status, 429);
+}
+
+#[test]
+fn a_target_that_refuses_gives_way_and_open_connections_count_towards_the_limit() {
+    let shop = Shop::start(|data, _| {
+        let dead = json!({ "url": format!("https://{}", closed_port()) });
+        data["targets"].as_array_mut().unwrap().insert(0, dead);
+        data["balance"] = json!({ "policy": "first" });
+        data["limits"] = json!({ "maxInFlight": 1 });
+    });
+    let open = shop.open(&shop.hello(DB));
+    assert_eq!(shop.refused().status, 503);
+    drop(open);
+    assert_eq!(shop.record().attempts, 2);
+}
+
+#[test]
+fn a_target_that_does_not_answer_hellos_gives_way_but_not_one_that_sends_alerts() {
+    for (answer, client_leaves, status) in
+        [("", false, 502), ("HTTP/1.1 400", false, 502), ("\x15", false, 101), ("", true, 101)]
+    {
+        let standby = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut shop = Shop::start(|data, _| {
+            let url = format!("https://{}", standby.local_addr().unwrap());
+            data["targets"].as_array_mut().unwrap().push(json!({ "url": url, "priority": 1 }));
+            data["health"] = json!({ "outlier": { "consecutive": 1 } });
+        });
+        let hello = shop.hello(DB);
+        let (mut client, mut server) = shop.open(&hello);
+        if client_leaves {
+            client.shutdown(Shutdown::Write).unwrap();
+            read_all(&mut server);
+        }
+        server.write_all(answer.as_bytes()).unwrap();
+        drop(server);
+        assert_eq!(read_all(&mut client), answer);
+        drop(client);
+        assert_eq!(shop.record().status, status, "{answer:?}");
+        if status == 502 {
+            shop.target = standby;
+        }
+        shop.open(&hello);
+    }
+}
+
+#[test]
+fn open_connections_do_not_use_up_the_requests_that_a_site_allows() {
+    let mut shop = Shop::start(|_, _| ());
+    shop.bed.put("site", rule(&json!({ "site": {}, "limits": { "maxInFlight": 1 } })));
+    let _open = [shop.open(&shop.hello(DB)), shop.open(&shop.hello(DB))];
+    assert_eq!(status(&shop.get(WWW, WWW)), 200);
+}
+
+#[test]
+fn the_proxy_header_names_the_real_client_and_a_health_check_has_one_too() {
+    let mut shop = Shop::start(|data, setup| {
+        data["filters"][0]["passthrough"]["proxyProtocol"] = json!(true);
+        setup.proxy_protocol_peers = vec![Network::parse("127.0.0.1/32").unwrap()];
+    });
+    let hello = shop.hello(DB);
+    let mut client = shop.bed.client();
+    client
+        .write_all(&[b"PROXY TCP4 192.0.2.7 192.0.2.1 4660 443\r\n", &hello[..]].concat())
+        .unwrap();
+    let port = client.peer_addr().unwrap().port().to_be_bytes();
+    let header = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xc0\0\x02\x07\x7f\0\0\x01\x12\x34";
+    shop.accept(&[&header[..], &port, &hello].concat());
+
+    let mut data = passing(shop.target.local_addr().unwrap());
+    data["filters"][0]["passthrough"]["proxyProtocol"] = json!(true);
+    data["health"] = json!({ "active": { "tcp": true } });
+    shop.bed.put("db", rule(&data));
+    let _prober = start_prober(&mut shop.bed, Relaying::default());
+    shop.accept(&proxy_header::of_node());
+}
+
+#[test]
+fn a_connection_is_not_passed_to_the_node_itself() {
+    let mut shop = Shop::start(|_, _| ());
+    let own = shop.bed.proxy.addresses()[0];
+    shop.bed.put("db", rule(&passing(own)));
+    assert_eq!(shop.refused().status, 502);
+    assert!(shop.bed.records.lock().unwrap().try_recv().is_err(), "it came only once");
+}

@@ -1,0 +1,175 @@
+//! Requests from `fra` to a target in `sin`, through a relay in `iad`.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
+
+use arc_swap::ArcSwap;
+use tradewind_model::protocol::relay::RelayState;
+
+use super::requests::{address, knowing, node, only_from_sin, post, relay};
+use crate::tests::bed::{
+    Bed, Origin, Setup, closed_port, echo, eventually, forward, read_all, read_until, status,
+    with_runtime,
+};
+use crate::tests::messages::tunnels::{ASK, shouting};
+use crate::transport::failure::Failure;
+use crate::upstream::relay_probe::probe_detour;
+use crate::upstream::relays::{Middle, Relaying, Relays};
+
+/// A relay in `iad` that knows these relays in `sin`, and has no rule for their target.
+fn middle(
+    relays: &[SocketAddr],
+    revoked: &Arc<AtomicBool>,
+    change: impl FnOnce(&mut Relaying),
+) -> Bed {
+    let mut relaying = Relaying {
+        relays: knowing(relays, revoked).relays,
+        listen: vec![SocketAddr::from(([127, 0, 0, 1], 0))],
+        tunnels: Some(Arc::default()),
+        ..node("iad", revoked)
+    };
+    change(&mut relaying);
+    Bed::set_up(forward(&[closed_port()]), Setup { relaying, ..Setup::default() })
+}
+
+/// What a node knows that has this direct relay in `sin`, and a detour through `middle`.
+fn ways(
+    direct: SocketAddr,
+    middle: SocketAddr,
+    state: RelayState,
+    is_taken: bool,
+) -> Arc<ArcSwap<Relays>> {
+    let none = Relays::default();
+    let mut relays = Relays::new([("sin".to_owned(), "sin1".to_owned(), direct)], &none);
+    let through =
+        Middle { node: "iad1".into(), region: "iad".into(), address: middle, generation: 0 };
+    let detour = relays.add_detour("sin", "sin1", through, &none);
+    detour.replace_state(state);
+    detour.set_taken(is_taken);
+    Arc::new(ArcSwap::from_pointee(relays))
+}
+
+fn in_fra(origin: &Origin, relays: Arc<ArcSwap<Relays>>, revoked: &Arc<AtomicBool>) -> Bed {
+    let relaying = Relaying { relays, ..node("fra", revoked) };
+    let mut rule = only_from_sin(&[origin.address]);
+    rule.retry.attempts = 1;
+    Bed::set_up(rule, Setup { relaying, ..Setup::default() })
+}
+
+#[test]
+fn a_detour_carries_a_request_once_if_it_is_taken_or_the_direct_way_fails() {
+    let origin = Origin::start(echo);
+    let sin = relay(only_from_sin(&[origin.address]), &Arc::default());
+    for (direct, state, is_taken, expected) in [
+        (address(&sin), RelayState::Serving, false, (200, false)),
+        (address(&sin), RelayState::Serving, true, (200, true)),
+        (closed_port(), RelayState::Serving, false, (200, true)),
+        (address(&sin), RelayState::Unreachable, true, (200, false)),
+        (closed_port(), RelayState::Unreachable, false, (502, false)),
+    ] {
+        // The middle passes over a relay that is gone.
+        let iad = middle(&[closed_port(), address(&sin)], &Arc::default(), |_| ());
+        let fra = in_fra(&origin, ways(direct, address(&iad), state, is_taken), &Arc::default());
+        let answer = post(&fra, "whole");
+        assert_eq!(
+            (status(&answer), iad.metrics.detour_bytes.load(Relaxed) > 0),
+            expected,
+            "{answer}"
+        );
+        assert!(
+            expected.0 != 200 || answer.ends_with("whole") && origin.next().1.starts_with("POST")
+        );
+        assert!(origin.is_left_alone());
+        assert_eq!(iad.metrics.relayed.load(Relaxed), 0);
+    }
+}
+
+#[test]
+fn the_middle_connects_only_directly_and_only_to_a_region_of_its_directory() {
+    let sin = relay(only_from_sin(&[closed_port()]), &Arc::default());
+    let (fra, known) = (node("fra", &Arc::default()), [address(&sin)]);
+    let probe = |through: &Bed, region: &str| {
+        let result = with_runtime(probe_detour(&fra, region, ("iad", address(through)), None));
+        result.map(|(answer, _)| answer.node.to_string())
+    };
+    let iad = middle(&known, &Arc::default(), |_| ());
+    assert_eq!(probe(&iad, "sin"), Ok("sin1".to_owned()));
+    for region in ["gru", "iad", "", &address(&sin).to_string()] {
+        assert_eq!(probe(&iad, region), Err(Failure::ConnectRefused), "{region}");
+    }
+    let own_detour = ways(closed_port(), address(&iad), RelayState::Serving, true);
+    for unwilling in [
+        middle(&[], &Arc::default(), |it| it.relays = own_detour),
+        middle(&known, &Arc::default(), |it| it.tunnels = None),
+    ] {
+        assert_eq!(probe(&unwilling, "sin"), Err(Failure::ConnectRefused));
+    }
+    let drained = middle(&known, &Arc::default(), |it| it.is_draining.store(true, Relaxed));
+    assert!(probe(&drained, "sin").is_ok(), "it is the last resort");
+    let mislabelled = with_runtime(probe_detour(&fra, "sin", ("gru", address(&iad)), None));
+    assert_eq!(mislabelled.err(), Some(Failure::TlsCertificate));
+}
+
+#[test]
+fn a_websocket_ends_as_soon_as_any_of_the_three_nodes_learns_of_a_revocation() {
+    for informed in 0..3 {
+        let revoked = [(); 3].map(|()| Arc::<AtomicBool>::default());
+        let (origin, tunnels) = (Origin::start(shouting), Arc::default());
+        let sin = relay(only_from_sin(&[origin.address]), &revoked[0]);
+        let iad =
+            middle(&[address(&sin)], &revoked[1], |it| it.tunnels = Some(Arc::clone(&tunnels)));
+        let fra = in_fra(
+            &origin,
+            ways(closed_port(), address(&iad), RelayState::Serving, true),
+            &revoked[2],
+        );
+        let mut client = fra.client();
+        write!(client, "{ASK}").unwrap();
+        assert_eq!(status(&read_until(&mut client, "\r\n\r\n").unwrap()), 101);
+        client.write_all(b"to and fro\n").unwrap();
+        assert!(read_until(&mut client, "FRO\n").is_some());
+        revoked[informed].store(true, Relaxed);
+        assert_eq!(read_all(&mut client), "", "{informed}");
+        drop(client);
+        eventually("its place is free", || tunnels.lock().unwrap().is_empty());
+    }
+}
+
+#[test]
+fn a_middle_without_room_refuses_one_request_and_its_detour_stays_in_use() {
+    let origin = Origin::start(echo);
+    let sin = relay(only_from_sin(&[origin.address]), &Arc::default());
+    let tunnels = Arc::new(Mutex::new(BTreeMap::from([("gru1".to_owned(), 1 << 20)])));
+    let iad = middle(&[address(&sin)], &Arc::default(), |it| it.tunnels = Some(tunnels.clone()));
+    let relays = ways(closed_port(), address(&iad), RelayState::Serving, true);
+    relays.load().of_region("sin")[0].replace_state(RelayState::Unreachable);
+    let fra = in_fra(&origin, relays.clone(), &Arc::default());
+    assert_eq!(status(&post(&fra, "one too many")), 503);
+    assert!(relays.load().of_region("sin")[1].is_reachable());
+    let prober = node("fra", &Arc::default());
+    assert!(with_runtime(probe_detour(&prober, "sin", ("iad", address(&iad)), None)).is_ok());
+    tunnels.lock().unwrap().remove("gru1");
+    assert_eq!(status(&post(&fra, "the next one")), 200);
+}
+
+#[test]
+fn a_request_that_waits_for_a_broken_link_takes_a_detour_that_is_found_meanwhile() {
+    let origin = Origin::start(echo);
+    let sin = relay(only_from_sin(&[origin.address]), &Arc::default());
+    let iad = middle(&[address(&sin)], &Arc::default(), |_| ());
+    let broken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let direct = broken.local_addr().unwrap();
+    let relays = knowing(&[direct], &Arc::default()).relays;
+    let fra = in_fra(&origin, relays.clone(), &Arc::default());
+    let found = ways(direct, address(&iad), RelayState::Serving, true).load_full();
+    std::thread::spawn(move || {
+        let _waiting = broken.accept().unwrap();
+        relays.store(found);
+        drop(broken);
+    });
+    assert_eq!(status(&post(&fra, "whole")), 200);
+}

@@ -1,0 +1,129 @@
+//! What a request with the method `PURGE` asks for: tags, a URL or a prefix.
+//!
+//! Invariant: a request that selects responses in another way is refused, because its sender takes a 200
+//! for proof that they are gone.
+
+use std::collections::BTreeSet;
+
+use http::{HeaderMap, HeaderName};
+use tradewind_model::protocol::purge::PurgeScope;
+
+use super::tags;
+
+/// The headers of the usual configurations of Varnish's module xkey.
+const XKEY_PURGE: HeaderName = HeaderName::from_static("xkey-purge");
+const XKEY_SOFT_PURGE: HeaderName = HeaderName::from_static("xkey-softpurge");
+
+/// The scopes, each with whether its purge is soft; or the reason for the client.
+pub fn scopes(
+    path: &str,
+    query: Option<&str>,
+    headers: &HeaderMap,
+) -> Result<BTreeSet<(PurgeScope, bool)>, &'static str> {
+    let has_tags = |name: &HeaderName| {
+        tags::FIELDS.contains(name) || name == XKEY_PURGE || name == XKEY_SOFT_PURGE
+    };
+    if headers.keys().any(|name| !has_tags(name) && selects(name.as_str())) {
+        return Err(
+            "a purge cannot apply this pattern or header: name tags in Surrogate-Key or xkey",
+        );
+    }
+    if headers.keys().any(has_tags) {
+        let hard = tags::listed(headers).chain(tags::words(headers, XKEY_PURGE));
+        let mut scopes: BTreeSet<_> = hard.map(|tag| (PurgeScope::Tag(tag), false)).collect();
+        scopes
+            .extend(tags::words(headers, XKEY_SOFT_PURGE).map(|tag| (PurgeScope::Tag(tag), true)));
+        return if scopes.is_empty() {
+            Err("the header for the tags to purge is empty")
+        } else {
+            Ok(scopes)
+        };
+    }
+    let scope = scope_of(path, query);
+    // Plugins of WordPress say so when the path is a regular expression.
+    let is_declared = headers.iter().any(|(name, value)| {
+        name.as_str().ends_with("-purge-method") && value.as_bytes().eq_ignore_ascii_case(b"regex")
+    });
+    let is_pattern = match &scope {
+        PurgeScope::Url { .. } => {
+            [".*", "/*", "/.+", "]+", "|"].iter().any(|it| path.contains(it))
+                || is_declared && query.is_none()
+        }
+        PurgeScope::Prefix(folder) => folder.contains(['*', '|', '[', '\\']),
+        PurgeScope::Tag(_) | PurgeScope::All => false,
+    };
+    if is_pattern {
+        return Err("a purge cannot apply this pattern: name a URL, or a prefix that ends with *");
+    }
+    Ok([(scope, false)].into())
+}
+
+/// Whether a header selects responses, as `X-Magento-Tags-Pattern` or Drupal's `Cache-Tags` do. Each
+/// application has its own. Datadog's tracer adds its `tags` to every request.
+fn selects(name: &str) -> bool {
+    let words = ["tag", "tags", "keys", "xkey", "ykey", "ban", "pattern", "regex"];
+    let is_selecting = |word| words.contains(&word);
+    matches!(name, "key" | "x-url") || name != "x-datadog-tags" && name.split('-').any(is_selecting)
+}
+
+/// Purges compare whole segments and whole queries, so a final `*` covers all of the one that it ends.
+fn scope_of(path: &str, query: Option<&str>) -> PurgeScope {
+    if !path.ends_with('*') {
+        let query = query.filter(|query| !query.is_empty() && !query.ends_with('*'));
+        return PurgeScope::Url { path: path.to_owned(), query: query.map(str::to_owned) };
+    }
+    let (folder, _) = path.rsplit_once('/').unwrap_or_default();
+    match folder.trim_end_matches('/') {
+        "" => PurgeScope::All,
+        folder => PurgeScope::Prefix(folder.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(path: &str, header: &str) -> Option<Vec<(PurgeScope, bool)>> {
+        let field =
+            header.split_once(": ").map(|(name, it)| (name.parse().unwrap(), it.parse().unwrap()));
+        scopes(path, None, &HeaderMap::from_iter(field)).ok().map(Vec::from_iter)
+    }
+
+    #[test]
+    fn tags_are_purged_in_place_of_the_url() {
+        for (header, tags, soft) in [
+            ("surrogate-key: /books/1, /books", &["/books", "/books/1"][..], false),
+            ("xkey: a b a", &["a", "b"], false),
+            ("xkey-purge: a,b", &["a", "a,b", "b"], false),
+            ("xkey-softpurge: a", &["a"], true),
+            ("cache-tag: a b,c", &["a b", "c"], false),
+        ] {
+            let expected = tags.iter().map(|tag| (PurgeScope::Tag((*tag).to_owned()), soft));
+            assert_eq!(read("/", header), Some(expected.collect()), "{header}");
+        }
+    }
+
+    #[test]
+    fn only_what_cannot_be_applied_is_refused() {
+        for (path, header, is_applied) in [
+            ("/", "x-magento-tags-pattern: ((^|,)cat_p_1(,|$))", false),
+            ("/", "purge-cache-tags: node:1", false),
+            ("/", "xkey: ", false),
+            ("/", "x-ban-url: ^/news", false),
+            ("/", "surrogate-keys: a", false),
+            ("/news/.+", "", false),
+            ("/news/[0-9]+", "", false),
+            ("/news$", "x-purge-method: Regex", false),
+            ("/search/c++", "", true),
+            ("/img/*.png", "", false),
+            ("/(en|de)/.*", "", false),
+            ("/news$", "x-purge-method: regex", false),
+            ("/news/.*", "x-purge-method: regex", true),
+            ("/wiki/A*_(algorithm)", "x-purge-method: default", true),
+            ("/", "x-datadog-tags: _dd.p.dm=-0", true),
+            ("/", "x-purge-key: secret", true),
+        ] {
+            assert_eq!(read(path, header).is_some(), is_applied, "{path} {header}");
+        }
+    }
+}

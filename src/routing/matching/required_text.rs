@@ -1,0 +1,118 @@
+//! Finds the texts that a path must contain to match an expression.
+//!
+//! Texts are in ASCII lower case, so that expressions which ignore case have some too.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use regex_syntax::hir::{Class, Hir, HirKind};
+
+use super::expression;
+
+/// A part of a path, in lower case.
+pub(super) type Text = Arc<[u8]>;
+
+/// Every matching path contains at least one of these texts.
+#[derive(Debug)]
+pub(super) struct Requirement(Vec<Text>);
+
+impl Requirement {
+    pub(super) fn texts(&self) -> &[Text] {
+        &self.0
+    }
+
+    fn shortest(&self) -> usize {
+        self.0.iter().map(|text| text.len()).min().unwrap_or(0)
+    }
+}
+
+/// The requirements of a path expression, those with the longest texts first. There is at least one: an
+/// expression without any text requires the empty one.
+pub(super) fn requirements(pattern: &str) -> Vec<Requirement> {
+    of(&expression::parse(pattern).unwrap_or_else(Hir::empty))
+}
+
+fn of(expression: &Hir) -> Vec<Requirement> {
+    let mut reading = Reading::default();
+    reading.add(expression);
+    reading.end_text();
+    let mut found = reading.found;
+    if found.is_empty() {
+        found.push(Requirement(vec![Text::default()]));
+    }
+    found.sort_by_key(|requirement| Reverse(requirement.shortest()));
+    found
+}
+
+#[derive(Default)]
+struct Reading {
+    /// The text that the next literal continues.
+    text: Vec<u8>,
+    found: Vec<Requirement>,
+}
+
+impl Reading {
+    fn add(&mut self, expression: &Hir) {
+        match expression.kind() {
+            HirKind::Empty | HirKind::Look(_) => {}
+            HirKind::Literal(literal) => self.text.extend(literal.0.to_ascii_lowercase()),
+            HirKind::Class(class) => match letter(class) {
+                Some(letter) => self.text.push(letter),
+                None => self.end_text(),
+            },
+            HirKind::Capture(group) => self.add(&group.sub),
+            HirKind::Concat(parts) => parts.iter().for_each(|part| self.add(part)),
+            HirKind::Repetition(repeated) => {
+                self.end_text();
+                if repeated.min > 0 {
+                    self.add(&repeated.sub);
+                    self.end_text();
+                }
+            }
+            HirKind::Alternation(branches) => {
+                self.end_text();
+                let best = branches.iter().flat_map(|branch| of(branch).into_iter().take(1));
+                let either = Requirement(best.flat_map(|requirement| requirement.0).collect());
+                self.found.extend((either.shortest() > 0).then_some(either));
+            }
+        }
+    }
+
+    fn end_text(&mut self) {
+        if !self.text.is_empty() {
+            self.found.push(Requirement(vec![std::mem::take(&mut self.text).into()]));
+        }
+    }
+}
+
+/// The letter of a class that holds only its two cases, as `(?i)` makes them.
+fn letter(class: &Class) -> Option<u8> {
+    let bytes = match class {
+        Class::Bytes(bytes) => bytes.clone(),
+        Class::Unicode(characters) => characters.to_byte_class()?,
+    };
+    let mut members = bytes.iter().flat_map(|range| range.start()..=range.end());
+    let first = members.next()?.to_ascii_lowercase();
+    members.all(|other| other.to_ascii_lowercase() == first).then_some(first)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_no_match_can_leave_out_is_required() {
+        for (pattern, expected) in [
+            ("/[a-z]{2}/Product17/[a-z0-9-]+", &["/product17/", "/"][..]),
+            ("(?i)/Shop(/|$)(.*)", &["/shop"]),
+            ("/v1(/beta)?/(items)+", &["items", "/v1", "/"]),
+            ("/(old|former)/[0-9]+", &["old|former", "/", "/"]),
+            ("/a|.*", &[""]),
+        ] {
+            let written = |requirement: &Requirement| {
+                String::from_utf8(requirement.texts().join(&b'|')).unwrap()
+            };
+            assert_eq!(requirements(pattern).iter().map(written).collect::<Vec<_>>(), expected);
+        }
+    }
+}

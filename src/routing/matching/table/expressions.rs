@@ -1,0 +1,197 @@
+//! The alternatives of one host pattern whose path is an expression.
+//!
+//! Each is filed under a text that every path which it matches must contain. One pass over a path finds
+//! the texts in it, and only their expressions are tried, in the order of precedence. One automaton for
+//! all expressions would have to be built again for each changed rule, and its states have no bound.
+
+use std::collections::BTreeMap;
+
+use imbl::OrdMap;
+
+use super::bucket::{Bucket, Entry};
+use super::trie::IsEmpty;
+use super::{Matched, Route};
+use crate::matching::required_text::{Requirement, Text};
+
+/// Alternatives with expressions, in order and by text.
+#[derive(Debug)]
+pub(super) struct Expressions<T> {
+    all: Bucket<T>,
+    by_text: OrdMap<Text, Bucket<T>>,
+}
+
+impl<T> Expressions<T> {
+    /// All of them, in order.
+    pub(super) fn all(&self) -> &Bucket<T> {
+        &self.all
+    }
+
+    /// Takes one in, under the requirement that it shares with the fewest others; once more changes nothing.
+    pub(super) fn insert(&mut self, entry: Entry<T>) {
+        self.remove(&entry);
+        let sharing = |text: &Text| self.by_text.get(text).map_or(0, Bucket::len);
+        let cost = |it: &&Requirement| it.texts().iter().map(sharing).sum::<usize>();
+        let chosen = entry.requirements().iter().min_by_key(cost);
+        for text in chosen.into_iter().flat_map(Requirement::texts) {
+            self.by_text.entry(text.clone()).or_insert(Bucket::None).insert(entry.clone());
+        }
+        self.all.insert(entry);
+    }
+
+    /// Gives one away that was taken in.
+    pub(super) fn remove(&mut self, entry: &Entry<T>) {
+        self.all.remove(entry);
+        for text in entry.requirements().iter().flat_map(Requirement::texts) {
+            let Some(bucket) = self.by_text.get_mut(text) else { continue };
+            bucket.remove(entry);
+            if bucket.is_empty() {
+                self.by_text.remove(text);
+            }
+        }
+    }
+
+    /// The first alternative whose conditions the request `meets`, that matches the path and is `wanted`.
+    pub(super) fn find<'t>(
+        &'t self,
+        path: &str,
+        meets: &impl Fn(&Route<T>, usize) -> bool,
+        wanted: &impl Fn(&Matched<'t, T>) -> bool,
+    ) -> Option<Matched<'t, T>> {
+        let matches = |matched: &Matched<'t, T>| {
+            matched.route.matches(matched.alternative, path) && wanted(matched)
+        };
+        if self.all.len() <= path.len().div_ceil(BYTES_PER_TRIAL) {
+            return self.all.find(meets, &matches, None);
+        }
+        self.candidates(path).find_map(|entry| entry.matched(meets, &matches, None))
+    }
+
+    /// The alternatives whose text the path contains, in order.
+    pub(super) fn candidates<'t>(
+        &'t self,
+        path: &str,
+    ) -> impl Iterator<Item = &'t Entry<T>> + use<'t, T> {
+        let path = path.as_bytes().to_ascii_lowercase();
+        let starts = (0..=path.len()).map(|start| &path[start..]);
+        let mut buckets = BTreeMap::new();
+        // Unlike `collect`, this keeps one bucket for a text that a path repeats a thousand times.
+        buckets.extend(starts.flat_map(|rest| self.texts_that_begin(rest)));
+        let entries = buckets.into_values().flat_map(Bucket::entries);
+        entries.map(|entry| (entry.rank(), entry)).collect::<BTreeMap<_, _>>().into_values()
+    }
+
+    /// The texts with which `rest` begins, longest first.
+    fn texts_that_begin<'t>(
+        &'t self,
+        rest: &[u8],
+    ) -> impl Iterator<Item = (&'t Text, &'t Bucket<T>)> {
+        let mut next = Some(rest);
+        std::iter::from_fn(move || {
+            loop {
+                // Whatever begins `rest` also begins the last text that sorts before it.
+                let rest = next?;
+                let (text, bucket) = self.by_text.get_prev(rest)?;
+                let common = text.iter().zip(rest).take_while(|(a, b)| a == b).count();
+                if common == text.len() {
+                    next = rest[..common].split_last().map(|(_, shorter)| shorter);
+                    return Some((text, bucket));
+                }
+                next = Some(&rest[..common]);
+            }
+        })
+    }
+}
+
+impl<T> IsEmpty for Expressions<T> {
+    fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+}
+
+impl_clone!(Expressions { all, by_text });
+impl_default!(Expressions { all, by_text });
+
+/// Trying an expression costs about as much as searching this much of a path, so a few are just tried.
+const BYTES_PER_TRIAL: usize = 2;
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::sync::Arc;
+
+    use proptest::prelude::*;
+    use tradewind_model::ids::RuleId;
+    use tradewind_model::moment::WallTime;
+    use tradewind_model::rule::{Alternative, PathMatch, Rule};
+    use tradewind_model::samples;
+
+    use super::*;
+
+    fn entry(number: usize, pattern: &str) -> Entry<()> {
+        let path = Some(PathMatch::Regex(pattern.to_owned()));
+        let alternatives = vec![Alternative { path, ..Alternative::default() }];
+        let rule = Arc::new(Rule { alternatives, ..samples::forwarding(&[]) });
+        let id = RuleId::parse(&format!("r{number}")).unwrap();
+        let route = Route::compile(id, rule, WallTime(number as u64), |_| ()).unwrap();
+        Entry::new(&Arc::new(route), 0)
+    }
+
+    #[test]
+    fn a_path_meets_few_of_many_expressions_whatever_they_have_in_common() {
+        for shape in [
+            "/[a-z]{2}/productNUMBER/[a-z-]+",
+            "(?i)/[a-z]{2}/PRODUCTNUMBER/.*",
+            "/old-NUMBER|/de/productNUMBER/hat",
+            "/de/product[a-z]*NUMBER/hat",
+        ] {
+            let mut expressions = Expressions::default();
+            for number in 100..400 {
+                expressions.insert(entry(number, &shape.replace("NUMBER", &number.to_string())));
+            }
+            for path in ["/de/product399/hat", "/de/products/summer-hats"] {
+                assert!(expressions.candidates(path).count() <= 3, "{shape} {path}");
+            }
+            let found = expressions.find("/de/product399/hat", &|_, _| true, &|_| true);
+            assert_eq!(found.unwrap().route.id.as_str(), "r399", "{shape}");
+        }
+    }
+
+    fn pattern() -> impl Strategy<Value = String> {
+        let parts = [
+            "/", "a", "ab", "B", "é", "(?i:ab)", "(?i:é)", "[ab]", "[aA]", ".*", "(a|/b)", "(ab|)",
+            "(b/)?", "(ab)+", "a{2}", "|", r"\b",
+        ];
+        prop::collection::vec(prop::sample::select(parts.to_vec()), 0..5).prop_map(|it| it.concat())
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(256))]
+
+        #[test]
+        fn the_same_expressions_match_in_the_same_order_as_when_all_are_tried(
+            patterns in prop::collection::vec((pattern(), any::<bool>()), 8..16),
+            paths in prop::collection::vec("[/abABéÉ]{0,5}", 40),
+        ) {
+            let entries: Vec<_> = patterns.iter().enumerate().map(|(at, it)| entry(at, &it.0)).collect();
+            let mut expressions = Expressions::default();
+            entries.iter().chain(&entries).for_each(|entry| expressions.insert(entry.clone()));
+            let leaving = entries.iter().zip(&patterns).filter(|(_, (_, stays))| !stays);
+            leaving.for_each(|(entry, _)| expressions.remove(entry));
+            for path in &paths {
+                let (all, filed) = (RefCell::new(Vec::new()), RefCell::new(Vec::new()));
+                let note = |list: &RefCell<Vec<RuleId>>, matched: &Matched<'_, ()>| {
+                    let matches = matched.route.matches(0, path);
+                    list.borrow_mut().extend(matches.then(|| matched.route.id.clone()));
+                    false
+                };
+                expressions.all().find(&|_, _| true, &|it| note(&all, it), None);
+                for entry in expressions.candidates(path) {
+                    entry.matched(&|_, _| true, &|it| note(&filed, it), None);
+                }
+                prop_assert_eq!(filed, all, "{}", path);
+            }
+            entries.iter().for_each(|entry| expressions.remove(entry));
+            prop_assert!(expressions.is_empty() && expressions.by_text.is_empty());
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! Reads the CAs that a filter trusts.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use crate::schema::problems::Flaw;
+
+/// The certificates of a text in PEM form. No message quotes the text, because it may contain a
+/// private key.
+pub(crate) fn certificates(pem: &str) -> Result<Vec<Vec<u8>>, Flaw> {
+    let certificate = |block: &str| {
+        let (body, _) = block.strip_prefix("CERTIFICATE-----")?.split_once("-----END ")?;
+        STANDARD.decode(body.split_whitespace().collect::<String>()).ok()
+    };
+    let all: Option<Vec<Vec<u8>>> = pem.split("-----BEGIN ").skip(1).map(certificate).collect();
+    all.filter(|all| !all.is_empty() && pem.trim().contains('\n')).ok_or_else(|| {
+        let flaw = Flaw::new("is not a list of certificates in PEM form");
+        flaw.hint("write `ca: |`, and below it the lines of the CA's file, without any key")
+    })
+}
+
+/// Whether a certificate has the length that it states, which it has not if a line was lost.
+pub(super) fn is_whole(der: &[u8]) -> bool {
+    match *der {
+        [0x30, 0x82, high, low, ref rest @ ..] => {
+            rest.len() == usize::from(u16::from_be_bytes([high, low]))
+        }
+        [0x30, 0x81, length, ref rest @ ..] | [0x30, length @ ..=0x7f, ref rest @ ..] => {
+            rest.len() == usize::from(length)
+        }
+        _ => false,
+    }
+}

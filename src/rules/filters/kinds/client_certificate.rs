@@ -1,0 +1,159 @@
+//! `clientCertificate`: requests need a certificate that one of the rule's CAs has issued.
+
+use std::sync::Arc;
+
+use tradewind_model::limits::{CLIENT_AUTHORITIES, CLIENT_NAMES, CONDITIONS};
+use tradewind_model::rule::{Filter, FilterSettings, same};
+
+use super::authorities::{certificates, is_whole};
+use crate::filters::active::Activation;
+use crate::filters::auth::{AuthMethod, CertificateAuth, CertificateField, header};
+use crate::filters::kind::{Kind, Reading};
+use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::section::Section;
+
+pub(crate) const KIND: Kind = Kind {
+    name: "clientCertificate",
+    needs_targets: false,
+    repeats: false,
+    read,
+    activate,
+    describe,
+};
+
+const FIELDS: [(&str, CertificateField); 5] = [
+    ("name", CertificateField::Name),
+    ("subject", CertificateField::Subject),
+    ("issuer", CertificateField::Issuer),
+    ("pem", CertificateField::Pem),
+    ("verified", CertificateField::Verified),
+];
+
+fn read(
+    settings: &mut Section<'_>,
+    reading: &mut Reading<'_>,
+    findings: &mut Findings,
+) -> Option<Filter> {
+    if !reading.matching.has_hosts && !reading.matching.has_problems {
+        let flaw = Flaw::new(
+            "needs match.hosts, because browsers would ask for a certificate at every host",
+        );
+        findings.add(
+            &settings.at,
+            flaw.code(ProblemCode::Missing).hint("name the hosts that need one"),
+        );
+    }
+    settings.require("ca", findings);
+    let mut authorities = Vec::new();
+    let keep = |pem: &str| {
+        authorities = read_authorities(pem)?;
+        Ok(pem.to_owned())
+    };
+    let ca = settings.read("ca", keep, findings);
+    let names = settings.read_list("names", CLIENT_NAMES, client_name, findings);
+    if settings.has_empty_list("names") {
+        let flaw = Flaw::new("has no name, so that every certificate of the CAs would pass");
+        findings
+            .add(&settings.place("names"), flaw.hint("list the names, or leave it out for all"));
+    }
+    let is_optional = settings.flag("optional", findings).unwrap_or_default();
+    let readers = (field_name as fn(&str) -> _, header as fn(&str) -> _);
+    let copied = settings.read_pairs("copyFields", CONDITIONS, "field", readers, findings);
+    let copied =
+        FIELDS.iter().filter_map(|(name, it)| Some((*it, copied.get(*name)?.parse().ok()?)));
+    let copied = copied.collect();
+    ca.map(|_| Filter::Other(Arc::new(CertificateAuth { authorities, names, is_optional, copied })))
+}
+
+fn read_authorities(pem: &str) -> Result<Vec<Vec<u8>>, Flaw> {
+    let all = certificates(pem)?;
+    if all.len() > CLIENT_AUTHORITIES {
+        let flaw =
+            Flaw::new(format!("has {} CAs, and the limit is {CLIENT_AUTHORITIES}", all.len()));
+        return Err(flaw
+            .code(ProblemCode::TooLarge)
+            .hint("list only those that issue your clients' certificates"));
+    }
+    match all.iter().position(|der| !is_whole(der)) {
+        Some(at) => Err(Flaw::new(format!("certificate {} is damaged or incomplete", at + 1))
+            .hint("copy all lines of the CA's file again")),
+        None => Ok(all),
+    }
+}
+
+/// A common name may have any letters.
+fn client_name(text: &str) -> Result<String, Flaw> {
+    if text.trim().is_empty() || text.contains(char::is_control) {
+        let flaw = Flaw::new("is empty or has a control character");
+        return Err(flaw.hint("write a DNS name, a URI or a common name"));
+    }
+    Ok(text.to_owned())
+}
+
+fn field_name(text: &str) -> Result<String, Flaw> {
+    let names = FIELDS.map(|(name, _)| name);
+    if names.contains(&text) {
+        return Ok(text.to_owned());
+    }
+    let flaw = Flaw::new(format!("{} is not a field of a certificate", quoted(text)));
+    Err(flaw.hint(format!("the fields are {}", names.join(", "))))
+}
+
+fn activate(filter: &Filter, activation: &mut Activation<'_>) {
+    if let Some(settings) = filter.settings::<CertificateAuth>() {
+        activation.authenticate(AuthMethod::Certificate(Arc::new(settings.clone())));
+    }
+}
+
+fn describe(filter: &Filter) -> Option<String> {
+    let is_optional = filter.settings::<CertificateAuth>()?.is_optional;
+    Some(if is_optional { "optional client certificate" } else { "client certificate" }.to_owned())
+}
+
+impl FilterSettings for CertificateAuth {
+    fn equals(&self, other: &dyn FilterSettings) -> bool {
+        same(self, other)
+    }
+
+    fn protects(&self) -> bool {
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use crate::wire::document::rule_data_from_json;
+
+    #[test]
+    fn wrong_settings_are_refused_with_their_cause() {
+        let pem = |body: &str| {
+            format!("-----BEGIN CERTIFICATE-----\r\n{body}\r\n-----END CERTIFICATE-----\r\n")
+        };
+        let ca = pem("MAA=");
+        let problem = |hosts: &[&str], settings: Value| {
+            let filters = json!([{ "clientCertificate": settings }]);
+            let data = json!({ "site": {}, "match": { "hosts": hosts }, "filters": filters });
+            rule_data_from_json("api", &data).err().map(|it| it.to_string()).unwrap_or_default()
+        };
+        assert_eq!(problem(&["a.example"], json!({ "ca": ca.repeat(64) })), "");
+        assert!(problem(&[], json!({ "ca": ca })).contains("needs match.hosts"));
+        for (settings, cause) in [
+            (json!({}), "ca"),
+            (json!({ "ca": "/etc/ssl/ca.pem" }), "PEM form"),
+            (
+                json!({ "ca": ca.clone() + &ca.replace("CERTIFICATE", "PRIVATE KEY") }),
+                "without any key",
+            ),
+            (json!({ "ca": ca.clone() + &pem("MIIBszCC") }), "certificate 2 is damaged"),
+            (json!({ "ca": ca.repeat(65) }), "the limit is 64"),
+            (json!({ "ca": ca, "names": [] }), "every certificate"),
+            (json!({ "ca": ca, "copyFields": { "cn": "x-client" } }), "name, subject"),
+            (json!({ "ca": ca, "copyFields": { "name": "host" } }), "set by the proxy"),
+        ] {
+            let text = problem(&["a.example"], settings);
+            assert!(text.contains(cause), "{cause}: {text}");
+        }
+    }
+}

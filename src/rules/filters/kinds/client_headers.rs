@@ -1,0 +1,69 @@
+//! `clientHeaders`: sends `X-Real-IP` and `X-Forwarded-Port`, as Traefik and ingress-nginx do.
+
+use std::sync::Arc;
+
+use http::header::{HeaderMap, HeaderName, HeaderValue};
+use tradewind_model::rule::{Filter, FilterSettings, RequestValue, same};
+
+use crate::filters::active::{Activation, EditHead};
+use crate::filters::kind::Kind;
+use crate::filters::received_request::ReceivedRequest;
+
+const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
+
+pub(crate) const KIND: Kind = Kind {
+    name: "clientHeaders",
+    needs_targets: true,
+    repeats: false,
+    read: |_, _, _| Some(Filter::Other(Arc::new(ClientHeaders))),
+    activate,
+    describe: |filter| {
+        filter.settings().map(|ClientHeaders| format!("sets {REAL_IP}, {FORWARDED_PORT}"))
+    },
+};
+
+/// The filter, which has no settings.
+#[derive(Debug, PartialEq)]
+pub struct ClientHeaders;
+
+impl FilterSettings for ClientHeaders {
+    fn equals(&self, other: &dyn FilterSettings) -> bool {
+        same(self, other)
+    }
+}
+
+fn activate(filter: &Filter, activation: &mut Activation<'_>) {
+    if let Some(ClientHeaders) = filter.settings() {
+        activation.edit_request(Arc::new(ClientHeaders));
+    }
+}
+
+impl EditHead for ClientHeaders {
+    /// The head has no other spelling of either header, and a port only from a trusted proxy.
+    fn edit(&self, head: &mut HeaderMap, request: &ReceivedRequest<'_>) {
+        head.insert(REAL_IP, request.client.clone());
+        head.entry(FORWARDED_PORT).or_insert_with(|| port(request));
+    }
+
+    fn names(&self) -> Vec<HeaderName> {
+        vec![REAL_IP, FORWARDED_PORT]
+    }
+
+    fn keyed_fields(
+        &self,
+        request: &ReceivedRequest<'_>,
+        _: bool,
+        visit: &mut dyn FnMut(&HeaderName, &[u8]),
+    ) {
+        visit(&FORWARDED_PORT, port(request).as_bytes());
+    }
+}
+
+/// The port in the client's URL. That of the listener differs behind a Service or a load balancer.
+fn port(request: &ReceivedRequest<'_>) -> HeaderValue {
+    let host = request.value(RequestValue::Host);
+    let given = host.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+    let default = if request.scheme == "https" { "443" } else { "80" };
+    given.map_or(HeaderValue::from_static(default), HeaderValue::from)
+}

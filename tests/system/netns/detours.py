@@ -1,0 +1,173 @@
+#!/usr/bin/env python3
+"""A broken link between two regions costs no request, and a dead region still fails over.
+
+Usage: tests/system/netns/detours.py BINARY
+
+The regions fra, iad and sin are network namespaces, and a packet to or from sin takes 20 ms. nginx is the primary
+target in sin, and the standby in fra. Clients in fra send GET and POST requests throughout. nftables drops the packets
+between fra and sin, in one direction or both, and once while the orchestrator is stopped.
+
+Needs root, ip, ethtool, nft and nginx.
+"""
+
+import collections
+import json
+import os
+import sys
+import time
+
+from network import connected, far_away, machines, until
+
+FRA, IAD, SIN = (f"10.202.0.{number}" for number in range(1, 4))
+RULES = """
+id: shop
+data:
+  targets:
+    - { url: "http://127.0.0.1:9000", region: sin, via: region }
+    - { url: "http://127.0.0.1:9000", region: fra, via: region, priority: 1 }
+"""
+NGINX = """daemon off; master_process off; pid nginx.pid; events {}
+http {
+    client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
+    log_format short '$request_method $uri'; access_log target.log short;
+    server { listen 127.0.0.1:9000; return 200 NAME; }
+}"""
+# Each request has a thread and a connection of its own, so one that hangs delays no other.
+CLIENTS = """
+import http.client, itertools, json, threading, time
+def send(number):
+    begun, client = time.time(), http.client.HTTPConnection("127.0.0.1", 8080, timeout=40)
+    try:
+        client.request(*(("POST", f"/{number}", "x") if number % 2 else ("GET", f"/{number}")))
+        response = client.getresponse()
+        outcome = response.read().decode() if response.status == 200 else response.status
+    except OSError as error:
+        outcome = str(error)
+    with open("requests", "a") as file:
+        file.write(json.dumps([begun, time.time(), outcome]) + "\\n")
+for number in itertools.count():
+    threading.Thread(target=send, args=(number,)).start()
+    time.sleep(0.05)
+"""
+
+
+def write(machine, name, text):
+    with open(f"{machine.home}/{name}", "w") as file:
+        file.write(text)
+
+
+def lines(machine, name):
+    with open(f"{machine.home}/{name}") as file:
+        return file.read().split("\n")[:-1]
+
+
+def outcomes(fra, since):
+    """When each request since then has ended, and who has answered it."""
+    return [(ended, outcome) for begun, ended, outcome in map(json.loads, lines(fra, "requests")) if begun >= since]
+
+
+def detoured(fra):
+    """For each request in the access log, whether it took the detour."""
+    return [json.loads(line).get("detour") == "iad1" for line in lines(fra, "access.log")]
+
+
+def drop(machine, source):
+    chain = "'{ type filter hook input priority 0; }'"
+    machine.does(f"nft add table ip cut; nft add chain ip cut in {chain}; nft add rule ip cut in ip saddr {source} drop")
+
+
+def repair(*all_machines):
+    for machine in all_machines:
+        machine.tries("nft delete table ip cut")
+
+
+def start_node(machine, flags):
+    return machine.starts(
+        f"tradewind node --data ./node --listen :8080 --relay-listen :7600 --allow-target 127.0.0.1/32 "
+        f"--access-log access.log {flags}"
+    )
+
+
+def start(fra, iad, sin):
+    for machine in (fra, iad, sin):
+        machine.does("ethtool -K eth0 tx off >/dev/null")
+    for machine, name in [(sin, "primary"), (fra, "standby")]:
+        write(machine, "nginx.conf", NGINX.replace("NAME", name))
+        machine.starts("nginx -e stderr -p . -c nginx.conf")
+    orchestrator = iad.starts(f"tradewind orchestrator --data ./orchestrator --advertise {IAD}")
+    until(lambda: iad.tries("tradewind status"), "the orchestrator")
+    nodes = {}
+    for machine, region in [(fra, "fra"), (iad, "iad"), (sin, "sin")]:
+        token = iad.does(f"tradewind join-token --id {region}1 --region {region}").strip()
+        nodes[machine] = start_node(machine, f"--join {token}")
+    connected(iad, 3)
+    write(iad, "rules.yaml", RULES)
+    iad.does("tradewind apply -f rules.yaml --wait=all")
+    write(fra, "clients.py", CLIENTS)
+    fra.starts(f"{sys.executable} clients.py")
+    return orchestrator, nodes
+
+
+def goes_round(fra, iad, dropped, has_orchestrator=True):
+    # The standby has rightly served the first moment, in which fra knew no relay of sin.
+    at_standby = lines(fra, "target.log")
+    for machine, source in dropped:
+        drop(machine, source)
+    cut = time.time()
+    time.sleep(25)
+    assert all(detoured(fra)[-50:]), "the access log names the detour"
+    if has_orchestrator:
+        iad.tries("tradewind check")
+        assert "fra reaches sin only through iad" in iad.said, iad.said
+    repair(*(machine for machine, _ in dropped))
+    repaired = time.time()
+    until(lambda: not any(detoured(fra)[-20:]), "requests take the direct way again", 60)
+    returned = time.time() - repaired
+    failed = [ended - cut for ended, outcome in outcomes(fra, cut - 1) if outcome != "primary"]
+    print(f"detours: {len(failed)} requests failed; traffic returned {returned:.0f} s after the repair", flush=True)
+    assert {outcome for _, outcome in outcomes(fra, cut + 10)} == {"primary"}, failed
+    assert lines(fra, "target.log") == at_standby, "the standby stays idle"
+    # The relay is trusted again, and the detour is back in reserve.
+    time.sleep(5)
+
+
+def failover_time(fra, sin):
+    """The seconds from the death of sin to the first response of the standby."""
+    drop(sin, "0.0.0.0/0")
+    died = time.time()
+    time.sleep(25)
+    took = min(ended for ended, outcome in outcomes(fra, died) if outcome == "standby") - died
+    repair(sin)
+    until(lambda: {it for _, it in outcomes(fra, time.time() - 2)} == {"primary"}, "the primary is used again", 120)
+    return took
+
+
+def main(binary):
+    with machines(binary, (FRA, IAD, SIN), [""] * 3) as (fra, iad, sin):
+        link = far_away((3,), 20)
+        try:
+            orchestrator, nodes = start(fra, iad, sin)
+            time.sleep(20)
+            # The way through iad is as long as the direct one.
+            assert sum(detoured(fra)) * 100 < len(detoured(fra))
+            goes_round(fra, iad, [(fra, SIN), (sin, FRA)])
+            until(lambda: iad.tries("tradewind check") is not None and "through iad" not in iad.said, "silence", 90)
+            goes_round(fra, iad, [(fra, SIN)])
+            orchestrator.terminate()
+            goes_round(fra, iad, [(sin, FRA)], has_orchestrator=False)
+            posts = collections.Counter(line for line in lines(sin, "target.log") if line.startswith("POST"))
+            assert max(posts.values()) == 1, posts.most_common(3)
+            with_detours = failover_time(fra, sin)
+            nodes[fra].terminate()
+            nodes[fra].wait()
+            start_node(fra, "--detours off")
+            time.sleep(10)
+            without = failover_time(fra, sin)
+            print(f"detours: a dead region fails over after {with_detours:.1f} s, without detours {without:.1f} s")
+            assert with_detours <= without + 1
+        finally:
+            link.kill()
+
+
+if __name__ == "__main__":
+    main(os.path.abspath(sys.argv[1]))
