@@ -259,8 +259,7 @@ impl World {
         if let Some(cause) = refusal {
             let by = (cause != NoRule).then(|| id(decider(rule, cause)));
             let (reason, clients) = (RefusalReason { cause, by }, ClientSet::of(client));
-            Refusals { reason, requests: 1, clients, auth_failure: None }
-                .add_to(&mut counted.causes);
+            Refusals { reason, requests: 1, clients }.add_to(&mut counted.causes);
         }
     }
 

@@ -148,12 +148,7 @@ fn refusals(
     clients: ClientSet,
 ) -> Vec<Refusals> {
     let reason = RefusalReason { cause, by };
-    Vec::from_iter((requests > 0).then_some(Refusals {
-        reason,
-        requests,
-        clients,
-        auth_failure: None,
-    }))
+    Vec::from_iter((requests > 0).then_some(Refusals { reason, requests, clients }))
 }
 
 impl World {

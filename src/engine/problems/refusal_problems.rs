@@ -184,9 +184,7 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
             Next::advise("to see which clients", format!("tradewind tap --rule {subject}")),
         ),
     };
-    if let Some(reason) = &first.ongoing.auth_failure
-        && cause == RefusalCause::Authentication
-    {
+    if let Some(reason) = &first.ongoing.auth_failure {
         text.push_str(&format!(" (auth_failure {reason})"));
     }
     let since = match first.verdict {

@@ -77,11 +77,22 @@ pub fn check_formats(change: &RuleChange, followers: &Followers) -> Result<(), N
         PROTECTS
     } else if after.has_cache {
         "has a cache filter"
-    } else if after.names_peer {
-        "has a condition peerAddress"
     } else {
         return Ok(());
     };
+    check_feature(change, feature, followers)
+}
+
+/// Checks that all known nodes understand a change that has this `feature`.
+///
+/// # Errors
+/// Names the nodes that do not.
+pub fn check_feature(
+    change: &RuleChange,
+    feature: &'static str,
+    followers: &Followers,
+) -> Result<(), NodesTooOld> {
+    let Some(after) = &change.after else { return Ok(()) };
     // A node that rejects the new version keeps the previous one, whichever nodes the new one is for.
     let is_affected = |node: &&Hello| {
         node.rule_format < after.format

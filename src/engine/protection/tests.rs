@@ -167,15 +167,6 @@ fn a_cache_is_refused_while_an_affected_node_does_not_know_it() {
 }
 
 #[test]
-fn a_rule_that_matches_by_the_peer_is_refused_while_an_affected_node_does_not_know_that() {
-    let locked =
-        change("a", Some(rule("a")), Some(Outline { names_peer: true, format: 12, ..rule("a") }));
-    let refusal = check_formats(&locked, &fleet(&[("n1", 9, &[])])).unwrap_err().to_string();
-    assert!(refusal.starts_with("rule a has a condition peerAddress, and cannot"), "{refusal}");
-    assert_eq!(check_formats(&locked, &fleet(&[("n1", 12, &[])])), Ok(()));
-}
-
-#[test]
 fn each_host_that_is_open_at_an_older_node_is_an_error() {
     let held = [
         ("headers", Outline { is_site: true, format: 1, ..rule("shop") }),

@@ -45,6 +45,8 @@ pub(crate) struct RuleHistory {
     pub(crate) last_served: Option<u64>,
     /// Whether there was a second in which it did not refuse nearly all.
     pub(crate) has_served: bool,
+    /// Why it has last refused credentials.
+    auth_failure: Option<String>,
 }
 
 /// The requests of one second.
@@ -95,6 +97,11 @@ impl RefusalHistory {
                 history.summary_seconds = summary_seconds;
                 history.count(second, rule.answered + rule.unmatched(), rule.refused());
                 history.add_details(rule);
+            }
+        }
+        for (rule, reason) in outcomes.iter().flat_map(|all| &all.auth_failures) {
+            if let Some(history) = self.rules.get_mut(rule) {
+                history.auth_failure = Some(reason.clone());
             }
         }
         // A long poll that its client has ended was let in, too.
@@ -171,10 +178,11 @@ impl RuleHistory {
                 ongoing.refused += refusals.requests as f64;
                 ongoing.active_seconds += 1;
                 ongoing.clients.merge(refusals.clients);
-                ongoing.auth_failure =
-                    ongoing.auth_failure.or_else(|| refusals.auth_failure.clone());
                 last_refusal.get_or_insert(step.second);
             }
+        }
+        if reason.cause == RefusalCause::Authentication {
+            ongoing.auth_failure.clone_from(&self.auth_failure);
         }
         let (last, first) = (*seconds.first()?, *seconds.last()?);
         ongoing.seconds = (within.end - first) as f64;

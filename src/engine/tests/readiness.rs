@@ -128,8 +128,7 @@ fn checks_that_access_keeps_refusing_are_a_warning() {
     // One request is refused in each of so many seconds, and `check` runs so much later.
     let warnings = |rule: &str, seconds: u64, later: u64| {
         let reason = RefusalReason { cause: RefusalCause::Access, by: Some(id("office")) };
-        let causes =
-            vec![Refusals { reason, requests: 1, clients: Default::default(), auth_failure: None }];
+        let causes = vec![Refusals { reason, requests: 1, clients: Default::default() }];
         let rules = vec![RuleRefusals { answered: 1, causes, ..RuleRefusals::new(id(rule)) }];
         let refusals = Some(RefusalSummary { refused: 1, rules, ..Default::default() });
         let summary = TrafficSummary { refusals, ..Default::default() };

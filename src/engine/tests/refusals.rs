@@ -8,6 +8,7 @@ use tradewind_model::ids::{NodeId, Revision, RuleId, Version};
 use tradewind_model::login::{AuthFault, AuthProblem};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::clients::ClientSet;
+use tradewind_model::reports::outcome_counts::OutcomeSummary;
 use tradewind_model::reports::refusal::{
     RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals,
 };
@@ -136,16 +137,19 @@ impl Bed {
             summary.refused.truncate(4);
             let by = (!is_unmatched).then(|| self.subject.clone());
             let reason = RefusalReason { cause: self.cause, by };
-            let auth_failure = self.auth_failure.map(str::to_owned);
-            rule.causes.push(Refusals { reason, requests: refused, clients: set, auth_failure });
+            rule.causes.push(Refusals { reason, requests: refused, clients: set });
         }
         summary.refusals = Some(RefusalSummary { rules: vec![rule], ..Default::default() });
+        let outcomes = self.auth_failure.map(|reason| OutcomeSummary {
+            auth_failures: vec![(id("shop"), reason.to_owned())],
+            ..OutcomeSummary::default()
+        });
         for _ in 0..seconds {
             self.traffic.add_summary(
                 &NodeId::parse("fra1").unwrap(),
                 "fra",
                 &summary,
-                None,
+                outcomes.as_ref(),
                 self.now(),
             );
             self.second += 1;

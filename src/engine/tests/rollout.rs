@@ -151,7 +151,6 @@ impl World {
                     reason,
                     requests: self.rate as u64,
                     clients: Default::default(),
-                    auth_failure: None,
                 });
             }
             let figures = RolloutFigures { rule, version, uses_new, now, before, waiting: 0 };

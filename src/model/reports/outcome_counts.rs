@@ -88,6 +88,8 @@ pub struct OutcomeSummary {
     pub cookies: Vec<RuleCookies>,
     /// The connections of clients since the last summary.
     pub connections: Connections,
+    /// The rules that have refused credentials, each with the last `auth_failure` of the access log.
+    pub auth_failures: Vec<(RuleId, String)>,
 }
 
 /// The outcomes of one rule.

@@ -60,8 +60,6 @@ pub struct Refusals {
     pub requests: u64,
     /// Where they came from.
     pub clients: ClientSet,
-    /// For one of them, `auth_failure` of the access log.
-    pub auth_failure: Option<String>,
 }
 
 /// The cause of a refusal, and whose settings led to it.

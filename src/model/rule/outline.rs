@@ -26,8 +26,6 @@ pub struct Outline {
     pub has_limits: bool,
     /// Whether it has a `cache` filter.
     pub has_cache: bool,
-    /// Whether it has a condition `peerAddress`, with which any rule can be a lock.
-    pub names_peer: bool,
     /// Its filters that refuse requests.
     pub protections: Vec<Protection>,
     /// The rules whose targets are its auth services.

@@ -18,7 +18,7 @@ use tradewind_engine::protection::auth_services::{
 use tradewind_engine::protection::host_index::HostIndex;
 use tradewind_engine::protection::older_jwt::refused_tokens;
 use tradewind_engine::protection::older_nodes::{
-    Held, NodesTooOld, check_formats, check_sites, open_hosts,
+    Held, NodesTooOld, check_feature, check_formats, check_sites, open_hosts,
 };
 use tradewind_engine::protection::scope::ServedHosts;
 use tradewind_engine::protection::warnings::{Warning, applies_nowhere, removed_protection};
@@ -60,7 +60,11 @@ struct Entry {
 }
 
 /// The changes of a write that involve protection, sites or the cache.
-pub(crate) struct ProtectionChanges(Vec<RuleChange>);
+pub(crate) struct ProtectionChanges {
+    changes: Vec<RuleChange>,
+    /// The rules that get a condition `peerAddress`, with which any rule can be a lock.
+    naming_peer: BTreeSet<RuleId>,
+}
 
 impl ProtectionIndex {
     /// What this ledger has, or a newer one.
@@ -79,13 +83,14 @@ impl ProtectionIndex {
         changes: &ProtectionChanges,
         has_rollouts: bool,
     ) -> Vec<Warning> {
-        if changes.0.is_empty() && !has_rollouts {
+        if changes.changes.is_empty() && !has_rollouts {
             return Vec::new();
         }
         let protection = self.of(ledger);
         let settled = protection.0.iter().filter_map(|entry| entry.settled.as_ref());
         let others = settled.map(|held| (&held.id, &held.outline));
-        let mut warnings = removed_protection(&changes.0, others, || served_hosts(ledger, intents));
+        let mut warnings =
+            removed_protection(&changes.changes, others, || served_hosts(ledger, intents));
         warnings.extend(protection.ahead_of_rollouts(ledger, intents));
         warnings.extend(changes.protected_auth_services(ledger, intents));
         warnings
@@ -190,38 +195,50 @@ impl Protection {
 impl ProtectionChanges {
     /// What these intents change in a ledger. Of rules in a rollout the new versions are compared.
     pub(crate) fn of(ledger: &Ledger, intents: &[Intent]) -> ProtectionChanges {
+        let mut naming_peer = BTreeSet::new();
         let change = |intent: &Intent| {
             let (before, after) = (held_data(ledger, &intent.id), intent.body.data());
             if intent.id.kind() != RecordKind::Rule || before == after {
                 return None;
             }
             let [before, after] = [before, after].map(|data| data.map(newest));
+            if after.as_ref().is_some_and(|data| names_peer(data)) {
+                naming_peer.insert(intent.id.clone());
+            }
             let is_checked = before.iter().chain(&after).any(|data| is_indexed(data))
-                || after.as_ref().is_some_and(|data| has_cache(data) || names_peer(data));
+                || after.as_ref().is_some_and(|data| has_cache(data))
+                || naming_peer.contains(&intent.id);
             is_checked.then(|| RuleChange {
                 id: intent.id.clone(),
                 before: outline(before.as_ref()),
                 after: outline(after.as_ref()),
             })
         };
-        ProtectionChanges(intents.iter().filter_map(change).collect())
+        let changes = intents.iter().filter_map(change).collect();
+        ProtectionChanges { changes, naming_peer }
     }
 
     /// Checks that all known nodes understand the protection that is written.
     pub(crate) fn check_formats(&self, followers: &Followers) -> Result<(), NodesTooOld> {
-        if self.0.is_empty() {
+        if self.changes.is_empty() {
             return Ok(());
         }
         let oldest = followers.iter().map(|follower| follower.hello.rule_format).min();
         let is_newer = |change: &&RuleChange| {
             change.after.as_ref().zip(oldest).is_some_and(|(after, oldest)| after.format > oldest)
         };
-        self.0.iter().filter(is_newer).try_for_each(|change| check_formats(change, followers))
+        for change in self.changes.iter().filter(is_newer) {
+            check_formats(change, followers)?;
+            if self.naming_peer.contains(&change.id) {
+                check_feature(change, "has a condition peerAddress", followers)?;
+            }
+        }
+        Ok(())
     }
 
     /// Whether a site is written.
     pub(crate) fn has_sites(&self) -> bool {
-        self.0.iter().any(|change| change.after.as_ref().is_some_and(|after| after.is_site))
+        self.changes.iter().any(|change| change.after.as_ref().is_some_and(|after| after.is_site))
     }
 
     /// Checks that no protecting site gets behind an older one at nodes that apply only that.
@@ -234,7 +251,7 @@ impl ProtectionChanges {
         let mut after: BTreeMap<&RuleId, &Held> = newest.map(|held| (&held.id, held)).collect();
         let before: Vec<&Held> = after.values().copied().filter(|it| it.outline.is_site).collect();
         let mut written = Vec::new();
-        for RuleChange { id, after: outline, .. } in &self.0 {
+        for RuleChange { id, after: outline, .. } in &self.changes {
             // A new site is younger than all others.
             let created = after.remove(id).map_or(WallTime(u64::MAX), |held| held.created);
             written.extend(outline.clone().map(|outline| Held {
@@ -257,7 +274,7 @@ impl ProtectionChanges {
         let warning = |change: &RuleChange| {
             Some((change.id.clone(), auth_service_warning(change.after.as_ref()?, outline_of)?))
         };
-        self.0.iter().filter_map(warning).collect()
+        self.changes.iter().filter_map(warning).collect()
     }
 
     /// Warnings about written protection that applies at no node.
@@ -265,7 +282,7 @@ impl ProtectionChanges {
         let warning = |change: &RuleChange| {
             Some((change.id.clone(), applies_nowhere(change.after.as_ref()?, followers)?))
         };
-        self.0.iter().filter_map(warning).collect()
+        self.changes.iter().filter_map(warning).collect()
     }
 }
 

@@ -110,6 +110,22 @@ async fn protection_that_a_known_node_does_not_understand_needs_force() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_rule_that_matches_by_the_peer_is_refused_while_a_node_does_not_know_that() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let locked = |body| {
+        let mut rule = app("a.example", body);
+        rule["match"]["any"] = json!([{ "peerAddress": ["192.0.2.0/24"] }]);
+        json!({ "locked": rule })
+    };
+    let _current = Node::join_with_format(&orchestrator, "current", 12).await;
+    apply(&orchestrator, locked("one")).await.unwrap();
+    let _old = Node::join_with_format(&orchestrator, "old", 9).await;
+    let refused = apply(&orchestrator, locked("two")).await.unwrap_err();
+    assert!(refused.message().contains("rule locked has a condition peerAddress"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn no_protecting_site_gets_behind_another_one_at_a_node_that_applies_only_the_older() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;

@@ -39,12 +39,13 @@ pub(super) struct NodeRefusals {
     since_start: BTreeMap<RefusalReason, u64>,
 }
 
-/// Refusals by the rule that the request was for, and by their reason.
 #[derive(Debug, Default)]
-struct RefusalTable(BTreeMap<(Option<RuleId>, RefusalReason), Counted>);
-
-/// Requests, their clients, and why authentication has refused the last one.
-type Counted = (u64, ClientSet, Option<AuthFailure>);
+struct RefusalTable {
+    /// Requests and their clients, by the rule that they were for, and by their reason.
+    counts: BTreeMap<(Option<RuleId>, RefusalReason), (u64, ClientSet)>,
+    /// Why each rule has last refused credentials.
+    auth_failures: BTreeMap<RuleId, AuthFailure>,
+}
 
 impl ThreadRefusals {
     /// Counts a refused request for a rule.
@@ -55,7 +56,13 @@ impl ThreadRefusals {
         client: ClientSet,
         auth_failure: Option<AuthFailure>,
     ) {
-        self.table().add(rule, reason, (1, client, auth_failure));
+        let mut table = self.table();
+        if let (Some(rule), Some(failure)) = (&rule, auth_failure)
+            && reason.cause == RefusalCause::Authentication
+        {
+            table.auth_failures.insert(rule.clone(), failure);
+        }
+        table.add(rule, reason, 1, client);
     }
 
     fn table(&self) -> MutexGuard<'_, RefusalTable> {
@@ -67,24 +74,30 @@ impl NodeRefusals {
     /// Takes over what a thread has counted.
     pub(super) fn collect(&mut self, thread: &ThreadRefusals) {
         let counted = std::mem::take(&mut *thread.table());
-        for ((rule, reason), counted) in counted.0 {
+        self.since_summary.auth_failures.extend(counted.auth_failures);
+        for ((rule, reason), (requests, clients)) in counted.counts {
             let mut series = reason.clone();
             if self.since_start.len() >= SERIES_MAX && !self.since_start.contains_key(&series) {
                 series.by = None;
             }
-            *self.since_start.entry(series).or_default() += counted.0;
-            self.since_summary.add(rule, reason, counted);
+            *self.since_start.entry(series).or_default() += requests;
+            self.since_summary.add(rule, reason, requests, clients);
         }
     }
 
     /// The refusals since the last call, each with the rule that the requests were for.
     pub(super) fn take(&mut self) -> Vec<(Option<RuleId>, Refusals)> {
-        let entries = std::mem::take(&mut self.since_summary).0.into_iter();
-        let refusals = entries.map(|((rule, reason), (requests, clients, auth_failure))| {
-            let auth_failure = auth_failure.map(|it| it.as_str().to_owned());
-            (rule, Refusals { reason, requests, clients, auth_failure })
+        let entries = std::mem::take(&mut self.since_summary.counts).into_iter();
+        let refusals = entries.map(|((rule, reason), (requests, clients))| {
+            (rule, Refusals { reason, requests, clients })
         });
         refusals.collect()
+    }
+
+    /// The rules that have refused credentials since the last call, each with the last reason.
+    pub(super) fn take_auth_failures(&mut self) -> Vec<(RuleId, String)> {
+        let failures = std::mem::take(&mut self.since_summary.auth_failures).into_iter();
+        failures.map(|(rule, failure)| (rule, failure.as_str().to_owned())).collect()
     }
 
     /// Removes the series of a deleted rule or site.
@@ -111,22 +124,39 @@ impl RefusalTable {
         &mut self,
         rule: Option<RuleId>,
         reason: RefusalReason,
-        (requests, clients, auth_failure): Counted,
+        requests: u64,
+        clients: ClientSet,
     ) {
         let mut key = (rule, reason);
-        if self.0.len() >= ENTRIES_MAX && !self.0.contains_key(&key) {
+        if self.counts.len() >= ENTRIES_MAX && !self.counts.contains_key(&key) {
             key = (None, RefusalReason { cause: key.1.cause, by: None });
         }
-        let (count, known_clients, last_failure) = self.0.entry(key).or_default();
+        let (count, known_clients) = self.counts.entry(key).or_default();
         *count += requests;
         known_clients.merge(clients);
-        *last_failure = auth_failure;
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_last_reason_for_refused_credentials_is_reported_once() {
+        let (thread, mut node) = (ThreadRefusals::default(), NodeRefusals::default());
+        let rule = RuleId::parse("shop");
+        for (cause, failure) in [
+            (RefusalCause::Authentication, AuthFailure::CertificateExpired),
+            (RefusalCause::NoCredentials, AuthFailure::NoCredentials),
+        ] {
+            let reason = RefusalReason { cause, by: rule.clone() };
+            thread.count(rule.clone(), reason, ClientSet::default(), Some(failure));
+        }
+        node.collect(&thread);
+        assert_eq!(node.take().len(), 2);
+        assert_eq!(node.take_auth_failures(), [(rule.unwrap(), "certificate_expired".to_owned())]);
+        assert_eq!(node.take_auth_failures(), []);
+    }
 
     #[test]
     fn refusals_of_very_many_rules_are_all_counted_in_bounded_tables() {

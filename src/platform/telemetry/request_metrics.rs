@@ -218,6 +218,11 @@ impl RequestMetrics {
         self.collected_refusals().take()
     }
 
+    /// The rules that have refused credentials since the last call, each with the last reason.
+    pub fn take_auth_failures(&self) -> Vec<(RuleId, String)> {
+        self.collected_refusals().take_auth_failures()
+    }
+
     /// The refusals, with those that the threads have counted meanwhile.
     fn collected_refusals(&self) -> MutexGuard<'_, NodeRefusals> {
         let mut refusals = self.refusals.locked();

@@ -60,7 +60,6 @@ impl OutlineReader for StoredRules {
             is_site: decoded.site.is_some(),
             has_limits: decoded.limits.is_some(),
             has_cache: decoded.filters.iter().any(|one| one.cache.is_some()),
-            names_peer: names_peer(&data),
             protections: rule.all("filters").filter_map(protection).collect(),
             auth_rules: decoded.filters.iter().filter_map(auth_rule).collect(),
             auth_rules_of_all_urls: of_all_urls.filter_map(auth_rule).collect(),

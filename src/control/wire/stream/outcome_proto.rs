@@ -38,7 +38,12 @@ pub(super) fn message(summary: &OutcomeSummary) -> proto::OutcomeSummary {
         url: url.clone(),
         reason: error.as_str().to_owned(),
     });
+    let auth_failures = summary.auth_failures.iter().map(|(rule, reason)| proto::RuleAuthFailure {
+        rule: rule.to_string(),
+        reason: reason.clone(),
+    });
     proto::OutcomeSummary {
+        auth_failures: super::fitting::fitting(auth_failures, AUTH_FAILURE_BYTES),
         target_errors: super::fitting::fitting(errors, CHECK_BYTES),
         connections: (summary.connections != Connections::default())
             .then(|| connections_message(&summary.connections)),
@@ -84,7 +89,11 @@ pub(super) fn read(message: &proto::OutcomeSummary) -> Result<OutcomeSummary, Wi
     let errors = message.target_errors.iter();
     let errors = errors.filter_map(|it| Some((it.url.clone(), TargetError::parse(&it.reason)?)));
     let connections = message.connections.as_ref().map(read_connections).transpose()?;
+    let auth_failures = message.auth_failures.iter().map(|one| {
+        Ok((field::rule_id(&one.rule)?, field::word(one.reason.clone(), "auth_failures")?))
+    });
     Ok(OutcomeSummary {
+        auth_failures: auth_failures.collect::<Result<_, WireError>>()?,
         target_errors: errors.collect(),
         connections: connections.unwrap_or_default(),
         total: read_counts(&message.total)?,
@@ -148,6 +157,7 @@ fn read_counts(counts: &[u64]) -> Result<Outcomes, WireError> {
 
 const CHECK_BYTES: usize = 512;
 const HOST_BYTES: usize = 256;
+const AUTH_FAILURE_BYTES: usize = 256;
 const COOKIE_BYTES: usize = 256;
 /// More than full lists with the longest ids need. The usual size is below 1 KiB.
 const MAX_BYTES: usize = 128 << 10;

@@ -56,7 +56,6 @@ fn refusals_message(refusals: &Refusals) -> proto::Refusals {
         by: refusals.reason.by.as_ref().map(RuleId::to_string).unwrap_or_default(),
         requests: refusals.requests,
         clients: refusals.clients.0,
-        auth_failure: refusals.auth_failure.clone().unwrap_or_default(),
     }
 }
 
@@ -69,16 +68,9 @@ fn read_causes(messages: &[proto::Refusals]) -> Result<Vec<Refusals>, WireError>
             reason: RefusalReason { cause, by },
             requests: field::number(message.requests, "requests")?,
             clients: ClientSet(message.clients),
-            auth_failure: Some(&message.auth_failure).filter(|it| is_word(it)).cloned(),
         });
     }
     Ok(causes)
-}
-
-/// Whether it can be shown as it is. Later releases may know further words.
-fn is_word(text: &str) -> bool {
-    (1..=40).contains(&text.len())
-        && text.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_')
 }
 
 fn rule_message(rule: &RuleRefusals) -> proto::RuleRefusals {
@@ -133,15 +125,12 @@ mod tests {
             reason: RefusalReason { cause: RefusalCause::ConcurrencyLimit, by: Some(id(number)) },
             requests: 1 << 30,
             clients: ClientSet(u64::MAX),
-            auth_failure: (number == 0).then(|| "wrong_name".to_owned()),
         };
         let causes: Vec<Refusals> = (0..entries).map(refusals).collect();
         let rule = |number| RuleRefusals {
             rule: id(number),
             answered: 1 << 31,
-            causes: Vec::from_iter(
-                causes.iter().map(|it| Refusals { auth_failure: None, ..it.clone() }),
-            ),
+            causes: causes.clone(),
             limited: ClientSample([0xfffc; SAMPLE_SLOTS]),
         };
         let requests = SiteRequests { answered: 1 << 31, failed: 1 << 20, refused: 1 << 30 };

@@ -494,6 +494,7 @@ mod tests {
                 };
                 30
             ],
+            auth_failures: vec![(samples::id("shop"), "wrong_name".to_owned())],
             target_errors: vec![("https://app:443".to_owned(), TargetError::Certificate)],
             connections: Connections {
                 usable: 9,
