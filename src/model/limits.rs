@@ -269,7 +269,7 @@ pub const PARENTS: usize = 1_024;
 pub const PARENTS_PER_REGION: usize = 16;
 /// Buckets of shared rate limits in one message of an orchestrator.
 pub const USAGE_BUCKETS: usize = 2_048;
-/// Buckets in one report of a node.
+/// Buckets in one report of a node. Reports are sent ten times a second, so they have to stay small.
 pub const REPORT_BUCKETS: usize = 512;
 /// Buckets in all reports of one message: about 30 bytes each.
 pub const REPORTS_BUCKETS: usize = 16_384;

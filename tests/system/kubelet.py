@@ -213,7 +213,7 @@ def values_between_clusters(own, other):
 
 
 def check_clusters(first):
-    """The steps of "Several clusters" in docs/guides/helm.md. Only the first cluster has pods."""
+    """The steps of docs/guides/several-clusters.md#with-the-helm-chart. Only the first cluster has pods."""
     helm("install", IMAGE, "--wait")
     with no_get_fails("the first cluster is opened to others", deploy_application()):
         upgrade(

@@ -24,7 +24,8 @@ use super::health::Health;
 const PER_REGION: usize = 3;
 /// Between probes of a detour in reserve.
 const RESERVE_INTERVAL: Duration = Duration::from_secs(15);
-/// A detour is clearly faster if it saves this share of the direct round trip, and `MIN_GAIN`.
+/// A detour is clearly faster if it saves this share of the direct round trip, and `MIN_GAIN`. A smaller
+/// gain may be jitter, and is not worth traffic that the provider bills twice.
 const MIN_GAIN_SHARE: f64 = 0.2;
 const MIN_GAIN: Duration = Duration::from_millis(20);
 /// It is taken after so many such probes in a row, and left when it saves less than half of that.

@@ -381,7 +381,8 @@ fn relay_node((id, entry): (&RelayId, &Entry)) -> Option<RelayNode> {
 
 /// All nodes receive a new relay at the same time. They spread their first probes over this time.
 const FIRST_PROBE_SPREAD: Duration = Duration::from_secs(5);
-/// How long a relay is kept that is unreachable and that the orchestrator does not list.
+/// How long a relay is kept that is unreachable and that the orchestrator does not list. It may only be
+/// cut off, and without an orchestrator the node might not learn its address again.
 const UNLISTED_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
 
 #[cfg(test)]

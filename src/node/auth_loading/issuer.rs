@@ -19,6 +19,7 @@ use super::stored_keys::StoredCopy;
 /// because the issuer may have withdrawn one of them since.
 pub(super) const STORED_KEYS_DELAY: Duration = Duration::from_secs(1);
 /// The time between two fetches where the response has no `Cache-Control`, and the bounds for it.
+/// The minimum spares the issuer, and the maximum limits how long a withdrawn key is accepted.
 const DEFAULT_REFRESH: Duration = Duration::from_secs(300);
 const MIN_REFRESH: Duration = Duration::from_secs(10);
 const MAX_REFRESH: Duration = Duration::from_secs(3_600);

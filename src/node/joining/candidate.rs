@@ -15,7 +15,8 @@ use crate::joined::{Chain, Joined};
 use crate::peers::seed_client::{SeedClient, SeedError};
 use crate::subscriber::joining::CallError;
 
-/// For how long a node of a group tries the orchestrators alone.
+/// For how long a node of a group tries the orchestrators alone. A seed is the second choice, because a
+/// provisional node has no neighbours, relays or cache.
 const SEED_DELAY: Duration = Duration::from_secs(5);
 /// Between two searches for a seed.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);

@@ -43,7 +43,8 @@ pub struct Bounds {
     /// response can announce the close, and a request that crosses an unannounced one is lost. It is
     /// short because the old process no longer receives rule changes.
     pub hand_over_grace: Duration,
-    /// For how long after a failure a stale entry of the cache answers without a new fetch.
+    /// For how long after a failure a stale entry of the cache answers without a new fetch. Otherwise
+    /// every request would wait for the failing target, and add to its load.
     pub stale_after_failure: Duration,
 }
 

@@ -300,7 +300,8 @@ fn pauses(worker: &Worker) -> impl Iterator<Item = Duration> {
     PAUSES.into_iter().chain(PAUSES_AFTER_CHANGE.into_iter().take_while(is_recent))
 }
 
-/// How often one attempt tries an address again over a new connection.
+/// How often one attempt tries an address again over a new connection. The address may be a load
+/// balancer, which can send the new connection to another relay.
 const MAX_RECONNECTS: u32 = 3;
 /// How often a request that waits for a response looks at the result of its relay's probes.
 const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -30,7 +30,8 @@ use crate::upstream::http2;
 use crate::upstream::pool::{Lease, Pool};
 use crate::upstream::relays::Relaying;
 
-/// Reports are polled twice per interval of the most frequent check, within these limits.
+/// Reports are polled twice per interval of the most frequent check, within these limits. The lower one
+/// bounds the load on relays, and the upper one how late a node learns that a target is down.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Enough for a new connection to the other side of the world.

@@ -342,7 +342,8 @@ fn state_of(discriminant: u8) -> RelayState {
     found.unwrap_or(RelayState::Unreachable)
 }
 
-/// Relays of a region that one attempt of a rule tries.
+/// Relays of a region that one attempt of a rule tries. They use up no retry, so this bounds how long a
+/// request waits for a region that is down.
 const TRIED_MAX: usize = 4;
 /// 2^64 divided by the golden ratio, as in Fibonacci hashing.
 const HASH_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;

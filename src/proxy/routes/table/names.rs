@@ -137,5 +137,6 @@ impl RoutesState {
     }
 }
 
-/// For how long the measurements of a replica are kept after its name has lost it.
+/// For how long the measurements of a replica are kept after its name has lost it. Some resolvers
+/// return a changing subset of the addresses, so the replica may come back.
 const KEPT: Duration = Duration::from_secs(180);

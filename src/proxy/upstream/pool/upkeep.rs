@@ -11,9 +11,11 @@ use crate::upstream::idle_connection::IDLE_AGE;
 
 /// Time between checks of the idle connections.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
-/// Connections per target and thread that may be idle for longer than `SWEEP_INTERVAL`.
+/// Connections per target and thread that may be idle for longer than `SWEEP_INTERVAL`, so that those
+/// of a burst do not stay open at the target until `IDLE_AGE`.
 const MAX_SPARE: usize = 128;
-/// Server names from requests for which a thread keeps connections to one target.
+/// Server names from requests for which a thread keeps connections to one target. Clients choose these
+/// names, so their number needs a limit.
 const MAX_NAMES: usize = 256;
 /// How long a connection to a relay may be idle; relays keep it for a little longer.
 const RELAY_IDLE_AGE: Duration = Duration::from_secs(570);

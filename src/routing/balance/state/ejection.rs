@@ -308,6 +308,7 @@ const MAX_DOUBLED: u32 = 5;
 /// The same after a trial that an exploration paid for: the budget keeps such trials rare.
 const MAX_DOUBLED_IF_PAID: u32 = 2;
 /// Errors in a row of one client at one path, after which that path is tried at another target.
+/// Otherwise a target that fails for its only client would never be ejected.
 const MIN_DOUBTED: u32 = 15;
 /// Pauses are as short as the first again this long after the last one.
 const BACKOFF_KEPT: Duration = Duration::from_secs(30);
