@@ -1,13 +1,17 @@
 #!/usr/bin/env python3
-"""Two machines, set up with the commands of docs/start/fleet.md and docs/operate/access-control.md:
-tests/system/netns/machines.py BINARY
+"""Follows docs/start/fleet.md from empty machines to a site with HTTPS in two regions.
 
-Takes the commands from the documents, word for word, and puts in what a person would: the token that a
-command printed. A fleet has to have certificates, neighbours and a first rule then, and rules have to
-reach both nodes when the orchestrator is gone. Each machine is a network namespace. In turn, they have
-no default route, one into another network, and IPv6 only. At last, two nodes without an orchestrator.
+Usage: tests/system/netns/machines.py BINARY
 
-Needs root, ip and curl.
+Takes the commands from the page, word for word, and puts in what a person would: the token that a command printed.
+Each machine is a network namespace, so two things differ from the page. Pebble stands in for Let's Encrypt. And no
+systemd runs, so `systemctl` is the stand-in `systemctl.py`, which reads the shipped unit files.
+
+The fleet must then have neighbours, accept a personal token as in docs/operate/access-control.md, and spread rules
+while the orchestrator is gone. In turn, the machines have no default route, one into another network, and IPv6 only.
+At last come two nodes without an orchestrator, and the page's smaller setups.
+
+Needs root, ip, setpriv, curl, openssl and pebble.
 """
 
 import json
@@ -15,54 +19,113 @@ import os
 import re
 import shutil
 import sys
+from pathlib import Path
 
-from network import ROOT, documented, machines, until
+from network import ROOT, connected, documented, machines, until
+from pebble import DIRECTORY, start_pebble
+from servers import Server
 
 BINARY = os.path.realpath(sys.argv[1])
+# Of `one`, `two`, and the application's machines in `fra` and `iad`.
+IPV4 = [f"10.202.0.{number}" for number in range(1, 5)]
+IPV6 = [f"fd00:202::{number}" for number in range(1, 5)]
+# The longest wait is about 20 s, until `check` is content with a target that has recovered.
+TIMEOUT = 60
 
 
-def rule(name):
+def hosts_file(addresses):
+    one, two, fra, iad = addresses
+    site = f"{one} shop.example.com\n{two} shop.example.com\n"
+    return f"{one} one.example.com\n{two} two.example.com\n{fra} app.fra.internal\n{iad} app.iad.internal\n{site}"
+
+
+def eventually(machine, script, text="", fails=False):
+    """Repeats commands until they print this text, because a person types them seconds after the previous step."""
+
+    def is_as_expected():
+        has_failed = machine.tries(script) is None
+        return has_failed == fails and text in machine.said
+
+    try:
+        until(is_as_expected, f"{text!r} from {script.strip()}", TIMEOUT)
+    except SystemExit:
+        print(machine.said)
+        raise
+
+
+def start_application(machine):
+    command = documented("application")
+    if ":" in machine.address:
+        command = command.replace("0.0.0.0:3000", "'[::]:3000'")
+    process = machine.starts(command)
+    eventually(machine, "curl -sf http://localhost:3000/healthz")
+    return process
+
+
+def set_up(one, two, fra, iad):
+    """Steps 1 to 6, up to a healthy fleet. Returns the process of the application in `iad`."""
+    start_pebble(one)
+    for machine in [one, two, fra, iad]:
+        Path(machine.home, "tradewind").symlink_to(BINARY)
+    for machine in [one, two]:
+        machine.trusts(f"{one.home}/pebble.pem", f"{one.home}/root.pem")
+        for unit in Path(ROOT, "docs/examples").glob("*.service"):
+            shutil.copy(unit, machine.home)
+        machine.does(documented("install"))
+
+    one.does(documented("orchestrator").replace("=letsencrypt", f"={DIRECTORY}"))
+    tokens = one.does(documented("join tokens")).split()
+    for machine, token in zip([one, two], tokens, strict=True):
+        machine.does(documented("node").replace("TOKEN", token))
+    connected(one, 2)
+
+    start_application(fra)
+    application = start_application(iad)
+    one.does(documented("rule"))
+    one.does(documented("certificate"))
+    eventually(one, documented("requests"), '"path":"/"')
+    for node in [one, two]:
+        plain = "curl -sfL --connect-to ::localhost: -w '%{url_effective}' http://shop.example.com/cart"
+        assert node.does(plain).endswith("https://shop.example.com/cart")
+    for node, other in [("fra1", "iad1"), ("iad1", "fra1")]:
+        eventually(one, f"tradewind neighbours {node}", other)
+    eventually(one, documented("check"), "2 nodes, all well")
+    return application
+
+
+def stop_the_application(one, iad, application):
+    """The rest of step 6."""
+    application.terminate()
+    application.wait()
+    one.does(documented("requests"))
+    eventually(one, "tradewind check", documented("problem"), fails=True)
+    # A node that has only seen requests fail reports the target until it sends it another request.
+    for node in ["fra1", "iad1"]:
+        eventually(one, f"tradewind explain https://shop.example.com/ --node {node}", "fails its health check")
+    one.does(documented("requests"))
+    start_application(iad)
+    eventually(one, documented("check"), "2 nodes, all well")
+
+
+def write_rule(machine, name):
+    """Writes rule.json, which answers http://localhost/NAME with its name."""
     match = {"hosts": ["localhost"], "any": [{"path": {"exact": f"/{name}"}}]}
-    data = {"match": match, "respond": {"body": name}}
-    return json.dumps({"id": name, "data": data})
+    rule = {"id": name, "data": {"match": match, "respond": {"body": name}}}
+    Path(machine.home, "rule.json").write_text(json.dumps(rule))
 
 
-def answers(machine, path, body):
-    found = until(lambda: machine.tries(f"curl -sf http://localhost:8080/{path}"), f"/{path} at {machine.address}")
-    assert body in found, found
-
-
-def as_documented(one, two):
-    """The commands of the documents, by people who take their time."""
-    orchestrator = one.starts(documented("orchestrator"))
-    until(lambda: one.tries("tradewind status"), "the orchestrator")
-
-    *tokens, first = documented("first node").strip().splitlines()
-    tokens = [one.does(command).strip() for command in tokens]
-    one.starts(first.replace("TOKEN", tokens[0]))
-    two.starts(documented("second node").replace("TOKEN", tokens[1]))
-    connected = lambda: (one.tries("tradewind status -o json") or "").count('"connected": true') == 2
-    until(connected, "two nodes that follow the orchestrator")
-
-    one.does(documented("first rule"))
-    answers(two, "hello", "hello from the proxy")
-    for machine, other in [(one, "fra2"), (two, "fra1")]:
-        own = "fra1" if machine is one else "fra2"
-        until(lambda: other in (one.tries(f"tradewind neighbours {own}") or ""), f"{other} as a neighbour")
-
-    # What the manual says about access for people.
-    with open(f"{ROOT}/docs/operate/access-control.md") as manual:
-        block = re.search(r"```sh\n(tradewind token anna.*?)```", manual.read(), re.S)[1]
-    give, use = block.strip().splitlines()[:2]
+def stop_the_orchestrator(one, two):
+    """The operator writes a rule at one node, and a person with her own token at the other."""
+    manual = Path(ROOT, "docs/operate/access-control.md").read_text()
+    give, use = re.search(r"```sh\n(tradewind token anna.*?)```", manual, re.DOTALL)[1].strip().splitlines()[:2]
     two.does(use.replace("TOKEN", one.does(give).strip()))
 
-    orchestrator.terminate()
-    orchestrator.wait()
+    one.does("systemctl stop tradewind-orchestrator")
+    one.does(documented("requests"))
     for machine, other, name in [(one, two, "shop-one"), (two, one, "shop-two")]:
-        with open(f"{machine.home}/rule.json", "w") as file:
-            file.write(rule(name))
+        write_rule(machine, name)
         machine.does("tradewind apply -f rule.json --node http://127.0.0.1:7500")
-        answers(other, name, name)
+        eventually(other, f"curl -sf --insecure https://localhost/{name}", name)
 
 
 def without_orchestrator(one, two):
@@ -73,26 +136,46 @@ def without_orchestrator(one, two):
     one.starts(f"{node} --id one")
     two.starts(f"{node} --id two --seed http://{one.address}:7500")
     for machine, other, name in [(one, two, "from-one"), (two, one, "from-two")]:
-        with open(f"{machine.home}/rule.json", "w") as file:
-            file.write(rule(name))
-        write = "tradewind apply -f rule.json --node http://127.0.0.1:7500 --token-file token"
-        until(lambda: machine.tries(write) is not None, f"a rule at {machine.address}")
-        answers(other, name, name)
+        write_rule(machine, name)
+        eventually(machine, "tradewind apply -f rule.json --node http://127.0.0.1:7500 --token-file token")
+        eventually(other, f"curl -sf http://localhost:8080/{name}", name)
 
 
-FOUR, SIX = ("10.202.0.1", "10.202.0.2"), ("fd00:202::1", "fd00:202::2")
-NAME = "one.example.com\n"
+def smaller_setups(one, two):
+    for server in documented("local fleet").splitlines():
+        one.starts(server)
+    connected(one, 1)
+    write_rule(two, "solo")
+    Path(two.home, "rule.json").rename(f"{two.home}/shop.yaml")
+    two.starts(documented("single node"))
+    eventually(two, "curl -sf http://localhost:8080/solo", "solo")
 
-print("machines: without a default route", flush=True)
-with machines(BINARY, FOUR, [f"{FOUR[0]} {NAME}"] * 2) as both:
-    as_documented(*both)
-print("machines: with a default route into another network, and the name as Debian writes it", flush=True)
-with machines(BINARY, FOUR, [f"127.0.1.1 {NAME}", f"{FOUR[0]} {NAME}"], elsewhere=True) as both:
-    as_documented(*both)
-print("machines: with IPv6 only", flush=True)
-with machines(BINARY, SIX, [f"{SIX[0]} {NAME}"] * 2) as both:
-    as_documented(*both)
-print("machines: without an orchestrator", flush=True)
-with machines(BINARY, FOUR, ["", ""], elsewhere=True) as both:
-    without_orchestrator(*both)
-print("machines: the documented commands make a fleet whose nodes find each other")
+
+def main():
+    print("machines: without a default route", flush=True)
+    with machines(BINARY, IPV4, [hosts_file(IPV4)] * 4, kind=Server) as (one, two, fra, iad):
+        application = set_up(one, two, fra, iad)
+        stop_the_application(one, iad, application)
+        stop_the_orchestrator(one, two)
+
+    debian = [hosts_file(IPV4).replace(f"{IPV4[0]} one.", "127.0.1.1 one."), *[hosts_file(IPV4)] * 3]
+    for title, addresses, names, elsewhere in [
+        ("with a default route into another network, and the name as Debian writes it", IPV4, debian, True),
+        ("with IPv6 only", IPV6, [hosts_file(IPV6)] * 4, False),
+    ]:
+        print(f"machines: {title}", flush=True)
+        with machines(BINARY, addresses, names, elsewhere, kind=Server) as (one, two, fra, iad):
+            set_up(one, two, fra, iad)
+            stop_the_orchestrator(one, two)
+
+    print("machines: without an orchestrator", flush=True)
+    with machines(BINARY, IPV4[:2], ["", ""], elsewhere=True) as both:
+        without_orchestrator(*both)
+    print("machines: the smaller setups", flush=True)
+    with machines(BINARY, IPV4[:2], ["", ""]) as both:
+        smaller_setups(*both)
+    print("machines: the documented commands make a fleet that serves a site over HTTPS in two regions")
+
+
+if __name__ == "__main__":
+    main()

@@ -116,7 +116,7 @@ class Machine:
 
 
 @contextlib.contextmanager
-def machines(binary, addresses, names, elsewhere=False):
+def machines(binary, addresses, names, elsewhere=False, kind=Machine):
     """In a namespace of its own, the rules of a packet filter on this machine don't count."""
     run("ip", "netns", "add", f"{ID}-switch")
     made = []
@@ -125,7 +125,7 @@ def machines(binary, addresses, names, elsewhere=False):
         run("ip", "-n", f"{ID}-switch", "link", "add", "bridge", "type", "bridge")
         run("ip", "-n", f"{ID}-switch", "link", "set", "bridge", "up")
         for number, address in enumerate(addresses, 1):
-            made.append(Machine(binary, number, address, names[number - 1], elsewhere))
+            made.append(kind(binary, number, address, names[number - 1], elsewhere))
         yield made
         failed = False
     finally:

@@ -1,50 +1,30 @@
 #!/usr/bin/env python3
-"""Follows docs/start/one-proxy.md and docs/start/fleet.md, with pebble in place of Let's Encrypt:
+"""Follows docs/start/one-proxy.md, with pebble in place of Let's Encrypt:
 tests/system/netns/serve.py BINARY
 
-The commands are taken from the documents, and use their default ports and directories. Each machine is
-a network namespace without a route to anywhere else. Needs root, ip, curl, openssl and pebble.
+The commands are taken from the page, and use their default ports and directories. Each machine is
+a network namespace without a route to anywhere else. No systemd runs there, so `systemctl` is the
+stand-in `systemctl.py`. Needs root, ip, setpriv, curl, openssl and pebble.
 """
 
-import json
 import os
 import shutil
 import sys
 import time
 
-from network import connected, documented, machines, until
+from network import ROOT, connected, documented, machines, until
+from pebble import DIRECTORY, start_pebble
+from servers import Server
 
 BINARY = os.path.realpath(sys.argv[1])
 ONE, TWO = "10.202.0.1", "10.202.0.2"
 NAMES = f"{ONE} one.example.com shop.example.com\n"
-ONE_PROXY, FLEET = "docs/start/one-proxy.md", "docs/start/fleet.md"
+PAGE = "docs/start/one-proxy.md"
 
 
-def command(mark, page=FLEET):
-    text = documented(mark, page).replace("\\\n", "")
-    return text.replace("--acme letsencrypt", "--acme https://localhost:14000/dir --acme-ca pebble.pem")
-
-
-def start_pebble(machine):
-    """Returns the file of its log. Its root certificate is in root.pem."""
-    machine.does(
-        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost "
-        "-addext subjectAltName=DNS:localhost -addext basicConstraints=CA:false -keyout pebble.key -out pebble.pem"
-    )
-    settings = {
-        "listenAddress": "127.0.0.1:14000",
-        "managementListenAddress": "127.0.0.1:15000",
-        "certificate": "pebble.pem",
-        "privateKey": "pebble.key",
-        "httpPort": 80,
-        "tlsPort": 443,
-    }
-    with open(f"{machine.home}/pebble.json", "w") as file:
-        json.dump({"pebble": settings}, file)
-    machine.starts("env PEBBLE_VA_NOSLEEP=1 pebble -config pebble.json -strict")
-    fetch = "curl -sf --cacert pebble.pem -o root.pem https://localhost:15000/roots/0"
-    until(lambda: machine.tries(fetch) is not None, "pebble")
-    return machine.running[-1][1]
+def command(mark):
+    text = documented(mark, PAGE).replace("\\\n", "")
+    return text.replace("--acme letsencrypt", f"--acme {DIRECTORY} --acme-ca pebble.pem")
 
 
 def serves(client, address):
@@ -69,7 +49,7 @@ def open_ports(machine):
 if not shutil.which("pebble"):
     print("SKIPPED: pebble is not installed")
     sys.exit(1 if os.environ.get("CI") == "true" else 0)
-assert documented("serve", "README.md") == documented("site", ONE_PROXY)
+assert documented("serve", "README.md") == documented("site", PAGE)
 
 with machines(BINARY, (ONE, TWO), [NAMES] * 2) as (one, two):
     pebble_log = start_pebble(one)
@@ -77,14 +57,14 @@ with machines(BINARY, (ONE, TWO), [NAMES] * 2) as (one, two):
     one.starts("tradewind demo target --listen 0.0.0.0:3000")
 
     begun = time.monotonic()
-    serve = one.starts(command("site", ONE_PROXY))
+    serve = one.starts(command("site"))
     serves(two, ONE)
     print(f"machines: the site has a valid certificate after {time.monotonic() - begun:.1f} s", flush=True)
     assert open_ports(one) == {80, 443, 3000}
-    assert "all well" in one.does("cd /\n" + command("commands", ONE_PROXY))
+    assert "all well" in one.does("cd /\n" + command("commands"))
 
     stop(serve)
-    serve = one.starts(command("site", ONE_PROXY))
+    serve = one.starts(command("site"))
     serves(two, ONE)
 
     stop(serve)
@@ -106,4 +86,13 @@ with machines(BINARY, (ONE, TWO), [NAMES] * 2) as (one, two):
     with open(pebble_log) as log:
         orders = log.read().count("Added order")
     assert orders == 1, f"{orders} certificates were ordered"
+
+with machines(BINARY, (ONE,), [NAMES], kind=Server) as (one,):
+    start_pebble(one)
+    one.trusts(f"{one.home}/pebble.pem")
+    one.starts("tradewind demo target --listen 127.0.0.1:3000")
+    one.does(f"install bin/tradewind /usr/local/bin/ && ln -s {ROOT}/docs docs")
+    one.does(documented("service", PAGE).replace("letsencrypt", DIRECTORY))
+    serves(one, ONE)
+    until(lambda: "all well" in (one.tries(command("commands")) or ""), "commands that find the service")
 print("machines: one command serves a site, and its data becomes a fleet, with one order of a certificate")
