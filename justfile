@@ -85,7 +85,7 @@ cache-tests suite: release
 groups *arguments: release
     tests/system/groups.py {{ binary }} "$@"
 
-# Two machines, set up as in docs/start/fleet.md
+# A fleet in two regions, set up as in docs/start/fleet.md (needs pebble)
 [group('system tests in network namespaces, as root')]
 machines: release
     tests/system/netns/machines.py {{ binary }}
