@@ -60,24 +60,24 @@ impl<T> Expressions<T> {
         let matches = |matched: &Matched<'t, T>| {
             matched.route.matches(matched.alternative, path) && wanted(matched)
         };
-        if self.all.len() <= path.len().div_ceil(BYTES_PER_TRIAL) {
-            return self.all.find(meets, &matches, None);
+        if self.all.len() > path.len().div_ceil(BYTES_PER_TRIAL) {
+            let buckets = self.buckets(path);
+            if buckets.iter().map(|it| it.len()).sum::<usize>() * TRIALS_PER_SORT <= self.all.len()
+            {
+                return in_order(buckets).find_map(|entry| entry.matched(meets, &matches, None));
+            }
         }
-        self.candidates(path).find_map(|entry| entry.matched(meets, &matches, None))
+        self.all.find(meets, &matches, None)
     }
 
-    /// The alternatives whose text the path contains, in order.
-    pub(super) fn candidates<'t>(
-        &'t self,
-        path: &str,
-    ) -> impl Iterator<Item = &'t Entry<T>> + use<'t, T> {
+    /// The buckets of the texts that the path contains.
+    fn buckets(&self, path: &str) -> Vec<&Bucket<T>> {
         let path = path.as_bytes().to_ascii_lowercase();
         let starts = (0..=path.len()).map(|start| &path[start..]);
         let mut buckets = BTreeMap::new();
         // Unlike `collect`, this keeps one bucket for a text that a path repeats a thousand times.
         buckets.extend(starts.flat_map(|rest| self.texts_that_begin(rest)));
-        let entries = buckets.into_values().flat_map(Bucket::entries);
-        entries.map(|entry| (entry.rank(), entry)).collect::<BTreeMap<_, _>>().into_values()
+        buckets.into_values().collect()
     }
 
     /// The texts with which `rest` begins, longest first.
@@ -102,6 +102,12 @@ impl<T> Expressions<T> {
     }
 }
 
+/// The entries of these buckets in the order of precedence, each once.
+fn in_order<T>(buckets: Vec<&Bucket<T>>) -> impl Iterator<Item = &Entry<T>> {
+    let entries = buckets.into_iter().flat_map(Bucket::entries);
+    entries.map(|entry| (entry.rank(), entry)).collect::<BTreeMap<_, _>>().into_values()
+}
+
 impl<T> IsEmpty for Expressions<T> {
     fn is_empty(&self) -> bool {
         self.all.is_empty()
@@ -113,6 +119,8 @@ impl_default!(Expressions { all, by_text });
 
 /// Trying an expression costs about as much as searching this much of a path, so a few are just tried.
 const BYTES_PER_TRIAL: usize = 2;
+/// Sorting and trying a candidate costs about as much as this many trials, so all are tried if many remain.
+const TRIALS_PER_SORT: usize = 3;
 
 #[cfg(test)]
 mod tests {
@@ -149,7 +157,7 @@ mod tests {
                 expressions.insert(entry(number, &shape.replace("NUMBER", &number.to_string())));
             }
             for path in ["/de/product399/hat", "/de/products/summer-hats"] {
-                assert!(expressions.candidates(path).count() <= 3, "{shape} {path}");
+                assert!(in_order(expressions.buckets(path)).count() <= 3, "{shape} {path}");
             }
             let found = expressions.find("/de/product399/hat", &|_, _| true, &|_| true);
             assert_eq!(found.unwrap().route.id.as_str(), "r399", "{shape}");
@@ -185,7 +193,7 @@ mod tests {
                     false
                 };
                 expressions.all().find(&|_, _| true, &|it| note(&all, it), None);
-                for entry in expressions.candidates(path) {
+                for entry in in_order(expressions.buckets(path)) {
                     entry.matched(&|_, _| true, &|it| note(&filed, it), None);
                 }
                 prop_assert_eq!(filed, all, "{}", path);
