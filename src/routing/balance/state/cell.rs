@@ -114,6 +114,8 @@ impl TargetCell {
     /// check had failed before, all ejections end.
     pub fn passed_check(&self, had_failed: bool, now: Moment) {
         let health = &self.address.health;
+        // The probe has connected. Without requests, nothing else would show that the failures have ended.
+        health.ejection.failures_in_a_row.store(0, Relaxed);
         if had_failed {
             self.address.recovered.store(now);
             self.address.failing_rules.store(0, Relaxed);

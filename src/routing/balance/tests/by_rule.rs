@@ -146,6 +146,17 @@ fn a_check_that_recovers_ends_an_ejection_and_one_that_never_failed_only_proves_
 }
 
 #[test]
+fn a_check_that_passes_ends_a_few_failures_to_connect_but_not_errors_of_the_application() {
+    for (fault, is_failing) in [(Fault::Unreachable, false), (UNAVAILABLE, true)] {
+        let mut target = Shared::new();
+        target.request(None, false, RequestOutcome::Failed(fault));
+        assert!(target.cell(0).is_failing());
+        target.cell.passed_check(false, target.now);
+        assert_eq!(target.cell(0).is_failing(), is_failing, "{fault:?}");
+    }
+}
+
+#[test]
 fn errors_of_many_quiet_rules_count_for_all_unless_another_rule_succeeds_between_them() {
     for (succeeds_too, expected) in [(false, Standing::Ejected), (true, Standing::Ready)] {
         let mut target = Shared::new();
