@@ -148,7 +148,9 @@ fn a_name_has_its_certificate_before_its_clients_move_and_returns_to_http_afterw
     restart(&mut fleet);
     fleet.ok(&["certificate", "add", NAME]);
     fleet.ok(&["certificate", "renew", NAME]);
-    assert_eq!(bind.records_added(), 2);
+    // Pebble reuses one authorization in a hundred, even if it is told to reuse none.
+    let added = bind.records_added();
+    assert!((1..=2).contains(&added), "{added}");
     assert_eq!(listed(&fleet)["challenge"], "dns");
     assert!(fleet.ok(&["certificate", "list"]).ends_with(" dns"));
 
@@ -156,7 +158,7 @@ fn a_name_has_its_certificate_before_its_clients_move_and_returns_to_http_afterw
     fleet.ok(&["certificate", "add", NAME, "--http"]);
     let renewed = fleet.ok(&["certificate", "renew", NAME]);
     assert!(renewed.contains("a certificate until"), "{renewed}");
-    assert_eq!(bind.records_added(), 2);
+    assert_eq!(bind.records_added(), added);
     assert_eq!(listed(&fleet)["challenge"], "http");
 }
 
