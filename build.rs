@@ -66,7 +66,8 @@ fn compile_malloc_conf(out: &Path) -> Result<(), Box<dyn Error>> {
 }
 
 /// A background thread returns unused memory also while no request is served: idle connections that
-/// released their buffers cost 3 KiB each instead of 9.
+/// released their buffers cost 2 KiB each instead of 9. It does so within a second and not ten, because a
+/// node refuses requests after a burst until its resident memory has fallen.
 ///
 /// The caches of a traffic thread hold as many read buffers (8 KiB each) as a burst needs: with the
 /// default of 20 every other buffer of 64 busy connections came from the arena (2,000 of 50,000
@@ -77,6 +78,6 @@ fn compile_malloc_conf(out: &Path) -> Result<(), Box<dyn Error>> {
 ///
 /// A new connection takes three buffers of 8 KiB, so the cache of that size is larger still: with 100
 /// of them, 64 new connections at a time cost 4,000 instructions more each.
-const MALLOC_CONF: &str = "background_thread:true,lg_tcache_nslots_mul:6,\
+const MALLOC_CONF: &str = "background_thread:true,dirty_decay_ms:1000,lg_tcache_nslots_mul:6,\
     tcache_nslots_small_min:100,tcache_gc_incr_bytes:268435456,tcache_max:131072,\
     tcache_ncached_max:8192-8192:256";

@@ -1,7 +1,6 @@
 //! The addresses, the uptime, the memory and the connections of this node, for its page in the dashboard.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use tradewind_control::wire::fleet::document::nodes::Addresses;
 use tradewind_engine::config::EngineConfig;
@@ -35,7 +34,7 @@ impl OwnProcess {
             uptime: now.since(self.started),
             memory: limits::resident(),
             memory_limit: self.memory_limit,
-            connections: self.requests.connections.load(Relaxed).try_into().unwrap_or(0),
+            connections: self.requests.connections.get().try_into().unwrap_or(0),
         }
     }
 }

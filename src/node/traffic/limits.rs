@@ -19,10 +19,10 @@ use tradewind_proxy::exchange::bounds::{Bounds, IDLE_CONNECTIONS, KEEP_ALIVE};
 use tradewind_proxy::exchange::shedding;
 use tradewind_proxy::exchange::shedding::Shedding;
 use tradewind_proxy::transport::buffers::Buffers;
+use tradewind_proxy::transport::stall::Stalls;
 use tradewind_proxy::upstream::idle_budget::MaxIdle;
 
 use super::memory_pressure::MemoryPressure;
-use super::stall_pressure::{StallPressure, make_room_for_successor};
 
 /// NodeLimits set by the operator; `None` derives the limit from the machine.
 #[derive(Clone, Copy, Debug, Default)]
@@ -85,7 +85,11 @@ impl NodeLimits {
         let buffers = self.memory_limit().map_or_else(Buffers::default, |memory| {
             Buffers::of(usize::try_from(memory / BUFFERED).unwrap_or(usize::MAX))
         });
-        Arc::new(Shedding::beyond(self.requests.unwrap_or(shedding::REQUESTS), buffers))
+        let mut shedding = Shedding::beyond(self.requests.unwrap_or(shedding::REQUESTS), buffers);
+        if let Some(limit) = self.memory_limit() {
+            shedding.stalls = Arc::new(Stalls::within(limit, resident));
+        }
+        Arc::new(shedding)
     }
 
     /// The memory that the process may use, in bytes; `None` where nothing says it.
@@ -119,7 +123,7 @@ impl NodeLimits {
     }
 }
 
-/// Feeds readings to `MemoryPressure` and applies its decision.
+/// Feeds readings to `MemoryPressure` and applies its decision. Stalled responses end before that.
 async fn watch(
     limit: u64,
     read: impl Fn() -> Option<u64>,
@@ -127,16 +131,17 @@ async fn watch(
     clock: Clock,
     mut last_served: watch::Receiver<()>,
 ) {
-    let (mut pressure, mut stalls) = (MemoryPressure::default(), StallPressure::default());
+    let mut pressure = MemoryPressure::default();
+    let stalls = &shedding.stalls;
     loop {
+        stalls.read_memory();
         let used = read();
         // Reading fails when descriptors have run out, which says nothing about memory.
         let refuse = used.is_some_and(|used| {
-            let end = |count, stalled| shedding.stalls.end_longest(count, stalled);
-            if shedding.is_handed_over.load(Relaxed) {
-                make_room_for_successor(used, limit, end);
+            if shedding.is_handed_over.load(Relaxed) && used > limit / HANDED_OVER {
+                while stalls.end_longest(PAUSED) {}
             }
-            pressure.update(stalls.update(used, limit, clock.now(), end), limit, clock.now())
+            pressure.update(used, limit, clock.now())
         });
         if shedding.memory_is_short(refuse) {
             if refuse {
@@ -249,6 +254,10 @@ const WINDOWED: u64 = 8;
 const CACHED: u64 = 8;
 /// The memory of the cache where the system does not report its own.
 const FALLBACK_CACHE_BYTES: u64 = 256 << 20;
+/// After a hand-over, two processes share the limit. Above this part of it, the old one ends paused responses.
+const HANDED_OVER: u64 = 4;
+/// A slow client that keeps reading stalls its response for less than this.
+const PAUSED: Duration = Duration::from_secs(15);
 /// Interval between memory readings.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

@@ -11,4 +11,3 @@ pub(crate) mod parents;
 pub(super) mod relay_prober;
 pub(crate) mod relays;
 pub(super) mod shared_limits;
-mod stall_pressure;

@@ -9,6 +9,7 @@ pub mod clock;
 pub mod connection_counters;
 pub mod cuts;
 pub(crate) mod exchanges;
+pub mod gauge;
 pub mod histogram;
 pub mod json_text;
 pub mod logs;

@@ -5,8 +5,8 @@
 //! busiest rules have series of their own. Hosts are never a label.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use tradewind_model::ids::RuleId;
@@ -16,6 +16,7 @@ use tradewind_model::reports::refusal::{Refusals, StatusClasses};
 use crate::telemetry::cache_counters::{self, ReasonCounts};
 use crate::telemetry::cuts::Cuts;
 use crate::telemetry::exchanges::Exchanges;
+use crate::telemetry::gauge::Gauge;
 use crate::telemetry::histogram::{self, Count, FROM_50_MICROSECONDS, Histogram};
 use crate::telemetry::metric_text::{self, declare};
 use crate::telemetry::refusals::{NodeRefusals, ThreadRefusals};
@@ -36,11 +37,10 @@ pub struct MetricOptions {
 /// The metrics of one node.
 #[derive(Debug, Default)]
 pub struct RequestMetrics {
-    /// Exact at any moment and not summed up, since load shedding depends on it.
-    pub in_flight: AtomicI64,
-    pub connections: AtomicI64,
+    pub in_flight: Gauge,
+    pub connections: Gauge,
     /// Idle connections that hold no buffer.
-    pub resting: AtomicI64,
+    pub resting: Gauge,
     /// Requests refused because of load shedding.
     pub shed: AtomicU64,
     /// Connections closed because too many were open.
@@ -316,7 +316,7 @@ impl RequestMetrics {
             ("tradewind_connections_resting", &self.resting, "Idle ones without a buffer."),
         ];
         for (name, gauge, help) in gauges {
-            metric_text::value(name, "gauge", help, gauge.load(Relaxed), out);
+            metric_text::value(name, "gauge", help, gauge.get(), out);
         }
         let counters = [
             (

@@ -26,8 +26,8 @@ pub(crate) struct Streams {
     /// it will be empty. Each answered stream takes one out.
     forgiven_at: Cell<Instant>,
     is_warned: Cell<bool>,
-    /// Notified once the client resets too many streams.
-    pub(crate) reset_flood: Notify,
+    /// Notified when the connection is to be closed at once, as for a client that resets too many streams.
+    pub(crate) abort: Notify,
     /// Notified when the connection is to be closed after its streams.
     pub(crate) shutdown: Notify,
 }
@@ -48,7 +48,7 @@ impl Streams {
             guarded: (!client.is_shared()).then(|| client.address()),
             forgiven_at: Cell::new(Instant::now()),
             is_warned: Cell::new(false),
-            reset_flood: Notify::new(),
+            abort: Notify::new(),
             shutdown: Notify::new(),
         }
     }
@@ -77,7 +77,7 @@ impl Streams {
         self.forgiven_at.set(self.forgiven_at.get().max(now) + CANCEL_INTERVAL);
         let level = self.forgiven_at.get() - now;
         if level > CANCEL_INTERVAL * CANCEL_FLOOD {
-            self.reset_flood.notify_one();
+            self.abort.notify_one();
         } else if level > CANCEL_INTERVAL * CANCEL_BURST && !self.is_warned.replace(true) {
             cuts::note_client(Cut::ResetFlood, client, "sent GOAWAY");
             self.shutdown.notify_one();
@@ -98,6 +98,13 @@ impl OpenStream {
         let activity = &self.streams.activity;
         if activity.take_closing() && self.streams.active.get() == 1 || activity.goes_away() {
             self.streams.shutdown.notify_one();
+        }
+    }
+
+    /// Closes the connection if it carries nothing else, and is not shared by many clients.
+    pub(crate) fn abort_if_alone(&self) {
+        if self.streams.active.get() == 1 && self.streams.guarded.is_some() {
+            self.streams.abort.notify_one();
         }
     }
 }
@@ -146,7 +153,7 @@ mod tests {
                 (0..answered).for_each(|_| OpenStream::new(&streams).answered());
                 tokio::time::advance(Duration::from_secs(1)).await;
             }
-            let notified = [&streams.shutdown, &streams.reset_flood]
+            let notified = [&streams.shutdown, &streams.abort]
                 .map(|it| std::pin::pin!(it.notified()).enable());
             assert_eq!(notified, expected, "{cancelled} a second for {seconds} s");
         }

@@ -95,7 +95,7 @@ impl RequestRecorder {
         parts: &request::Parts,
         bodiless: bool,
     ) -> Rc<RequestRecorder> {
-        worker.metrics.in_flight.fetch_add(1, Relaxed);
+        worker.metrics.in_flight.add(1);
         activity.begins(bodiless);
         RequestRecorder::new(worker, activity, parts, Instant::now())
     }
@@ -544,7 +544,7 @@ impl Drop for RequestRecorder {
             return;
         }
         let now = Instant::now();
-        self.worker.metrics.in_flight.fetch_sub(1, Relaxed);
+        self.worker.metrics.in_flight.add(-1);
         self.activity.ends(now);
         if std::thread::panicking() && self.record.get_mut().status == 0 {
             // The connection sends this response in place of the phase that panicked.

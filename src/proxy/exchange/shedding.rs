@@ -4,10 +4,11 @@
 //! memory costs all connections. Read by each request, written by the node's watch over its memory.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicI64};
 
 use tokio::sync::Notify;
+use tradewind_platform::telemetry::gauge::Gauge;
 
 use crate::transport::buffers::Buffers;
 use crate::transport::stall::Stalls;
@@ -46,8 +47,8 @@ impl Shedding {
     }
 
     /// Whether a request is refused; `under_way` counts it already.
-    pub(crate) fn refuses(&self, under_way: &AtomicI64) -> bool {
-        under_way.load(Relaxed) > self.most_requests || self.memory_is_short.load(Relaxed)
+    pub(crate) fn refuses(&self, under_way: &Gauge) -> bool {
+        under_way.exceeds(self.most_requests) || self.memory_is_short.load(Relaxed)
     }
 }
 

@@ -11,6 +11,10 @@ use std::thread::{self, JoinHandle};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 
+/// Every so many turns go to a task that another thread has woken. With Tokio's default of 31, a busy thread
+/// would receive megabytes for each stalled response that another thread has ended to free memory.
+const REMOTE_TURN: u32 = 2;
+
 /// The runtime of a traffic thread, and the sockets from which it accepts.
 pub(super) struct Reactor {
     pub(super) runtime: LocalRuntime,
@@ -25,8 +29,10 @@ pub(super) struct PreparedThread {
 
 impl Reactor {
     fn new(sockets: Vec<std::net::TcpListener>) -> io::Result<Reactor> {
-        let runtime =
-            Builder::new_current_thread().enable_all().build_local(LocalOptions::default())?;
+        let runtime = Builder::new_current_thread()
+            .enable_all()
+            .global_queue_interval(REMOTE_TURN)
+            .build_local(LocalOptions::default())?;
         let context = runtime.enter();
         let listeners = sockets.into_iter().map(TcpListener::from_std).collect::<Result<_, _>>()?;
         drop(context);

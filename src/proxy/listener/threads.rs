@@ -207,7 +207,7 @@ impl ProxyHandle {
         });
         let waiting = tokio::time::timeout(patience, &mut joined);
         if !matches!(hurry.run_until_cancelled(waiting).await, Some(Ok(_))) {
-            let open = self.metrics.connections.load(Relaxed).unsigned_abs();
+            let open = self.metrics.connections.get().unsigned_abs();
             self.metrics.cuts.add(Cut::DrainTimeout, open, None);
             self.phase.send_replace(Phase::Ended);
             // Requests that were cut off are in the access log before the caller continues.

@@ -24,5 +24,6 @@ pub(crate) mod replay;
 pub(crate) mod reused_timer;
 pub(crate) mod splice;
 pub mod stall;
+mod stall_limit;
 pub(crate) mod unused_body;
 pub(crate) mod write_batch;

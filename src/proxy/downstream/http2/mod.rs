@@ -95,7 +95,7 @@ pub(crate) async fn serve<T>(
     let end = loop {
         tokio::select! {
             end = poll_fn(|cx| serving.poll(cx)) => break end,
-            () = streams.reset_flood.notified() => return,
+            () = streams.abort.notified() => return,
             graceful = drain.as_mut(), if !closing => {
                 if !graceful {
                     return;
@@ -185,7 +185,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
         };
         tokio::select! {
             end = poll_fn(|cx| self.poll(cx)) => end,
-            () = streams.reset_flood.notified() => End::Abrupt,
+            () = streams.abort.notified() => End::Abrupt,
             // The client has no request under way.
             () = not_closed => End::Abrupt,
         }

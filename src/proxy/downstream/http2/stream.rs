@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::task::Poll;
+use std::task::{Poll, ready};
 
 use bytes::Bytes;
 use h2::server::SendResponse;
@@ -24,6 +24,7 @@ use crate::exchange::body::tunnel::Tunnel;
 use crate::exchange::grpc;
 use crate::transport::body::BodyTimeouts;
 use crate::transport::client_body::ClientBody;
+use crate::transport::cuts::Cut;
 use crate::transport::flow_control::receiver::StreamReceiver;
 use crate::transport::flow_control::streams::FlowControl;
 use crate::transport::headers;
@@ -97,7 +98,7 @@ pub(super) fn serve(
             }
             (body, _) => {
                 let status = head.status();
-                let sending = pin!(send(&mut respond, head, body, is_call));
+                let sending = pin!(send(&mut respond, head, body, is_call, &open));
                 match upload {
                     None => _ = sending.await,
                     // Boxed, as most requests have no body.
@@ -127,6 +128,7 @@ async fn send(
     mut head: Response<()>,
     mut body: ProxyBody,
     is_call: bool,
+    open: &OpenStream,
 ) -> bool {
     let ends = body.is_end_stream();
     if !ends && let Some(length) = body.size_hint().exact() {
@@ -158,7 +160,7 @@ async fn send(
                 if data.is_empty() && !last {
                     continue;
                 }
-                if !data.is_empty() && !has_room(&mut to, body.timeouts()).await {
+                if !data.is_empty() && !has_room(&mut to, body.timeouts(), open).await {
                     return false;
                 }
                 let is_sent = to.send_data(data, last).is_ok();
@@ -176,7 +178,7 @@ async fn send(
 /// Waits until the client lets more be sent; false once it has read nothing for too long, or the
 /// response is late. Reserves a single byte, so that a stream that waits takes nothing of the window
 /// that it shares with others.
-async fn has_room(to: &mut SendStream<Bytes>, timeouts: BodyTimeouts) -> bool {
+async fn has_room(to: &mut SendStream<Bytes>, timeouts: BodyTimeouts, open: &OpenStream) -> bool {
     to.reserve_capacity(1);
     let mut stalled = None;
     poll_fn(|cx| {
@@ -185,7 +187,13 @@ async fn has_room(to: &mut SendStream<Bytes>, timeouts: BodyTimeouts) -> bool {
                 Poll::Ready(Some(Ok(_))) => {}
                 Poll::Ready(_) => return Poll::Ready(false),
                 Poll::Pending => {
-                    return stall::poll_stream(&mut stalled, timeouts, cx).map(|()| false);
+                    if ready!(stall::poll_stream(&mut stalled, timeouts, cx)) == Cut::Memory {
+                        // The buffers of an idle connection are worth freeing too.
+                        open.abort_if_alone();
+                    }
+                    // Dropping the stream would keep its queued data until the client reads.
+                    to.send_reset(Reason::CANCEL);
+                    return Poll::Ready(false);
                 }
             }
         }

@@ -137,7 +137,7 @@ impl Serving {
                     let (connection, known) = (self.connection.clone(), self.known.clone());
                     tokio::task::spawn_local(control::read(stream, connection, known));
                 }
-                () = self.streams.reset_flood.notified() => return Err(self.flooded()),
+                () = self.streams.abort.notified() => return Err(self.flooded()),
                 () = silent.as_mut(), if self.streams.active() > 0 => {
                     control.keep_alive().await;
                     silent.as_mut().reset(Instant::now() + KEEP_ALIVE);
@@ -163,7 +163,7 @@ impl Serving {
                     let _ = to.reset(codes::REQUEST_REJECTED);
                     let _ = from.stop(codes::REQUEST_REJECTED);
                 }
-                () = self.streams.reset_flood.notified() => return Err(self.flooded()),
+                () = self.streams.abort.notified() => return Err(self.flooded()),
                 // In the drain of a region, an open stream may go on for hours.
                 () = silent.as_mut() => {
                     control.keep_alive().await;

@@ -51,7 +51,7 @@ impl ResponseStream {
                 if let Poll::Ready(written) = self.poll_write(cx, chunks) {
                     return Poll::Ready(written);
                 }
-                stall::poll_stream(&mut stalled, timeouts, cx).map(|()| None)
+                stall::poll_stream(&mut stalled, timeouts, cx).map(|_| None)
             });
             let Some(written) = written.await else { return false };
             chunks = &mut chunks[written..];

@@ -39,7 +39,7 @@ fn beyond_the_limit_a_request_is_a_503_and_reaches_no_target() {
     assert!(answer.contains("error=http_request_denied"), "{answer}");
     assert!(origin.is_left_alone());
     drop(held);
-    eventually("aborted ones make room", || bed.metrics.in_flight.load(Relaxed) == 0);
+    eventually("aborted ones make room", || bed.metrics.in_flight.get() == 0);
     let mut client = bed.client();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     origin.next();
@@ -140,7 +140,7 @@ fn an_exchange_that_has_to_be_over_is_cut_off_however_lively() {
     let answer = bed.get();
     assert_eq!(status(&answer), 200, "{answer}");
     assert!(!answer.contains("\r\n0\r\n"), "cut off, and seen to be: {answer}");
-    eventually("nothing is left of it", || bed.metrics.in_flight.load(Relaxed) == 0);
+    eventually("nothing is left of it", || bed.metrics.in_flight.get() == 0);
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn an_exchange_that_has_to_be_over_is_cut_off_however_little_its_client_takes_in
     let bed = Bed::start(rule);
     let mut client = bed.client();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
-    let over = || bed.metrics.in_flight.load(Relaxed) == 0;
+    let over = || bed.metrics.in_flight.get() == 0;
     assert!(read_until(&mut client, "\r\n\r\n").is_some() && !over());
     eventually("it is over in HTTP/1.1", over);
     with_runtime(async {
@@ -199,5 +199,5 @@ fn a_tunnel_ends_with_its_exchange() {
                sec-websocket-key: k\r\nsec-websocket-version: 13\r\n\r\n";
     let answer = bed.raw(ask);
     assert_eq!(status(&answer), 101, "{answer}");
-    eventually("the tunnel is gone", || bed.metrics.in_flight.load(Relaxed) == 0);
+    eventually("the tunnel is gone", || bed.metrics.in_flight.get() == 0);
 }

@@ -2,7 +2,6 @@
 
 use std::io::Write;
 use std::net::TcpStream;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tradewind_model::ids::RuleId;
@@ -116,14 +115,14 @@ fn an_upload_that_outlives_its_answer_is_under_way_and_over_once_nothing_moves()
         assert_eq!(status(&answer), 200, "{answer}");
         (client, writer)
     };
-    let under_way = |bed: &Bed| bed.metrics.in_flight.load(Relaxed);
+    let under_way = |bed: &Bed| bed.metrics.in_flight.get();
     let (patient, waiting) = begin(&bed);
     assert_eq!(under_way(&bed), 1, "the request is not gone yet");
     let mut rule = forward(&[origin.address]);
     rule.timeouts.idle = SHORT;
     bed.put("one", rule);
     let (_client, writer) = begin(&bed);
-    eventually("and the client is let go", || bed.metrics.connections.load(Relaxed) == 1);
+    eventually("and the client is let go", || bed.metrics.connections.get() == 1);
     assert_eq!(under_way(&bed), 1, "it is over; the other rule had more patience");
     writer.join().unwrap();
     patient.shutdown(std::net::Shutdown::Both).unwrap();
@@ -151,7 +150,7 @@ fn an_upload_that_outlives_its_answer_lasts_as_long_as_it_moves() {
     }
     client.write_all(b"0\r\n\r\nGET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").unwrap();
     assert_eq!(status(&read_all(&mut client)), 200, "its connection serves on");
-    eventually("nothing is left of it", || bed.metrics.in_flight.load(Relaxed) == 0);
+    eventually("nothing is left of it", || bed.metrics.in_flight.get() == 0);
 }
 
 #[test]

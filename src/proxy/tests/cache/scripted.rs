@@ -3,7 +3,6 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, channel};
 
 use serde_json::{Value, json};
@@ -87,7 +86,7 @@ impl CacheBed {
 
     /// Waits until so many requests and fetches are in progress.
     pub(super) fn await_in_flight(&self, count: usize) {
-        let in_flight = || self.bed.metrics.in_flight.load(Relaxed);
+        let in_flight = || self.bed.metrics.in_flight.get();
         eventually("the requests are in progress", || in_flight() == count as i64);
     }
 

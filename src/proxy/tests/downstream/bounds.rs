@@ -3,7 +3,6 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use crate::exchange::bounds::Bounds;
@@ -39,7 +38,7 @@ fn a_reader_that_stops_reading_is_let_go() {
     assert!(client.read(&mut [0u8; 16]).unwrap() > 0);
     origin.next();
     eventually("the stalled connection is given up", || {
-        bed.metrics.connections.load(Relaxed) == 0 && bed.metrics.in_flight.load(Relaxed) == 0
+        bed.metrics.connections.get() == 0 && bed.metrics.in_flight.get() == 0
     });
 }
 
@@ -49,10 +48,10 @@ fn over_the_cap_a_connection_is_closed_at_once() {
     let bounds = Bounds { connections: 2, ..Bounds::default() };
     let bed = Bed::within(forward(&[origin.address]), bounds);
     let held = [bed.client(), bed.client()];
-    eventually("both are served", || bed.metrics.connections.load(Relaxed) == 2);
+    eventually("both are served", || bed.metrics.connections.get() == 2);
     assert_eq!(read_all(&mut bed.client()), "", "no room");
     drop(held);
-    eventually("room again", || bed.metrics.connections.load(Relaxed) == 0);
+    eventually("room again", || bed.metrics.connections.get() == 0);
     assert_eq!(status(&bed.get()), 200);
 }
 
@@ -67,7 +66,7 @@ fn with_few_places_left_connections_are_not_kept() {
     let head = read_until(&mut kept, "\r\n\r\nok").unwrap();
     assert!(!head.contains("connection: close"), "{head}");
     let crowd: Vec<TcpStream> = (0..30).map(|_| bed.client()).collect();
-    eventually("all are served", || bed.metrics.connections.load(Relaxed) == 31);
+    eventually("all are served", || bed.metrics.connections.get() == 31);
     kept.write_all(ask).unwrap();
     let answer = read_all(&mut kept);
     assert_eq!(status(&answer), 200, "{answer}");
@@ -93,7 +92,7 @@ fn a_node_with_too_much_to_do_refuses_and_recovers() {
     };
     refused();
     drop(held);
-    eventually("room again", || bed.metrics.in_flight.load(Relaxed) == 0);
+    eventually("room again", || bed.metrics.in_flight.get() == 0);
     assert!(shedding.memory_is_short(true), "news");
     refused();
     assert!(origin.is_left_alone());

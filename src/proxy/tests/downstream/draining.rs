@@ -53,9 +53,7 @@ fn a_drain_does_not_wait_for_idle_connections() {
     let bed = Bed::within(forward(&[origin.address]), long_hand_over_grace());
     let _idle = idle_connection(&bed);
     let silent = bed.client();
-    eventually("both are connected", || {
-        bed.metrics.connections.load(std::sync::atomic::Ordering::Relaxed) == 2
-    });
+    eventually("both are connected", || bed.metrics.connections.get() == 2);
     let begun = Instant::now();
     block_on(bed.drain(PATIENCE));
     assert!(begun.elapsed() < PATIENCE / 2);

@@ -3,7 +3,6 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -41,7 +40,7 @@ fn a_client_that_mostly_gives_up_is_shown_the_door() {
         .any(|stream| client.write_all(&raw::cancelled_request(stream)).is_err());
     assert!(is_closed, "CVE-2023-44487: nobody minds");
     eventually("nothing is left of them", || {
-        bed.metrics.in_flight.load(Relaxed) == 0 && bed.metrics.connections.load(Relaxed) == 0
+        bed.metrics.in_flight.get() == 0 && bed.metrics.connections.get() == 0
     });
 }
 
@@ -51,7 +50,7 @@ fn a_client_that_gives_up_after_waiting_loses_nothing_else() {
     let bed = Bed::start(forward(&[origin.address]));
     run(async {
         let sender = connect(&bed, &Builder::new()).await;
-        let in_flight = || bed.metrics.in_flight.load(Relaxed);
+        let in_flight = || bed.metrics.in_flight.get();
         for _ in 0..2 {
             let mut streams = Vec::new();
             for _ in 0..110 {
@@ -64,7 +63,7 @@ fn a_client_that_gives_up_after_waiting_loses_nothing_else() {
             drop(streams);
             eventually("all are given up", || in_flight() == 0);
         }
-        assert_eq!(bed.metrics.connections.load(Relaxed), 1, "others may be under way there");
+        assert_eq!(bed.metrics.connections.get(), 1, "others may be under way there");
     });
 }
 
@@ -96,7 +95,7 @@ fn a_stream_that_takes_nothing_in_is_reset_and_its_neighbours_are_not() {
         let answer = ask(&sender, get("http://a/small")).await.unwrap();
         assert_eq!(whole(answer.into_body()).await.unwrap().0, "ok");
     });
-    eventually("nothing is left of it", || bed.metrics.in_flight.load(Relaxed) == 0);
+    eventually("nothing is left of it", || bed.metrics.in_flight.get() == 0);
 }
 
 #[test]
@@ -138,7 +137,7 @@ fn a_connection_without_streams_ends() {
         rude.read_to_end(&mut all).unwrap();
         assert!(frames(&all).contains(&GOAWAY), "RFC 9113 6.8: {all:?}");
     }
-    eventually("who says nothing is let go", || bed.metrics.connections.load(Relaxed) == 0);
+    eventually("who says nothing is let go", || bed.metrics.connections.get() == 0);
 }
 
 /// The types of these frames.
@@ -163,7 +162,7 @@ fn with_few_places_left_a_connection_ends_with_the_streams_under_way() {
         let (sender, connection) = watched(&bed).await;
         assert_eq!(ask(&sender, get("http://a/")).await.unwrap().status(), 200);
         let crowd: Vec<TcpStream> = (0..30).map(|_| bed.client()).collect();
-        eventually("all are served", || bed.metrics.connections.load(Relaxed) == 31);
+        eventually("all are served", || bed.metrics.connections.get() == 31);
         assert_eq!(ask(&sender, get("http://a/")).await.unwrap().status(), 200, "the last one");
         let ended = tokio::time::timeout(PATIENCE, connection).await.expect("it makes room");
         ended.unwrap().unwrap();
@@ -193,7 +192,7 @@ fn a_connection_with_an_upload_behind_its_answer_does_not_end() {
         }
         assert_eq!(ask(&sender, get("http://a/")).await.unwrap().status(), 200);
         body.send_data(Bytes::new(), true).unwrap();
-        eventually("it is over", || bed.metrics.in_flight.load(Relaxed) == 0);
+        eventually("it is over", || bed.metrics.in_flight.get() == 0);
     });
 }
 
@@ -243,7 +242,7 @@ fn a_head_that_is_not_finished_in_time_ends_its_connection() {
         assert!(!ended.is_err_and(|error| error.kind() == ErrorKind::WouldBlock), "{begun:?}");
         trickling.join().unwrap();
     }
-    eventually("all are gone", || bed.metrics.connections.load(Relaxed) == 0);
+    eventually("all are gone", || bed.metrics.connections.get() == 0);
     assert!(origin.is_left_alone());
 }
 
@@ -286,7 +285,7 @@ fn uploads_that_no_target_takes_leave_room_for_another() {
         body.send_data(data.clone(), true).unwrap();
         let answer = tokio::time::timeout(PATIENCE, answer).await.expect("it has a window");
         assert_eq!(answer.unwrap().status(), 200);
-        assert_eq!(bed.metrics.in_flight.load(Relaxed), 127, "the others wait all the time");
+        assert_eq!(bed.metrics.in_flight.get(), 127, "the others wait all the time");
         drop(stalled);
     });
 }
@@ -343,10 +342,10 @@ fn a_client_that_hangs_up_counts_as_aborted() {
         let sender = connect(&bed, &Builder::new()).await;
         let mut ready = sender.ready().await.unwrap();
         let (answer, mut body) = ready.send_request(get("http://a/"), true).unwrap();
-        eventually("it is under way", || bed.metrics.in_flight.load(Relaxed) == 1);
+        eventually("it is under way", || bed.metrics.in_flight.get() == 1);
         body.send_reset(Reason::CANCEL);
         assert!(answer.await.is_err());
     });
-    eventually("it is over", || bed.metrics.in_flight.load(Relaxed) == 0);
+    eventually("it is over", || bed.metrics.in_flight.get() == 0);
     eventually("and counted", || bed.shown().contains("outcome=\"aborted\"} 1"));
 }

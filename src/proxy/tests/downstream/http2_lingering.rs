@@ -2,7 +2,6 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
@@ -95,7 +94,7 @@ fn a_download_is_complete_when_a_drain_closes_its_connection() {
     client.read_until(GOAWAY);
     client.read_rest();
     assert_eq!(client.body_bytes, LENGTH);
-    assert_eq!(metrics.connections.load(Relaxed), 1, "the node waits for the client");
+    assert_eq!(metrics.connections.get(), 1, "the node waits for the client");
     drop(client);
     eventually("the drain ends once the client has closed", || draining.is_finished());
 }
@@ -128,7 +127,7 @@ fn a_client_that_never_closes_is_disconnected() {
     let bed = Bed::within(forward(&[origin.address]), bounds);
     let mut client = Client::get(&bed);
     client.send(GOAWAY, 0, 0, &[0; 8]);
-    eventually("the node closes", || bed.metrics.connections.load(Relaxed) == 0);
+    eventually("the node closes", || bed.metrics.connections.get() == 0);
 }
 
 #[test]
@@ -138,5 +137,5 @@ fn the_node_does_not_wait_for_a_client_that_broke_the_protocol() {
     let bed = Bed::within(forward(&[origin.address]), bounds);
     let mut client = Client::get(&bed);
     client.send(DATA, 0, 0, b"without a stream");
-    eventually("the node closes", || bed.metrics.connections.load(Relaxed) == 0);
+    eventually("the node closes", || bed.metrics.connections.get() == 0);
 }

@@ -1,6 +1,5 @@
 //! What clients of HTTP/3 may send, and how their connections end.
 
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -83,7 +82,7 @@ fn who_violates_the_protocol_loses_the_connection() {
 fn a_client_that_gives_up_ends_its_request() {
     let (origin, wardrobe) = (Origin::start(silent), Wardrobe::new());
     let bed = bed(&origin, &wardrobe, 1);
-    let in_flight = || bed.metrics.in_flight.load(Relaxed);
+    let in_flight = || bed.metrics.in_flight.get();
     run(async {
         let client = Client::connect(&wardrobe, bed.proxy.addresses()[0]).await;
         for _ in 0..250 {
@@ -147,7 +146,7 @@ fn who_reads_nothing_takes_little_memory_and_is_given_up() {
             client.sender.clone().send_request(get("https://shop.example/")).await.unwrap();
         stream.finish().await.unwrap();
         assert_eq!(stream.recv_response().await.unwrap().status(), 200);
-        eventually("it ends", || bed.metrics.in_flight.load(Relaxed) == 0);
+        eventually("it ends", || bed.metrics.in_flight.get() == 0);
         assert!(client.connection.close_reason().is_none(), "the connection stays");
     });
 }
@@ -168,5 +167,5 @@ fn idle_connections_are_closed_and_busy_ones_stay() {
         assert_eq!(code(&client).await, codes::NO_ERROR);
         assert!(begun.elapsed() >= Duration::from_millis(300));
     });
-    eventually("nothing is left", || bed.metrics.connections.load(Relaxed) == 0);
+    eventually("nothing is left", || bed.metrics.connections.get() == 0);
 }

@@ -159,7 +159,7 @@ fn a_hand_over_under_load_ends_no_request() {
             assert!(answered > 3 && connections > 3, "{answered} over {connections}");
         }
     });
-    eventually("nothing is left", || running.metrics.in_flight.load(Relaxed) == 0);
+    eventually("nothing is left", || running.metrics.in_flight.get() == 0);
 }
 
 /// Whether a request was not processed, and can be sent again.

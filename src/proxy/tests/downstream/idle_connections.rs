@@ -2,7 +2,6 @@
 
 use std::io::Write;
 use std::net::{Shutdown, TcpStream};
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use crate::exchange::bounds::Bounds;
@@ -19,7 +18,7 @@ fn resting(origin: &Origin) -> Bed {
 }
 
 fn rests(bed: &Bed, so_many: i64) {
-    let resting = || bed.metrics.resting.load(Relaxed) == so_many;
+    let resting = || bed.metrics.resting.get() == so_many;
     eventually(&format!("{so_many} connections rest"), resting);
 }
 
@@ -39,10 +38,10 @@ fn a_connection_that_rested_is_used_again_as_if_nothing_had_been() {
     std::thread::sleep(SHORT * 4);
     client.write_all(&ASK[20..]).unwrap();
     assert!(read_until(&mut client, "\r\n\r\nok").is_some());
-    assert_eq!(bed.metrics.connections.load(Relaxed), 1, "one connection all the time");
+    assert_eq!(bed.metrics.connections.get(), 1, "one connection all the time");
     drop(client);
     rests(&bed, 0);
-    eventually("it is gone", || bed.metrics.connections.load(Relaxed) == 0);
+    eventually("it is gone", || bed.metrics.connections.get() == 0);
 }
 
 #[test]
@@ -68,8 +67,8 @@ fn what_is_under_way_never_rests() {
     client.write_all(ASK).unwrap();
     origin.next();
     std::thread::sleep(SHORT * 4);
-    assert_eq!(bed.metrics.resting.load(Relaxed), 0);
-    assert_eq!(bed.metrics.in_flight.load(Relaxed), 1);
+    assert_eq!(bed.metrics.resting.get(), 0);
+    assert_eq!(bed.metrics.in_flight.get(), 1);
 }
 
 #[test]
@@ -84,7 +83,7 @@ fn the_rest_of_an_upload_is_never_taken_for_a_request() {
     assert!(read_until(&mut client, "\r\n\r\nok").is_some(), "answered before it is whole");
     origin.next();
     std::thread::sleep(SHORT * 4);
-    assert_eq!(bed.metrics.resting.load(Relaxed), 0, "its body is not over");
+    assert_eq!(bed.metrics.resting.get(), 0, "its body is not over");
     // The proxy may have closed the connection by now.
     let _ = client.write_all(b"GET /smuggled HTTP/1.1\r\nhost: a\r\n\r\n");
     let _ = client.shutdown(Shutdown::Write);
@@ -111,7 +110,7 @@ fn a_connection_rests_behind_a_body_that_was_read() {
         assert!(read_until(&mut client, "\r\n\r\nok").is_some());
         rests(&bed, 1);
     }
-    assert_eq!(bed.metrics.connections.load(Relaxed), 1, "one connection all the time");
+    assert_eq!(bed.metrics.connections.get(), 1, "one connection all the time");
 }
 
 #[test]
@@ -144,7 +143,7 @@ fn a_head_that_trickles_in_has_its_time_and_no_more() {
         assert_eq!(field(&answer, "connection"), Some("close"), "{answer}");
         client.shutdown(Shutdown::Both).unwrap();
         trickling.join().unwrap();
-        eventually("it is gone", || bed.metrics.connections.load(Relaxed) == 0);
+        eventually("it is gone", || bed.metrics.connections.get() == 0);
     }
     assert!(origin.is_left_alone());
     let counted = |line: &str| line.contains("code_class=\"4xx\"") && line.ends_with(" 3");
@@ -185,8 +184,8 @@ fn a_resting_connection_is_closed_when_its_time_is_over() {
         assert!(said.is_empty() || status(&said) == 408, "{said}");
     }
     assert!(begun.elapsed() < PATIENCE);
-    eventually("all are gone", || bed.metrics.connections.load(Relaxed) == 0);
-    assert_eq!(bed.metrics.resting.load(Relaxed), 0);
+    eventually("all are gone", || bed.metrics.connections.get() == 0);
+    assert_eq!(bed.metrics.resting.get(), 0);
 }
 
 #[test]

@@ -3,20 +3,23 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
 use h2::client::Builder;
 use http::{HeaderMap, Request, Response};
+use tradewind_model::rule::Scheme;
 
 use super::http2::{self, ask, get, whole};
 use crate::exchange::bounds::Bounds;
 use crate::exchange::shedding::Shedding;
-use crate::tests::bed::{Bed, Origin, Setup, eventually, forward, ok, status, vast, with_runtime};
+use crate::tests::bed::{
+    Bed, Origin, Setup, eventually, forward, forward_by, ok, status, vast, with_runtime,
+};
 use crate::tests::upstream::targets::Origin2;
 use crate::transport::cuts::Cut;
 use crate::transport::http2_frames::{END_HEADERS, END_STREAM, GOAWAY, HEADERS, RESET, SETTINGS};
+use crate::transport::stall::Stalls;
 
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&[0, 0, payload.len() as u8, kind, flags][..], &stream.to_be_bytes(), payload].concat()
@@ -93,14 +96,50 @@ fn a_pause_outlasts_pings_and_the_least_timeout_and_ends_when_its_memory_is_need
     old.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     new.write_all(&request(1)).unwrap();
     for left in [1, 0] {
-        eventually("one has stalled for long", || shedding.stalls.end_longest(1, 10 * short) == 1);
-        eventually("it has ended", || bed.metrics.in_flight.load(Relaxed) == left);
+        eventually("one has stalled for long", || shedding.stalls.end_longest(10 * short));
+        eventually("it has ended", || bed.metrics.in_flight.get() == left);
     }
     assert_eq!(
         [Cut::Memory, Cut::ClientStalled, Cut::Unresponsive].map(|cut| bed.metrics.cuts.count(cut)),
         [2, 0, 0]
     );
     assert!(bed.shown().contains("tradewind_terminations_total{reason=\"memory\"} 2"));
+}
+
+#[test]
+fn paused_downloads_on_a_full_node_end_with_their_connections_and_quiet_streams_stay() {
+    let origin = Origin2::start(async |_, request: Request<_>, mut respond| {
+        let mut body = respond.send_response(Response::new(()), false).unwrap();
+        if request.uri().path() != "/events" {
+            body.send_data(vec![0; 1 << 20].into(), false).unwrap();
+        }
+        std::future::pending().await
+    });
+    // A node of this size always has room for three stalls.
+    let mut shedding = Shedding::default();
+    shedding.stalls = Arc::new(Stalls::within(24 << 20, || Some(22 << 20)));
+    let shedding = Arc::new(shedding);
+    let setup = Setup { shedding: shedding.clone(), ..Setup::default() };
+    let bed = Bed::set_up(forward_by(Scheme::H2c, &[origin.address]), setup);
+    let ended = || bed.metrics.cuts.count(Cut::Memory);
+    with_runtime(async {
+        let (sender, mut streams) = (http2::connect(&bed, &Builder::new()).await, Vec::new());
+        for path in ["events"; 20].into_iter().chain(["video"]) {
+            streams.push(ask(&sender, get(&format!("http://a/{path}"))).await.unwrap());
+        }
+        // Its client takes what its window allows, and never opens that again.
+        let (video, mut received) = (streams.last_mut().unwrap().body_mut(), 0);
+        while received < 65_535 {
+            received += video.data().await.unwrap().unwrap().len();
+        }
+        eventually("the first download has stalled", || shedding.stalls.count() > 0);
+        let mut clients: Vec<TcpStream> = (0..8).map(|_| connect(&bed)).collect();
+        clients.iter_mut().for_each(|client| client.write_all(&request(1)).unwrap());
+        eventually("six downloads have ended", || {
+            ended() == 6 && bed.metrics.in_flight.get() == 20 + 3
+        });
+        eventually("five had a connection to themselves", || bed.metrics.connections.get() == 4);
+    });
 }
 
 #[test]

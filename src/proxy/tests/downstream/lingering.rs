@@ -2,7 +2,6 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tradewind_model::rule::{Action, Respond};
@@ -39,9 +38,9 @@ fn who_reads_only_once_all_is_sent_hears_the_answer_and_no_reset() {
         let mut answer = String::new();
         client.read_to_string(&mut answer).expect("an end, and no reset");
         assert_eq!(status(&answer), code, "{answer}");
-        assert_eq!(bed.metrics.connections.load(Relaxed), 1, "it waits for the client");
+        assert_eq!(bed.metrics.connections.get(), 1, "it waits for the client");
         client.shutdown(Shutdown::Both).unwrap();
-        eventually("and no longer", || bed.metrics.connections.load(Relaxed) == 0);
+        eventually("and no longer", || bed.metrics.connections.get() == 0);
     }
     assert!(origin.is_left_alone());
 }
@@ -102,5 +101,5 @@ fn who_never_stops_sending_is_let_go() {
     let answer = read_until(&mut client, "\r\n\r\n").unwrap();
     assert_eq!(status(&answer), 413, "{answer}");
     while send(&mut client).is_ok() {}
-    eventually("its connection is over", || bed.metrics.connections.load(Relaxed) == 0);
+    eventually("its connection is over", || bed.metrics.connections.get() == 0);
 }

@@ -3,7 +3,6 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use rustls::{ClientConnection, StreamOwned};
@@ -144,7 +143,7 @@ fn carries_ends(shop: &Shop) {
         reset(resetting);
         assert_eq!(other.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
     }
-    eventually("nothing is open", || shop.bed.metrics.in_flight.load(Relaxed) == 0);
+    eventually("nothing is open", || shop.bed.metrics.in_flight.get() == 0);
 }
 
 #[test]

@@ -331,7 +331,7 @@ fn who_does_not_come_to_terms_is_let_go() {
     let connection = ClientConnection::new(wardrobe.client(&["spdy/3"]), name).unwrap();
     let mut odd = StreamOwned::new(connection, bed.client());
     assert!(odd.conn.complete_io(&mut odd.sock).is_err(), "RFC 7301 3.2: nothing in common");
-    eventually("nothing is left of them", || bed.metrics.connections.load(Relaxed) == 0);
+    eventually("nothing is left of them", || bed.metrics.connections.get() == 0);
     assert_eq!(bed.metrics.unsecured.load(Relaxed), 4, "all but the stranger");
     assert!(origin.is_left_alone());
 }
@@ -488,7 +488,7 @@ fn a_connection_behind_tls_rests_and_wakes_up() {
     for _ in 0..2 {
         stream.write_all(b"GET / HTTP/1.1\r\nhost: shop.example\r\n\r\n").unwrap();
         assert!(read_until(&mut stream, "\r\n\r\nok").is_some());
-        eventually("it rests", || bed.metrics.resting.load(Relaxed) == 1);
+        eventually("it rests", || bed.metrics.resting.get() == 1);
     }
     block_on(bed.drain(PATIENCE));
     assert_eq!(stream.read(&mut [0; 1]).unwrap(), 0, "an end that was said, not a cut");

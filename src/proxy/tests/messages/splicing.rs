@@ -284,7 +284,7 @@ fn a_client_that_stops_reading_is_disconnected_and_its_bytes_reach_nobody_else()
     let mut stalled = bed.client();
     stalled.write_all(NEXT).unwrap();
     expect_splicing(&bed);
-    eventually("the client is disconnected", || bed.metrics.connections.load(Relaxed) == 0);
+    eventually("the client is disconnected", || bed.metrics.connections.get() == 0);
     bed.put("one", forward(&[second.address]));
     let (mut client, before, body) = (bed.client(), spliced(&bed), body(LARGE));
     client.write_all(NEXT).unwrap();
@@ -297,7 +297,7 @@ fn a_drain_lets_spliced_bodies_end() {
     let (target, body) = (Target::start(), body(LARGE));
     let bed = Bed::start(target.rule());
     let (mut client, mut idle) = (bed.client(), bed.client());
-    eventually("both are served", || bed.metrics.connections.load(Relaxed) == 2);
+    eventually("both are served", || bed.metrics.connections.get() == 2);
     send(&client, &[&post(2 * LARGE, ""), &body]);
     let (mut stream, _) = target.accept();
     expect_bytes(&mut stream, &body);

@@ -54,10 +54,10 @@ fn a_websocket_carries_bytes_both_ways_until_each_side_is_done() {
     assert!(read_until(&mut client, "EARLY").is_some(), "what came behind the request");
     client.write_all(b"and more").unwrap();
     assert!(read_until(&mut client, "AND MORE").is_some());
-    assert_eq!(bed.metrics.in_flight.load(Relaxed), 1, "a tunnel is under way");
+    assert_eq!(bed.metrics.in_flight.get(), 1, "a tunnel is under way");
     client.shutdown(Shutdown::Write).unwrap();
     assert_eq!(read_all(&mut client), "bye", "one side's end is not the other's");
-    eventually("the tunnel is over", || bed.metrics.in_flight.load(Relaxed) == 0);
+    eventually("the tunnel is over", || bed.metrics.in_flight.get() == 0);
     assert!(bed.shown().contains("code_class=\"1xx\""), "{}", bed.shown());
 }
 
@@ -137,9 +137,9 @@ fn any_protocol_but_http2_becomes_a_tunnel_where_the_target_agrees() {
         assert_eq!(read_until(&mut client, "EARLY").as_deref(), Some(body), "{upgrade}");
         client.write_all(b"more").unwrap();
         assert!(read_until(&mut client, "MORE").is_some());
-        assert_eq!(bed.metrics.in_flight.load(Relaxed), 1, "a tunnel is under way");
+        assert_eq!(bed.metrics.in_flight.get(), 1, "a tunnel is under way");
         client.shutdown(Shutdown::Both).unwrap();
-        eventually("the tunnel is over", || bed.metrics.in_flight.load(Relaxed) == 0);
+        eventually("the tunnel is over", || bed.metrics.in_flight.get() == 0);
     }
 }
 
@@ -232,7 +232,7 @@ fn a_tunnel_in_which_nothing_moves_is_cut() {
     }
     assert_eq!(read_all(&mut client), "");
     eventually("nothing is left of it", || {
-        bed.metrics.in_flight.load(Relaxed) == 0 && bed.metrics.connections.load(Relaxed) == 0
+        bed.metrics.in_flight.get() == 0 && bed.metrics.connections.get() == 0
     });
 }
 
@@ -366,14 +366,14 @@ fn a_websocket_may_come_over_one_stream_of_http2() {
         }
         // Longer than a connection without streams may last: the tunnel is one.
         tokio::time::sleep(Duration::from_millis(600)).await;
-        assert_eq!(bed.metrics.in_flight.load(Relaxed), 1, "a tunnel is under way");
+        assert_eq!(bed.metrics.in_flight.get(), 1, "a tunnel is under way");
         up.send_data(Bytes::from_static(b"two"), true).unwrap();
         while let Some(data) = down.data().await {
             heard.extend_from_slice(&data.unwrap());
         }
         assert_eq!(String::from_utf8_lossy(&heard), "one one twotwobye");
     });
-    eventually("the tunnel is over", || bed.metrics.in_flight.load(Relaxed) == 0);
+    eventually("the tunnel is over", || bed.metrics.in_flight.get() == 0);
     origin.next();
     let (_, head) = origin.next();
     assert!(head.starts_with("GET /chat HTTP/1.1\r\n"), "{head}");
@@ -406,7 +406,7 @@ fn a_tunnel_over_a_stream_ends_where_its_client_takes_nothing_in() {
             assert_eq!((heard, end), (65_535, Some(h2::Reason::CANCEL)), "{path}");
         }
         assert_eq!(ask(&sender, get("http://a/ignores")).await.unwrap().status(), 200);
-        eventually("no tunnel is left", || bed.metrics.in_flight.load(Relaxed) == 0);
+        eventually("no tunnel is left", || bed.metrics.in_flight.get() == 0);
     });
 }
 
@@ -456,7 +456,7 @@ fn a_stream_becomes_a_tunnel_only_where_the_target_proves_that_it_agrees() {
             assert_eq!(answer.await.unwrap().status(), status, "{path} {protocol}");
         }
     });
-    eventually("nothing is left", || bed.metrics.in_flight.load(Relaxed) == 0);
+    eventually("nothing is left", || bed.metrics.in_flight.get() == 0);
 }
 
 #[test]
@@ -517,5 +517,5 @@ fn a_reset_reaches_a_target_also_behind_the_end_of_either_side() {
         }
         assert_eq!(ENDS.load(Relaxed), 1);
     });
-    eventually("nothing is left", || bed.metrics.in_flight.load(Relaxed) == 0);
+    eventually("nothing is left", || bed.metrics.in_flight.get() == 0);
 }

@@ -254,7 +254,7 @@ fn revocable_pairs(origin: &Origin) -> [(Bed, Bed, Arc<AtomicBool>); 2] {
 
 /// Waits until neither node has a request under way.
 fn until_all_has_ended(relay: &Bed, bed: &Bed) {
-    let is_idle = |bed: &Bed| bed.metrics.in_flight.load(Relaxed) == 0;
+    let is_idle = |bed: &Bed| bed.metrics.in_flight.get() == 0;
     eventually("both nodes end the exchange", || is_idle(relay) && is_idle(bed));
 }
 
@@ -291,9 +291,9 @@ fn an_idle_connection_to_a_revoked_relay_is_closed_and_not_replaced() {
     let origin = Origin::start(ok);
     let [_, (relay, bed, revoked)] = revocable_pairs(&origin);
     assert_eq!(status(&bed.get()), 200);
-    assert_eq!(relay.metrics.connections.load(Relaxed), 1);
+    assert_eq!(relay.metrics.connections.get(), 1);
     revoked.store(true, Relaxed);
-    eventually("the connection is closed", || relay.metrics.connections.load(Relaxed) == 0);
+    eventually("the connection is closed", || relay.metrics.connections.get() == 0);
     assert_eq!(status(&bed.get()), 502);
     assert_eq!(relay.metrics.relayed.load(Relaxed), 1);
 }
@@ -317,7 +317,7 @@ fn after_either_node_renews_its_certificate_only_running_requests_use_the_old_co
         let bed = Bed::set_up(rule(), Setup { relaying, ..Setup::default() });
         let connections_after_a_request = || {
             assert_eq!(status(&bed.get()), 200);
-            relay.metrics.connections.load(Relaxed)
+            relay.metrics.connections.get()
         };
         assert_eq!(connections_after_a_request(), 1);
         let mut upload = bed.client();
@@ -360,7 +360,7 @@ fn large_bodies_pass_in_both_directions_no_faster_than_they_are_read() {
     idle.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     assert_eq!(status(&read_until(&mut idle, "\r\n\r\n").unwrap()), 200);
     drop(idle);
-    eventually("the relay lets go of it", || relay.metrics.in_flight.load(Relaxed) == 0);
+    eventually("the relay lets go of it", || relay.metrics.in_flight.get() == 0);
 }
 
 #[test]
@@ -379,7 +379,7 @@ fn a_websocket_passes() {
     client.write_all(b"and more").unwrap();
     assert!(read_until(&mut client, "AND MORE").is_some());
     drop(client);
-    eventually("the tunnel is over", || relay.metrics.in_flight.load(Relaxed) == 0);
+    eventually("the tunnel is over", || relay.metrics.in_flight.get() == 0);
 }
 
 #[test]
@@ -453,7 +453,7 @@ fn what_a_client_gives_up_ends_at_the_relay() {
     let mut client = bed.client();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     origin.next();
-    assert_eq!(relay.metrics.in_flight.load(Relaxed), 1);
+    assert_eq!(relay.metrics.in_flight.get(), 1);
     drop(client);
-    eventually("the relay stops waiting", || relay.metrics.in_flight.load(Relaxed) == 0);
+    eventually("the relay stops waiting", || relay.metrics.in_flight.get() == 0);
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tradewind_model::ids::RuleId;
@@ -20,12 +19,12 @@ fn a_client_that_goes_away_counts_as_aborted_and_leaves_nothing_behind() {
     let mut client = bed.client();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     origin.next();
-    assert_eq!(bed.metrics.in_flight.load(Relaxed), 1);
-    assert_eq!(bed.metrics.connections.load(Relaxed), 1);
+    assert_eq!(bed.metrics.in_flight.get(), 1);
+    assert_eq!(bed.metrics.connections.get(), 1);
     drop(client);
     eventually("the abort is counted", || bed.shown().contains("outcome=\"aborted\"} 1"));
-    eventually("nothing is in flight", || bed.metrics.in_flight.load(Relaxed) == 0);
-    eventually("nobody is connected", || bed.metrics.connections.load(Relaxed) == 0);
+    eventually("nothing is in flight", || bed.metrics.in_flight.get() == 0);
+    eventually("nobody is connected", || bed.metrics.connections.get() == 0);
     let row = &bed.state.latency_rows(bed.clock.now());
     assert!(row.iter().all(|row| row.samples == 0 && row.err == 0.0), "no sample, no error");
 }
@@ -43,9 +42,9 @@ fn a_request_is_in_flight_until_its_last_byte() {
     let mut client = bed.client();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     assert!(read_until(&mut client, "ha").is_some());
-    assert_eq!(bed.metrics.in_flight.load(Relaxed), 1, "the body is still on its way");
+    assert_eq!(bed.metrics.in_flight.get(), 1, "the body is still on its way");
     drop(client);
-    eventually("an aborted body ends it too", || bed.metrics.in_flight.load(Relaxed) == 0);
+    eventually("an aborted body ends it too", || bed.metrics.in_flight.get() == 0);
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use std::io::Write;
 use std::net::{Shutdown, TcpStream};
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,7 +24,7 @@ fn record(bed: &Bed, what: &str) -> RequestRecord {
     let mut records = Vec::new();
     eventually(what, || {
         records.extend(bed.records.lock().unwrap().try_iter());
-        !records.is_empty() && bed.metrics.in_flight.load(Relaxed) == 0
+        !records.is_empty() && bed.metrics.in_flight.get() == 0
     });
     records.extend(bed.records.lock().unwrap().try_iter());
     assert_eq!(records.len(), 1, "{what}: {records:?}");

@@ -3,7 +3,6 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
@@ -54,7 +53,7 @@ fn a_target_that_leaves_before_its_first_word_is_to_blame_for_all_who_waited() {
             tokio::spawn(async move { ask(&sender, request).await.unwrap().status().as_u16() })
         });
         let asked: Vec<_> = asked.collect();
-        eventually("both wait", || bed.metrics.in_flight.load(Relaxed) == 2);
+        eventually("both wait", || bed.metrics.in_flight.get() == 2);
         leave.send(()).unwrap();
         for answer in asked {
             assert_eq!(answer.await.unwrap(), 502);

@@ -2,7 +2,6 @@
 
 use std::io::Write;
 use std::net::{Shutdown, TcpStream};
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -70,7 +69,7 @@ fn begin(bed: &Bed) -> (TcpStream, JoinHandle<()>) {
 }
 
 fn under_way(bed: &Bed) -> i64 {
-    bed.metrics.in_flight.load(Relaxed)
+    bed.metrics.in_flight.get()
 }
 
 #[test]
@@ -84,7 +83,7 @@ fn what_nobody_takes_in_behind_a_whole_answer_counts_and_is_given_up_in_time() {
     let (_client, writer) = begin(&bed);
     let end = ends.recv_timeout(PATIENCE).expect("the target hears of it");
     assert_eq!(end, Some(Reason::CANCEL));
-    eventually("and the client is let go", || bed.metrics.connections.load(Relaxed) == 1);
+    eventually("and the client is let go", || bed.metrics.connections.get() == 1);
     writer.join().unwrap();
     assert_eq!(under_way(&bed), 1, "it is over; the other rule had more patience");
     assert!(ends.try_recv().is_err(), "and its stream goes on");

@@ -103,7 +103,7 @@ fn paused_downloads_over_a_relay_stall_nothing_and_leave_a_connection_ready() {
     let mut running = begin_download(&bed);
     with_runtime(async {
         let _paused = pause_downloads(&bed, 199).await;
-        let connections = || relay.metrics.connections.load(Relaxed);
+        let connections = || relay.metrics.connections.get();
         eventually("two connections are full, and a third is open", || connections() == 3);
         assert!(bed.get().ends_with("ok"));
         read_mib(&mut running, 32);
@@ -142,7 +142,7 @@ fn stalled_uploads_over_a_relay_do_not_stall_another_upload() {
         }
         eventually("the uploads fill the buffers", || sent.load(Relaxed) >= STALLED * MIB / 2);
         upload(32 * MIB);
-        assert_eq!(relay.metrics.connections.load(Relaxed), 1, "all share one connection");
+        assert_eq!(relay.metrics.connections.get(), 1, "all share one connection");
     });
 }
 

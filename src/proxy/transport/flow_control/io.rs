@@ -14,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::output::Output;
 use super::streams::FlowControl;
 use crate::transport::http2_frames::{DATA, FrameScanner, PREFACE};
+use crate::transport::stall;
 
 /// A type of frame that has no meaning, so that h2 skips it (RFC 9113, section 5.5).
 const IGNORED_KIND: u8 = 0xff;
@@ -26,6 +27,9 @@ const MAX_BUFFERED: usize = 16 << 10;
 pub(crate) const MAX_CORKED: usize = 47 << 10;
 /// Bytes of a payload from which on it is not copied.
 const MIN_UNCOPIED: usize = 4 << 10;
+/// After reading so many bytes from a server, the connection lets the readers of its streams run. Until then,
+/// no response can pass its data on or stall, so the data of many streams would pile up.
+const READ_PER_TURN: usize = 64 << 10;
 
 /// A connection whose stream windows are those of a `FlowControl`. h2 must be configured with
 /// `H2_STREAM_WINDOW` and `CONNECTION_WINDOW`, and every body must have a `StreamWindow`.
@@ -33,6 +37,8 @@ pub(crate) struct FlowControlled<T> {
     inner: T,
     flow_control: Rc<FlowControl>,
     received: FrameScanner,
+    /// The bytes that were read since the task last waited; `None` where they are not limited.
+    read_in_turn: Option<usize>,
     output: Output,
     is_corked: bool,
 }
@@ -42,14 +48,28 @@ impl<T> FlowControlled<T> {
     pub(crate) fn to_server(inner: T, flow_control: Rc<FlowControl>) -> FlowControlled<T> {
         let output = Output::new(PREFACE as usize);
         let received = FrameScanner::of_server();
-        FlowControlled { inner, flow_control, received, output, is_corked: false }
+        FlowControlled {
+            inner,
+            flow_control,
+            received,
+            read_in_turn: Some(0),
+            output,
+            is_corked: false,
+        }
     }
 
     /// Wraps a new connection from a client.
     pub(crate) fn from_client(inner: T, flow_control: Rc<FlowControl>) -> FlowControlled<T> {
         let output = Output::new(0);
         let received = FrameScanner::of_client();
-        FlowControlled { inner, flow_control, received, output, is_corked: false }
+        FlowControlled {
+            inner,
+            flow_control,
+            received,
+            read_in_turn: None,
+            output,
+            is_corked: false,
+        }
     }
 
     /// Returns the connection.
@@ -126,7 +146,14 @@ impl<T: AsyncRead + Unpin> AsyncRead for FlowControlled<T> {
         let this = self.get_mut();
         this.flow_control.compact();
         let before = buffer.filled().len();
+        let read_in_turn = this.read_in_turn.as_mut().map(std::mem::take);
+        if read_in_turn >= Some(READ_PER_TURN) {
+            stall::check_memory();
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         ready!(Pin::new(&mut this.inner).poll_read(cx, buffer))?;
+        this.read_in_turn = read_in_turn.map(|read| read + buffer.filled().len() - before);
         let mut at = 0;
         while let Some(frame) = this.received.next_frame(&buffer.filled()[before..], &mut at)? {
             let (payload, padding) = (this.received.payload(), this.received.padding());
@@ -213,6 +240,17 @@ mod tests {
     use tokio::io::{AsyncWriteExt, sink};
 
     use super::*;
+
+    #[test]
+    fn a_connection_to_a_server_yields_after_each_turns_bytes() {
+        let zeros = vec![0; 3 * READ_PER_TURN];
+        let mut stream = FlowControlled::to_server(&zeros[..], FlowControl::new());
+        let cx = &mut Context::from_waker(std::task::Waker::noop());
+        let mut space = vec![0; READ_PER_TURN / 2];
+        let read =
+            |_| Pin::new(&mut stream).poll_read(cx, &mut ReadBuf::new(&mut space)).is_ready();
+        assert_eq!([(); 6].map(read), [true, true, false, true, true, false]);
+    }
 
     #[tokio::test]
     async fn an_uncorked_connection_keeps_no_buffer() {

@@ -1,0 +1,81 @@
+//! A gauge that all traffic threads change without writing the same cache line.
+//!
+//! It works like `percpu_counter` of Linux. A thread collects its changes, and adds them to the shared part
+//! once they are large. That part is enough to know that the gauge is far below a limit.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicUsize};
+
+/// Threads beyond this number share their parts.
+const THREADS: usize = 64;
+/// The part of a thread stays below this in either direction.
+const BATCH: i64 = 64;
+
+/// A number that rises and falls.
+#[derive(Debug)]
+pub struct Gauge {
+    shared: Part,
+    threads: Box<[Part; THREADS]>,
+}
+
+/// Processors fetch cache lines in pairs.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct Part(AtomicI64);
+
+static NEXT_THREAD: AtomicUsize = AtomicUsize::new(0);
+
+thread_local! {
+    static THREAD: usize = NEXT_THREAD.fetch_add(1, Relaxed);
+}
+
+impl Gauge {
+    /// Adds a change, which may be negative.
+    #[inline]
+    pub fn add(&self, change: i64) {
+        let own = &self.threads[THREAD.with(|number| number % THREADS)].0;
+        if (own.fetch_add(change, Relaxed) + change).abs() >= BATCH {
+            self.shared.0.fetch_add(own.swap(0, Relaxed), Relaxed);
+        }
+    }
+
+    /// The current value.
+    pub fn get(&self) -> i64 {
+        self.threads.iter().chain([&self.shared]).map(|part| part.0.load(Relaxed)).sum()
+    }
+
+    /// Whether the value is above `limit`. It reads the parts of the threads only near the limit.
+    #[inline]
+    pub fn exceeds(&self, limit: i64) -> bool {
+        self.shared.0.load(Relaxed) + THREADS as i64 * BATCH > limit && self.get() > limit
+    }
+}
+
+impl Default for Gauge {
+    fn default() -> Gauge {
+        let threads = Box::new(std::array::from_fn(|_| Part::default()));
+        Gauge { shared: Part::default(), threads }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_value_and_the_comparison_are_exact_however_the_threads_share_the_changes() {
+        for (threads, each) in [(1, 3), (1, 10_000), (100, BATCH - 1), (7, 1_000)] {
+            let gauge = Gauge::default();
+            std::thread::scope(|scope| {
+                for _ in 0..threads {
+                    scope.spawn(|| (0..each).for_each(|_| gauge.add(1)));
+                }
+            });
+            let sum = threads * each;
+            assert_eq!(gauge.get(), sum);
+            assert!(gauge.exceeds(sum - 1) && !gauge.exceeds(sum), "{threads} times {each}");
+            (0..sum).for_each(|_| gauge.add(-1));
+            assert_eq!(gauge.get(), 0);
+        }
+    }
+}

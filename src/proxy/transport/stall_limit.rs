@@ -1,0 +1,108 @@
+//! Decides from memory readings how many responses may stall, so that no request has to be refused.
+//!
+//! Pure: takes readings, does no IO. It needs no estimate of what a response holds. While the memory grows
+//! from `BEGIN` to `FULL`, the number of stalls falls in proportion, so the memory that they hold never
+//! gets there. Only growth counts: the allocator reuses freed memory at once, but readings show it later.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// Percent of the limit above which stalls end. The cache has begun to shrink before.
+const BEGIN: u64 = 81;
+/// Percent at which only the minimum is left. Requests are refused above 90.
+const FULL: u64 = 89;
+/// Growth by less than this percentage is noise on a node that rests above `BEGIN`.
+const NOISE: u64 = 2;
+/// One stall is always allowed for so many bytes of the limit, because ordinary downloads stall briefly.
+const BYTES_PER_ALLOWED_STALL: u64 = 8 << 20;
+/// More than a stalled response can come to hold on average, with its window and TLS.
+const MAX_STALL_BYTES: u64 = 1 << 20;
+/// A number applies for this long after the last growth, until the readings show what was freed.
+const RELEASE_DELAY: Duration = Duration::from_secs(12);
+
+/// The decision so far.
+#[derive(Debug)]
+pub(super) struct StallLimit {
+    /// The memory limit, in bytes.
+    limit: u64,
+    /// The reading above which more stalls end.
+    threshold: u64,
+    /// How many may stall, and when that was decided.
+    allowed: Option<(u64, Instant)>,
+}
+
+impl StallLimit {
+    pub(super) fn new(limit: u64) -> StallLimit {
+        StallLimit { limit, threshold: limit / 100 * BEGIN, allowed: None }
+    }
+
+    /// Takes a reading of `used` bytes while so many responses are `stalled`. Returns how many may stall.
+    pub(super) fn update(&mut self, used: u64, stalled: u64, now: Instant) -> u64 {
+        if used <= self.share(BEGIN) {
+            *self = StallLimit::new(self.limit);
+        } else if used > self.threshold {
+            let room = |used| u128::from(self.share(FULL).saturating_sub(used));
+            let kept = u128::from(stalled) * room(used) / room(self.threshold).max(1);
+            self.allowed = Some((u64::try_from(kept).unwrap_or(stalled), now));
+            self.threshold = used;
+        } else if self.allowed.take_if(|(_, at)| now - *at > RELEASE_DELAY).is_some() {
+            self.threshold = used + self.share(NOISE);
+        }
+        let minimum = self.limit / BYTES_PER_ALLOWED_STALL;
+        self.allowed.map_or(u64::MAX, |(allowed, _)| allowed.max(minimum))
+    }
+
+    /// How many responses can stall at this reading before the next one is needed.
+    pub(super) fn harmless(&self, used: u64) -> u64 {
+        self.threshold.saturating_sub(used) / MAX_STALL_BYTES
+    }
+
+    fn share(&self, percent: u64) -> u64 {
+        self.limit / 100 * percent
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KIB: u64 = 1 << 10;
+    const LIMIT: u64 = 100 << 20;
+
+    /// 2,000 responses stall at once on a node that needs 30 % for other things. Each then grows to so
+    /// many bytes, and the allocator returns nothing. Returns the highest percentage, and the stalls left.
+    fn burst(bytes: u64) -> (u64, u64) {
+        let (mut limit, mut used, mut stalled) = (StallLimit::new(LIMIT), 0, 2_000);
+        for each in (0..=bytes).step_by(KIB as usize) {
+            used = used.max(LIMIT / 100 * 30 + stalled * each);
+            stalled = stalled.min(limit.update(used, stalled, Instant::now()));
+        }
+        (used * 100 / LIMIT, stalled)
+    }
+
+    #[test]
+    fn stalls_end_only_as_far_as_their_real_size_requires() {
+        assert_eq!(burst(25 * KIB), (78, 2_000));
+        for bytes in [64 * KIB, 400 * KIB, 2_000 * KIB] {
+            let (percent, stalled) = burst(bytes);
+            assert!(percent < FULL, "{percent} % with {bytes}");
+            assert!(stalled * bytes > LIMIT / 100 * 45, "{stalled} stalls with {bytes}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_rests_above_the_threshold_ends_stalls_only_for_further_growth() {
+        let (mut limit, start) = (StallLimit::new(LIMIT), Instant::now());
+        let mut read = |percent, stalled, second| {
+            limit.update(LIMIT / 100 * percent, stalled, start + Duration::from_secs(second))
+        };
+        assert_eq!(read(83, 400, 0), 300);
+        assert_eq!(read(83, 300, 11), 300, "freed memory does not show yet");
+        assert_eq!(read(83, 300, 13), u64::MAX);
+        assert_eq!(read(85, 900, 14), u64::MAX);
+        assert_eq!(read(87, 900, 15), 450);
+        assert_eq!(read(95, 450, 16), 12, "short stalls always have room");
+        assert_eq!(read(81, 12, 17), u64::MAX);
+    }
+}
