@@ -32,9 +32,6 @@ const MAX_RESPONSE_GROWTH: u32 = 4 << 20;
 const MAX_RELAYED_GROWTH: u32 = 8 << 20;
 /// Bytes by which the window of a client's upload may grow: 1.3 Gbit/s at 100 ms.
 const MAX_UPLOAD_GROWTH: u32 = 16 << 20;
-/// The window that a client's upload gets in advance, in bytes. Most clients are too slow for more,
-/// and a fast one has the largest window one round trip later (`benches/distance.py`).
-const UPLOAD_ADVANCE: u32 = 4 << 20;
 /// The most streams that a client may have opened and not ended. It is above what one read can
 /// hold, because h2 refuses those beyond `MAX_STREAMS` later. After a GOAWAY it refuses none.
 const MAX_RECEIVING: usize = 4_096;
@@ -272,7 +269,7 @@ impl StreamWindow {
         let length = length.map(|length| u32::try_from(length).unwrap_or(u32::MAX));
         // A client's stream without a length may be a tunnel or a gRPC call that is silent for hours.
         let (max_growth, advance) = match connection.client {
-            Some(_) => (MAX_UPLOAD_GROWTH, length.unwrap_or(0).min(UPLOAD_ADVANCE)),
+            Some(_) => (MAX_UPLOAD_GROWTH, length.unwrap_or(0)),
             None => (MAX_RELAYED_GROWTH, length.unwrap_or(u32::MAX)),
         };
         let window = StreamWindow::new(connection, stream, max_growth);

@@ -301,9 +301,9 @@ fn growth(uploads: &[Upload]) -> u32 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_distant_client_uploads_32_mib_in_three_round_trips() {
+async fn a_distant_client_uploads_32_mib_in_two_round_trips() {
     let mut client = Client::connect().await;
-    assert_eq!(client.round_trips(Some(32 * MIB), 32 * MIB).await, 3);
+    assert_eq!(client.round_trips(Some(32 * MIB), 32 * MIB).await, 2);
     assert_eq!(client.round_trips(None, 32 * MIB).await, 5, "without a length it has to grow");
 }
 
@@ -313,6 +313,15 @@ async fn a_client_gets_no_more_in_advance_than_it_has_announced() {
     assert_eq!(client.begin(Some(MIB)).await.credit, MIB);
     assert_eq!(client.begin(Some(100)).await.credit, BASE_WINDOW);
     assert_eq!(client.begin(None).await.credit, BASE_WINDOW);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_slow_client_leaves_half_of_the_advance_to_the_next() {
+    let mut uploads = Vec::new();
+    for mebibytes in [16, 8, 4, 2] {
+        uploads.push(Client::connect().await.begin(Some(1024 * MIB)).await);
+        assert_eq!(growth(&uploads[uploads.len() - 1..]), mebibytes * MIB);
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -327,7 +336,7 @@ async fn the_stalled_uploads_of_one_client_leave_the_budget_to_others() {
     assert!((share - 2 * MIB..=share).contains(&growth(&stalled)), "{}", growth(&stalled));
     assert!(Client::connect().await.round_trips(Some(32 * MIB), 32 * MIB).await <= 5);
     drop(stalled);
-    assert_eq!(greedy.round_trips(Some(32 * MIB), 32 * MIB).await, 3, "its share is returned");
+    assert_eq!(greedy.round_trips(Some(32 * MIB), 32 * MIB).await, 2, "its share is returned");
 }
 
 #[tokio::test(start_paused = true)]

@@ -92,7 +92,11 @@ impl Window {
     /// which saves a large body the round trips of growing. Returns the increment for the peer,
     /// which may be zero.
     pub(super) fn open_in_advance(&mut self, wanted: u32) -> u32 {
-        let budget = THREAD_BUDGET.get() / ADVANCE_DIVISOR;
+        let mut budget = THREAD_BUDGET.get() / ADVANCE_DIVISOR;
+        if self.client.is_some() {
+            // Most clients are too slow to use it, so each leaves half of what is left to others.
+            budget = budget.midpoint(RESERVED.get());
+        }
         let increment = self.reserve(wanted, budget) - self.granted;
         self.granted += increment;
         increment
