@@ -8,12 +8,12 @@ use std::cell::Cell;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::pin::{Pin, pin};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Buf;
 use http::Request;
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -28,6 +28,7 @@ use crate::downstream::head_buffer::ReadError;
 use crate::downstream::head_inspector::{HeadInspector, USUAL_FIELDS};
 use crate::downstream::lingering::linger;
 use crate::downstream::service::{ConnectionService, Liveness};
+use crate::downstream::waiting_request::WaitingRequest;
 use crate::downstream::{head_buffer, head_inspector, http2};
 use crate::transport::activity::Activity;
 use crate::transport::client_body::ClientBody;
@@ -43,29 +44,47 @@ where
 {
     let bounds = &service.pipeline.worker.bounds;
     let mut drain = pin!(DrainSignal::with_hand_over_grace(phase.clone(), bounds.hand_over_grace));
-    let (check_after, lingering) = (bounds.rest.min(bounds.head), bounds.lingering);
+    let check_after = bounds.rest.min(bounds.head);
     let mut check = Timer::new(Instant::now() + check_after);
     let mut stream = ClientStream::new(stream, service.client.activity.clone());
     let mut state = State { closing: false, fields_max: USUAL_FIELDS };
     loop {
         let serving = serve_requests(stream, &service, drain.as_mut(), &mut check, &mut state);
-        let resumed = match Box::pin(serving).await {
-            Next::Http2(stream) => {
-                let drain = pin!(DrainSignal::new(phase));
-                return Box::pin(http2::serve(stream, service, drain)).await;
-            }
-            Next::Idle(stream) => wait_idle(stream, &service, drain.as_mut(), &mut check).await,
-            Next::ReadHead(stream) => Box::pin(read_head(stream, &service, &mut state)).await,
-            Next::Shutdown(stream) => return Box::pin(shut_down(stream)).await,
-            Next::Linger(mut stream) => {
-                stream.set_shuts_down(true);
-                return Box::pin(linger(stream, lingering)).await;
-            }
+        // An idle connection consists mostly of this future, so it holds the stream only once.
+        let is_idle;
+        (stream, is_idle) = match Box::pin(serving).await {
+            Next::Idle(stream) => (stream, true),
+            Next::ReadHead(stream) => (stream, false),
             Next::Close => return,
+            last => return Box::pin(finish(last, service, phase)).await,
         };
-        let Some(resumed) = resumed else { return };
+        let is_open = if is_idle {
+            wait_idle(&mut stream, &service, drain.as_mut(), &mut check).await
+        } else {
+            Box::pin(read_head(&mut stream, &service, &mut state)).await
+        };
+        if !is_open {
+            return;
+        }
         check.reset(Instant::now() + check_after);
-        stream = resumed;
+    }
+}
+
+/// Takes a step after which the connection carries no more HTTP/1.1.
+async fn finish<T>(last: Next<T>, service: ConnectionService, phase: watch::Receiver<Phase>)
+where
+    T: AsyncRead + AsyncWrite + Unpin + 'static,
+{
+    match last {
+        Next::Http2(stream) => {
+            Box::pin(http2::serve(stream, service, pin!(DrainSignal::new(phase)))).await;
+        }
+        Next::Shutdown(mut stream) => shut_down(&mut stream).await,
+        Next::Linger(mut stream) => {
+            stream.set_shuts_down(true);
+            linger(stream, service.pipeline.worker.bounds.lingering).await;
+        }
+        Next::Close | Next::Idle(_) | Next::ReadHead(_) => {}
     }
 }
 
@@ -105,18 +124,21 @@ where
     T: AsyncRead + AsyncWrite + Unpin + 'static,
 {
     let client = &service.client;
+    let waiting = WaitingRequest::new(poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
     let requests = service_fn(|request: Request<Incoming>| {
         let (parts, body) = request.into_parts();
-        service.answer(parts, ClientBody::Http1(body))
+        let has_body = !body.is_end_stream();
+        waiting.begin(service.answer(parts, ClientBody::Http1(body)), has_body)
     });
     stream.set_shuts_down(client.is_secured());
     let stopped = Cell::new(None);
     let stream = HeadInspector::new(stream, &client.activity, &stopped);
     let mut serving = builder(state.fields_max).serve_connection(TokioIo::new(stream), requests);
     let ended = loop {
+        let driven = drive(&client.activity, &waiting, |cx| serving.poll_without_shutdown(cx));
         tokio::select! {
             biased;
-            ended = drive(&client.activity, |cx| serving.poll_without_shutdown(cx)) => break ended,
+            ended = driven => break ended,
             graceful = drain.as_mut(), if !state.closing => {
                 if !graceful {
                     return Next::Close;
@@ -237,40 +259,43 @@ fn next_after_error<T>(
     Next::Linger(stream)
 }
 
-/// Reads a complete request head for hyper; `None` where the connection ends instead.
+/// Reads a complete request head for hyper; false where the connection ends instead.
 async fn read_head<T>(
-    mut stream: ClientStream<T>,
+    stream: &mut ClientStream<T>,
     service: &ConnectionService,
     state: &mut State,
-) -> Option<ClientStream<T>>
+) -> bool
 where
     T: AsyncRead + AsyncWrite + Unpin,
 {
     let bounds = &service.pipeline.worker.bounds;
-    match head_buffer::read(&mut stream, Instant::now() + bounds.head_transfer).await {
+    match head_buffer::read(stream, Instant::now() + bounds.head_transfer).await {
         Ok(fields) => {
             // Without room for the fields hyper refuses the head.
             state.fields_max = if fields > MOST_FIELDS { USUAL_FIELDS } else { fields };
             service.client.activity.set_has_head();
-            return Some(stream);
+            return true;
         }
         Err(ReadError::Refused(failure)) => {
-            service.refuse(&mut stream, failure).await;
+            service.refuse(stream, failure).await;
             stream.set_shuts_down(true);
             linger(stream, bounds.lingering).await;
         }
         Err(ReadError::Closed) => {}
     }
-    None
+    false
 }
 
 /// Drives a connection to its end. Several pieces of a body are passed on per turn: after the turns
 /// of all other connections nothing of this one is left in the processor's cache.
 fn drive<T>(
     activity: &Activity,
+    waiting: &WaitingRequest<impl Future + Unpin>,
     mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>,
 ) -> impl Future<Output = T> {
-    poll_fn(move |cx| {
+    poll_fn(move |_| {
+        ready!(waiting.poll_alone());
+        let cx = &mut Context::from_waker(&waiting.hyper_waker);
         for _ in 1..PIECES_PER_TURN {
             let polled = poll(cx);
             if polled.is_ready() || !activity.is_reading_on() {
@@ -281,13 +306,13 @@ fn drive<T>(
     })
 }
 
-/// Waits without buffers for the next request; `None` once the connection has ended.
+/// Waits without buffers for the next request; false once the connection has ended.
 async fn wait_idle<T>(
-    mut stream: ClientStream<T>,
+    stream: &mut ClientStream<T>,
     service: &ConnectionService,
     mut drain: Pin<&mut impl Future<Output = bool>>,
     check: &mut Timer,
-) -> Option<ClientStream<T>>
+) -> bool
 where
     T: AsyncRead + AsyncWrite + Unpin,
 {
@@ -296,7 +321,7 @@ where
     loop {
         tokio::select! {
             biased;
-            readable = stream.readable() => return matches!(readable, Ok(true)).then_some(stream),
+            readable = stream.readable() => return matches!(readable, Ok(true)),
             _ = drain.as_mut() => break,
             () = &mut *check => match service.liveness() {
                 Liveness::Late => break,
@@ -308,12 +333,12 @@ where
         }
     }
     Box::pin(shut_down(stream)).await;
-    None
+    false
 }
 
 /// Closes the sending direction. Over TLS this tells the client that nothing is missing (RFC 9112,
 /// section 9.8).
-async fn shut_down<T: AsyncWrite + Unpin>(mut stream: ClientStream<T>) {
+async fn shut_down<T: AsyncWrite + Unpin>(stream: &mut ClientStream<T>) {
     let _ = timeout(SHUTDOWN_TIMEOUT, stream.shutdown()).await;
 }
 

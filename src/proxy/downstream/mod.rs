@@ -17,3 +17,4 @@ pub(super) mod splicing_stream;
 pub(crate) mod stall_guard;
 mod streams;
 mod unread_upload;
+mod waiting_request;

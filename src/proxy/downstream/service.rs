@@ -74,7 +74,7 @@ impl ConnectionService {
         &self,
         parts: request::Parts,
         body: ClientBody,
-    ) -> impl Future<Output = Result<Response<ProxyBody>, Infallible>> + use<> {
+    ) -> impl Future<Output = Result<Response<ProxyBody>, Infallible>> + Unpin + use<> {
         self.client.activity.set_has_head();
         self.client.has_sent_request.set(true);
         let is_purge = parts.method == purge::METHOD;

@@ -52,7 +52,7 @@ pub(crate) struct Client {
     /// The timer for one response after the other.
     pub(crate) timer: TimerSlot,
     /// What the connection becomes once the 101 response is written.
-    pub(crate) tunnel: RefCell<Option<Tunnel>>,
+    pub(crate) tunnel: RefCell<Option<Box<Tunnel>>>,
     /// Whether its socket is a `SplicingStream`.
     pub(crate) can_splice: Cell<bool>,
     /// What that socket shares with large bodies; most clients never have any.
@@ -152,7 +152,7 @@ impl Client {
 
     /// The tunnel that the connection becomes, if it stops being HTTP.
     pub(crate) fn take_tunnel(&self) -> Option<Tunnel> {
-        self.tunnel.borrow_mut().take()
+        self.tunnel.take().map(|tunnel| *tunnel)
     }
 
     /// The connections to targets that belong to this client alone, if it has had any.

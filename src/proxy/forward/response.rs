@@ -153,6 +153,6 @@ fn switch_protocols(
     UpgradeRequest::Connection(chosen).announce(|name, value| {
         parts.headers.insert(name, value);
     });
-    exchange.client.tunnel.replace(Some(tunnel));
+    exchange.client.tunnel.replace(Some(Box::new(tunnel)));
     Ok(Response::from_parts(parts, ProxyBody::empty()))
 }

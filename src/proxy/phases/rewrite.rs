@@ -72,7 +72,7 @@ pub(super) fn check_published(
     let leaves = match prefix {
         Some(prefix) => readings::leaves_prefix(path, prefix),
         // An expression does not say where the published part begins.
-        None => readings::climbs(path) && rule.alternatives.iter().any(is_regex),
+        None => rule.alternatives.iter().any(is_regex) && readings::climbs(path),
     };
     if leaves { Err(Failure::BadRequest(BadRequest::BadPath.as_str())) } else { Ok(()) }
 }

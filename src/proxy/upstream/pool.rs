@@ -108,13 +108,16 @@ impl Pool {
         let limit = &to.learned.idle_limit;
         let mut kept = self.idle.borrow_mut();
         let kept = kept.get_mut(to)?;
-        if !kept.last()?.is_safe(limit, repeatable, now) {
+        let mut is_known_safe = kept.last()?.is_safe(limit, repeatable, now);
+        if !is_known_safe {
             // The oldest connection that is still open may prove that the target keeps them longer.
             let oldest_open = kept.iter_mut().position(|idle| idle.check(limit, now));
             kept.drain(..oldest_open.unwrap_or(kept.len()));
         }
         // If the newest is not safe, none is: those before it have been idle for longer.
-        while let Some(mut idle) = kept.pop_if(|idle| idle.is_safe(limit, repeatable, now)) {
+        while let Some(mut idle) = kept.pop_if(|idle| {
+            std::mem::take(&mut is_known_safe) || idle.is_safe(limit, repeatable, now)
+        }) {
             if idle.check(limit, now) {
                 let idle_time = idle.idle_time(now);
                 let mut lease = self.lease(Carrier::Http1(idle.connection), true, to);

@@ -1,0 +1,148 @@
+//! The request that an HTTP/1.1 connection is serving, which can be polled without hyper.
+//!
+//! A request wakes its task several times before its response is ready: for its turn to write, and for
+//! its target. Each time hyper would also try to read and to flush the client's socket, which takes a
+//! twentieth of the instructions of a small request. So hyper has a waker of its own, and is polled only
+//! if that was woken or the response is ready.
+
+use std::cell::{Cell, RefCell};
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll, Wake, Waker, ready};
+
+/// Holds the future of the current request. Hyper serves one request at a time.
+pub(super) struct WaitingRequest<F: Future> {
+    request: RefCell<Option<F>>,
+    /// Its response, until hyper takes it.
+    response: Cell<Option<F::Output>>,
+    /// Whether hyper waits for it, and it does not wait for hyper.
+    is_independent: Cell<bool>,
+    signal: Arc<Signal>,
+    /// Wakes `signal`.
+    pub(super) hyper_waker: Waker,
+}
+
+/// The future that hyper gets. Dropping it cancels the request.
+pub(super) struct Served<'w, F: Future> {
+    waiting: &'w WaitingRequest<F>,
+    /// Reading a body needs hyper's turns.
+    has_body: bool,
+}
+
+/// Wakes the connection's task, and records that hyper has something to do.
+struct Signal {
+    is_woken: AtomicBool,
+    task: Waker,
+}
+
+impl<F: Future + Unpin> WaitingRequest<F> {
+    /// For the connection that this task serves.
+    pub(super) fn new(task: Waker) -> WaitingRequest<F> {
+        let signal = Arc::new(Signal { is_woken: AtomicBool::new(true), task });
+        WaitingRequest {
+            request: RefCell::new(None),
+            response: Cell::new(None),
+            is_independent: Cell::new(false),
+            hyper_waker: Waker::from(signal.clone()),
+            signal,
+        }
+    }
+
+    /// Takes the next request.
+    pub(super) fn begin(&self, request: F, has_body: bool) -> Served<'_, F> {
+        *self.request.borrow_mut() = Some(request);
+        Served { waiting: self, has_body }
+    }
+
+    /// Polls the request if nothing else can have woken the task. Ready if hyper has to be polled, with
+    /// `hyper_waker`.
+    pub(super) fn poll_alone(&self) -> Poll<()> {
+        if self.is_independent.get() && !self.signal.is_woken.load(Relaxed) {
+            self.response.set(Some(ready!(self.poll_request())));
+            self.is_independent.set(false);
+        }
+        self.signal.is_woken.store(false, Relaxed);
+        Poll::Ready(())
+    }
+
+    fn poll_request(&self) -> Poll<F::Output> {
+        let mut request = self.request.borrow_mut();
+        let Some(running) = request.as_mut() else { return Poll::Pending };
+        Pin::new(running).poll(&mut Context::from_waker(&self.signal.task))
+    }
+}
+
+impl<F: Future + Unpin> Future for Served<'_, F> {
+    type Output = F::Output;
+
+    fn poll(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<F::Output> {
+        let waiting = self.waiting;
+        let polled = waiting.response.take().map_or_else(|| waiting.poll_request(), Poll::Ready);
+        waiting.is_independent.set(polled.is_pending() && !self.has_body);
+        polled
+    }
+}
+
+impl<F: Future> Drop for Served<'_, F> {
+    fn drop(&mut self) {
+        self.waiting.is_independent.set(false);
+        *self.waiting.request.borrow_mut() = None;
+        self.waiting.response.take();
+    }
+}
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.is_woken.store(true, Relaxed);
+        self.task.wake_by_ref();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    /// A connection that has had its first turn.
+    fn connection() -> WaitingRequest<oneshot::Receiver<u16>> {
+        let waiting = WaitingRequest::new(Waker::noop().clone());
+        assert!(waiting.poll_alone().is_ready());
+        waiting
+    }
+
+    fn poll<F: Future + Unpin>(served: &mut F) -> Poll<F::Output> {
+        Pin::new(served).poll(&mut Context::from_waker(Waker::noop()))
+    }
+
+    #[test]
+    fn hyper_is_polled_only_for_its_socket_and_for_the_response() {
+        let (waiting, (respond, request)) = (connection(), oneshot::channel());
+        let mut served = waiting.begin(request, false);
+        assert!(poll(&mut served).is_pending());
+        assert!(waiting.poll_alone().is_pending());
+        waiting.hyper_waker.wake_by_ref();
+        assert!(waiting.poll_alone().is_ready(), "the client may have left");
+        assert!(waiting.poll_alone().is_pending());
+        respond.send(200).unwrap();
+        assert!(waiting.poll_alone().is_ready() && waiting.poll_alone().is_ready());
+        assert_eq!(poll(&mut served), Poll::Ready(Ok(200)));
+    }
+
+    #[test]
+    fn a_request_with_a_body_always_needs_hyper_and_ends_when_hyper_drops_it() {
+        let (waiting, (respond, request)) = (connection(), oneshot::channel());
+        let mut served = waiting.begin(request, true);
+        assert!(poll(&mut served).is_pending());
+        assert!(waiting.poll_alone().is_ready() && !respond.is_closed());
+        drop(served);
+        assert!(respond.is_closed());
+    }
+}
