@@ -3,7 +3,7 @@
 
 Usage: tests/system/netns/upgrade.py OLD_BINARY NEW_BINARY [--seed N] [--logs DIRECTORY]
 
-OLD_BINARY is a build of commit 71deb7d. Its fleet has three orchestrators on etcd, six nodes with certificates in
+OLD_BINARY is a build of commit 607361e. Its fleet has three orchestrators on etcd, six nodes with certificates in
 three regions, relays, HTTPS with ACME, pools, a cached site with authentication, a shared rate limit and a paused
 rollout. No request may fail, and no stranger may get in. The machines and clients are those of `whole_fleet.py`.
 
@@ -122,16 +122,16 @@ def upgrade(fleet, traffic, binary):
     until(lambda: not has_mixed_versions(fleet), "the notice mixed_versions ends", TIMEOUT)
 
 
-def hedged_site(users):
+def newer_site(users):
     rule = site(users)
-    rule["data"]["retry"] = {"hedge": True}
+    rule["data"]["filters"].append({"accessLog": {"off": True}, "when": [{"path": {"exact": "/quiet"}}]})
     return rule
 
 
 def refuses_what_old_nodes_lack(fleet):
-    """Old nodes would reject a site that hedges."""
-    file = write(fleet.operator, "early.json", json.dumps(hedged_site(fleet.users())))
-    assert fleet.operator.tries(f"tradewind apply {file.name}") is None, "a site that hedges was accepted"
+    """Old nodes would reject a site with the filter `accessLog`."""
+    file = write(fleet.operator, "early.json", json.dumps(newer_site(fleet.users())))
+    assert fleet.operator.tries(f"tradewind apply {file.name}") is None, "a site with `accessLog` was accepted"
     assert "fra1" in fleet.operator.said, fleet.operator.said
 
 
@@ -143,8 +143,8 @@ def finish_the_rollout(fleet, traffic):
 
 
 def use_new_features(fleet, traffic, users):
-    """Hedging is accepted, and purges and renewals still work."""
-    fleet.apply([hedged_site(users)])
+    """The filter `accessLog` is accepted, and purges and renewals still work."""
+    fleet.apply([newer_site(users)])
     traffic.purge(["product"], PURGE_URLS)
     former = fleet.served_certificate(ALL_NODES[0])
     fleet.operator.does(f"tradewind certificate renew {NAME}")
