@@ -19,7 +19,7 @@ use tradewind_proxy::exchange::bounds::{Bounds, IDLE_CONNECTIONS, KEEP_ALIVE};
 use tradewind_proxy::exchange::shedding;
 use tradewind_proxy::exchange::shedding::Shedding;
 use tradewind_proxy::transport::buffers::Buffers;
-use tradewind_proxy::transport::stall::Stalls;
+use tradewind_proxy::transport::stalls::Stalls;
 use tradewind_proxy::upstream::idle_budget::MaxIdle;
 
 use super::memory_pressure::MemoryPressure;
@@ -138,8 +138,8 @@ async fn watch(
         let used = read();
         // Reading fails when descriptors have run out, which says nothing about memory.
         let refuse = used.is_some_and(|used| {
-            if shedding.is_handed_over.load(Relaxed) && used > limit / HANDED_OVER {
-                while stalls.end_longest(PAUSED) {}
+            if shedding.is_handed_over.load(Relaxed) {
+                stalls.make_room_for_successor(used, limit);
             }
             pressure.update(used, limit, clock.now())
         });
@@ -254,10 +254,6 @@ const WINDOWED: u64 = 8;
 const CACHED: u64 = 8;
 /// The memory of the cache where the system does not report its own.
 const FALLBACK_CACHE_BYTES: u64 = 256 << 20;
-/// After a hand-over, two processes share the limit. Above this part of it, the old one ends paused responses.
-const HANDED_OVER: u64 = 4;
-/// A slow client that keeps reading stalls its response for less than this.
-const PAUSED: Duration = Duration::from_secs(15);
 /// Interval between memory readings.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

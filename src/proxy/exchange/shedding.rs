@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use tradewind_platform::telemetry::gauge::Gauge;
 
 use crate::transport::buffers::Buffers;
-use crate::transport::stall::Stalls;
+use crate::transport::stalls::Stalls;
 
 /// Why a node refuses requests, and what its traffic threads share besides.
 #[derive(Debug)]

@@ -3,6 +3,8 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,7 +21,7 @@ use crate::tests::bed::{
 use crate::tests::upstream::targets::Origin2;
 use crate::transport::cuts::Cut;
 use crate::transport::http2_frames::{END_HEADERS, END_STREAM, GOAWAY, HEADERS, RESET, SETTINGS};
-use crate::transport::stall::Stalls;
+use crate::transport::stalls::Stalls;
 
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&[0, 0, payload.len() as u8, kind, flags][..], &stream.to_be_bytes(), payload].concat()
@@ -117,7 +119,8 @@ fn paused_downloads_on_a_full_node_end_with_their_connections_and_quiet_streams_
     });
     // A node of this size always has room for three stalls.
     let mut shedding = Shedding::default();
-    shedding.stalls = Arc::new(Stalls::within(24 << 20, || Some(22 << 20)));
+    static USED: AtomicU64 = AtomicU64::new(22 << 20);
+    shedding.stalls = Arc::new(Stalls::within(24 << 20, || Some(USED.fetch_add(1, Relaxed))));
     let shedding = Arc::new(shedding);
     let setup = Setup { shedding: shedding.clone(), ..Setup::default() };
     let bed = Bed::set_up(forward_by(Scheme::H2c, &[origin.address]), setup);

@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::output::Output;
 use super::streams::FlowControl;
 use crate::transport::http2_frames::{DATA, FrameScanner, PREFACE};
-use crate::transport::stall;
+use crate::transport::stalls;
 
 /// A type of frame that has no meaning, so that h2 skips it (RFC 9113, section 5.5).
 const IGNORED_KIND: u8 = 0xff;
@@ -148,7 +148,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for FlowControlled<T> {
         let before = buffer.filled().len();
         let read_in_turn = this.read_in_turn.as_mut().map(std::mem::take);
         if read_in_turn >= Some(READ_PER_TURN) {
-            stall::check_memory();
+            stalls::check_memory();
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }

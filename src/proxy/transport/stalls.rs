@@ -1,0 +1,174 @@
+//! The stalled responses of a node, and which of them end when its memory is short.
+//!
+//! A burst of stalls fills the memory within milliseconds. So while there are many, the traffic threads read
+//! the memory themselves as they receive data, and end the longest stalls beyond what `stall_limit` allows.
+//! A stream that has nothing to send does not stall, and is never ended.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU8, AtomicU64};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::stall_limit::StallLimit;
+use crate::sharded::Sharded;
+
+/// After a hand-over, two processes share the limit. Above this part of it, the old one ends paused responses.
+const HANDED_OVER_DIVISOR: u64 = 4;
+/// A slow client that keeps reading stalls its response for less than this.
+const PAUSED: Duration = Duration::from_secs(15);
+/// A reading takes some microseconds, and a thread receives at most about a megabyte in this time.
+const MIN_READING_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The stalled responses of a node.
+#[derive(Debug)]
+pub struct Stalls {
+    /// Each thread has a shard, with its longest stall first. Removing an entry ends its response.
+    lists: Sharded<BTreeMap<Key, Waker>>,
+    threads: AtomicU8,
+    /// The entries of all shards, and the most that there may be.
+    count: AtomicU64,
+    allowed: AtomicU64,
+    /// Beyond this count, the traffic threads read the memory.
+    harmless: AtomicU64,
+    /// None without a memory limit.
+    meter: Option<Mutex<Meter>>,
+}
+
+/// The beginning of a stall, and a random number.
+type Key = (Instant, u64);
+
+#[derive(Debug)]
+struct Meter {
+    /// Returns the memory of the process in bytes.
+    read: fn() -> Option<u64>,
+    last_read: Option<Instant>,
+    limit: StallLimit,
+}
+
+/// The entry of one stall, until it is dropped.
+pub(super) struct Listed {
+    stalls: Arc<Stalls>,
+    shard: u8,
+    key: Key,
+}
+
+thread_local! {
+    /// The stalls of this thread's node, and its shard.
+    static NODE: RefCell<(Arc<Stalls>, u8)> = RefCell::default();
+}
+
+/// Lists the stalls of this thread there.
+pub(super) fn list_in(stalls: Arc<Stalls>) {
+    let shard = stalls.threads.fetch_add(1, Relaxed);
+    NODE.set((stalls, shard));
+}
+
+/// Ends stalls if the memory is short. Call it before data is received that may have to wait in memory.
+pub(crate) fn check_memory() {
+    NODE.with_borrow(|(stalls, _)| stalls.check());
+}
+
+impl Stalls {
+    /// For a process that may use `limit` bytes, and uses as many as `read` returns.
+    pub fn within(limit: u64, read: fn() -> Option<u64>) -> Stalls {
+        let meter = Meter { read, last_read: None, limit: StallLimit::new(limit) };
+        Stalls { meter: Some(Mutex::new(meter)), harmless: AtomicU64::new(0), ..Stalls::default() }
+    }
+
+    /// Reads the memory, unless that has just been done, and ends the stalls that have no room.
+    pub fn read_memory(&self) {
+        // No thread waits for another one's reading.
+        if let Some(Ok(mut meter)) = self.meter.as_ref().map(Mutex::try_lock)
+            && let now = Instant::now()
+            && meter.last_read.is_none_or(|last| now - last >= MIN_READING_INTERVAL)
+        {
+            meter.last_read = Some(now);
+            if let Some(used) = (meter.read)() {
+                self.allowed.store(meter.limit.update(used, self.count(), now), Relaxed);
+                self.harmless.store(meter.limit.harmless(used), Relaxed);
+            }
+        }
+        while self.count() > self.allowed.load(Relaxed) && self.end_longest(Duration::ZERO) {}
+    }
+
+    /// Ends the paused responses of a process that has handed over, if it uses much of its `limit`.
+    pub fn make_room_for_successor(&self, used: u64, limit: u64) {
+        if used > limit / HANDED_OVER_DIVISOR {
+            while self.end_longest(PAUSED) {}
+        }
+    }
+
+    /// How many responses are stalled.
+    pub(crate) fn count(&self) -> u64 {
+        self.count.load(Relaxed)
+    }
+
+    /// Ends the longest stall if it has lasted for at least this time; returns whether there was one.
+    pub(crate) fn end_longest(&self, stalled: Duration) -> bool {
+        let firsts = self.lists.each().map(|list| list.keys().next().copied());
+        let longest = firsts.zip(0..).filter_map(|(key, shard)| Some((key?, shard))).min();
+        let Some((key, shard)) = longest.filter(|((since, _), _)| since.elapsed() >= stalled)
+        else {
+            return false;
+        };
+        if let Some(task) = self.remove(shard, key) {
+            task.wake();
+        }
+        true
+    }
+
+    fn check(&self) {
+        if self.count() > self.harmless.load(Relaxed).min(self.allowed.load(Relaxed)) {
+            self.read_memory();
+        }
+    }
+
+    fn remove(&self, shard: u8, key: Key) -> Option<Waker> {
+        let task = self.lists.lock(shard).remove(&key)?;
+        self.count.fetch_sub(1, Relaxed);
+        Some(task)
+    }
+}
+
+impl Default for Stalls {
+    fn default() -> Stalls {
+        Stalls {
+            lists: Sharded::default(),
+            threads: AtomicU8::new(0),
+            count: AtomicU64::new(0),
+            allowed: AtomicU64::new(u64::MAX),
+            harmless: AtomicU64::new(u64::MAX),
+            meter: None,
+        }
+    }
+}
+
+impl Listed {
+    pub(super) fn new(since: Instant) -> Listed {
+        let (stalls, shard) = NODE.with_borrow(Clone::clone);
+        let key = (since, rand::random());
+        stalls.count.fetch_add(1, Relaxed);
+        stalls.lists.lock(shard).insert(key, Waker::noop().clone());
+        stalls.check();
+        Listed { stalls, shard, key }
+    }
+
+    /// Ready once the node needs the memory of the response.
+    pub(super) fn poll_ended(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut list = self.stalls.lists.lock(self.shard);
+        let Some(task) = list.get_mut(&self.key) else { return Poll::Ready(()) };
+        task.clone_from(cx.waker());
+        Poll::Pending
+    }
+}
+
+impl Drop for Listed {
+    fn drop(&mut self) {
+        self.stalls.remove(self.shard, self.key);
+    }
+}
