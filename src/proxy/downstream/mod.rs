@@ -17,4 +17,5 @@ pub(super) mod splicing_stream;
 pub(crate) mod stall_guard;
 mod streams;
 mod unread_upload;
+mod unreadable;
 mod waiting_request;

@@ -12,9 +12,10 @@ use http::{Response, request};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::Instant;
 
+use crate::downstream::unreadable;
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::client::Client;
-use crate::exchange::{recorder, reply};
+use crate::exchange::reply;
 use crate::phases::purge;
 use crate::pipeline::Pipeline;
 use crate::transport::client_body::ClientBody;
@@ -48,7 +49,7 @@ impl ConnectionService {
 
     /// Counts and logs a request whose head could not be read; no other code sees its response.
     pub(crate) fn record_unreadable(&self, status: u16) {
-        recorder::unreadable(&self.pipeline.worker, self.client.text(), status);
+        unreadable::record(&self.pipeline.worker, self.client.text(), status);
     }
 
     /// Checks the connection's deadlines.

@@ -11,17 +11,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use http::header::{HOST, HeaderValue, REFERER, USER_AGENT};
-use http::{Method, StatusCode, Version, request};
+use http::{Method, StatusCode, request};
 use tokio::time::Instant;
 use tradewind_model::ids::RuleId;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::cache_traffic::CacheResult;
-use tradewind_model::reports::clients::ClientSet;
 use tradewind_model::reports::hedges::HedgeResult;
 use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_model::reports::outcome_counts::{Symptom, TargetError};
-use tradewind_model::reports::refusal::{RefusalCause, RefusalReason};
 use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_platform::telemetry::access_line::{LineTexts, Texts};
 use tradewind_platform::telemetry::cache_counters::CacheUse;
@@ -83,6 +81,8 @@ enum Role {
     Fetch,
     /// Only the client's request: a fetch of the cache has counted the exchange with the target.
     Client,
+    /// Both, for a request of this node to an auth service.
+    Subrequest,
     /// Neither: it only collects what happens to one attempt of a hedged request.
     Attempt,
 }
@@ -142,6 +142,13 @@ impl RequestRecorder {
             fetch.trace.get_or_init(|| trace.clone());
         }
         fetch
+    }
+
+    /// The recorder of a request to an auth service. It does not keep the client's connection busy.
+    pub(crate) fn for_subrequest(&self, parts: &request::Parts) -> Rc<RequestRecorder> {
+        let own = RequestRecorder::begin(&self.worker, &Rc::new(Activity::new()), parts, true);
+        own.role.set(Role::Subrequest);
+        own
     }
 
     /// The recorder of an attempt that may outlive this request.
@@ -445,6 +452,12 @@ impl RequestRecorder {
         let route = self.route.get();
         let forwards = || route.is_some_and(|route| route.forwards());
         let Some(symptom) = outcome::symptom(record, &self.method, forwards) else { return };
+        // An auth service approves with an empty 200, and asks for a sign-in with a redirect.
+        if self.role.get() == Role::Subrequest
+            && matches!(symptom, Symptom::Empty | Symptom::Redirected)
+        {
+            return;
+        }
         if record.outcome == Outcome::Truncated {
             if self.has_former_target(record) {
                 return;
@@ -563,28 +576,6 @@ impl Drop for RequestRecorder {
             self.finish();
         }
     }
-}
-
-/// Records a request whose head could not be parsed: only its client is known, and no time.
-pub(crate) fn unreadable(worker: &Worker, client: &HeaderValue, status: u16) {
-    let begun = worker.clock.now();
-    let outcome = Outcome::Failed;
-    let cause = RefusalCause::BadRequest;
-    let refusal = Some(Refusal { cause, filter: None });
-    let record =
-        RequestRecord { status, outcome, refusal, ..RequestRecord::new(begun, Version::HTTP_11) };
-    worker.metrics.unrouted.request(Version::HTTP_11, "", status);
-    worker.metrics.unrouted.symptoms().count(Symptom::Refused, status);
-    worker.metrics.count_status(&worker.metrics.unrouted, status);
-    worker.tally.answered(status);
-    let reason = RefusalReason { cause, by: None };
-    worker.tally.refusals.count(None, reason, ClientSet::default(), None);
-    if let Some(access_log) = worker.access_log.as_ref().filter(|log| log.is_read()) {
-        let texts = Texts { client: Some(client.as_bytes()), ..Texts::default() };
-        access_log.send(&record, access_log.copy(&texts));
-    }
-    #[cfg(test)]
-    let _ = worker.records.send(record);
 }
 
 /// The target of the last attempt, if there was any.

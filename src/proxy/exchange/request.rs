@@ -31,7 +31,6 @@ use super::upgrade::UpgradeRequest;
 use super::url::{RequestUrl, StoredUrl};
 use super::worker::Worker;
 use crate::routes::active::ActiveRoute;
-use crate::transport::activity::Activity;
 use crate::transport::client_body::ClientBody;
 use crate::transport::failure::Failure;
 use crate::transport::header_presence::HeaderPresence;
@@ -176,8 +175,7 @@ impl Exchange {
     /// A request without a body that this node makes for the same client and URL, to the targets
     /// of `route`. It has a record of its own, and does not keep the client's connection busy.
     pub(crate) fn subrequest(&self, parts: request::Parts, route: Arc<ActiveRoute>) -> Exchange {
-        let recorder =
-            RequestRecorder::begin(&self.worker, &Rc::new(Activity::new()), &parts, true);
+        let recorder = self.recorder.for_subrequest(&parts);
         let (worker, client) = (self.worker.clone(), self.client.clone());
         let mut subrequest = Exchange {
             trusted: self.trusted.clone(),

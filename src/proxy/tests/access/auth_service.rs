@@ -7,6 +7,8 @@ use std::time::Duration;
 use http::Request;
 use serde_json::{Value, json};
 use tradewind_model::login::AuthFault;
+use tradewind_model::reports::outcome_counts::Symptom;
+use tradewind_model::samples;
 use tradewind_rules::wire::document::rule_data_from_json;
 
 use super::auth_bed::{ANNA, AuthBed, basic_auth, forward_auth, protected, variable};
@@ -26,6 +28,9 @@ fn service(head: &str, stream: &mut TcpStream) -> bool {
         "/403" => ("403 Forbidden".to_owned(), "page"),
         "/500" => ("500 Internal Server Error".to_owned(), "page"),
         "/frozen" => return true,
+        "/empty" => {
+            return stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").is_ok();
+        }
         // The announced body never arrives.
         "/stalled" => ("200 OK".to_owned(), ""),
         _ => (format!("202 Accepted\r\n{cookies}"), "fine"),
@@ -69,6 +74,19 @@ fn the_cookies_of_an_approval_reach_the_client_before_those_of_the_target() {
 
     let bed = start(json!({ "copyCookies": ["session", "intern"] }), &[]);
     assert_eq!(variable(&bed.bed.raw(&head("/")), "set-cookie"), [SESSION, "cart=7"]);
+}
+
+#[test]
+fn an_empty_approval_and_a_redirect_are_no_symptoms_of_the_service_but_an_error_is() {
+    let bed = start(json!({}), &[]);
+    for path in ["/empty", "/redirect", "/500"] {
+        bed.bed.raw(&head(path));
+    }
+    let routes = bed.bed.state.published().load_full();
+    let counters = &routes.route(&samples::id("login")).unwrap().payload.stats.counters;
+    eventually("the error is counted", || counters.outcomes()[Symptom::Failed] == 1);
+    let outcomes = counters.outcomes();
+    assert_eq!([outcomes[Symptom::Empty], outcomes[Symptom::Redirected]], [0, 0]);
 }
 
 #[test]

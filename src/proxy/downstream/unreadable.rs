@@ -1,0 +1,33 @@
+//! The metrics and the access log line of a request whose head could not be parsed.
+
+use http::{HeaderValue, Version};
+use tradewind_model::reports::clients::ClientSet;
+use tradewind_model::reports::outcome_counts::Symptom;
+use tradewind_model::reports::refusal::{RefusalCause, RefusalReason};
+use tradewind_platform::telemetry::access_line::Texts;
+use tradewind_platform::telemetry::refusals::Refusal;
+use tradewind_platform::telemetry::request_record::{Outcome, RequestRecord};
+
+use crate::exchange::worker::Worker;
+
+/// Records such a request: only its client is known, and no time.
+pub(super) fn record(worker: &Worker, client: &HeaderValue, status: u16) {
+    let begun = worker.clock.now();
+    let outcome = Outcome::Failed;
+    let cause = RefusalCause::BadRequest;
+    let refusal = Some(Refusal { cause, filter: None });
+    let record =
+        RequestRecord { status, outcome, refusal, ..RequestRecord::new(begun, Version::HTTP_11) };
+    worker.metrics.unrouted.request(Version::HTTP_11, "", status);
+    worker.metrics.unrouted.symptoms().count(Symptom::Refused, status);
+    worker.metrics.count_status(&worker.metrics.unrouted, status);
+    worker.tally.answered(status);
+    let reason = RefusalReason { cause, by: None };
+    worker.tally.refusals.count(None, reason, ClientSet::default(), None);
+    if let Some(access_log) = worker.access_log.as_ref().filter(|log| log.is_read()) {
+        let texts = Texts { client: Some(client.as_bytes()), ..Texts::default() };
+        access_log.send(&record, access_log.copy(&texts));
+    }
+    #[cfg(test)]
+    let _ = worker.records.send(record);
+}
