@@ -75,6 +75,30 @@ pub(super) struct Http3Setup {
     pub(super) before: Option<(SocketAddr, Inherited)>,
 }
 
+impl Http3Setup {
+    fn open(self) -> (Sockets, Option<Http3Sockets>) {
+        let Http3Setup { threads, before } = self;
+        if let Some((address, mut inherited)) = before {
+            let sockets = Sockets::open(&[address], threads, &mut inherited).unwrap();
+            let http3 = Http3Sockets::open(&[address], threads, inherited.datagrams).unwrap();
+            return (sockets, Some(http3));
+        }
+        loop {
+            let sockets = any_port(threads);
+            match Http3Sockets::open(&sockets.addresses, threads, Default::default()) {
+                // The port is free for TCP, but a client of another test has it for UDP.
+                Err(error) if error.reason.kind() == std::io::ErrorKind::AddrInUse => {}
+                opened => return (sockets, Some(opened.unwrap())),
+            }
+        }
+    }
+}
+
+fn any_port(threads: usize) -> Sockets {
+    let any = SocketAddr::from(([127, 0, 0, 1], 0));
+    Sockets::open(&[any], threads, &mut Inherited::default()).unwrap()
+}
+
 impl Default for Setup {
     fn default() -> Self {
         Setup {
@@ -127,17 +151,11 @@ impl Bed {
             state.serve_as_relay();
         }
         let clock = Clock::new();
-        let (is_http3, threads) =
-            (setup.http3.is_some(), setup.http3.as_ref().map_or(setup.threads, |it| it.threads));
-        let before = setup.http3.and_then(|http3| http3.before);
-        let (listen, mut inherited) =
-            before.unwrap_or((SocketAddr::from(([127, 0, 0, 1], 0)), Inherited::default()));
-        let sockets = Sockets::open(&[listen], threads, &mut inherited).unwrap();
+        let (sockets, http3) = match setup.http3 {
+            Some(http3) => http3.open(),
+            None => (any_port(setup.threads), None),
+        };
         let addresses = sockets.addresses.clone();
-        let http3 = is_http3.then(|| {
-            Http3Sockets::open(&addresses, threads, std::mem::take(&mut inherited.datagrams))
-                .unwrap()
-        });
         let mut relaying = setup.relaying;
         if !relaying.listen.is_empty() {
             // The only port is for other nodes.
