@@ -130,11 +130,10 @@ impl RequestRecorder {
         })
     }
 
-    /// The recorder of a fetch that the cache makes for this request. It does not keep the client's
-    /// connection busy, and its attempts belong to the trace of this request.
+    /// The recorder of a fetch that the cache makes for this request. Its attempts belong to the trace
+    /// of this request.
     pub(crate) fn for_fetch(&self, parts: &request::Parts) -> Rc<RequestRecorder> {
-        let fetch = RequestRecorder::begin(&self.worker, &Rc::new(Activity::new()), parts, true);
-        fetch.role.set(Role::Fetch);
+        let fetch = self.for_own_request(Role::Fetch, parts);
         if let Some(route) = self.route.get() {
             fetch.matched(route.clone());
         }
@@ -144,10 +143,15 @@ impl RequestRecorder {
         fetch
     }
 
-    /// The recorder of a request to an auth service. It does not keep the client's connection busy.
+    /// The recorder of a request to an auth service.
     pub(crate) fn for_subrequest(&self, parts: &request::Parts) -> Rc<RequestRecorder> {
+        self.for_own_request(Role::Subrequest, parts)
+    }
+
+    /// The recorder of a request that the node makes. It does not keep the client's connection busy.
+    fn for_own_request(&self, role: Role, parts: &request::Parts) -> Rc<RequestRecorder> {
         let own = RequestRecorder::begin(&self.worker, &Rc::new(Activity::new()), parts, true);
-        own.role.set(Role::Subrequest);
+        own.role.set(role);
         own
     }
 
