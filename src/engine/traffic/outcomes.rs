@@ -71,9 +71,10 @@ impl FleetOutcomes {
     ) {
         self.prune(second);
         self.add_node(node, summary, outcomes, second);
+        let unknown = outcomes.map_or(Symptom::beyond(1), |it| it.unknown_symptoms);
         for rule in outcomes.iter().flat_map(|all| &all.rules) {
             let ended = Outcomes { requests: rule.ended, ..rule.outcomes };
-            if let Some(watch) = self.add_rule(&rule.rule, &ended, second)
+            if let Some(watch) = self.add_rule(&rule.rule, &ended, unknown, second)
                 && ended[Symptom::Rejected] > 0
             {
                 watch.rejected_with = rule.rejected_with;
@@ -87,7 +88,7 @@ impl FleetOutcomes {
         }
         for rule in &summary.rules {
             if outcomes.is_none() {
-                self.add_rule(&rule.rule, &rule.requests.into(), second);
+                self.add_rule(&rule.rule, &rule.requests.into(), unknown, second);
             }
             let Some(watch) = self.rules.get_mut(&rule.rule) else { continue };
             rule.targets.iter().for_each(|target| watch.time(second, region, &target.latencies));
@@ -138,6 +139,7 @@ impl FleetOutcomes {
         &mut self,
         id: &RuleId,
         outcomes: &Outcomes,
+        unknown: &[Symptom],
         second: u64,
     ) -> Option<&mut RuleWatch> {
         let room = if outcomes[Symptom::Failed] > 0 { 2 * MAX_RULES } else { MAX_RULES };
@@ -145,7 +147,7 @@ impl FleetOutcomes {
             self.rules.insert(id.clone(), RuleWatch::new(second));
         }
         let watch = self.rules.get_mut(id)?;
-        watch.count(second, outcomes);
+        watch.count(second, outcomes, unknown);
         Some(watch)
     }
 

@@ -62,9 +62,11 @@ impl RuleWatch {
         }
     }
 
-    /// Counts requests that have ended.
-    pub(super) fn count(&mut self, second: u64, ended: &Outcomes) {
-        for ((symptom, _), detector) in WATCHED.iter().zip(&mut self.detectors).skip(1) {
+    /// Counts requests that have ended at a node. They say nothing about the symptoms that are `unknown`
+    /// there: otherwise a rule that has always had one would seem to fail when its nodes are upgraded.
+    pub(super) fn count(&mut self, second: u64, ended: &Outcomes, unknown: &[Symptom]) {
+        let all = WATCHED.iter().zip(&mut self.detectors).skip(1);
+        for ((symptom, _), detector) in all.filter(|((it, _), _)| !unknown.contains(it)) {
             // A scanner must not dilute a fault. Failures have no baseline, and for some services a 404 is
             // the usual answer.
             let counts_rejections = matches!(symptom, Symptom::Failed | Symptom::Rejected);
@@ -110,5 +112,28 @@ impl RuleWatch {
     pub(crate) fn prevailing(&self, second: u64) -> Option<(Symptom, Incident)> {
         let incident = self.unserved.incident(second).filter(|it| it.is_lasting(MOST))?;
         Some((Symptom::ALL.into_iter().max_by_key(|symptom| self.recent[*symptom])?, incident))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The symptoms that are found when all responses become redirects, after five minutes in which
+    /// the nodes did not know these symptoms.
+    fn found_after(unknown: &[Symptom]) -> Vec<Symptom> {
+        let good = Outcomes::from_counts(&[50]);
+        let mut redirects = good;
+        redirects[Symptom::Redirected] = 50;
+        let mut watch = RuleWatch::new(0);
+        (0..300).for_each(|second| watch.count(second, &good, unknown));
+        (300..420).for_each(|second| watch.count(second, &redirects, &[]));
+        watch.incidents(420).map(|(symptom, _)| symptom).collect()
+    }
+
+    #[test]
+    fn a_symptom_that_nodes_learn_with_an_upgrade_has_not_risen() {
+        assert_eq!(found_after(Symptom::beyond(6)), []);
+        assert_eq!(found_after(&[]), [Symptom::Redirected]);
     }
 }

@@ -90,6 +90,8 @@ pub struct OutcomeSummary {
     pub connections: Connections,
     /// The rules that have refused credentials, each with the last `auth_failure` of the access log.
     pub auth_failures: Vec<(RuleId, String)>,
+    /// The symptoms that the node's release does not know. It counts such requests as good.
+    pub unknown_symptoms: &'static [Symptom],
 }
 
 /// The outcomes of one rule.
@@ -131,6 +133,11 @@ impl Symptom {
     /// Those that make a request unsuccessful by themselves. Their words are labels of a metric. The others
     /// are only a fault where they replace good responses.
     pub const UNSUCCESSFUL: &[Symptom] = Symptom::ALL.split_at(Symptom::Unfinished as usize).0;
+
+    /// Those that a release lacks which knows only the first ones.
+    pub fn beyond(known: usize) -> &'static [Symptom] {
+        Symptom::ALL.get(known..).unwrap_or_default()
+    }
 
     /// Of a request whose client has left after waiting this long.
     pub fn of_leaving(waited: Duration) -> Symptom {

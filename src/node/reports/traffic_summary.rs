@@ -188,6 +188,7 @@ impl Summarizer {
             failing_checks: self.failing_checks(&routes),
             target_errors: errors.into_iter().take(MAX_LISTED).collect(),
             cookies,
+            unknown_symptoms: &[],
             auth_failures: self.node.requests.take_auth_failures(),
             connections: self.certificates.connections(&self.node.requests, &routes),
         };

@@ -5,7 +5,7 @@ use tradewind_model::reports::cache_traffic::RuleCookies;
 use tradewind_model::reports::connections::{ConnectionFault, Connections, TlsHost};
 use tradewind_model::reports::hedges::HedgeCounts;
 use tradewind_model::reports::outcome_counts::{
-    MAX_LISTED, OutcomeSummary, Outcomes, RuleOutcomes, TargetError,
+    MAX_LISTED, OutcomeSummary, Outcomes, RuleOutcomes, Symptom, TargetError,
 };
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
@@ -43,6 +43,7 @@ pub(super) fn message(summary: &OutcomeSummary) -> proto::OutcomeSummary {
         reason: reason.clone(),
     });
     proto::OutcomeSummary {
+        known_symptoms: u32::try_from(Symptom::ALL.len() - summary.unknown_symptoms.len()).ok(),
         auth_failures: super::fitting::fitting(auth_failures, AUTH_FAILURE_BYTES),
         target_errors: super::fitting::fitting(errors, CHECK_BYTES),
         connections: (summary.connections != Connections::default())
@@ -92,7 +93,9 @@ pub(super) fn read(message: &proto::OutcomeSummary) -> Result<OutcomeSummary, Wi
     let auth_failures = message.auth_failures.iter().map(|one| {
         Ok((field::rule_id(&one.rule)?, field::word(one.reason.clone(), "auth_failures")?))
     });
+    let known_symptoms = message.known_symptoms.unwrap_or(FIRST_SYMPTOMS);
     Ok(OutcomeSummary {
+        unknown_symptoms: Symptom::beyond(known_symptoms as usize),
         auth_failures: auth_failures.collect::<Result<_, WireError>>()?,
         target_errors: errors.collect(),
         connections: connections.unwrap_or_default(),
@@ -155,6 +158,8 @@ fn read_counts(counts: &[u64]) -> Result<Outcomes, WireError> {
     Ok(Outcomes::from_counts(counts))
 }
 
+/// What a node counts that does not say so: release 0.3.0.
+const FIRST_SYMPTOMS: u32 = 6;
 const CHECK_BYTES: usize = 512;
 const HOST_BYTES: usize = 256;
 const AUTH_FAILURE_BYTES: usize = 256;

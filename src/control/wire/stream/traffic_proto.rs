@@ -482,6 +482,7 @@ mod tests {
         let (rule, counts) = (samples::id("shop"), Outcomes::from_counts(&[90, 1, 2, 0, 0, 5]));
         let outcomes = OutcomeSummary {
             total: counts,
+            unknown_symptoms: &[],
             rollouts: vec![(rule.clone(), [counts, Outcomes::default()])],
             rules: vec![
                 RuleOutcomes {
@@ -522,6 +523,17 @@ mod tests {
         assert!(sent.encoded_len() > SUMMARY_BYTES && read(&sent).is_ok());
         let report = TrafficReport { summary: summary(1_000), outcomes: Some(outcomes) };
         assert_eq!(decode(&encode(&report)).unwrap().outcomes, report.outcomes);
+    }
+
+    #[test]
+    fn a_node_that_does_not_say_which_symptoms_it_knows_has_those_of_0_3_0() {
+        use tradewind_model::reports::outcome_counts::Symptom::*;
+        let unknown = |known_symptoms| {
+            let sent = proto::OutcomeSummary { known_symptoms, ..Default::default() };
+            outcome_proto::read(&sent).unwrap().unknown_symptoms
+        };
+        assert_eq!(unknown(None), [Unfinished, Redirected, Empty, Slow]);
+        assert_eq!(unknown(Some(100)), [], "a later release knows more");
     }
 
     #[test]
