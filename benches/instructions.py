@@ -5,6 +5,7 @@
     benches/instructions.py --nginx BINARY        nginx first, set up as for `tradewind bench`
     benches/instructions.py --connect BINARY      with a new connection for each request
     benches/instructions.py --handshake BINARY    a full TLS handshake, without a request
+    benches/instructions.py --redirects BINARY    with 2,000 path expressions, beside nginx
     benches/instructions.py --filters BINARY      what each filter of a rule adds
     benches/instructions.py --keep DIR BINARY     keeps the profiles, for callgrind_annotate
     benches/instructions.py --check BINARY        fails at 3 % over benches/instructions.toml
@@ -17,6 +18,7 @@ finds a full batch, whatever else the machine does.
 
 import argparse
 import contextlib
+import functools
 import os
 import pathlib
 import platform
@@ -137,7 +139,7 @@ def connect(port, stack):
             for _ in range(CONNECTIONS)]
 
 
-def node(binary, more="", tls=False):
+def node(binary, more="", tls=False, redirects=()):
     """Returns a function that writes a node's rules, and returns its command and readiness check."""
     own, site = more if isinstance(more, tuple) else (more, "")
 
@@ -145,6 +147,9 @@ def node(binary, more="", tls=False):
         rules = f"id: shop\ndata:\n  targets: [{{ url: 'http://{origin}' }}]\n{own}"
         if site:
             rules += f"---\nid: site\ndata:\n  site: {{}}\n{site}"
+        for number, expression in enumerate(redirects):
+            rules += (f"---\nid: moved-{number}\ndata:\n  redirect: {{ path: /new }}\n"
+                      f"  match: {{ any: [{{ path: {{ regex: '{expression}' }} }}] }}\n")
         (folder / "rules.yaml").write_text(rules)
         peer = f"127.0.0.1:{free_port()}"
         command = [binary, "node", "--id", "counted", "--listen", f"127.0.0.1:{port}",
@@ -158,7 +163,7 @@ def node(binary, more="", tls=False):
     return prepare
 
 
-def nginx(folder, port, origin):
+def nginx(folder, port, origin, redirects=()):
     """Like the result of `node`, for the nginx of `tradewind bench` as a single process."""
     write_certificate(folder)
     values = {"dir": folder, "origin": origin, "key": folder / "site.key",
@@ -172,8 +177,9 @@ def nginx(folder, port, origin):
 
     peer = tomllib.loads((REPOSITORY / "src/program/lab/bench/peers/nginx.toml").read_text())
     for name, text in peer["files"].items():
-        (folder / name).write_text(fill(text))
-    command = [*map(fill, peer["command"]), "-g", "master_process off;"]
+        moved = "".join(f"location ~ ^{it}$ {{ return 302 /new; }}\n" for it in redirects)
+        (folder / name).write_text(fill(text).replace("location / {", moved + "location / {"))
+    command = [*map(fill, peer["command"]), "-g", "master_process off; pcre_jit on;"]
     return command, lambda: socket.create_connection(("127.0.0.1", port)).close()
 
 
@@ -274,7 +280,7 @@ def main():
     parser.add_argument("--only", default="", metavar="REGEX", help="selects among --filters")
     parser.add_argument("--connect", action="store_true")
     mode = parser.add_mutually_exclusive_group()
-    for flag in ("--nginx", "--filters", "--check", "--handshake"):
+    for flag in ("--nginx", "--filters", "--check", "--handshake", "--redirects"):
         mode.add_argument(flag, action="store_true")
     arguments = parser.parse_args()
     if (arguments.filters or arguments.check) and len(arguments.binaries) != 1:
@@ -285,6 +291,10 @@ def main():
         filters(arguments.binaries[0], arguments.only, arguments.keep)
     elif arguments.check:
         check(arguments.binaries[0], arguments.keep)
+    elif arguments.redirects:
+        nodes = [(binary, node(binary, redirects=REDIRECTS)) for binary in arguments.binaries]
+        peer = ("nginx", functools.partial(nginx, redirects=REDIRECTS))
+        compare([peer, *nodes], arguments.keep, arguments.connect, False)
     elif arguments.binaries or arguments.nginx:
         peers = [("nginx", nginx)] if arguments.nginx else []
         nodes = [(binary, node(binary, tls=arguments.handshake)) for binary in arguments.binaries]
@@ -297,6 +307,8 @@ def rule_filter(filter):
     return f"  filters: [{filter}]\n"
 
 
+# None of them matches the request.
+REDIRECTS = [f"/[a-z]+/[0-9]+/old-title-{number}/?" for number in range(2000)]
 NETWORKS = ", ".join(f"10.{number}.0.0/16" for number in range(64))
 AGENT = "{ headerText: [{ name: user-agent, contains: bot, ignoreCase: true }] }"
 SECURITY = "{ responseHeaders: { security: true } }"
