@@ -176,8 +176,8 @@ def nginx(folder, port, origin, redirects=()):
         return re.sub(r"\{(\w+)\}", lambda found: str(values[found[1]]), text)
 
     peer = tomllib.loads((REPOSITORY / "src/program/lab/bench/peers/nginx.toml").read_text())
+    moved = "".join(f"location ~ ^{it}$ {{ return 302 /new; }}\n" for it in redirects)
     for name, text in peer["files"].items():
-        moved = "".join(f"location ~ ^{it}$ {{ return 302 /new; }}\n" for it in redirects)
         (folder / name).write_text(fill(text).replace("location / {", moved + "location / {"))
     command = [*map(fill, peer["command"]), "-g", "master_process off; pcre_jit on;"]
     return command, lambda: socket.create_connection(("127.0.0.1", port)).close()
@@ -291,13 +291,12 @@ def main():
         filters(arguments.binaries[0], arguments.only, arguments.keep)
     elif arguments.check:
         check(arguments.binaries[0], arguments.keep)
-    elif arguments.redirects:
-        nodes = [(binary, node(binary, redirects=REDIRECTS)) for binary in arguments.binaries]
-        peer = ("nginx", functools.partial(nginx, redirects=REDIRECTS))
-        compare([peer, *nodes], arguments.keep, arguments.connect, False)
-    elif arguments.binaries or arguments.nginx:
-        peers = [("nginx", nginx)] if arguments.nginx else []
-        nodes = [(binary, node(binary, tls=arguments.handshake)) for binary in arguments.binaries]
+    elif arguments.binaries or arguments.nginx or arguments.redirects:
+        redirects = REDIRECTS if arguments.redirects else ()
+        peer = ("nginx", functools.partial(nginx, redirects=redirects))
+        peers = [peer] if arguments.nginx or arguments.redirects else []
+        nodes = [(binary, node(binary, tls=arguments.handshake, redirects=redirects))
+                 for binary in arguments.binaries]
         compare(peers + nodes, arguments.keep, arguments.connect, arguments.handshake)
     else:
         parser.error("name a binary")
