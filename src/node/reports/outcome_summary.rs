@@ -24,7 +24,7 @@ impl PendingOutcomes {
             let (status, mut by_index) = route.payload.stats.counters.symptoms().take_rejections();
             by_index.retain(|index, _| *index < route.payload.upstreams.len());
             let by_place =
-                by_index.into_iter().map(|(index, count)| (route.joined().place_of(index), count));
+                by_index.into_iter().map(|(index, count)| (route.place_of(index), count));
             pending.rejected_with = status;
             pending.rejected_at = by_place.collect();
             pending.rejected_at.sort_by_key(|(_, count)| Reverse(*count));

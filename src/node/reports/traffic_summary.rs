@@ -29,7 +29,7 @@ use tradewind_proxy::routes::active::{
 };
 use tradewind_proxy::routes::auth_sources::AuthSources;
 use tradewind_proxy::routes::sites::Routes;
-use tradewind_routing::balance::{Standing, TargetCell};
+use tradewind_routing::balance::{RuleCells, Standing};
 
 use super::cache_summary;
 use super::dashboard::FleetPage;
@@ -314,7 +314,7 @@ fn readings(route: &ActiveRoute, relays: &RelayProblems) -> Vec<Reading> {
     let mut indexes: Vec<usize> = upstreams.by_name().map(|replicas| replicas.start).collect();
     if indexes.len() > TARGETS && route.rule.pools.is_some() {
         // The targets of the node's own region have no hint of distance, and get most requests.
-        indexes.sort_by_key(|index| route.joined().targets()[*index].latency_hint);
+        indexes.sort_by_key(|index| route.target(*index).latency_hint);
     }
     let read = |index: usize| {
         let upstream = &upstreams[index];
@@ -350,14 +350,14 @@ fn targets(
         }
         let upstreams = &route.payload.upstreams;
         let replicas = upstreams[upstreams.replicas_of(reading.index)].iter();
-        let conditions = replicas.clone().map(|it| condition(it, cells.of(&it.known.cell), now));
+        let conditions = replicas.clone().map(|it| condition(it, &cells, now));
         let best = CONDITIONS.into_iter().find(|best| conditions.clone().any(|it| it == *best));
         let state = best.filter(|_| !is_hidden).unwrap_or(TargetCondition::Used);
         let fails = attempts.unsuccessful() > 0 || state != TargetCondition::Used;
         let error = replicas.clone().filter_map(|it| it.error(fails)).min();
         errors.extend(error.map(|error| (reading.target.to_string(), error)));
         if attempts.total() > 0 || state != TargetCondition::Used {
-            let place = route.joined().place_of(reading.index);
+            let place = route.place_of(reading.index);
             found.push(TargetTraffic { place, attempts, latencies, state });
         }
     }
@@ -368,9 +368,10 @@ fn targets(
     found
 }
 
-fn condition(upstream: &Upstream, cell: &TargetCell, now: Moment) -> TargetCondition {
-    match cell.standing(now) {
-        _ if upstream.is_down() => TargetCondition::Down,
+fn condition(upstream: &Upstream, cells: &RuleCells, now: Moment) -> TargetCondition {
+    let cell = cells.of(&upstream.known.cell);
+    match upstream.standing(cells, now) {
+        Standing::Down => TargetCondition::Down,
         Standing::Ejected | Standing::HalfOpen => TargetCondition::Ejected,
         _ if cell.is_avoided_for_hang(now) => TargetCondition::Ejected,
         _ if cell.is_failing() => TargetCondition::Failing,

@@ -50,7 +50,7 @@ impl CacheRequest {
         let Some(named) = self.named_target else {
             return member_in_use(route, self.set, target, now).is_some();
         };
-        let priority = |index: usize| route.joined().targets().get(index).map(|it| it.priority);
+        let priority = |index: usize| route.target(index).priority;
         member(route, self.set, target).is_some_and(|index| priority(index) <= priority(named))
     }
 }
@@ -78,7 +78,7 @@ pub(crate) fn member(
     };
     find(&has_address).or_else(|| {
         let pool = target.pool.as_ref().filter(|_| !(0..upstreams.len()).any(has_address))?;
-        find(&|index| route.joined().added_by(index) == Some(pool))
+        find(&|index| route.added_by(index) == Some(pool))
     })
 }
 
@@ -88,7 +88,7 @@ pub(super) fn source(route: &ActiveRoute, index: usize, head: &HeaderMap) -> Opt
     let address = (*route.payload.upstreams.get(index)?.known.endpoint.address).clone();
     let names_itself =
         || head.values().any(|it| it.to_str().is_ok_and(|it| it.contains(&address.host)));
-    let pool = route.joined().added_by(index).filter(|_| !names_itself()).cloned();
+    let pool = route.added_by(index).filter(|_| !names_itself()).cloned();
     Some(Source { address, pool })
 }
 

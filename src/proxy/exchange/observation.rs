@@ -85,7 +85,8 @@ impl Observation {
 /// errors of other paths are still in doubt.
 fn confirm_errors(rule: &ActiveRule, path: u32) -> bool {
     let (mut left, cells) = (false, rule.cells());
-    for cell in rule.upstreams.iter().map(|upstream| cells.of(&upstream.known.cell)) {
+    let targets = rule.upstreams.iter().map(|upstream| &upstream.known.cell);
+    for cell in targets.clone().chain(targets.filter_map(TargetCell::name)).map(|it| cells.of(it)) {
         match cell.doubted_path() {
             Some(doubted) if doubted == path => cell.confirm_errors(),
             doubted => left |= doubted.is_some(),

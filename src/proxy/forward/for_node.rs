@@ -94,8 +94,10 @@ pub(crate) async fn send(
 async fn first_replica(exchange: &Exchange, route: &ActiveRoute, target: usize) -> Option<usize> {
     let (rule, now) = (&route.payload, exchange.recorder.begun_at());
     let is_in_service = |index: &usize| {
-        let (upstream, cells) = (&rule.upstreams[*index], rule.cells());
-        !upstream.is_down() && cells.of(&upstream.known.cell).standing(now) != Standing::Ejected
+        !matches!(
+            rule.upstreams[*index].standing(&rule.cells(), now),
+            Standing::Down | Standing::Ejected
+        )
     };
     let bound = rule.bound_target(target, Visit::default(), exchange.replica_tag);
     let index =

@@ -79,5 +79,5 @@ pub(super) fn subject(route: &ActiveRoute, index: usize) -> u64 {
 }
 
 fn target_region(route: &ActiveRoute, index: usize) -> &str {
-    route.joined().targets().get(index).map_or("", |target| &target.region)
+    &route.target(index).region
 }

@@ -3,9 +3,8 @@
 //! `routing` decides. This file adds what binds a client to a target, and starts the measurements of
 //! distances that a choice asks for.
 
-use rand::Rng;
 use tradewind_model::moment::Moment;
-use tradewind_model::rule::Balance;
+use tradewind_model::rule::{Balance, Outlier};
 use tradewind_routing::balance::hedge::Hedging;
 use tradewind_routing::balance::pick::{Candidate, Criteria, Picked, Steering};
 use tradewind_routing::balance::sets::SetNumber;
@@ -34,7 +33,7 @@ pub(crate) fn choose_set(exchange: &mut Exchange) -> Option<SetNumber> {
     let levels = upstreams.steering().and_then(|steering| steering.levels.as_ref());
     let Upstreams::Many(_, state) = upstreams else { return None };
     let cells = rule.cells();
-    let all = (upstreams.len(), |index: usize| upstreams[index].candidate(&cells));
+    let all = (upstreams.len(), |index: usize| upstreams.candidate(index, &cells));
     let (how, selector) = ((criteria(rule, exchange), levels), &rule.stats.selector);
     let chosen =
         state.shortlist.choose_set(how, all, selector, now, &mut *exchange.worker.rng.borrow_mut());
@@ -89,7 +88,7 @@ pub(super) fn pick_target(
                 is_sticky: upstreams.sticky().is_some(),
                 set: exchange.chosen_set,
             };
-            let all = (upstreams.len(), |index: usize| upstreams[index].candidate(&cells));
+            let all = (upstreams.len(), |index: usize| upstreams.candidate(index, &cells));
             let picked = state.shortlist.pick((criteria, steering), all, selector, now, rng, tried);
             if let (Balance::Latency, Picked::Target(chosen), 2..) =
                 (criteria.balance, picked, all.0)
@@ -102,12 +101,6 @@ pub(super) fn pick_target(
         }
     };
     match picked {
-        // `first` goes by the order of the names.
-        Picked::Target(index)
-            if upstreams[index].has_siblings && *criteria.balance == Balance::First =>
-        {
-            pick_among_siblings(rule, exchange, index, tried, now, rng)
-        }
         Picked::Target(index) => Some(index),
         Picked::NoneReady(_) => None,
     }
@@ -121,30 +114,22 @@ pub(super) fn pick_replica(
     tried: &[usize],
     now: Moment,
 ) -> Option<usize> {
-    let (rule, upstream) = (&route.payload, &route.payload.upstreams[index]);
-    if !upstream.has_siblings {
-        return (!upstream.is_down()).then_some(index);
-    }
-    pick_among_siblings(rule, exchange, index, tried, now, &mut *exchange.worker.rng.borrow_mut())
-}
-
-fn pick_among_siblings(
-    rule: &ActiveRule,
-    exchange: &Exchange,
-    index: usize,
-    tried: &[usize],
-    now: Moment,
-    rng: &mut impl Rng,
-) -> Option<usize> {
+    let rule = &route.payload;
     let (replicas, cells) = (rule.upstreams.replicas_of(index), rule.cells());
+    if replicas.len() == 1 {
+        return (!rule.upstreams[index].candidate(&cells).down).then_some(index);
+    }
     // A relay also serves targets that its own clients do not use.
     let candidate = |at: usize| Candidate { weight: 1, ..rule.upstreams[at].candidate(&cells) };
     let candidates: Vec<_> = replicas.clone().map(candidate).collect();
     let tried = tried.iter().filter(|at| replicas.contains(at)).map(|at| at - replicas.start);
     let (tried, mut how) = (tried.collect::<Vec<_>>(), criteria(rule, exchange));
-    if *how.balance == Balance::First {
-        how.balance = &Balance::LeastRequests;
+    // In a rule with several targets, `maxEjected` counts those and not their replicas.
+    let unlimited = Outlier { max_ejected: how.outlier.max_ejected.ceil(), ..*how.outlier };
+    if replicas.len() < rule.upstreams.len() {
+        how.outlier = &unlimited;
     }
+    let rng = &mut *exchange.worker.rng.borrow_mut();
     let selector = &rule.stats.selector;
     match pick::pick(how, Steering::default(), &candidates, selector, now, rng, &tried) {
         Picked::Target(at) => Some(replicas.start + at),

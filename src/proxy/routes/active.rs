@@ -12,23 +12,23 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, OnceLock};
 
 use http::HeaderMap;
-use tradewind_model::ids::Version;
+use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::AddressLatency;
 use tradewind_model::reports::outcome_counts::{Observed, TargetError};
 use tradewind_model::reports::traffic::Figures;
-use tradewind_model::rule::{Rule, TargetAddress};
+use tradewind_model::rule::pool::PoolName;
+use tradewind_model::rule::{Rule, Target, TargetAddress};
 use tradewind_platform::telemetry::prefetch::prefetch;
 use tradewind_platform::telemetry::request_metrics::{Counted, CountedAt, RuleCounters};
 use tradewind_routing::balance::budget::Budget;
 use tradewind_routing::balance::levels::keeps_client;
-use tradewind_routing::balance::pick::Candidate;
+use tradewind_routing::balance::pick::{Candidate, Scope};
 use tradewind_routing::balance::sets::SetNumber;
 use tradewind_routing::balance::sticky::{ReplicaTag, Visit};
 use tradewind_routing::balance::{RuleCells, Selector, Shortlist, Standing, TargetCell};
 use tradewind_routing::matching::table::Route;
-use tradewind_routing::pools::Expanded;
 use tradewind_rules::filters::cookies;
 
 use crate::routes::checks::HostCheck;
@@ -52,12 +52,12 @@ pub struct ActiveRule {
     pub version: Option<Version>,
 }
 
-/// The targets of a rule, in the rule's order. Each replica of a host name is a target of its own.
+/// The targets of a rule, in the rule's order. A host name has an entry for each of its replicas.
 #[derive(Clone)]
 pub enum Upstreams {
     /// By far the most frequent case.
     One(Upstream, CountedAt),
-    /// Any number of targets, which rules with the same pools share, and what this rule keeps for them.
+    /// Any number of targets, which rules with the same pools or names share, and what this rule keeps for them.
     Many(Arc<TargetList>, Arc<ListState>),
     /// The rule responds by itself.
     None,
@@ -79,8 +79,10 @@ pub struct TargetList {
     pub(super) steering: Option<Box<RuleSteering>>,
     /// One of the rules that use the list, joined with its pools.
     pub(super) joined: Option<Box<Rule>>,
-    /// The same with a target for each replica, if a name has several.
-    pub(super) expanded: Option<Box<Expanded>>,
+    /// For each upstream, the index of its target in that rule. Empty if no name has several replicas.
+    pub(super) target_indexes: Box<[usize]>,
+    /// For each target of that rule, a hash of its pool's name. Empty unless it has pools and several sets.
+    pub(super) pool_identities: Box<[Option<u64>]>,
     /// The host names of the targets, with the replicas that they had when the list was made.
     pub(super) names: Box<[ResolvedName]>,
     /// In their own order, each once.
@@ -96,11 +98,21 @@ pub struct Upstream {
     pub known: Arc<TargetState>,
     /// The active health check, if the rule has one.
     pub(crate) check: Option<Arc<HostCheck>>,
-    /// 0 also for a target that `balance.regions` leaves out at this node.
+    /// That of its name. It is 0 also for a target that `balance.regions` leaves out at this node.
     pub weight: u32,
     pub(crate) set: Option<SetNumber>,
     /// Whether it is one of several replicas of a name.
     pub(crate) has_siblings: bool,
+    pub(super) unchecked: Unchecked,
+}
+
+/// How a target is used until its health check has a result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Unchecked {
+    /// Only if no other target in this scope is available.
+    LastResort(Scope),
+    /// Not at all, because it would end a failover.
+    Unused,
 }
 
 /// The state of a target, which all rules with this target share.
@@ -153,6 +165,10 @@ impl Deref for Upstreams {
 }
 
 impl TargetList {
+    fn target_index(&self, index: usize) -> usize {
+        self.target_indexes.get(index).copied().unwrap_or(index)
+    }
+
     pub(super) fn includes(&self, address: &TargetAddress) -> bool {
         self.addresses.binary_search_by(|held| (**held).cmp(address)).is_ok()
     }
@@ -198,10 +214,15 @@ impl Upstreams {
         std::iter::successors(from(0), move |last| from(last.end))
     }
 
-    /// The weight that these replicas have together, in the units of the rule.
-    pub(crate) fn weight_of(&self, replicas: Range<usize>) -> u32 {
-        let factor = self.list().and_then(|list| list.expanded.as_ref()).map_or(1, |it| it.factor);
-        (self[replicas].iter().map(|it| u64::from(it.weight)).sum::<u64>() / factor) as u32
+    /// The index that the target of this upstream has in the joined rule.
+    pub fn target_index(&self, index: usize) -> usize {
+        self.list().map_or(index, |list| list.target_index(index))
+    }
+
+    /// One of them as a candidate for load balancing.
+    pub(crate) fn candidate<'a>(&'a self, index: usize, cells: &'a RuleCells) -> Candidate<'a> {
+        let of_pool = |list: &TargetList| *list.pool_identities.get(list.target_index(index))?;
+        Candidate { pool_identity: self.list().and_then(of_pool), ..self[index].candidate(cells) }
     }
 
     /// The host names of the targets in use, once for each replica.
@@ -236,9 +257,17 @@ pub trait RouteTraffic {
 
 /// The targets of an [`ActiveRoute`]. Its `rule` lacks those of pools, because rules share them.
 pub trait RouteTargets {
-    /// A rule that has all of its targets and their origins, in the order of its upstreams. The other
-    /// settings may be another rule's.
+    /// A rule that has all of its targets and their origins. The other settings may be another rule's.
     fn joined(&self) -> &Rule;
+
+    /// The target of the upstream with this index.
+    fn target(&self, index: usize) -> &Target;
+
+    /// The pool of that target and the rule that added it, if it is from a pool.
+    fn added_by(&self, index: usize) -> Option<&(PoolName, RuleId)>;
+
+    /// The number of that target in traffic summaries.
+    fn place_of(&self, index: usize) -> u32;
 
     /// Its own rule with the targets of its pools, which is a copy if it uses any.
     fn rule_with_targets(&self) -> Arc<Rule>;
@@ -246,9 +275,19 @@ pub trait RouteTargets {
 
 impl RouteTargets for ActiveRoute {
     fn joined(&self) -> &Rule {
-        let Some(list) = self.payload.upstreams.list() else { return &self.rule };
-        let expanded = list.expanded.as_ref().map(|expanded| &expanded.rule);
-        expanded.or(list.joined.as_deref()).unwrap_or(&self.rule)
+        self.payload.upstreams.list().and_then(|list| list.joined.as_deref()).unwrap_or(&self.rule)
+    }
+
+    fn target(&self, index: usize) -> &Target {
+        &self.joined().targets()[self.payload.upstreams.target_index(index)]
+    }
+
+    fn added_by(&self, index: usize) -> Option<&(PoolName, RuleId)> {
+        self.joined().added_by(self.payload.upstreams.target_index(index))
+    }
+
+    fn place_of(&self, index: usize) -> u32 {
+        self.joined().place_of(self.payload.upstreams.target_index(index))
     }
 
     fn rule_with_targets(&self) -> Arc<Rule> {
@@ -291,10 +330,10 @@ impl ActiveRule {
         match &self.upstreams {
             Upstreams::One(_, counted_at) => Some(counted_at),
             Upstreams::Many(list, state) => {
-                let all = state
-                    .counters
-                    .get_or_init(|| vec![OnceLock::new(); list.upstreams.len()].into());
-                Some(all.get(index)?.get_or_init(|| {
+                let targets =
+                    list.target_indexes.last().map_or(list.upstreams.len(), |last| last + 1);
+                let all = state.counters.get_or_init(|| vec![OnceLock::new(); targets].into());
+                Some(all.get(list.target_index(index))?.get_or_init(|| {
                     let histograms = MIN_HISTOGRAMS.max(HISTOGRAMS / Arc::strong_count(list));
                     self.stats
                         .counters
@@ -346,8 +385,8 @@ impl ActiveRule {
         let cells = self.cells();
         let row = |upstream: &Upstream| {
             let cell = cells.of(&upstream.known.cell);
-            let standing = match cell.standing(now) {
-                _ if upstream.is_down() => Standing::Down,
+            let standing = match upstream.standing(&cells, now) {
+                Standing::Down => Standing::Down,
                 _ if cell.is_avoided_for_hang(now) => Standing::Ejected,
                 standing => standing,
             };
@@ -377,19 +416,34 @@ impl ActiveRule {
 }
 
 impl Upstream {
-    /// The target as a candidate for load balancing.
+    /// The target as a candidate for load balancing, apart from its pool.
+    #[inline]
     pub(crate) fn candidate<'a>(&'a self, cells: &'a RuleCells) -> Candidate<'a> {
-        let (known, Upstream { weight, set, has_siblings, .. }) = (&*self.known, self);
-        Candidate {
-            cell: cells.of(&known.cell),
-            weight: *weight,
-            set: *set,
-            // Nodes that do not expand names agree on the owner of a key, if the name has one address.
-            identity: if *has_siblings { known.replica_identity } else { known.identity },
+        let known = &*self.known;
+        let mut candidate = Candidate {
+            weight: self.weight,
+            set: self.set,
+            identity: known.identity,
+            replica_identity: known.replica_identity,
             down: self.is_down(),
-            is_last_resort: self.check.as_ref().is_some_and(|check| check.is_unchecked())
-                || known.endpoint.replica.as_ref().is_some_and(|it| it.name.is_gone()),
+            ..Candidate::seen_by(cells, &known.cell)
+        };
+        if self.check.as_ref().is_some_and(|check| check.is_unchecked()) {
+            match self.unchecked {
+                Unchecked::LastResort(scope) => candidate.last_resort = Some(scope),
+                Unchecked::Unused => candidate.down = true,
+            }
         }
+        if known.endpoint.replica.as_ref().is_some_and(|it| it.name.is_gone()) {
+            candidate.last_resort = Some(Scope::Priority);
+        }
+        candidate
+    }
+
+    /// Whether its check fails, or it is ejected for the rule with these cells.
+    pub fn standing(&self, cells: &RuleCells, now: Moment) -> Standing {
+        Candidate { down: self.is_down(), ..Candidate::seen_by(cells, &self.known.cell) }
+            .standing(now)
     }
 
     /// What is wrong with it. Its last error is forgotten once it no longer `fails`.

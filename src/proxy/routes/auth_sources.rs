@@ -268,8 +268,7 @@ fn outage(rule: &ActiveRule, now: Moment) -> Option<Fault> {
     let (targets, cells) = (&rule.upstreams, rule.cells());
     let fails = |target: &Upstream| {
         let cell = cells.of(&target.known.cell);
-        target.is_down()
-            || matches!(cell.standing(now), Standing::Ejected | Standing::HalfOpen)
+        !matches!(target.standing(&cells, now), Standing::Ready | Standing::Unknown)
             || cell.failures_in_a_row() >= OUTAGE_FAILURES
     };
     let used = || targets.iter().filter(|target| target.weight > 0);

@@ -45,6 +45,15 @@ impl RuleSteering {
         Some(RuleSteering { levels: Levels::compile(rule, &placed), placed: placed.into(), sticky })
     }
 
+    /// The same for a list of replicas, which belong to the targets with these indexes.
+    pub(super) fn of_replicas(self, targets: &[usize]) -> RuleSteering {
+        RuleSteering {
+            placed: targets.iter().map(|index| self.placed[*index]).collect(),
+            levels: self.levels.map(|levels| levels.of_replicas(targets)),
+            sticky: self.sticky,
+        }
+    }
+
     /// Whether this node never uses one of the targets.
     pub(crate) fn has_left_out(&self) -> bool {
         self.placed.iter().any(Result::is_err)

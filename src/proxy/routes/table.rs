@@ -7,7 +7,9 @@
 
 mod names;
 mod pools;
+mod predecessors;
 mod readings;
+mod shared_lists;
 mod targets;
 
 use std::collections::BTreeMap;
@@ -197,6 +199,7 @@ impl RoutesState {
         if self.targets.len() >= self.sweep_at {
             self.targets.retain(|_, known| known.strong_count() > 0);
             self.names.sweep();
+            self.pools.lists.sweep(None);
             self.sweep_at = SWEEP_MIN.max(self.targets.len() * 2);
         }
         rejected

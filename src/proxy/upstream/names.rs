@@ -188,7 +188,7 @@ impl Replica {
     /// Whether it is what the name stands for at present.
     pub(crate) fn is_current(&self) -> bool {
         let replicas = &self.name.state.borrow().replicas;
-        self.ip.map_or(replicas.is_empty(), |ip| replicas.contains(&ip))
+        self.ip.map_or(replicas.is_empty(), |ip| replicas.binary_search(&ip).is_ok())
     }
 
     /// The addresses in the order in which a connection tries them. A request may have chosen a replica

@@ -225,6 +225,7 @@ impl TargetCell {
                 self.address.failures.forgive(1.0);
             }
         }
+        cell.clear_name(&cells, now);
         self.address.add_to_mean(took, now);
     }
 
@@ -298,7 +299,9 @@ impl TargetCell {
     /// How long the next request waits there, if another target can answer it afterwards and this
     /// one has to show that it is well: on trial after an ejection, or explored after it was late.
     pub fn trial(&self, selector: &Selector, now: Moment) -> Option<Duration> {
-        let mut states = self.healths().map(|health| health.ejection.state(now));
+        let cells = selector.cells();
+        let name = self.name().map(|name| cells.of(name));
+        let mut states = self.ejections_in(name, now).map(|ejection| ejection.state(now));
         let ejected = states.any(|state| matches!(state, State::Ejected | State::HalfOpen));
         if !ejected && !self.address.is_exploration(now) {
             return None;

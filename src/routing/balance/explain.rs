@@ -85,8 +85,9 @@ pub fn explain(
             explanation.add_places(&eligible, selector, share);
             continue;
         }
-        let first = eligible.usable().min().filter(|_| *criteria.balance == Balance::First);
-        let used = eligible.usable().filter(|index| first.is_none_or(|first| first == *index));
+        let is_first = *criteria.balance == Balance::First;
+        let used = if is_first { eligible.first_name() } else { &eligible.targets };
+        let used = used.iter().map(|(index, _)| *index);
         let total: f64 = used.clone().map(|index| eligible.weight(index)).sum();
         used.for_each(|at| explanation.targets[at].share = share * eligible.weight(at) / total);
     }

@@ -67,7 +67,10 @@ impl Handicap {
         is_rival: impl Fn(usize, usize) -> bool,
         now: Moment,
     ) -> Vec<Option<Handicap>> {
-        let share = |at: usize| all[at].share / f64::from(candidates[at].weight.max(1));
+        let names = candidates.chunk_by(Candidate::is_sibling_of);
+        let replicas: Vec<_> = names.flat_map(|name| vec![name.len() as f64; name.len()]).collect();
+        let share =
+            |at: usize| all[at].share * replicas[at] / f64::from(candidates[at].weight.max(1));
         let handicap = |(index, own): (usize, &Explained)| {
             let is_preferred = |at: usize| {
                 let net_ms = all[at].net_ms;

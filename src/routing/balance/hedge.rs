@@ -96,7 +96,7 @@ impl Hedging<'_> {
             let other = &candidates[*index];
             *index != first
                 && other.counts_in(set)
-                && !other.is_last_resort
+                && other.last_resort.is_none()
                 && levels.is_none_or(|levels| levels.of_target[*index] == levels.of_target[first])
                 && other.cell.location(None).region == cell.location(None).region
                 && is_nearby(other.cell.net_ms(), cell.net_ms())

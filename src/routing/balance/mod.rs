@@ -16,6 +16,8 @@
 //!    near and as cheap share the requests. Other policies skip this step.
 //! 5. **Target.** The latency policy takes the target with the least load for its weight. Other policies
 //!    go by turn, open requests, a [`hash`] or the order in the rule.
+//! 6. **Replica.** A host name is one target, which is as available as its best replica. A turn or a hash
+//!    chooses the name first and then the replica. For a choice by load, its usable replicas share its weight.
 //!
 //! Of more than 32 targets, most choices look only at eight, and at two of each place at least ([`Shortlist`]).
 //!
@@ -93,9 +95,7 @@
 //! // Sends one request and returns its target. A target that hangs never responds.
 //! let mut request = |hanging: Option<usize>| {
 //!     let cells = rule.cells();
-//!     let (weight, set, down, is_last_resort) = (1, None, false, false);
-//!     let candidate = |cell| Candidate { cell, weight, set, identity: 0, down, is_last_resort };
-//!     let candidates = targets.each_ref().map(|target| candidate(cells.of(target)));
+//!     let candidates = targets.each_ref().map(|target| Candidate::seen_by(&cells, target));
 //!     let picked = pick(criteria, Steering::default(), &candidates, &rule, now, &mut rng, &[]);
 //!     let Picked::Target(index) = picked else { panic!("both targets are in service") };
 //!
@@ -117,6 +117,7 @@
 mod attempt;
 mod choose;
 pub(crate) mod estimate;
+pub(crate) mod scaling;
 pub(crate) mod state;
 
 pub mod budget;

@@ -20,6 +20,7 @@ mod ejection;
 mod evidence;
 mod hedge;
 mod long_lists;
+mod names;
 mod returning;
 mod sets;
 mod waiting;
@@ -82,14 +83,7 @@ fn pick_with(
     let candidates: Vec<Candidate<'_>> = cells
         .iter()
         .zip(weights)
-        .map(|(cell, weight)| Candidate {
-            cell: of_rule.of(cell),
-            weight: *weight,
-            set: None,
-            identity: 0,
-            down: false,
-            is_last_resort: false,
-        })
+        .map(|(cell, weight)| Candidate { weight: *weight, ..Candidate::new(of_rule.of(cell)) })
         .collect();
     let criteria = Criteria { balance: policy, outlier: &Outlier::default(), key: None };
     pick(criteria, &candidates, selector, now, rng, &[])
@@ -415,12 +409,9 @@ fn down_by_health_check_is_never_picked_and_all_down_is_said() {
     let cells = [TargetCell::new(None), TargetCell::new(None)];
     let with = |down: [bool; 2], balance: &Balance, seed: u64| {
         let of = |at: usize| Candidate {
-            cell: &cells[at],
-            weight: 1,
-            set: None,
             identity: at as u64,
             down: down[at],
-            is_last_resort: false,
+            ..Candidate::new(&cells[at])
         };
         let criteria = Criteria { balance, outlier: &Outlier::default(), key: Some(seed) };
         let mut rng = ChaCha8Rng::seed_from_u64(seed);

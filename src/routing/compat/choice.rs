@@ -146,11 +146,10 @@ fn convert_all<'a>(candidates: &[Candidate<'a>]) -> Vec<balance::pick::Candidate
 fn convert(candidate: Candidate<'_>) -> balance::pick::Candidate<'_> {
     let Candidate { cell, weight, set, identity, down } = candidate;
     balance::pick::Candidate {
-        cell: &cell.inner,
         weight,
         set,
         identity,
         down,
-        is_last_resort: false,
+        ..balance::pick::Candidate::new(&cell.inner)
     }
 }

@@ -16,10 +16,9 @@ use tradewind_model::rule::{Action, Rule, Target, TargetAddress};
 
 use super::members::Pools;
 use crate::balance::hash;
+use crate::balance::scaling::{MAX_WEIGHT, common_factor};
 use crate::balance::sets::SetName;
 
-/// The largest weight after scaling.
-pub(super) const MAX_WEIGHT: u64 = 1 << 30;
 /// Set in the places of joined targets, so that they differ from every position in a list.
 const JOINED_PLACE: u32 = 1 << 31;
 
@@ -173,11 +172,7 @@ fn scale_factor(entries: &[PoolEntry], own: &[Target], totals: &Totals) -> Optio
     }
     // One address may have the weight of every pool.
     let of_pools: u64 = used.iter().map(|entry| u64::from(entries[*entry].weight)).sum();
-    let largest = (MAX_WEIGHT / (of_pools + u64::from(heaviest_own))).max(1);
-    let exact = totals.values().try_fold(1, |factor, total| {
-        (factor / gcd(factor, *total)).checked_mul(*total).filter(|factor| *factor <= largest)
-    });
-    Some(exact.unwrap_or(largest))
+    Some(common_factor(totals.values().copied(), MAX_WEIGHT / (of_pools + u64::from(heaviest_own))))
 }
 
 /// One of the rule's own targets. Its set keeps the name that it has with the written weight.
@@ -185,8 +180,4 @@ fn scaled(target: &Target, factor: Option<u64>) -> Target {
     let Some(factor) = factor else { return target.clone() };
     let weight = u32::try_from(u64::from(target.weight) * factor).unwrap_or(u32::MAX);
     Target { weight, group: Some(SetName::of(target).to_string().into()), ..target.clone() }
-}
-
-pub(super) fn gcd(a: u64, b: u64) -> u64 {
-    if b == 0 { a } else { gcd(b, a % b) }
 }

@@ -2,9 +2,7 @@
 
 mod join;
 mod members;
-mod replicas;
 mod users;
 
 pub use members::Pools;
-pub use replicas::Expanded;
 pub use users::PoolUsers;

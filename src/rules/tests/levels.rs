@@ -67,14 +67,7 @@ impl Node {
 
     fn candidate(&self, at: usize) -> Candidate<'_> {
         let (weight, set, identity) = (self.weights[at], self.sets[at], self.identities[at]);
-        Candidate {
-            cell: &self.cells[at],
-            weight,
-            set,
-            identity,
-            down: self.down[at],
-            is_last_resort: false,
-        }
+        Candidate { weight, set, identity, down: self.down[at], ..Candidate::new(&self.cells[at]) }
     }
 
     fn candidates(&self) -> Vec<Candidate<'_>> {

@@ -127,6 +127,6 @@ impl Node {
         at: usize,
     ) -> Candidate<'a> {
         let (cell, weight) = (rule.of(&self.cells[at]), u32::from(!all[at].absent));
-        Candidate { cell, weight, set: None, identity: 0, down: false, is_last_resort: false }
+        Candidate { weight, ..Candidate::new(cell) }
     }
 }

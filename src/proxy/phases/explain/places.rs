@@ -17,17 +17,17 @@ const MAX_RULES: usize = 100;
 
 /// The places of a rule by set, the nearest first.
 pub fn of_rule(route: &ActiveRoute, now: Moment) -> Vec<PlaceEntry> {
-    let (upstreams, written) = (&route.payload.upstreams, route.joined().targets());
+    let upstreams = &route.payload.upstreams;
     let entry = |place: ExplainedPlace| {
         let url = |index: &usize| upstreams[*index].known.endpoint.address.to_string();
         let first = place.targets[0];
-        let region = &written[first].region;
+        let region = &route.target(first).region;
         let mut targets: Vec<String> = place.targets.iter().map(url).collect();
         // The replicas of a name.
         targets.dedup();
         PlaceEntry {
             name: if region.is_empty() { url(&first) } else { region.clone() },
-            set: upstreams[first].set.map(|_| SetName::of(&written[first]).to_string()),
+            set: upstreams[first].set.map(|_| SetName::of(route.target(first)).to_string()),
             targets,
             share: round(place.share),
             cost_ms: round(place.cost.total),

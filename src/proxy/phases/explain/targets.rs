@@ -76,14 +76,14 @@ pub(super) fn targets(route: &ActiveRoute, now: Moment) -> Vec<ExplainedTarget> 
             let by_share = explained[*a].share.total_cmp(&explained[*b].share);
             by_share.then(is_in_service(*a).cmp(&is_in_service(*b)))
         })?;
-        let (upstream, target) = (&running.upstreams[index], &route.joined().targets()[index]);
+        let (upstream, target) = (&running.upstreams[index], route.target(index));
         let (all, learned) = (&explained[replicas.clone()], &upstream.known.endpoint.learned);
         Some(ExplainedTarget {
             address: upstream.known.endpoint.address.clone(),
-            weight: running.upstreams.weight_of(replicas.clone()),
+            weight: upstream.weight,
             set: has_sets(upstream).then(|| SetName::of(target).to_string()),
             region: target.region.clone(),
-            added_by: route.joined().added_by(index).cloned(),
+            added_by: route.added_by(index).cloned(),
             level: level(index),
             now: Explained {
                 share: all.iter().map(|one| one.share).sum(),

@@ -7,6 +7,7 @@
 //! A new check starts with the state of a similar one, so that editing a rule does not reset it.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -118,6 +119,21 @@ impl Checks {
         similar.filter_map(|(other, check)| Some((other, check.upgrade()?)))
     }
 
+    /// Whether the same check fails at all other replicas of the target's name.
+    fn is_name_down(&self, key: &Key) -> bool {
+        let at = |ip: Option<IpAddr>| {
+            let mut key = key.clone();
+            let ((.., replica), ..) = &mut key.question;
+            *replica = ip;
+            key
+        };
+        let of_name = self.all.range(at(None)..=at(Some([u8::MAX; 16].into())));
+        let checks = of_name.filter_map(|(other, check)| Some((other, check.upgrade()?)));
+        let mut same =
+            checks.filter(|(other, check)| **other == at(check.endpoint.ip())).peekable();
+        same.peek().is_some() && same.all(|(_, check)| check.is_down())
+    }
+
     /// Whether a host without a check of its own shares one already, or has to.
     fn is_further(&self, key: &Key, host: &Option<String>) -> bool {
         let mut separate = 0;
@@ -163,6 +179,9 @@ impl Checks {
         let difference =
             |other: &Key| (other.timeout != key.timeout, other.interval != key.interval);
         let Some((other, check)) = same_host.min_by_key(|(other, _)| difference(other)) else {
+            if self.is_name_down(key) {
+                return Results { down: true.into(), ..Results::default() };
+            }
             let has_passed = self.similar(key).any(|(_, check)| check.has_passed());
             return Results { unchecked: (!has_passed).into(), ..Results::default() };
         };

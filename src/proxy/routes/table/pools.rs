@@ -4,44 +4,31 @@
 //! targets, which they share. They keep their version, compiled expressions, filters and counters, and
 //! the state of each target stays with its address.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Weak};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use tradewind_model::ids::{RuleId, Version};
-use tradewind_model::rule::balance::BalanceOptions;
-use tradewind_model::rule::pool::{Pool, PoolEntry, PoolName};
-use tradewind_model::rule::target_trust::TargetTrust;
-use tradewind_model::rule::{Action, Rule, Target};
+use tradewind_model::rule::pool::Pool;
+use tradewind_model::rule::{Action, Rule};
 use tradewind_routing::balance::distance_hints::expect_distances;
 use tradewind_routing::pools::{PoolUsers, Pools};
 
+use super::shared_lists::SharedLists;
 use super::{RouteChange, RoutesState};
 use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic, TargetList, Upstreams};
-use crate::routes::checks;
 
 /// The pools of a node, and the rules that use them.
 #[derive(Default)]
 pub(super) struct PoolState {
     pools: Pools,
     active: PoolUsers<()>,
-    /// The latest target lists, by the first pool of their rules.
-    lists: BTreeMap<PoolName, VecDeque<(ListKey, Weak<TargetList>)>>,
+    pub(super) lists: SharedLists,
     /// The versions that a relay serves only to other nodes.
     relayed: PoolUsers<(Option<Version>, Vec<Rule>)>,
     /// The rules of `active` whose pools have changed since they were joined.
     outdated_active: BTreeSet<RuleId>,
     /// The same for `relayed`.
     outdated_relayed: BTreeSet<RuleId>,
-}
-
-/// The settings of a rule that its target list depends on.
-#[derive(PartialEq)]
-struct ListKey {
-    own: Vec<Target>,
-    entries: Vec<PoolEntry>,
-    balance: Option<Box<BalanceOptions>>,
-    checks: [Option<checks::Settings>; 2],
-    trust: Option<TargetTrust>,
 }
 
 impl PoolState {
@@ -90,11 +77,7 @@ impl PoolState {
 
     fn set_pool(&mut self, id: &RuleId, pool: Option<&Pool>) {
         for name in self.pools.set(id, pool) {
-            let uses_it = |key: &ListKey| key.entries.iter().any(|entry| entry.name == name);
-            self.lists.retain(|_, lists| {
-                lists.retain(|(key, list)| !uses_it(key) && list.strong_count() > 0);
-                !lists.is_empty()
-            });
+            self.lists.sweep(Some(&name));
             self.outdated_active.extend(self.active.of(&name).cloned());
             self.outdated_relayed.extend(self.relayed.of(&name).cloned());
         }
@@ -107,25 +90,18 @@ impl RoutesState {
         !self.pools.active.is_empty() || !self.pools.relayed.is_empty()
     }
 
-    /// The targets of a rule with those of its pools. Rules that use pools alike get the same list.
+    /// The targets of a rule with those of its pools. Similar rules get the same list.
     pub(super) fn target_list(&mut self, id: &RuleId, rule: &Rule) -> Arc<TargetList> {
-        let Some(used) = &rule.pools else { return Arc::new(self.compile_targets(id, rule)) };
-        let (name, key) = (&used.entries[0].name, ListKey::of(rule, &used.entries));
-        let mut known = self.pools.lists.get(name).into_iter().flatten();
-        if let Some(list) = known.find(|(of, _)| *of == key).and_then(|(_, list)| list.upgrade())
-            && list.names.iter().all(|(name, replicas)| name.replicas() == *replicas)
-        {
+        if let Some(list) = self.pools.lists.find(rule) {
             return list;
         }
-        let mut joined = self.pools.pools.join(rule, &self.region).unwrap_or_else(|| rule.clone());
-        if let Action::Forward(targets) = &mut joined.action {
+        let mut joined = self.pools.pools.join(rule, &self.region).map(Box::new);
+        if let Some(Rule { action: Action::Forward(targets), .. }) = joined.as_deref_mut() {
             expect_distances(targets, &self.region);
         }
-        let list = self.compile_targets(id, &joined);
-        let list = Arc::new(TargetList { joined: Some(Box::new(joined)), ..list });
-        let known = self.pools.lists.entry(name.clone()).or_default();
-        known.truncate(SHARED_LISTS - 1);
-        known.push_front((key, Arc::downgrade(&list)));
+        let list = self.compile_targets(id, joined.as_deref().unwrap_or(rule));
+        let list = Arc::new(TargetList { joined, ..list });
+        self.pools.lists.add(rule, &list);
         list
     }
 
@@ -179,19 +155,3 @@ pub(super) fn localized(written: &Arc<Rule>, region: &str) -> Arc<Rule> {
     }
     Arc::new(rule)
 }
-
-impl ListKey {
-    fn of(rule: &Rule, entries: &[PoolEntry]) -> ListKey {
-        ListKey {
-            own: rule.targets().to_vec(),
-            entries: entries.to_vec(),
-            balance: rule.balance_options.clone(),
-            // The Host of a probe may depend on the rule's hosts, and on the target's server name.
-            checks: [None, Some("")].map(|server_name| checks::settings(rule, server_name)),
-            trust: TargetTrust::of(rule).cloned(),
-        }
-    }
-}
-
-/// The lists of one pool that further rules can share. Rules of one operator follow few patterns.
-const SHARED_LISTS: usize = 32;

@@ -9,9 +9,10 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::{AddressLatency, LatencyInfoRow};
 use tradewind_model::rule::TargetAddress;
+use tradewind_routing::balance::Standing;
 use tradewind_routing::balance::handicap::Handicap;
+use tradewind_routing::balance::pick::Candidate;
 use tradewind_routing::balance::prior::Prior;
-use tradewind_routing::balance::{Standing, TargetCell};
 
 use super::RoutesState;
 use crate::routes::active::{ActiveRoute, ActiveRule, TargetState, Upstream};
@@ -76,29 +77,32 @@ impl RoutesState {
 
     /// What speaks against targets, in plain words, by the target.
     pub fn handicaps(&self, now: Moment) -> BTreeMap<String, String> {
-        let found = self.find_in_cells(|cell| Handicap::of_target(cell, now));
+        let found = self.find_in_cells(|target| match target.standing(now) {
+            Standing::Ejected | Standing::HalfOpen => Some(Handicap::Ejected),
+            _ => Handicap::of_target(target.cell, now),
+        });
         found.into_iter().map(|(address, it)| (address.to_string(), it.to_string())).collect()
     }
 
     /// The targets that are ejected for any rule, or on trial after that; in order, once per address.
     pub fn ejected(&self, now: Moment) -> Vec<Arc<TargetAddress>> {
         let is_out =
-            |it: &TargetCell| matches!(it.standing(now), Standing::Ejected | Standing::HalfOpen);
-        self.find_in_cells(|cell| is_out(cell).then_some(())).into_keys().collect()
+            |it: Candidate<'_>| matches!(it.standing(now), Standing::Ejected | Standing::HalfOpen);
+        self.find_in_cells(|target| is_out(target).then_some(())).into_keys().collect()
     }
 
     /// Looks at each target as all rules see it, and then as those see it that have ejected it.
     fn find_in_cells<T>(
         &self,
-        find: impl Fn(&TargetCell) -> Option<T>,
+        find: impl Fn(Candidate<'_>) -> Option<T>,
     ) -> BTreeMap<Arc<TargetAddress>, T> {
         let mut targets = WholeTargets::default();
-        let mut visit = |known: &TargetState, cell: Option<&TargetCell>| {
-            if let Some(finding) = cell.and_then(&find) {
+        let mut visit = |known: &TargetState, target: Candidate<'_>| {
+            if let Some(finding) = find(target) {
                 targets.add(&known.endpoint, finding);
             }
         };
-        self.states().for_each(|known| visit(&known, Some(&known.cell)));
+        self.states().for_each(|known| visit(&known, Candidate::new(&known.cell)));
         for route in self.table.routes() {
             let cells = route.payload.cells();
             if cells.has_ejected() {
@@ -106,7 +110,7 @@ impl RoutesState {
                     .payload
                     .upstreams
                     .iter()
-                    .for_each(|it| visit(&it.known, cells.own(&it.known.cell)));
+                    .for_each(|it| visit(&it.known, Candidate::seen_by(&cells, &it.known.cell)));
             }
         }
         targets.found

@@ -8,10 +8,11 @@ use std::time::Duration;
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{Rule, Target};
+use tradewind_routing::balance::levels::Level;
 use tradewind_routing::balance::{TargetCell, hash, levels, sets};
-use tradewind_routing::pools::Expanded;
 
 use super::RoutesState;
+use super::predecessors::Predecessors;
 use crate::routes::active::{ResolvedName, TargetList, TargetState, Upstream};
 use crate::routes::steering::{RuleSteering, is_used_from_elsewhere};
 use crate::upstream::endpoint::{Endpoint, TargetKey};
@@ -19,12 +20,9 @@ use crate::upstream::names::Replica;
 
 impl RoutesState {
     /// The list of a rule that has the targets of its pools.
-    pub(super) fn compile_targets(&mut self, id: &RuleId, joined: &Rule) -> TargetList {
+    pub(super) fn compile_targets(&mut self, id: &RuleId, rule: &Rule) -> TargetList {
         let resolve = |target: &Target| self.names.resolved(&target.address, &self.region);
-        let names: Vec<_> = joined.targets().iter().map(resolve).collect();
-        let replicas: Vec<_> = names.iter().map(|name| replicas(name.as_ref())).collect();
-        let expanded = Expanded::of(joined, &replicas.iter().map(Vec::len).collect::<Vec<_>>());
-        let rule = expanded.as_ref().map_or(joined, |expanded| &expanded.rule);
+        let names: Vec<_> = rule.targets().iter().map(resolve).collect();
         let steering = RuleSteering::of(rule, &self.region);
         let weights = steering.as_ref().map(|it| levels::weights(rule, &it.placed));
         // A relay also checks the targets that only other nodes use, and reports the results.
@@ -32,30 +30,40 @@ impl RoutesState {
             && is_used_from_elsewhere(rule.region_preferences(), &self.region);
         let sets = sets::number(rule.targets());
         let rule_hash = hash::identity(id.as_str().as_bytes());
-        let each_replica = replicas.iter().flat_map(|all| all.iter().map(|it| (it, all.len() > 1)));
+        let replaced = rule.health.active.as_ref().and_then(|_| self.table.route(id)).cloned();
+        let predecessors = replaced.as_deref().map(Predecessors::of).unwrap_or_default();
         let mut upstreams = Vec::with_capacity(sets.len());
-        for (index, (replica, has_siblings)) in each_replica.enumerate() {
-            let target = &rule.targets()[index];
-            let is_used = steering.as_ref().is_none_or(|it| it.placed[index].is_ok());
+        let mut target_indexes = Vec::with_capacity(sets.len());
+        for (index, target) in rule.targets().iter().enumerate() {
+            let level = steering.as_ref().map_or(Ok(Level::default()), |it| it.placed[index]);
             let is_relayed = serves_others && target.address.via.as_ref() == Some(&self.region);
-            let (known, check) = if is_used || is_relayed {
-                let known = self.state_of(target, replica, TargetTrust::of(rule));
-                if !target.region.is_empty() {
-                    known.cell.set_region(hash::quick(target.region.to_lowercase().as_bytes()));
-                }
-                known.endpoint.learned.rule.store(rule_hash, Relaxed);
-                let is_here = target.address.is_reached_from(&self.region);
-                let check = self.checks.of_rule(rule, &known.endpoint, &known.cell, is_here);
-                (known, check)
-            } else {
-                // It is not among `targets`, so that nothing probes it or asks peers about it.
-                (
-                    new_state(endpoint(target, None, None), TargetCell::new(target.latency_hint)),
-                    None,
-                )
-            };
-            let weight = weights.as_ref().map_or(target.weight, |weights| weights[index]);
-            upstreams.push(Upstream { known, check, weight, set: sets[index], has_siblings });
+            let replicas = replicas(names[index].as_ref());
+            for replica in &replicas {
+                let (known, check) = if level.is_ok() || is_relayed {
+                    let known = self.state_of(target, replica, TargetTrust::of(rule));
+                    known.endpoint.learned.rule.store(rule_hash, Relaxed);
+                    let is_here = target.address.is_reached_from(&self.region);
+                    let check = self.checks.of_rule(rule, &known.endpoint, &known.cell, is_here);
+                    (known, check)
+                } else {
+                    // It is not among `targets`, so that nothing probes it or asks peers about it.
+                    let cell = TargetCell::new(target.latency_hint);
+                    (new_state(endpoint(target, None, None), cell), None)
+                };
+                upstreams.push(Upstream {
+                    known,
+                    check,
+                    weight: weights.as_ref().map_or(target.weight, |weights| weights[index]),
+                    set: sets[index],
+                    has_siblings: replicas.len() > 1,
+                    unchecked: predecessors.unchecked(target, level.unwrap_or_default()),
+                });
+                target_indexes.push(index);
+            }
+        }
+        let steering = steering.map(|steering| steering.of_replicas(&target_indexes));
+        if upstreams.len() == sets.len() {
+            target_indexes.clear();
         }
         let endpoints = upstreams.iter().map(|it| &it.known.endpoint);
         if let Some(sticky) = steering.as_ref().and_then(|it| it.sticky.as_ref()) {
@@ -68,7 +76,12 @@ impl RoutesState {
             upstreams: upstreams.into(),
             steering: steering.map(Box::new),
             joined: None,
-            expanded: expanded.map(Box::new),
+            target_indexes: target_indexes.into(),
+            pool_identities: if sets.contains(&None) {
+                Box::default()
+            } else {
+                pool_identities(rule)
+            },
             names: names.into_iter().flatten().collect(),
             addresses: addresses.into(),
         }
@@ -86,12 +99,15 @@ impl RoutesState {
         let key = (address, target.server_name.clone(), target.http1_only, trust.cloned(), ip);
         let known = self.targets.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
             let endpoint = endpoint(target, replica.clone(), trust);
-            let cell = ip.and_then(|_| self.cell_of_new_replica(&endpoint));
+            let cell = replica.as_ref().map(|_| self.cell_of_new_replica(&endpoint));
             let known = new_state(endpoint, cell.unwrap_or_else(|| TargetCell::new(None)));
             self.targets.insert(key, Arc::downgrade(&known));
             known
         });
         known.endpoint.learned.idle_limit.state(target.idle_timeout);
+        if !target.region.is_empty() {
+            known.cell.set_region(hash::quick(target.region.to_lowercase().as_bytes()));
+        }
         if let Some(hint) = target.latency_hint {
             known.cell.hint(hint);
         }
@@ -99,24 +115,34 @@ impl RoutesState {
     }
 
     /// The only replica of a name takes over what was learned before the name was resolved. Any other one
-    /// is assumed to be as far away as its siblings.
-    fn cell_of_new_replica(&self, endpoint: &Endpoint) -> Option<TargetCell> {
+    /// shares the state of the name with its siblings, and is assumed to be as far away.
+    fn cell_of_new_replica(&self, endpoint: &Endpoint) -> TargetCell {
         let with = |ip: Option<IpAddr>| -> TargetKey {
             let (address, server_name, http1_only, trust, _) = endpoint.key();
             (address, server_name, http1_only, trust, ip)
         };
         let of_name = self.targets.range(with(None)..=with(Some([u8::MAX; 16].into())));
         let others: Vec<_> = of_name.filter_map(|(_, known)| known.upgrade()).collect();
-        match &others[..] {
-            [only] if only.endpoint.ip().is_none() && endpoint.replica_count() == 1 => {
-                Some(only.cell.share())
-            }
-            _ => {
-                let net_ms = others.iter().map(|it| it.cell.net_ms()).find(|ms| *ms > 0.0)?;
-                Some(TargetCell::new(Duration::try_from_secs_f64(net_ms / 1e3).ok()))
-            }
+        if let [only] = &others[..]
+            && only.endpoint.ip().is_none()
+            && endpoint.replica_count() == 1
+        {
+            return only.cell.share();
         }
+        let name = others.iter().find_map(|it| it.cell.name());
+        let cell = name.unwrap_or(&TargetCell::new(None)).new_replica();
+        let net_ms = others.iter().map(|it| it.cell.net_ms()).find(|ms| *ms > 0.0);
+        if let Some(net) = net_ms.and_then(|ms| Duration::try_from_secs_f64(ms / 1e3).ok()) {
+            cell.hint(net);
+        }
+        cell
     }
+}
+
+fn pool_identities(joined: &Rule) -> Box<[Option<u64>]> {
+    let origins = joined.pools.iter().flat_map(|pools| &pools.origins);
+    let pools = origins.map(|origin| origin.added_by.as_ref().map(|(pool, _)| pool.group()));
+    pools.map(|pool| Some(hash::identity(pool?.as_bytes()))).collect()
 }
 
 /// One entry for each endpoint of a target with this name, or with an IP address.

@@ -1,4 +1,4 @@
-//! A host name with several addresses: each is a target of its own, and the name is one to its rule.
+//! A host name with several addresses: each is a replica, and the name is one target to its rule.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -11,7 +11,7 @@ use tradewind_model::rule::Rule;
 use tradewind_model::samples::id;
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::tests::bed::{Answering, Bed, Origin, field, read_until, status};
+use crate::tests::bed::{Answering, Bed, Origin, Setup, field, read_until, status};
 use crate::tests::relays::health::{checks, set_health};
 use crate::tests::relays::requests::{address, first, post, relay};
 
@@ -224,6 +224,125 @@ fn each_replica_is_checked_and_an_unchecked_one_is_the_last_resort_of_its_priori
     assert!(bed.state.verdicts().iter().all(|(.., passes)| *passes), "the name has a replica left");
     checks[2].record(false);
     assert_eq!(used(&bed), [1]);
+}
+
+#[test]
+fn new_replicas_end_no_failover_before_they_have_passed_a_check() {
+    let ((port, _servers), standby) = (servers(&[named as Answering; 3]), Origin::start(named));
+    let data = json!({
+        "health": { "active": { "path": "/" } },
+        "targets": [{ "url": format!("http://{}", standby.address), "priority": 1 }],
+    });
+    let mut bed = start(rule(port, json!({}), data), &[2]);
+    checks(&bed)[0].record(false);
+    checks(&bed)[1].record(true);
+    resolve(&mut bed, &[3, 4]);
+    assert_eq!(used(&bed), [1]);
+    assert!(checks(&bed)[..2].iter().all(|check| check.is_down()), "the name is still down");
+    checks(&bed)[1].record(true);
+    assert_eq!(used(&bed), [4]);
+}
+
+fn put(bed: &mut Bed, id: &str, data: &Value) {
+    bed.put(id, rule_data_from_json(id, data).unwrap_or_else(|it| panic!("{it}")).rule);
+}
+
+/// Gives a pool the servers at these addresses, and those that are `leaving`.
+fn fill_pool(bed: &mut Bed, name: &str, port: u16, lasts: &[u8], leaving: &[u8]) {
+    let target = |last: &u8| json!({ "url": format!("http://{}:{port}", ip(*last)), "leaving": leaving.contains(last) });
+    let targets: Vec<_> = lasts.iter().chain(leaving).map(target).collect();
+    put(bed, name, &json!({ "pool": { "name": name }, "targets": targets }));
+}
+
+fn pass_all_checks(bed: &Bed) {
+    checks(bed).iter().for_each(|check| _ = check.record(true));
+}
+
+fn users_at(bed: &Bed, last: u8) -> Vec<u32> {
+    (0..60).filter(|user| at(&get(bed, &format!("x-user: {user}\r\n"))) == last).collect()
+}
+
+#[test]
+fn unchecked_pods_end_no_failover() {
+    let (port, _servers) = servers(&[named as Answering; 3]);
+    let mut bed = Bed::start(rule(port, json!({}), json!({})));
+    fill_pool(&mut bed, "standby", port, &[2], &[]);
+    fill_pool(&mut bed, "primary", port, &[3], &[]);
+    let targets = json!([{ "pool": "primary" }, { "pool": "standby", "priority": 1 }]);
+    put(&mut bed, "one", &json!({ "targets": targets, "health": { "active": { "path": "/" } } }));
+    pass_all_checks(&bed);
+    fill_pool(&mut bed, "primary", port, &[4], &[]);
+    assert_eq!(used(&bed), [4], "and they begin none");
+    checks(&bed)[0].record(false);
+    fill_pool(&mut bed, "primary", port, &[3], &[]);
+    assert_eq!(used(&bed), [2]);
+    pass_all_checks(&bed);
+    assert_eq!(used(&bed), [3]);
+}
+
+#[test]
+fn replacing_the_stable_replicas_or_pods_moves_no_user_to_or_from_the_canary() {
+    let (port, _servers) = servers(&[named as Answering; 6]);
+    let mut data = json!({
+        "balance": { "policy": "hash", "hash": { "header": "x-user" } },
+        "health": { "active": { "path": "/" } },
+        "targets": [{ "url": format!("http://{}:{port}", ip(2)), "group": "canary" }],
+    });
+    let mut bed = start(rule(port, json!({ "group": "stable" }), data.clone()), &[3]);
+    pass_all_checks(&bed);
+    let users = users_at(&bed, 2);
+    assert!((10..50).contains(&users.len()));
+    for lasts in [&[3, 4, 5][..], &[6, 7]] {
+        resolve(&mut bed, lasts);
+        assert_eq!(users_at(&bed, 2), users, "before the first check of {lasts:?}");
+        pass_all_checks(&bed);
+        assert_eq!(users_at(&bed, 2), users, "{lasts:?}");
+    }
+
+    fill_pool(&mut bed, "canary", port, &[2], &[]);
+    fill_pool(&mut bed, "stable", port, &[3], &[]);
+    data["targets"] = json!([{ "pool": "stable" }, { "pool": "canary" }]);
+    put(&mut bed, "one", &data);
+    pass_all_checks(&bed);
+    let users = users_at(&bed, 2);
+    assert!((10..50).contains(&users.len()));
+    for (lasts, leaving) in [([4, 5], &[3][..]), ([6, 7], &[])] {
+        fill_pool(&mut bed, "stable", port, &lasts, leaving);
+        assert_eq!(users_at(&bed, 2), users, "before the first check of {lasts:?}");
+        pass_all_checks(&bed);
+        assert_eq!(users_at(&bed, 2), users, "{lasts:?}");
+    }
+}
+
+#[test]
+fn rules_that_name_the_same_host_share_one_list_of_its_replicas() {
+    let mut bed = start(rule(80, json!({}), json!({})), &[2, 3]);
+    bed.put("same", rule(80, json!({}), json!({ "match": { "hosts": ["a.example"] } })));
+    bed.put("other", rule(80, json!({ "weight": 2 }), json!({})));
+    for lasts in [&[2, 3][..], &[3, 4, 5]] {
+        resolve(&mut bed, lasts);
+        let routes = bed.state.published().load();
+        let [one, same, other] = ["one", "same", "other"]
+            .map(|it| &routes.route(&id(it)).unwrap().payload.upstreams[..]);
+        assert!(std::ptr::eq(one, same) && one.len() == lasts.len());
+        assert!(other.len() == lasts.len() && other[0].weight == 2);
+    }
+}
+
+#[test]
+fn a_node_gives_a_key_the_same_name_and_replica_through_a_relay_as_in_its_region() {
+    let ((port, _servers), other) = (servers(&[named as Answering; 3]), Origin::start(named));
+    let data = json!({
+        "balance": { "policy": "hash", "hash": { "header": "x-user" } },
+        "targets": [{ "url": format!("http://{}", other.address) }],
+    });
+    let (node, _relay) = behind_relay(port, data.clone(), &[2, 3, 4]);
+    let relaying = crate::tests::relays::requests::node("sin", &Arc::default());
+    let rule = rule(port, json!({ "region": "sin", "via": "region" }), data);
+    let mut in_region = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
+    resolve(&mut in_region, &[2, 3, 4]);
+    assert!((1..=4).all(|last| users_at(&node, last) == users_at(&in_region, last)));
+    assert!((10..50).contains(&users_at(&node, 1).len()));
 }
 
 fn behind_relay(port: u16, data: Value, lasts: &[u8]) -> (Bed, Bed) {

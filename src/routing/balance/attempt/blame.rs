@@ -1,7 +1,9 @@
 //! Counts the outcome of an attempt for those that it concerns: a failure to connect for all rules of the
 //! target, and any other error for its own rule. The first errors of each rule also count for the address,
-//! so that many quiet rules need not each find the same fault.
+//! so that many quiet rules need not each find the same fault. The outcomes of a replica count for its name
+//! in the same way.
 
+use std::cell::LazyCell;
 use std::sync::atomic::Ordering::Relaxed;
 
 use tradewind_model::moment::Moment;
@@ -11,6 +13,7 @@ use tradewind_model::rule::Outlier;
 use super::{Attempt, Ending, Stage};
 use crate::balance::state::cell::{Health, TargetCell};
 use crate::balance::state::ejection::Failure;
+use crate::balance::state::rule_cells::RuleCells;
 
 impl TargetCell {
     pub(super) fn judge(&self, attempt: &Attempt, at: &Ending<'_>) {
@@ -36,8 +39,26 @@ impl TargetCell {
         }
         match outcome {
             RequestOutcome::Failed(fault) => cell.failed(attempt, fault, at),
-            RequestOutcome::Refused => cell.refused(now),
+            RequestOutcome::Refused => {
+                cell.refused(now);
+                cell.clear_name(&cells, now);
+            }
             _ => cell.succeeded(attempt, at),
+        }
+    }
+
+    /// A replica has answered. As far as that has ended its own failures, it ends those of its name.
+    #[inline]
+    pub(super) fn clear_name(&self, cells: &RuleCells, now: Moment) {
+        let Some(name) = self.name() else { return };
+        let clear = |of_name: &Health, own: &Health| {
+            if !own.ejection.has_failures() {
+                of_name.ejection.succeeded(now);
+            }
+        };
+        clear(name.health(), &self.address.health);
+        if let Some(name) = cells.own(name) {
+            clear(name.health(), self.health());
         }
     }
 
@@ -47,6 +68,7 @@ impl TargetCell {
             if health.fails_late.load(Relaxed) {
                 health.fails_late.store(false, Relaxed);
                 health.ejection.succeeded(at.now);
+                self.clear_name(&at.selector.cells(), at.now);
             }
         }
         if let Some(place) = at.place
@@ -91,6 +113,7 @@ impl TargetCell {
                 self.healths().for_each(|health| health.answer(now));
                 if is_of_rule && !is_common {
                     address.health.ejection.succeeded(now);
+                    self.clear_name(&RuleCells::default(), now);
                 }
             }
             // The response would have taken longer: never a reason to expect it sooner.
@@ -102,7 +125,10 @@ impl TargetCell {
         let health = if fault == Fault::Unreachable { &address.health } else { self.health() };
         // Frequent trials are worth their failures only if no sibling has taken over, or if they are a
         // tiny share of the requests.
-        let has_sibling = at.place.is_some_and(|it| it.worked.load() > health.troubled.load());
+        let of_name = self.name().map(|name| selector.cells().of(name).last_error());
+        let troubled = of_name.into_iter().fold(health.troubled.load(), Moment::min);
+        let has_sibling = at.place.is_some_and(|it| it.worked.load() > troubled);
+        let had_worked = !health.ejection.has_failures();
         let is_urgent = !has_sibling || selector.is_busy();
         self.count_error(health, now);
         health.fails_late.store(is_late, Relaxed);
@@ -110,13 +136,28 @@ impl TargetCell {
             // A later request decides the trial.
             return;
         }
-        let pay = || address.is_exploration(attempt.begun) || is_urgent && selector.spend(0.0);
+        // The trial of a replica may be that of its name too, and is paid for once.
+        let is_paid = LazyCell::new(|| {
+            address.is_exploration(attempt.begun) || is_urgent && selector.spend(0.0)
+        });
+        let pay = || *is_paid;
         let outlier = if is_common { &Outlier { consecutive: 1, ..*outlier } } else { outlier };
         let failure = Failure { fault, outlier, unit, witness: attempt.witness, pay: &pay };
         health.ejection.failed(&failure, now);
         // Each rule counts once, so those that keep failing leave the trial to one that may work.
         if is_common && is_first {
             address.health.ejection.failed(&failure, now);
+        }
+        let Some(name) = self.name() else { return };
+        if is_of_rule {
+            selector
+                .cells_with(name, now)
+                .of(name)
+                .health()
+                .replica_failed(had_worked, &failure, now);
+        }
+        if !is_of_rule || is_common && is_first {
+            name.health().replica_failed(had_worked, &failure, now);
         }
     }
 }

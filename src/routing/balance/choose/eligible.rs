@@ -8,8 +8,9 @@ use tradewind_model::rule::Balance;
 use super::candidate::{Candidate, Criteria};
 use super::draw::draw;
 use super::fitness::Fitness;
-use super::hash;
+use super::hash::{self, Claim};
 use super::sets::Turn;
+use crate::balance::scaling::gcd;
 use crate::balance::state::selector::Selector;
 
 /// Indexes of candidates.
@@ -18,13 +19,18 @@ pub(crate) type Targets = SmallVec<[usize; FEW]>;
 /// A choice among so many targets keeps its lists on the stack, and looks at all of them.
 pub(crate) const FEW: usize = 32;
 
+/// The index of a candidate, and its fitness.
+type Usable = (usize, Fitness);
+
 /// The targets that may get a request.
 #[derive(Default)]
 pub(crate) struct Eligible<'a> {
     pub(crate) candidates: &'a [Candidate<'a>],
     pub(crate) now: Moment,
-    /// None is worse than `DueForTrial`.
-    pub(crate) targets: SmallVec<[(usize, Fitness); FEW]>,
+    /// None is worse than `DueForTrial`. The replicas of a name stand next to each other.
+    pub(crate) targets: SmallVec<[Usable; FEW]>,
+    /// For each candidate, how many of `targets` share the weight of its name. Empty if none do.
+    pub(crate) replica_counts: Vec<u16>,
     /// The target that gets the request as its trial, whatever the policy would choose.
     pub(crate) trial: Option<usize>,
     /// The targets whose trial is under way.
@@ -39,8 +45,18 @@ impl Eligible<'_> {
         self.targets.iter().map(|(index, _)| *index)
     }
 
+    /// The part of its name's requests that a replica gets.
+    pub(crate) fn part_of_name(&self, index: usize) -> f64 {
+        self.replica_counts.get(index).map_or(1.0, |count| 1.0 / f64::from(*count))
+    }
+
     pub(crate) fn weight(&self, index: usize) -> f64 {
-        f64::from(self.candidates[index].weight)
+        f64::from(self.candidates[index].weight) * self.part_of_name(index)
+    }
+
+    /// The replicas of the target that is first in the rule.
+    pub(crate) fn first_name(&self) -> &[Usable] {
+        self.names(&self.targets).min_by_key(|name| name[0].0).unwrap_or_default()
     }
 
     /// `turn` is where the request's turn fell if that was for the choice of a set.
@@ -52,48 +68,85 @@ impl Eligible<'_> {
         selector: &Selector,
         rng: &mut impl Rng,
     ) -> Option<usize> {
-        let chosen = match (criteria.balance, criteria.key) {
+        let among = match (criteria.balance, criteria.hash_key()) {
             _ if self.trial.is_some() => return self.trial,
             (Balance::Latency, _) => return self.by_latency(selector, rng),
-            (Balance::First, _) => return self.usable().min(),
-            (Balance::Hash(_), Some(key)) => {
-                return hash::choose(self.candidates, self.usable(), key);
-            }
-            (Balance::RoundRobin, _) => self.in_turn(turn, selector, rng)?,
+            (_, Some(key)) => return self.by_hash(key),
+            (Balance::First, _) => self.first_name(),
+            _ => &self.targets,
+        };
+        let chosen = match criteria.balance {
+            // The turn of a repeat would be missed by the request after it.
+            Balance::RoundRobin if self.is_retry => self.draw(among, |_| true, rng)?,
+            Balance::RoundRobin => self.in_turn(among, turn, selector)?,
             // Mitzenmacher, The Power of Two Choices.
-            (Balance::LeastRequests | Balance::Hash(_), _) => {
+            _ => {
                 let load = |at: usize| f64::from(self.candidates[at].cell.open()) / self.weight(at);
-                let one = self.draw(|_| true, rng)?;
-                self.draw(|at| at != one, rng).filter(|at| load(*at) < load(one)).unwrap_or(one)
+                let one = self.draw(among, |_| true, rng)?;
+                self.draw(among, |at| at != one, rng)
+                    .filter(|at| load(*at) < load(one))
+                    .unwrap_or(one)
             }
         };
         // Another target takes over while this one has as many requests as its slow start allows.
         let is_full = |index: usize| self.candidates[index].cell.is_full();
-        is_full(chosen).then(|| self.draw(|at| !is_full(at), rng)).flatten().or(Some(chosen))
+        is_full(chosen).then(|| self.draw(among, |at| !is_full(at), rng)).flatten().or(Some(chosen))
     }
 
-    fn draw(&self, among: impl Fn(usize) -> bool, rng: &mut impl Rng) -> Option<usize> {
-        draw(self.usable().filter(|index| among(*index)), |index| self.weight(index), rng)
+    fn names<'u>(&self, among: &'u [Usable]) -> impl Iterator<Item = &'u [Usable]> + Clone {
+        among.chunk_by(|a, b| self.candidates[a.0].is_sibling_of(&self.candidates[b.0]))
     }
 
-    fn in_turn(&self, turn: Option<Turn>, rule: &Selector, rng: &mut impl Rng) -> Option<usize> {
-        if self.is_retry {
-            // The turn of a repeat would be missed by the request after it.
-            return self.draw(|_| true, rng);
+    fn draw(
+        &self,
+        among: &[Usable],
+        is_wanted: impl Fn(usize) -> bool,
+        rng: &mut impl Rng,
+    ) -> Option<usize> {
+        let wanted = among.iter().map(|(index, _)| *index).filter(|index| is_wanted(*index));
+        draw(wanted, |index| self.weight(index), rng)
+    }
+
+    /// The key chooses the name, and then one of its replicas.
+    fn by_hash(&self, key: u64) -> Option<usize> {
+        let open = |(index, _): &Usable| self.candidates[*index].cell.open();
+        let of_name = |name: &[Usable]| Claim::of(&self.candidates[name[0].0]);
+        let name =
+            hash::choose(self.names(&self.targets), of_name, |it| it.iter().map(open).sum(), key)?;
+        if let [(only, _)] = name {
+            return Some(*only);
         }
-        if let Some((index, rest)) = turn {
-            let itself = self.usable().find(|usable| *usable == index);
-            let other = || rest.find(self.candidates, self.usable()).map(|(index, _)| index);
-            return itself.or_else(other);
-        }
-        let total: u64 = self.usable().map(|index| u64::from(self.candidates[index].weight)).sum();
-        // A step that shares no factor with the total visits every slot once a round, spread out.
-        let slot = rule.turn().wrapping_mul(spread_step(total)).checked_rem(total)?;
-        let mut passed = 0;
-        self.usable().find(|index| {
-            passed += u64::from(self.candidates[*index].weight);
-            slot < passed
-        })
+        let of_replica = |(index, _): &Usable| Claim {
+            identity: self.candidates[*index].replica_identity,
+            weight: 1.0,
+        };
+        hash::choose(name.iter(), of_replica, open, key).map(|(index, _)| *index)
+    }
+
+    /// The names take turns, and so do the replicas of each.
+    fn in_turn(&self, among: &[Usable], turn: Option<Turn>, rule: &Selector) -> Option<usize> {
+        let firsts = self.names(among).map(|name| name[0].0);
+        let name_of = |index: usize| {
+            let is_same = |at: usize| {
+                at == index || self.candidates[at].is_sibling_of(&self.candidates[index])
+            };
+            self.names(among).find(|name| is_same(name[0].0))
+        };
+        let name = if let Some((index, rest)) = turn {
+            name_of(index).or_else(|| name_of(rest.find(self.candidates, firsts)?.0))?
+        } else {
+            let weight = |index: usize| u64::from(self.candidates[index].weight);
+            let total: u64 = firsts.map(weight).sum();
+            // A step that shares no factor with the total visits every slot once a round, spread out.
+            let slot = rule.turn().wrapping_mul(spread_step(total)).checked_rem(total)?;
+            let mut passed = 0;
+            self.names(among).find(|name| {
+                passed += weight(name[0].0);
+                slot < passed
+            })?
+        };
+        let turn = self.candidates[name[0].0].name.map_or(0, |name| name.next_turn());
+        Some(name[turn % name.len()].0)
     }
 }
 
@@ -101,8 +154,4 @@ impl Eligible<'_> {
 fn spread_step(total: u64) -> u64 {
     let begin = (total.saturating_mul(618) / 1000).max(1);
     (begin..).find(|step| gcd(*step, total) == 1).unwrap_or(1)
-}
-
-fn gcd(a: u64, b: u64) -> u64 {
-    if b == 0 { a } else { gcd(b, a % b) }
 }

@@ -20,6 +20,8 @@ pub(crate) enum Fitness {
     Hanging,
     /// It may get one request, as its trial after an ejection.
     DueForTrial,
+    /// It is in service, but another replica of its name has had this request.
+    SiblingTried,
     /// One of the above, but it is leaving. Only the choice of a level tells this apart.
     Leaving,
     /// Its trial is under way, or the request is a retry, which is not used for trials.

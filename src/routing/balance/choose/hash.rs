@@ -25,37 +25,45 @@ pub fn quick(bytes: &[u8]) -> u32 {
     (mix(words.iter().copied().map(u64::from_le_bytes).fold(0, mix), last) >> 32) as u32
 }
 
-/// Which of these has a request with this key; none where there is none.
-pub(crate) fn choose(
-    candidates: &[Candidate<'_>],
-    usable: impl Iterator<Item = usize> + Clone,
+/// What the scores of a pool, a target or a replica depend on.
+#[derive(Clone, Copy)]
+pub(crate) struct Claim {
+    pub(crate) identity: u64,
+    pub(crate) weight: f64,
+}
+
+impl Claim {
+    pub(crate) fn of(target: &Candidate<'_>) -> Claim {
+        Claim { identity: target.identity, weight: target.weight.into() }
+    }
+}
+
+/// Which of these has a request with this key, given the requests that are `open` at each.
+pub(crate) fn choose<T: Copy>(
+    among: impl Iterator<Item = T> + Clone,
+    claim: impl Fn(T) -> Claim,
+    open: impl Fn(T) -> u32,
     key: u64,
-) -> Option<usize> {
-    let open = |index: usize| f64::from(candidates[index].cell.open());
-    let weight = |index: usize| f64::from(candidates[index].weight);
-    let (all_open, all_weight) = usable
-        .clone()
-        .fold((1.0, 0.0), |sums, index| (sums.0 + open(index), sums.1 + weight(index)));
-    let share = |index: usize| (SLACK * all_open * weight(index) / all_weight).max(FLOOR);
-    let room = usable.clone().filter(|index| open(*index) < share(*index));
-    owner(candidates, room, key).or_else(|| owner(candidates, usable, key))
+) -> Option<T> {
+    let all_open = 1.0 + among.clone().map(|one| f64::from(open(one))).sum::<f64>();
+    let all_weight: f64 = among.clone().map(|one| claim(one).weight).sum();
+    let share = |one: T| (SLACK * all_open * claim(one).weight / all_weight).max(FLOOR);
+    let room = among.clone().filter(|one| f64::from(open(*one)) < share(*one));
+    owner(room, &claim, key).or_else(|| owner(among, &claim, key))
 }
 
 /// Which of these a key belongs to, whatever they have to do.
-pub(crate) fn owner(
-    candidates: &[Candidate<'_>],
-    among: impl Iterator<Item = usize>,
+pub(crate) fn owner<T: Copy>(
+    among: impl Iterator<Item = T>,
+    claim: impl Fn(T) -> Claim,
     key: u64,
-) -> Option<usize> {
-    let score = |index: usize| {
-        let Candidate { identity, weight, .. } = candidates[index];
-        (score(key, identity, f64::from(weight)), index)
-    };
-    among.map(score).max_by(|one, other| one.0.total_cmp(&other.0)).map(|(_, index)| index)
+) -> Option<T> {
+    let scored = among.map(|one| (score(key, claim(one)), one));
+    scored.max_by(|one, other| one.0.total_cmp(&other.0)).map(|(_, one)| one)
 }
 
 /// How strongly a target claims a key: of two with weights 1 and 2 the second has two of three.
-fn score(key: u64, identity: u64, weight: f64) -> f64 {
+fn score(key: u64, Claim { identity, weight }: Claim) -> f64 {
     // In (0, 1): 53 bits, and half a step away from both ends.
     let unit = ((mix(key ^ mix(identity)) >> 11) as f64 + 0.5) / (1u64 << 53) as f64;
     -weight / unit.ln()
@@ -89,14 +97,19 @@ mod tests {
 
     fn candidates<'a>(cells: &'a [TargetCell], weights: &[u32]) -> Vec<Candidate<'a>> {
         let of = |(at, (cell, weight)): (usize, (&'a TargetCell, &u32))| Candidate {
-            cell,
             weight: *weight,
-            set: None,
             identity: identity(format!("http://target-{at}:80").as_bytes()),
-            down: false,
-            is_last_resort: false,
+            ..Candidate::new(cell)
         };
         cells.iter().zip(weights).enumerate().map(of).collect()
+    }
+
+    fn choose(
+        all: &[Candidate<'_>],
+        among: impl Iterator<Item = usize> + Clone,
+        key: u64,
+    ) -> Option<usize> {
+        super::choose(among, |at| Claim::of(&all[at]), |at| all[at].cell.open(), key)
     }
 
     fn owner(all: &[Candidate<'_>], key: u64) -> usize {

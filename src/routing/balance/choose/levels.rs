@@ -12,6 +12,7 @@ use tradewind_model::rule::balance::RegionPreference;
 use tradewind_model::rule::{Outlier, Rule, Target};
 
 use super::candidate::Candidate;
+use crate::balance::scaling::{MAX_WEIGHT, common_factor, gcd};
 use crate::balance::state::cell::Standing;
 
 const PRIORITIES: usize = MAX_PRIORITY as usize + 1;
@@ -109,6 +110,12 @@ impl Levels {
         })
     }
 
+    /// The same for a list of replicas, which belong to the targets with these indexes.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn of_replicas(self, targets: &[usize]) -> Levels {
+        Levels { of_target: targets.iter().map(|index| self.of_target[*index]).collect(), ..self }
+    }
+
     /// Whether a target has a later priority than the first one.
     pub fn is_standby(&self, index: usize) -> bool {
         self.of_target[index].priority > self.first.priority
@@ -127,12 +134,15 @@ impl Levels {
         }
         let priority = self.of_target[index].priority;
         let mut weights = [Weights::default(); PRIORITIES];
-        for (other, level) in self.of_target.iter().enumerate() {
-            if !level.leaving && level.priority < priority {
-                let other = candidate(other);
-                let weights = &mut weights[usize::from(level.priority)];
-                weights.add(other.weight, is_available(&other, outlier, now));
+        let is_lower = |(_, level): &(usize, &Level)| !level.leaving && level.priority < priority;
+        let lower = self.of_target.iter().enumerate().filter(is_lower);
+        let mut lower = lower.map(|(at, level)| (candidate(at), level.priority)).peekable();
+        while let Some((first, priority)) = lower.next() {
+            let mut has_replica = is_available(&first, outlier, now);
+            while let Some((sibling, _)) = lower.next_if(|(next, _)| next.is_sibling_of(&first)) {
+                has_replica |= is_available(&sibling, outlier, now);
             }
+            weights[usize::from(priority)].add(first.weight, has_replica);
         }
         weights.iter().all(|it| it.available == 0 || it.spills(self.spill_below))
     }
@@ -140,7 +150,7 @@ impl Levels {
 
 /// The weight of each target at a node, from the result of `Level::of_targets`: 0 for one that is left
 /// out. A pool keeps its share, so its other members take over the weight of those that are left out
-/// or leaving.
+/// or leaving. Where that would need rounding, all weights are multiplied by the same factor.
 pub fn weights(rule: &Rule, levels: &[Result<Level, LeftOut>]) -> Vec<u32> {
     let targets = rule.targets();
     let has_sets = targets.iter().any(|target| target.group != targets[0].group);
@@ -151,18 +161,22 @@ pub fn weights(rule: &Rule, levels: &[Result<Level, LeftOut>]) -> Vec<u32> {
             pool.add(target.weight, level.is_ok_and(|level| !level.leaving));
         }
     }
-    let weight = |(target, level): (&Target, &Result<Level, LeftOut>)| match (
-        level,
-        pools.get(&(&target.group, target.priority)),
-    ) {
-        (Err(_), _) => 0,
-        (Ok(level), Some(pool)) if !level.leaving && pool.available > 0 => {
-            let scaled = u128::from(target.weight) * u128::from(pool.all);
-            u32::try_from(scaled / u128::from(pool.available)).unwrap_or(u32::MAX)
+    let fraction = |(target, level): (&Target, &Result<Level, LeftOut>)| {
+        let weight = u64::from(target.weight);
+        match (level, pools.get(&(&target.group, target.priority))) {
+            (Err(_), _) => (0, 1),
+            (Ok(level), Some(pool)) if !level.leaving && pool.available > 0 => {
+                (weight.saturating_mul(pool.all), pool.available)
+            }
+            (Ok(_), _) => (weight, 1),
         }
-        (Ok(_), _) => target.weight,
     };
-    targets.iter().zip(levels).map(weight).collect()
+    let fractions = targets.iter().zip(levels).map(fraction);
+    let heaviest = fractions.clone().map(|(whole, parts)| whole.div_ceil(parts)).fold(1, u64::max);
+    let divisors = fractions.clone().map(|(whole, parts)| parts / gcd(whole, parts));
+    let factor = common_factor(divisors, MAX_WEIGHT / heaviest);
+    let scaled = fractions.map(|(whole, parts)| whole.saturating_mul(factor) / parts);
+    scaled.map(|weight| u32::try_from(weight).unwrap_or(u32::MAX)).collect()
 }
 
 /// Whether a client that is bound to a target, by a cookie or by an authenticated connection, stays
@@ -179,7 +193,7 @@ pub fn keeps_client<'c>(
     let has_alternative = || (0..count).any(|other| is_available(&candidate(other), outlier, now));
     let is_in_service = match own.standing(now) {
         Standing::Down => false,
-        Standing::Ejected if !own.cell.fails_for_everybody(now) => true,
+        Standing::Ejected if !own.fails_for_everybody(now) => true,
         // Moving from one ejected target to another would only lose the session.
         Standing::Ejected => outlier.max_ejected <= 0.0 || !has_alternative(),
         Standing::Ready | Standing::Unknown | Standing::HalfOpen => true,

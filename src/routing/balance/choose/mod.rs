@@ -1,5 +1,6 @@
 //! The steps of a choice: `pick` has `narrow` and `sets` find the `eligible` targets by their `fitness`,
 //! and then calls the rule's policy. For many targets, a `shortlist` saves most of that work.
+//! The steps before the policy see one replica of each of the `names`.
 //!
 //! The latency policy is `by_latency`, which compares `places` and lets `by_load` choose the target.
 
@@ -18,3 +19,4 @@ pub(super) mod shortlist;
 
 mod by_load;
 mod draw;
+mod names;

@@ -6,6 +6,9 @@
 //!
 //! Ejections are counted over all levels together. However many there are, a level with only ejected
 //! targets gives way to a later one that has an available target.
+//!
+//! All of this counts a name once (`names`). Only in a rule whose sole target is a name does it count the
+//! replicas, so that `maxEjected` keeps the last ones from being overloaded.
 
 use std::cmp::Reverse;
 
@@ -13,10 +16,11 @@ use smallvec::SmallVec;
 use tradewind_model::moment::Moment;
 use tradewind_model::rule::{Balance, Outlier};
 
-use super::candidate::{Candidate, Criteria, NoneReady};
+use super::candidate::{Candidate, Criteria, NoneReady, Scope};
 use super::eligible::{Eligible, FEW, Targets};
 use super::fitness::Fitness;
 use super::levels::{Level, Levels, Weights, is_available};
+use super::names::{replicas_of, representatives};
 use crate::balance::state::selector::SetNumber;
 
 /// One choice, up to the priority.
@@ -28,7 +32,9 @@ pub(crate) struct Choice<'a> {
     pub(super) tried: &'a [usize],
     now: Moment,
     pub(super) fitness: SmallVec<[Fitness; FEW]>,
-    /// The targets that have a weight and a priority in use.
+    /// The candidates that count as targets: one for each name.
+    counted: Targets,
+    /// Those of them that have a weight and a priority in use.
     pub(super) in_use: Targets,
     /// Whether they have several priorities.
     spills: bool,
@@ -43,21 +49,40 @@ impl<'a> Choice<'a> {
         tried: &'a [usize],
         now: Moment,
     ) -> Result<Choice<'a>, NoneReady> {
+        for replica in candidates.iter().filter(|it| it.name.is_some()) {
+            replica.cell.address.joined.replace(Moment::START, now);
+        }
         let of = |(at, one)| Fitness::of(one, criteria.outlier, (at, tried), now);
-        let (fitness, in_use) = (candidates.iter().enumerate().map(of).collect(), Targets::new());
-        let choice =
-            Choice { criteria, candidates, levels, tried, now, fitness, in_use, spills: false };
+        let mut fitness: SmallVec<_> = candidates.iter().enumerate().map(of).collect();
+        let is_one_name = matches!(candidates, [first, .., last] if first.is_sibling_of(last));
+        let counted = if is_one_name {
+            (0..candidates.len()).collect()
+        } else {
+            representatives(candidates, &mut fitness, now)
+        };
+        let in_use = Targets::new();
+        let choice = Choice {
+            criteria,
+            candidates,
+            levels,
+            tried,
+            now,
+            fitness,
+            counted,
+            in_use,
+            spills: false,
+        };
         let mut in_use: Targets = choice.members(None).collect();
         let best = choice.best(&in_use).ok_or(NoneReady::NoWeight)?;
         if best == Fitness::Down {
             return Err(NoneReady::AllDown);
         }
         let spills = choice.keep_first(&mut in_use, best, Level::rank);
-        let is_usual = |index: &usize| !candidates[*index].is_last_resort;
-        if in_use.iter().any(|at| is_usual(at) && choice.tier(*at) <= best.max(Fitness::Returning))
-        {
-            in_use.retain(|index| is_usual(index));
-        }
+        choice.skip_last_resorts(
+            &mut in_use,
+            best,
+            if is_one_name { Scope::Name } else { Scope::Priority },
+        );
         Ok(Choice { in_use, spills, ..choice })
     }
 
@@ -67,6 +92,7 @@ impl<'a> Choice<'a> {
         let mut members = self.in_use.clone();
         members.retain(|index| candidates[*index].counts_in(set));
         let best = self.best(&members).unwrap_or(Fitness::Down);
+        self.skip_last_resorts(&mut members, best, Scope::Set);
         let mut spills = self.spills;
         if self.levels.is_some() {
             members.sort_by_key(|index| self.level(*index).rank());
@@ -86,14 +112,58 @@ impl<'a> Choice<'a> {
         let readmitted = if is_retry { Targets::new() } else { self.readmitted(set) };
         // A target that has had the request is as good as an ejected one.
         let worst = if best == Fitness::Ejected { Fitness::Tried } else { best };
-        let usable = |index: &usize| match (self.fitness[*index], readmitted.contains(index)) {
-            (fitness, false) if fitness <= Fitness::DueForTrial => Some((*index, fitness)),
-            (fitness, false) if fitness > worst => None,
-            _ => Some((*index, Fitness::in_service(candidates[*index].cell, now))),
+        let on_trial = with(Fitness::OnTrial).collect();
+        let mut eligible = Eligible {
+            candidates,
+            now,
+            trial,
+            on_trial,
+            is_retry,
+            stays_near,
+            ..Eligible::default()
         };
-        let (targets, on_trial) = (members.iter().filter_map(usable), with(Fitness::OnTrial));
-        let (targets, on_trial) = (targets.collect(), on_trial.collect());
-        Eligible { candidates, now, targets, trial, on_trial, is_retry, stays_near }
+        for index in &members {
+            match (self.fitness[*index], readmitted.contains(index)) {
+                (_, true) => self.admit(*index, worst.max(Fitness::Ejected), &mut eligible),
+                (Fitness::DueForTrial, _) => eligible.targets.push((*index, Fitness::DueForTrial)),
+                (fitness, _) if fitness < Fitness::DueForTrial => {
+                    self.admit(*index, Fitness::DueForTrial, &mut eligible);
+                }
+                _ => self.admit(*index, worst, &mut eligible),
+            }
+        }
+        eligible
+    }
+
+    /// Adds a target, or the replicas that it represents, as far as they have at least this fitness. If
+    /// that is one out of service, they are used as if they were in service.
+    fn admit(&self, index: usize, worst: Fitness, eligible: &mut Eligible<'_>) {
+        let Choice { candidates, now, .. } = *self;
+        if self.fitness[index] > worst {
+            return;
+        }
+        let represents = self.counted.len() < candidates.len();
+        let replicas = if represents { replicas_of(candidates, index) } else { index..index + 1 };
+        let before = eligible.targets.len();
+        for at in replicas.clone().filter(|at| self.fitness[*at] <= worst) {
+            if worst > Fitness::DueForTrial {
+                eligible.targets.push((at, Fitness::in_service(candidates[at].cell, now)));
+            } else if candidates[at].last_resort <= candidates[index].last_resort {
+                eligible.targets.push((at, self.fitness[at]));
+            }
+        }
+        if replicas.len() > 1 {
+            eligible.replica_counts.resize(candidates.len(), 1);
+            eligible.replica_counts[replicas].fill((eligible.targets.len() - before) as u16);
+        }
+    }
+
+    /// Leaves out the last resorts of this scope, if another one of the targets is available.
+    fn skip_last_resorts(&self, targets: &mut Targets, best: Fitness, scope: Scope) {
+        let is_usual = |index: &usize| self.candidates[*index].last_resort < Some(scope);
+        if targets.iter().any(|at| is_usual(at) && self.tier(*at) <= best.max(Fitness::Returning)) {
+            targets.retain(|index| is_usual(index));
+        }
     }
 
     /// Whether trials decide when requests return from a later level. Paid ones are at most a few seconds
@@ -102,12 +172,12 @@ impl<'a> Choice<'a> {
         let is_out = |it: &Fitness| matches!(it, Fitness::OnTrial | Fitness::Ejected);
         self.levels.is_some()
             && *self.criteria.balance != Balance::Latency
-            && self.fitness.iter().any(is_out)
+            && self.counted.iter().any(|index| is_out(&self.fitness[*index]))
     }
 
     /// The targets with a weight, of one set or of all.
     pub(super) fn members(&self, set: Option<SetNumber>) -> impl Iterator<Item = usize> + Clone {
-        (0..self.candidates.len()).filter(move |index| self.candidates[*index].counts_in(set))
+        self.counted.iter().copied().filter(move |index| self.candidates[*index].counts_in(set))
     }
 
     /// The fitness of a target as far as sets and levels go by it. To them, a busy target is available.
@@ -176,7 +246,7 @@ impl<'a> Choice<'a> {
         }
         // Shares are hundredths of a percent: a product just below a whole number is meant as one.
         let most = ((outlier.max_ejected * all + 1e-6) as usize).max(1);
-        ejected.sort_by_key(|index| Reverse(self.candidates[*index].cell.pause(self.now)));
+        ejected.sort_by_key(|index| Reverse(self.candidates[*index].pause(self.now)));
         ejected.into_iter().skip(most).collect()
     }
 }

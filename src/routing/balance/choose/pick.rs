@@ -6,7 +6,7 @@
 use rand::Rng;
 use tradewind_model::moment::Moment;
 
-pub use super::candidate::{Candidate, Criteria, NoneReady};
+pub use super::candidate::{Candidate, Criteria, NoneReady, Scope};
 use super::levels::Levels;
 use super::narrow::Choice;
 use crate::balance::state::cell::Standing;

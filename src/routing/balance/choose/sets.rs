@@ -15,8 +15,9 @@ use smallvec::SmallVec;
 use tradewind_model::rule::{Balance, Target};
 
 use super::candidate::Candidate;
+use super::eligible::Targets;
 use super::fitness::Fitness;
-use super::hash;
+use super::hash::{self, Claim};
 use super::narrow::{Choice, is_panic};
 use crate::balance::state::selector::Selector;
 pub use crate::balance::state::selector::SetNumber;
@@ -81,7 +82,8 @@ impl Position {
         let fraction = match self {
             Position::Turn(fraction) => fraction,
             Position::Key(key) => {
-                return hash::owner(candidates, among, key).map(|index| (index, self));
+                return owner_of_key(candidates, &among.collect::<Targets>(), key)
+                    .map(|index| (index, self));
             }
         };
         let weight = |index: usize| u128::from(candidates[index].weight);
@@ -96,6 +98,17 @@ impl Position {
         }
         None
     }
+}
+
+/// A target of the set that has a key. A pool claims keys as a whole, whichever members it has.
+fn owner_of_key(candidates: &[Candidate<'_>], among: &[usize], key: u64) -> Option<usize> {
+    let pool = |index: &usize| candidates[*index].pool_identity;
+    let claim = |members: &[usize]| Claim {
+        identity: pool(&members[0]).unwrap_or(candidates[members[0]].identity),
+        weight: members.iter().map(|index| f64::from(candidates[*index].weight)).sum(),
+    };
+    let claimants = among.chunk_by(|a, b| pool(a).is_some() && pool(a) == pool(b));
+    hash::owner(claimants, claim, key).map(|members| members[0])
 }
 
 /// The target whose turn it is in a set, and the request's position there.

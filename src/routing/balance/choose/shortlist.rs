@@ -31,10 +31,18 @@ pub struct Shortlist(ArcSwapOption<Listed>);
 #[derive(Debug)]
 struct Listed {
     until: Moment,
-    /// The targets, each with the share of the requests that it and those before it have by weight.
-    targets: Vec<(u32, f32)>,
+    targets: Vec<Entry>,
     /// The parts of `targets` that are compared with each other.
     places: Vec<(Location, Range<usize>)>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    index: u32,
+    /// The share of the requests that it and those before it have by weight.
+    share: f32,
+    /// How many names it and those before it in its place make up. A replica is a part of one.
+    names: f32,
 }
 
 impl Shortlist {
@@ -93,7 +101,7 @@ impl Shortlist {
 impl Listed {
     fn of(choice: &Choice<'_>, now: Moment) -> Listed {
         let is_calm = choice.fitness.iter().all(|fitness| *fitness <= Fitness::Hanging)
-            && !choice.candidates.iter().any(|candidate| candidate.is_last_resort);
+            && !choice.candidates.iter().any(|candidate| candidate.last_resort.is_some());
         let until = now + if is_calm { KEPT } else { KEPT_WHILE_CHANGING };
         let (mut listed, mut passed) = (Listed { until, targets: vec![], places: vec![] }, 0.0);
         for (set, share) in choice.shares() {
@@ -111,12 +119,16 @@ impl Listed {
             let total: f64 = eligible.usable().map(|index| eligible.weight(index)).sum();
             for (location, index) in all {
                 let at = listed.targets.len();
+                let mut names = eligible.part_of_name(index) as f32;
                 match listed.places.last_mut() {
-                    Some((place, range)) if place.includes(&location) => range.end += 1,
+                    Some((place, range)) if place.includes(&location) => {
+                        range.end += 1;
+                        names += listed.targets[at - 1].names;
+                    }
                     _ => listed.places.push((location, at..at + 1)),
                 }
                 passed += share * eligible.weight(index) / total;
-                listed.targets.push((index as u32, passed as f32));
+                listed.targets.push(Entry { index: index as u32, share: passed as f32, names });
             }
         }
         listed
@@ -125,7 +137,7 @@ impl Listed {
     /// The position in `targets` on which a turn falls, and its set.
     fn at_turn(&self, turn: u64) -> Option<(usize, Option<SetNumber>)> {
         let position = turn.wrapping_mul(GOLDEN_RATIO) as f32 / u64::MAX as f32;
-        let at = self.targets.partition_point(|(_, passed)| *passed < position);
+        let at = self.targets.partition_point(|entry| entry.share < position);
         let (place, _) = self.places.iter().find(|(_, range)| range.contains(&at))?;
         Some((at, place.set))
     }
@@ -146,13 +158,20 @@ impl Listed {
         let sampled = (SAMPLED / places.clone().count().max(1)).max(2);
         for (_, range) in places {
             if *criteria.balance == Balance::RoundRobin && range.contains(&at) {
-                return Targets::from_elem(self.targets[at].0 as usize, 1);
+                return Targets::from_elem(self.targets[at].index as usize, 1);
             }
             let members = &self.targets[range.clone()];
-            let (first, count) = (rng.random_range(0..members.len()), members.len().min(sampled));
-            let spread = |step| (first + step * members.len() / count) % members.len();
-            drawn.extend((0..count).map(|step| members[spread(step)].0 as usize));
+            // Each name is as likely to be among them, however many replicas it has.
+            let count = members.len().min(sampled);
+            let gap = members[members.len() - 1].names / count as f32;
+            let first = rng.random_range(0.0..gap);
+            for position in (0..count).map(|step| first + step as f32 * gap) {
+                let at = members.partition_point(|entry| entry.names <= position);
+                drawn.push(members[at.min(members.len() - 1)].index as usize);
+            }
         }
+        drawn.sort_unstable();
+        drawn.dedup();
         drawn
     }
 }

@@ -7,6 +7,7 @@
 pub(crate) mod address;
 mod ages;
 mod health;
+mod name;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -113,6 +114,7 @@ impl TargetCell {
     /// An active health check has passed, which replaces the trial after failures to connect. If the
     /// check had failed before, all ejections end.
     pub fn passed_check(&self, had_failed: bool, now: Moment) {
+        self.name().inspect(|name| name.passed_check(had_failed, now));
         let health = &self.address.health;
         // The probe has connected. Without requests, nothing else would show that the failures have ended.
         health.ejection.failures_in_a_row.store(0, Relaxed);
@@ -179,7 +181,7 @@ impl TargetCell {
         }
     }
 
-    /// Whether it may be sent to.
+    /// Whether it may be sent to, apart from an ejection of its name.
     pub fn standing(&self, now: Moment) -> Standing {
         let own = self.own.as_ref().map_or(State::InService, |own| own.ejection.state(now));
         match own.max(self.address.health.ejection.state(now)) {
@@ -190,14 +192,9 @@ impl TargetCell {
         }
     }
 
-    /// Whether it is ejected for a fault that all of its visitors would meet.
-    pub(crate) fn fails_for_everybody(&self, now: Moment) -> bool {
-        self.healths().any(|health| health.ejection.concerns_everybody(now))
-    }
-
-    /// What is left of its ejection.
-    pub(crate) fn pause(&self, now: Moment) -> Duration {
-        self.healths().map(|health| health.ejection.pause(now)).max().unwrap_or_default()
+    /// When the last request ended badly.
+    pub(crate) fn last_error(&self) -> Moment {
+        self.health().troubled.load().max(self.address.health.troubled.load())
     }
 
     /// Whether the last attempt failed.

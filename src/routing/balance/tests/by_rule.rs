@@ -47,14 +47,7 @@ impl Shared {
 
     fn keeps_visitors(&self) -> bool {
         let cells = [self.cell(0), TargetCell::new(None)];
-        let candidate = |at: usize| Candidate {
-            cell: &cells[at],
-            weight: 1,
-            set: None,
-            identity: 0,
-            down: false,
-            is_last_resort: false,
-        };
+        let candidate = |at: usize| Candidate::new(&cells[at]);
         keeps_client(None, 0, 2, candidate, &Outlier::default(), self.now)
     }
 }
@@ -249,14 +242,7 @@ fn a_reduced_share_has_a_reason() {
             exchange(&cells[at], &rule, &mut now, 10.0, [outcome, SUCCESS][at]);
         }
         let own = rule.cells();
-        let candidates = cells.each_ref().map(|cell| Candidate {
-            cell: own.of(cell),
-            weight: 1,
-            set: None,
-            identity: 0,
-            down: false,
-            is_last_resort: false,
-        });
+        let candidates = cells.each_ref().map(|cell| Candidate::new(own.of(cell)));
         let criteria =
             Criteria { balance: &Balance::Latency, outlier: &Outlier::default(), key: None };
         let all = explain(criteria, None, &candidates, &rule, now).targets;

@@ -169,18 +169,8 @@ fn an_ejected_target_is_tried_again_in_time_and_never_are_more_out_than_allowed(
         };
         let usable_at = |now| -> Vec<usize> {
             let of_rule = selector.cells();
-            let candidates: Vec<Candidate<'_>> = cells
-                .iter()
-                .map(|cell| of_rule.of(cell))
-                .map(|cell| Candidate {
-                    cell,
-                    weight: 1,
-                    set: None,
-                    identity: 0,
-                    down: false,
-                    is_last_resort: false,
-                })
-                .collect();
+            let candidates: Vec<Candidate<'_>> =
+                cells.iter().map(|cell| of_rule.of(cell)).map(Candidate::new).collect();
             usable(&outlier, &candidates, now)
         };
         let most = ((outlier.max_ejected * cells.len() as f64) as usize).max(1);
@@ -229,14 +219,8 @@ fn target(seconds: Option<u64>) -> TargetCell {
 /// Which get traffic, where the last `down` fail their check.
 fn served(max_ejected: f64, ejected: &[Option<u64>], down: usize) -> Vec<usize> {
     let cells: Vec<TargetCell> = ejected.iter().map(|seconds| target(*seconds)).collect();
-    let candidate = |(index, cell)| Candidate {
-        cell,
-        weight: 1,
-        set: None,
-        identity: 0,
-        down: index >= ejected.len() - down,
-        is_last_resort: false,
-    };
+    let candidate =
+        |(index, cell)| Candidate { down: index >= ejected.len() - down, ..Candidate::new(cell) };
     let candidates: Vec<Candidate<'_>> = cells.iter().enumerate().map(candidate).collect();
     let (selector, mut rng) = (Selector::default(), ChaCha8Rng::seed_from_u64(1));
     let outlier = Outlier { max_ejected, ..Outlier::default() };

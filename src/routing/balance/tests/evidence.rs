@@ -54,14 +54,7 @@ impl Regions {
     }
 
     fn candidates(&self) -> [Candidate<'_>; 2] {
-        let candidate = |cell| Candidate {
-            cell,
-            weight: 1,
-            set: None,
-            identity: 0,
-            down: false,
-            is_last_resort: false,
-        };
+        let candidate = Candidate::new;
         self.cells.each_ref().map(candidate)
     }
 

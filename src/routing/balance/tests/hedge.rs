@@ -86,14 +86,7 @@ fn a_copy_goes_to_the_least_loaded_healthy_target_nearby() {
     let cells = [0.1, 0.1, 0.1, 60.0, 0.1].map(|round_trip_ms| warm_at(round_trip_ms, 50).0);
     let (busy, idle, down) = (1, 2, 4);
     cells[busy].begin(&selector, None, now);
-    let candidate = |cell| Candidate {
-        cell,
-        weight: 1,
-        set: None,
-        identity: 0,
-        down: false,
-        is_last_resort: false,
-    };
+    let candidate = Candidate::new;
     let mut all = cells.each_ref().map(candidate);
     all[down].down = true;
     let rng = &mut ChaCha8Rng::seed_from_u64(1);

@@ -35,7 +35,7 @@ impl Pool {
             let candidate = |at: usize| {
                 self.looks.set(self.looks.get() + 1);
                 let (cell, set, down) = (&self.cells[at], self.sets[at], self.down[at]);
-                Candidate { cell, weight: 1, set, identity: 0, down, is_last_resort: false }
+                Candidate { set, down, ..Candidate::new(cell) }
             };
             let outlier = &Outlier::default();
             let how =

@@ -73,12 +73,11 @@ impl World {
 
     fn candidates(&self) -> Vec<Candidate<'_>> {
         let candidate = |at: usize| Candidate {
-            cell: &self.cells[at],
             weight: self.weights[at],
             set: self.sets[at],
             identity: identity(&at.to_le_bytes()),
             down: self.down[at],
-            is_last_resort: false,
+            ..Candidate::new(&self.cells[at])
         };
         (0..self.cells.len()).map(candidate).collect()
     }

@@ -55,14 +55,7 @@ fn a_target_that_hangs_is_known_for_it_also_where_its_clients_leave_before_the_t
 #[test]
 fn a_repeat_takes_nobodys_turn() {
     let cells = [TargetCell::new(None), TargetCell::new(None)];
-    let candidates = cells.each_ref().map(|cell| Candidate {
-        cell,
-        weight: 1,
-        set: None,
-        identity: 0,
-        down: false,
-        is_last_resort: false,
-    });
+    let candidates = cells.each_ref().map(Candidate::new);
     let (selector, mut rng) = (Selector::default(), ChaCha8Rng::seed_from_u64(1));
     let criteria =
         Criteria { balance: &Balance::RoundRobin, outlier: &Outlier::default(), key: None };

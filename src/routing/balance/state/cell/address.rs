@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latency::LatencySource;
 
+use super::TargetCell;
 use super::ages::Ages;
 use super::health::Health;
 use crate::balance::estimate::distance::Distance;
@@ -27,6 +28,10 @@ pub(crate) struct Address {
     /// A hash of the name of its region; 0 without one.
     pub(crate) region: AtomicU32,
     pub(crate) health: Health,
+    /// The cell of its name, if it is a replica.
+    pub(super) name: Option<TargetCell>,
+    /// Counts the turns of its replicas, if it is a name.
+    pub(super) turn: AtomicU32,
     /// How many rules have begun to fail since the last response that was no failure.
     pub(crate) failing_rules: AtomicU32,
     /// When a health check that had failed passed again.
@@ -45,7 +50,7 @@ pub(crate) struct Address {
     pub(crate) imported: AtomicBool,
     /// The mean logarithm of its last service times, each divided by the median of its rule.
     pub(crate) slowness: Float,
-    /// When a choice by latency first included it.
+    /// When a choice by latency, or among replicas, first included it.
     pub(crate) joined: SharedMoment,
     /// When the last exploration began, and how long its response was expected to take.
     pub(crate) explored: SharedMoment,

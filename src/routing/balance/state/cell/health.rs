@@ -39,6 +39,9 @@ pub(crate) struct Health {
     overdue: SharedMoment,
     /// Until when it probably works on a late request that was given up. Any response ends that.
     pub(crate) occupied: SharedMoment,
+    /// For a name: when its failures in a row began, and how many replicas have had one of them.
+    pub(super) failing_since: SharedMoment,
+    pub(super) failed_replicas: AtomicU32,
 }
 
 impl Health {

@@ -1,0 +1,57 @@
+//! What a rule's targets have shown before they were replaced. That decides how their successors are
+//! used until their first health check.
+
+use std::collections::BTreeSet;
+
+use tradewind_model::rule::{Target, TargetAddress};
+use tradewind_routing::balance::levels::Level;
+use tradewind_routing::balance::pick::Scope;
+
+use crate::routes::active::{ActiveRoute, RouteTargets, Unchecked};
+
+/// The parts of a rule that were in service.
+#[derive(Default)]
+pub(super) struct Predecessors<'r> {
+    names: BTreeSet<&'r TargetAddress>,
+    pools: BTreeSet<Option<&'r str>>,
+    first_level: Option<Level>,
+}
+
+impl<'r> Predecessors<'r> {
+    pub(super) fn of(route: &'r ActiveRoute) -> Predecessors<'r> {
+        let mut found = Predecessors::default();
+        let upstreams = &route.payload.upstreams;
+        let cells = route.payload.cells();
+        for (index, upstream) in upstreams.iter().enumerate() {
+            let candidate = upstream.candidate(&cells);
+            if candidate.weight == 0 || candidate.is_out_of_service() {
+                continue;
+            }
+            let level =
+                upstreams.steering().and_then(|it| it.placed[index].ok()).unwrap_or_default();
+            found.first_level = found.first_level.into_iter().chain([level]).min();
+            let target = route.target(index);
+            if candidate.last_resort < Some(Scope::Set) {
+                found.names.insert(&target.address);
+            }
+            if candidate.last_resort < Some(Scope::Priority) && target.is_from_pool() {
+                found.pools.insert(target.group.as_deref());
+            }
+        }
+        found
+    }
+
+    /// A name or a pool that was in service keeps its requests, and one that had lost them to a later level
+    /// gets none back.
+    pub(super) fn unchecked(&self, target: &Target, level: Level) -> Unchecked {
+        if self.names.contains(&target.address) {
+            Unchecked::LastResort(Scope::Name)
+        } else if self.first_level.is_some_and(|first| !first.leaving && level < first) {
+            Unchecked::Unused
+        } else if self.pools.contains(&target.group.as_deref()) {
+            Unchecked::LastResort(Scope::Set)
+        } else {
+            Unchecked::LastResort(Scope::Priority)
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Lets rules that use the same pools or host names alike share one list of targets.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Weak};
+
+use tradewind_model::rule::balance::BalanceOptions;
+use tradewind_model::rule::pool::{PoolEntry, PoolName};
+use tradewind_model::rule::target_trust::TargetTrust;
+use tradewind_model::rule::{Rule, Target};
+
+use crate::routes::active::TargetList;
+use crate::routes::checks;
+
+/// The lists of one pool or name that further rules can share. Rules of one operator follow few patterns.
+const MAX_LISTS: usize = 32;
+
+/// The latest target lists.
+#[derive(Default)]
+pub(super) struct SharedLists(BTreeMap<Source, VecDeque<(ListKey, Weak<TargetList>)>>);
+
+/// The first pool of a rule, or else the host of its first target.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Source {
+    Pool(PoolName),
+    Host(String),
+}
+
+/// The settings of a rule that its target list depends on.
+#[derive(PartialEq)]
+struct ListKey {
+    own: Vec<Target>,
+    entries: Vec<PoolEntry>,
+    balance: Option<Box<BalanceOptions>>,
+    checks: [Option<checks::Settings>; 2],
+    trust: Option<TargetTrust>,
+}
+
+impl SharedLists {
+    /// The list of a similar rule, if it has the present replicas.
+    pub(super) fn find(&self, rule: &Rule) -> Option<Arc<TargetList>> {
+        let lists = self.0.get(&Source::of(rule)?)?;
+        let key = ListKey::of(rule);
+        let list = lists.iter().find(|(of, _)| *of == key)?.1.upgrade()?;
+        list.names.iter().all(|(name, replicas)| name.replicas() == *replicas).then_some(list)
+    }
+
+    /// Offers the list of a rule to others, if it has pools or several replicas.
+    pub(super) fn add(&mut self, rule: &Rule, list: &Arc<TargetList>) {
+        if (rule.pools.is_some() || !list.target_indexes.is_empty())
+            && let Some(source) = Source::of(rule)
+        {
+            let lists = self.0.entry(source).or_default();
+            lists.truncate(MAX_LISTS - 1);
+            lists.push_front((ListKey::of(rule), Arc::downgrade(list)));
+        }
+    }
+
+    /// Forgets the lists that no rule has any more, and those with a pool that has `changed`.
+    pub(super) fn sweep(&mut self, changed: Option<&PoolName>) {
+        let is_outdated = |key: &ListKey| key.entries.iter().any(|it| Some(&it.name) == changed);
+        self.0.retain(|_, lists| {
+            lists.retain(|(key, list)| !is_outdated(key) && list.strong_count() > 0);
+            !lists.is_empty()
+        });
+    }
+}
+
+impl Source {
+    fn of(rule: &Rule) -> Option<Source> {
+        let host = || Some(Source::Host(rule.targets().first()?.address.host.clone()));
+        rule.pool_names().next().cloned().map(Source::Pool).or_else(host)
+    }
+}
+
+impl ListKey {
+    fn of(rule: &Rule) -> ListKey {
+        ListKey {
+            own: rule.targets().to_vec(),
+            entries: rule.pools.as_ref().map(|pools| pools.entries.clone()).unwrap_or_default(),
+            balance: rule.balance_options.clone(),
+            // The Host of a probe may depend on the rule's hosts, and on the target's server name.
+            checks: [None, Some("")].map(|server_name| checks::settings(rule, server_name)),
+            trust: TargetTrust::of(rule).cloned(),
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Makes a name one target in a choice, however many replicas it has.
+//!
+//! Its best replica represents it while priorities, sets, steps and the limits of ejection are applied.
+//! The policy then gets all usable replicas of the names that are left.
+
+use std::ops::Range;
+
+use tradewind_model::moment::Moment;
+
+use super::candidate::Candidate;
+use super::eligible::Targets;
+use super::fitness::Fitness;
+use crate::balance::state::cell::Standing;
+
+/// The indexes of all replicas of the same name as the candidate with this index.
+pub(super) fn replicas_of(candidates: &[Candidate<'_>], index: usize) -> Range<usize> {
+    let is_sibling = |other: &&Candidate<'_>| other.is_sibling_of(&candidates[index]);
+    let before = candidates[..index].iter().rev().take_while(is_sibling).count();
+    let after = candidates[index + 1..].iter().take_while(is_sibling).count();
+    index - before..index + 1 + after
+}
+
+/// The candidate that represents each target.
+pub(super) fn representatives(
+    candidates: &[Candidate<'_>],
+    fitness: &mut [Fitness],
+    now: Moment,
+) -> Targets {
+    let mut found = Targets::new();
+    let mut start = 0;
+    for replicas in candidates.chunk_by(Candidate::is_sibling_of) {
+        let fitness = &mut fitness[start..start + replicas.len()];
+        if replicas.len() == 1 {
+            found.push(start);
+        } else {
+            mark_tried(replicas, fitness, now);
+            found.push(start + best_replica(replicas, fitness));
+        }
+        start += replicas.len();
+    }
+    found
+}
+
+/// A retry prefers another name, unless the replica that has failed is known to be faulty by itself.
+fn mark_tried(replicas: &[Candidate<'_>], fitness: &mut [Fitness], now: Moment) {
+    let is_unexplained = |(replica, fitness): (&Candidate<'_>, &Fitness)| {
+        *fitness == Fitness::Tried
+            && matches!(replica.cell.standing(now), Standing::Ready | Standing::Unknown)
+    };
+    if replicas.iter().zip(fitness.iter()).any(is_unexplained) {
+        fitness.iter_mut().for_each(|it| *it = Fitness::SiblingTried.max(*it));
+    }
+}
+
+/// A name without a replica in service has one trial at a time, and its replicas take turns at that.
+fn best_replica(replicas: &[Candidate<'_>], fitness: &[Fitness]) -> usize {
+    let asked = |at: usize| replicas[at].cell.address.health.asked.load();
+    let rank = |at: &usize| {
+        (
+            fitness[*at].max(Fitness::DueForTrial),
+            replicas[*at].last_resort,
+            fitness[*at],
+            asked(*at),
+        )
+    };
+    let best = (0..replicas.len()).min_by_key(rank).unwrap_or(0);
+    if fitness[best] != Fitness::DueForTrial {
+        return best;
+    }
+    let failed = replicas[best].name.map_or(Moment::START, |name| name.last_error());
+    let has_trial = |at: &usize| fitness[*at] == Fitness::OnTrial && asked(*at) > failed;
+    (0..replicas.len()).find(has_trial).unwrap_or(best)
+}
