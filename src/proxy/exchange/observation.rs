@@ -31,6 +31,12 @@ impl Observation {
         Observation { index, attempt, own, response: None }
     }
 
+    /// Says which path the request is for.
+    pub(crate) fn ask_for(&mut self, rule: &ActiveRule, path: &str) {
+        let (cell, attempt) = self.at_cell(rule);
+        cell.ask_for(attempt, path, &rule.stats.selector, &rule.policy.outlier);
+    }
+
     /// Says since when the target owes a response, or that it does not while the client still sends.
     pub(crate) fn set_due(&mut self, rule: &ActiveRule, since: Option<Moment>) {
         let (cell, attempt) = self.at_cell(rule);

@@ -119,6 +119,15 @@ impl<'r> TargetAttempt<'r> {
         }
     }
 
+    /// Records that the attempt is one of this request.
+    #[inline]
+    pub(super) fn announce(&mut self, exchange: &Exchange) {
+        exchange.recorder.attempt(self.index);
+        if let Some(observation) = self.observation.as_mut().filter(|it| it.attempt.is_watched()) {
+            observation.ask_for(&self.route.payload, exchange.parts.uri.path());
+        }
+    }
+
     /// Takes the state out of this attempt, which then counts nothing when it is dropped.
     pub(super) fn suspend(&mut self) -> SuspendedAttempt {
         let TargetAttempt {

@@ -107,7 +107,7 @@ fn prepare(
     retries: &Retries<'_>,
     now: Moment,
 ) {
-    exchange.recorder.attempt(attempt.index);
+    attempt.announce(exchange);
     if retries.allows_timeout(now) {
         attempt.limit_trial(now);
     }

@@ -66,8 +66,8 @@ pub(crate) async fn send(
     };
     let mut waited = Duration::ZERO;
     loop {
-        recorder.attempt(index);
         let mut attempt = TargetAttempt::begin(worker, route, index, &progress, worker.clock.now());
+        attempt.announce(exchange);
         attempt.way = Way::Relayed;
         let failed = match attempt.send(exchange, &mut retries, body, &mut waited).await {
             Ok(answered) => {

@@ -178,6 +178,7 @@ impl Upstreams {
     /// Makes these the targets of the rule with these counters.
     pub(super) fn new(list: Arc<TargetList>, stats: &RuleStats) -> Upstreams {
         stats.counters.set_targets(list.addresses.len(), |address| list.includes(address));
+        stats.selector.set_target_count(list.upstreams.len());
         if list.upstreams.first().is_some_and(|upstream| upstream.set.is_some()) {
             stats.selector.start_at(rand::random());
         }

@@ -1,9 +1,10 @@
 //! One attempt at a target, from its beginning over the response head to its outcome.
 //!
-//! This file keeps the counts of what is in progress. `samples` learns from the times, and `blame` from
-//! the outcome.
+//! This file keeps the counts of what is in progress. `samples` learns from the times, `hangs` from
+//! silence, and `blame` from the outcome.
 
 mod blame;
+mod hangs;
 mod samples;
 
 use std::sync::atomic::Ordering::Relaxed;
@@ -27,7 +28,8 @@ use super::state::selector::{Selector, SetNumber};
 /// The methods of [`TargetCell`] move it through its life cycle. Call them all on the same cell, and
 /// with the same selector:
 ///
-/// 1. [`begin`](TargetCell::begin), once the target is chosen;
+/// 1. [`begin`](TargetCell::begin), once the target is chosen, and [`ask_for`](TargetCell::ask_for) if
+///    the attempt [is watched](Attempt::is_watched);
 /// 2. [`pause_for_upload`](TargetCell::pause_for_upload) and [`resume`](TargetCell::resume), whenever
 ///    the target waits for the client;
 /// 3. [`respond`](TargetCell::respond), if a response head without an error comes;
@@ -46,6 +48,10 @@ pub struct Attempt {
     entry: Option<Entry>,
     /// The service time so far, once the head has come.
     service_ms: f32,
+    /// The key of its path, if that is needed.
+    path: Option<u32>,
+    /// Whether its rule has other targets.
+    has_choice: bool,
     /// Who sees the response.
     pub(crate) witness: Option<Witness>,
     /// Whether it is a sample of its rule's times.
@@ -111,8 +117,9 @@ impl Attempt {
     }
 
     /// Whether its age counts as load, and its silence as a hang.
-    fn is_watched(&self) -> bool {
-        self.place.is_some() && self.profile.is_known()
+    #[inline]
+    pub fn is_watched(&self) -> bool {
+        self.has_choice && self.profile.is_known()
     }
 
     fn record(&self, place: Option<&Place>, time: Time) {
@@ -132,15 +139,23 @@ impl TargetCell {
         // This is decided before the duration is known, so it favours neither short nor long requests.
         let profile = selector.profile();
         let is_measured = selector.measured.claim(sample_interval_ms(profile.median()), now);
-        let mut attempt =
-            Attempt { begun: now, sent: now, profile, is_measured, ..Attempt::default() };
-        if let Some(place) = selector.place(&self.location(set)) {
+        let place = selector.place(&self.location(set));
+        let has_choice = place.is_some() || selector.has_choice();
+        let mut attempt = Attempt {
+            begun: now,
+            sent: now,
+            profile,
+            is_measured,
+            has_choice,
+            ..Attempt::default()
+        };
+        if let Some(place) = &place {
             place.requests.add(now);
             self.address.requests.add(now);
             (attempt.place, attempt.entry) =
-                (Some(place.location), self.enter(&place, selector, now));
+                (Some(place.location), self.enter(place, selector, now));
         }
-        self.start_waiting(&attempt);
+        self.start_waiting(&attempt, place.as_deref());
         attempt
     }
 
@@ -149,6 +164,7 @@ impl TargetCell {
         if attempt.is_due() {
             let place = selector.place_at(attempt.place);
             self.stop_waiting(attempt, place.as_deref(), Time::Unknown);
+            self.excuse(attempt, place.as_deref());
             attempt.stage = Stage::Sending;
             self.healths().for_each(|health| _ = health.ejection.sending.fetch_add(1, Relaxed));
         }
@@ -162,22 +178,16 @@ impl TargetCell {
         self.stop_waiting(attempt, None, Time::Unknown);
         (attempt.stage, attempt.begun) = (Stage::Waiting, since.max(attempt.begun));
         let place = selector.place_at(attempt.place);
-        attempt.entry = place.and_then(|place| self.enter(&place, selector, attempt.begun));
-        self.start_waiting(attempt);
+        attempt.entry = place.as_ref().and_then(|place| self.enter(place, selector, attempt.begun));
+        self.start_waiting(attempt, place.as_deref());
     }
 
-    fn start_waiting(&self, attempt: &Attempt) {
+    fn start_waiting(&self, attempt: &Attempt, place: Option<&Place>) {
         self.healths().for_each(|health| health.begin(attempt.begun));
         if attempt.is_watched() {
             self.address.ages.add(attempt.begun, attempt.profile.median());
-            let overdue = self.overdue_at(attempt);
-            self.healths().for_each(|health| health.expect_answer(overdue));
+            self.expect_answer(attempt, place);
         }
-    }
-
-    fn overdue_at(&self, attempt: &Attempt) -> Moment {
-        let ms = attempt.profile.overdue_after(self.net_ms());
-        Moment::from_nanos(attempt.begun.as_nanos().saturating_add((ms * 1e6) as u64))
     }
 
     fn stop_waiting(&self, attempt: &Attempt, place: Option<&Place>, time: Time) {
@@ -211,12 +221,14 @@ impl TargetCell {
         if cell.health().is_outdated(attempt.begun) {
             return attempt.leave_body();
         }
-        place.iter().for_each(|place| cell.learn_from_head(attempt, place, selector, now));
+        if attempt.has_choice {
+            cell.learn_from_head(attempt, place.as_deref(), selector, now);
+        }
         if attempt.is_measured && !attempt.has_lost {
             selector.sample(service_ms, now);
         }
+        cell.answered(attempt, place.as_deref(), selector, now);
         for health in cell.healths() {
-            health.answer(now);
             // A stream may last for hours, so its head has to end a trial.
             let counts = !health.fails_late.load(Relaxed) || health.ejection.is_half_open(now);
             // The response to a lost request does not show that the target works again.
@@ -242,14 +254,16 @@ impl TargetCell {
         let place = selector.place_at(attempt.place);
         let hopeless = || selector.profile().hopeless_after(self.net_ms());
         let outcome = match outcome {
+            RequestOutcome::Abandoned | RequestOutcome::Failed(Fault::CutShort)
+                if self.confirms_hang(&attempt, selector, now) =>
+            {
+                RequestOutcome::Failed(Fault::CutShort)
+            }
             // The caller's deadline is a failure only if the response was unusually late.
             RequestOutcome::Failed(Fault::CutShort)
                 if hopeless().is_none_or(|late| attempt.took_ms(now) <= late) =>
             {
                 RequestOutcome::Abandoned
-            }
-            RequestOutcome::Abandoned if self.confirms_hang(&attempt, hopeless(), now) => {
-                RequestOutcome::Failed(Fault::CutShort)
             }
             outcome => outcome,
         };
@@ -265,17 +279,6 @@ impl TargetCell {
         self.judge(&attempt, &ending);
     }
 
-    /// Whether a client has given up on a target that was already known to hang. Sticky visitors would
-    /// otherwise stay there for as long as they are less patient than the rule.
-    fn confirms_hang(&self, attempt: &Attempt, hopeless: Option<f64>, now: Moment) -> bool {
-        let is_late = |late: f64| (late..LONG_POLL_MS).contains(&attempt.took_ms(now));
-        let is_known = |since| since < attempt.begun && now.since(since) >= LASTING_HANG;
-        attempt.is_due()
-            && self.hangs_since(now).is_some_and(is_known)
-            && !self.address.is_exploration(attempt.begun)
-            && hopeless.is_some_and(is_late)
-    }
-
     fn end_without_good_head(&self, attempt: &Attempt, at: &Ending<'_>) {
         let service_ms = (attempt.took_ms(at.now) - self.net_ms()).max(MIN_SERVICE_MS);
         let is_given_up = matches!(
@@ -285,6 +288,9 @@ impl TargetCell {
         let is_late = is_given_up && service_ms > attempt.profile.longest_usual();
         let time = if is_late { Time::AtLeast(service_ms) } else { Time::Unknown };
         self.stop_waiting(attempt, at.place, time);
+        if !is_given_up || at.now <= self.due_at(attempt) {
+            self.excuse(attempt, at.place);
+        }
         if !attempt.is_due() || !attempt.is_watched() || !is_late {
             return;
         }
@@ -330,7 +336,3 @@ pub fn remaining_work(waited: Duration) -> Duration {
 /// Too short a guess fails the next request, while too long a one only idles a target that is not needed.
 const REMAINING_WORK_FACTOR: u32 = 4;
 const MAX_REMAINING_WORK: Duration = Duration::from_secs(10);
-/// A hang of this duration is more than a pause of the garbage collector.
-const LASTING_HANG: Duration = Duration::from_secs(5);
-/// A client that waits this long may not have expected a response.
-const LONG_POLL_MS: f64 = 20_000.0;

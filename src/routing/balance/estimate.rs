@@ -12,7 +12,9 @@ pub(super) mod errors;
 pub(super) mod fit;
 pub(super) mod history;
 pub(super) mod place;
+pub(crate) mod prompt_paths;
 pub(crate) mod shared;
+pub(crate) mod silence;
 
 pub use self::cost::Cost;
 pub(super) use self::cost::Estimate;

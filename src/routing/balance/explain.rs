@@ -7,7 +7,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::rule::Balance;
 
 use super::choose::by_latency::Cheapest;
-use super::choose::eligible::Eligible;
+use super::choose::eligible::{Eligible, answering};
 use super::choose::levels::Levels;
 use super::choose::narrow::Choice;
 use super::choose::pick::{Candidate, Criteria};
@@ -86,7 +86,7 @@ pub fn explain(
             continue;
         }
         let is_first = *criteria.balance == Balance::First;
-        let used = if is_first { eligible.first_name() } else { &eligible.targets };
+        let used = answering(if is_first { eligible.first_name() } else { &eligible.targets });
         let used = used.iter().map(|(index, _)| *index);
         let total: f64 = used.clone().map(|index| eligible.weight(index)).sum();
         used.for_each(|at| explanation.targets[at].share = share * eligible.weight(at) / total);

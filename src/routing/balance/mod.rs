@@ -51,25 +51,26 @@
 //! - A **profile** is the median and the longest usual time of a rule's response heads.
 //! - A **hang** is three overdue requests at one target, which has answered nothing since they began. A
 //!   request is overdue once it has taken clearly longer than 95 % of its rule's, and at least 100 ms.
+//!   It is also twelve requests in a row at a target, name or place that take twice the median and 500 ms.
 //! - A **trial** is the single request that decides whether a target returns after an ejection. Several
 //!   failures in a row eject a target for a pause, which grows while its trials fail.
 //!
 //! # When a near target hangs
 //!
-//! Only the latency policy notices a hang, and it needs no timeout for that. Under other policies a
-//! target loses its traffic only when timeouts eject it, or when its health check fails.
+//! A hang is noticed without a timeout. Under the latency policy, that goes as follows. Choices by turn or by
+//! open requests avoid and explore a hanging target too.
 //!
 //! 1. Each waiting request is load, so the other targets of its place take over from the first one on.
 //!    With little traffic, that may be all that happens. From the third overdue request on, the target
 //!    gets no ordinary requests while its place has another one.
 //! 2. If all targets of the place hang, its cost grows with the duration of the hang. Requests move to a
 //!    farther place as soon as that costs less.
-//! 3. The requests that already wait stay there until their timeout, unless [`hedge`] sends a copy. The
-//!    hang itself ejects nothing, but timeouts are failures, and several in a row do.
+//! 3. The requests that already wait stay there until their timeout, unless [`hedge`] sends a copy. If
+//!    ordinary requests still go there after five seconds, they count as failures and eject the target.
 //! 4. Explorations still go to the target, and by default their clients wait for the rule's whole
 //!    timeout. If the rule retries timeouts (`"504"` in `retry.on`), an exploration gets only the short
 //!    time of [`TargetCell::trial`], and is then retried elsewhere.
-//! 5. Any response ends the hang. The target returns with a slow start, which limits its requests at first.
+//! 5. A prompt response ends the hang. The target returns with a slow start, which limits its requests at first.
 //!
 //! # Example
 //!

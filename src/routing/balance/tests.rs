@@ -18,6 +18,7 @@ use crate::samples::{FAILURE, SUCCESS, exchange, ms, seen_by};
 mod by_rule;
 mod ejection;
 mod evidence;
+mod hangs;
 mod hedge;
 mod long_lists;
 mod names;

@@ -3,10 +3,11 @@
 //! `world` has regions and targets with queues, `node` chooses between them, and `traffic` describes
 //! the requests. The other files hold what is promised of the latency policy: `steering` with
 //! requests of one kind, `beside` in comparison with other proxies, `mixed` with real traffic,
-//! `places` between regions of several pods, and `pods` and `regions` with random workloads.
+//! `places` between regions of several pods, and `pods`, `regions` and `hangs` with random workloads.
 
 mod beside;
 mod findings;
+mod hangs;
 mod mixed;
 mod node;
 mod places;

@@ -312,6 +312,9 @@ impl World {
         let selector = &selectors[request.rule];
         let cell = selector.cells().of(&cells[target]).share();
         let mut attempt = cell.begin(selector, None, now);
+        if attempt.is_watched() {
+            cell.ask_for(&mut attempt, "/", selector, &Outlier::default());
+        }
         attempt.sent(now + connecting);
         let may_retry = self.traffic.retries && tried.is_empty();
         let trial = may_retry.then(|| cell.trial(selector, now)).flatten();

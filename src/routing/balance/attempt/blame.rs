@@ -40,6 +40,7 @@ impl TargetCell {
         match outcome {
             RequestOutcome::Failed(fault) => cell.failed(attempt, fault, at),
             RequestOutcome::Refused => {
+                cell.answered(attempt, at.place, selector, now);
                 cell.refused(now);
                 cell.clear_name(&cells, now);
             }
@@ -86,7 +87,6 @@ impl TargetCell {
     /// Clients can cause refusals, so these eject nobody.
     fn refused(&self, now: Moment) {
         for health in self.healths() {
-            health.answer(now);
             health.ejection.succeeded(now);
         }
         self.count_error(self.health(), now);
@@ -110,7 +110,7 @@ impl TargetCell {
         let is_common = is_of_rule && address.failing_rules.load(Relaxed) >= MANY_RULES;
         match fault {
             Fault::Unavailable { .. } | Fault::Application if !is_late => {
-                self.healths().for_each(|health| health.answer(now));
+                self.answered(attempt, at.place, selector, now);
                 if is_of_rule && !is_common {
                     address.health.ejection.succeeded(now);
                     self.clear_name(&RuleCells::default(), now);

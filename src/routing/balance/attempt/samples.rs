@@ -24,21 +24,25 @@ impl TargetCell {
     pub(super) fn learn_from_head(
         &self,
         of: &Attempt,
-        place: &Place,
+        place: Option<&Place>,
         rule: &Selector,
         now: Moment,
     ) {
         if f64::from(of.service_ms) > of.profile.longest_usual() {
             return;
         }
-        let hang = self.hangs_since(now);
+        let hang = self.hang_in(place, now);
         let ejected = self.healths().find(|health| health.ejection.is_half_open(now));
-        if hang.or(ejected.map(|it| it.troubled.load())).is_some_and(|at| place.worked.load() < at)
-        {
-            // The whole place was out, and is back.
-            place.forget(of.begun);
+        if let Some(place) = place {
+            if hang
+                .or(ejected.map(|it| it.troubled.load()))
+                .is_some_and(|at| place.worked.load() < at)
+            {
+                // The whole place was out, and is back.
+                place.forget(of.begun);
+            }
+            place.worked.advance(of.begun);
         }
-        place.worked.advance(of.begun);
         self.healths().for_each(|health| health.worked.advance(of.begun));
         if hang.is_some() && self.address.is_exploration(of.begun) {
             // Its siblings may have recovered too, and each needs an exploration to show that.

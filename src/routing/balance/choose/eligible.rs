@@ -1,5 +1,7 @@
 //! The targets that are left for the policy, and the policies that need no estimates.
 
+use std::borrow::Cow;
+
 use rand::Rng;
 use smallvec::SmallVec;
 use tradewind_model::moment::Moment;
@@ -18,6 +20,10 @@ pub(crate) type Targets = SmallVec<[usize; FEW]>;
 
 /// A choice among so many targets keeps its lists on the stack, and looks at all of them.
 pub(crate) const FEW: usize = 32;
+
+/// The limits of the time between two requests to a target that hangs.
+const MIN_HANG_PAUSE_MS: f64 = 500.0;
+const MAX_HANG_PAUSE_MS: f64 = 10_000.0;
 
 /// The index of a candidate, and its fitness.
 type Usable = (usize, Fitness);
@@ -75,6 +81,14 @@ impl Eligible<'_> {
             (Balance::First, _) => self.first_name(),
             _ => &self.targets,
         };
+        let answering = answering(among);
+        if !self.is_retry
+            && answering.len() < among.len()
+            && let Some(explored) = self.explore_hang(among, selector)
+        {
+            return Some(explored);
+        }
+        let among = &*answering;
         let chosen = match criteria.balance {
             // The turn of a repeat would be missed by the request after it.
             Balance::RoundRobin if self.is_retry => self.draw(among, |_| true, rng)?,
@@ -91,6 +105,24 @@ impl Eligible<'_> {
         // Another target takes over while this one has as many requests as its slow start allows.
         let is_full = |index: usize| self.candidates[index].cell.is_full();
         is_full(chosen).then(|| self.draw(among, |at| !is_full(at), rng)).flatten().or(Some(chosen))
+    }
+
+    /// A hanging target that gets this request to show whether it has recovered. The pauses between such
+    /// requests grow with the hang.
+    fn explore_hang(&self, among: &[Usable], rule: &Selector) -> Option<usize> {
+        let now = self.now;
+        rule.earn(now);
+        let hanging = among.iter().filter(|(_, fitness)| *fitness == Fitness::Hanging);
+        let (index, _) =
+            hanging.min_by_key(|(at, _)| self.candidates[*at].cell.health().asked.load())?;
+        let cell = self.candidates[*index].cell;
+        let estimate = cell.own_estimate(now);
+        let pause_ms = (estimate.hang? / 2.0).clamp(MIN_HANG_PAUSE_MS, MAX_HANG_PAUSE_MS);
+        if cell.health().asked.age_ms(now) < pause_ms || !rule.spend(0.0) {
+            return None;
+        }
+        cell.explore(&estimate, now);
+        Some(*index)
     }
 
     fn names<'u>(&self, among: &'u [Usable]) -> impl Iterator<Item = &'u [Usable]> + Clone {
@@ -148,6 +180,15 @@ impl Eligible<'_> {
         let turn = self.candidates[name[0].0].name.map_or(0, |name| name.next_turn());
         Some(name[turn % name.len()].0)
     }
+}
+
+/// Those that do not hang, unless all do.
+pub(crate) fn answering(among: &[Usable]) -> Cow<'_, [Usable]> {
+    let hangs = |(_, fitness): &Usable| *fitness == Fitness::Hanging;
+    if among.iter().all(hangs) || !among.iter().any(hangs) {
+        return Cow::Borrowed(among);
+    }
+    among.iter().copied().filter(|target| !hangs(target)).collect()
 }
 
 /// A number near 0.618 of the total that shares no factor with it.

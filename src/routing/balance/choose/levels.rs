@@ -190,7 +190,9 @@ pub fn keeps_client<'c>(
     now: Moment,
 ) -> bool {
     let own = candidate(index);
-    let has_alternative = || (0..count).any(|other| is_available(&candidate(other), outlier, now));
+    let is_better =
+        |other: Candidate<'_>| is_available(&other, outlier, now) && !other.cell.hangs(now);
+    let has_alternative = || (0..count).map(&candidate).any(is_better);
     let is_in_service = match own.standing(now) {
         Standing::Down => false,
         Standing::Ejected if !own.fails_for_everybody(now) => true,

@@ -14,6 +14,7 @@ use super::fitness::Fitness;
 use crate::balance::estimate::distance::is_nearby;
 use crate::balance::estimate::fit::FEW_SAMPLES;
 use crate::balance::estimate::place::Place;
+use crate::balance::estimate::shared::ms_between;
 use crate::balance::estimate::{Estimate, MIN_MS};
 use crate::balance::state::cell::TargetCell;
 use crate::balance::state::selector::Selector;
@@ -144,7 +145,8 @@ impl TargetCell {
         let is_compared = usual == 0.0 || rule.places().len() > 1;
         let is_assumed =
             is_compared && fit.samples < FEW_SAMPLES && (service - usual).abs() < MIN_MS;
-        Estimate { usual, service, is_assumed, queue, in_flight, ..own }
+        let hang = self.hang_in(Some(place), now).map(|since| ms_between(since, now));
+        Estimate { usual, service, is_assumed, queue, in_flight, hang, ..own }
     }
 
     /// The requests that the target works on. Open bodies count only for a rule that streams, because

@@ -65,11 +65,13 @@ impl Shortlist {
             let choice = Choice::new(criteria, None, &few, &[], now).ok();
             let choice =
                 choice.filter(|it| it.fitness.iter().all(|it| *it <= Fitness::DueForTrial));
+            is_stale = choice.is_none() && !drawn.is_empty();
+            // Only a look at all targets finds one that takes the turn of a hanging one.
+            let choice = choice.filter(|it| it.fitness[..] != [Fitness::Hanging]);
             let eligible = choice.map(|choice| choice.narrow(None, steering.is_sticky));
             if let Some(at) = eligible.and_then(|it| it.by_policy(criteria, None, selector, rng)) {
                 return Picked::Target(drawn[at]);
             }
-            is_stale = !drawn.is_empty();
         }
         let all: SmallVec<[_; FEW]> = (0..count).map(candidate).collect();
         if is_stale && let Ok(choice) = Choice::new(criteria, steering.levels, &all, &[], now) {

@@ -69,6 +69,11 @@ impl Profile {
         ROUND_TRIPS * net_ms + MIN_OVERDUE_MS.max(OVERDUE * self.longest_usual())
     }
 
+    /// A response within this time is prompt, as at least half of them are.
+    pub(crate) fn prompt_within(&self, net_ms: f64) -> f64 {
+        ROUND_TRIPS * net_ms + MIN_PROMPT_MS.max(2.0 * self.median())
+    }
+
     /// After this time even a cold target should have responded. None while nothing is known.
     pub(crate) fn hopeless_after(&self, net_ms: f64) -> Option<f64> {
         let least = MIN_OVERDUE_MS.max(net_ms + self.longest_usual());
@@ -214,5 +219,7 @@ pub(crate) const JITTER_MS: f64 = 1.0;
 /// may be a pause of the machine.
 const OVERDUE: f64 = 1.5;
 const MIN_OVERDUE_MS: f64 = 100.0;
+/// A page may start a dozen calls at once that all take far longer than its static files.
+const MIN_PROMPT_MS: f64 = 500.0;
 /// Waiting is hopeless after so many times the median.
 const HOPELESS: f64 = 10.0;

@@ -17,6 +17,7 @@ use super::errors::Errors;
 use super::fit::{CHANGE_EVIDENCE, FEW_SAMPLES, Fit, since_change};
 use super::history::History;
 use super::shared::{Float, SharedMoment, Tally};
+use super::silence::Silence;
 
 /// The number of a set of targets within its rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,6 +51,7 @@ pub(crate) struct Place {
     pub(crate) seen: SharedMoment,
     pub(crate) requests: Tally,
     pub(crate) history: History,
+    pub(crate) silence: Silence,
     fit: ArcSwap<Fit>,
     fitted: SharedMoment,
     /// Like the slowness of a target, over all of them.

@@ -122,6 +122,7 @@ impl TargetCell {
             self.address.recovered.store(now);
             self.address.failing_rules.store(0, Relaxed);
             health.answer(now);
+            health.silence.answer(now, true, now);
         }
         if had_failed || health.ejection.is_half_open(now) {
             health.ejection.end(now);
@@ -151,11 +152,12 @@ impl TargetCell {
     }
 
     pub(crate) fn hangs_since(&self, now: Moment) -> Option<Moment> {
-        self.healths().filter_map(|health| health.hangs_since(now)).min()
+        let healths = self.healths().chain(self.name().map(TargetCell::health));
+        healths.filter_map(|health| health.hangs_since(now)).min()
     }
 
     pub(crate) fn hangs(&self, now: Moment) -> bool {
-        self.healths().any(|health| health.hangs_since(now).is_some())
+        self.hangs_since(now).is_some()
     }
 
     /// Whether it has hung for so long that operators should know, and gets only explorations.

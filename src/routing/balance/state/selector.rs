@@ -16,6 +16,7 @@ use crate::balance::estimate::TTL;
 use crate::balance::estimate::durations::{Durations, JITTER_MS, Profile, SharedProfile};
 pub use crate::balance::estimate::place::SetNumber;
 use crate::balance::estimate::place::{Location, Place, RulePlaces};
+use crate::balance::estimate::prompt_paths::PromptPaths;
 use crate::balance::estimate::shared::{Float, SharedMoment};
 
 /// What one rule has learnt about its traffic as a whole. What every request reads is first.
@@ -28,6 +29,8 @@ pub struct Selector {
     /// Whether the history has had cells or places. Most requests then need not read it.
     has_cells: AtomicBool,
     has_places: AtomicBool,
+    /// Whether a request could go elsewhere, so that hangs are worth noticing.
+    has_choice: AtomicBool,
     turn: AtomicU32,
     /// Allocated with the first request: most of very many rules have none.
     pub(crate) history: OnceLock<Box<History>>,
@@ -36,6 +39,7 @@ pub struct Selector {
 #[derive(Debug, Default)]
 pub(crate) struct History {
     pub(crate) durations: Durations,
+    pub(crate) prompt_paths: PromptPaths,
     /// When the last request came.
     asked: SharedMoment,
     /// The mean time between requests, in ms.
@@ -124,6 +128,15 @@ impl Selector {
     /// Whether one request a second is no more than the smallest share of explorations.
     pub(crate) fn is_busy(&self) -> bool {
         self.history().request_interval.load() / MIN_EXPLORED <= 1e3
+    }
+
+    /// Says how many targets and replicas the rule has. Hangs are noticed only if there are several.
+    pub fn set_target_count(&self, count: usize) {
+        self.has_choice.store(count > 1, Relaxed);
+    }
+
+    pub(crate) fn has_choice(&self) -> bool {
+        self.has_choice.load(Relaxed)
     }
 
     /// The next turn of a round.

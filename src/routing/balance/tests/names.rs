@@ -53,6 +53,7 @@ impl Service {
         let address =
             |name| Replica { name, cell: TargetCell::new(None), identity: 0, down: false };
         let selector = Selector::default();
+        selector.set_target_count(2);
         Service {
             balance: balance.clone(),
             outlier: Outlier::default(),

@@ -1,8 +1,8 @@
 //! Whether a target works: for all rules, or for one rule that has had errors there.
 //!
-//! A target hangs when three requests are overdue, and it has answered none since they began. Requests
-//! that were in progress when a stuck target was explored count as lost: they are no load, and once
-//! the target has recovered their results are ignored.
+//! A target hangs when three requests are overdue, and it has answered none since they began, or
+//! when its `Silence` says so. Requests that were in progress when a stuck target was explored count as
+//! lost: they are no load, and once the target has recovered their results are ignored.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
@@ -11,6 +11,7 @@ use tradewind_model::moment::Moment;
 
 use crate::balance::estimate::errors::Errors;
 use crate::balance::estimate::shared::SharedMoment;
+use crate::balance::estimate::silence::{Silence, Unanswered};
 use crate::balance::state::ejection::{Ejection, State};
 
 /// The health of one target.
@@ -34,9 +35,9 @@ pub(crate) struct Health {
     pub(crate) worked: SharedMoment,
     /// When the last response head came, whatever its status.
     pub(crate) answered: SharedMoment,
-    /// The requests since then, and when the first `HANG_REQUESTS` of them are all overdue.
-    unanswered: AtomicU32,
-    overdue: SharedMoment,
+    /// The requests since then.
+    unanswered: Unanswered<HANG_REQUESTS>,
+    pub(crate) silence: Silence,
     /// Until when it probably works on a late request that was given up. Any response ends that.
     pub(crate) occupied: SharedMoment,
     /// For a name: when its failures in a row began, and how many replicas have had one of them.
@@ -73,31 +74,25 @@ impl Health {
 
     /// A request will be overdue at this moment.
     pub(crate) fn expect_answer(&self, overdue: Moment) {
-        match self.unanswered.fetch_add(1, Relaxed) {
-            0 => self.overdue.store(overdue),
-            1..HANG_REQUESTS => self.overdue.advance(overdue),
-            _ => {}
-        }
+        self.unanswered.add(overdue);
     }
 
     /// The request that began then has ended too early to say anything about a hang.
     pub(crate) fn excuse(&self, begun: Moment) {
         if begun >= self.answered.load() {
-            // Fails where a response has just reset the count.
-            let _ = self.unanswered.fetch_update(Relaxed, Relaxed, |count| count.checked_sub(1));
+            self.unanswered.remove();
         }
     }
 
     pub(crate) fn answer(&self, now: Moment) {
         self.answered.store(now);
-        self.unanswered.store(0, Relaxed);
+        self.unanswered.clear();
         self.occupied.store(Moment::START);
     }
 
     /// When the target began to hang, if it does.
     pub(crate) fn hangs_since(&self, now: Moment) -> Option<Moment> {
-        let overdue = self.overdue.load();
-        (self.unanswered.load(Relaxed) >= HANG_REQUESTS && overdue < now).then_some(overdue)
+        self.unanswered.overdue_since(now).into_iter().chain(self.silence.hangs_since(now)).min()
     }
 
     /// The requests in progress count as lost from now on.
@@ -126,7 +121,7 @@ impl Health {
             self.ejection.state(now) == State::InService
                 && !self.ejection.is_recent(now)
                 && !self.ejection.has_failures()
-                && self.unanswered.load(Relaxed) == 0
+                && self.unanswered.is_empty()
         };
         let quiet_ms = self.troubled.age_ms(now);
         quiet_ms > REST_MS && is_well()

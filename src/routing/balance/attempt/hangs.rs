@@ -1,0 +1,143 @@
+//! What an attempt shows about a hang, and when a hang counts as failures.
+//!
+//! Requests that may go to any target avoid a hang at once. Those that a hash, a cookie, `first`, a weight
+//! or a priority binds to their target move only with an ejection, which needs more evidence.
+
+use std::time::Duration;
+
+use tradewind_model::moment::Moment;
+use tradewind_model::reports::outcome::{Fault, RequestOutcome};
+use tradewind_model::rule::Outlier;
+
+use super::{Attempt, Ending, Stage};
+use crate::balance::estimate::place::Place;
+use crate::balance::estimate::prompt_paths::PromptPaths;
+use crate::balance::estimate::silence::Silence;
+use crate::balance::state::cell::{Standing, TargetCell};
+use crate::balance::state::selector::Selector;
+
+/// A hang of this duration is more than a pause of the garbage collector.
+const LASTING_HANG: Duration = Duration::from_secs(5);
+/// A client that waits this long may not have expected a response.
+const LONG_POLL_MS: f64 = 20_000.0;
+
+impl TargetCell {
+    /// An attempt that has just begun asks for this path. If the target is certain to hang, that counts as
+    /// a failure at once, because a patient client would only end it a minute later.
+    pub fn ask_for(
+        &self,
+        attempt: &mut Attempt,
+        path: &str,
+        selector: &Selector,
+        outlier: &Outlier,
+    ) {
+        let now = attempt.begun;
+        let place = selector.place_at(attempt.place);
+        let place = place.as_deref();
+        let hang = self.hang_in(place, now);
+        if attempt.is_measured || hang.is_some() {
+            attempt.path = Some(PromptPaths::key(path));
+        }
+        let is_lasting = hang.is_some_and(|since| now.since(since) >= LASTING_HANG);
+        if !is_lasting || !attempt.has_prompt_path(selector) || self.address.is_exploration(now) {
+            return;
+        }
+        self.silences(place).for_each(|silence| silence.confirming.add(self.due_at(attempt)));
+        let cells = selector.cells();
+        let standing = self.standing_in(self.name().map(|name| cells.of(name)), now);
+        let is_in_service = matches!(standing, Standing::Ready | Standing::Unknown);
+        if is_in_service && self.silences(place).any(|silence| silence.is_confirmed(now)) {
+            let outcome = RequestOutcome::Failed(Fault::TimedOut);
+            self.judge(attempt, &Ending { selector, place, outcome, outlier, unit: 0.5, now });
+            // The trial must not wait for the requests that hang.
+            selector.cells().of(self).health().restart(now);
+        }
+    }
+
+    /// When the target or its whole place began to hang, if either does.
+    pub(crate) fn hang_in(&self, place: Option<&Place>, now: Moment) -> Option<Moment> {
+        let of_place = place.and_then(|place| place.silence.hangs_since(now));
+        self.hangs_since(now).into_iter().chain(of_place).min()
+    }
+
+    /// The target owes the answer to a watched attempt.
+    pub(super) fn expect_answer(&self, attempt: &Attempt, place: Option<&Place>) {
+        let due = self.due_at(attempt);
+        for health in self.healths() {
+            health.expect_answer(self.overdue_at(attempt));
+            health.silence.expect_answer(due);
+        }
+        // A choice by latency uses only the near replicas of a name, which say nothing about the others.
+        let of_name = self.name().map(|name| &name.health().silence);
+        if let Some(silence) = place.map(|place| &place.silence).or(of_name) {
+            silence.expect_answer_from(self.key(), due);
+        }
+    }
+
+    /// A response head has come, whatever its status.
+    pub(super) fn answered(
+        &self,
+        attempt: &Attempt,
+        place: Option<&Place>,
+        rule: &Selector,
+        now: Moment,
+    ) {
+        let is_prompt = now <= self.due_at(attempt);
+        self.healths().for_each(|health| health.answer(now));
+        self.silences(place).for_each(|silence| silence.answer(attempt.begun, is_prompt, now));
+        if is_prompt
+            && attempt.stage == Stage::Responding
+            && let Some(path) = attempt.path
+        {
+            rule.history().prompt_paths.insert(path);
+        }
+    }
+
+    /// The target owes no answer any more, for a reason that says nothing about a hang.
+    pub(super) fn excuse(&self, attempt: &Attempt, place: Option<&Place>) {
+        if attempt.is_watched() && attempt.is_due() {
+            self.silences(place).for_each(|silence| silence.excuse(attempt.begun));
+        }
+    }
+
+    /// Whether a client has given up on a target that was already known to hang. Sticky visitors would
+    /// otherwise stay there for as long as they are less patient than the rule.
+    pub(super) fn confirms_hang(&self, attempt: &Attempt, rule: &Selector, now: Moment) -> bool {
+        let is_known = |since| since < attempt.begun && now.since(since) >= LASTING_HANG;
+        let is_hopeless = |late: f64| attempt.took_ms(now) >= late;
+        let is_late = rule.profile().hopeless_after(self.net_ms()).is_some_and(is_hopeless)
+            || now > self.due_at(attempt) && self.silences(None).any(|it| it.is_confirmed(now));
+        attempt.is_due()
+            && self.hangs_since(now).is_some_and(is_known)
+            && !self.address.is_exploration(attempt.begun)
+            && (attempt.place.is_some() || attempt.has_prompt_path(rule))
+            && attempt.took_ms(now) < LONG_POLL_MS
+            && is_late
+    }
+
+    /// From when on few requests of its rule are still unanswered.
+    pub(super) fn overdue_at(&self, attempt: &Attempt) -> Moment {
+        attempt.after(attempt.profile.overdue_after(self.net_ms()))
+    }
+
+    /// Until when its answer is prompt.
+    pub(super) fn due_at(&self, attempt: &Attempt) -> Moment {
+        attempt.after(attempt.profile.prompt_within(self.net_ms()))
+    }
+
+    /// Its own, and those of its name and its place.
+    fn silences<'a>(&'a self, place: Option<&'a Place>) -> impl Iterator<Item = &'a Silence> {
+        let healths = self.healths().chain(self.name().map(TargetCell::health));
+        healths.map(|health| &health.silence).chain(place.map(|place| &place.silence))
+    }
+}
+
+impl Attempt {
+    fn after(&self, ms: f64) -> Moment {
+        Moment::from_nanos(self.begun.as_nanos().saturating_add((ms * 1e6) as u64))
+    }
+
+    fn has_prompt_path(&self, rule: &Selector) -> bool {
+        self.path.is_some_and(|path| rule.history().prompt_paths.contains(path))
+    }
+}

@@ -1,0 +1,88 @@
+//! Hangs count under every policy, and long polls move nobody who is bound to a target.
+
+use std::collections::VecDeque;
+
+use super::names::{POLICIES, Service};
+use super::*;
+
+/// Clients that send 20 requests a second, and give up after some time.
+struct Clients {
+    service: Service,
+    patience: Duration,
+    waiting: VecDeque<(Moment, TargetCell, Attempt)>,
+}
+
+impl Clients {
+    /// After ten seconds of pages.
+    fn new(service: Service, patience: u64) -> Clients {
+        let mut clients =
+            Clients { service, patience: Duration::from_secs(patience), waiting: VecDeque::new() };
+        clients.send(10, "/orders", |_| false);
+        clients
+    }
+
+    /// Returns the replica of each request.
+    fn send(&mut self, seconds: u64, path: &str, is_silent: impl Fn(usize) -> bool) -> Vec<usize> {
+        let request = |key: u64| {
+            self.service.now = self.service.now + ms(50.0);
+            let index = self.service.pick(key, &[]).unwrap();
+            let Service { selector, outlier, now, replicas, .. } = &self.service;
+            let cell = seen_by(selector, &replicas[index].cell);
+            let mut attempt = cell.begin(selector, None, *now);
+            cell.ask_for(&mut attempt, &format!("{path}/{}", now.as_nanos()), selector, outlier);
+            if is_silent(index) {
+                self.waiting.push_back((*now + self.patience, cell, attempt));
+            } else {
+                cell.end(attempt, *now + ms(10.0), SUCCESS, selector, outlier, 0.5);
+            }
+            let due = self.waiting.partition_point(|(until, ..)| until <= now);
+            for (_, cell, attempt) in self.waiting.drain(..due) {
+                cell.end(attempt, *now, ABANDONED, selector, outlier, 0.5);
+            }
+            index
+        };
+        (0..20 * seconds).map(request).collect()
+    }
+}
+
+#[test]
+fn a_frozen_replica_or_primary_loses_its_requests_under_every_policy_and_gets_them_back() {
+    for balance in &POLICIES {
+        for (replicas, frozen) in [(3, 1), (1, 1), (3, 3), (50, 50)] {
+            for patience in [2, 30] {
+                let case = format!("{balance:?}, {frozen} of {replicas}, {patience} s");
+                let mut service = Service::new(balance, &[1, 1], &[0, 1]);
+                service.resolve(0, 0.0, replicas);
+                let mut clients = Clients::new(service, patience);
+                let at_frozen = |all: &[usize]| all.iter().filter(|at| **at < frozen).count();
+                assert!(at_frozen(&clients.send(12, "/orders", |at| at < frozen)) > 0, "{case}");
+                let chosen = clients.send(60, "/orders", |at| at < frozen);
+                assert!(at_frozen(&chosen) <= 30, "{case}: {} of 1,200", at_frozen(&chosen));
+                assert_eq!(chosen.contains(&replicas), frozen == replicas, "{case}: the standby");
+                clients.send(45, "/orders", |_| false);
+                assert!(at_frozen(&clients.send(10, "/orders", |_| false)) > 40, "{case}: back");
+            }
+        }
+    }
+}
+
+#[test]
+fn long_polls_end_no_first_wake_no_standby_and_move_no_visitor() {
+    for balance in &POLICIES {
+        // Under the latency policy, clients that give up this soon confirm a hang at any path.
+        for patience in [10, 25].into_iter().skip((*balance == Balance::Latency).into()) {
+            let mut clients = Clients::new(Service::new(balance, &[1, 1], &[0, 1]), patience);
+            assert!(!clients.send(40, "/events", |_| true).contains(&1), "{balance:?}");
+            assert!(clients.service.replicas[0].cell.hangs(clients.service.now));
+            assert!(clients.service.keeps_client(0), "{balance:?}");
+            assert!(!clients.send(5, "/orders", |_| false).contains(&1), "{balance:?}");
+        }
+    }
+}
+
+#[test]
+fn a_pause_of_a_few_seconds_ends_no_first() {
+    let mut clients = Clients::new(Service::new(&Balance::First, &[1, 1], &[]), 30);
+    assert!(!clients.send(4, "/orders", |_| true).contains(&1));
+    assert!(!clients.send(40, "/orders", |_| false).contains(&1));
+}
