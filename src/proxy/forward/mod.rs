@@ -8,6 +8,7 @@ mod detached;
 mod distances;
 pub(super) mod for_node;
 pub(super) mod hedge;
+mod late_replica;
 mod next_attempt;
 pub(super) mod outgoing_head;
 pub(super) mod parent_choice;

@@ -93,6 +93,9 @@ fn other_replica(
         return None;
     }
     retries.failed_at(attempt.index);
+    if let Some(faster) = retries.faster_replica.take() {
+        return Some(faster);
+    }
     retries.replica_failures += match failure {
         Failure::ConnectTimeout if !attempt.cut_short => MAX_REPLICA_FAILURES / 2,
         Failure::ConnectTimeout | Failure::NameUnknown | Failure::Overloaded => {

@@ -47,6 +47,8 @@ pub(crate) struct Retries<'r> {
     pub(super) is_at_same_target: bool,
     /// What the failed connections to the replicas of one name have used of their allowance.
     pub(super) replica_failures: u8,
+    /// The replica that has accepted a connection while that of the last attempt did not.
+    pub(super) faster_replica: Option<usize>,
     /// Targets that were replaced because relays reported them as down.
     replaced: u16,
 }
@@ -90,6 +92,7 @@ impl<'r> Retries<'r> {
             needs_new_connection: false,
             is_at_same_target: false,
             replica_failures: 0,
+            faster_replica: None,
             replaced: 0,
         }
     }

@@ -54,10 +54,11 @@ impl TargetAttempt<'_> {
         let mut resent = Resent { fresh: retries.needs_new_connection, refusals: 0 };
         loop {
             let (mut lease, mut begun) =
-                match self.connect(exchange, resent.fresh, retries.may_repeat(), waited).await {
+                match self.connect(exchange, resent.fresh, retries, waited).await {
                     Ok(connected) => connected,
                     Err(failure) => {
-                        self.cut_short = since.elapsed() < connect.min(self.allowed(exchange));
+                        self.cut_short = retries.faster_replica.is_none()
+                            && since.elapsed() < connect.min(self.allowed(exchange));
                         return Err(FailedAttempt::new(failure, Some(body)));
                     }
                 };
@@ -164,7 +165,7 @@ impl TargetAttempt<'_> {
         &self,
         exchange: &Exchange,
         fresh: bool,
-        repeatable: bool,
+        retries: &mut Retries<'_>,
         waited: &mut Duration,
     ) -> Result<(Lease, Instant), Failure> {
         let upstream = self.upstream();
@@ -173,11 +174,7 @@ impl TargetAttempt<'_> {
             Way::Relay(relay) | Way::Parent(relay) => &relay.endpoint,
             Way::Direct | Way::Relayed => &upstream.known.endpoint,
         };
-        let special = match to.address.scheme {
-            _ if self.passes_bytes(exchange) => Some(to.for_bytes()),
-            Scheme::Https => for_request(to, exchange),
-            Scheme::Http | Scheme::H2c => None,
-        };
+        let special = self.special_endpoint(to, exchange);
         let to = special.as_deref().unwrap_or(to);
         let tunnel = self.carries_tunnel(exchange);
         let begun = Instant::now();
@@ -190,7 +187,9 @@ impl TargetAttempt<'_> {
         let authenticates =
             exchange.presence.authorization && connection_auth::is_used(&exchange.parts.headers);
         let apart = tunnel || authenticates;
-        if !fresh && let Some(mut lease) = pool.kept(to, apart, repeatable, begun.into_std()) {
+        if !fresh
+            && let Some(mut lease) = pool.kept(to, apart, retries.may_repeat(), begun.into_std())
+        {
             if authenticates {
                 self.keep_for_client(&mut lease, exchange);
             }
@@ -204,6 +203,9 @@ impl TargetAttempt<'_> {
         // Boxed: most requests find a kept connection, and a large future is costly to move.
         let opened = if authenticates {
             timeout_at(until, Box::pin(pool.open_for_connection_auth(to, tunnel))).await
+        } else if upstream.has_siblings && matches!(self.way, Way::Direct | Way::Relayed) {
+            let opening = Box::pin(pool.open(to, tunnel));
+            timeout_at(until, Box::pin(self.race_replicas(opening, exchange, retries, until))).await
         } else {
             timeout_at(until, Box::pin(pool.open(to, tunnel))).await
         };
@@ -220,6 +222,20 @@ impl TargetAttempt<'_> {
             upstream.known.cell.observe_connect(rtt, self.worker.clock.at(ended.into_std()));
         }
         Ok((lease, ended))
+    }
+
+    /// The endpoint for this request, if that needs one of its own.
+    #[inline]
+    pub(super) fn special_endpoint(
+        &self,
+        to: &Endpoint,
+        exchange: &Exchange,
+    ) -> Option<Box<Endpoint>> {
+        match to.address.scheme {
+            _ if self.passes_bytes(exchange) => Some(to.for_bytes()),
+            Scheme::Https => for_request(to, exchange),
+            Scheme::Http | Scheme::H2c => None,
+        }
     }
 
     /// Begins to send the request over this connection.

@@ -7,7 +7,7 @@
 //! connections.
 
 use std::future::{Future, poll_fn};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::task::{Poll, ready};
 use std::time::Duration;
@@ -38,14 +38,14 @@ pub fn order(addresses: &[IpAddr], turn: usize) -> Vec<IpAddr> {
 /// Returns the first successful connection, else the error of the last attempt, if there was any.
 /// `addresses` keeps those that have not failed, in their order, for a caller that cannot use the
 /// connection. `more` resolves further addresses; it is set to `None` once it has been awaited.
-pub async fn first<T, E, F, M>(
-    addresses: &mut Vec<SocketAddr>,
+pub async fn first<A: Copy, T, E, F, M>(
+    addresses: &mut Vec<A>,
     more: &mut Option<Pin<Box<M>>>,
-    connect: impl Fn(SocketAddr) -> F,
+    connect: impl Fn(A) -> F,
 ) -> Result<T, Option<E>>
 where
     F: Future<Output = Result<T, E>>,
-    M: Future<Output = Vec<SocketAddr>>,
+    M: Future<Output = Vec<A>>,
 {
     // A single address needs no timer.
     if let ([only], None) = (&addresses[..], &more) {
@@ -54,7 +54,7 @@ where
         return connect(only).await.map_err(Some);
     }
     let mut waiting = std::mem::take(addresses).into_iter();
-    let mut running: Vec<(SocketAddr, Pin<Box<F>>)> = Vec::new();
+    let mut running: Vec<(A, Pin<Box<F>>)> = Vec::new();
     let mut stagger = pin!(sleep(STAGGER));
     let (mut last, mut resolving) = (None, false);
     let outcome = poll_fn(|cx| {
@@ -102,6 +102,7 @@ pub(crate) const STAGGER: Duration = Duration::from_millis(250);
 mod tests {
     use std::cell::RefCell;
     use std::future::Ready;
+    use std::net::SocketAddr;
 
     use super::*;
     use crate::transport::failure::Failure;

@@ -14,6 +14,7 @@ use tradewind_rules::wire::document::rule_data_from_json;
 use crate::tests::bed::{Answering, Bed, Origin, Setup, field, read_until, status};
 use crate::tests::relays::health::{checks, set_health};
 use crate::tests::relays::requests::{address, first, post, relay};
+use crate::tests::upstream::dialling::BlackHole;
 
 /// Says the last byte of its address.
 fn named(_: &str, stream: &mut TcpStream) -> bool {
@@ -388,4 +389,18 @@ fn a_relay_gets_past_dead_replicas_and_reports_a_name_only_if_all_fail() {
     assert!(!is_reported() && at(&node.get()) == 2);
     set_health(&relay, 0, false);
     assert!(is_reported());
+}
+
+#[test]
+fn a_silent_replica_costs_no_request_although_its_connect_timeout_is_never_reached() {
+    let (port, _servers) = servers(&[named]);
+    let _silent = [21, 22].map(|last| BlackHole::at((ip(last), port).into()).unwrap());
+    let mut data = policy("round_robin");
+    data["timeouts"] = json!({ "connect": "60s" });
+    data["retry"] = json!({ "attempts": 1 });
+    let bed = start(rule(port, json!({}), data.clone()), &[2, 21, 22]);
+    let (node, _relay) = behind_relay(port, data, &[2, 21, 22]);
+    assert!((0..3).all(|_| at(&post(&bed, "")) == 2 && at(&post(&node, "")) == 2));
+    let route = bed.state.published().load().route(&id("one")).unwrap().clone();
+    assert!(route.payload.upstreams[1..].iter().any(|it| it.known.cell.is_failing()));
 }

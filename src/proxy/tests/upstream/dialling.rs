@@ -24,14 +24,14 @@ use crate::upstream::resolve::{AddressPolicy, Resolver};
 use crate::upstream::tls::TargetTls;
 
 /// Where an address leads that nobody answers at: its queue is full, so that SYNs are dropped.
-struct BlackHole {
+pub(crate) struct BlackHole {
     _socket: Socket,
     _queued: Vec<TcpStream>,
 }
 
 impl BlackHole {
     /// None where something else is there.
-    fn at(address: SocketAddr) -> Option<BlackHole> {
+    pub(crate) fn at(address: SocketAddr) -> Option<BlackHole> {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         socket.bind(&address.into()).ok()?;
         socket.listen(0).ok()?;
