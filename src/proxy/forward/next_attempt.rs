@@ -2,18 +2,18 @@
 //!
 //! A retry goes to another target at once, and to the same one only if there is no other, after a pause.
 //! After a kept connection has broken there is no pause. The request then also stays at its target if a
-//! sticky cookie names that, or if the rule would not retry it elsewhere.
+//! sticky cookie, a hash, `first` or a priority has chosen that, or if the rule would not retry it elsewhere.
 
 use std::time::Duration;
 
 use http::StatusCode;
 use tokio::time::Instant;
+use tradewind_model::rule::Balance;
 
 use crate::exchange::Exchange;
 use crate::forward::attempt::{FailedAttempt, TargetAttempt};
 use crate::forward::retry::Retries;
 use crate::forward::selection::{pick_replica, pick_target};
-use crate::forward::way::Way;
 use crate::transport::failure::Failure;
 
 /// After so many replicas that refuse a connection, or two that do not answer, their name has failed.
@@ -62,23 +62,44 @@ pub(super) fn after_connection_failure(
     let (index, rule) = (attempt.index, &attempt.route.payload);
     let by_default = retries.repeats_by_default(failed.failure);
     let is_sticky = rule.bound_target(index, exchange.sticky, exchange.replica_tag) == Some(index);
-    // The other node does not know of the replicas, so it could not go to another one.
-    let is_up_to_relay = matches!(attempt.way, Way::Relayed) && rule.upstreams[index].has_siblings;
-    let has_broken = failed.is_stale || by_default && (is_sticky || is_up_to_relay);
+    // A retry would leave the name, although only one of its replicas may have stopped.
+    let has_siblings = rule.upstreams[index].has_siblings;
+    let has_broken = failed.is_stale || by_default && (is_sticky || has_siblings);
     if !has_broken
         || !retries.may_repeat()
         || std::mem::replace(&mut retries.needs_new_connection, true)
     {
         return None;
     }
+    let now = exchange.worker.clock.now();
+    let mut is_bound =
+        is_sticky || exchange.hash_key.is_some() || rule.policy.balance == Balance::First;
     let mut target = index;
-    if !is_sticky && (by_default || retries.allows(failed)) {
+    let stays = is_sticky || is_bound && failed.is_stale;
+    if !stays && (by_default || retries.allows(failed)) {
         retries.failed_at(index);
-        target = pick(retries.tried()).unwrap_or(index);
+        let sibling = pick_replica(attempt.route, exchange, index, retries.tried(), now);
+        target = sibling
+            .filter(|other| *other != index)
+            .or_else(|| pick(retries.tried()))
+            .unwrap_or(index);
+        let level = |at: usize| rule.upstreams.steering().map(|steering| steering.placed[at]);
+        if failed.is_stale && level(target) > level(index) {
+            target = index;
+            is_bound = true;
+        }
     }
-    let is_granted = retries.spend(StatusCode::BAD_GATEWAY, exchange.worker.clock.now());
-    retries.is_at_same_target = is_granted && target == index;
-    is_granted.then_some(target)
+    if !retries.spend(StatusCode::BAD_GATEWAY, now) {
+        return None;
+    }
+    let replicas = rule.upstreams.replicas_of(index);
+    if replicas.contains(&target) {
+        let has_other_target = replicas.len() < rule.upstreams.len();
+        retries.repeat_at_same_target(
+            has_other_target && (is_bound && failed.is_stale || target != index),
+        );
+    }
+    Some(target)
 }
 
 /// Another replica in place of one that has not received the request. This uses no retry, as the name is

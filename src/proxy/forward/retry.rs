@@ -44,7 +44,7 @@ pub(crate) struct Retries<'r> {
     /// A connection has broken. Other kept ones may be as stale, so they are not used.
     pub(super) needs_new_connection: bool,
     /// The attempt in progress repeats the request at the target of the last one.
-    pub(super) is_at_same_target: bool,
+    is_at_same_target: bool,
     /// What the failed connections to the replicas of one name have used of their allowance.
     pub(super) replica_failures: u8,
     /// The replica that has accepted a connection while that of the last attempt did not.
@@ -164,6 +164,12 @@ impl<'r> Retries<'r> {
         self.left = if granted { self.left - 1 } else { 0 };
         self.is_at_same_target = false;
         granted
+    }
+
+    /// The retry that was just taken goes to the same target. If it `is_free`, it uses up no attempt.
+    pub(super) fn repeat_at_same_target(&mut self, is_free: bool) {
+        self.left += u32::from(is_free);
+        self.is_at_same_target = !is_free;
     }
 
     /// Returns the last retry if it has found its target gone, so that another target can be tried.

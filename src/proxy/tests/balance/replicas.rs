@@ -404,3 +404,24 @@ fn a_silent_replica_costs_no_request_although_its_connect_timeout_is_never_reach
     let route = bed.state.published().load().route(&id("one")).unwrap().clone();
     assert!(route.payload.upstreams[1..].iter().any(|it| it.known.cell.is_failing()));
 }
+
+#[test]
+fn a_request_that_meets_a_closing_connection_stays_at_its_target_and_keeps_its_retry() {
+    fn closing(head: &str, stream: &mut TcpStream) -> bool {
+        !head.contains("x-crash") && dying(head, stream)
+    }
+    let ((port, _servers), other) = (servers(&[closing]), Origin::start(named));
+    for (balance, priority) in [
+        (json!({ "policy": "first" }), 0),
+        (json!({ "policy": "hash", "hash": { "header": "x-user" } }), 0),
+        (json!({ "policy": "latency" }), 1),
+    ] {
+        let targets = json!([{ "url": format!("http://{}", other.address), "priority": priority }]);
+        let bed =
+            start(rule(port, json!({}), json!({ "balance": balance, "targets": targets })), &[2]);
+        let mut users = (0..100).map(|user| format!("x-user: {user}\r\n"));
+        let user = users.find(|user| at(&get(&bed, user)) == 2).unwrap();
+        assert!((0..2).all(|_| at(&get(&bed, &user)) == 2), "{balance}");
+        assert_eq!(at(&get(&bed, &format!("{user}x-crash: 1\r\n"))), 1, "{balance}");
+    }
+}

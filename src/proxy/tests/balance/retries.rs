@@ -237,10 +237,12 @@ fn a_request_whose_kept_connection_breaks_goes_to_another_target_if_the_rule_all
     let repeats_elsewhere = |request: &str, retry: serde_json::Value| {
         let (dying, well) = (Origin::start(forgetful), Origin::start(ok));
         let targets = [&dying, &well].map(|it| json!({ "url": format!("http://{}", it.address) }));
-        let data = json!({ "targets": targets, "balance": { "policy": "first" }, "retry": retry });
+        let data =
+            json!({ "targets": targets, "balance": { "policy": "round_robin" }, "retry": retry });
         let bed = Bed::start(rule_data_from_json("one", &data).unwrap().rule);
+        assert_eq!(status(&bed.get()), 200);
         assert_eq!(second(&bed, request), 200, "{request} {retry}");
-        heads(&well) == 1
+        heads(&well) == 2
     };
     assert!(repeats_elsewhere("GET /", json!({})));
     assert!(repeats_elsewhere("PUT /", json!({ "on": ["502"] })));
