@@ -1,14 +1,14 @@
-//! Runs blocking DNS queries, each on a thread of its own.
+//! Runs blocking DNS queries, on as many threads as there are queries at a time.
 //!
 //! Invariants: a name has at most one query at a time, however many tasks wait for it, and the
 //! number of threads is bounded. Names that were answered promptly, slow names and new names each
 //! have a third of the threads. So even more unanswered names than there are threads delay no name
-//! that was answered promptly the last time. A thread ends when its queue is empty.
+//! that was answered promptly the last time. A thread ends when it has been idle for a while.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -18,11 +18,15 @@ use tradewind_model::lock::Locked;
 pub(super) const SLOW_QUERY: Duration = Duration::from_secs(1);
 /// Names that are remembered, including those with a query that runs or waits.
 pub(super) const MAX_NAMES: usize = 20_000;
+/// How long a thread waits for its next query.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The queries that run or wait for a thread.
 pub(super) struct Lookups {
     query: Box<dyn Fn(&str) -> Answer + Send + Sync>,
     state: Mutex<State>,
+    /// Wakes an idle thread of each queue.
+    added: [Condvar; 3],
 }
 
 /// What the resolver returned, and how long that took.
@@ -58,6 +62,7 @@ enum Speed {
 struct Queue {
     waiting: VecDeque<String>,
     threads: usize,
+    idle_threads: usize,
 }
 
 type SharedResult = Result<Vec<SocketAddr>, Arc<io::Error>>;
@@ -68,7 +73,11 @@ impl Lookups {
         max_threads: usize,
     ) -> Arc<Lookups> {
         let state = State { names: HashMap::new(), queues: Default::default(), max_threads };
-        Arc::new(Lookups { query: Box::new(query), state: Mutex::new(state) })
+        Arc::new(Lookups {
+            query: Box::new(query),
+            state: Mutex::new(state),
+            added: Default::default(),
+        })
     }
 
     pub(super) fn set_max_threads(&self, threads: usize) {
@@ -103,7 +112,9 @@ impl Lookups {
         let speed = known.speed;
         let threads_per_queue = (*max_threads / queues.len()).max(1);
         let queue = &mut queues[speed as usize];
-        if queue.threads < threads_per_queue {
+        if queue.waiting.len() < queue.idle_threads {
+            self.added[speed as usize].notify_one();
+        } else if queue.threads < threads_per_queue {
             let lookups = self.clone();
             let thread = std::thread::Builder::new().name("dns".to_owned());
             match thread.spawn(move || lookups.work(speed)) {
@@ -119,7 +130,7 @@ impl Lookups {
         Ok(rx)
     }
 
-    /// Runs the queries of one queue until it is empty.
+    /// Runs the queries of one queue until none comes any more.
     fn work(&self, speed: Speed) {
         while let Some(name) = self.next(speed) {
             let Answer { addresses, duration } = (self.query)(&name);
@@ -134,8 +145,13 @@ impl Lookups {
     /// The next name that a task still waits for. After `None` the thread is no longer counted.
     fn next(&self, speed: Speed) -> Option<String> {
         let mut state = self.state();
+        state.queues[speed as usize].idle_threads += 1;
+        let is_empty = |state: &mut State| state.queues[speed as usize].waiting.is_empty();
+        let woken = self.added[speed as usize].wait_timeout_while(state, IDLE_TIMEOUT, is_empty);
+        let (mut state, _) = woken.unwrap_or_else(PoisonError::into_inner);
         let State { names, queues, .. } = &mut *state;
         let queue = &mut queues[speed as usize];
+        queue.idle_threads -= 1;
         while let Some(name) = queue.waiting.pop_front() {
             let Some(known) = names.get_mut(&name) else { continue };
             if known.pending.as_ref().is_some_and(|pending| !pending.is_closed()) {

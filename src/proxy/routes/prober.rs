@@ -115,7 +115,8 @@ async fn follow_names(routes: Arc<Mutex<RoutesState>>, resolver: Resolver) {
     loop {
         routes.locked().follow_names(Instant::now());
         let watched = routes.locked().watched_names();
-        watched.into_iter().for_each(|name| resolver.refresh(&name));
+        resolver.refresh(&watched);
+        drop(watched);
         sleep(NAMES_PAUSE).await;
         let _ = timeout(SWEEP_INTERVAL, changes.notify.notified()).await;
     }

@@ -403,7 +403,7 @@ pub(super) fn status(answer: &str) -> u16 {
 
 pub(super) fn block_on<F: Future>(future: F) -> F::Output {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
-    runtime.enable_all().build().unwrap().block_on(future)
+    tokio::task::LocalSet::new().block_on(&runtime.enable_all().build().unwrap(), future)
 }
 
 /// Runs a client that awaits, on two threads so that a claim may be polled beside it.

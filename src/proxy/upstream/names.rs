@@ -32,6 +32,11 @@ pub(crate) struct Name {
     /// The resolver says that the name has no address any more.
     is_gone: AtomicBool,
     changes: Arc<NameChanges>,
+    /// While it is in use, it is resolved at multiples of `REFRESH` after this random moment. That spreads
+    /// the queries of many names over time.
+    phase: Instant,
+    /// Whether a task waits for the next such moment.
+    is_scheduled: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -48,7 +53,7 @@ struct State {
     failures: u32,
     /// When the query in progress began.
     asked: Option<Instant>,
-    /// When to resolve the name again if it is in use; none before the first query has ended.
+    /// The earliest time to resolve the name again; none before the first query has ended.
     due: Option<Instant>,
 }
 
@@ -81,7 +86,14 @@ impl Name {
     }
 
     pub(crate) fn new(key: NameKey, changes: Arc<NameChanges>) -> Arc<Name> {
-        Arc::new(Name { key, state: watch::Sender::default(), is_gone: false.into(), changes })
+        Arc::new(Name {
+            key,
+            state: watch::Sender::default(),
+            is_gone: false.into(),
+            changes,
+            phase: Instant::now() + REFRESH.mul_f64(rand::random()),
+            is_scheduled: false.into(),
+        })
     }
 
     /// Empty until the name has been resolved to an address that may be connected to.
@@ -104,9 +116,34 @@ impl Name {
         self.state.borrow().answered.is_some_and(|at| at.elapsed() < than)
     }
 
-    /// Whether to resolve it again, if it is in use.
-    pub(super) fn is_due(&self) -> bool {
-        self.state.borrow().due.is_none_or(|due| due <= Instant::now())
+    /// When to resolve it next, if it is in use; none if no query has ended yet.
+    fn next_query(&self) -> Option<Instant> {
+        let earliest = self.state.borrow().due?.max(Instant::now());
+        let periods = (earliest - self.phase).div_duration_f64(REFRESH).ceil();
+        Some(self.phase + REFRESH.mul_f64(periods))
+    }
+
+    /// Waits for the time of its next query, which is `first` for a new name. None if a task does already.
+    pub(super) fn schedule(
+        self: &Arc<Name>,
+        first: Instant,
+    ) -> Option<impl Future<Output = Option<Arc<Name>>> + use<>> {
+        if self.is_scheduled.swap(true, Relaxed) {
+            return None;
+        }
+        let name = self.clone();
+        Some(async move {
+            // A slow failure of the query in progress postpones the next one.
+            let _ = name.state.subscribe().wait_for(|state| state.asked.is_none()).await;
+            let due = name.next_query().unwrap_or(first);
+            // A name is watched for as long as it exists, so waiting must not keep it.
+            let weak = Arc::downgrade(&name);
+            drop(name);
+            tokio::time::sleep_until(due).await;
+            let name = weak.upgrade()?;
+            name.is_scheduled.store(false, Relaxed);
+            Some(name)
+        })
     }
 
     /// When the query in progress began. Without one, the caller has to send it.
@@ -140,7 +177,7 @@ impl Name {
             let found = match found {
                 Ok(found) => found,
                 Err(error) => {
-                    state.due = Some(now + REFRESH.max((now - begun) * 4));
+                    state.due = Some(now + MIN_PAUSE.max((now - begun) * 4));
                     state.failures += u32::from(state.answered.is_some());
                     let is_gone = dns::system::is_unknown_name(&error) && state.answered.is_some();
                     if is_gone && !self.is_gone.swap(true, Relaxed) {
@@ -161,7 +198,7 @@ impl Name {
             let replicas: Vec<_>;
             (replicas, state.fallbacks) = allowed.iter().partition(|ip| ip.is_ipv4() == has_ipv4);
             state.working.retain(|ip| allowed.contains(ip));
-            (state.found, state.answered, state.due) = (found, Some(now), Some(begun + REFRESH));
+            (state.found, state.answered, state.due) = (found, Some(now), Some(begun + MIN_PAUSE));
             if *state.replicas != replicas {
                 state.replicas = replicas.into();
                 self.changes.changed.locked().insert(self.key.clone());
@@ -231,8 +268,10 @@ impl Replica {
     }
 }
 
-/// A name that is in use is looked at every 5 s at least, and is then due.
-const REFRESH: Duration = Duration::from_secs(4);
+/// The time between the queries for a name that is in use.
+const REFRESH: Duration = Duration::from_secs(5);
+/// The least time between one of those and a query that a connection has needed.
+const MIN_PAUSE: Duration = Duration::from_millis(500);
 /// How long an address is tried last after connecting to it has failed.
 const AVOIDED: Duration = Duration::from_secs(30);
 
@@ -312,10 +351,8 @@ mod tests {
         name.answer(Err(io::ErrorKind::TimedOut.into()), |_| true);
         assert!(name.changes.take().is_empty() && name.replicas().len() == 2 && !name.is_gone());
         assert!(!name.is_lost(), "one failure may be a lost packet");
-        tokio::time::advance(Duration::from_secs(39)).await;
-        assert!(!name.is_due());
-        tokio::time::advance(Duration::from_secs(1)).await;
-        assert!(name.is_due());
+        let pause = name.next_query().unwrap() - Instant::now();
+        assert!((40..45).contains(&pause.as_secs()), "{pause:?}");
         name.answer(Err(io::ErrorKind::TimedOut.into()), |_| true);
         assert!(name.is_lost() && !name.is_gone());
     }

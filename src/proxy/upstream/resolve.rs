@@ -41,6 +41,7 @@ pub struct AddressPolicy {
 pub type LocalTargets = Arc<ArcSwap<BTreeSet<SocketAddr>>>;
 
 /// Sends the queries of one thread. A name has at most one query at a time, in all threads.
+#[derive(Clone)]
 pub(crate) struct Resolver {
     policy: Arc<AddressPolicy>,
     query: Query,
@@ -121,6 +122,7 @@ impl Resolver {
             None => vec![to.address.literal().ok_or(Failure::NameUnknown)?],
             Some(replica) => {
                 self.look_up(&replica.name, FRESH).await?;
+                self.refresh([&replica.name]);
                 replica.addresses()
             }
         };
@@ -149,10 +151,19 @@ impl Resolver {
         }))
     }
 
-    /// Resolves a name that is in use again, if that is due.
-    pub(crate) fn refresh(&self, name: &Arc<Name>) {
-        if name.is_due() {
-            self.start_query(name);
+    /// Resolves each of these names once more, at its own time. New ones follow each other closely.
+    pub(crate) fn refresh<'n>(&self, names: impl IntoIterator<Item = &'n Arc<Name>>) {
+        let now = Instant::now();
+        let mut scheduled = 0;
+        for name in names {
+            let first = now + Duration::from_millis(scheduled % FIRST_QUERIES_MS);
+            if let Some(due) = name.schedule(first) {
+                scheduled += 1;
+                let resolver = self.clone();
+                tokio::task::spawn_local(async move {
+                    due.await.map(|name| resolver.start_query(&name))
+                });
+            }
         }
     }
 
@@ -201,6 +212,8 @@ const FRESH: Duration = Duration::from_secs(10);
 const STALE: Duration = Duration::from_secs(600);
 /// How long a request waits for a new response if there is an old one.
 const STALE_WAIT: Duration = Duration::from_millis(250);
+/// The first queries of many names are spread over this time. A starting node waits twice as long.
+const FIRST_QUERIES_MS: u64 = 500;
 /// Addresses of one name that are used.
 const ADDRESSES_MAX: usize = 256;
 /// Addresses to try for one connection.
@@ -295,6 +308,25 @@ mod tests {
             assert_eq!(ASKED.take(), ["4"]);
         })
         .await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn names_in_use_are_resolved_every_five_seconds_but_not_together() {
+        let names: Vec<_> = (0..300).map(|_| name("0")).chain([name("3600")]).collect();
+        let mut counts = Vec::new();
+        on_one_thread(async {
+            for half_second in 0..50 {
+                if half_second % 10 == 0 {
+                    slow().refresh(&names);
+                }
+                tokio::time::sleep(Duration::from_millis(500)).await;
+                counts.push(ASKED.take().len());
+            }
+        })
+        .await;
+        assert_eq!(counts[0], 301);
+        assert!(counts[1..].iter().all(|count| *count < 80), "{counts:?}");
+        assert!((890..=900).contains(&counts[20..].iter().sum::<usize>()), "{counts:?}");
     }
 
     #[tokio::test]

@@ -112,6 +112,8 @@ fn a_name_is_resolved_again_for_as_long_as_it_has_connections() {
         assert_eq!(*name.replicas(), [old_ip, new_ip]);
 
         assert!(pool.close_idle());
+        // The query that was scheduled already.
+        pass(Duration::from_secs(6)).await;
         leads_to(&[new_ip]);
         pass(Duration::from_secs(60)).await;
         assert_eq!(*name.replicas(), [old_ip, new_ip], "nobody has asked");

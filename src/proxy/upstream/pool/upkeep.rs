@@ -36,9 +36,8 @@ impl Pool {
 
     fn refresh_names(&self) {
         let (http1, http2) = (self.idle.borrow(), self.shared.borrow());
-        for replica in http1.keys().chain(http2.keys()).filter_map(|to| to.replica.as_ref()) {
-            self.dialer.resolver.refresh(&replica.name);
-        }
+        let replicas = http1.keys().chain(http2.keys()).filter_map(|to| to.replica.as_ref());
+        self.dialer.resolver.refresh(replicas.map(|replica| &replica.name));
     }
 
     /// Gives up the connections of the server name that was used least recently, if the target has too
