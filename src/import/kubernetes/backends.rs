@@ -9,7 +9,7 @@ use super::api::references::ObjectReference;
 use super::api::route::RouteRule;
 use super::api::service::{Port, ServicePort};
 use super::backend_tls::BackendTls;
-use super::cluster::Cluster;
+use super::cluster::{Cluster, GATEWAY_GROUP};
 use super::listeners::{Condition, Surroundings};
 use super::route_rules::rule_names;
 use crate::draft::Draft;
@@ -308,7 +308,7 @@ fn grant(route: &Route, namespace: &str, name: &str) -> String {
     format!("{} to {namespace}/{name}", route.source())
 }
 
-/// Whether a route or a Gateway may refer to the object of this kind, namespace and name.
+/// Whether a route or a Gateway may refer to the object of the core group with this kind, namespace and name.
 pub(super) fn is_granted(
     kind: &str,
     namespace: &str,
@@ -316,10 +316,14 @@ pub(super) fn is_granted(
     by: &Object,
     cluster: &Cluster,
 ) -> bool {
-    let is_from =
-        |it: &ObjectReference| it.has_kind(&by.key.0) && it.namespace.as_ref() == Some(&by.key.1);
-    let is_to =
-        |it: &ObjectReference| it.has_kind(kind) && it.name.as_ref().is_none_or(|it| it == name);
+    let is_from = |it: &ObjectReference| {
+        it.group == GATEWAY_GROUP
+            && it.has_kind(&by.key.0)
+            && it.namespace.as_ref() == Some(&by.key.1)
+    };
+    let is_to = |it: &ObjectReference| {
+        it.group.is_empty() && it.has_kind(kind) && it.name.as_ref().is_none_or(|it| it == name)
+    };
     let fits =
         |it: &ReferenceGrant| it.spec.from.iter().any(is_from) && it.spec.to.iter().any(is_to);
     namespace == by.namespace() || !cluster.is_live() || cluster.in_namespace(namespace).any(fits)

@@ -196,12 +196,16 @@ fn a_listener_uses_a_secret_of_another_namespace_only_with_a_grant() {
     put(&mut cluster, "Gateway", "infra/edge", json!({ "spec": spec }));
     let secrets = Secrets::from([secret("vault", &["a.b.example.com", "bank.example"])]);
     let held = &mut Vec::new();
-    for (to, expected) in [
-        (json!({ "kind": "Service" }), &[][..]),
-        (json!({ "kind": "Secret", "name": "tls" }), &["+a.b.example.com vault"][..]),
-        (json!({ "kind": "Secret", "name": "other" }), &["-a.b.example.com"][..]),
+    let ours = "gateway.networking.k8s.io";
+    for (group, to, expected) in [
+        (ours, json!({ "kind": "Service" }), &[][..]),
+        ("networking.istio.io", json!({ "kind": "Secret" }), &[][..]),
+        (ours, json!({ "group": "vault.example", "kind": "Secret" }), &[][..]),
+        (ours, json!({ "kind": "Secret", "name": "tls" }), &["+a.b.example.com vault"][..]),
+        (ours, json!({ "kind": "Secret", "name": "other" }), &["-a.b.example.com"][..]),
     ] {
-        let spec = json!({ "from": [{ "kind": "Gateway", "namespace": "infra" }], "to": [to] });
+        let from = json!({ "group": group, "kind": "Gateway", "namespace": "infra" });
+        let spec = json!({ "from": [from], "to": [to] });
         put(&mut cluster, "ReferenceGrant", "vault/grant", json!({ "spec": spec }));
         assert_eq!(synced(&cluster, &secrets, held), expected);
     }

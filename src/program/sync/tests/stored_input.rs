@@ -338,7 +338,9 @@ fn a_long_input_is_stored_completely() {
 fn without_reference_grants_a_route_keeps_its_services_and_gains_none() {
     let mut bed = Bed::new(false);
     let listeners = [json!({ "name": "http", "port": 80 })];
-    let grant = json!({ "from": [{ "kind": "HTTPRoute", "namespace": "team" }], "to": [{ "kind": "Service" }] });
+    let from =
+        json!({ "group": "gateway.networking.k8s.io", "kind": "HTTPRoute", "namespace": "team" });
+    let grant = json!({ "from": [from], "to": [{ "kind": "Service" }] });
     for (kind, namespace, spec) in [
         ("GatewayClass", "", json!({ "controllerName": "ours" })),
         ("Gateway", "team", json!({ "gatewayClassName": "web", "listeners": listeners })),
