@@ -9,6 +9,7 @@ use super::alternative::Alternative;
 use super::filters::Filters;
 use super::missing::Note;
 use super::order::Order;
+use super::passthrough::HostClaim;
 use super::placement::Regions;
 use super::sticky::cookie_name;
 use super::weights::{Set, targets};
@@ -32,6 +33,8 @@ pub(crate) struct Draft {
     pub(super) notes: Vec<Note>,
     /// Its place in the order of the other proxy; none if the order of rules is the same.
     pub(super) order: Option<Order>,
+    /// None if it keeps no host from TLS passthrough, as a rule that only accompanies a route.
+    pub(super) claim: Option<HostClaim>,
 }
 
 impl Draft {

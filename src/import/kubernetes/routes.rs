@@ -121,6 +121,7 @@ fn read_rule(
     let mut draft = Draft {
         name: rule_name(rule, number, route),
         source: format!("{}, rule {number}", route.source()),
+        claim: Some(route.claim()),
         ..Draft::default()
     };
     state.sources.push(draft.source.clone());

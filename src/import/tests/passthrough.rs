@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tradewind_rules::wire::document::rule_data_to_json;
 
-use super::ingress::ingress;
+use super::ingress::{ingress, with};
 use crate::documents::Documents;
 use crate::host::MemoryHost;
 
@@ -19,6 +19,26 @@ fn import(documents: &[Value]) -> (Vec<Value>, String) {
     let rules = import.rules.iter().map(|one| rule_data_to_json(&one.rule.data).unwrap());
     let notes = import.all_notes().filter(|(_, it)| !it.is_advice).map(|(_, it)| it.what.clone());
     (rules.filter(|it| it.get("site").is_none()).collect(), Vec::from_iter(notes).join("\n"))
+}
+
+fn created(year: u32, object: Value) -> Value {
+    with(object, "metadata", "creationTimestamp", json!(format!("{year}-01-01T00:00:00Z")))
+}
+
+/// An object of the Gateway API.
+fn object(kind: &str, name: &str, year: u32, spec: Value) -> Value {
+    let mut object = json!({ "apiVersion": "gateway.networking.k8s.io/v1", "kind": kind });
+    object["spec"] = spec;
+    created(year, with(object, "metadata", "name", json!(name)))
+}
+
+/// Whether the only host is passed through. If not, asserts that a note says so and that HTTPS is served.
+fn is_passed(documents: &[Value]) -> bool {
+    let (rules, notes) = import(documents);
+    let is_passed = rules.iter().any(|it| has(it, "passthrough"));
+    assert_eq!(notes.contains("passthrough for shop.example is left out"), !is_passed, "{notes}");
+    assert!(is_passed || rules.iter().any(|it| it["match"]["any"][0]["scheme"] != "http"));
+    is_passed
 }
 
 fn has(data: &Value, filter: &str) -> bool {
@@ -72,11 +92,6 @@ fn an_ingress_is_closed_if_connections_would_bypass_protection_or_have_no_servic
 
 #[test]
 fn the_oldest_tls_route_at_a_listener_for_passthrough_gets_a_host() {
-    let object = |kind: &str, name: &str, year: u32, spec: Value| {
-        let metadata =
-            json!({ "name": name, "creationTimestamp": format!("{year}-01-01T00:00:00Z") });
-        json!({ "apiVersion": "gateway.networking.k8s.io/v1", "kind": kind, "metadata": metadata, "spec": spec })
-    };
     let route = |name: &str, year, hosts: &[&str]| {
         let rules = json!([{ "backendRefs": [{ "name": name, "port": 9093 }] }]);
         object(
@@ -186,4 +201,53 @@ fn traefik_also_has_tcp_routers_in_labels_and_in_objects() {
         passed(&import(&[object]).0),
         ["[db.example] https://db.default.svc.cluster.local:5432"]
     );
+}
+
+#[test]
+fn a_tcp_router_leaves_its_host_to_a_router_for_https_but_not_to_one_for_plain_http() {
+    for (site, expected) in [
+        (json!({ "rule": "Host(`shop.example`)", "service": "web", "tls": {} }), false),
+        (json!({ "rule": "Host(`shop.example`)", "service": "web" }), true),
+        (json!({ "rule": "PathPrefix(`/`)", "service": "web", "tls": {} }), true),
+    ] {
+        let tls = json!({ "passthrough": true });
+        let router = json!({ "rule": "HostSNI(`shop.example`)", "tls": tls, "service": "db" });
+        let web = json!({ "loadBalancer": { "servers": [{ "url": "http://10.0.0.1" }] } });
+        let db = json!({ "loadBalancer": { "servers": [{ "address": "10.0.0.1:5432" }] } });
+        let file = json!({
+            "http": { "routers": { "site": site }, "services": { "web": web } },
+            "tcp": { "routers": { "db": router }, "services": { "db": db } },
+        });
+        assert_eq!(is_passed(&[file]), expected, "{site}");
+    }
+}
+
+#[test]
+fn in_kubernetes_a_host_stays_with_an_older_route_for_https() {
+    let listeners = json!([
+        { "name": "http", "protocol": "HTTP", "port": 80 },
+        { "name": "https", "protocol": "HTTPS", "port": 443 },
+        { "name": "tls", "protocol": "TLS", "port": 443, "tls": { "mode": "Passthrough" } },
+    ]);
+    let gateway = object("Gateway", "edge", 2020, json!({ "listeners": listeners }));
+    let route = |kind: &str, listener: &str| {
+        let spec = json!({
+            "parentRefs": [{ "name": "edge", "sectionName": listener }],
+            "hostnames": ["shop.example"],
+            "rules": [{ "backendRefs": [{ "name": listener, "port": 443 }] }],
+        });
+        object(kind, listener, 2022, spec)
+    };
+    for passing in [route("TLSRoute", "tls"), created(2022, ingress("db", "/", &[PASS]))] {
+        for (site, year, expected) in [
+            (route("HTTPRoute", "https"), 2021, false),
+            (route("HTTPRoute", "https"), 2023, true),
+            (route("HTTPRoute", "http"), 2021, true),
+            (ingress("docs", "/docs", &[]), 2021, false),
+            (ingress("docs", "/docs", &[]), 2023, true),
+        ] {
+            let documents = [gateway.clone(), passing.clone(), created(year, site)];
+            assert_eq!(is_passed(&documents), expected, "{documents:?}");
+        }
+    }
 }

@@ -14,6 +14,7 @@ use super::tls::{Tls, read_options};
 use super::{middlewares, services, tcp};
 use crate::draft::Draft;
 use crate::missing::Note;
+use crate::passthrough::HostClaim;
 use crate::translation::Translation;
 
 /// The service of routers whose middlewares respond.
@@ -67,9 +68,12 @@ pub(crate) fn translate(configuration: &Configuration, all: &mut Translation) {
         placed.push((router, listeners));
     }
     for (router, listeners) in placed {
+        // Traefik prefers a router for HTTPS to a TCP router, whatever their ages are.
+        let has_tls = listeners.iter().any(|it| it.scheme == Some(Scheme::Https));
         let listeners = router.complete(listeners, &https_hosts, configuration);
         for listener in &listeners {
             let mut route = router.route(listener, configuration);
+            route.draft.claim = has_tls.then(HostClaim::default);
             if listeners.len() > 1 && listener.scheme == Some(Scheme::Http) {
                 route.draft.name.push_str("-http");
             }

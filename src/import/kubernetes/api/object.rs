@@ -13,6 +13,7 @@ use super::checked::Checked;
 use super::status::Status;
 use super::{gateway, ingress, policy, route, service, traefik};
 use crate::fields::text_of;
+use crate::passthrough::HostClaim;
 
 /// Kind, namespace and name of an object.
 pub type Key = (String, String, String);
@@ -242,6 +243,11 @@ impl Object {
         let (kind, namespace, name) = &self.key;
         let file = if self.file.is_empty() { String::new() } else { format!(" of {}", self.file) };
         format!("{kind} {namespace}/{name}{file}")
+    }
+
+    /// The claim of its routes to their hosts.
+    pub(crate) fn claim(&self) -> HostClaim {
+        HostClaim { created: self.metadata.creation_timestamp.clone() }
     }
 
     /// The beginning of the ids of its rules. No namespace has a dot in it.

@@ -14,6 +14,8 @@ use crate::host_patterns::covering;
 use crate::kubernetes::api::ingress::{IngressTls, PathKind};
 use crate::kubernetes::nginx::Annotations;
 use crate::missing::Note;
+use crate::passthrough::left_out_note;
+use crate::translation::Translation;
 
 /// The hosts of the served Ingresses, without canaries. The empty name stands for every host.
 pub(super) struct Hosts<'a>(BTreeMap<&'a str, Host<'a>>);
@@ -231,4 +233,26 @@ fn is_covered(host: &str, certified: &BTreeSet<String>) -> bool {
         || host
             .split_once('.')
             .is_some_and(|(_, parent)| certified.contains(&format!("*.{parent}")))
+}
+
+/// Takes a host away from the Ingresses with `ssl-passthrough` if another Ingress had it before all of them.
+pub(super) fn keep_older_websites(ingresses: &mut [Ingress<'_>], all: &mut Translation) {
+    let mut by_age: Vec<_> =
+        ingresses.iter_mut().filter(|it| it.annotations.canary.is_none()).collect();
+    by_age.sort_by_key(|it| (it.created, !it.annotations.passes_tls));
+    // The oldest Ingress of each host, unless that passes TLS through.
+    let mut websites = BTreeMap::new();
+    for Ingress { object, entries, annotations, .. } in by_age {
+        let own = (!annotations.passes_tls).then_some(*object);
+        entries.retain_mut(|entry| {
+            entry.hosts.retain(|host| match websites.entry(host.clone()).or_insert(own) {
+                Some(website) if annotations.passes_tls && !host.is_empty() => {
+                    all.note(&object.source(), left_out_note(host, &website.source()));
+                    false
+                }
+                _ => true,
+            });
+            !entry.hosts.is_empty()
+        });
+    }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, json};
 
 use super::classes::{Admission, Classes};
-use super::hosts::{Hosts, add_https_redirect, specificity};
+use super::hosts::{Hosts, add_https_redirect, keep_older_websites, specificity};
 use super::spec::{Entry, entries, is_solver};
 use super::{canaries, paths, solvers};
 use crate::draft::Draft;
@@ -29,7 +29,7 @@ pub(super) struct Ingress<'a> {
     pub(super) solvers: Vec<Entry>,
     pub(super) annotations: Annotations,
     /// The digits of its creation time. Manifests without one rank as the newest.
-    created: i64,
+    pub(super) created: i64,
     /// Its position by namespace and name.
     position: usize,
 }
@@ -75,6 +75,7 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
             }
         }
     }
+    keep_older_websites(&mut served, all);
     let (canaries, mains): (Vec<&Ingress<'_>>, Vec<&Ingress<'_>>) =
         served.iter().partition(|ingress| ingress.annotations.canary.is_some());
     let hosts = Hosts::gather(mains.iter().copied());
@@ -285,6 +286,7 @@ impl<'a> Context<'a> {
         draft.data.clear();
         draft.notes.retain(|note| note.closes);
         draft.pass_through();
+        draft.claim = Some(ingress.object.claim());
         let mut backends = Backends::default();
         if let Some(service) = &entry.service {
             let namespace = ingress.object.namespace();
@@ -338,6 +340,8 @@ impl<'a> Context<'a> {
                 .filter(|_| note.is_none())
                 .for_each(|it| _ = it.insert("scheme".to_owned(), json!("http")));
             draft.notes.extend(note);
+        } else {
+            draft.claim = Some(ingress.object.claim());
         }
         if !self.cluster.published.has_place(name, &draft) {
             draft.notes.extend(annotations.note_for_new_routes.clone());
@@ -395,6 +399,7 @@ impl<'a> Context<'a> {
                 name: format!("{id}.{other}"),
                 source: format!("{}, from-to-www-redirect", ingress.object.source()),
                 hosts: vec![other],
+                claim: Some(ingress.object.claim()),
                 ..Draft::default()
             };
             draft.set("redirect", json!({ "host": host, "status": 308 }));
