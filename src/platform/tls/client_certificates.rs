@@ -17,6 +17,15 @@ use crate::auth_failure::AuthFailure;
 /// The longest chain. A connection and its session ticket hold all of it.
 const CHAIN_MAX: usize = 8;
 
+/// A client's certificate that is trusted.
+pub struct Verified<'c> {
+    pub certificate: X509<'c>,
+    /// Its URIs and then its common names, without those that its CAs may not certify.
+    pub other_names: Vec<String>,
+    /// The last second for which the result holds.
+    pub until: u64,
+}
+
 /// Accepts a client with any certificate whose key it has, or with none.
 #[derive(Debug)]
 pub(super) struct AnyClient(AnyCertificate);
@@ -71,18 +80,19 @@ impl ClientCertVerifier for AnyClient {
     }
 }
 
-/// Verifies a client's chain against these CAs, and returns the last second for which the result
-/// holds. A certificate that is itself among the CAs, such as a self-signed one, needs no issuer.
-pub fn verify(
-    chain: &[CertificateDer<'_>],
+/// Verifies a client's chain against these CAs. A certificate that is itself among the CAs, such as a
+/// self-signed one, needs no issuer.
+pub fn verify<'c>(
+    chain: &'c [CertificateDer<'_>],
     authorities: &[Vec<u8>],
     now: UnixTime,
-) -> Result<u64, AuthFailure> {
+) -> Result<Verified<'c>, AuthFailure> {
     let (own, intermediates) = chain.split_first().ok_or(AuthFailure::NoCertificate)?;
     let parsed = X509::parse(own).map_err(|_| AuthFailure::BadCertificate)?;
     let until = valid_until(&parsed, now)?;
+    let mut other_names = Vec::from_iter(parsed.other_names().into_iter().map(str::to_owned));
     if authorities.iter().any(|authority| **authority == **own) {
-        return Ok(until);
+        return Ok(Verified { certificate: parsed, other_names, until });
     }
     let authorities: Vec<CertificateDer<'_>> =
         authorities.iter().map(|der| der.as_slice().into()).collect();
@@ -108,9 +118,18 @@ pub fn verify(
     if !parsed.may_authenticate() {
         return Err(AuthFailure::NotAClientCertificate);
     }
-    let expiry = |it: &webpki::Cert<'_>| Some(X509::parse(&it.der()).ok()?.validity().1);
-    let ends = path.intermediate_certificates().filter_map(expiry).chain(authority_until(&path));
-    Ok(ends.fold(until, u64::min))
+    let issuers = Vec::from_iter(path.intermediate_certificates().map(webpki::Cert::der));
+    let issuers: Result<Vec<_>, _> = issuers.iter().map(|der| X509::parse(der)).collect();
+    let issuers = issuers.map_err(|_| AuthFailure::BadCertificate)?;
+    let root = anchors.iter().position(|it| it == path.anchor()).map(|at| &authorities[at]);
+    let stated = other_names.len();
+    other_names.retain(|name| issuers.iter().chain(root).all(|it| it.may_certify(name)));
+    // Without a DNS name, a target that reads the subject takes the common name for the identity.
+    if other_names.len() < stated && parsed.dns_names().is_empty() {
+        return Err(AuthFailure::BadCertificate);
+    }
+    let ends = issuers.iter().map(|it| it.validity().1).chain(authority_until(&path));
+    Ok(Verified { certificate: parsed, other_names, until: ends.fold(until, u64::min) })
 }
 
 fn valid_until(certificate: &X509<'_>, now: UnixTime) -> Result<u64, AuthFailure> {

@@ -14,6 +14,7 @@ pub mod client_files;
 mod distinguished_name;
 pub mod file_watch;
 pub mod files;
+mod name_constraints;
 pub mod on_demand;
 pub mod pem;
 mod pinned;

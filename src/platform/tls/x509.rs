@@ -11,7 +11,7 @@ use x509_parser::error::X509Error;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::time::ASN1Time;
 
-use super::distinguished_name;
+use super::{distinguished_name, name_constraints};
 
 /// A parsed certificate.
 pub struct X509<'a>(X509Certificate<'a>);
@@ -41,7 +41,7 @@ impl<'a> X509<'a> {
     }
 
     /// The URIs among its alternative names, such as a SPIFFE ID, and then its common names.
-    pub fn other_names(&self) -> Vec<&str> {
+    pub(super) fn other_names(&self) -> Vec<&str> {
         let extension = self.0.subject_alternative_name().ok().flatten();
         let names = extension.into_iter().flat_map(|it| &it.value.general_names);
         let uris = names.filter_map(|name| match name {
@@ -49,6 +49,12 @@ impl<'a> X509<'a> {
             _ => None,
         });
         uris.chain(self.0.subject().iter_common_name().filter_map(|it| it.as_str().ok())).collect()
+    }
+
+    /// Whether the name constraints of this CA allow one of the `other_names` of a certificate below it.
+    pub(super) fn may_certify(&self, name: &str) -> bool {
+        let constraints = self.0.name_constraints();
+        constraints.is_ok_and(|it| it.is_none_or(|it| name_constraints::permit(it.value, name)))
     }
 
     /// Its subject as text (RFC 4514).

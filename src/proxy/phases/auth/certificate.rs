@@ -8,8 +8,7 @@ use http::header::HeaderValue;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tradewind_platform::auth_failure::AuthFailure;
-use tradewind_platform::tls::client_certificates;
-use tradewind_platform::tls::x509::X509;
+use tradewind_platform::tls::client_certificates::{self, Verified};
 use tradewind_rules::filters::{CertificateAuth, CertificateField};
 
 use super::identity::Identity;
@@ -58,21 +57,21 @@ fn decide(
         return (Ok(headers(settings, none)), u64::MAX);
     }
     let verified = client_certificates::verify(chain, &settings.authorities, now);
-    match verified.and_then(|until| Ok((identify(settings, &chain[0])?, until))) {
+    match verified.and_then(|it| Ok((identify(settings, &it, &chain[0])?, it.until))) {
         Ok((identity, until)) => (Ok(identity), until),
         Err(reason) => (Err(reason), now.as_secs() + REFUSAL_SECONDS),
     }
 }
 
 /// Checks the names of a verified certificate.
-fn identify(settings: &CertificateAuth, der: &[u8]) -> Decision {
-    let certificate = X509::parse(der).map_err(|_| AuthFailure::BadCertificate)?;
-    let (dns, others) = (certificate.dns_names(), certificate.other_names());
+fn identify(settings: &CertificateAuth, verified: &Verified<'_>, der: &[u8]) -> Decision {
+    let Verified { certificate, other_names, .. } = verified;
+    let dns = certificate.dns_names();
     let has = |name: &&String| {
-        dns.iter().any(|own| own.eq_ignore_ascii_case(name)) || others.contains(&name.as_str())
+        dns.iter().any(|own| own.eq_ignore_ascii_case(name)) || other_names.contains(name)
     };
     let name = match &settings.names[..] {
-        [] => dns.first().map(String::as_str).or(others.first().copied()),
+        [] => dns.first().or(other_names.first()).map(String::as_str),
         names => Some(names.iter().find(has).ok_or(AuthFailure::WrongName)?.as_str()),
     };
     Ok(headers(settings, |field| match field {

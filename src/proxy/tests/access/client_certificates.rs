@@ -5,8 +5,8 @@ use std::net::TcpStream;
 use std::sync::Arc;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
-    KeyPair, KeyUsagePurpose, SanType, date_time_ymd,
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose,
+    GeneralSubtree, IsCa, KeyPair, KeyUsagePurpose, NameConstraints, SanType, date_time_ymd,
 };
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -153,6 +153,38 @@ fn each_bad_certificate_is_refused_with_its_reason() {
     assert!(shop.origin.is_left_alone());
     let signing = issue(&company, |it| it.key_usages = vec![KeyUsagePurpose::DigitalSignature]);
     assert_eq!(shop.outcome(Some(&signing)), (200, None));
+}
+
+#[test]
+fn the_name_constraints_of_a_ca_bind_every_name_that_a_rule_compares() {
+    use AuthFailure::{BadCertificate, WrongName};
+    const INSIDE: &str = "shop.partner.example";
+    const OUTSIDE: &str = "billing.company.example";
+    let company = authority("company");
+    let mut partner = authority_params("partner");
+    partner.name_constraints = Some(NameConstraints {
+        permitted_subtrees: vec![GeneralSubtree::DnsName("partner.example".to_owned())],
+        excluded_subtrees: Vec::new(),
+    });
+    let partner = Authority::signed_by(partner, KeyPair::generate().unwrap(), &company).unwrap();
+    let dns = |name: &str| vec![SanType::DnsName(name.try_into().unwrap())];
+    for trusted in [&company, &partner] {
+        let shop = Shop::requiring(&json!({ "ca": trusted.pem(), "names": [INSIDE, OUTSIDE] }));
+        for (common_name, alternatives, refusal) in [
+            (INSIDE, Vec::new(), None),
+            (OUTSIDE, Vec::new(), Some(BadCertificate)),
+            (OUTSIDE, dns(NAME), Some(WrongName)),
+            (OUTSIDE, dns(INSIDE), None),
+            ("Billing", vec![SanType::URI(OUTSIDE.try_into().unwrap())], Some(BadCertificate)),
+        ] {
+            let mut holder = issue(&partner, |it| {
+                it.distinguished_name.push(DnType::CommonName, common_name);
+                it.subject_alt_names = alternatives;
+            });
+            holder.0.push(partner.der().clone());
+            assert_eq!(shop.outcome(Some(&holder)), (refusal.map_or(200, |_| 403), refusal));
+        }
+    }
 }
 
 #[test]
