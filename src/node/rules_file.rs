@@ -19,7 +19,8 @@ use tradewind_engine::port::Input;
 use tradewind_model::ids::RuleId;
 use tradewind_model::text::file_text;
 use tradewind_platform::telemetry::clock::Clock;
-use tradewind_rules::wire::document::{accepted_rules_from_file, rules_from_file};
+use tradewind_rules::schema::read_state::ReadState;
+use tradewind_rules::wire::document::read_file;
 
 use super::blocking::run_blocking;
 use super::message::Message;
@@ -33,12 +34,17 @@ fn parse(text: &str, folder: &Path) -> Result<BTreeMap<RuleId, Bytes>, String> {
         let bytes = std::fs::read(folder.join(path)).map_err(|error| error.to_string());
         bytes.and_then(file_text::decode)
     };
-    let parsed = rules_from_file(text, &files).or_else(|problems| {
+    let mut state = ReadState::of_new_rules();
+    let parsed = read_file(text, &files, &mut state).or_else(|problems| {
+state = ReadState::of_accepted_file();
         let accepted =
-            accepted_rules_from_file(text, &files).map_err(|problems| problems.to_string())?;
+            read_file(text, &files, &mut state).map_err(|problems| problems.to_string())?;
         tracing::warn!(%problems, "the rules file has rules that would be refused if they were new");
         Ok::<_, String>(accepted)
     })?;
+    for problem in &state.empty_lists {
+        tracing::warn!(%problem, "the rules file has a setting without effect");
+    }
     let mut rules = BTreeMap::new();
     for rule in parsed {
         if let Some(id) = rules.insert(rule.id.clone(), rule.data).map(|_| rule.id) {

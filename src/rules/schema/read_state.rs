@@ -10,6 +10,7 @@ use bytes::Bytes;
 use tradewind_model::ids::RuleId;
 use tradewind_model::limits::{REGEX_LEDGER_BYTES, REGEX_RULE_BYTES};
 
+use crate::schema::empty_list::EmptyList;
 use crate::schema::problems::{Flaw, ProblemCode, Problems};
 
 /// How many bytes of rules are read again to check the hints of one document. An ordinary rule
@@ -25,6 +26,8 @@ pub struct ReadState {
     pub(crate) is_stored: Option<IsStored>,
     /// The stored rules that would be refused if they were new, and why.
     pub tolerated: Vec<(RuleId, Problems)>,
+    /// The empty lists in the rules that were read, which their canonical data does not show.
+    pub empty_lists: Vec<EmptyList>,
     is_new: bool,
     allows_hidden_passwords: bool,
     regex_bytes_in_rule: usize,
@@ -38,6 +41,7 @@ impl ReadState {
         ReadState {
             is_stored: None,
             tolerated: Vec::new(),
+            empty_lists: Vec::new(),
             is_new: true,
             allows_hidden_passwords: false,
             regex_bytes_in_rule: 0,
@@ -54,7 +58,7 @@ impl ReadState {
 
     /// For a rule that was accepted before, maybe by another release. It stays in force although
     /// parts of it can never match, and may take twice the memory: estimates may differ a little.
-    pub(crate) fn of_accepted_file() -> ReadState {
+    pub fn of_accepted_file() -> ReadState {
         ReadState { is_new: false, ..ReadState::of_new_rules() }
     }
 

@@ -8,9 +8,10 @@ use tradewind_test_support::repository_path;
 
 use super::*;
 use crate::schema::problems::{ProblemCode, Problems};
+use crate::schema::read_state::ReadState;
 use crate::tests::any_rule::{any_rule, for_each_place};
 use crate::tests::manual_examples::EXAMPLES;
-use crate::wire::document::rules_from_file;
+use crate::wire::document::read_file;
 use crate::wire::text::parse_text;
 
 static COMPILED: LazyLock<(boon::Schemas, boon::SchemaIndex)> = LazyLock::new(|| {
@@ -25,7 +26,7 @@ fn by_schema(document: &Value) -> Result<(), String> {
 }
 
 fn by_reader(text: &str) -> Result<(), Problems> {
-    rules_from_file(text, &|_| Ok("<p>A page".to_owned())).map(|_| ())
+    read_file(text, &|_| Ok("<p>A page".to_owned()), &mut ReadState::of_new_rules()).map(|_| ())
 }
 
 fn documents(text: &str) -> Vec<Value> {

@@ -16,6 +16,7 @@ use tradewind_proto::v1 as proto;
 
 use super::yaml::document_to_yaml;
 use crate::schema::descriptor::{self, rule_data};
+use crate::schema::empty_list::EmptyList;
 use crate::schema::problems::{Findings, Flaw, ProblemCode, Problems, quoted};
 use crate::schema::read_state::ReadState;
 use crate::schema::section::{Section, place};
@@ -53,19 +54,6 @@ pub(crate) fn read_text(text: &str, state: &mut ReadState) -> Result<Vec<ParsedR
 }
 
 /// Reads every rule of a file's text, which may include other files beside it.
-pub fn rules_from_file(text: &str, files: FileReader<'_>) -> Result<Vec<ParsedRule>, Problems> {
-    read_file(text, files, &mut ReadState::of_new_rules())
-}
-
-/// Reads a file that an earlier release accepted: conditions that can never match are allowed.
-pub fn accepted_rules_from_file(
-    text: &str,
-    files: FileReader<'_>,
-) -> Result<Vec<ParsedRule>, Problems> {
-    read_file(text, files, &mut ReadState::of_accepted_file())
-}
-
-/// Reads every rule of a file's text with a given state.
 pub fn read_file(
     text: &str,
     files: FileReader<'_>,
@@ -332,8 +320,10 @@ fn read_entry(
         .and_then(|tree| findings.take(&section.place("version"), read_version(tree)));
     section.require("data", findings);
     let at = section.place("data");
-    let parsed = read_parts(id, section.tree_mut("data")?, at, state, findings);
-    parsed.map(|parsed| ParsedRule { version, ..parsed })
+    let data = section.tree_mut("data")?;
+    let parsed = read_parts(id, data, at, state, findings)?;
+    state.empty_lists.extend(EmptyList::all(&parsed.id, data));
+    Some(ParsedRule { version, ..parsed })
 }
 
 fn read_rule(id: &str, mut data: Tree, state: &mut ReadState) -> Result<ParsedRule, Problems> {

@@ -43,7 +43,8 @@ fn items<'t>(tree: &'t mut Tree, key: &str, at: &str) -> Vec<(&'t mut Tree, Stri
 
 #[cfg(test)]
 mod tests {
-    use crate::wire::document::{rules_from_file, rules_from_yaml_or_json};
+    use crate::schema::read_state::ReadState;
+    use crate::wire::document::{read_file, rules_from_yaml_or_json};
 
     #[test]
     fn a_page_may_stand_in_a_file_of_its_own() {
@@ -55,9 +56,10 @@ mod tests {
             "404.html" => Ok("<p>gone".to_owned()),
             _ => Err("there is no such file".to_owned()),
         };
-        let included = rules_from_file(&rule("file: 404.html"), &read).unwrap();
+        let state = &mut ReadState::of_new_rules();
+        let included = read_file(&rule("file: 404.html"), &read, state).unwrap();
         assert_eq!(included, rules_from_yaml_or_json(&rule("html: '<p>gone'")).unwrap());
-        let problems = rules_from_file(&rule("file: 500.html"), &read).unwrap_err().to_string();
+        let problems = read_file(&rule("file: 500.html"), &read, state).unwrap_err().to_string();
         assert!(problems.starts_with("/data/filters/0/errors/pages/0/file: "), "{problems}");
         assert!(rules_from_yaml_or_json(&rule("file: 404.html")).is_err(), "nobody reads it there");
     }

@@ -95,8 +95,9 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::schema::read_state::ReadState;
     use crate::wire::document::{
-        accepted_rules_from_file, decode_rule_data, rule_data_from_json, rule_data_to_json,
+        decode_rule_data, read_file, rule_data_from_json, rule_data_to_json,
         rules_from_yaml_or_json,
     };
 
@@ -118,7 +119,8 @@ mod tests {
 
         let text = json!({ "id": "a", "data": shown }).to_string();
         let no_files = |_: &str| Err(String::new());
-        for read in [rules_from_yaml_or_json(&text), accepted_rules_from_file(&text, &no_files)] {
+        let accepted = read_file(&text, &no_files, &mut ReadState::of_accepted_file());
+        for read in [rules_from_yaml_or_json(&text), accepted] {
             let refused = read.unwrap_err().to_string();
             assert!(refused.contains("not shown here"), "{refused}");
         }

@@ -158,3 +158,33 @@ fn a_rollback_says_what_the_restored_site_affects() {
     let said = "site office has no hosts, so it affects every host and 1 of 1 rule (shop)";
     assert!(code == 0 && text.contains(said), "{text}");
 }
+
+#[test]
+fn an_empty_list_below_a_site_that_sets_it_is_refused_unless_its_rule_is_unchanged() {
+    for (key, entry, remedy) in
+        [("methods", "POST", "methods: [GET]"), ("grpcStatuses", "UNAVAILABLE", "attempts: 1")]
+    {
+        let with_list = |mut rule: Value, list: &[&str]| {
+            rule["data"]["retry"] = json!({ key: list });
+            rule
+        };
+        let empty = |id: &str, host: &str| with_list(rule(id, &[host]), &[]);
+        let empty_site =
+            |host: &str| json!({ "id": "other", "data": with_list(site(&[host]), &[])["data"] });
+        let office = || with_list(site(&["*.shop.example"]), &[entry]);
+        let rules = Rules::start();
+        let assert_refused = |file: &[Value]| {
+            let (code, text) = rules.with_file(&["apply"], file);
+            assert!(code != 0 && text.contains("site office") && text.contains(remedy), "{text}");
+        };
+        assert_refused(&[office(), empty("pay", "a.shop.example")]);
+        assert!(!rules.apply(&[empty("pay", "a.shop.example")]).contains(remedy));
+        assert!(rules.apply(&[office(), empty("pay", "a.shop.example")]).contains(remedy));
+        assert_refused(&[empty("pay", "b.shop.example")]);
+        assert_refused(&[empty_site("a.shop.example")]);
+        rules.apply(&[empty("blog", "blog.example"), empty_site("*.example")]);
+        let (code, text) =
+            rules.with_file(&["apply", "--prune", "--yes"], &[empty("pay", "b.shop.example")]);
+        assert_eq!(code, 0, "the site is deleted: {text}");
+    }
+}

@@ -11,9 +11,9 @@ use tradewind_rules::wire::document::{ParsedRule, rule_data_to_json};
 use super::arguments::ApplyArguments;
 use super::commit::{Options, commit};
 use super::differences::{HeldRules, NOT_IN_FILES, print_difference};
-use super::never_matching;
-use super::rule_files::{RulePaths, read, warn, warn_of_protected_auth_services};
+use super::rule_files::{Parsed, RulePaths, read, warn, warn_of_protected_auth_services};
 use super::site_effects::SiteEffects;
+use super::{empty_lists, never_matching};
 use crate::console::client::Write;
 use crate::console::confirm::confirm;
 use crate::console::failure::Failure;
@@ -37,7 +37,7 @@ pub(crate) fn validate(paths: &RulePaths) -> Result<(), Failure> {
 
 /// `tradewind apply PATH…`.
 pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
-    let rules = arguments.what.rules().await?;
+    let Parsed { rules, empty_lists, .. } = arguments.what.rules().await?;
     if rules.is_empty() {
         return Err(Failure::usage("the input contains no rule"));
     }
@@ -53,6 +53,9 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
             return Err(Failure::usage(cause).next("leave out --node or --rollout"));
         }
         arguments.wait.refuse_at_node()?;
+        if !empty_lists.is_empty() {
+            empty_lists::check(&empty_lists, &rules, &HeldRules::of_node(&node).await?, &[])?;
+        }
         return apply_at(&node, &rules, arguments).await;
     }
     let client = arguments.what.client.connect_to_write().await?.with_note(arguments.note.note());
@@ -64,9 +67,10 @@ pub(crate) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
     };
     let mut writes: Vec<Write> = rules.iter().map(put).collect();
     let (mut differences, mut effects) = (Vec::new(), SiteEffects::default());
-    if arguments.prune.prune || shows_changes || has_sites(&rules) {
+    if arguments.prune.prune || shows_changes || has_sites(&rules) || !empty_lists.is_empty() {
         let held = HeldRules::of_orchestrator(&client).await?;
         let gone = held.surplus(&rules, &arguments.prune);
+        empty_lists::check(&empty_lists, &rules, &held, &gone)?;
         effects = held.site_effects(&rules, &gone);
         confirm_deletions(&gone, arguments)?;
         writes.extend(gone);

@@ -15,9 +15,9 @@ use tradewind_rules::wire::document::{ParsedRule, rule_data_from_json, rule_data
 use tradewind_rules::wire::secrets::{hide_json, is_hidden};
 use tradewind_rules::wire::yaml::to_yaml;
 
-use super::rule_files::RulePaths;
+use super::rule_files::{Parsed, RulePaths};
 use super::site_effects::SiteEffects;
-use super::{never_matching, rule_files};
+use super::{empty_lists, never_matching, rule_files};
 use crate::cli::connection::ClientArguments;
 use crate::console::client::{Client, Write};
 use crate::console::failure::Failure;
@@ -65,9 +65,10 @@ struct HeldRule {
 /// `tradewind diff PATH…`.
 pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
     let paths = arguments.what.paths.all()?;
-    let rules = arguments.what.rules().await?;
+    let Parsed { rules, empty_lists, .. } = arguments.what.rules().await?;
     let held = HeldRules::read(&arguments.what.client, &arguments.prune).await?;
     let gone = held.surplus(&rules, &arguments.prune);
+    empty_lists::check(&empty_lists, &rules, &held, &gone)?;
     let left = held.0.iter().filter(|(id, _)| gone.iter().all(|write| write.id != **id));
     let left = left.map(|(id, held)| (id, &held.data, held.created));
     never_matching::warn_before(&rules, left);
@@ -97,7 +98,7 @@ pub(crate) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
 
 impl FileArguments {
     /// The rules of the files, for a write to the orchestrator or the node.
-    pub(super) async fn rules(&self) -> Result<Vec<ParsedRule>, Failure> {
+    pub(super) async fn rules(&self) -> Result<Parsed, Failure> {
         let stored = async {
             let HeldRules(held) = HeldRules::read(&self.client, &PruneArguments::default()).await?;
             let is_stored: IsStored =

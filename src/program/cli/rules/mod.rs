@@ -5,6 +5,7 @@ pub(super) mod arguments;
 pub(super) mod commit;
 mod delete;
 pub(super) mod differences;
+mod empty_lists;
 pub(super) mod explain;
 pub(super) mod history;
 pub(super) mod maintenance;

@@ -14,6 +14,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::rule::Action;
 use tradewind_model::rule::outline::OutlineReader;
 use tradewind_model::text::file_text;
+use tradewind_rules::schema::empty_list::EmptyList;
 use tradewind_rules::schema::read_state::{IsStored, ReadState};
 use tradewind_rules::wire::document::{ParsedRule, read_file};
 use tradewind_rules::wire::lines::problems_of_file;
@@ -60,8 +61,9 @@ struct Source {
 }
 
 /// Valid rules, and the problems that are tolerated in the unchanged ones.
-struct Parsed {
-    rules: Vec<ParsedRule>,
+pub(super) struct Parsed {
+    pub(super) rules: Vec<ParsedRule>,
+    pub(super) empty_lists: Vec<EmptyList>,
     warnings: Vec<String>,
 }
 
@@ -71,15 +73,15 @@ pub(super) fn read(paths: &[String]) -> Result<Vec<ParsedRule>, Failure> {
 }
 
 /// The same for a write, in which a rule that equals the stored one need not pass the checks of a later
-/// release. `stored` is awaited only if the result depends on it.
+/// release. `stored` is awaited only if the result depends on it. The caller checks the empty lists.
 pub(super) async fn read_for_write(
     paths: &[String],
     stored: impl Future<Output = Result<IsStored, Failure>>,
-) -> Result<Vec<ParsedRule>, Failure> {
+) -> Result<Parsed, Failure> {
     let sources = all_sources(paths)?;
     let all_stored: IsStored = Arc::new(|_, _| true);
     let is_stored = match parse(&sources, Some(&all_stored)) {
-        Ok(parsed) if parsed.warnings.is_empty() => return Ok(parsed.rules),
+        Ok(parsed) if parsed.warnings.is_empty() => return Ok(parsed),
         Ok(_) => stored
             .await
             .inspect_err(|failure| {
@@ -88,7 +90,7 @@ pub(super) async fn read_for_write(
             .ok(),
         Err(_) => None,
     };
-    parse(&sources, is_stored.as_ref()).map(Parsed::warned)
+    parse(&sources, is_stored.as_ref()).inspect(Parsed::warn)
 }
 
 fn all_sources(paths: &[String]) -> Result<Vec<Source>, Failure> {
@@ -157,6 +159,7 @@ fn sources(file: &str) -> Result<Vec<Source>, Failure> {
 
 fn parse(sources: &[Source], is_stored: Option<&IsStored>) -> Result<Parsed, Failure> {
     let mut warnings = Vec::new();
+    let mut empty_lists = Vec::new();
     let mut rules: Vec<ParsedRule> = Vec::new();
     let mut places: BTreeMap<RuleId, &str> = BTreeMap::new();
     let mut wrong = Vec::new();
@@ -181,6 +184,7 @@ fn parse(sources: &[Source], is_stored: Option<&IsStored>) -> Result<Parsed, Fai
                 None => wrong.extend(problems_of_file(name, text, &problems)),
             },
         }
+        empty_lists.append(&mut state.empty_lists);
         for (id, problems) in &state.tolerated {
             warnings.extend(problems.list().iter().map(|problem| {
                 format!("{id}: it is unchanged, but its next change has to correct {problem}")
@@ -188,7 +192,7 @@ fn parse(sources: &[Source], is_stored: Option<&IsStored>) -> Result<Parsed, Fai
         }
     }
     if wrong.is_empty() {
-        return Ok(Parsed { rules, warnings });
+        return Ok(Parsed { rules, empty_lists, warnings });
     }
     let count = wrong.len();
     let noun = if count == 1 { "problem" } else { "problems" };
@@ -213,11 +217,17 @@ pub(crate) fn of_other_proxy(name: &str, proxy: OtherProxy) -> Failure {
 }
 
 impl Parsed {
-    /// Prints the warnings to standard error, and returns the rules.
-    fn warned(self) -> Vec<ParsedRule> {
+    /// Prints the tolerated problems to standard error.
+    fn warn(&self) {
         for warning in &self.warnings {
             eprintln!("warning: {}", one_line(warning));
         }
+    }
+
+    /// Also warns of all empty lists, because the fleet's sites are not known. Returns the rules.
+    fn warned(self) -> Vec<ParsedRule> {
+        self.warn();
+        self.empty_lists.iter().for_each(|list| eprintln!("warning: {list}"));
         self.rules
     }
 }

@@ -4,7 +4,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Value, json};
 use tradewind_rules::filters::kinds::hash_cost::MAX_PASSWORD_BYTES;
-use tradewind_rules::wire::document::{accepted_rules_from_file, rules_from_yaml_or_json};
+use tradewind_rules::schema::read_state::ReadState;
+use tradewind_rules::wire::document::{read_file, rules_from_yaml_or_json};
 
 use super::auth_bed::{AuthBed, basic_auth, protected};
 use crate::tests::bed::{Origin, ok, status};
@@ -70,7 +71,8 @@ fn a_hash_that_takes_days_is_refused_in_a_new_rule_and_never_computed_in_a_store
     let problems = rules_from_yaml_or_json(&text).unwrap_err().to_string();
     assert!(problems.contains("takes too long to check"), "{problems}");
 
-    let stored = accepted_rules_from_file(&text, &|_: &str| Err(String::new())).unwrap().remove(0);
+    let state = &mut ReadState::of_accepted_file();
+    let stored = read_file(&text, &|_: &str| Err(String::new()), state).unwrap().remove(0);
     let logged = Logged::start(stored.rule);
     assert_eq!(outcome(&logged, &basic("ben", "a")).0, 401);
     assert_eq!(outcome(&logged, &basic("cleo", "a")).0, 401);

@@ -1,0 +1,67 @@
+//! Refuses an empty list with which a rule tries to opt out of the list of a site.
+//!
+//! The command checks this, because the list is no longer visible in what it sends.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tradewind_engine::protection::scope::{Scope, SiteIndex};
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::{Action, Rule};
+use tradewind_model::text::plural::plural;
+use tradewind_rules::schema::empty_list::EmptyList;
+use tradewind_rules::wire::document::{ParsedRule, decode_rule_data};
+use tradewind_rules::wire::protection::{is_site, newest};
+
+use super::differences::HeldRules;
+use crate::console::client::Write;
+use crate::console::failure::Failure;
+
+/// Fails if a new or changed rule has such a list, and warns of the unchanged ones. The write deletes `gone`.
+pub(super) fn check(
+    lists: &[EmptyList],
+    rules: &[ParsedRule],
+    held: &HeldRules,
+    gone: &[Write],
+) -> Result<(), Failure> {
+    if lists.is_empty() {
+        return Ok(());
+    }
+    let written: BTreeMap<_, _> = rules.iter().map(|rule| (&rule.id, rule)).collect();
+    let gone: BTreeSet<_> = gone.iter().map(|write| &write.id).collect();
+    let kept = held.iter().filter(|(id, _)| !written.contains_key(id) && !gone.contains(id));
+    let sites: BTreeMap<&RuleId, Rule> = kept
+        .chain(rules.iter().map(|rule| (&rule.id, &rule.data)))
+        .filter(|(_, data)| is_site(data))
+        .filter_map(|(id, data)| Some((id, decode_rule_data(&newest(data)).ok()?)))
+        .collect();
+    let index = SiteIndex::new(sites.iter().map(|(id, site)| ((*id).clone(), Scope::of(site))));
+    let mut refused = Vec::new();
+    for list in lists {
+        let rule = written[&list.rule];
+        let mut above = sites_above(&rule.rule, &index);
+        let Some(site) = above.find(|site| list.is_set_by(&sites[site])) else { continue };
+        let message = list.message(&format!("the site {site}"));
+        if held.changed_by(std::slice::from_ref(rule)).is_empty() {
+            eprintln!("warning: {message}");
+        } else {
+            refused.push(message);
+        }
+    }
+    if refused.is_empty() {
+        return Ok(());
+    }
+    let cause = format!("{}; nothing was changed", plural(refused.len(), "problem"));
+    Err(Failure::configuration(cause).evidence(refused.join("\n")))
+}
+
+/// The sites from which a rule inherits. A site inherits nothing from a more specific one.
+fn sites_above<'i>(rule: &Rule, index: &'i SiteIndex) -> impl Iterator<Item = &'i RuleId> {
+    let scope = Scope::of(rule);
+    index.sites_of(&scope).into_iter().map(|(id, _)| id).filter(move |site| {
+        rule.action != Action::Site
+            || scope.patterns().any(|pattern| {
+                let hosts = pattern.into_iter().cloned().collect();
+                index.covers(site, &Scope { hosts, ..Scope::default() })
+            })
+    })
+}

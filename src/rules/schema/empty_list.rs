@@ -1,0 +1,65 @@
+//! Lists that a rule inherits from its sites, and that a document has left empty.
+//!
+//! Protobuf cannot tell an empty list from none, so an empty one does not replace that of a site.
+
+use std::fmt;
+
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::Rule;
+use tradewind_model::rule::extensions::RuleExtensions;
+
+use crate::schema::tree::Tree;
+
+/// An empty list under `retry`. It is displayed as a warning that says what to write.
+#[derive(Debug)]
+pub struct EmptyList {
+    pub rule: RuleId,
+    field: &'static Field,
+}
+
+#[derive(Debug)]
+struct Field {
+    key: &'static str,
+    is_set: fn(&RuleExtensions) -> bool,
+    remedy: &'static str,
+}
+
+/// An empty `retry.on` is invalid in any rule.
+static FIELDS: [Field; 2] = [
+    Field {
+        key: "methods",
+        is_set: |it| !it.retry_methods.is_empty(),
+        remedy: "write `methods: [GET]` to repeat only the default methods",
+    },
+    Field {
+        key: "grpcStatuses",
+        is_set: |it| !it.grpc_statuses.is_empty(),
+        remedy: "write `attempts: 1` in its place to repeat no call",
+    },
+];
+
+impl EmptyList {
+    /// Those in the data of a rule.
+    pub(crate) fn all(rule: &RuleId, data: &Tree) -> impl Iterator<Item = EmptyList> {
+        let retry = data.get("retry");
+        let is_empty = move |field: &&Field| matches!(retry.and_then(|it| it.get(field.key)), Some(Tree::List(it)) if it.is_empty());
+        FIELDS.iter().filter(is_empty).map(|field| EmptyList { rule: rule.clone(), field })
+    }
+
+    /// Whether a site has entries in the same list.
+    pub fn is_set_by(&self, site: &Rule) -> bool {
+        (self.field.is_set)(RuleExtensions::of(site))
+    }
+
+    /// The problem and its remedy. `site` describes the site whose list applies.
+    pub fn message(&self, site: &str) -> String {
+        let EmptyList { rule, field: Field { key, remedy, .. } } = self;
+        format!("{rule}: the empty list in retry.{key} does not replace that of {site}; {remedy}")
+    }
+}
+
+impl fmt::Display for EmptyList {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message("a site"))
+    }
+}
