@@ -7,9 +7,13 @@ use std::borrow::Cow;
 
 use http::header::{CONTENT_LOCATION, HeaderMap, HeaderName, HeaderValue, LOCATION, SET_COOKIE};
 use tradewind_model::rule::{PathRewrite, Rewrite, TargetAddress};
+use tradewind_routing::matching::matcher::MatchInput;
 
 use crate::exchange::{Exchange, url};
 use crate::transport::header_presence::HeaderPresence;
+
+/// A rule that takes this path takes any, however its condition is written.
+const ARBITRARY_PATH: &str = "/any-path/of.tradewind";
 
 /// What a response may call the target, and what the client calls it.
 struct Mapping<'r> {
@@ -23,6 +27,8 @@ struct Mapping<'r> {
     prefix: Option<(&'r str, &'r str)>,
     /// Whether relative URLs, those of the requested host and the paths of cookies are mapped, too.
     relative: bool,
+    /// Whether the URL of the requested host with this scheme and path belongs to another rule.
+    is_of_other_rule: &'r dyn Fn(&str, &str) -> bool,
 }
 
 /// Maps the fields of a response from this target.
@@ -37,7 +43,8 @@ pub(crate) fn map(
         return;
     }
     let rewrite = exchange.filters().and_then(|it| it.rewrite.applying(&exchange.input).next());
-    let Some(mapping) = Mapping::of(target, exchange, rewrite) else { return };
+    let is_of_other_rule = |scheme: &str, path: &str| is_of_other_rule(exchange, scheme, path);
+    let Some(mapping) = Mapping::of(target, exchange, rewrite, &is_of_other_rule) else { return };
     if presence.location {
         edit(headers, &LOCATION, |url| mapping.url(url));
         edit(headers, &CONTENT_LOCATION, |url| mapping.url(url));
@@ -45,6 +52,31 @@ pub(crate) fn map(
     if presence.set_cookie && (mapping.rewritten.is_some() || mapping.relative) {
         edit(headers, &SET_COOKIE, |cookie| mapping.cookie(cookie));
     }
+}
+
+/// Whether another rule would take the client's request for a URL of the same host because of its path.
+/// `rest` is what follows the authority.
+fn is_of_other_rule(exchange: &Exchange, scheme: &str, rest: &str) -> bool {
+    let rest = rest.split_once('#').map_or(rest, |(rest, _)| rest);
+    let (path, query) =
+        rest.split_once('?').map_or((rest, None), |(path, query)| (path, Some(query)));
+    let Ok(path) = url::normal_path(if path.is_empty() { "/" } else { path }) else { return false };
+    let routes = exchange.worker.routes.load();
+    let requested = exchange.url();
+    let next = MatchInput {
+        scheme,
+        method: "GET",
+        path: &path,
+        query,
+        ..exchange.match_input(&requested)
+    };
+    let Some(taker) = routes.first_wanted(&next, &|it| !it.route.is_maintenance()) else {
+        return false;
+    };
+    let as_catch_all = routes.first_wanted(&MatchInput { path: ARBITRARY_PATH, ..next }, &|it| {
+        it.route.id == taker.route.id && it.alternative == taker.alternative
+    });
+    as_catch_all.is_none() && exchange.route.as_ref().is_some_and(|own| own.id != taker.route.id)
 }
 
 /// Replaces the values for which there is another one.
@@ -64,6 +96,7 @@ impl<'r> Mapping<'r> {
         target: &'r TargetAddress,
         exchange: &'r Exchange,
         rewrite: Option<&'r Rewrite>,
+        is_of_other_rule: &'r dyn Fn(&str, &str) -> bool,
     ) -> Option<Mapping<'r>> {
         let stated = exchange.trusted.as_deref().and_then(|trusted| trusted.host.as_ref());
         let requested = stated.or(exchange.stored_url.authority.as_ref())?.to_str().ok()?;
@@ -86,6 +119,7 @@ impl<'r> Mapping<'r> {
             requested,
             prefix,
             relative: rewrite.is_some_and(|rewrite| rewrite.map_paths),
+            is_of_other_rule,
         })
     }
 
@@ -106,19 +140,24 @@ impl<'r> Mapping<'r> {
         let (authority, path) = rest.split_at(end);
         // A redirect from HTTP to HTTPS must stay one.
         let is_upgrade = default == 443 && self.scheme == "http";
-        let (scheme, authority) = if self.names_target(authority, default) {
-            (self.scheme, self.requested)
-        } else if self.relative && self.names_requested(authority, default) {
-            if is_upgrade { (scheme, authority) } else { (self.scheme, self.requested) }
-        } else {
-            return None;
-        };
-        let path = match self.prefix {
+        let mapped = match self.prefix {
             _ if path.starts_with('/') => self.path(path),
             Some(_) if self.relative => self.path(&format!("/{path}")).into_owned().into(),
             _ => Cow::Borrowed(path),
         };
-        Some(format!("{scheme}://{authority}{path}"))
+        // An application behind TLS may write `http` for a page that only has a rule for HTTPS.
+        let next_scheme = if is_upgrade { "https" } else { self.scheme };
+        let (scheme, authority) = if self.names_target(authority, default) {
+            (self.scheme, self.requested)
+        } else if self.relative
+            && self.names_requested(authority, default)
+            && (mapped == path || !(self.is_of_other_rule)(next_scheme, path))
+        {
+            if is_upgrade { (scheme, authority) } else { (self.scheme, self.requested) }
+        } else {
+            return None;
+        };
+        Some(format!("{scheme}://{authority}{mapped}"))
     }
 
     /// Whether an authority has the requested host, and no other port than the requested or the default one.
@@ -225,6 +264,7 @@ mod tests {
             requested: "shop.example:8443",
             prefix,
             relative: false,
+            is_of_other_rule: &|_, _| false,
         }
     }
 

@@ -200,3 +200,38 @@ fn a_filter_with_conditions_applies_to_the_requests_that_meet_one() {
     let answer = request(&bed, "GET /old/x", "");
     assert_eq!(field(&answer, "location"), Some("http://shop/new"), "{answer}");
 }
+
+#[test]
+fn map_paths_leaves_an_absolute_url_that_another_rule_takes_by_its_path() {
+    let origin = Origin::start(|head, stream| {
+        let to = field(head, "x-to").unwrap();
+        write!(stream, "HTTP/1.1 302 Found\r\nlocation: {to}\r\ncontent-length: 0\r\n\r\n").is_ok()
+    });
+    let at = |condition: Value, mut data: Value| {
+        data["match"] = json!({ "hosts": ["shop"] });
+        data["match"]["any"] = Value::Array(vec![condition]);
+        rule_data_from_json("one", &data).unwrap().rule
+    };
+    let wiki = json!({
+        "filters": [{ "rewrite": { "prefix": "/", "mapPaths": true } }],
+        "targets": [{ "url": format!("http://{}", origin.address) }],
+    });
+    let page = |path: Value| at(json!({ "path": path }), json!({ "respond": {} }));
+    let mut bed = Bed::start(at(json!({ "path": { "prefix": "/wiki" } }), wiki));
+    bed.put("sso", page(json!({ "prefix": "/sso" })));
+    bed.put("exit", page(json!({ "exact": "/exit" })));
+    for catch_all in [json!({ "prefix": "/" }), json!({ "regex": "/.+" })] {
+        bed.put("rest", page(catch_all));
+        for (sent, expected) in [
+            ("http://shop/sso/login", "http://shop/sso/login"),
+            ("http://shop/%65xit?to=a#b", "http://shop/%65xit?to=a#b"),
+            ("http://shop/start", "http://shop/wiki/start"),
+            ("http://shop/ssot", "http://shop/wiki/ssot"),
+            ("/sso/login", "/wiki/sso/login"),
+            (&format!("http://{}/sso", origin.address), "http://shop/wiki/sso"),
+        ] {
+            let response = request(&bed, "GET /wiki/page", &format!("x-to: {sent}\r\n"));
+            assert_eq!(field(&response, "location"), Some(expected));
+        }
+    }
+}
