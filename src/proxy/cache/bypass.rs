@@ -6,8 +6,8 @@ use tradewind_routing::cache::conditions;
 use tradewind_routing::cache::settings::CacheFilter;
 use tradewind_rules::filters::header_spelling::is_read_as;
 
-use super::cookies;
 use super::store::CacheStore;
+use super::{cookies, signature};
 use crate::exchange::Exchange;
 
 /// Fields with which frameworks serve another URL or method than the one in the key.
@@ -28,6 +28,7 @@ pub(crate) enum Bypass {
     Grpc,
     Override,
     Precondition,
+    Signed,
     ConnectionAuth,
     SessionCookie,
     Disabled,
@@ -48,6 +49,8 @@ impl Bypass {
             Some(Bypass::Override)
         } else if conditions::is_for_target(&parts.headers) {
             Some(Bypass::Precondition)
+        } else if signature::covers_changed_part(parts) {
+            Some(Bypass::Signed)
         } else {
             None
         }
@@ -98,6 +101,7 @@ impl Bypass {
             Bypass::Grpc => "grpc",
             Bypass::Override => "override",
             Bypass::Precondition => "precondition",
+            Bypass::Signed => "signed",
             Bypass::ConnectionAuth => "connection_auth",
             Bypass::SessionCookie => "session_cookie",
             Bypass::Disabled => "disabled",
@@ -116,6 +120,7 @@ impl Bypass {
             Bypass::Grpc => "it is a gRPC call",
             Bypass::Override => "a header overrides its URL or its method",
             Bypass::Precondition => "it has `If-Match` or `If-Unmodified-Since`",
+            Bypass::Signed => "its signature covers a part that the cache would change",
             Bypass::ConnectionAuth => "its connection uses connection-bound authentication",
             Bypass::SessionCookie => "it has a cookie that `sessionCookies` names",
             Bypass::Disabled => "the node has no memory for the cache (`--cache-memory`)",

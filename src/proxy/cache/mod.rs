@@ -15,6 +15,7 @@ pub(super) mod key;
 pub(super) mod parent;
 pub(super) mod serve;
 mod served;
+mod signature;
 mod slice_source;
 mod sliced_body;
 

@@ -208,6 +208,31 @@ fn some_requests_neither_use_nor_fill_the_cache() {
 }
 
 #[test]
+fn a_target_receives_what_an_s3_client_has_signed() {
+    let bed = CacheBed::start();
+    let signing = |names: &str| {
+        format!("authorization: AWS4-HMAC-SHA256 SignedHeaders={names}, Signature=0\r\n")
+    };
+    for (request, signature, line) in [
+        ("GET /a", signing("host;range"), "range: bytes=0-3"),
+        ("GET /b", signing("host;if-none-match;x-amz-date"), "if-none-match: \"1\""),
+        ("GET /c", signing("accept-encoding;host"), "accept-encoding: gzip, deflate"),
+        ("GET /d?X-Amz-SignedHeaders=host%3Brange&a=b", String::new(), "range: bytes=0-3"),
+        ("GET /e", "authorization: SharedKey a:b\r\n".to_owned(), "range: bytes=0-3"),
+        ("HEAD /f", signing("host"), "accept: */*"),
+    ] {
+        let client = bed.send(request, &format!("{signature}{line}\r\n"));
+        let asked = bed.target.next();
+        assert!(asked.head.starts_with(request) && asked.head.contains(line), "{}", asked.head);
+        asked.respond(200, FRESH, "");
+        assert_eq!(client.reply().cache_status(), "fwd=bypass; detail=signed");
+    }
+    let presigned = "GET /g?X-Amz-SignedHeaders=host";
+    bed.miss(presigned, "", FRESH, "stored");
+    assert_eq!(bed.hit(presigned, "range: bytes=0-3\r\n").text(), "stor");
+}
+
+#[test]
 fn a_successful_unsafe_request_drops_its_url_and_the_one_that_it_names() {
     let when = json!([{ "methods": ["GET"] }]);
     let bed = CacheBed::with(&json!({ "filters": [{ "cache": {}, "when": when }] }));

@@ -1,0 +1,36 @@
+//! Recognises requests to object stores whose signature a fetch of the cache would break.
+
+use http::header::AUTHORIZATION;
+use http::{Method, request};
+use percent_encoding::percent_decode_str;
+
+/// The fields that the cache may remove or replace.
+const CHANGED_FIELDS: [&str; 6] =
+    ["range", "if-range", "if-none-match", "if-modified-since", "accept-encoding", "cookie"];
+
+/// Whether the client has signed a part of the request that the cache may change.
+///
+/// AWS Signature Version 4 and its copies list the signed fields in `Authorization`, or in the query of a
+/// presigned URL. They always cover the method, and the cache fetches with GET. Azure's Shared Key covers
+/// the range and all conditions, even their absence.
+pub(super) fn covers_changed_part(parts: &request::Parts) -> bool {
+    let authorization = parts.headers.get(AUTHORIZATION).and_then(|it| it.to_str().ok());
+    if authorization.is_some_and(|it| it.starts_with("SharedKey ")) {
+        return true;
+    }
+    let mut lists = authorization.into_iter().chain(parts.uri.query()).filter_map(signed_fields);
+    lists.any(|list| {
+        let list = percent_decode_str(list).decode_utf8_lossy();
+        parts.method != Method::GET || list.split(';').any(|name| CHANGED_FIELDS.contains(&name))
+    })
+}
+
+/// The value of `SignedHeaders`, which has a prefix such as `X-Amz-` in a query.
+fn signed_fields(text: &str) -> Option<&str> {
+    const KEY: &str = "SignedHeaders=";
+    // Most queries have no signature, and `contains` is much faster than a search for the position.
+    if !text.contains(KEY) {
+        return None;
+    }
+    text.split_once(KEY)?.1.split([',', '&', ' ']).next()
+}
