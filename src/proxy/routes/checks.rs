@@ -5,10 +5,11 @@
 //!
 //! A target that only another region reaches is not probed: its check follows that region's relays.
 
+mod host;
 mod registry;
+pub(super) mod rounds;
 
 use std::collections::BTreeMap;
-use std::ops::Deref;
 use std::pin::pin;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicI32};
@@ -24,6 +25,7 @@ use tradewind_model::rule::extensions::CheckOptions;
 use tradewind_routing::balance::TargetCell;
 use tradewind_routing::readiness::Usability;
 
+pub(crate) use self::host::HostCheck;
 pub(crate) use self::registry::{Checks, Settings, settings};
 use crate::routes::probe_failure::ProbeFailure;
 use crate::routes::relay_verdicts::RelayVerdicts;
@@ -44,21 +46,11 @@ pub(crate) struct Check {
     cell: ArcSwapOption<TargetCell>,
     results: Results,
     /// Of the last probe that failed.
-    pub(super) last_failure: Mutex<Option<ProbeFailure>>,
+    last_failure: Mutex<Option<ProbeFailure>>,
     /// What relays say, if the target is in another region.
     relay_verdicts: Mutex<RelayVerdicts>,
     /// Notified of the first result.
     first_result: Notify,
-}
-
-/// A check as the rules of one host use it.
-#[derive(Debug)]
-pub(crate) struct HostCheck {
-    /// The same at every node that checks this target in this way, and for all replicas of the target.
-    /// Health reports list it.
-    pub(crate) id: u64,
-    pub(crate) host: Option<String>,
-    pub(crate) check: Arc<Check>,
 }
 
 /// What probes have found so far.
@@ -73,14 +65,6 @@ struct Results {
 
 /// Checks without a result.
 pub(crate) struct Pending(Vec<Arc<Check>>);
-
-impl Deref for HostCheck {
-    type Target = Check;
-
-    fn deref(&self) -> &Check {
-        &self.check
-    }
-}
 
 impl Check {
     /// Whether the target gets no requests.
@@ -103,6 +87,11 @@ impl Check {
         let mut hosts = self.hosts.locked();
         hosts.retain(|_, host| host.strong_count() > 0);
         hosts.values().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Whether the target gets no requests of at least one host.
+    pub(super) fn is_down_for_a_host(&self) -> bool {
+        self.is_down() || self.hosts().iter().any(|host| host.is_down())
     }
 
     /// Why it is down, if this node probes it.
@@ -135,7 +124,7 @@ impl Check {
     }
 
     /// Tells target selection that the check passes, and whether it had failed until now.
-    pub(crate) fn passed(&self, had_failed: bool, now: Moment) {
+    fn passed(&self, had_failed: bool, now: Moment) {
         if let Some(cell) = &*self.cell.load() {
             cell.passed_check(had_failed, now);
         }

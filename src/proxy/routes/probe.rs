@@ -11,11 +11,11 @@ use std::time::Instant;
 use http::header::{ACCEPT, CONTENT_TYPE, HOST, TE, USER_AGENT};
 use http::{HeaderMap, Method, Request, StatusCode};
 use tokio::time::timeout;
-use tradewind_model::lock::Locked;
 use tradewind_model::rule::{ClientScheme, Probe, Scheme, TargetAddress};
 use tradewind_platform::telemetry::clock::Clock;
 
-use crate::routes::checks::Check;
+use crate::routes::checks::rounds::Probed;
+use crate::routes::checks::{Check, HostCheck};
 use crate::routes::grpc_health;
 use crate::routes::probe_failure::ProbeFailure;
 use crate::transport::body::{Progress, RequestBody};
@@ -27,35 +27,22 @@ use crate::upstream::http1::request::BodyFraming;
 use crate::upstream::http2;
 use crate::upstream::pool::{Lease, Pool};
 
-/// The hosts that are asked for before a check that several share has failed.
-const MAX_HOSTS: usize = 3;
-
-/// Whether the target is healthy; `None` where this node lacks the resources for a probe, or the target
-/// is no longer a replica of its name. `turn` says which host is asked for, and stays at one that passes.
-pub(super) async fn probe(
-    check: &Check,
-    turn: &mut usize,
-    pool: &Rc<Pool>,
-    clock: Clock,
-) -> Option<bool> {
+/// Whether the target is healthy for a host; `None` where this node lacks the resources for a probe, or the
+/// target is no longer a replica of its name.
+pub(super) async fn probe(check: &HostCheck, pool: &Rc<Pool>, clock: Clock) -> Probed {
     let (endpoint, longest) = (probed_endpoint(check), check.health.timeout);
     let resolved = timeout(longest, pool.addresses(&endpoint)).await;
-    let mut failure = resolved.unwrap_or(Err(Failure::NameUnknown)).err().map(ProbeFailure::from);
     if endpoint.ip().is_some() && !endpoint.is_current() {
         return None;
     }
-    let hosts = if failure.is_none() { check.hosts() } else { Vec::new() };
-    for _ in 0..hosts.len().min(MAX_HOSTS) {
-        let host = hosts[*turn % hosts.len()].host.as_deref();
-        let probed = timeout(longest, probe_host(check, &endpoint, host, pool, clock)).await;
-        match probed.unwrap_or(Err(ProbeFailure::TimedOut(longest))) {
-            Ok(()) => return Some(true),
-            Err(ProbeFailure::NoResponse(Failure::Overloaded)) => return None,
-            Err(why) => (failure, *turn) = (Some(why), *turn + 1),
-        }
+    if let Err(failure) = resolved.unwrap_or(Err(Failure::NameUnknown)) {
+        return Some(Err(failure.into()));
     }
-    *check.last_failure.locked() = Some(failure?);
-    Some(false)
+    let probing = probe_host(check, &endpoint, check.host.as_deref(), pool, clock);
+    match timeout(longest, probing).await.unwrap_or(Err(ProbeFailure::TimedOut(longest))) {
+        Err(ProbeFailure::NoResponse(Failure::Overloaded)) => None,
+        result => Some(result),
+    }
 }
 
 /// Where the probes go. Another port of a gRPC server usually speaks HTTP/1.1.

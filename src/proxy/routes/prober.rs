@@ -18,6 +18,7 @@ use tradewind_model::moment::Moment;
 use tradewind_platform::telemetry::clock::Clock;
 
 use crate::routes::checks::Check;
+use crate::routes::checks::rounds::Round;
 use crate::routes::probe::probe;
 use crate::routes::relay_routes::RelayRoutes;
 use crate::routes::report_poller::ReportPoller;
@@ -173,28 +174,23 @@ async fn run_check(
     // An edited check may be down before its first probe.
     check.upgrade().iter().for_each(report);
     sleep(delay).await;
-    let mut turn = 0;
-    while let Some(held) = check.upgrade() {
-        let probed = probe(&held, &mut turn, &pool, clock).await;
-        // A probe that this node could not send is no result.
-        let changed = probed.filter(|healthy| held.record(*healthy));
-        if probed == Some(true) {
-            held.passed(changed.is_some(), clock.now());
+    for number in 1.. {
+        let Some(check) = check.upgrade() else { return };
+        let round = Round { check, number, clock };
+        // They run side by side, so that the timeouts of hanging hosts do not add up.
+        let mut separate = JoinSet::new();
+        for host in round.separate_hosts() {
+            let (round, pool) = (round.clone(), pool.clone());
+            separate.spawn_local(async move {
+                round.run_separate(&host, async |host| probe(host, &pool, clock).await).await;
+            });
         }
-        if let Some(healthy) = changed {
-            report(&held);
-            let (url, check) = (&held.endpoint.address, &held.health.probe);
-            let ip = held.endpoint.ip().map(tracing::field::display);
-            if healthy {
-                tracing::info!(%url, ip, %check, "the target passes its health check");
-            } else {
-                let reason = held.failure().map(tracing::field::display);
-                tracing::warn!(%url, ip, %check, reason, "the target fails its health check");
-            }
-        }
+        round.run_shared(async |host| probe(host, &pool, clock).await).await;
+        separate.join_all().await;
+        report(&round.check);
         // Jitter, so that probes that began together are spread over time.
-        let next = held.health.interval.mul_f64(rand::rng().random_range(0.9..1.1));
-        drop(held);
+        let next = round.check.health.interval.mul_f64(rand::rng().random_range(0.9..1.1));
+        drop(round);
         sleep(next).await;
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Rules that check a target in the same way and with the same `Host` share a check. The probes must not
 //! grow with the number of hosts, so only `SEPARATE_HOSTS` of them and those in `health.active.host` have
-//! a check of their own. All further hosts share one, which passes if it passes for one of them.
+//! a check of their own. All further hosts share one, which asks for them in turn (`rounds`).
 //!
 //! A new check starts with the state of a similar one, so that editing a rule does not reset it.
 
@@ -94,12 +94,19 @@ impl Checks {
         {
             key.hosts = Hosts::Further;
         }
+        let own_results = self.initial_host_results(&key, &host);
         let check = self.get(&key).unwrap_or_else(|| self.start(key, endpoint, settings));
         let mut hosts = check.hosts.locked();
         let known = hosts.entry(host.clone()).or_default();
         known.upgrade().unwrap_or_else(|| {
             let id = check_id(endpoint, settings);
-            let new = Arc::new(HostCheck { id, host, check: check.clone() });
+            let new = Arc::new(HostCheck {
+                id,
+                host,
+                check: check.clone(),
+                own_results,
+                last_probe: Mutex::default(),
+            });
             *known = Arc::downgrade(&new);
             new
         })
@@ -191,6 +198,16 @@ impl Checks {
         Results { down, unchecked, streak: streak.into() }
     }
 
+    /// A host that is down alone in a similar shared check stays down until its first result.
+    fn initial_host_results(&self, key: &Key, host: &Option<String>) -> Results {
+        let is_down = key.hosts == Hosts::Further
+            && self.similar(key).any(|(_, check)| {
+                let known = check.hosts.locked().get(host).and_then(Weak::upgrade);
+                known.is_some_and(|it| it.own_results.down.load(Relaxed))
+            });
+        Results { down: is_down.into(), ..Results::default() }
+    }
+
     /// The checks without a result.
     pub(crate) fn pending(&self) -> Pending {
         let alive = self.all.values().filter_map(Weak::upgrade);
@@ -215,7 +232,7 @@ impl Checks {
             let series = (check.endpoint.address.clone(), check.health.probe.clone());
             let passes = found.entry(series).or_default();
             for host in check.hosts() {
-                *passes.entry(host.id).or_default() |= !check.is_down();
+                *passes.entry(host.id).or_default() |= !host.is_down();
             }
         }
         let rows = found.into_iter().map(|((target, probe), passes)| {

@@ -46,7 +46,7 @@ fn a_check_goes_to_the_port_that_it_names_and_passes_with_its_statuses() {
 }
 
 #[test]
-fn further_hosts_share_probes_whose_result_one_of_them_cannot_turn_bad() {
+fn a_further_host_that_fails_is_down_without_those_that_share_its_check() {
     for (further, passes, probes) in
         [(&["closed1", "open"][..], true, 6), (&["closed1", "closed2"], false, 6)]
     {
@@ -69,7 +69,7 @@ fn further_hosts_share_probes_whose_result_one_of_them_cannot_turn_bad() {
         eventually("all checks have a result", || all.iter().all(|check| !check.is_unchecked()));
         assert_eq!(
             all.iter().filter(|check| check.has_passed()).count(),
-            if passes { 6 } else { 4 }
+            if passes { 5 } else { 4 }
         );
         assert_eq!(std::iter::from_fn(|| origin.soon().ok()).count(), probes);
     }

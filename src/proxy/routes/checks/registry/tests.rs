@@ -1,8 +1,14 @@
-//! Which rules share a check, and what a new check starts with.
+//! Which rules share a check, what a new check starts with, and how a shared one judges its hosts.
+
+use std::cell::Cell;
 
 use tradewind_model::rule::TargetAddress;
+use tradewind_platform::telemetry::clock::Clock;
 
 use super::*;
+use crate::routes::checks::rounds::{MAX_SEPARATE_PROBES, MAX_SHARED_PROBES, Round};
+use crate::routes::health_report::FailingChecks;
+use crate::routes::probe_failure::ProbeFailure;
 
 impl Checks {
     fn check(&mut self, endpoint: &Endpoint, health: &ActiveHealth) -> Arc<HostCheck> {
@@ -175,4 +181,103 @@ fn after_a_change_of_the_host_only_the_healthy_targets_count_as_checked() {
     assert!(healthy.has_passed());
     assert!(sick.is_unchecked() && !sick.is_down(), "the old host may have been the fault");
     assert!(healthy.record(false) && healthy.is_down(), "the first result takes effect at once");
+}
+
+/// The hosts `00` to `39` at one target behind a relay. Those from `04` on share a check.
+struct Sites {
+    checks: Checks,
+    hosts: Vec<Arc<HostCheck>>,
+    round: Round,
+}
+
+impl Sites {
+    const COUNT: usize = 40;
+
+    fn new() -> Sites {
+        let mut checks = Checks::default();
+        let hosts = Sites::hosts(&mut checks, &health("/"));
+        let round =
+            Round { check: hosts[SEPARATE_HOSTS].check.clone(), number: 0, clock: Clock::new() };
+        Sites { checks, hosts, round }
+    }
+
+    fn hosts(checks: &mut Checks, health: &ActiveHealth) -> Vec<Arc<HostCheck>> {
+        let address = TargetAddress { via: Some("sin".into()), ..(*endpoint(1).address).clone() };
+        let endpoint = Endpoint::new(Arc::new(address), None, false);
+        let of = |number| ActiveHealth { host: Some(format!("{number:02}")), ..health.clone() };
+        (0..Sites::COUNT).map(|number| checks.check(&endpoint, &of(number))).collect()
+    }
+
+    /// Runs the shared check while these hosts fail. Returns the highest number of probes in a round.
+    async fn run(&mut self, rounds: usize, failing: &[usize]) -> usize {
+        let probes = Cell::new(0);
+        let probe = async |host: &HostCheck| {
+            probes.set(probes.get() + 1);
+            let fails = failing.contains(&host.host.as_ref().unwrap().parse().unwrap());
+            Some(if fails { Err(ProbeFailure::NotServing) } else { Ok(()) })
+        };
+        let mut most = 0;
+        for _ in 0..rounds {
+            self.round.number += 1;
+            let separate = self.round.separate_hosts();
+            self.round.run_shared(&probe).await;
+            for host in separate {
+                self.round.run_separate(&host, &probe).await;
+            }
+            most = most.max(probes.take());
+        }
+        most
+    }
+
+    fn down(&self) -> Vec<usize> {
+        (0..Sites::COUNT).filter(|at| self.hosts[*at].is_down()).collect()
+    }
+}
+
+#[tokio::test]
+async fn a_host_that_fails_alone_is_down_alone_until_it_recovers() {
+    let mut sites = Sites::new();
+    assert_eq!(sites.run(Sites::COUNT, &[]).await, 1);
+    sites.run(Sites::COUNT, &[20]).await;
+    assert_eq!(sites.down(), [20]);
+    assert_eq!(sites.hosts[20].failure(), Some(ProbeFailure::NotServing));
+    assert!(!sites.checks.verdicts()[0].2);
+
+    let failing = FailingChecks::default();
+    failing.note(&sites.round.check);
+    assert_eq!(failing.report().encode()[..], sites.hosts[20].id.to_be_bytes());
+
+    let often = ActiveHealth { interval: Duration::from_secs(5), ..health("/") };
+    let edited = Sites::hosts(&mut sites.checks, &often);
+    assert!(edited[20].is_down() && !edited[21].is_down());
+
+    assert_eq!(sites.run(2, &[]).await, 2);
+    assert!(sites.down().is_empty() && failing.report().encode().is_empty());
+    assert_eq!(sites.run(1, &[]).await, 1);
+}
+
+#[tokio::test]
+async fn many_failing_hosts_take_a_bounded_number_of_probes_and_no_other_host_down() {
+    let mut sites = Sites::new();
+    sites.run(Sites::COUNT, &[]).await;
+    let failing = Vec::from_iter(10..35);
+    for _ in 0..Sites::COUNT {
+        assert!(sites.run(1, &failing).await <= MAX_SHARED_PROBES + MAX_SEPARATE_PROBES);
+        assert!(sites.down().iter().all(|host| failing.contains(host)));
+    }
+    assert_eq!(sites.down(), failing);
+    sites.run(2 * failing.len().div_ceil(MAX_SEPARATE_PROBES), &[]).await;
+    assert!(sites.down().is_empty());
+}
+
+#[tokio::test]
+async fn a_whole_target_fails_and_recovers_for_all_hosts_in_two_rounds() {
+    let mut sites = Sites::new();
+    sites.run(1, &[]).await;
+    let all = Vec::from_iter(SEPARATE_HOSTS..Sites::COUNT);
+    sites.run(2, &all).await;
+    assert_eq!(sites.down(), all);
+    assert_eq!(sites.run(Sites::COUNT, &all).await, MAX_SHARED_PROBES);
+    sites.run(2, &[]).await;
+    assert!(sites.down().is_empty());
 }

@@ -1,0 +1,124 @@
+//! Which hosts a check asks for in one interval, and what their results mean.
+//!
+//! A check asks for its hosts in turn. If one fails, others show whether the whole target is down. A host
+//! that fails alone is probed separately until it has recovered. Whatever the number of hosts, an interval
+//! takes one probe while all pass, and `MAX_SHARED_PROBES + MAX_SEPARATE_PROBES` at the most.
+
+use std::sync::Arc;
+
+use tradewind_model::lock::Locked;
+use tradewind_platform::telemetry::clock::Clock;
+
+use super::{Check, HostCheck};
+use crate::routes::probe_failure::ProbeFailure;
+
+/// So many hosts have to fail in one round before the target counts as failing for all.
+pub(super) const MAX_SHARED_PROBES: usize = 3;
+/// If more hosts than this fail alone, they take turns.
+pub(super) const MAX_SEPARATE_PROBES: usize = 8;
+
+/// The result of a probe; `None` if this node could not send it.
+pub(crate) type Probed = Option<Result<(), ProbeFailure>>;
+
+/// One interval of a check.
+#[derive(Clone)]
+pub(crate) struct Round {
+    pub(crate) check: Arc<Check>,
+    /// Counted from 1.
+    pub(crate) number: u64,
+    pub(crate) clock: Clock,
+}
+
+impl Round {
+    /// Probes the target for the host whose turn it is.
+    pub(crate) async fn run_shared(&self, probe: impl AsyncFn(&HostCheck) -> Probed) {
+        let hosts = self.shared_hosts();
+        let mut failure = None;
+        for (at, host) in hosts.iter().enumerate() {
+            let Some(result) = self.ask(host, &probe).await else { return };
+            failure = result.err();
+            if failure.is_none() {
+                hosts[..at].iter().for_each(|failed| self.record_for_host(failed, false));
+                self.record_for_host(host, true);
+                return self.record_for_all(true);
+            }
+        }
+        if failure.is_some() {
+            *self.check.last_failure.locked() = failure;
+            self.record_for_all(false);
+        }
+    }
+
+    /// The hosts that have failed alone and are due. Those whose state may change come first.
+    pub(crate) fn separate_hosts(&self) -> Vec<Arc<HostCheck>> {
+        let mut hosts = self.check.hosts();
+        hosts.retain(|host| host.is_separate());
+        hosts.sort_by_cached_key(|host| (host.is_steady(), host.last_probe.locked().round));
+        hosts.truncate(MAX_SEPARATE_PROBES);
+        hosts
+    }
+
+    /// Probes the target for one of the `separate_hosts`.
+    pub(crate) async fn run_separate(
+        &self,
+        host: &HostCheck,
+        probe: impl AsyncFn(&HostCheck) -> Probed,
+    ) {
+        if let Some(result) = self.ask(host, &probe).await {
+            self.record_for_host(host, result.is_ok());
+        }
+    }
+
+    /// The hosts to ask for until one passes. They are those that have waited longest, but the one that
+    /// has passed last comes second, so that failing neighbours do not look like a failing target.
+    fn shared_hosts(&self) -> Vec<Arc<HostCheck>> {
+        let mut hosts = self.check.hosts();
+        hosts.retain(|host| !host.is_separate());
+        hosts.sort_by_cached_key(|host| host.last_probe.locked().round);
+        if let Some(at @ 1..) = hosts.iter().rposition(|host| host.last_probe.locked().has_passed) {
+            hosts[1..=at].rotate_right(1);
+        }
+        hosts.truncate(MAX_SHARED_PROBES);
+        hosts
+    }
+
+    async fn ask(&self, host: &HostCheck, probe: &impl AsyncFn(&HostCheck) -> Probed) -> Probed {
+        let result = probe(host).await?;
+        let mut last = host.last_probe.locked();
+        last.round = self.number;
+        last.has_passed = result.is_ok();
+        last.failure = result.err().or(last.failure);
+        Some(result)
+    }
+
+    fn record_for_all(&self, healthy: bool) {
+        let changed = self.check.record(healthy);
+        if healthy {
+            self.check.passed(changed, self.clock.now());
+        }
+        if changed {
+            self.log_change(None, healthy, self.check.failure());
+        }
+    }
+
+    fn record_for_host(&self, host: &HostCheck, healthy: bool) {
+        if !host.own_results.record(healthy) {
+            return;
+        }
+        if healthy {
+            self.check.passed(true, self.clock.now());
+        }
+        self.log_change(host.host.as_deref(), healthy, host.last_probe.locked().failure);
+    }
+
+    fn log_change(&self, host: Option<&str>, healthy: bool, failure: Option<ProbeFailure>) {
+        let (url, check) = (&self.check.endpoint.address, &self.check.health.probe);
+        let ip = self.check.endpoint.ip().map(tracing::field::display);
+        if healthy {
+            tracing::info!(%url, ip, host, %check, "the target passes its health check");
+        } else {
+            let reason = failure.map(tracing::field::display);
+            tracing::warn!(%url, ip, host, %check, reason, "the target fails its health check");
+        }
+    }
+}
