@@ -15,6 +15,8 @@ use crate::transport::failure::Failure;
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
+/// `grpc-timeout` has at most eight digits.
+const MAX_TIMEOUT_COUNT: u128 = 99_999_999;
 
 /// A gRPC call, as its head describes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +59,22 @@ fn timeout(headers: &HeaderMap) -> Option<Duration> {
         b'n' => Duration::from_nanos(count),
         _ => return None,
     })
+}
+
+/// Subtracts the time that has passed from `grpc-timeout`, which has to stay positive.
+pub(crate) fn shorten_timeout(headers: &mut HeaderMap, elapsed: Duration) {
+    let Some(left) = timeout(headers).map(|whole| whole.saturating_sub(elapsed)) else { return };
+    let seconds = u128::from(left.as_secs());
+    let counts = [
+        (left.as_micros().max(1), 'u'),
+        (left.as_millis(), 'm'),
+        (seconds, 'S'),
+        (seconds / 3_600, 'H'),
+    ];
+    let finest = counts.into_iter().find(|(count, _)| *count <= MAX_TIMEOUT_COUNT);
+    if let Some(Ok(value)) = finest.map(|(count, unit)| format!("{count}{unit}").parse()) {
+        headers.insert(GRPC_TIMEOUT, value);
+    }
 }
 
 /// Turns the response to a failure into that of gRPC: a head with the status, and no body. A
@@ -134,6 +152,22 @@ const UNAUTHENTICATED: u16 = 16;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shortened_timeout_is_positive_and_has_at_most_eight_digits() {
+        for (whole, left) in [
+            ("2S", "1750000u"),
+            ("1H", "3599750m"),
+            ("100H", "359999S"),
+            ("99999999H", "99999998H"),
+            ("1m", "1u"),
+        ] {
+            let mut headers =
+                HeaderMap::from_iter([(GRPC_TIMEOUT, HeaderValue::from_static(whole))]);
+            shorten_timeout(&mut headers, Duration::from_millis(250));
+            assert_eq!(headers[GRPC_TIMEOUT], left);
+        }
+    }
 
     #[test]
     fn timeouts_have_a_unit_and_an_end() {

@@ -291,6 +291,11 @@ impl RequestRecorder {
         }
     }
 
+    /// How many attempts have begun.
+    pub(crate) fn attempts(&self) -> u32 {
+        self.record.borrow().attempts
+    }
+
     /// The client gets the response of an earlier attempt, at this target.
     pub(crate) fn answers(&self, target: usize) {
         self.target.set(target);

@@ -2,6 +2,7 @@
 //!
 //! An `Exchange` borrows nothing, so a sub-request can outlive the request that it was made from.
 
+use std::cell::Cell;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -91,6 +92,8 @@ pub(crate) struct Exchange {
     pub(crate) preferred_target: Option<usize>,
     /// Present if this is a fetch of the cache that goes to a parent first.
     pub(crate) parent: Option<Box<ParentRequest>>,
+    /// How many earlier attempts of a gRPC call a server may have processed.
+    pub(crate) previous_attempts: Cell<u8>,
     /// How long to wait for the head of a response: the rule's timeout, or that of a gRPC caller
     /// where it is shorter.
     pub(crate) head_timeout: Duration,
@@ -167,6 +170,7 @@ impl Exchange {
             chosen_set: None,
             preferred_target: None,
             parent: None,
+            previous_attempts: Cell::new(0),
             head_timeout: Duration::ZERO,
             deadline: None,
         }

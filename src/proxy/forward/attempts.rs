@@ -15,7 +15,7 @@ use crate::forward::next_attempt::{LastAttempt, after_failure, next_target};
 use crate::forward::retry::Retries;
 use crate::forward::selection::{first_target, no_target};
 use crate::forward::take_in::take_in;
-use crate::forward::{response, retry};
+use crate::forward::{grpc_retry, response, retry};
 use crate::routes::active::ActiveRoute;
 use crate::transport::body::{BodyTimeouts, Progress, RequestBody};
 use crate::transport::client_body::ClientBody;
@@ -55,21 +55,21 @@ pub(crate) async fn forward(exchange: &mut Exchange) -> Result<Response<ProxyBod
         };
         match result {
             Ok(response) => {
-                let status = response.head.status();
-                recorder.attempt_ended(Ok(status.as_u16()));
+                recorder.attempt_ended(Ok(response.head.status().as_u16()));
                 let mut next = None;
-                let is_refused = retries.allows_response(&response.head);
-                if is_refused || attempt.may_improve_on_stale(&retries) {
+                if retries.allows_response(&response.head) || attempt.may_improve_on_stale(&retries)
+                {
                     attempt.respond(exchange, &response.head, worker.clock.now());
-                    let last = LastAttempt { target: attempt.index, status, may_return: true };
+                    let last = LastAttempt::answered(attempt.index, &response.head, exchange);
                     next = next_target(exchange, &mut retries, last, &mut waited).await;
                 }
                 let Some(next) = next else {
-                    retries.end(status, response.at);
+                    retries.end(response.head.status(), response.at);
                     refused.replace(None);
                     attempt.record_response(exchange, response.at, waited);
                     return response::for_client(attempt, response, exchange);
                 };
+                grpc_retry::count_attempt(exchange);
                 refused.replace(Some(Box::new((attempt, response, waited))));
                 // Only a body that can be sent again gets here.
                 let again = retries.body_again(&progress);

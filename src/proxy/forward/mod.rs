@@ -7,6 +7,7 @@ pub(super) mod by_relay;
 mod detached;
 mod distances;
 pub(super) mod for_node;
+mod grpc_retry;
 pub(super) mod hedge;
 mod late_replica;
 mod next_attempt;

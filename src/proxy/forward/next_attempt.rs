@@ -6,12 +6,13 @@
 
 use std::time::Duration;
 
-use http::StatusCode;
+use http::{Response, StatusCode};
 use tokio::time::Instant;
 use tradewind_model::rule::Balance;
 
 use crate::exchange::Exchange;
 use crate::forward::attempt::{FailedAttempt, TargetAttempt};
+use crate::forward::grpc_retry;
 use crate::forward::retry::Retries;
 use crate::forward::selection::{pick_replica, pick_target};
 use crate::transport::failure::Failure;
@@ -37,11 +38,13 @@ pub(super) async fn after_failure(
     let status =
         if failed.body.is_some() { StatusCode::BAD_GATEWAY } else { failed.failure.status() };
     if next.is_none() && (is_named || retries.repeats_by_default(failed.failure)) {
-        let last = LastAttempt { target: attempt.index, status, may_return: is_named };
+        let last = LastAttempt { target: attempt.index, status, may_return: is_named, pause: None };
         next = next_target(exchange, retries, last, waited).await;
     }
     if next.is_none() {
         retries.end(status, exchange.worker.clock.now());
+    } else if failed.body.is_none() {
+        grpc_retry::count_attempt(exchange);
     }
     next
 }
@@ -165,7 +168,9 @@ pub(super) async fn next_target(
     if !last.may_return && retries.tried().contains(&target) {
         return None;
     }
-    let pause = retries.backoff(target, &mut *exchange.worker.rng.borrow_mut());
+    let pause = last
+        .pause
+        .unwrap_or_else(|| retries.backoff(target, &mut *exchange.worker.rng.borrow_mut()));
     // Without time left, the next target would be blamed for the slowness of the last one.
     let latest = exchange.begun() + exchange.head_timeout;
     let latest = exchange.deadline.map_or(latest, |until| until.min(latest));
@@ -186,4 +191,18 @@ pub(super) struct LastAttempt {
     pub(super) status: StatusCode,
     /// Whether the retry may go to a target that has had the request, if there is no other.
     pub(super) may_return: bool,
+    /// The pause that the target has asked for.
+    pub(super) pause: Option<Duration>,
+}
+
+impl LastAttempt {
+    /// An attempt whose response the rule does not accept.
+    pub(super) fn answered<B>(
+        target: usize,
+        head: &Response<B>,
+        exchange: &Exchange,
+    ) -> LastAttempt {
+        let pause = grpc_retry::pushback(exchange, head.headers());
+        LastAttempt { target, status: head.status(), may_return: true, pause }
+    }
 }

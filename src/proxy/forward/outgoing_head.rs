@@ -6,6 +6,7 @@ use http_body::Body;
 
 use crate::exchange::Exchange;
 use crate::forward::attempt::TargetAttempt;
+use crate::forward::grpc_retry;
 use crate::forward::way::Way;
 use crate::transport::body::RequestBody;
 use crate::transport::headers::{Fields, Hop};
@@ -89,6 +90,7 @@ impl TargetAttempt<'_> {
     ) -> Request<RequestBody> {
         let received = &exchange.parts.headers;
         let mut out = self.fields(exchange);
+        grpc_retry::edit_request(exchange, &mut out);
         match BodyFraming::of(&body, received, exchange.presence) {
             BodyFraming::Length(0) if body.is_end_stream() => {
                 out.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));

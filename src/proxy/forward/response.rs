@@ -14,7 +14,7 @@ use crate::exchange::upgrade::UpgradeRequest;
 use crate::exchange::{Exchange, error_page};
 use crate::forward::attempt::{TargetAttempt, TargetResponse};
 use crate::forward::way::Way;
-use crate::forward::{retry, returned_urls};
+use crate::forward::{grpc_retry, retry, returned_urls};
 use crate::transport::body::BodyTimeouts;
 use crate::transport::failure::Failure;
 use crate::transport::header_presence::HeaderPresence;
@@ -52,6 +52,7 @@ pub(crate) fn for_client(
         let body = streamed(&mut attempt, named, lease, None, exchange);
         return Ok(Response::from_parts(parts, body));
     }
+    grpc_retry::state_attempts(exchange, &mut parts.headers);
     // The cache stores what the target has sent, and calls `adapt` for each client.
     if !exchange.is_fetch {
         let target = &attempt.target().endpoint.address;

@@ -17,6 +17,7 @@ use tradewind_model::rule::RetryOn;
 
 use crate::exchange::grpc;
 use crate::forward::attempt::FailedAttempt;
+use crate::forward::grpc_retry;
 use crate::routes::active::{ActiveRoute, ActiveRule};
 use crate::transport::body::{Progress, RequestBody};
 use crate::transport::failure::Failure;
@@ -228,8 +229,11 @@ impl<'r> Retries<'r> {
         longest.mul_f64(rng.random_range(0.0..1.0))
     }
 
-    /// Whether `retry.on` or `retry.grpcStatuses` has the status of this response.
+    /// Whether `retry.on` or `retry.grpcStatuses` has the status of this response, and its server allows a retry.
     pub(super) fn names_response<B>(&self, head: &Response<B>) -> bool {
+        if self.is_call && grpc_retry::is_forbidden(head.headers()) {
+            return false;
+        }
         let of_call = || grpc::status_of_head(head.status(), head.headers());
         self.names(head.status()) || self.is_call && of_call().is_some_and(|it| self.names_grpc(it))
     }

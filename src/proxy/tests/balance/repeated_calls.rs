@@ -1,18 +1,18 @@
 //! Retries of requests that only their rule declares safe to repeat: gRPC calls, and further methods.
 
 use std::io::Write;
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use h2::RecvStream;
 use h2::server::SendResponse;
-use http::{Request, Response};
+use http::{HeaderMap, Request, Response};
 use serde_json::{Value, json};
 use tradewind_model::rule::Rule;
 use tradewind_rules::wire::document::rule_data_from_json;
 
-use crate::tests::bed::{Bed, Origin, echo, status, with_runtime};
+use crate::tests::bed::{Bed, Origin, closed_port, echo, status, with_runtime};
 use crate::tests::downstream::http2::{connect, whole};
 use crate::tests::relays::requests::{address, first, post, relay};
 use crate::tests::upstream::targets::{Origin2, call};
@@ -45,6 +45,11 @@ async fn failing(_: usize, request: Request<RecvStream>, mut respond: SendRespon
         "/503" => {
             drop(respond.send_response(Response::builder().status(503).body(()).unwrap(), true))
         }
+        "/pushback" => {
+            let mut response = with_status(14);
+            response.headers_mut().insert(PUSHBACK, head.headers["x-pushback"].clone());
+            drop(respond.send_response(response, true));
+        }
         "/denied" => drop(respond.send_response(with_status(7), true)),
         "/begun" => {
             let mut stream = respond.send_response(Response::new(()), false).unwrap();
@@ -60,6 +65,18 @@ async fn echoing(_: usize, request: Request<RecvStream>, mut respond: SendRespon
     let _ = stream.send_data(body.into(), true);
 }
 
+/// Shows the deadline and the number of earlier attempts that it has received.
+async fn reporting(_: usize, request: Request<RecvStream>, mut respond: SendResponse<Bytes>) {
+    let mut response = Response::builder().header("x-timeout", &request.headers()["grpc-timeout"]);
+    if let Some(count) = request.headers().get(PREVIOUS) {
+        response = response.header("x-previous", count);
+    }
+    let _ = whole(request.into_body()).await;
+    drop(respond.send_response(response.body(()).unwrap(), true));
+}
+
+const PUSHBACK: &str = "grpc-retry-pushback-ms";
+const PREVIOUS: &str = "grpc-previous-rpc-attempts";
 /// More than is kept of a body.
 const LARGE: usize = 200_000;
 
@@ -137,4 +154,59 @@ fn a_post_is_repeated_only_if_the_rule_names_the_method_and_its_body_is_kept() {
         assert_eq!(status(&response), expected, "{retry} {length}");
         assert_eq!(response.ends_with(&body), expected == 200);
     }
+}
+
+/// The head of the response to a call with one message. Unless `fields` differ, its deadline is in an hour.
+fn response_head(bed: &Bed, path: &str, fields: &[(&'static str, &str)]) -> HeaderMap {
+    let mut request = call(path);
+    for (name, value) in [("grpc-timeout", "1H")].iter().chain(fields) {
+        request.headers_mut().insert(*name, value.parse().unwrap());
+    }
+    with_runtime(async {
+        let mut client = connect(bed, &h2::client::Builder::new()).await.ready().await.unwrap();
+        let (response, mut stream) = client.send_request(request, false).unwrap();
+        stream.send_data("one".into(), true).unwrap();
+        response.await.unwrap().into_parts().0.headers
+    })
+}
+
+/// A rule that repeats the calls of this target at one that is `reporting`.
+fn reporting_after(failing: SocketAddr, target: &Value) -> Rule {
+    let urls = [failing, Origin2::start(reporting).address].map(|it| format!("h2c://{it}"));
+    let mut rule = rule(urls, target, &json!({ "grpcStatuses": ["UNAVAILABLE"] }));
+    rule.health.outlier.consecutive = 1_000;
+    rule
+}
+
+#[test]
+fn a_call_is_repeated_only_as_its_pushback_allows_and_with_the_remaining_time() {
+    let origin = Origin2::start(failing).address;
+    let relayed = reporting_after(origin, &json!({ "region": "sin", "via": "region" }));
+    let relay = relay(relayed.clone(), &Arc::default());
+    for bed in [Bed::start(reporting_after(origin, &json!({}))), first(relayed, &[address(&relay)])]
+    {
+        let head = response_head(&bed, "/pushback", &[("x-pushback", "300")]);
+        let left = head["x-timeout"].to_str().unwrap().strip_suffix('m').unwrap();
+        assert!(left.parse::<u32>().unwrap() <= 3_600_000 - 300, "{left}");
+        assert_eq!(head["x-previous"], "1");
+        for (pushback, timeout) in [("-1", "1H"), ("soon", "1H"), ("10001", "1H"), ("10000", "10S")]
+        {
+            let fields = [("x-pushback", pushback), ("grpc-timeout", timeout)];
+            assert_eq!(response_head(&bed, "/pushback", &fields)[PUSHBACK], pushback);
+        }
+    }
+}
+
+#[test]
+fn both_sides_learn_how_many_earlier_attempts_have_reached_a_server() {
+    let bed = Bed::start(reporting_after(Origin2::start(failing).address, &json!({})));
+    for (path, fields, expected) in
+        [("/unavailable", &[][..], "1"), ("/reset", &[], "1"), ("/503", &[(PREVIOUS, "2")], "3")]
+    {
+        let head = response_head(&bed, path, fields);
+        assert_eq!([&head["x-previous"], &head[PREVIOUS]], [expected; 2], "{path}");
+    }
+    let head = response_head(&Bed::start(reporting_after(closed_port(), &json!({}))), "/", &[]);
+    assert!(!head.contains_key("x-previous") && !head.contains_key(PREVIOUS), "{head:?}");
+    assert_ne!(head["x-timeout"], "1H");
 }

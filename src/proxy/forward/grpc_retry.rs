@@ -1,0 +1,59 @@
+//! What gRFC A6 requires of a repeated gRPC call: it obeys the server's pushback, has only the remaining
+//! time, and says how many attempts came before. `retry` decides whether a call is repeated at all.
+
+use std::time::Duration;
+
+use http::{HeaderMap, HeaderName};
+
+use crate::exchange::{Exchange, grpc};
+
+const PUSHBACK: HeaderName = HeaderName::from_static("grpc-retry-pushback-ms");
+const PREVIOUS_ATTEMPTS: HeaderName = HeaderName::from_static("grpc-previous-rpc-attempts");
+
+/// A node holds no call for longer. The client gets the response with the pushback, and can wait itself.
+const MAX_PUSHBACK: Duration = Duration::from_secs(10);
+
+/// Whether the response to a call has a pushback that is negative, malformed or too long.
+pub(super) fn is_forbidden(response: &HeaderMap) -> bool {
+    response.contains_key(PUSHBACK) && pause(response).is_none()
+}
+
+/// The pause that the server asks for. It replaces the backoff, also before another target.
+pub(super) fn pushback(exchange: &Exchange, response: &HeaderMap) -> Option<Duration> {
+    exchange.call.and_then(|_| pause(response))
+}
+
+/// Counts an attempt that a server may have processed, and that another one follows. The others are
+/// "transparent" retries, which A6 does not count.
+pub(super) fn count_attempt(exchange: &Exchange) {
+    if exchange.call.is_some() {
+        exchange.previous_attempts.set(exchange.previous_attempts.get().saturating_add(1));
+    }
+}
+
+/// Corrects the fields for the target if this is not the first attempt of a call.
+#[inline]
+pub(super) fn edit_request(exchange: &Exchange, outgoing: &mut HeaderMap) {
+    if exchange.call.is_some() && exchange.recorder.attempts() > 1 {
+        grpc::shorten_timeout(outgoing, exchange.begun().elapsed());
+        state_attempts(exchange, outgoing);
+    }
+}
+
+/// Writes the number of earlier attempts, including the client's own, into a request or a response.
+#[inline]
+pub(super) fn state_attempts(exchange: &Exchange, fields: &mut HeaderMap) {
+    let own = exchange.previous_attempts.get();
+    if own > 0 {
+        let of_client = number(&exchange.parts.headers, &PREVIOUS_ATTEMPTS).unwrap_or(0);
+        fields.insert(PREVIOUS_ATTEMPTS, of_client.saturating_add(own.into()).into());
+    }
+}
+
+fn pause(response: &HeaderMap) -> Option<Duration> {
+    number(response, &PUSHBACK).map(Duration::from_millis).filter(|pause| *pause <= MAX_PUSHBACK)
+}
+
+fn number(fields: &HeaderMap, name: &HeaderName) -> Option<u64> {
+    fields.get(name)?.to_str().ok()?.parse().ok()
+}
