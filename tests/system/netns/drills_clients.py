@@ -1,0 +1,179 @@
+"""The users of the drills. They send at a constant rate, so a request that hangs delays no other."""
+
+import asyncio
+import contextlib
+import dataclasses
+import itertools
+import random
+import ssl
+import time
+
+import grpc
+from drills_plan import ENTRIES, HOST, NODES, USERS
+from drills_replica import frame, read_frame, read_http
+
+# Requests a second, for all nodes together.
+RATE = 20
+PROMPT_TIME, CLIENT_TIMEOUT = 2.5, 10
+# A large message needs packets of the full size.
+SMALL, LARGE = 130, 4000
+HTTP_PORT, TLS_PORT = 8080, 8443
+UPGRADE = {
+    "connection": "upgrade",
+    "upgrade": "websocket",
+    "sec-websocket-version": "13",
+    "sec-websocket-key": "dGhlIHNhbXBsZSBub25jZQ==",
+}
+# The number of the messages that belong to no request.
+PING = -1
+
+
+class StatusError(Exception):
+    """The node has answered with an error."""
+
+
+@dataclasses.dataclass
+class Request:
+    number: int
+    entry: str
+    user: str
+    # Calls and messages count as POST, because they must not be repeated either.
+    method: str
+    begun: float
+    ended: float = 0
+    replica: str = ""
+    error: str = ""
+
+    @property
+    def is_served(self):
+        return bool(self.replica) and self.ended - self.begun <= PROMPT_TIME
+
+
+@dataclasses.dataclass
+class Tunnel:
+    """A connection that is open throughout a drill."""
+
+    entry: str
+    replica: str
+    longest_silence: float = 0
+    is_closed: bool = False
+
+
+class Clients:
+    def __init__(self, plan):
+        self.protocol = plan.protocol
+        self.rng = random.Random(plan.seed)
+        self.requests = []
+        self.tunnels = []
+        self.cookies = {}
+        # By how many seconds an overloaded machine has delayed a request at most.
+        self.lag = 0
+        self.stopping = asyncio.Event()
+        self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self.tls.check_hostname = False
+        self.tls.verify_mode = ssl.CERT_NONE
+        if self.protocol == "grpc":
+            options = [("grpc.default_authority", HOST), ("grpc.enable_http_proxy", 0)]
+            self.channels = {it: grpc.aio.insecure_channel(f"{NODES[it]}:{HTTP_PORT}", options) for it in ENTRIES}
+
+    async def run(self):
+        """The number of users is odd, so each of them alternates between the nodes."""
+        turns = zip(itertools.cycle(ENTRIES), itertools.cycle(USERS))
+        due = time.monotonic()
+        async with asyncio.TaskGroup() as tasks:
+            while not self.stopping.is_set():
+                tasks.create_task(self.send(*next(turns)))
+                due = max(due + 1 / RATE, time.monotonic())
+                await asyncio.sleep(due - time.monotonic())
+                self.lag = max(self.lag, time.monotonic() - due)
+
+    async def send(self, entry, user):
+        method = self.rng.choice(["GET", "GET", "PUT", "POST", "POST"]) if self.protocol == "http" else "POST"
+        request = Request(len(self.requests), entry, user, method, time.monotonic())
+        self.requests.append(request)
+        exchange = {"http": self.fetch, "grpc": self.call}.get(self.protocol, self.visit)
+        try:
+            async with asyncio.timeout(CLIENT_TIMEOUT):
+                request.replica = (await exchange(request, self.message(request.number))).decode().strip()
+        except TimeoutError:
+            request.error = "timeout"
+        except (OSError, EOFError):
+            request.error = "closed"
+        except StatusError as error:
+            request.error = str(error)
+        request.ended = time.monotonic()
+
+    def message(self, number):
+        size, reply_size = self.rng.choices([SMALL, SMALL, LARGE], k=2)
+        return f"{number} {reply_size}".encode().ljust(size)
+
+    def headers(self, user):
+        return {"x-user": user} | ({"cookie": self.cookies[user]} if user in self.cookies else {})
+
+    def keep_cookie(self, user, headers):
+        if cookie := headers.get("set-cookie"):
+            self.cookies[user] = cookie.split(";")[0]
+
+    async def call(self, request, message):
+        order = self.channels[request.entry].unary_unary("/shop/Order")
+        call = order(message, metadata=tuple(self.headers(request.user).items()))
+        try:
+            reply = await call
+        except grpc.RpcError as error:
+            raise StatusError(error.code().name) from error
+        self.keep_cookie(request.user, await call.initial_metadata())
+        return reply
+
+    async def fetch(self, request, message):
+        async with self.connect(request.entry, request.user) as stream:
+            if request.method == "GET":
+                return await self.http(stream, request.user, "GET", {"x-message": message.decode().strip()})
+            return await self.http(stream, request.user, request.method, {"content-length": len(message)}, message)
+
+    async def visit(self, request, message):
+        async with self.connect(request.entry, request.user) as stream:
+            return await converse(stream, message)
+
+    async def http(self, stream, user, method, headers, body=b""):
+        reader, writer = stream
+        lines = "".join(f"{name}: {value}\r\n" for name, value in (self.headers(user) | headers).items())
+        writer.write(f"{method} / HTTP/1.1\r\nhost: {HOST}\r\n{lines}\r\n".encode() + body)
+        (_, status, *_), response_headers, reply = await read_http(reader)
+        self.keep_cookie(user, response_headers)
+        if status not in ("101", "200"):
+            raise StatusError(status)
+        return reply
+
+    @contextlib.asynccontextmanager
+    async def connect(self, entry, user):
+        tls = {"ssl": self.tls, "server_hostname": HOST} if self.protocol == "passthrough" else {}
+        port = TLS_PORT if tls else HTTP_PORT
+        reader, writer = await asyncio.open_connection(NODES[entry], port, local_addr=(user, 0), **tls)
+        try:
+            if self.protocol == "websocket":
+                await self.http((reader, writer), user, "GET", UPGRADE)
+            yield reader, writer
+        finally:
+            writer.transport.abort()
+
+    async def hold_tunnel(self, entry, user, pause):
+        """Sends a message after each pause, and at the end. Without a pause, the tunnel is quiet until the end."""
+        async with self.connect(entry, user) as stream:
+            tunnel = Tunnel(entry, (await converse(stream, self.message(PING))).decode().strip())
+            self.tunnels.append(tunnel)
+            while not (tunnel.is_closed or self.stopping.is_set()):
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(self.stopping.wait(), pause)
+                sent = time.monotonic()
+                try:
+                    await converse(stream, self.message(PING))
+                except (OSError, EOFError):
+                    tunnel.is_closed = True
+                finally:
+                    tunnel.longest_silence = max(tunnel.longest_silence, time.monotonic() - sent)
+
+
+async def converse(stream, message):
+    reader, writer = stream
+    writer.write(frame(message, is_masked=True))
+    return await read_frame(reader)

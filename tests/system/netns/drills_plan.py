@@ -1,0 +1,224 @@
+"""What a seed stands for: a rule, a fault, and which replicas each node can still use. Nothing here does I/O."""
+
+import dataclasses
+import itertools
+import random
+
+HOST, PORT = "shop.example", 9000
+# The machine of the orchestrator, the users and the replicas, which all have addresses of their own.
+HUB = "10.202.0.1"
+NODES = {"fra1": "10.202.0.2", "sin1": "10.202.0.3", "sin2": "10.202.0.4", "iad1": "10.202.0.5"}
+# The nodes that have clients. The primaries are in sin, and the standby is in fra.
+ENTRIES = ("fra1", "sin1")
+RELAYS = ("sin1", "sin2")
+USERS = [f"10.202.0.{number}" for number in range(20, 41)]
+REPLICAS = [f"10.202.0.{number}" for number in range(100, 112)]
+
+# The seconds that the nodes have after a fault or a repair, and those in which they are judged afterwards.
+SETTLE_TIME, JUDGED_TIME = 15, 7
+TUNNEL_TIMEOUT = 30
+
+TIMEOUTS = {
+    "default": {},
+    "request": {"timeouts": {"request": "6s"}},
+    "perTry": {"timeouts": {"perTry": "3s"}, "retry": {"on": ["connect_failure", "502", "504"]}},
+}
+
+
+@dataclasses.dataclass
+class Target:
+    """An address, a name or a pool."""
+
+    name: str
+    replicas: list
+    weight: int = 1
+    is_standby: bool = False
+
+
+@dataclasses.dataclass
+class Fault:
+    kind: str
+    seconds: int
+    # The replicas that fail or leave, and those that take their place.
+    victims: list = dataclasses.field(default_factory=list)
+    successors: list = dataclasses.field(default_factory=list)
+    # The pairs of a source and a destination whose packets are dropped if they meet the condition of nftables.
+    links: list = dataclasses.field(default_factory=list)
+    condition: str = ""
+    node: str = ""
+
+    @property
+    def is_harmless(self):
+        return self.kind in ("hand-over", "edit", "deployment")
+
+    def separates(self, one, other):
+        return self.kind != "loss" and ((one, other) in self.links or (other, one) in self.links)
+
+
+class Plan:
+    def __init__(self, seed, has_fallback=True):
+        rng = random.Random(seed)
+        self.seed = seed
+        self.protocol = rng.choice(["http", "http", "http", "grpc", "websocket", "passthrough"])
+        self.shape = rng.choice(["addresses", "names", "pools"])
+        self.via = rng.choice([None, None, "region", "region", "region", "fallback"])
+        self.policy = rng.choice(["latency", "latency", "least_requests", "round_robin", "first", "hash"])
+        self.is_sticky = rng.random() < 0.25 and self.policy != "hash" and self.protocol != "passthrough"
+        self.has_checks = rng.random() < 0.4
+        self.timeouts = rng.choice(["default", "request"] if self.protocol == "passthrough" else list(TIMEOUTS))
+        self.nodes = list(NODES if self.via else ENTRIES)
+        unused = iter(REPLICAS)
+        self.targets = self._draw_targets(rng, unused)
+        self.fault = self._draw_fault(rng, unused)
+        if self.via == "fallback" and not has_fallback:
+            self.via = None
+
+    @property
+    def has_tunnels(self):
+        return self.protocol in ("websocket", "passthrough")
+
+    @property
+    def primaries(self):
+        return [target for target in self.targets if not target.is_standby]
+
+    def _draw_targets(self, rng, unused):
+        def replicas():
+            return list(itertools.islice(unused, 1 if self.shape == "addresses" else rng.randint(1, 3)))
+
+        names = rng.choice([["a", "b"], ["a", "b"], ["a", "b", "standby"], ["a", "standby"]])
+        targets = [Target(name, replicas(), is_standby=name == "standby") for name in names]
+        if "b" in names and rng.random() < 0.3:
+            rng.choice(targets[:2]).weight = 3
+        return targets
+
+    def _draw_fault(self, rng, unused):
+        kinds = ["kill", "freeze", "silent", "vanish", "cut", "loss", "cut-off", "hand-over", "edit"]
+        if self.protocol != "passthrough":
+            kinds += ["503"]
+        if self.shape != "addresses":
+            kinds += ["restart", "deployment"]
+        if self.via == "region":
+            kinds += ["cut", "cut", "large-packets", "large-packets", "dead-relay", "dead-relay"]
+        if self.via == "fallback":
+            kinds += ["cut", "cut-off", "cut-off"]
+        fault = Fault(rng.choice(kinds), TUNNEL_TIMEOUT + 3 if self.has_tunnels else SETTLE_TIME + JUDGED_TIME)
+        # After a short fault, TCP still retransmits what a node has given up.
+        if rng.random() < 0.2 or fault.is_harmless:
+            fault.seconds = 9
+
+        # The first target is hit, because every policy uses it. In a pool, each member is a target.
+        first = self.targets[0].replicas
+        hit = first if self.shape == "names" and rng.random() < 0.5 else first[:1]
+        match fault.kind:
+            case "kill" | "freeze" | "503":
+                fault.victims = hit
+            case "silent" | "vanish":
+                fault.victims = hit
+                fault.links = both_ways(NODES.values(), hit)
+                fault.condition = "tcp flags syn" if fault.kind == "silent" else ""
+            case "restart" | "deployment":
+                fault.victims = hit if fault.kind == "restart" else first
+                fault.successors = list(itertools.islice(unused, rng.randint(1, 3)))
+            case "cut" | "loss" | "large-packets":
+                self._draw_link(rng, fault, hit)
+            case "cut-off":
+                fault.node = rng.choice(RELAYS if self.via == "region" else ENTRIES)
+                fault.links = both_ways([NODES[fault.node]], [it for to in self.primaries for it in to.replicas])
+            case "dead-relay":
+                fault.node = "sin2"
+                # Either only the process dies, or its machine does.
+                fault.links = rng.choice([[], both_ways([NODES["sin2"]], ["0.0.0.0/0"])])
+            case "hand-over":
+                fault.node = rng.choice(ENTRIES)
+        return fault
+
+    def _draw_link(self, rng, fault, hit):
+        far_ends = [NODES[relay] for relay in RELAYS] if self.via == "region" else hit
+        out = [(NODES["fra1"], end) for end in far_ends]
+        back = [(end, NODES["fra1"]) for end in far_ends]
+        fault.links = rng.choice([out, back, out + back])
+        if fault.kind == "loss":
+            fault.condition = f"numgen random mod 100 < {rng.choice([2, 5, 10] if self.via == 'region' else [2, 5])}"
+        if fault.kind == "large-packets":
+            fault.condition = "meta length > 1400"
+
+    def target_of(self, replica):
+        if replica in self.fault.successors:
+            return self.targets[0]
+        return next(target for target in self.targets if replica in target.replicas)
+
+    def listed(self, target, phase):
+        """The replicas that DNS or the rules name `before`, `during` or `after` the fault."""
+        fault = self.fault
+        is_replaced = phase == "after" or (phase == "during" and fault.kind == "deployment")
+        if fault.successors and is_replaced and target is self.targets[0]:
+            return [it for it in target.replicas if it not in fault.victims] + fault.successors
+        return target.replicas
+
+    def usable(self, entry, phase, targets=None):
+        """The healthy replicas to which the rule gives this node a way."""
+        replicas = [it for target in targets or self.targets for it in self.listed(target, phase)]
+        if phase != "during":
+            return replicas
+        return [it for it in replicas if it not in self.fault.victims and self._has_way(entry, it)]
+
+    def _has_way(self, entry, replica):
+        # No fault takes away both relays, or the detour as well as the direct link.
+        has_relays = self.via == "fallback" or (self.via == "region" and entry not in RELAYS)
+        return has_relays or not self.fault.separates(NODES[entry], replica)
+
+    def rules(self, phase):
+        rule = {"match": {"hosts": [HOST]}, "targets": [], "balance": self._balance(), "health": self._health()}
+        rule |= TIMEOUTS[self.timeouts]
+        if self.protocol == "passthrough":
+            rule["filters"] = [{"passthrough": {}}]
+        if self.fault.kind == "edit" and phase == "during":
+            rule["limits"] = {"maxInFlight": 10_000}
+        pools = []
+        for target in self.targets:
+            hosts = [f"{target.name}.test"] if self.shape == "names" else self.listed(target, phase)
+            members = [self._member(target, host) for host in hosts]
+            if self.shape == "pools":
+                pools.append({"id": target.name, "data": {"pool": {"name": target.name}, "targets": members}})
+            entry = {"pool": target.name} if self.shape == "pools" else members[0]
+            rule["targets"].append(entry | {"weight": target.weight, "priority": int(target.is_standby)})
+        return [*pools, {"id": "shop", "data": rule}]
+
+    def _member(self, target, host):
+        scheme = {"grpc": "h2c", "passthrough": "https"}.get(self.protocol, "http")
+        member = {"url": f"{scheme}://{host}:{PORT}", "region": "fra" if target.is_standby else "sin"}
+        return member | {"via": self.via} if self.via else member
+
+    def _balance(self):
+        balance = {"policy": self.policy}
+        if self.policy == "hash":
+            balance["hash"] = {"clientIp": True} if self.protocol == "passthrough" else {"header": "x-user"}
+        if self.is_sticky:
+            balance["sticky"] = {"cookie": "at"}
+        return balance
+
+    def _health(self):
+        # With the default intervals, a repaired target may rightly stay unused for longer than SETTLE_TIME.
+        health = {"outlier": {"ejectFor": "10s"}}
+        if self.has_checks:
+            check = {"grpc": {"grpc": {}}, "passthrough": {"tcp": True}}.get(self.protocol, {"path": "/healthz"})
+            health["active"] = check | {"interval": "3s"}
+        return health
+
+    def __str__(self):
+        fault = self.fault
+        targets = " ".join(f"{it.name}={len(it.replicas)}" for it in self.targets)
+        words = [self.protocol, f"{self.shape} {targets}", f"via {self.via}" if self.via else "direct", self.policy]
+        options = {
+            "weights": any(target.weight > 1 for target in self.targets),
+            "sticky": self.is_sticky,
+            "checks": self.has_checks,
+            f"{self.timeouts} timeout": self.timeouts != "default",
+        }
+        words += [name for name, is_set in options.items() if is_set]
+        subject = f"{len(fault.victims)} of a" if fault.victims else fault.node
+        return ", ".join(words) + "; " + " ".join(filter(None, [fault.kind, subject, f"for {fault.seconds} s"]))
+
+
+def both_ways(these, those):
+    return [pair for one in these for other in those for pair in [(one, other), (other, one)]]

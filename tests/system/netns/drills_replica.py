@@ -1,0 +1,122 @@
+"""The application of the drills. Each replica is a process, which notes every request in a journal and then answers.
+
+A message is the number of its request and the size of the wanted reply. A reply is the replica's address. Both are
+padded with spaces. WebSockets and passed TLS connections carry them in WebSocket frames.
+"""
+
+import asyncio
+import base64
+import concurrent.futures
+import contextlib
+import hashlib
+import os
+import ssl
+import struct
+import time
+
+import grpc
+from drills_plan import PORT
+
+SERVICE_TIME = 0.02
+# RFC 6455, sections 1.3 and 5.2.
+WEBSOCKET_GUID = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
+FINAL_BINARY, MASKED, LENGTH_FOLLOWS = 0x82, 0x80, 126
+# The two values of `grpc.health.v1.HealthCheckResponse`.
+SERVING, NOT_SERVING = b"\x08\x01", b"\x08\x02"
+
+
+def frame(payload, is_masked=False):
+    """A frame for 126 to 65,535 bytes. Its mask is zero."""
+    head = struct.pack("!BBH", FINAL_BINARY, LENGTH_FOLLOWS | (MASKED if is_masked else 0), len(payload))
+    return head + bytes(4 if is_masked else 0) + payload
+
+
+async def read_frame(reader):
+    kind, flags = await reader.readexactly(2)
+    if kind != FINAL_BINARY:
+        raise EOFError("the peer closes the WebSocket")
+    (length,) = struct.unpack("!H", await reader.readexactly(2))
+    await reader.readexactly(4 if flags & MASKED else 0)
+    return await reader.readexactly(length)
+
+
+async def read_http(reader):
+    """The words of the first line, the headers and the body of a request or response."""
+    first, *lines = (await reader.readuntil(b"\r\n\r\n")).decode().strip().split("\r\n")
+    headers = {name.lower(): value.strip() for name, value in (line.split(":", 1) for line in lines)}
+    return first.split(), headers, await reader.readexactly(int(headers.get("content-length", 0)))
+
+
+class Replica:
+    def __init__(self, address, directory):
+        self.address = address
+        self.directory = directory
+        # The replica answers 503 while this file exists.
+        self.failure_mark = directory / f"{address}.fails"
+
+    def run(self, protocol, ready):
+        self.journal = os.open(self.directory / "journal", os.O_WRONLY | os.O_APPEND)
+        if protocol == "grpc":
+            self.serve_grpc(ready)
+        else:
+            asyncio.run(self.serve_streams(protocol, ready))
+
+    def receive(self, message):
+        number, size = message.decode().split()
+        os.write(self.journal, f"{number} {self.address} {time.monotonic()}\n".encode())
+        return self.address.encode().ljust(int(size))
+
+    def serve_grpc(self, ready):
+        def order(message, context):
+            reply = self.receive(message)
+            if self.failure_mark.exists():
+                context.abort(grpc.StatusCode.UNAVAILABLE, "out of service")
+            time.sleep(SERVICE_TIME)
+            return reply
+
+        def check(*_):
+            return NOT_SERVING if self.failure_mark.exists() else SERVING
+
+        server = grpc.server(concurrent.futures.ThreadPoolExecutor(16))
+        for service, method, handler in [("shop", "Order", order), ("grpc.health.v1.Health", "Check", check)]:
+            methods = {method: grpc.unary_unary_rpc_method_handler(handler)}
+            server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(service, methods)])
+        server.add_insecure_port(f"{self.address}:{PORT}")
+        server.start()
+        ready.set()
+        server.wait_for_termination()
+
+    async def serve_streams(self, protocol, ready):
+        tls = None
+        if protocol == "passthrough":
+            tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            tls.load_cert_chain(self.directory / "tls.pem", self.directory / "tls.key")
+
+        async def serve(reader, writer):
+            with contextlib.closing(writer), contextlib.suppress(OSError, EOFError):
+                if not tls:
+                    await self.serve_until_upgrade(reader, writer)
+                while True:
+                    writer.write(frame(self.receive(await read_frame(reader))))
+
+        server = await asyncio.start_server(serve, self.address, PORT, ssl=tls, backlog=1024)
+        ready.set()
+        await server.serve_forever()
+
+    async def serve_until_upgrade(self, reader, writer):
+        while True:
+            _, headers, body = await read_http(reader)
+            message = body or headers.get("x-message", "").encode()
+            reply = self.receive(message) if message else b""
+            if self.failure_mark.exists():
+                writer.write(b"HTTP/1.1 503 Service Unavailable\r\ncontent-length: 0\r\n\r\n")
+            elif key := headers.get("sec-websocket-key"):
+                accept = base64.b64encode(hashlib.sha1((key + WEBSOCKET_GUID).encode()).digest())
+                writer.write(
+                    b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n"
+                    b"sec-websocket-accept: %s\r\n\r\n" % accept
+                )
+                return
+            else:
+                await asyncio.sleep(SERVICE_TIME)
+                writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s" % (len(reply), reply))
