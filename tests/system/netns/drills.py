@@ -35,6 +35,13 @@ TIME_BEFORE_FAULT = 4
 START_INTERVAL = 1
 STARTING = threading.Lock()
 UNSHARE = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
+ENVIRONMENT = os.environ | {
+    # The fork server of the replicas does not search the directory of this script by itself.
+    "PYTHONPATH": os.path.dirname(__file__),
+    # asyncio allocates 256 KiB for each read, which would otherwise take three system calls.
+    "MALLOC_MMAP_THRESHOLD_": "1000000",
+    "MALLOC_TRIM_THRESHOLD_": "4000000",
+}
 
 
 @dataclasses.dataclass
@@ -122,10 +129,8 @@ def run(binary, seed, logs=None):
     with STARTING:
         time.sleep(START_INTERVAL)
     command = [*UNSHARE, sys.executable, __file__, binary, str(seed), "--isolated", *(["--logs", logs] if logs else [])]
-    # The fork server of the replicas does not search the directory of this script by itself.
-    environment = os.environ | {"PYTHONPATH": os.path.dirname(__file__)}
     try:
-        done = subprocess.run(command, env=environment, text=True, capture_output=True, timeout=DRILL_TIMEOUT, check=False)
+        done = subprocess.run(command, env=ENVIRONMENT, text=True, capture_output=True, timeout=DRILL_TIMEOUT, check=False)
     except subprocess.TimeoutExpired:
         return Result([("error", f"the drill did not end within {DRILL_TIMEOUT} s")], [])
     if found := re.search(r"^result: (.*)", done.stdout, re.MULTILINE):

@@ -5,12 +5,11 @@ import contextlib
 import dataclasses
 import itertools
 import random
-import ssl
 import time
 
 import grpc
 from drills_plan import ENTRIES, HOST, NODES, USERS
-from drills_replica import frame, read_frame, read_http
+from drills_replica import frame, read_frame, read_http, skip_tls_record, tls_greetings
 
 # Requests a second, for all nodes together.
 RATE = 20
@@ -69,9 +68,6 @@ class Clients:
         # By how many seconds an overloaded machine has delayed a request at most.
         self.lag = 0
         self.stopping = asyncio.Event()
-        self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        self.tls.check_hostname = False
-        self.tls.verify_mode = ssl.CERT_NONE
         if self.protocol == "grpc":
             options = [("grpc.default_authority", HOST), ("grpc.enable_http_proxy", 0)]
             self.channels = {it: grpc.aio.insecure_channel(f"{NODES[it]}:{HTTP_PORT}", options) for it in ENTRIES}
@@ -146,12 +142,14 @@ class Clients:
 
     @contextlib.asynccontextmanager
     async def connect(self, entry, user):
-        tls = {"ssl": self.tls, "server_hostname": HOST} if self.protocol == "passthrough" else {}
-        port = TLS_PORT if tls else HTTP_PORT
-        reader, writer = await asyncio.open_connection(NODES[entry], port, local_addr=(user, 0), **tls)
+        port = TLS_PORT if self.protocol == "passthrough" else HTTP_PORT
+        reader, writer = await asyncio.open_connection(NODES[entry], port, local_addr=(user, 0))
         try:
             if self.protocol == "websocket":
                 await self.http((reader, writer), user, "GET", UPGRADE)
+            if self.protocol == "passthrough":
+                writer.write(tls_greetings()[0])
+                await skip_tls_record(reader)
             yield reader, writer
         finally:
             writer.transport.abort()

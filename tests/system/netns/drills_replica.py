@@ -1,28 +1,59 @@
 """The application of the drills. Each replica is a process, which notes every request in a journal and then answers.
 
 A message is the number of its request and the size of the wanted reply. A reply is the replica's address. Both are
-padded with spaces. WebSockets and passed TLS connections carry them in WebSocket frames.
+padded with spaces. WebSockets and passed connections carry them in WebSocket frames.
 """
 
 import asyncio
 import base64
 import concurrent.futures
 import contextlib
+import functools
 import hashlib
 import os
 import ssl
 import struct
 import time
+from pathlib import Path
 
 import grpc
-from drills_plan import PORT
+from drills_plan import HOST, PORT
 
+DIRECTORY = Path("/run/drill")
 SERVICE_TIME = 0.02
 # RFC 6455, sections 1.3 and 5.2.
 WEBSOCKET_GUID = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 FINAL_BINARY, MASKED, LENGTH_FOLLOWS = 0x82, 0x80, 126
+TLS_HEAD_SIZE = 5
 # The two values of `grpc.health.v1.HealthCheckResponse`.
 SERVING, NOT_SERVING = b"\x08\x01", b"\x08\x02"
+
+
+@functools.cache
+def tls_greetings():
+    """A ClientHello, and the first record of the answer to it.
+
+    Every passed connection replays them and then continues in plain text, which a node cannot tell from ciphertext.
+    Real handshakes would take more processor time than all the rest of a drill.
+    """
+    client, server = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server.load_cert_chain(DIRECTORY / "tls.pem", DIRECTORY / "tls.key")
+
+    def first_record(context, received, **side):
+        incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        incoming.write(received)
+        with contextlib.suppress(ssl.SSLWantReadError):
+            context.wrap_bio(incoming, outgoing, **side).do_handshake()
+        head = outgoing.read(TLS_HEAD_SIZE)
+        return head + outgoing.read(int.from_bytes(head[-2:]))
+
+    client_hello = first_record(client, b"", server_hostname=HOST)
+    return client_hello, first_record(server, client_hello, server_side=True)
+
+
+async def skip_tls_record(reader):
+    head = await reader.readexactly(TLS_HEAD_SIZE)
+    await reader.readexactly(int.from_bytes(head[-2:]))
 
 
 def frame(payload, is_masked=False):
@@ -48,14 +79,13 @@ async def read_http(reader):
 
 
 class Replica:
-    def __init__(self, address, directory):
+    def __init__(self, address):
         self.address = address
-        self.directory = directory
         # The replica answers 503 while this file exists.
-        self.failure_mark = directory / f"{address}.fails"
+        self.failure_mark = DIRECTORY / f"{address}.fails"
 
     def run(self, protocol, ready):
-        self.journal = os.open(self.directory / "journal", os.O_WRONLY | os.O_APPEND)
+        self.journal = os.open(DIRECTORY / "journal", os.O_WRONLY | os.O_APPEND)
         if protocol == "grpc":
             self.serve_grpc(ready)
         else:
@@ -87,19 +117,17 @@ class Replica:
         server.wait_for_termination()
 
     async def serve_streams(self, protocol, ready):
-        tls = None
-        if protocol == "passthrough":
-            tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-            tls.load_cert_chain(self.directory / "tls.pem", self.directory / "tls.key")
-
         async def serve(reader, writer):
             with contextlib.closing(writer), contextlib.suppress(OSError, EOFError):
-                if not tls:
+                if protocol == "passthrough":
+                    await skip_tls_record(reader)
+                    writer.write(tls_greetings()[1])
+                else:
                     await self.serve_until_upgrade(reader, writer)
                 while True:
                     writer.write(frame(self.receive(await read_frame(reader))))
 
-        server = await asyncio.start_server(serve, self.address, PORT, ssl=tls, backlog=1024)
+        server = await asyncio.start_server(serve, self.address, PORT, backlog=1024)
         ready.set()
         await server.serve_forever()
 

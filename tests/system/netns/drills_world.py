@@ -17,12 +17,11 @@ from pathlib import Path
 
 from drills_clients import HTTP_PORT, TLS_PORT
 from drills_plan import HUB, NODES, REPLICAS, USERS
-from drills_replica import Replica
+from drills_replica import DIRECTORY, Replica
 from network import ID, PATIENCE, connected, machines, run, until
 
 # Idle connections outlive a drill, so they are limited to tell them from a leak.
 MAX_IDLE_CONNECTIONS = 24
-DIRECTORY = Path("/run/drill")
 # A fork is much cheaper than a new interpreter, but this process has threads.
 PROCESSES = multiprocessing.get_context("forkserver")
 PROCESSES.set_forkserver_preload(["drills"])
@@ -91,7 +90,7 @@ class World:
     def start_replicas(self, addresses):
         for address in addresses:
             ready = PROCESSES.Event()
-            process = PROCESSES.Process(target=Replica(address, DIRECTORY).run, args=(self.plan.protocol, ready))
+            process = PROCESSES.Process(target=Replica(address).run, args=(self.plan.protocol, ready))
             process.start()
             self.replicas[address] = process
             if not ready.wait(PATIENCE):
@@ -123,7 +122,7 @@ class World:
                 self.signal_victims(signal.SIGSTOP)
             case "503":
                 for address in fault.victims:
-                    Replica(address, DIRECTORY).failure_mark.touch()
+                    Replica(address).failure_mark.touch()
             case "deployment":
                 self.start_replicas(fault.successors)
             case "dead-relay":
@@ -144,7 +143,7 @@ class World:
                 self.signal_victims(signal.SIGCONT)
             case "503":
                 for address in fault.victims:
-                    Replica(address, DIRECTORY).failure_mark.unlink()
+                    Replica(address).failure_mark.unlink()
             case "deployment":
                 self.signal_victims(signal.SIGKILL)
             case "dead-relay":
