@@ -115,6 +115,11 @@ procedures: release
 relays *arguments: release
     tests/system/netns/relays.py {{ binary }} "$@"
 
+# Random faults between nodes and targets, such as `just drills 1-30` (needs nft and grpcio)
+[group('system tests in network namespaces, as root')]
+drills +seeds: release
+    tests/system/netns/drills.py {{ binary }} "$@"
+
 # The recipes of docs/guides/bring-clients.md (needs gdnsd, PowerDNS, unbound, BIRD and HAProxy)
 [group('system tests in network namespaces, as root')]
 arrival *parts: release

@@ -1,16 +1,15 @@
 #!/usr/bin/env python3
-"""A broken link between two regions costs no request, and a dead region still fails over.
+"""`check` and the access log report a detour, and detours do not delay the failover from a dead region.
 
 Usage: tests/system/netns/detours.py BINARY
 
 The regions fra, iad and sin are network namespaces, and a packet to or from sin takes 20 ms. nginx is the primary
-target in sin, and the standby in fra. Clients in fra send GET and POST requests throughout. nftables drops the packets
-between fra and sin, in one direction or both, and once while the orchestrator is stopped.
+target in sin, and the standby in fra. Clients in fra send GET and POST requests throughout. What a broken link does to
+the requests is tested by drills.py.
 
 Needs root, ip, ethtool, nft and nginx.
 """
 
-import collections
 import json
 import os
 import sys
@@ -29,7 +28,7 @@ data:
 NGINX = """daemon off; master_process off; pid nginx.pid; events {}
 http {
     client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
-    log_format short '$request_method $uri'; access_log target.log short;
+    access_log off;
     server { listen 127.0.0.1:9000; return 200 NAME; }
 }"""
 # Each request has a thread and a connection of its own, so one that hangs delays no other.
@@ -76,9 +75,8 @@ def drop(machine, source):
     machine.does(f"nft add table ip cut; nft add chain ip cut in {chain}; nft add rule ip cut in ip saddr {source} drop")
 
 
-def repair(*all_machines):
-    for machine in all_machines:
-        machine.tries("nft delete table ip cut")
+def repair(machine):
+    machine.does("nft delete table ip cut")
 
 
 def start_node(machine, flags):
@@ -94,7 +92,7 @@ def start(fra, iad, sin):
     for machine, name in [(sin, "primary"), (fra, "standby")]:
         write(machine, "nginx.conf", NGINX.replace("NAME", name))
         machine.starts("nginx -e stderr -p . -c nginx.conf")
-    orchestrator = iad.starts(f"tradewind orchestrator --data ./orchestrator --advertise {IAD}")
+    iad.starts(f"tradewind orchestrator --data ./orchestrator --advertise {IAD}")
     until(lambda: iad.tries("tradewind status"), "the orchestrator")
     nodes = {}
     for machine, region in [(fra, "fra"), (iad, "iad"), (sin, "sin")]:
@@ -105,30 +103,20 @@ def start(fra, iad, sin):
     iad.does("tradewind apply -f rules.yaml --wait=all")
     write(fra, "clients.py", CLIENTS)
     fra.starts(f"{sys.executable} clients.py")
-    return orchestrator, nodes
+    return nodes
 
 
-def goes_round(fra, iad, dropped, has_orchestrator=True):
-    # The standby has rightly served the first moment, in which fra knew no relay of sin.
-    at_standby = lines(fra, "target.log")
-    for machine, source in dropped:
-        drop(machine, source)
-    cut = time.time()
-    time.sleep(25)
-    assert all(detoured(fra)[-50:]), "the access log names the detour"
-    if has_orchestrator:
+def detour_is_reported(fra, iad):
+    def check():
         iad.tries("tradewind check")
-        assert "fra reaches sin only through iad" in iad.said, iad.said
-    repair(*(machine for machine, _ in dropped))
-    repaired = time.time()
+        return iad.said
+
+    drop(fra, SIN)
+    until(lambda: all(detoured(fra)[-50:]), "the access log names the detour")
+    until(lambda: "fra reaches sin only through iad" in check(), "check names the detour")
+    repair(fra)
     until(lambda: not any(detoured(fra)[-20:]), "requests take the direct way again", 60)
-    returned = time.time() - repaired
-    failed = [ended - cut for ended, outcome in outcomes(fra, cut - 1) if outcome != "primary"]
-    print(f"detours: {len(failed)} requests failed; traffic returned {returned:.0f} s after the repair", flush=True)
-    assert {outcome for _, outcome in outcomes(fra, cut + 10)} == {"primary"}, failed
-    assert lines(fra, "target.log") == at_standby, "the standby stays idle"
-    # The relay is trusted again, and the detour is back in reserve.
-    time.sleep(5)
+    until(lambda: "through iad" not in check(), "check no longer names the detour", 90)
 
 
 def failover_time(fra, sin):
@@ -146,17 +134,11 @@ def main(binary):
     with machines(binary, (FRA, IAD, SIN), [""] * 3) as (fra, iad, sin):
         link = far_away((3,), 20)
         try:
-            orchestrator, nodes = start(fra, iad, sin)
+            nodes = start(fra, iad, sin)
             time.sleep(20)
             # The way through iad is as long as the direct one.
             assert sum(detoured(fra)) * 100 < len(detoured(fra))
-            goes_round(fra, iad, [(fra, SIN), (sin, FRA)])
-            until(lambda: iad.tries("tradewind check") is not None and "through iad" not in iad.said, "silence", 90)
-            goes_round(fra, iad, [(fra, SIN)])
-            orchestrator.terminate()
-            goes_round(fra, iad, [(sin, FRA)], has_orchestrator=False)
-            posts = collections.Counter(line for line in lines(sin, "target.log") if line.startswith("POST"))
-            assert max(posts.values()) == 1, posts.most_common(3)
+            detour_is_reported(fra, iad)
             with_detours = failover_time(fra, sin)
             nodes[fra].terminate()
             nodes[fra].wait()

@@ -60,6 +60,9 @@ def served(record):
     failed = [it for it in record.unserved() if it.error]
     if failed and record.plan.fault.is_harmless:
         yield f"a harmless change made {len(failed)} requests fail"
+    reads = [it for it in failed if it.method == "GET"]
+    if reads and record.plan.fault.kind == "kill" and len(record.plan.fault.victims) == 1:
+        yield f"{len(reads)} GET requests failed because one replica was killed"
 
 
 def once(record):

@@ -70,6 +70,8 @@ class Plan:
         unused = iter(REPLICAS)
         self.targets = self._draw_targets(rng, unused)
         self.fault = self._draw_fault(rng, unused)
+        changes_rules = any(self.rules(phase) != self.rules("before") for phase in ("during", "after"))
+        self.loses_orchestrator = rng.random() < 0.25 and not changes_rules
         if self.via == "fallback" and not has_fallback:
             self.via = None
 
@@ -213,6 +215,7 @@ class Plan:
             "weights": any(target.weight > 1 for target in self.targets),
             "sticky": self.is_sticky,
             "checks": self.has_checks,
+            "no orchestrator": self.loses_orchestrator,
             f"{self.timeouts} timeout": self.timeouts != "default",
         }
         words += [name for name, is_set in options.items() if is_set]

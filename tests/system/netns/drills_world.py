@@ -53,6 +53,7 @@ class World:
         self.plan = plan
         self.hub = hub
         self.machines = node_machines
+        self.orchestrator = None
         self.nodes = {}
         self.replicas = {}
         self.applied = None
@@ -61,7 +62,7 @@ class World:
     def start(self):
         self.enter_hub()
         (DIRECTORY / "journal").touch()
-        self.hub.starts(f"tradewind orchestrator --data ./orchestrator --advertise {HUB}")
+        self.orchestrator = self.hub.starts(f"tradewind orchestrator --data ./orchestrator --advertise {HUB}")
         self.hub.does(
             "openssl req -x509 -config /dev/null -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=drill "
             f"-addext subjectAltName=DNS:drill.example -out {DIRECTORY}/tls.pem -keyout {DIRECTORY}/tls.key"
@@ -111,6 +112,8 @@ class World:
 
     def inject(self):
         fault = self.plan.fault
+        if self.plan.loses_orchestrator:
+            self.orchestrator.kill()
         if fault.links:
             drops = "".join(f"ip saddr {a} ip daddr {b} {fault.condition} counter drop\n" for a, b in fault.links)
             nft("table bridge fault { chain forward { type filter hook forward priority 0;\n" + drops + "}\n}")
