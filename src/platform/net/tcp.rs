@@ -7,7 +7,7 @@ use rustix::net::sockopt;
 use socket2::SockRef;
 use tokio::net::TcpStream;
 
-use super::zero_window::unanswered_probes;
+use super::sock_diag::{self, Waiting};
 
 /// Enables TCP keep-alive probes (RFC 9293, section 3.8.4): the kernel ends a connection whose peer
 /// does not respond. Without them a tunnel to a machine that is gone would stay open for ever. The
@@ -35,12 +35,26 @@ pub fn limit_unacknowledged(socket: impl AsFd) {
 /// The kernel probes at the latest when the timeout that it knew would have ended. A client that
 /// disappears is therefore dropped within three leases, although one probe may get lost.
 pub fn extend_pause(socket: &TcpStream, paused: Duration) -> bool {
-    let probes = || unanswered_probes(socket.local_addr()?, socket.peer_addr()?);
-    let is_paused = matches!(probes(), Ok(Some(0 | 1)));
+    let is_paused = matches!(waiting(socket), Some(Waiting::Window(0 | 1)));
     if is_paused {
         set_user_timeout(socket, (paused + PAUSE_LEASE).max(UNACKNOWLEDGED));
     }
     is_paused
+}
+
+/// How many retransmission timeouts have passed since the peer last acknowledged something. A peer that only
+/// reads nothing has missed none. Returns `None` if no bytes are outstanding, or the kernel does not say.
+pub fn missed_acknowledgements(socket: &TcpStream) -> Option<u32> {
+    match waiting(socket)? {
+        Waiting::Nothing => None,
+        Waiting::Acknowledgement(retransmissions) => Some(retransmissions.into()),
+        // The answer to the last probe may be on its way.
+        Waiting::Window(probes) => Some(probes.saturating_sub(1).into()),
+    }
+}
+
+fn waiting(socket: &TcpStream) -> Option<Waiting> {
+    sock_diag::waiting(socket.local_addr().ok()?, socket.peer_addr().ok()?).ok()
 }
 
 /// Leaves the unsent bytes of a socket that is about to be closed to the kernel's own limits for orphans.

@@ -153,9 +153,7 @@ impl TargetAttempt<'_> {
     fn time_out(&self, lease: &mut Lease) -> FailedAttempt {
         // While the client still sends, only the time of the whole request can be over.
         let clients = self.progress.waits_for_client() && !self.progress.is_complete();
-        if !self.cut_short {
-            lease.record_timeout();
-        }
+        lease.record_timeout(self.cut_short);
         let failure = if clients { Failure::SlowRequest } else { Failure::ResponseTimeout };
         FailedAttempt::new(failure, None)
     }

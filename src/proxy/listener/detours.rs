@@ -32,7 +32,7 @@ const TUNNELS_PER_NODE_MAX: usize = 4_096;
 const PROBES_PER_NODE_MAX: usize = 64;
 /// For a connection to one relay: a round trip between continents, and one lost packet.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A tunnel that should end is closed after this silence. The ends send a ping every five seconds for
+/// A tunnel that should end is closed after this silence. The ends send a ping every second for
 /// as long as a request waits.
 const LAST_SILENCE: Duration = Duration::from_secs(10);
 
@@ -62,12 +62,13 @@ pub(super) async fn carry(
         let _ = near.write_u8(TUNNEL_FULL).await.and(near.shutdown().await);
         return;
     };
-    let Some(far) = connect(&region, node, worker).await else { return };
+    let Some(mut far) = connect(&region, node, worker).await else { return };
     if near.write_u8(TUNNEL_OPEN).await.is_err() || near.flush().await.is_err() {
         return;
     }
     let (moved, has_half_closed) = (Cell::new(Instant::now()), Notify::new());
-    let ((near_in, near_out), (far_in, far_out)) = (tokio::io::split(near), tokio::io::split(far));
+    let ((near_in, near_out), (far_in, far_out)) =
+        (tokio::io::split(near), tokio::io::split(&mut far));
     let both = async {
         let up = pass(near_in, far_out, (&moved, &has_half_closed), worker);
         tokio::try_join!(up, pass(far_in, near_out, (&moved, &has_half_closed), worker))
@@ -88,9 +89,13 @@ pub(super) async fn carry(
             sleep_until(moved.get() + silence).await;
         }
     };
-    tokio::select! {
-        _ = both => {}
-        () = ending => {}
+    let is_in_order = tokio::select! {
+        both = both => both.is_ok(),
+        () = ending => false,
+    };
+    if !is_in_order {
+        // The node has given up on its requests, so this node's kernel must not deliver them later.
+        far.reset_on_drop();
     }
 }
 

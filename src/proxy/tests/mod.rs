@@ -8,6 +8,7 @@ mod balance;
 pub(crate) mod bed;
 mod cache;
 mod downstream;
+pub(crate) mod link;
 mod messages;
 mod relays;
 mod rules;

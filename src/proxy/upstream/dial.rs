@@ -26,6 +26,7 @@ use crate::upstream::happy_eyeballs;
 use crate::upstream::http1::connection::Connection;
 use crate::upstream::http2::connection::Multiplexed;
 use crate::upstream::names::Replica;
+use crate::upstream::path::Path;
 use crate::upstream::relays::Relaying;
 use crate::upstream::remote::Remote;
 use crate::upstream::resolve::Resolver;
@@ -53,7 +54,7 @@ pub(crate) enum Opened {
     /// One exchange at a time.
     Http1(Box<Connection>),
     /// As many concurrent exchanges as the target allows.
-    Http2(Multiplexed),
+    Http2(Box<Multiplexed>),
 }
 
 /// A new TCP connection.
@@ -220,7 +221,9 @@ impl Dialer {
         let address = connected.address;
         let is_other = endpoint.ip().is_some_and(|own| own != address.ip());
         let stands_in = endpoint.replica.clone().zip(is_other.then_some(address.ip()));
-        let mut remote = Remote { stands_in, is_relay: endpoint.is_relay, own_certificate: None };
+        let path = Path::new(endpoint.learned.clone());
+        let mut remote =
+            Remote { stands_in, is_relay: endpoint.is_relay, own_certificate: None, path };
         let (stream, rtt) = self.whole_way(endpoint, connected).await?;
         let (stream, http2) = match endpoint.address.scheme {
             Scheme::Http => (stream, false),
@@ -249,7 +252,7 @@ impl Dialer {
             }
         };
         if http2 {
-            return Ok((Opened::Http2(Multiplexed::open(stream, remote).await?), rtt));
+            return Ok((Opened::Http2(Box::new(Multiplexed::open(stream, remote).await?)), rtt));
         }
         Ok((Opened::Http1(Box::new(Connection::to(stream, remote, rtt))), rtt))
     }

@@ -63,6 +63,10 @@ impl<T: Stream> Stream for Delayed<T> {
     fn reset_on_drop(&mut self) {
         self.inner.reset_on_drop();
     }
+
+    fn missed_acknowledgements(&self) -> Option<u32> {
+        self.inner.missed_acknowledgements()
+    }
 }
 
 impl Line {

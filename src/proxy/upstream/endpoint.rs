@@ -14,6 +14,7 @@ use tradewind_model::rule::{NAME_OF_HOST, Scheme, TargetAddress};
 use crate::transport::failure::Failure;
 use crate::upstream::idle_limit::IdleLimit;
 use crate::upstream::names::Replica;
+use crate::upstream::path::PathState;
 use crate::upstream::relay_outcome::RelayOutcome;
 use crate::upstream::round_trips::RoundTrips;
 use crate::upstream::seen_certificates::SeenCertificates;
@@ -50,6 +51,7 @@ pub struct Endpoint {
 #[derive(Debug, Default)]
 pub struct Learned {
     pub(crate) idle_limit: IdleLimit,
+    pub(super) path: PathState,
     /// The hash of the id of the rule to which the target's idle connections are attributed: the
     /// last one that was activated with it.
     pub(crate) rule: AtomicU64,

@@ -14,6 +14,7 @@ mod idle_connection;
 pub(crate) mod idle_limit;
 pub(crate) mod names;
 pub mod parents;
+pub(crate) mod path;
 pub(crate) mod pool;
 pub(crate) mod relay_outcome;
 pub mod relay_probe;

@@ -194,7 +194,7 @@ impl Pool {
                 }
                 Carrier::Http1(connection)
             }
-            Opened::Http2(connection) => Carrier::http2(self.share(to, connection)),
+            Opened::Http2(connection) => Carrier::http2(self.share(to, *connection)),
         };
         let mut lease = self.lease(carrier, false, to);
         // A connection that did not become a tunnel is not reused: later requests may use HTTP/2.
@@ -335,7 +335,7 @@ impl Carrier {
     fn apart(opened: Opened) -> Carrier {
         match opened {
             Opened::Http1(connection) => Carrier::Http1(connection),
-            Opened::Http2(connection) => Carrier::http2(Rc::new(connection)),
+            Opened::Http2(connection) => Carrier::http2(connection.into()),
         }
     }
 
@@ -484,14 +484,13 @@ impl Lease {
     }
 
     /// Records that the response timed out. A connection without any received byte may be dead even
-    /// if its target is not: it is not reused.
-    pub(crate) fn record_timeout(&mut self) {
-        let dead = match &self.carrier {
-            Carrier::Http2(exchange) => exchange.is_silent(),
-            _ => true,
-        };
-        if dead {
-            self.spoil();
+    /// if its target is not: it is not reused, unless the target had less time than its rule allows.
+    pub(crate) fn record_timeout(&mut self, is_cut_short: bool) {
+        if let Carrier::Http2(exchange) = &mut self.carrier {
+            exchange.has_timed_out = true;
+            if !is_cut_short && exchange.is_silent() {
+                exchange.spoil();
+            }
         }
     }
 
@@ -535,7 +534,9 @@ impl Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         // An HTTP/2 connection becomes idle with the end of its last exchange.
-        drop(self.take());
+        if let Carrier::Http1(mut connection) = self.take() {
+            connection.abandon();
+        }
         self.pool.budget.exchange_ended();
         self.pool.enforce_budget();
     }

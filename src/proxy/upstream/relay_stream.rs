@@ -43,6 +43,10 @@ impl<T: Stream> Stream for RelayStream<T> {
     fn reset_on_drop(&mut self) {
         self.inner.reset_on_drop();
     }
+
+    fn missed_acknowledgements(&self) -> Option<u32> {
+        self.inner.missed_acknowledgements()
+    }
 }
 
 impl<T: Stream> AsyncRead for RelayStream<T> {

@@ -60,9 +60,9 @@ pub struct Relaying {
 }
 
 /// A connection that a probe or a tunnel opens to a relay.
-pub(crate) trait Link: AsyncRead + AsyncWrite + Unpin + Send {}
+pub(crate) trait Link: Stream + Send {}
 
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Link for T {}
+impl<T: Stream + Send> Link for T {}
 
 /// The relays that this node knows, by region. The detours to a region follow its relays.
 #[derive(Default)]
@@ -325,6 +325,7 @@ impl Relay {
 
     /// Sets the state, and returns the one that was set before.
     pub fn replace_state(&self, state: RelayState) -> RelayState {
+        self.endpoint.learned.path.set_down(state == RelayState::Unreachable);
         state_of(self.state.swap(state as u8, Relaxed))
     }
 

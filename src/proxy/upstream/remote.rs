@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::transport::node_identity::OwnCertificate;
 use crate::upstream::names::Replica;
+use crate::upstream::path::Path;
 
 /// The other end of a connection.
 #[derive(Clone, Default)]
@@ -15,6 +16,7 @@ pub(crate) struct Remote {
     pub(crate) is_relay: bool,
     /// The certificate that this node has shown, if the connection leads to a relay.
     pub(crate) own_certificate: Option<OwnCertificate>,
+    pub(crate) path: Path,
 }
 
 impl Remote {

@@ -2,12 +2,19 @@
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio_rustls::client::TlsStream;
+use tradewind_platform::net::tcp;
 
 /// The byte stream of a connection to a target.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin {
     /// Makes the drop of the stream reset the connection instead of closing it (RFC 9293, section
     /// 3.5.2).
     fn reset_on_drop(&mut self) {}
+
+    /// See [`tcp::missed_acknowledgements`]. It takes several system calls.
+    fn missed_acknowledgements(&self) -> Option<u32> {
+        None
+    }
 
     /// The socket, if the stream passes bytes to and from it as they are.
     fn socket(&self) -> Option<&TcpStream> {
@@ -21,14 +28,32 @@ impl Stream for TcpStream {
         let _ = self.set_zero_linger();
     }
 
+    fn missed_acknowledgements(&self) -> Option<u32> {
+        tcp::missed_acknowledgements(self)
+    }
+
     fn socket(&self) -> Option<&TcpStream> {
         Some(self)
     }
 }
 
-impl Stream for Box<dyn Stream> {
+impl<T: Stream> Stream for TlsStream<T> {
+    fn reset_on_drop(&mut self) {
+        self.get_mut().0.reset_on_drop();
+    }
+
+    fn missed_acknowledgements(&self) -> Option<u32> {
+        self.get_ref().0.missed_acknowledgements()
+    }
+}
+
+impl<T: Stream + ?Sized> Stream for Box<T> {
     fn reset_on_drop(&mut self) {
         (**self).reset_on_drop();
+    }
+
+    fn missed_acknowledgements(&self) -> Option<u32> {
+        (**self).missed_acknowledgements()
     }
 
     fn socket(&self) -> Option<&TcpStream> {

@@ -152,7 +152,11 @@ impl<T: Stream> ClosingTls<T> {
 impl<T: Stream> Stream for ClosingTls<T> {
     fn reset_on_drop(&mut self) {
         self.is_reset = true;
-        self.stream.get_mut().0.reset_on_drop();
+        self.stream.reset_on_drop();
+    }
+
+    fn missed_acknowledgements(&self) -> Option<u32> {
+        self.stream.missed_acknowledgements()
     }
 }
 

@@ -21,7 +21,7 @@ use crate::upstream::relay_probe::probe_detour;
 use crate::upstream::relays::{Middle, Relaying, Relays};
 
 /// A relay in `iad` that knows these relays in `sin`, and has no rule for their target.
-fn middle(
+pub(crate) fn middle(
     relays: &[SocketAddr],
     revoked: &Arc<AtomicBool>,
     change: impl FnOnce(&mut Relaying),
@@ -37,7 +37,7 @@ fn middle(
 }
 
 /// What a node knows that has this direct relay in `sin`, and a detour through `middle`.
-fn ways(
+pub(crate) fn ways(
     direct: SocketAddr,
     middle: SocketAddr,
     state: RelayState,

@@ -11,5 +11,6 @@ mod kept_connections;
 mod malformed_responses;
 mod paused_transfers;
 pub(super) mod refused_streams;
+mod silence;
 pub(super) mod targets;
 mod targets_tls;

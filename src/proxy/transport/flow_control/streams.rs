@@ -249,7 +249,8 @@ impl FlowControl {
         }
     }
 
-    fn round_trip(&self) -> Duration {
+    /// The round trip to the peer, as it was when the connection began.
+    pub(crate) fn round_trip(&self) -> Duration {
         self.round_trip.get().unwrap_or(DEFAULT_ROUND_TRIP).max(NEAR_ROUND_TRIP)
     }
 }

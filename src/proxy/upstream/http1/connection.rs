@@ -30,6 +30,7 @@ use crate::transport::splice::download::Downloads;
 use crate::transport::splice::pipe::MIN_SPLICED_BYTES;
 use crate::transport::splice::upload::SplicedUpload;
 use crate::upstream::idle_limit::RoundTrip;
+use crate::upstream::path::LOST_AFTER_MISSES;
 use crate::upstream::remote::Remote;
 pub(crate) use crate::upstream::stream::Stream;
 
@@ -46,6 +47,8 @@ pub(crate) struct Connection<B = RequestBody> {
     interim: u8,
     /// Whether the method is HEAD, so that the response has no body.
     to_head: bool,
+    /// Whether the target has yet to answer what was sent last.
+    is_unanswered: bool,
     /// Whether the target keeps the connection open.
     keeps: bool,
     /// How long and how often the connection may be reused.
@@ -78,6 +81,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
             scanned: 0,
             interim: 0,
             to_head: false,
+            is_unanswered: false,
             keeps: true,
             reuse_limits: ReuseLimits::UNLIMITED,
             round_trip: RoundTrip::new(rtt),
@@ -95,7 +99,9 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
 
     /// Whether the target's keep-alive limits and the address still allow another exchange.
     pub(crate) fn may_be_reused(&self, now: Instant) -> bool {
-        self.reuse_limits.allow_reuse(now) && !self.remote.is_outdated()
+        self.reuse_limits.allow_reuse(now)
+            && !self.remote.is_outdated()
+            && !self.remote.path.is_lost()
     }
 
     /// Whether the target has announced for how long it keeps the connection.
@@ -134,6 +140,18 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         // The connection is not reused unless the response allows it.
         (self.to_head, self.keeps, self.decoder) = (to_head, false, Decoder::UntilClose);
         self.interim = 0;
+        self.is_unanswered = true;
+    }
+
+    /// Prepares the drop of a connection whose exchange is not complete. After an orderly close, the kernel
+    /// would go on delivering a request that has been repeated or reported as failed.
+    pub(crate) fn abandon(&mut self) {
+        if self.is_unanswered {
+            if self.stream.missed_acknowledgements() >= Some(LOST_AFTER_MISSES) {
+                self.remote.path.report_loss();
+            }
+            self.stream.reset_on_drop();
+        }
     }
 
     /// Lets the body of the request that has just begun be spliced, in clear text.
@@ -252,6 +270,8 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
                 }
                 Parsed::Head(head) => {
                     (self.keeps, self.decoder, self.scanned) = (head.keeps, head.body, 0);
+                    self.is_unanswered = false;
+                    self.remote.path.confirm();
                     self.reuse_limits.response(
                         head.keep_alive,
                         self.round_trip.connect,

@@ -21,8 +21,10 @@ use hyper::rt::{Read, Write};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::task::{AbortHandle, spawn_local};
 
+use super::liveness::{Abandonment, Liveness};
 use super::observed::Observed;
 use super::received::Received;
+use super::resettable::Resettable;
 use super::settings::PeerSettings;
 use super::streams::Streams;
 use super::upload::{Outgoing, Tasks, Upload};
@@ -48,6 +50,9 @@ pub(crate) struct Multiplexed {
     settings: Rc<PeerSettings>,
     streams: Rc<RefCell<Streams>>,
     flow_control: Rc<FlowControl>,
+    liveness: Rc<Liveness>,
+    /// The task that runs `Liveness::watch`.
+    watching: AbortHandle,
     exchanges: Rc<Cell<usize>>,
     opened: Instant,
     /// When the last exchange ended.
@@ -77,6 +82,9 @@ pub(crate) struct Exchange {
     upload: Option<Rc<Upload>>,
     /// Reads from the connection before this exchange.
     reads_before: u64,
+    /// Requests that were abandoned on the connection before this exchange.
+    abandoned_before: u64,
+    pub(crate) has_timed_out: bool,
 }
 
 /// The response to a request.
@@ -93,8 +101,12 @@ impl Multiplexed {
         let (settings, tasks) = (Rc::<PeerSettings>::default(), Tasks::default());
         let streams = Rc::<RefCell<Streams>>::default();
         let flow_control = FlowControl::new();
+        let exchanges = Rc::<Cell<usize>>::default();
+        let (stream, socket) = Resettable::new(stream);
+        let liveness =
+            Liveness::new(socket, flow_control.clone(), remote.path.clone(), exchanges.clone());
         let stream = FlowControlled::to_server(stream, flow_control.clone());
-        let stream = Observed::new(stream, settings.clone(), streams.clone());
+        let stream = Observed::new(stream, settings.clone(), streams.clone(), liveness.clone());
         let (sender, connection) = http2::Builder::new(tasks.clone())
             .timer(TokioTimer::new())
             .initial_stream_window_size(H2_STREAM_WINDOW)
@@ -110,7 +122,6 @@ impl Multiplexed {
             .handshake(TokioIo::new(tasks.cork(stream)))
             .await
             .map_err(|_| Failure::ConnectRefused)?;
-        let exchanges = Rc::<Cell<usize>>::default();
         let driven = drive(connection, settings.clone());
         let (task, in_progress) = (tasks.connection(), exchanges.clone());
         spawn_local(async move {
@@ -127,6 +138,8 @@ impl Multiplexed {
             settings,
             streams,
             flow_control,
+            watching: spawn_local(liveness.clone().watch()).abort_handle(),
+            liveness,
             exchanges,
             opened,
             idle_since,
@@ -145,6 +158,7 @@ impl Multiplexed {
             && !self.spoilt.get()
             && !self.flow_control.wear.is_worn()
             && !self.remote.is_outdated()
+            && self.liveness.is_usable()
             && self.sender.is_ready()
     }
 
@@ -185,6 +199,13 @@ impl Multiplexed {
     }
 }
 
+impl Drop for Multiplexed {
+    fn drop(&mut self) {
+        self.watching.abort();
+        self.liveness.retire();
+    }
+}
+
 impl Exchange {
     /// Begins an exchange over this connection.
     pub(crate) fn begin(connection: Rc<Multiplexed>) -> Exchange {
@@ -193,6 +214,8 @@ impl Exchange {
         let reads_before = connection.settings.reads();
         let window = Rc::new(StreamWindow::of_response(&connection.flow_control));
         Exchange {
+            abandoned_before: connection.liveness.abandoned(),
+            has_timed_out: false,
             connection,
             response: None,
             head: None,
@@ -231,6 +254,7 @@ impl Exchange {
                     return Poll::Ready(Err(ExchangeError::Hyper(error.into_error())));
                 }
             };
+            self.connection.liveness.answered(self.abandoned_before);
             // After an error, or the failure that a relay reports, the request may be sent again.
             let is_error = || response.status().as_u16() >= 400 || response.body().is_end_stream();
             if let Some(upload) = self.upload.as_ref().filter(|_| !is_error()) {
@@ -377,7 +401,17 @@ impl Drop for Exchange {
         }
         self.connection.exchanges.set(self.connection.exchanges.get() - 1);
         self.connection.idle_since.set(Instant::now());
+        if self.response.is_some() {
+            self.connection.liveness.abandon(match (self.has_timed_out, self.is_silent()) {
+                (false, _) => Abandonment::Cancelled,
+                (true, false) => Abandonment::TimedOut,
+                (true, true) => Abandonment::TimedOutInSilence,
+            });
+        }
         if self.connection.exchanges.get() == 0 {
+            if self.connection.spoilt.get() {
+                self.connection.liveness.retire();
+            }
             self.connection.counted.replace(self.connection.budget.as_ref().map(IdleBudget::guard));
         }
     }
@@ -427,8 +461,9 @@ const SEND_BUFFER: usize = 64 << 10;
 /// close a connection after three pings with intervals below five minutes
 /// (GRPC_ARG_HTTP2_MIN_RECV_PING_INTERVAL_WITHOUT_DATA_MS).
 const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(330), Duration::from_secs(20));
-/// The same for relays: a node that is gone is noticed while requests wait for it.
-const RELAY_KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(5));
+/// The same for relays: a node that is gone is noticed while requests wait for it, and an early
+/// PING tells a silent connection from a slow target.
+const RELAY_KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(9));
 /// How long h2 may hold back the end of a request after the complete response. Then the connection
 /// carries no new exchanges: the stream cannot be reset from here.
 const UNSENT_MAX: Duration = Duration::from_secs(20);

@@ -2,10 +2,13 @@
 //!
 //! The pool keeps each `connection`. `upload` sends the body of a request, `writer` keeps the order
 //! of requests, `observed`, `settings` and `streams` provide what hyper and h2 do not report.
+//! `liveness` decides when a silent connection is reset, which `resettable` makes possible.
 
 pub(crate) mod connection;
+mod liveness;
 mod observed;
 mod received;
+mod resettable;
 mod settings;
 mod streams;
 mod upload;

@@ -9,6 +9,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::liveness::Liveness;
 use super::settings::PeerSettings;
 use super::streams::Streams;
 use crate::transport::http2_frames::FrameScanner;
@@ -18,6 +19,7 @@ pub(super) struct Observed<T> {
     inner: T,
     settings: Rc<PeerSettings>,
     streams: Rc<RefCell<Streams>>,
+    liveness: Rc<Liveness>,
     received: FrameScanner,
     sent: FrameScanner,
 }
@@ -27,15 +29,17 @@ impl<T> Observed<T> {
         inner: T,
         settings: Rc<PeerSettings>,
         streams: Rc<RefCell<Streams>>,
+        liveness: Rc<Liveness>,
     ) -> Observed<T> {
         let (received, sent) = (FrameScanner::of_server(), FrameScanner::of_client());
-        Observed { inner, settings, streams, received, sent }
+        Observed { inner, settings, streams, liveness, received, sent }
     }
 
     fn scan_sent(&mut self, bytes: &[u8]) -> io::Result<()> {
         let mut at = 0;
         while let Some(frame) = self.sent.next_frame(bytes, &mut at)? {
             self.streams.borrow_mut().sent(frame);
+            self.liveness.sent(frame);
         }
         Ok(())
     }
@@ -52,9 +56,11 @@ impl<T: AsyncRead + Unpin> AsyncRead for Observed<T> {
         let (read, mut at) = (&buffer.filled()[before..], 0);
         if !read.is_empty() {
             self.settings.read();
+            self.liveness.read();
         }
         while let Some(frame) = self.received.next_frame(read, &mut at)? {
             self.streams.borrow_mut().received(frame);
+            self.liveness.received(frame);
         }
         Poll::Ready(Ok(()))
     }

@@ -5,9 +5,20 @@ use std::net::{IpAddr, SocketAddr};
 
 use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink};
 
-/// How many probes of its closed receive window the peer of this TCP connection has left unanswered;
-/// none if its window is not being probed (RFC 9293, section 3.8.6.1).
-pub(super) fn unanswered_probes(local: SocketAddr, peer: SocketAddr) -> io::Result<Option<u8>> {
+/// What a TCP connection waits for.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Waiting {
+    /// The peer has acknowledged all bytes.
+    Nothing,
+    /// An acknowledgement of bytes that were retransmitted so often.
+    Acknowledgement(u8),
+    /// Room in the peer's receive window, so many of whose probes are unanswered (RFC 9293, section
+    /// 3.8.6.1).
+    Window(u8),
+}
+
+/// What the connection between these addresses waits for.
+pub(super) fn waiting(local: SocketAddr, peer: SocketAddr) -> io::Result<Waiting> {
     let kernel = net::socket_with(
         AddressFamily::NETLINK,
         SocketType::DGRAM,
@@ -18,11 +29,15 @@ pub(super) fn unanswered_probes(local: SocketAddr, peer: SocketAddr) -> io::Resu
     // The kernel answers during the call above: `nlmsghdr`, and the beginning of `inet_diag_msg`.
     let mut reply = [0; 20];
     net::recv(&kernel, &mut reply, RecvFlags::DONTWAIT)?;
-    let [.., timer, probes] = reply;
+    let [.., timer, count] = reply;
     if reply[4..6] != SOCK_DIAG_BY_FAMILY.to_ne_bytes() {
         return Err(io::ErrorKind::NotFound.into());
     }
-    Ok((timer == ZERO_WINDOW_TIMER).then_some(probes))
+    Ok(match timer {
+        RETRANSMISSION_TIMER => Waiting::Acknowledgement(count),
+        ZERO_WINDOW_TIMER => Waiting::Window(count),
+        _ => Waiting::Nothing,
+    })
 }
 
 /// `nlmsghdr` and `inet_diag_req_v2` for one connection.
@@ -55,6 +70,7 @@ const REQUEST_BYTES: u32 = 72;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const NLM_F_REQUEST: u16 = 1;
 const IPPROTO_TCP: u8 = 6;
+const RETRANSMISSION_TIMER: u8 = 1;
 const ZERO_WINDOW_TIMER: u8 = 4;
 
 #[cfg(test)]
@@ -71,10 +87,10 @@ mod tests {
         let local = listener.local_addr().unwrap();
         let _client = TcpStream::connect(local).unwrap();
         let (mut server, peer) = listener.accept().unwrap();
-        assert_eq!(unanswered_probes(local, peer).unwrap(), None);
+        assert_eq!(waiting(local, peer).unwrap(), Waiting::Nothing);
         server.set_write_timeout(Some(Duration::from_millis(10))).unwrap();
         let begun = Instant::now();
-        while unanswered_probes(local, peer).unwrap() != Some(0) {
+        while waiting(local, peer).unwrap() != Waiting::Window(0) {
             let _ = server.write(&[0; 1 << 16]);
             assert!(begun.elapsed() < Duration::from_secs(60));
         }

@@ -1,0 +1,87 @@
+//! A link whose packets can vanish. A socket filter drops them before TCP sees them, and needs no privilege.
+
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
+use std::thread::spawn;
+use std::time::Duration;
+
+use socket2::{SockFilter, SockRef, TcpKeepalive};
+
+use super::bed::eventually;
+
+/// Passes the connections to its address on to a server.
+pub(super) struct Link {
+    pub(super) address: SocketAddr,
+    accepted: Mutex<Vec<Arc<TcpStream>>>,
+    /// The bytes that have arrived for the server.
+    received: AtomicUsize,
+    ended: AtomicUsize,
+}
+
+/// Drops all packets that arrive for this socket.
+pub(crate) fn drop_packets(socket: &TcpStream) {
+    const BPF_RETURN: u16 = 6;
+    SockRef::from(socket).attach_filter(&[SockFilter::new(BPF_RETURN, 0, 0, 0)]).unwrap();
+}
+
+impl Link {
+    pub(super) fn to(server: SocketAddr) -> Arc<Link> {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let link = Arc::new(Link {
+            address: listener.local_addr().unwrap(),
+            accepted: Mutex::default(),
+            received: AtomicUsize::new(0),
+            ended: AtomicUsize::new(0),
+        });
+        let shared = link.clone();
+        spawn(move || {
+            for near in listener.incoming().flatten().map(Arc::new) {
+                let far = Arc::new(TcpStream::connect(server).unwrap());
+                shared.accepted.lock().unwrap().push(near.clone());
+                let (link, from, to) = (shared.clone(), near.clone(), far.clone());
+                spawn(move || link.pass(&from, &to));
+                spawn(move || io::copy(&mut &*far, &mut &*near));
+            }
+        });
+        link
+    }
+
+    /// How many connections there have been.
+    pub(super) fn connections(&self) -> usize {
+        self.accepted.lock().unwrap().len()
+    }
+
+    /// Silences the open connections. New ones work.
+    pub(super) fn cut(&self) {
+        self.accepted.lock().unwrap().iter().for_each(|socket| drop_packets(socket));
+    }
+
+    /// Lets packets pass again, waits until all connections have ended, and returns the bytes that came late.
+    pub(super) fn repair(&self) -> usize {
+        let before = self.received.load(Relaxed);
+        for socket in self.accepted.lock().unwrap().iter() {
+            let socket = SockRef::from(&**socket);
+            // A connection that was opened since the cut has no filter.
+            let _ = socket.detach_filter();
+            // The first reset was lost, and a probe provokes another one.
+            socket
+                .set_tcp_keepalive(&TcpKeepalive::new().with_time(Duration::from_secs(1)))
+                .unwrap();
+        }
+        eventually("all connections have ended", || self.ended.load(Relaxed) == self.connections());
+        self.received.load(Relaxed) - before
+    }
+
+    fn pass(&self, mut from: &TcpStream, mut to: &TcpStream) {
+        let mut bytes = [0; 4_096];
+        while let Ok(length @ 1..) = from.read(&mut bytes) {
+            self.received.fetch_add(length, Relaxed);
+            let _ = to.write_all(&bytes[..length]);
+        }
+        let _ = to.shutdown(Shutdown::Both);
+        self.ended.fetch_add(1, Relaxed);
+    }
+}

@@ -1,0 +1,107 @@
+//! Connections whose packets vanish: to targets, to relays, and behind the middle of a detour.
+
+use std::io::Write;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tradewind_model::protocol::relay::RelayState;
+use tradewind_model::rule::{Rule, Scheme};
+
+use super::targets::{Origin2, fine};
+use crate::tests::bed::{
+    Bed, Origin, Setup, closed_port, eventually, forward, forward_by, ok, read_until, status,
+};
+use crate::tests::link::Link;
+use crate::tests::relays::detours::{middle, ways};
+use crate::tests::relays::requests::{address, first, knowing, node, only_from_sin, post, relay};
+use crate::upstream::relays::Relaying;
+
+fn impatient(mut rule: Rule) -> Rule {
+    rule.timeouts.per_try = Duration::from_secs(3);
+    rule
+}
+
+/// Lets a POST fail on a connection that has worked before.
+fn fail_post(bed: &Bed, link: &Link) {
+    assert_eq!(status(&bed.get()), 200);
+    link.cut();
+    assert_eq!(status(&post(bed, "payment")), 504);
+}
+
+#[test]
+fn a_request_that_has_failed_does_not_reach_its_target_after_the_repair() {
+    let (http1, http2) = (Origin::start(ok), Origin2::start(fine));
+    for (scheme, origin) in [(Scheme::Http, http1.address), (Scheme::H2c, http2.address)] {
+        let link = Link::to(origin);
+        let bed = Bed::start(impatient(forward_by(scheme, &[link.address])));
+        fail_post(&bed, &link);
+        assert_eq!(link.repair(), 0, "{scheme:?}");
+    }
+}
+
+#[test]
+fn a_request_that_has_failed_does_not_reach_its_relay_after_the_repair() {
+    let origin = Origin::start(ok);
+    let rule = impatient(only_from_sin(&[origin.address]));
+    let sin = relay(rule.clone(), &Arc::default());
+    let link = Link::to(address(&sin));
+    let fra = first(rule, &[link.address]);
+    fail_post(&fra, &link);
+    assert_eq!(link.repair(), 0);
+}
+
+#[test]
+fn the_middle_of_a_detour_discards_a_request_that_has_failed() {
+    let origin = Origin::start(ok);
+    let rule = impatient(only_from_sin(&[origin.address]));
+    let sin = relay(rule.clone(), &Arc::default());
+    let link = Link::to(address(&sin));
+    let iad = middle(&[link.address], &Arc::default(), |_| ());
+    let relays = ways(closed_port(), address(&iad), RelayState::Serving, true);
+    let relaying = Relaying { relays, ..node("fra", &Arc::default()) };
+    let fra = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
+    fail_post(&fra, &link);
+    eventually("the middle has got the reset", || iad.metrics.connections.get() == 0);
+    assert_eq!(link.repair(), 0);
+}
+
+#[test]
+fn requests_do_not_return_to_a_connection_from_before_the_loss_of_its_relay() {
+    let origin = Origin::start(ok);
+    let rule = only_from_sin(&[origin.address]);
+    let sin = relay(rule.clone(), &Arc::default());
+    let link = Link::to(address(&sin));
+    let relaying = knowing(&[link.address], &Arc::default());
+    let known = relaying.relays.load().of_region("sin")[0].clone();
+    let fra = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
+    assert_eq!(status(&fra.get()), 200);
+    link.cut();
+    known.replace_state(RelayState::Unreachable);
+    known.replace_state(RelayState::Serving);
+    assert_eq!(status(&post(&fra, "payment")), 200);
+}
+
+#[test]
+fn one_silent_connection_retires_the_other_idle_ones_of_its_target() {
+    // The response waits for a request with this body, which the test sends late.
+    let origin = Origin::start(|head, stream| {
+        head.contains("chunked").then(|| read_until(stream, "0\r\n\r\n"));
+        ok(head, stream)
+    });
+    let link = Link::to(origin.address);
+    let bed = Bed::start(impatient(forward(&[link.address])));
+    let clients = [(); 2].map(|()| {
+        let mut client = bed.client();
+        client
+            .write_all(b"POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n")
+            .unwrap();
+        origin.next();
+        client
+    });
+    for mut client in clients {
+        client.write_all(b"0\r\n\r\n").unwrap();
+        read_until(&mut client, "\r\n\r\nok").unwrap();
+    }
+    link.cut();
+    assert_eq!([(); 2].map(|()| status(&bed.get())), [504, 200]);
+}

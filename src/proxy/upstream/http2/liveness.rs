@@ -1,0 +1,237 @@
+//! Whether an HTTP/2 connection has gone silent, and whether an abandoned request then resets it.
+//!
+//! RST_STREAM waits behind its request, so only a reset of the connection keeps the kernel from delivering
+//! that request after a repair. This also ends all other exchanges, so a slow response is never a reason:
+//! it takes missed acknowledgements, or a PING that a relay has not answered.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+
+use super::resettable::ResetHandle;
+use crate::transport::flow_control::streams::FlowControl;
+use crate::transport::http2_frames::{ACK, Frame, PING};
+use crate::upstream::path::{LOST_AFTER_MISSES, Path};
+
+/// An answer is missed after a round trip and this time, which is about when TCP retransmits.
+const PING_MARGIN: Duration = Duration::from_millis(300);
+/// A request may be abandoned before its packets are missed, so the connection is checked so often again.
+const RECHECKS: u32 = 40;
+const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The signs of life of one connection.
+pub(super) struct Liveness {
+    socket: Rc<ResetHandle>,
+    flow_control: Rc<FlowControl>,
+    path: Path,
+    /// The exchanges in progress.
+    exchanges: Rc<Cell<usize>>,
+    /// While a PING is unanswered: when it was sent, or when something else was received after that.
+    silent_since: Cell<Option<Instant>>,
+    /// How many requests were abandoned, and how many of those are known to have left the buffers.
+    abandoned: Cell<u64>,
+    delivered: Cell<u64>,
+    rechecks_left: Cell<u32>,
+    needs_recheck: Notify,
+}
+
+/// Why a request has ended without a response.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Abandonment {
+    /// Nothing waits for the response any more.
+    Cancelled,
+    /// Its time is over, and the connection has received something meanwhile.
+    TimedOut,
+    /// Its time is over, and the connection has received nothing meanwhile.
+    TimedOutInSilence,
+}
+
+impl Liveness {
+    pub(super) fn new(
+        socket: Rc<ResetHandle>,
+        flow_control: Rc<FlowControl>,
+        path: Path,
+        exchanges: Rc<Cell<usize>>,
+    ) -> Rc<Liveness> {
+        Rc::new(Liveness {
+            socket,
+            flow_control,
+            path,
+            exchanges,
+            silent_since: Cell::new(None),
+            abandoned: Cell::new(0),
+            delivered: Cell::new(0),
+            rechecks_left: Cell::new(0),
+            needs_recheck: Notify::new(),
+        })
+    }
+
+    pub(super) fn sent(&self, frame: Frame) {
+        if frame.kind == PING && frame.flags & ACK == 0 {
+            self.silent_since.set(Some(Instant::now()));
+        }
+    }
+
+    /// Records that bytes were read.
+    pub(super) fn read(&self) {
+        self.path.confirm();
+        self.silent_since.update(|since| since.map(|_| Instant::now()));
+    }
+
+    pub(super) fn received(&self, frame: Frame) {
+        if frame.kind == PING && frame.flags & ACK != 0 {
+            self.silent_since.set(None);
+        }
+    }
+
+    /// Whether a new request can be expected to get through.
+    pub(super) fn is_usable(&self) -> bool {
+        self.socket.is_open() && !self.path.is_lost() && self.missed_pings() < LOST_AFTER_MISSES
+    }
+
+    /// How many requests were abandoned so far.
+    pub(super) fn abandoned(&self) -> u64 {
+        self.abandoned.get()
+    }
+
+    /// Records the response to a request that was sent behind so many abandoned ones.
+    pub(super) fn answered(&self, abandoned_before: u64) {
+        self.delivered.update(|delivered| delivered.max(abandoned_before));
+    }
+
+    /// Resets the connection if the request may be stuck in it. `exchanges` no longer counts the request.
+    pub(super) fn abandon(&self, why: Abandonment) {
+        self.abandoned.update(|count| count + 1);
+        self.reset_if_stuck(why);
+        self.rechecks_left.set(RECHECKS);
+        self.needs_recheck.notify_one();
+    }
+
+    /// Checks the connection again after requests were abandoned. Never returns.
+    pub(super) async fn watch(self: Rc<Self>) {
+        loop {
+            self.needs_recheck.notified().await;
+            self.recheck().await;
+        }
+    }
+
+    /// Records that the connection has no exchange, and gets none any more.
+    pub(super) fn retire(&self) {
+        if self.may_hold_abandoned() {
+            self.socket.reset();
+        }
+    }
+
+    fn may_hold_abandoned(&self) -> bool {
+        self.delivered.get() < self.abandoned.get() && self.socket.is_open()
+    }
+
+    async fn recheck(&self) {
+        while self.rechecks_left.get() > 0 {
+            sleep(RECHECK_INTERVAL).await;
+            if self.may_hold_abandoned() {
+                self.rechecks_left.update(|left| left - 1);
+                self.reset_if_stuck(Abandonment::Cancelled);
+            } else {
+                self.rechecks_left.set(0);
+            }
+        }
+    }
+
+    fn reset_if_stuck(&self, why: Abandonment) {
+        let mut misses = self.socket.missed_acknowledgements();
+        // Otherwise the relay's machine has the request already, and its process may only be busy.
+        if self.path.is_detour() || self.path.is_lost() {
+            misses = misses.max(self.missed_pings());
+        }
+        if misses >= self.misses_for_reset(why) {
+            self.socket.reset();
+            if misses >= LOST_AFTER_MISSES {
+                self.path.report_loss();
+            }
+        }
+    }
+
+    /// The more a reset would cost and the less else points to a fault, the more evidence it takes.
+    fn misses_for_reset(&self, why: Abandonment) -> u32 {
+        let is_unused = self.exchanges.get() == 0;
+        match why {
+            _ if is_unused && self.path.is_lost() => 0,
+            _ if is_unused || self.path.is_lost() => 1,
+            Abandonment::TimedOutInSilence => 1,
+            Abandonment::TimedOut => LOST_AFTER_MISSES,
+            Abandonment::Cancelled => LOST_AFTER_MISSES + 1,
+        }
+    }
+
+    /// The silence after a PING, counted like the timeouts of TCP: each is twice as long as the last.
+    fn missed_pings(&self) -> u32 {
+        let Some(since) = self.silent_since.get() else { return 0 };
+        let timeout = self.flow_control.round_trip() + PING_MARGIN;
+        (since.elapsed().as_millis() / timeout.as_millis() + 1).ilog2()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::task::LocalSet;
+
+    use super::*;
+    use crate::upstream::endpoint::Endpoint;
+    use crate::upstream::http2::resettable::Resettable;
+
+    /// The connection of a detour with so many other exchanges, which has just sent a PING.
+    fn pinged(others: usize) -> (Rc<Liveness>, Resettable) {
+        let detour = Endpoint::of_detour(([127, 0, 0, 1], 1).into(), "iad", "sin");
+        let (stream, socket) = Resettable::new(Box::new(tokio::io::duplex(1).0));
+        let exchanges = Rc::new(Cell::new(others));
+        let liveness =
+            Liveness::new(socket, FlowControl::new(), Path::new(detour.learned), exchanges);
+        liveness.sent(Frame { kind: PING, flags: 0, stream: 0, error: None });
+        tokio::task::spawn_local(liveness.clone().watch());
+        (liveness, stream)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reset_takes_a_longer_silence_if_others_use_the_connection() {
+        let test = async {
+            for (why, others, needed_ms) in [
+                (Abandonment::Cancelled, 0, 400),
+                (Abandonment::TimedOutInSilence, 1, 400),
+                (Abandonment::TimedOut, 1, 1_200),
+                (Abandonment::Cancelled, 1, 2_800),
+            ] {
+                for silent_ms in [needed_ms - 10, needed_ms] {
+                    let (liveness, _stream) = pinged(others);
+                    sleep(Duration::from_millis(silent_ms)).await;
+                    liveness.abandon(why);
+                    assert_eq!(liveness.socket.is_open(), silent_ms < needed_ms, "{why:?}");
+                    sleep(Duration::from_secs(3)).await;
+                    assert!(!liveness.socket.is_open(), "the silence has lasted");
+                }
+            }
+        };
+        LocalSet::new().run_until(test).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_that_receives_or_has_delivered_the_request_is_not_reset() {
+        let test = async {
+            let (liveness, _stream) = pinged(1);
+            for _ in 0..100 {
+                sleep(PING_MARGIN).await;
+                liveness.abandon(Abandonment::TimedOutInSilence);
+                liveness.read();
+            }
+            assert!(liveness.is_usable());
+            liveness.answered(liveness.abandoned());
+            sleep(RECHECK_INTERVAL * RECHECKS).await;
+            liveness.retire();
+            assert!(liveness.socket.is_open() && !liveness.is_usable());
+        };
+        LocalSet::new().run_until(test).await;
+    }
+}

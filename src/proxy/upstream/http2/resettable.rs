@@ -1,0 +1,116 @@
+//! A stream that hyper drives, and that an exchange can reset at once, during its own turn.
+
+use std::cell::RefCell;
+use std::io::{self, ErrorKind, IoSlice};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::upstream::stream::Stream;
+
+/// The stream for hyper. Dropping it resets the connection, unless it was shut down in order.
+pub(super) struct Resettable {
+    handle: Rc<ResetHandle>,
+    is_shut_down: bool,
+}
+
+/// Access to that stream for other tasks.
+pub(super) struct ResetHandle {
+    /// `None` once the connection has ended.
+    stream: RefCell<Option<Box<dyn Stream>>>,
+    /// The task that drives the connection.
+    driver: RefCell<Waker>,
+}
+
+impl Resettable {
+    pub(super) fn new(stream: Box<dyn Stream>) -> (Resettable, Rc<ResetHandle>) {
+        let driver = RefCell::new(Waker::noop().clone());
+        let handle = Rc::new(ResetHandle { stream: RefCell::new(Some(stream)), driver });
+        (Resettable { handle: handle.clone(), is_shut_down: false }, handle)
+    }
+
+    fn poll<R>(
+        &self,
+        cx: &mut Context<'_>,
+        poll: impl FnOnce(Pin<&mut dyn Stream>, &mut Context<'_>) -> Poll<io::Result<R>>,
+    ) -> Poll<io::Result<R>> {
+        let polled = match &mut *self.handle.stream.borrow_mut() {
+            Some(stream) => poll(Pin::new(&mut **stream), cx),
+            None => Poll::Ready(Err(ErrorKind::ConnectionAborted.into())),
+        };
+        if polled.is_pending() {
+            self.handle.driver.borrow_mut().clone_from(cx.waker());
+        }
+        polled
+    }
+}
+
+impl ResetHandle {
+    /// Ends the connection, and discards what the kernel has not delivered.
+    pub(super) fn reset(&self) {
+        if let Some(mut stream) = self.stream.take() {
+            stream.reset_on_drop();
+            self.driver.replace(Waker::noop().clone()).wake();
+        }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.stream.borrow().is_some()
+    }
+
+    pub(super) fn missed_acknowledgements(&self) -> u32 {
+        self.stream.borrow().as_ref().and_then(Stream::missed_acknowledgements).unwrap_or(0)
+    }
+}
+
+impl Drop for Resettable {
+    fn drop(&mut self) {
+        if !self.is_shut_down {
+            self.handle.reset();
+        }
+        self.handle.stream.take();
+    }
+}
+
+impl AsyncRead for Resettable {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.poll(cx, |stream, cx| stream.poll_read(cx, buffer))
+    }
+}
+
+impl AsyncWrite for Resettable {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll(cx, |stream, cx| stream.poll_write(cx, bytes))
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.poll(cx, |stream, cx| stream.poll_write_vectored(cx, slices))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.handle.stream.borrow().as_ref().is_some_and(AsyncWrite::is_write_vectored)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll(cx, |stream, cx| stream.poll_flush(cx))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.is_shut_down = true;
+        self.poll(cx, |stream, cx| stream.poll_shutdown(cx))
+    }
+}
