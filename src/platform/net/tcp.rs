@@ -13,11 +13,21 @@ use super::sock_diag::{self, Waiting};
 /// does not respond. Without them a tunnel to a machine that is gone would stay open for ever. The
 /// process is not woken for the probes. Accepted connections inherit the options from their
 /// listener (Linux).
-pub fn enable_keep_alive(socket: impl AsFd) {
+pub(crate) fn enable_keep_alive(socket: impl AsFd) {
+    set_keep_alive(socket, PROBE_AFTER, PROBE_EACH, PROBES);
+}
+
+/// The same for a connection with a target or another node, which ends after 24 s without an answer. Its
+/// client cannot notice the silence, because this node acknowledges the client's packets.
+pub fn enable_quick_keep_alive(socket: impl AsFd) {
+    set_keep_alive(socket, QUICK_PROBE_AFTER, QUICK_PROBE_EACH, QUICK_PROBES);
+}
+
+fn set_keep_alive(socket: impl AsFd, after: Duration, interval: Duration, probes: u32) {
     // Where an option is not supported the system's default applies.
-    let _ = sockopt::set_tcp_keepidle(&socket, PROBE_AFTER);
-    let _ = sockopt::set_tcp_keepintvl(&socket, PROBE_EACH);
-    let _ = sockopt::set_tcp_keepcnt(&socket, PROBES);
+    let _ = sockopt::set_tcp_keepidle(&socket, after);
+    let _ = sockopt::set_tcp_keepintvl(&socket, interval);
+    let _ = sockopt::set_tcp_keepcnt(&socket, probes);
     let _ = sockopt::set_socket_keepalive(&socket, true);
 }
 
@@ -83,5 +93,9 @@ const PROBE_AFTER: Duration = Duration::from_secs(60);
 const PROBE_EACH: Duration = Duration::from_secs(15);
 /// Probes without a response that end the connection: two minutes after the last segment.
 const PROBES: u32 = 4;
+const QUICK_PROBE_AFTER: Duration = Duration::from_secs(10);
+const QUICK_PROBE_EACH: Duration = Duration::from_secs(1);
+/// So many that a link which loses a part of its packets does not lose them all.
+const QUICK_PROBES: u32 = 14;
 #[cfg(test)]
 pub(crate) const PROBED: (bool, Duration, Duration, u32) = (true, PROBE_AFTER, PROBE_EACH, PROBES);

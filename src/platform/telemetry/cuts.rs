@@ -45,7 +45,7 @@ impl Cut {
                 "closed a connection whose peer violates the protocol or its limits"
             }
             Cut::ResetFlood => "closing a connection whose client cancels requests too quickly",
-            Cut::Unresponsive => "closed a connection whose client acknowledges nothing",
+            Cut::Unresponsive => "closed a connection whose peer acknowledges nothing",
             Cut::ClientStalled => {
                 "ended a response whose client has read nothing for timeouts.idle"
             }

@@ -21,5 +21,6 @@ mod returned_urls;
 pub(super) mod selection;
 pub(super) mod send;
 mod take_in;
+mod waiting;
 pub(super) mod way;
 pub(super) mod witness;

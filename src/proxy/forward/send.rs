@@ -3,26 +3,22 @@
 //! The request goes to the same target again only where that has not processed it. Everything else is
 //! another attempt, which `next_attempt` decides on.
 
-use std::future::{Future, poll_fn};
-use std::pin::{Pin, pin};
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use http::{HeaderMap, Method, Response, StatusCode, Version};
+use http::{Method, Response, StatusCode, Version};
 use tokio::time::{Instant, timeout_at};
 use tradewind_model::rule::{Scheme, Timeouts};
 
 use crate::exchange::{Exchange, grpc, spliced, url};
 use crate::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
 use crate::forward::retry::Retries;
+use crate::forward::waiting::Deadlines;
 use crate::forward::way::Way;
 use crate::transport::body::{Progress, RequestBody};
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::failure::Failure;
 use crate::transport::header_presence::HeaderPresence;
-use crate::transport::headers::Framing;
-use crate::transport::reused_timer::ReusedTimer;
-use crate::transport::{headers, read_ahead};
+use crate::transport::read_ahead;
 use crate::upstream::connection_auth;
 use crate::upstream::http1::request::BodyFraming;
 use crate::upstream::http2::connection::Exchange as Stream;
@@ -83,10 +79,7 @@ impl TargetAttempt<'_> {
             let sent = self.worker.clock.at(begun.into_std());
             self.sent(sent);
             let deadlines = Deadlines { per_try, idle, exchange, begun, progress };
-            let result = {
-                let response = poll_fn(|cx| self.poll_head(&mut lease, exchange, cx));
-                deadlines.hold(pin!(response), exchange.client.timer.take()).await
-            };
+            let result = self.wait_for_head(&mut lease, &deadlines).await;
             let ended = Instant::now();
             *waited += ended - begun;
             match result {
@@ -117,20 +110,6 @@ impl TargetAttempt<'_> {
     /// Whether this node connects a client that is passed through to the target itself.
     fn passes_bytes(&self, exchange: &Exchange) -> bool {
         exchange.upgrade.is_bytes() && matches!(self.way, Way::Direct | Way::Relayed)
-    }
-
-    /// Polls for the head of the response, and passes on early hints meanwhile.
-    fn poll_head(
-        &mut self,
-        lease: &mut Lease,
-        exchange: &Exchange,
-        cx: &mut Context<'_>,
-    ) -> Poll<Result<Response<HeaderPresence>, ExchangeError>> {
-        let polled = lease.poll_head_with_hints(cx, &|hints| pass_hints(exchange, hints));
-        if polled.is_pending() {
-            self.expect_response(lease.is_http2(), cx);
-        }
-        polled
     }
 
     /// Keeps a connection for the client that may be authenticated on it. All clients of another node share a
@@ -314,66 +293,6 @@ impl TargetAttempt<'_> {
 fn for_request(to: &Endpoint, exchange: &Exchange) -> Option<Box<Endpoint>> {
     let host = exchange.outgoing.host.as_ref().and_then(|host| host.to_str().ok());
     to.for_request(host.map(|host| url::split_port(host).0), grpc::is_call(&exchange.parts))
-}
-
-/// How long to wait for the head of a response.
-///
-/// The time of one attempt and of the whole request does not run while the client is still sending:
-/// a long upload is not a slow response. A target that stops reading gets the shortest time that it
-/// may be silent for.
-struct Deadlines<'a> {
-    per_try: Duration,
-    idle: Duration,
-    exchange: &'a Exchange,
-    begun: Instant,
-    progress: &'a Progress,
-}
-
-impl Deadlines<'_> {
-    /// The output of the future, unless it comes too late.
-    async fn hold<F: Future>(
-        &self,
-        mut response: Pin<&mut F>,
-        mut timer: ReusedTimer<'_>,
-    ) -> Option<F::Output> {
-        poll_fn(|cx| {
-            if let Poll::Ready(output) = response.as_mut().poll(cx) {
-                return Poll::Ready(Some(output));
-            }
-            loop {
-                let end = self.next();
-                ready!(timer.poll(end, cx));
-                // The client may have sent more meanwhile, or be about to.
-                if self.next() <= end {
-                    return Poll::Ready(None);
-                }
-            }
-        })
-        .await
-    }
-
-    fn next(&self) -> Instant {
-        let Deadlines { per_try, idle, exchange, begun, progress } = *self;
-        let moved = begun.max(progress.moved());
-        let next = if progress.is_complete() {
-            (moved + per_try).min(exchange.begun().max(progress.moved()) + exchange.head_timeout)
-        } else if progress.waits_for_client() {
-            // The body has a deadline of its own for a client that stops.
-            Instant::now() + per_try
-        } else {
-            moved + per_try.min(exchange.head_timeout).min(idle)
-        };
-        exchange.deadline.map_or(next, |until| until.min(next))
-    }
-}
-
-/// Passes on the early hints that a target sends ahead of its response (RFC 8297).
-fn pass_hints(exchange: &Exchange, mut fields: HeaderMap) {
-    let Some(interim) = &exchange.interim else { return };
-    let presence = HeaderPresence::of(&fields);
-    let named = headers::named_by_connection(&fields, presence);
-    headers::for_client(&mut fields, presence, &named, Framing::NONE);
-    interim.send(StatusCode::EARLY_HINTS, fields);
 }
 
 /// How often a target may refuse a request before that is a failure of its own. A connection that

@@ -11,6 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
 use tradewind_model::reports::connections::ConnectionFault;
+use tradewind_platform::net::tcp;
 
 use crate::downstream::client_stream::ClientStream;
 use crate::downstream::drain::{DrainSignal, Phase};
@@ -126,6 +127,8 @@ async fn serve_tls(
         Ok(Handshake::Unannounced) => return note_missing_header(&pipeline, address, false),
         Ok(Handshake::Node(mut stream, node, own)) => {
             stream.get_mut().0.is_shared = true;
+            // The reset of a node that has given up may have been lost with its link.
+            tcp::enable_quick_keep_alive(&stream.get_ref().0.inner);
             let client = secured(plain, Client::of_node(address, node));
             let service = ConnectionService { pipeline, client };
             return Box::pin(serve_node(stream, service, own, phase)).await;

@@ -23,7 +23,9 @@ use crate::exchange::body::tunnel::copy;
 use crate::exchange::worker::Worker;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::node_identity::{NodePeer, TUNNEL_FOR_PROBES, TUNNEL_FULL, TUNNEL_OPEN};
-use crate::upstream::relays::Link;
+use crate::upstream::remote::Remote;
+use crate::upstream::silence::Watched;
+use crate::upstream::stream::Stream;
 
 /// The tunnels that a relay carries, and those for one node. Each WebSocket has its own.
 const TUNNELS_MAX: usize = 16_384;
@@ -107,7 +109,7 @@ async fn read_request(near: &mut (impl AsyncRead + Unpin)) -> io::Result<(u8, St
 }
 
 /// Connects to a relay of the region. All tunnels of one node lead to the same one while that works.
-async fn connect(region: &str, node: &NodePeer, worker: &Worker) -> Option<Box<dyn Link>> {
+async fn connect(region: &str, node: &NodePeer, worker: &Worker) -> Option<Watched> {
     let turn = BuildHasherDefault::<DefaultHasher>::default().hash_one(&node.name);
     let relays = worker.relaying.relays.load().in_order(region, turn as usize);
     for relay in relays.iter().filter(|relay| !relay.is_detour()) {
@@ -117,7 +119,7 @@ async fn connect(region: &str, node: &NodePeer, worker: &Worker) -> Option<Box<d
             continue;
         }
         match timeout(CONNECT_TIMEOUT, worker.relaying.link_to(region, relay.address)).await {
-            Ok(Ok(link)) => return Some(link),
+            Ok(Ok(link)) => return Some(Watched::new(link, Remote::default())),
             _ => relay.note_failure(),
         }
     }

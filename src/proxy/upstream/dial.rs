@@ -166,7 +166,7 @@ impl Dialer {
     ) -> Result<(Box<dyn Stream>, Duration), Failure> {
         // Without the option requests are slower, not wrong.
         let _ = stream.set_nodelay(true);
-        tcp::enable_keep_alive(&stream);
+        tcp::enable_quick_keep_alive(&stream);
         if endpoint.announces {
             stream
                 .write_all(&proxy_header::of_node())

@@ -24,5 +24,6 @@ pub(crate) mod remote;
 pub mod resolve;
 pub(crate) mod round_trips;
 pub(crate) mod seen_certificates;
+pub(crate) mod silence;
 pub(crate) mod stream;
 pub mod tls;

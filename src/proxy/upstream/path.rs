@@ -63,6 +63,11 @@ impl Path {
         self.survived.get() != self.learned.path.losses.load(Relaxed)
     }
 
+    /// Whether that is so, and the relay still fails its probes.
+    pub(super) fn is_down(&self) -> bool {
+        self.is_lost() && self.learned.path.is_down.load(Relaxed)
+    }
+
     /// Whether a relay in the middle acknowledges the packets, and not the other end.
     pub(super) fn is_detour(&self) -> bool {
         self.learned.middle_region.is_some()

@@ -8,6 +8,7 @@
 //! opened in `background`.
 
 mod background;
+mod silence;
 mod splicing;
 mod upkeep;
 
@@ -480,17 +481,6 @@ impl Lease {
         self.spoilt = true;
         if let Carrier::Http2(exchange) = &self.carrier {
             exchange.spoil();
-        }
-    }
-
-    /// Records that the response timed out. A connection without any received byte may be dead even
-    /// if its target is not: it is not reused, unless the target had less time than its rule allows.
-    pub(crate) fn record_timeout(&mut self, is_cut_short: bool) {
-        if let Carrier::Http2(exchange) = &mut self.carrier {
-            exchange.has_timed_out = true;
-            if !is_cut_short && exchange.is_silent() {
-                exchange.spoil();
-            }
         }
     }
 

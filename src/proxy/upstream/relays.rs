@@ -126,7 +126,7 @@ impl Relaying {
         let stream = TcpStream::connect(at).await.map_err(|_| Failure::ConnectRefused)?;
         // Without the option it is slower, not wrong.
         let _ = stream.set_nodelay(true);
-        tcp::enable_keep_alive(&stream);
+        tcp::enable_quick_keep_alive(&stream);
         Ok(match delay {
             Some(delay) => Box::new(Delayed::varying(stream, delay)),
             None => Box::new(stream),

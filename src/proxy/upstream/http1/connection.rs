@@ -32,6 +32,7 @@ use crate::transport::splice::upload::SplicedUpload;
 use crate::upstream::idle_limit::RoundTrip;
 use crate::upstream::path::LOST_AFTER_MISSES;
 use crate::upstream::remote::Remote;
+use crate::upstream::silence::{Silence, Watched};
 pub(crate) use crate::upstream::stream::Stream;
 
 /// An HTTP/1.1 connection to a target.
@@ -152,6 +153,11 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
             }
             self.stream.reset_on_drop();
         }
+    }
+
+    /// Whether the request has gone unacknowledged for too long; see `Silence::check`.
+    pub(crate) fn is_dead(&self, silence: &mut Silence) -> bool {
+        silence.check(self.stream.missed_acknowledgements().unwrap_or(0), &self.remote.path)
     }
 
     /// Lets the body of the request that has just begun be spliced, in clear text.
@@ -363,7 +369,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
 
     /// The byte stream of a connection that became a tunnel, and the bytes that were read from it.
     pub(crate) fn into_parts(self) -> (Box<dyn Stream>, Bytes) {
-        (self.stream, self.unread)
+        (Box::new(Watched::new(self.stream, self.remote)), self.unread)
     }
 }
 

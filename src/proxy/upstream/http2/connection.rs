@@ -41,6 +41,7 @@ use crate::transport::headers;
 use crate::transport::headers::RESPONSE_HEAD_BYTES;
 use crate::upstream::idle_budget::{IdleBudget, IdleGuard};
 use crate::upstream::remote::Remote;
+use crate::upstream::silence::Watched;
 use crate::upstream::stream::Stream;
 
 /// An HTTP/2 connection.
@@ -102,7 +103,7 @@ impl Multiplexed {
         let streams = Rc::<RefCell<Streams>>::default();
         let flow_control = FlowControl::new();
         let exchanges = Rc::<Cell<usize>>::default();
-        let (stream, socket) = Resettable::new(stream);
+        let (stream, socket) = Resettable::new(Box::new(Watched::new(stream, remote.clone())));
         let liveness =
             Liveness::new(socket, flow_control.clone(), remote.path.clone(), exchanges.clone());
         let stream = FlowControlled::to_server(stream, flow_control.clone());

@@ -1,0 +1,95 @@
+//! Waits for the head of a response until its deadline, and checks the connection meanwhile.
+
+use std::future::poll_fn;
+use std::task::{Poll, ready};
+use std::time::Duration;
+
+use http::{HeaderMap, Response, StatusCode};
+use tokio::time::Instant;
+
+use crate::exchange::Exchange;
+use crate::forward::attempt::TargetAttempt;
+use crate::transport::body::Progress;
+use crate::transport::exchange_error::ExchangeError;
+use crate::transport::header_presence::HeaderPresence;
+use crate::transport::headers::{self, Framing};
+use crate::upstream::pool::Lease;
+use crate::upstream::silence::{CHECK_INTERVAL, Silence};
+
+/// How long to wait for the head of a response.
+///
+/// The time of one attempt and of the whole request does not run while the client is still sending:
+/// a long upload is not a slow response. A target that stops reading gets the shortest time that it
+/// may be silent for.
+pub(super) struct Deadlines<'a> {
+    pub(super) per_try: Duration,
+    pub(super) idle: Duration,
+    pub(super) exchange: &'a Exchange,
+    pub(super) begun: Instant,
+    pub(super) progress: &'a Progress,
+}
+
+impl TargetAttempt<'_> {
+    /// The head of the response, unless it comes too late. Early hints are passed on meanwhile.
+    pub(super) async fn wait_for_head(
+        &mut self,
+        lease: &mut Lease,
+        deadlines: &Deadlines<'_>,
+    ) -> Option<Result<Response<HeaderPresence>, ExchangeError>> {
+        let exchange = deadlines.exchange;
+        let mut timer = exchange.client.timer.take();
+        let mut silence = Silence::default();
+        let interval = CHECK_INTERVAL;
+        let mut check_at = deadlines.begun + interval;
+        poll_fn(|cx| {
+            let polled = lease.poll_head_with_hints(cx, &|hints| pass_hints(exchange, hints));
+            if polled.is_ready() {
+                return polled.map(Some);
+            }
+            self.expect_response(lease.is_http2(), cx);
+            loop {
+                let end = deadlines.next().min(check_at);
+                ready!(timer.poll(end, cx));
+                // The client may have sent more meanwhile, or be about to.
+                if deadlines.next() <= end {
+                    return Poll::Ready(None);
+                }
+                if end < check_at {
+                    continue;
+                }
+                check_at = Instant::now() + interval;
+                if lease.is_dead(&mut silence) {
+                    // The target has not merely closed an idle connection.
+                    lease.reused = false;
+                    return Poll::Ready(Some(Err(ExchangeError::Ended)));
+                }
+            }
+        })
+        .await
+    }
+}
+
+impl Deadlines<'_> {
+    fn next(&self) -> Instant {
+        let Deadlines { per_try, idle, exchange, begun, progress } = *self;
+        let moved = begun.max(progress.moved());
+        let next = if progress.is_complete() {
+            (moved + per_try).min(exchange.begun().max(progress.moved()) + exchange.head_timeout)
+        } else if progress.waits_for_client() {
+            // The body has a deadline of its own for a client that stops.
+            Instant::now() + per_try
+        } else {
+            moved + per_try.min(exchange.head_timeout).min(idle)
+        };
+        exchange.deadline.map_or(next, |until| until.min(next))
+    }
+}
+
+/// Passes on the early hints that a target sends ahead of its response (RFC 8297).
+fn pass_hints(exchange: &Exchange, mut fields: HeaderMap) {
+    let Some(interim) = &exchange.interim else { return };
+    let presence = HeaderPresence::of(&fields);
+    let named = headers::named_by_connection(&fields, presence);
+    headers::for_client(&mut fields, presence, &named, Framing::NONE);
+    interim.send(StatusCode::EARLY_HINTS, fields);
+}

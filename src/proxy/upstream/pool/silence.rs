@@ -1,0 +1,22 @@
+//! What a request that gets no response finds out about its leased connection.
+
+use super::{Carrier, Lease};
+use crate::upstream::silence::Silence;
+
+impl Lease {
+    /// Records that the response timed out. A connection without any received byte may be dead even
+    /// if its target is not: it is not reused, unless the target had less time than its rule allows.
+    pub(crate) fn record_timeout(&mut self, is_cut_short: bool) {
+        if let Carrier::Http2(exchange) = &mut self.carrier {
+            exchange.has_timed_out = true;
+            if !is_cut_short && exchange.is_silent() {
+                exchange.spoil();
+            }
+        }
+    }
+
+    /// Whether the request has gone unacknowledged for too long. An HTTP/2 connection watches itself.
+    pub(crate) fn is_dead(&self, silence: &mut Silence) -> bool {
+        matches!(&self.carrier, Carrier::Http1(connection) if connection.is_dead(silence))
+    }
+}
