@@ -214,8 +214,16 @@ impl<'r> TargetAttempt<'r> {
         }
         let due = progress.is_complete() || !progress.waits_for_client();
         if due != observation.attempt.is_due() {
-            let since = due.then(|| self.worker.clock.at(progress.moved().into_std()));
+            let moved = || self.worker.clock.at(progress.moved().into_std());
+            let since = due.then(|| moved().max(observation.attempt.last_sent()));
             observation.set_due(&self.route.payload, since);
+        }
+    }
+
+    /// The request waits for another node, so the target owes no response until `expect_response`.
+    pub(super) fn wait_for_node(&mut self) {
+        if let Some(observation) = &mut self.observation {
+            observation.set_due(&self.route.payload, None);
         }
     }
 
@@ -288,7 +296,8 @@ impl<'r> TargetAttempt<'r> {
     pub(crate) fn open_body(&mut self, exchange: &Exchange) -> OpenBody {
         let undecided = self.observation.take().map(|observation| {
             let (worker, upload) = (exchange.worker.clone(), self.progress.clone());
-            Box::new(Undecided { observation, worker, upload, waiting_since: None })
+            let is_over_relay = matches!(self.way, Way::Relay(_));
+            Box::new(Undecided { observation, worker, upload, is_over_relay, waiting_since: None })
         });
         OpenBody::begin(self.route.clone(), self.index, undecided)
     }

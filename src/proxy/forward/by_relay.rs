@@ -215,6 +215,7 @@ impl TargetAttempt<'_> {
             () = lost, if may_move => {}
         }
         *waited += begun.elapsed();
+        self.wait_for_node();
         Err(FailedAttempt::new(Failure::ConnectionEnded, None))
     }
 

@@ -49,6 +49,7 @@ impl TargetAttempt<'_> {
         let since = if waited.is_zero() { exchange.begun() } else { Instant::now() };
         let mut resent = Resent { fresh: retries.needs_new_connection, refusals: 0 };
         loop {
+            self.discount_connecting(exchange);
             let (mut lease, mut begun) =
                 match self.connect(exchange, resent.fresh, retries, waited).await {
                     Ok(connected) => connected,
@@ -129,11 +130,11 @@ impl TargetAttempt<'_> {
     }
 
     /// There was no response in time.
-    fn time_out(&self, lease: &mut Lease) -> FailedAttempt {
+    fn time_out(&mut self, lease: &mut Lease) -> FailedAttempt {
         // While the client still sends, only the time of the whole request can be over.
         let clients = self.progress.waits_for_client() && !self.progress.is_complete();
         lease.record_timeout(self.cut_short);
-        let failure = if clients { Failure::SlowRequest } else { Failure::ResponseTimeout };
+        let failure = if clients { Failure::SlowRequest } else { self.timeout_failure(lease) };
         FailedAttempt::new(failure, None)
     }
 

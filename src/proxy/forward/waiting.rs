@@ -1,4 +1,6 @@
 //! Waits for the head of a response until its deadline, and checks the connection meanwhile.
+//!
+//! Time in which the connection to a relay is being opened or is silent is not charged to the target.
 
 use std::future::poll_fn;
 use std::task::{Poll, ready};
@@ -9,12 +11,17 @@ use tokio::time::Instant;
 
 use crate::exchange::Exchange;
 use crate::forward::attempt::TargetAttempt;
+use crate::forward::way::Way;
 use crate::transport::body::Progress;
 use crate::transport::exchange_error::ExchangeError;
+use crate::transport::failure::Failure;
 use crate::transport::header_presence::HeaderPresence;
 use crate::transport::headers::{self, Framing};
 use crate::upstream::pool::Lease;
 use crate::upstream::silence::{CHECK_INTERVAL, Silence};
+
+/// How often a request looks whether its relay has answered the last PING.
+const PING_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long to wait for the head of a response.
 ///
@@ -39,14 +46,21 @@ impl TargetAttempt<'_> {
         let exchange = deadlines.exchange;
         let mut timer = exchange.client.timer.take();
         let mut silence = Silence::default();
-        let interval = CHECK_INTERVAL;
+        let has_pings = matches!(self.way, Way::Relay(_)) && lease.is_http2();
+        let mut is_relay_silent = false;
+        let interval = if has_pings { PING_CHECK_INTERVAL } else { CHECK_INTERVAL };
         let mut check_at = deadlines.begun + interval;
         poll_fn(|cx| {
             let polled = lease.poll_head_with_hints(cx, &|hints| pass_hints(exchange, hints));
+            if has_pings {
+                is_relay_silent = self.discount_silence(lease, is_relay_silent);
+            }
             if polled.is_ready() {
                 return polled.map(Some);
             }
-            self.expect_response(lease.is_http2(), cx);
+            if !is_relay_silent {
+                self.expect_response(lease.is_http2(), cx);
+            }
             loop {
                 let end = deadlines.next().min(check_at);
                 ready!(timer.poll(end, cx));
@@ -66,6 +80,42 @@ impl TargetAttempt<'_> {
             }
         })
         .await
+    }
+
+    /// Stops the target's time if a connection to the relay has to be opened first.
+    #[inline]
+    pub(super) fn discount_connecting(&mut self, exchange: &Exchange) {
+        if let Way::Relay(relay) = &self.way
+            && (self.carries_tunnel(exchange) || !self.worker.pool.has_shared(&relay.endpoint))
+        {
+            self.wait_for_node();
+        }
+    }
+
+    /// The failure of an attempt whose time is over. `by_relay` takes a timeout of the connection for
+    /// the relay's.
+    pub(super) fn timeout_failure(&mut self, lease: &Lease) -> Failure {
+        if matches!(self.way, Way::Relay(_)) && lease.is_stuck() {
+            self.wait_for_node();
+            return Failure::ConnectTimeout;
+        }
+        Failure::ResponseTimeout
+    }
+
+    /// Stops the target's time while the relay is silent, and returns whether it is.
+    fn discount_silence(&mut self, lease: &mut Lease, was_silent: bool) -> bool {
+        let is_silent = lease.http2().is_some_and(|stream| stream.misses_ping());
+        if is_silent {
+            self.wait_for_node();
+        } else if was_silent {
+            // The response may come with the first bytes, and then counts as one of the usual duration.
+            let target = self.target();
+            let usual_ms = target.cell.net_ms()
+                + target.endpoint.learned.behind_relay.milliseconds().unwrap_or(0.0);
+            let usual = Duration::try_from_secs_f64(usual_ms / 1e3).unwrap_or_default();
+            self.sent(self.worker.clock.now() - usual);
+        }
+        is_silent
     }
 }
 

@@ -129,6 +129,11 @@ impl Pool {
         None
     }
 
+    /// Whether an HTTP/2 connection has room for a request at once.
+    pub(crate) fn has_shared(&self, to: &Endpoint) -> bool {
+        self.with_capacity(to).is_some()
+    }
+
     /// Returns a connection that belongs to this client, if it has one to the target.
     pub(crate) fn own(
         self: &Rc<Self>,

@@ -30,6 +30,7 @@ pub(crate) struct Undecided {
     pub(crate) observation: Observation,
     pub(crate) worker: Rc<Worker>,
     pub(crate) upload: Rc<Progress>,
+    pub(crate) is_over_relay: bool,
     /// Since when the next part of the body is waited for. Only that time is the target's: a slow
     /// client must not make it look slow.
     pub(crate) waiting_since: Option<Moment>,
@@ -53,7 +54,10 @@ impl OpenBody {
         polled: &Poll<Option<Result<Frame<Bytes>, ExchangeError>>>,
     ) -> Option<RequestOutcome> {
         let undecided = self.undecided.as_mut()?;
-        if undecided.observation.attempt.times_body() {
+        // When its target breaks off, a relay resets only the stream.
+        let has_lost_relay = undecided.is_over_relay
+            && matches!(polled, Poll::Ready(Some(Err(error @ ExchangeError::Hyper(_)))) if error.ends_connection());
+        if undecided.observation.attempt.times_body() && !has_lost_relay {
             undecided.time(polled.is_pending());
         }
         let outcome = match polled {
@@ -64,7 +68,7 @@ impl OpenBody {
             Poll::Ready(Some(Ok(frame))) => outcome::of_grpc_status(frame.trailers_ref()?),
             Poll::Ready(None) | Poll::Pending => return None,
         };
-        self.decide(outcome);
+        self.decide(if has_lost_relay { RequestOutcome::Good } else { outcome });
         Some(outcome)
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tradewind_model::protocol::relay::RelayState;
-use tradewind_model::rule::{Rule, Scheme};
+use tradewind_model::rule::{Action, Rule, Scheme};
 
 use super::targets::{Origin2, fine};
 use crate::tests::bed::{
@@ -104,4 +104,26 @@ fn one_silent_connection_retires_the_other_idle_ones_of_its_target() {
     }
     link.cut();
     assert_eq!([(); 2].map(|()| status(&bed.get())), [504, 200]);
+}
+
+#[test]
+fn a_timeout_ejects_a_silent_target_but_not_one_behind_a_silent_connection_to_its_relay() {
+    for is_cut in [true, false] {
+        let primary = Origin::start(|head, stream| head.starts_with("POST") || ok(head, stream));
+        let standby = Origin::start(ok);
+        let mut rule = impatient(only_from_sin(&[primary.address, standby.address]));
+        rule.health.outlier.consecutive = 1;
+        let Action::Forward(targets) = &mut rule.action else { panic!() };
+        targets[1].priority = 1;
+        let sin = relay(rule.clone(), &Arc::default());
+        let link = Link::to(address(&sin));
+        let fra = first(rule, &[link.address]);
+        assert_eq!(status(&fra.get()), 200);
+        if is_cut {
+            link.cut();
+        }
+        assert_eq!(status(&post(&fra, "payment")), 504);
+        assert_eq!(status(&fra.get()), 200);
+        assert_eq!(standby.is_left_alone(), is_cut);
+    }
 }

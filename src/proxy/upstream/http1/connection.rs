@@ -155,6 +155,11 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         }
     }
 
+    /// Whether the connection is the reason why there is no response.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.remote.path.is_down() || self.stream.missed_acknowledgements() > Some(0)
+    }
+
     /// Whether the request has gone unacknowledged for too long; see `Silence::check`.
     pub(crate) fn is_dead(&self, silence: &mut Silence) -> bool {
         silence.check(self.stream.missed_acknowledgements().unwrap_or(0), &self.remote.path)

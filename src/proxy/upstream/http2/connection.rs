@@ -372,6 +372,16 @@ impl Exchange {
         self.connection.settings.reads() == self.reads_before
     }
 
+    /// Whether the connection owes the answer to a PING.
+    pub(crate) fn misses_ping(&self) -> bool {
+        self.connection.liveness.misses_ping()
+    }
+
+    /// Whether the connection is the reason why there is no response.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.misses_ping() || self.is_silent() && self.connection.liveness.misses_acknowledgement()
+    }
+
     /// Excludes the connection from new exchanges.
     pub(crate) fn spoil(&self) {
         self.connection.spoilt.set(true);

@@ -92,6 +92,16 @@ impl Liveness {
         self.socket.is_open() && !self.path.is_lost() && self.missed_pings() < LOST_AFTER_MISSES
     }
 
+    /// Whether the answer to a PING is overdue, and nothing else arrives.
+    pub(super) fn misses_ping(&self) -> bool {
+        self.missed_pings() > 0
+    }
+
+    /// Whether the kernel retransmits, which takes system calls to find out.
+    pub(super) fn misses_acknowledgement(&self) -> bool {
+        self.socket.missed_acknowledgements() > 0
+    }
+
     /// How many requests were abandoned so far.
     pub(super) fn abandoned(&self) -> u64 {
         self.abandoned.get()

@@ -15,6 +15,15 @@ impl Lease {
         }
     }
 
+    /// Whether the connection is the reason why there is no response. It may take system calls.
+    pub(crate) fn is_stuck(&self) -> bool {
+        match &self.carrier {
+            Carrier::Http1(connection) => connection.is_stuck(),
+            Carrier::Http2(exchange) => exchange.is_stuck(),
+            Carrier::Uploading(_) | Carrier::Over => false,
+        }
+    }
+
     /// Whether the request has gone unacknowledged for too long. An HTTP/2 connection watches itself.
     pub(crate) fn is_dead(&self, silence: &mut Silence) -> bool {
         matches!(&self.carrier, Carrier::Http1(connection) if connection.is_dead(silence))
