@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use http::{Response, Version, request};
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_platform::telemetry::request_record::Outcome;
@@ -19,6 +20,7 @@ use crate::exchange::body::response::ProxyBody;
 use crate::exchange::body::tunnel::Tunnel;
 use crate::exchange::client::Client;
 use crate::exchange::reply::Reply;
+use crate::exchange::upgrade::UpgradeRequest;
 use crate::exchange::worker::Worker;
 use crate::exchange::{Exchange, reply, spliced};
 use crate::exchange::{grpc, outcome};
@@ -92,15 +94,20 @@ impl Pipeline {
     }
 
     /// Connects a client whose server name is passed through to a target; none if it is refused, or no
-    /// target accepts it. The connection is logged when the tunnel ends.
+    /// target answers the bytes that `hello` returns. The connection is logged when the tunnel ends.
     pub(crate) async fn pass(
         &self,
         client: Rc<Client>,
         name: &str,
-    ) -> Option<(Tunnel, Passthrough)> {
+        hello: impl FnOnce(Passthrough) -> Bytes,
+    ) -> Option<Tunnel> {
         let exchange = &mut passthrough::begin(self.worker.clone(), client, name)?;
         let result = match self.before_target(exchange).await {
-            Ok(()) => attempts::forward(exchange).await,
+            Ok(()) => {
+                let settings = exchange.route.as_ref()?.payload.policy.passthrough?;
+                exchange.upgrade = UpgradeRequest::Bytes(hello(settings));
+                attempts::forward(exchange).await
+            }
             Err(reply) => local::deliver(exchange, reply),
         };
         let status = result.map_or_else(
@@ -112,7 +119,7 @@ impl Pipeline {
             |response| response.status(),
         );
         exchange.recorder.respond(status);
-        exchange.client.take_tunnel().zip(exchange.route.as_ref()?.payload.policy.passthrough)
+        exchange.client.take_tunnel()
     }
 
     /// The phases that a request has to pass before a target receives it. `phases/explain/walk.rs`

@@ -7,6 +7,7 @@
 use aws_lc_rs::digest;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
 use h2::ext::Protocol;
 use http::header::{
     CONNECTION, HeaderMap, HeaderName, HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY,
@@ -28,7 +29,8 @@ pub(crate) enum UpgradeRequest {
     /// The stream of HTTP/2 shall become a WebSocket (RFC 8441).
     Stream,
     /// The client's connection is passed through. Only a relay is asked; a target gets the bytes at once.
-    Bytes,
+    /// Each attempt sends these bytes, which end with the hello. At a relay they come through the tunnel.
+    Bytes(Bytes),
 }
 
 impl UpgradeRequest {
@@ -74,7 +76,7 @@ impl UpgradeRequest {
 
     /// Whether it stands for a connection that is passed through.
     pub(crate) fn is_bytes(&self) -> bool {
-        matches!(self, UpgradeRequest::Bytes)
+        matches!(self, UpgradeRequest::Bytes(_))
     }
 
     /// The fields that ask the next hop for the same, or confirm it.
@@ -83,7 +85,7 @@ impl UpgradeRequest {
             UpgradeRequest::None => return,
             UpgradeRequest::Connection(protocols) => protocols.clone(),
             UpgradeRequest::Stream => HeaderValue::from_static(WEBSOCKET),
-            UpgradeRequest::Bytes => HeaderValue::from_static(BYTES),
+            UpgradeRequest::Bytes(_) => HeaderValue::from_static(BYTES),
         };
         add(CONNECTION, HeaderValue::from_static("upgrade"));
         add(UPGRADE, protocols);
@@ -104,7 +106,7 @@ impl UpgradeRequest {
             UpgradeRequest::None => false,
             UpgradeRequest::Connection(protocols) => among(protocols.as_bytes()),
             UpgradeRequest::Stream => among(WEBSOCKET.as_bytes()) && proves(asked, &parts.headers),
-            UpgradeRequest::Bytes => among(BYTES.as_bytes()),
+            UpgradeRequest::Bytes(_) => among(BYTES.as_bytes()),
         };
         agreed.then(|| chosen.clone())
     }

@@ -12,6 +12,7 @@ use http::Response;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::{Fault, RequestOutcome};
+use tradewind_model::reports::outcome_counts::TargetError;
 use tradewind_model::rule::Scheme;
 use tradewind_platform::telemetry::request_metrics::AttemptEnd;
 
@@ -236,6 +237,10 @@ impl<'r> TargetAttempt<'r> {
             _ if self.is_reported_down(failure) => (AttemptEnd::Aborted, RequestOutcome::Abandoned),
             Failure::Overloaded | Failure::NoUpgrade | Failure::NoRelay | Failure::NoTarget => {
                 (AttemptEnd::ConnectError, outcome)
+            }
+            Failure::BadResponse if self.route.payload.policy.passthrough.is_some() => {
+                *self.upstream().known.last_error.locked() = Some(TargetError::Handshake);
+                (label(outcome), outcome)
             }
             _ => {
                 *self.upstream().known.last_error.locked() = failure.of_target();

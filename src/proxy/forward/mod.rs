@@ -9,6 +9,7 @@ mod distances;
 pub(super) mod for_node;
 mod grpc_retry;
 pub(super) mod hedge;
+mod hello;
 mod late_replica;
 mod next_attempt;
 pub(super) mod outgoing_head;

@@ -133,8 +133,11 @@ fn switch_protocols(
         attempt.fail(Failure::BadResponse);
         return Err(Failure::BadResponse);
     };
-    if exchange.upgrade.is_bytes() {
-        // The target has only accepted the connection. Its answer to the hello decides.
+    if exchange.upgrade.is_bytes() && matches!(attempt.way, Way::Relayed) {
+        // The hello has yet to come through the tunnel.
+        attempt.wait_for_node();
+    } else if exchange.upgrade.is_bytes() {
+        // The tunnel decides the outcome by the content of the answer.
         attempt.accept_head(at);
     } else {
         // How a tunnel ends says nothing about its target.

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use http::{Method, Response, StatusCode, Version};
+use http::{Method, Version};
 use tokio::time::{Instant, timeout_at};
 use tradewind_model::rule::{Scheme, Timeouts};
 
@@ -17,7 +17,6 @@ use crate::forward::way::Way;
 use crate::transport::body::{Progress, RequestBody};
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::failure::Failure;
-use crate::transport::header_presence::HeaderPresence;
 use crate::transport::read_ahead;
 use crate::upstream::connection_auth;
 use crate::upstream::http1::request::BodyFraming;
@@ -60,11 +59,8 @@ impl TargetAttempt<'_> {
                     }
                 };
             if self.passes_bytes(exchange) {
-                // The target has agreed by accepting the connection.
-                let mut head = Response::new(HeaderPresence::default());
-                *head.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-                exchange.upgrade.announce(|name, value| _ = head.headers_mut().insert(name, value));
-                return Ok(TargetResponse { head, lease, at: self.worker.clock.now() });
+                // Boxed, as most exchanges are requests.
+                return Box::pin(self.pass_hello(lease, None, exchange, retries, waited)).await;
             }
             if lease.is_http2() && read_ahead::is_useful(&body, exchange.parts.version) {
                 // Boxed, as most requests have no body.
@@ -84,6 +80,12 @@ impl TargetAttempt<'_> {
             let ended = Instant::now();
             *waited += ended - begun;
             match result {
+                Some(Ok(head))
+                    if exchange.upgrade.is_bytes() && head.status().is_informational() =>
+                {
+                    return Box::pin(self.pass_hello(lease, Some(head), exchange, retries, waited))
+                        .await;
+                }
                 Some(Ok(head)) => {
                     lease.responded(ended - begun);
                     if head.body().www_authenticate && connection_auth::is_offered(head.headers()) {

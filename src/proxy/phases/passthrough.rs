@@ -3,6 +3,7 @@
 
 use std::rc::Rc;
 
+use bytes::Bytes;
 use http::header::{HOST, HeaderValue};
 use http::{Method, Request, Uri, Version};
 use tradewind_model::reports::refusal::RefusalCause;
@@ -31,7 +32,7 @@ pub(crate) fn begin(worker: Rc<Worker>, client: Rc<Client>, name: &str) -> Optio
     (parts.method, parts.version) = (Method::GET, Version::HTTP_11);
     parts.uri = Uri::from_static(PATH);
     parts.headers.insert(HOST, HeaderValue::from_str(name).ok()?);
-    exchange.upgrade = UpgradeRequest::Bytes;
+    exchange.upgrade = UpgradeRequest::Bytes(Bytes::new());
     Some(exchange)
 }
 

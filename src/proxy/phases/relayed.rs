@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use bytes::Bytes;
 use http::header::{HeaderMap, HeaderValue, UPGRADE};
 use http::uri::PathAndQuery;
 use http::{Response, StatusCode, Uri, request};
@@ -69,7 +70,7 @@ async fn respond(
         if is_connection != route.payload.policy.passthrough.is_some() {
             return Err(RelayFailure::Relay);
         } else if is_connection {
-            exchange.upgrade = UpgradeRequest::Bytes;
+            exchange.upgrade = UpgradeRequest::Bytes(Bytes::new());
         }
         prepare(exchange, &route);
         return pass_on(exchange, &route, target).await;

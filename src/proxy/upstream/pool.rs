@@ -513,6 +513,12 @@ impl Lease {
         None
     }
 
+    /// Sends the first bytes of a tunnel, and returns whether the target has answered.
+    pub(crate) async fn send_hello(&mut self, hello: &[u8]) -> bool {
+        let Carrier::Http1(connection) = &mut self.carrier else { return false };
+        connection.send_hello(hello).await
+    }
+
     /// The byte stream of a connection that became a tunnel, and the bytes that were read from it.
     pub(crate) fn into_stream(mut self) -> Option<(Box<dyn Stream>, Bytes)> {
         match self.take() {

@@ -8,7 +8,7 @@ use std::task::Poll;
 use bytes::Bytes;
 use http_body::Frame;
 use tradewind_model::moment::Moment;
-use tradewind_model::reports::outcome::RequestOutcome;
+use tradewind_model::reports::outcome::{Fault, RequestOutcome};
 
 use crate::exchange::observation::Observation;
 use crate::exchange::outcome;
@@ -75,6 +75,31 @@ impl OpenBody {
     /// The body has been received to its end.
     pub(crate) fn complete(&mut self) {
         self.decide(RequestOutcome::Good);
+    }
+
+    /// A relay has passed bytes on. From the first ones on, which are the hello, the target owes an answer.
+    pub(super) fn expect_answer(&mut self) {
+        if let Some(undecided) = &mut self.undecided
+            && !undecided.observation.attempt.is_due()
+        {
+            let now = undecided.worker.clock.now();
+            undecided.observation.attempt.sent(now);
+            undecided.observation.set_due(&self.route.payload, Some(now));
+        }
+    }
+
+    /// The other node no longer waits for the answer to its hello. It gives a target `timeouts.connect`,
+    /// of which the network may have taken a part.
+    pub(super) fn give_up_on_answer(&mut self) {
+        let Some(undecided) = &self.undecided else { return };
+        let attempt = &undecided.observation.attempt;
+        let waited = undecided.worker.clock.now().since(attempt.last_sent());
+        let is_late = attempt.is_due() && waited >= self.route.payload.policy.timeouts.connect / 2;
+        self.decide(if is_late {
+            RequestOutcome::Failed(Fault::TimedOut)
+        } else {
+            RequestOutcome::Abandoned
+        });
     }
 
     /// Reports the outcome, unless it is known already.

@@ -1,7 +1,7 @@
 //! A tunnel: a connection that stopped being HTTP carries bytes both ways until one side is done or
 //! nothing moves. A silent tunnel holds no buffer. Which requests become one: `upgrade`.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::future::{Future, pending, poll_fn};
 use std::io::{self, ErrorKind};
 use std::pin::pin;
@@ -59,6 +59,7 @@ impl Tunnel {
     {
         let is_in_order = self.run(client, early.into(), pending()).await;
         if !is_in_order && self.is_passthrough {
+            self.open.give_up_on_answer();
             self.reset_on_drop();
         }
         is_in_order
@@ -83,13 +84,19 @@ impl Tunnel {
     {
         let (target, behind_head) = (&mut self.target.0, std::mem::take(&mut self.target.1));
         let is_passthrough = self.is_passthrough;
-        let (open, recorder) = (&mut self.open, &self.recorder);
+        let (open, recorder) = (RefCell::new(&mut self.open), &self.recorder);
         let (moved, ended, broken) =
             (Cell::new(Instant::now()), Cell::new(false), Cell::new(false));
         let (is_writing, has_client_ended) = (Cell::new(false), Cell::new(false));
         let (mut from_client, mut to_client) = tokio::io::split(client);
         let (mut from_target, mut to_target) = tokio::io::split(target);
-        let received = |bytes| recorder.received(bytes);
+        let expects_hello = is_passthrough && behind_head.is_empty();
+        let received = |bytes| {
+            recorder.received(bytes);
+            if expects_hello && bytes > 0 {
+                open.borrow_mut().expect_answer();
+            }
+        };
         let up = async {
             let progress = (&moved, &Cell::default());
             match copy(early, &mut from_client, &mut to_target, progress, received).await {
@@ -108,26 +115,18 @@ impl Tunnel {
             let copied = async {
                 let mut first = Ok(behind_head);
                 if is_passthrough {
-                    if first.as_ref().is_ok_and(Bytes::is_empty) {
+                    if expects_hello {
                         first = read(&mut from_target, MIN_READ_BYTES).await.map(Bytes::from);
                     }
                     let byte = first.as_ref().ok().and_then(|bytes| bytes.first().copied());
                     let outcome = outcome::of_answer_to_hello(byte, has_client_ended.get());
-                    open.decide(outcome);
+                    open.borrow_mut().decide(outcome);
                     recorder.hello_answered(outcome);
                 }
                 let first = first.map_err(Failed::Reading)?;
                 copy(first, &mut from_target, &mut to_client, (&moved, &is_writing), sent).await
             };
-            let in_order = match copied.await {
-                // Many servers close TLS without close_notify. A relay does so after a reset.
-                Err(Failed::Reading(error)) => {
-                    error.kind() == ErrorKind::UnexpectedEof && !is_passthrough
-                }
-                Err(Failed::Writing) => false,
-                Ok(()) => true,
-            };
-            if !in_order || broken.get() {
+            if !is_orderly_end(copied.await, is_passthrough) || broken.get() {
                 // Over HTTP/2 the connection's task sends what was written; a reset discards it.
                 yield_now().await;
                 return Err(());
@@ -160,6 +159,16 @@ impl Tunnel {
 pub(crate) enum Failed {
     Reading(io::Error),
     Writing,
+}
+
+/// Whether the direction from the target has ended in order.
+fn is_orderly_end(copied: Result<(), Failed>, is_passthrough: bool) -> bool {
+    match copied {
+        // Many servers close TLS without close_notify. A relay does so after a reset.
+        Err(Failed::Reading(error)) => error.kind() == ErrorKind::UnexpectedEof && !is_passthrough,
+        Err(Failed::Writing) => false,
+        Ok(()) => true,
+    }
 }
 
 /// Copies one direction to its end, beginning with what was read before; the other direction may go

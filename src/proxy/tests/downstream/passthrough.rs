@@ -78,6 +78,13 @@ impl Shop {
         (client, self.accept(hello))
     }
 
+    /// The same after the first byte of the target's answer.
+    fn establish(&self, hello: &[u8]) -> (TcpStream, TcpStream) {
+        let (mut client, mut server) = self.open(hello);
+        answer(&mut client, &mut server);
+        (client, server)
+    }
+
     fn accept(&self, expected: &[u8]) -> TcpStream {
         // The timeout for reads also ends the wait for a connection.
         socket2::SockRef::from(&self.target).set_read_timeout(Some(PATIENCE)).unwrap();
@@ -119,6 +126,11 @@ fn split(hello: &[u8], size: usize) -> Vec<u8> {
     hello[5..].chunks(size).flat_map(record).collect()
 }
 
+fn answer(client: &mut TcpStream, server: &mut TcpStream) {
+    server.write_all(b"\x16").unwrap();
+    assert_eq!(read_until(client, "\x16").unwrap(), "\x16");
+}
+
 fn reset(stream: TcpStream) {
     rustix::net::sockopt::set_socket_linger(&stream, Some(Duration::ZERO)).unwrap();
 }
@@ -126,19 +138,20 @@ fn reset(stream: TcpStream) {
 /// Each direction ends by itself, and a reset stays one.
 fn carries_ends(shop: &Shop) {
     let hello = shop.hello(DB);
-    let (mut client, mut server) = shop.open(&hello);
+    let (mut client, mut server) = shop.establish(&hello);
     client.write_all(b"question").unwrap();
     client.shutdown(Shutdown::Write).unwrap();
     assert_eq!(read_all(&mut server), "question");
-    server.write_all(b"\x16answer").unwrap();
+    server.write_all(b"answer").unwrap();
     drop(server);
     let mut answer = String::new();
     client.read_to_string(&mut answer).unwrap();
-    assert_eq!(answer, "\x16answer");
+    assert_eq!(answer, "answer");
     let record = shop.record();
     assert_eq!((record.protocol, record.outcome), (PASSED_TLS, Outcome::Tunnelled));
     assert_eq!((record.received, record.sent), (hello.len() as u64 + 8, 7));
-    let ((client, server), (other_client, other_server)) = (shop.open(&hello), shop.open(&hello));
+    let ((client, server), (other_client, other_server)) =
+        (shop.establish(&hello), shop.establish(&hello));
     for (resetting, mut other) in [(client, server), (other_server, other_client)] {
         reset(resetting);
         assert_eq!(other.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
@@ -179,12 +192,16 @@ fn the_same_holds_over_a_relay_which_opens_no_other_rule_in_this_way() {
 fn the_target_gets_exactly_the_bytes_that_came_however_they_are_split() {
     let shop = Shop::start(|_, _| ());
     for (name, size) in [(DB, 1), ("DB.Shop.example", 100), (DB, 16_000)] {
-        let sent = [split(&shop.hello(name), size), b"early data".to_vec()].concat();
-        shop.open(&sent);
-        let mut client = shop.bed.client();
-        client.set_nodelay(true).unwrap();
-        sent.chunks(3).for_each(|part| client.write_all(part).unwrap());
-        shop.accept(&sent);
+        let hello = split(&shop.hello(name), size);
+        let sent = [&hello[..], b"early data"].concat();
+        for piece in [3, sent.len()] {
+            let mut client = shop.bed.client();
+            client.set_nodelay(true).unwrap();
+            sent.chunks(piece).for_each(|part| client.write_all(part).unwrap());
+            let mut server = shop.accept(&hello);
+            answer(&mut client, &mut server);
+            assert_eq!(read_until(&mut server, "data").unwrap(), "early data");
+        }
     }
 }
 
@@ -287,16 +304,16 @@ fn a_target_that_refuses_gives_way_and_open_connections_count_towards_the_limit(
         data["balance"] = json!({ "policy": "first" });
         data["limits"] = json!({ "maxInFlight": 1 });
     });
-    let open = shop.open(&shop.hello(DB));
+    let open = shop.establish(&shop.hello(DB));
     assert_eq!(shop.refused().status, 503);
     drop(open);
     assert_eq!(shop.record().attempts, 2);
 }
 
 #[test]
-fn a_target_that_does_not_answer_hellos_gives_way_but_not_one_that_sends_alerts() {
+fn a_target_that_does_not_speak_tls_gives_way_but_not_one_that_sends_alerts() {
     for (answer, client_leaves, status) in
-        [("", false, 502), ("HTTP/1.1 400", false, 502), ("\x15", false, 101), ("", true, 101)]
+        [("HTTP/1.1 400", false, 502), ("\x15", false, 101), ("", true, 0)]
     {
         let standby = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut shop = Shop::start(|data, _| {
@@ -360,4 +377,45 @@ fn a_connection_is_not_passed_to_the_node_itself() {
     shop.bed.put("db", rule(&passing(own)));
     assert_eq!(shop.refused().status, 502);
     assert!(shop.bed.records.lock().unwrap().try_recv().is_err(), "it came only once");
+}
+
+#[test]
+fn a_hello_without_an_answer_goes_to_the_standby_which_alone_gets_the_early_data() {
+    for (is_frozen, is_relayed) in [(true, false), (false, false), (true, true), (false, true)] {
+        let (standby, mut sin) = (TcpListener::bind("127.0.0.1:0").unwrap(), None);
+        let mut shop = Shop::start(|data, setup| {
+            let url = format!("https://{}", standby.local_addr().unwrap());
+            data["targets"].as_array_mut().unwrap().push(json!({ "url": url, "priority": 1 }));
+            data["health"] = json!({ "outlier": { "consecutive": 1 } });
+            if is_relayed {
+                data["targets"][0]["region"] = json!("sin");
+                data["targets"][0]["via"] = json!("region");
+                let bed = sin.insert(relay(forward(&[closed_port()]), &Arc::default()));
+                bed.put("db", rule(data));
+                setup.relaying = knowing(&[address(bed)], &Arc::default());
+            }
+        });
+        let (hello, mut client) = (shop.hello(DB), shop.bed.client());
+        client.write_all(&[&hello[..], b"early data"].concat()).unwrap();
+        let mut primary = shop.accept(&hello);
+        if !is_frozen {
+            primary.shutdown(Shutdown::Write).unwrap();
+        }
+        assert_eq!(read_all(&mut primary), "");
+        let _listening = std::mem::replace(&mut shop.target, standby);
+        let mut server = shop.accept(&hello);
+        answer(&mut client, &mut server);
+        assert_eq!(read_until(&mut server, "data").unwrap(), "early data");
+        shop.establish(&hello);
+        assert_eq!(shop.record().attempts, 1, "the primary is ejected");
+    }
+}
+
+#[test]
+fn the_only_target_has_the_time_of_a_request_for_its_answer() {
+    let shop =
+        Shop::start(|data, _| data["timeouts"] = json!({ "connect": "1s", "request": "3s" }));
+    let record = shop.refused();
+    assert_eq!((record.status, record.attempts), (504, 1));
+    assert!(record.duration >= Duration::from_secs(3));
 }

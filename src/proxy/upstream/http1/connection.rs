@@ -15,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 use http::Response;
 use http::header::HeaderMap;
 use http_body::{Body, Frame};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::task::unconstrained;
 
 use super::decoder::{Decoder, Step};
@@ -372,6 +372,17 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         Poll::Ready(Ok(length > 0))
     }
 
+    /// Sends the first bytes of a tunnel, and waits for those of the target, which `into_parts` returns.
+    /// Returns false if the connection ends before.
+    pub(crate) async fn send_hello(&mut self, hello: &[u8]) -> bool {
+        self.is_unanswered = true;
+        self.decoder = Decoder::UntilClose;
+        if self.stream.write_all(hello).await.is_err() || self.stream.flush().await.is_err() {
+            return false;
+        }
+        !self.unread.is_empty() || poll_fn(|cx| self.poll_read(cx)).await.unwrap_or(false)
+    }
+
     /// The byte stream of a connection that became a tunnel, and the bytes that were read from it.
     pub(crate) fn into_parts(self) -> (Box<dyn Stream>, Bytes) {
         (Box::new(Watched::new(self.stream, self.remote)), self.unread)
@@ -409,7 +420,7 @@ mod tests {
 
     use http_body_util::combinators::BoxBody;
     use http_body_util::{Empty, Full, StreamBody};
-    use tokio::io::{AsyncWriteExt, DuplexStream};
+    use tokio::io::DuplexStream;
     use tokio::sync::mpsc;
     use tokio_stream::wrappers::ReceiverStream;
 
