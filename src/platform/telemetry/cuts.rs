@@ -56,7 +56,7 @@ impl Cut {
                 "refused a connection at --max-connections or the limit of open files"
             }
             Cut::Overloaded => "refused a request at --max-requests or --max-memory",
-            Cut::Memory => "ended the longest-stalled response to stay within --max-memory",
+            Cut::Memory => "ended the longest-stalled transfer to stay within --max-memory",
             Cut::Buffering => "stopped buffering a request body at an eighth of --max-memory",
             Cut::DrainTimeout => "ended a connection that was still in use at --drain-timeout",
         }

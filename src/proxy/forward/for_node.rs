@@ -83,6 +83,9 @@ pub(crate) async fn send(
         let next = after_connection_failure(&attempt, &failed, exchange, &mut retries, pick);
         let Some(again) = next.zip(failed.body.or_else(|| retries.body_again(&progress))) else {
             let is_own = unsent && matches!(failure, Failure::Overloaded | Failure::Internal);
+            // The target has stopped reading an upload. Other nodes take `Overloaded` to mean unsent.
+            let failure =
+                if failure == Failure::Overloaded { Failure::ResponseTimeout } else { failure };
             let failure = RelayFailure::Target { failure, unsent };
             return Err(if is_own { RelayFailure::Relay } else { failure });
         };

@@ -12,7 +12,7 @@ use tradewind_model::rule::{Scheme, Timeouts};
 use crate::exchange::{Exchange, grpc, spliced, url};
 use crate::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
 use crate::forward::retry::Retries;
-use crate::forward::waiting::Deadlines;
+use crate::forward::waiting::{Deadlines, unless_evicted};
 use crate::forward::way::Way;
 use crate::transport::body::{Progress, RequestBody};
 use crate::transport::exchange_error::ExchangeError;
@@ -184,10 +184,10 @@ impl TargetAttempt<'_> {
         let opened = if authenticates {
             timeout_at(until, Box::pin(pool.open_for_connection_auth(to, tunnel))).await
         } else if upstream.has_siblings && matches!(self.way, Way::Direct | Way::Relayed) {
-            let opening = Box::pin(pool.open(to, tunnel));
+            let opening = Box::pin(unless_evicted(self.progress, pool.open(to, tunnel)));
             timeout_at(until, Box::pin(self.race_replicas(opening, exchange, retries, until))).await
         } else {
-            timeout_at(until, Box::pin(pool.open(to, tunnel))).await
+            timeout_at(until, Box::pin(unless_evicted(self.progress, pool.open(to, tunnel)))).await
         };
         let ended = Instant::now();
         *waited += ended - begun;

@@ -58,6 +58,9 @@ impl TargetAttempt<'_> {
             if polled.is_ready() {
                 return polled.map(Some);
             }
+            if self.progress.poll_evicted(lease.is_http2(), cx).is_ready() {
+                return Poll::Ready(Some(Err(ExchangeError::Reset)));
+            }
             if !is_relay_silent {
                 self.expect_response(lease.is_http2(), cx);
             }
@@ -132,6 +135,19 @@ impl Deadlines<'_> {
             moved + per_try.min(exchange.head_timeout).min(idle)
         };
         exchange.deadline.map_or(next, |until| until.min(next))
+    }
+}
+
+/// Waits for a connection, unless the node needs the memory of the upload that piles up meanwhile.
+pub(super) async fn unless_evicted<T>(
+    progress: &Progress,
+    opening: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    progress.may_pile_up.set(true);
+    tokio::select! {
+        biased;
+        opened = opening => opened,
+        () = poll_fn(|cx| progress.poll_evicted(false, cx)) => Err(Failure::Overloaded),
     }
 }
 

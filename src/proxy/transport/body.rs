@@ -23,6 +23,11 @@ use crate::transport::failure::Failure;
 use crate::transport::headers;
 use crate::transport::replay::Replay;
 use crate::transport::reused_timer::Timer;
+use crate::transport::upload_stall::UploadStall;
+
+/// Only a body that announces more can stall before its first frame. This keeps small gRPC calls off the list
+/// of stalls.
+const LARGE_BODY_BYTES: u64 = 16 << 10;
 
 /// A request body on its way to a target.
 pub(crate) struct RequestBody {
@@ -48,6 +53,7 @@ enum Source {
 struct Received {
     body: ClientBody,
     watch: Watch,
+    progress: Rc<Progress>,
 }
 
 /// The progress of an exchange: of its request's body, for the task that waits for the response,
@@ -67,6 +73,9 @@ pub(crate) struct Progress {
     failure: Cell<Option<Failure>>,
     /// The task that waits for the response, where another one sends the body.
     waker: Cell<Option<Waker>>,
+    /// Whether the request's body is still being read from the client, and may be large.
+    pub(crate) may_pile_up: Cell<bool>,
+    stall: UploadStall,
 }
 
 /// The deadlines of a body or a tunnel.
@@ -139,6 +148,8 @@ impl Progress {
             waiting: Cell::new(false),
             failure: Cell::new(None),
             waker: Cell::new(None),
+            may_pile_up: Cell::new(false),
+            stall: UploadStall::default(),
         })
     }
 
@@ -160,6 +171,26 @@ impl Progress {
     /// Wakes this task when the body is complete, or when `waits_for_client` changes.
     pub(crate) fn wake_on_change(&self, cx: &Context<'_>) {
         self.waker.set(Some(cx.waker().clone()));
+    }
+
+    /// Ready if the request has to end, because its body waits for the target while the node is short of
+    /// memory. Call it whenever the exchange waits. `elsewhere`: another task sends the body.
+    #[inline]
+    pub(crate) fn poll_evicted(&self, elsewhere: bool, cx: &mut Context<'_>) -> Poll<()> {
+        if !self.may_pile_up.get() || self.is_complete() {
+            return Poll::Pending;
+        }
+        if elsewhere {
+            self.wake_on_change(cx);
+        }
+        if self.waits_for_client() {
+            return Poll::Pending;
+        }
+        if self.failure() != Some(Failure::Overloaded) {
+            ready!(self.stall.poll(cx));
+            self.failure.set(Some(Failure::Overloaded));
+        }
+        Poll::Ready(())
     }
 
     fn wake(&self) {
@@ -207,7 +238,9 @@ impl RequestBody {
         let source = if empty {
             Source::Empty
         } else {
-            Source::Client(Box::new(Received { body, watch: Watch::new(timeouts, named) }))
+            progress.may_pile_up.set(body.size_hint().lower() > LARGE_BODY_BYTES);
+            let watch = Watch::new(timeouts, named);
+            Source::Client(Box::new(Received { body, watch, progress: progress.clone() }))
         };
         Ok(RequestBody { replay: None, source, room, progress })
     }
@@ -257,6 +290,13 @@ impl RequestBody {
     /// The progress of its exchange.
     pub(crate) fn progress(&self) -> &Rc<Progress> {
         &self.progress
+    }
+}
+
+impl Drop for Received {
+    fn drop(&mut self) {
+        self.progress.may_pile_up.set(false);
+        self.progress.stall.clear();
     }
 }
 
@@ -317,6 +357,9 @@ impl Body for RequestBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let body = self.get_mut();
+        if body.progress.stall.clear() {
+            body.progress.wake();
+        }
         if let Some(replay) = &mut body.replay {
             if let Some(frame) = replay.next() {
                 body.progress.moved.set(Instant::now());
@@ -324,7 +367,7 @@ impl Body for RequestBody {
             }
             body.replay = None;
         }
-        let Received { body: received, watch } = match &mut body.source {
+        let Received { body: received, watch, .. } = match &mut body.source {
             Source::Empty => return Poll::Ready(None),
             Source::Own(bytes) => {
                 body.progress.whole.set(true);
@@ -339,6 +382,9 @@ impl Body for RequestBody {
             progress.wake();
         }
         let mut frame = ready!(polled);
+        if !progress.may_pile_up.replace(true) {
+            progress.wake();
+        }
         let length = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
         let length = length.map_or(0, |data| data.len() as u64);
         match body.room.checked_sub(length) {

@@ -27,4 +27,5 @@ pub(crate) mod stall;
 mod stall_limit;
 pub mod stalls;
 pub(crate) mod unused_body;
+pub(crate) mod upload_stall;
 pub(crate) mod write_batch;

@@ -1,4 +1,4 @@
-//! The stalled responses of a node, and which of them end when its memory is short.
+//! The stalled responses and uploads of a node, and which of them end when its memory is short.
 //!
 //! A burst of stalls fills the memory within milliseconds. So while there are many, the traffic threads read
 //! the memory themselves as they receive data, and end the longest stalls beyond what `stall_limit` allows.

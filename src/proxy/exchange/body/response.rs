@@ -169,7 +169,9 @@ impl ResponseBody {
         if let Some(error) = self.broken.take() {
             return Poll::Ready(Some(Err(error)));
         }
-        let polled = if let Some(splicing) = &self.splicing
+        let polled = if self.progress.poll_evicted(true, cx).is_ready() {
+            Poll::Ready(Some(Err(ExchangeError::Request)))
+        } else if let Some(splicing) = &self.splicing
             && let Source::Target(lease) = &mut self.source
             && let Some(placeholder) = lease.splice_response(&splicing.downloads, cx)
         {

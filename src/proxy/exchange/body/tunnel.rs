@@ -20,6 +20,7 @@ use crate::exchange::recorder::RequestRecorder;
 use crate::transport::activity::Activity;
 use crate::transport::body::BodyTimeouts;
 use crate::transport::reused_timer::Timer;
+use crate::transport::upload_stall::UploadStall;
 use crate::upstream::http1::connection::Stream;
 
 /// The target's side of a tunnel, waiting for the client's side.
@@ -90,15 +91,17 @@ impl Tunnel {
         let (is_writing, has_client_ended) = (Cell::new(false), Cell::new(false));
         let (mut from_client, mut to_client) = tokio::io::split(client);
         let (mut from_target, mut to_target) = tokio::io::split(target);
+        let (is_uploading, stall) = (Cell::new(false), UploadStall::default());
         let expects_hello = is_passthrough && behind_head.is_empty();
         let received = |bytes| {
+            stall.clear();
             recorder.received(bytes);
             if expects_hello && bytes > 0 {
                 open.borrow_mut().expect_answer();
             }
         };
         let up = async {
-            let progress = (&moved, &Cell::default());
+            let progress = (&moved, &is_uploading);
             match copy(early, &mut from_client, &mut to_target, progress, received).await {
                 Ok(()) => {
                     has_client_ended.set(true);
@@ -145,6 +148,7 @@ impl Tunnel {
             biased;
             both = both => both.is_ok() && !broken.get(),
             () = given_up => false,
+            () = poll_fn(|cx| if is_uploading.get() { stall.poll(cx) } else { Poll::Pending }) => false,
             () = silence(&moved, &is_writing, &self.timeouts) => false,
         }
     }

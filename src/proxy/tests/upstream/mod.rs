@@ -12,5 +12,6 @@ mod malformed_responses;
 mod paused_transfers;
 pub(super) mod refused_streams;
 mod silence;
+mod stalled_uploads;
 pub(super) mod targets;
 mod targets_tls;

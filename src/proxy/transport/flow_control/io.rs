@@ -30,6 +30,8 @@ const MIN_UNCOPIED: usize = 4 << 10;
 /// After reading so many bytes from a server, the connection lets the readers of its streams run. Until then,
 /// no response can pass its data on or stall, so the data of many streams would pile up.
 const READ_PER_TURN: usize = 64 << 10;
+/// A read of this size from a client belongs to an upload, which may have stalled.
+const LARGE_READ: usize = 4 << 10;
 
 /// A connection whose stream windows are those of a `FlowControl`. h2 must be configured with
 /// `H2_STREAM_WINDOW` and `CONNECTION_WINDOW`, and every body must have a `StreamWindow`.
@@ -154,6 +156,9 @@ impl<T: AsyncRead + Unpin> AsyncRead for FlowControlled<T> {
         }
         ready!(Pin::new(&mut this.inner).poll_read(cx, buffer))?;
         this.read_in_turn = read_in_turn.map(|read| read + buffer.filled().len() - before);
+        if read_in_turn.is_none() && buffer.filled().len() - before >= LARGE_READ {
+            stalls::check_memory();
+        }
         let mut at = 0;
         while let Some(frame) = this.received.next_frame(&buffer.filled()[before..], &mut at)? {
             let (payload, padding) = (this.received.payload(), this.received.padding());

@@ -38,7 +38,7 @@ pub(crate) use crate::upstream::stream::Stream;
 /// An HTTP/1.1 connection to a target.
 pub(crate) struct Connection<B = RequestBody> {
     stream: Box<dyn Stream>,
-    outgoing: Outgoing<B>,
+    pub(super) outgoing: Outgoing<B>,
     decoder: Decoder,
     /// Bytes that were read and not parsed yet.
     unread: Bytes,

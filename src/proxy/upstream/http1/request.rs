@@ -138,6 +138,11 @@ impl<B: Body<Data = Bytes> + Unpin> Outgoing<B> {
         self.flushed
     }
 
+    /// The body, until its last piece has been taken.
+    pub(super) fn body(&self) -> Option<&B> {
+        self.body.as_ref().map(|(body, _)| body)
+    }
+
     /// Counts the progress of sending.
     pub(super) fn progress(&self) -> u64 {
         self.progress

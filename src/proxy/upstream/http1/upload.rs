@@ -68,6 +68,11 @@ impl Upload {
                 if connection.poll_send(cx).is_ready() {
                     return Poll::Ready(());
                 }
+                if let Some(body) = connection.outgoing.body()
+                    && body.progress().poll_evicted(false, cx).is_ready()
+                {
+                    return Poll::Ready(());
+                }
                 if progress != connection.progress() {
                     progress = connection.progress();
                     timer.as_mut().reset(timeouts.deadline(Instant::now()));

@@ -111,6 +111,9 @@ impl Upload {
                 *task = None;
                 return Poll::Ready(());
             }
+            if self.progress.poll_evicted(true, cx).is_ready() {
+                return Poll::Ready(());
+            }
             timer.poll_passed(deadline, cx)
         })
         .await;
