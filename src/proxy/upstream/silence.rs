@@ -249,6 +249,18 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_peer_that_says_nothing_or_reads_nothing_keeps_its_connection() {
+        let (mut near, _far) = connected(Remote::default()).await;
+        near.write_all(b"message").await.unwrap();
+        eventually("it is acknowledged", || near.missed_acknowledgements().is_none());
+        assert!(timeout(HOUR, near.read_u8()).await.is_err());
+        assert!(near.timer.is_none(), "a quiet connection is not checked");
+        let mut endless = tokio::io::repeat(0);
+        assert!(timeout(HOUR, tokio::io::copy(&mut endless, &mut near)).await.is_err());
+        assert!(near.missed_acknowledgements().is_some(), "bytes wait for the peer");
+    }
+
+    #[tokio::test]
     async fn a_tunnel_through_a_relay_that_fails_its_probes_ends_only_if_it_waits_for_an_answer() {
         let learned = Arc::<Learned>::default();
         let remote =

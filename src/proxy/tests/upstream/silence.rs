@@ -4,6 +4,8 @@ use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::{Method, Request};
+use tokio::sync::Notify;
 use tradewind_model::protocol::relay::RelayState;
 use tradewind_model::rule::{Action, Rule, Scheme};
 
@@ -126,4 +128,34 @@ fn a_timeout_ejects_a_silent_target_but_not_one_behind_a_silent_connection_to_it
         assert_eq!(status(&fra.get()), 200);
         assert_eq!(standby.is_left_alone(), is_cut);
     }
+}
+
+#[test]
+fn a_request_that_is_cancelled_or_times_out_leaves_a_quiet_stream_on_its_connection_alone() {
+    static NEXT_EVENT: Notify = Notify::const_new();
+    let origin = Origin2::start(async |_, request: Request<_>, mut respond| {
+        if request.method() == Method::GET {
+            let mut events = respond.send_response(Default::default(), false).unwrap();
+            events.send_data("first".into(), false).unwrap();
+            NEXT_EVENT.notified().await;
+            events.send_data("second".into(), true).unwrap();
+        }
+        std::future::pending().await
+    });
+    let mut rule = impatient(only_from_sin(&[origin.address]));
+    let Action::Forward(targets) = &mut rule.action else { panic!() };
+    targets[0].address.scheme = Scheme::H2c;
+    let sin = relay(rule.clone(), &Arc::default());
+    let fra = first(rule, &[address(&sin)]);
+    let (mut listening, mut leaving) = (fra.client(), fra.client());
+    listening.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+    read_until(&mut listening, "first").unwrap();
+    leaving.write_all(b"DELETE / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+    let shared = origin.next().0;
+    assert_eq!(origin.next().0, shared);
+    drop(leaving);
+    assert_eq!(status(&post(&fra, "payment")), 504);
+    assert_eq!(origin.next().0, shared);
+    NEXT_EVENT.notify_one();
+    assert!(read_until(&mut listening, "second").is_some());
 }
