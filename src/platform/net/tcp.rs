@@ -53,9 +53,10 @@ pub fn extend_pause(socket: &TcpStream, paused: Duration) -> bool {
 }
 
 /// How many retransmission timeouts have passed since the peer last acknowledged something. A peer that only
-/// reads nothing has missed none. Returns `None` if no bytes are outstanding, or the kernel does not say.
+/// reads nothing has missed none. Returns `None` if no bytes are outstanding.
 pub fn missed_acknowledgements(socket: &TcpStream) -> Option<u32> {
-    match waiting(socket)? {
+    // If the kernel does not say, some may be.
+    match waiting(socket).unwrap_or(Waiting::Acknowledgement(0)) {
         Waiting::Nothing => None,
         Waiting::Acknowledgement(retransmissions) => Some(retransmissions.into()),
         // The answer to the last probe may be on its way.
