@@ -1,11 +1,15 @@
 //! The detours that one node knows: ways to the relays of a region through a relay of a third one.
 //!
-//! A node keeps them for the regions that get its requests, and for those of which it reaches no relay.
+//! A node probes them for the regions that get its requests, and for those of which it reaches no relay.
 //! It takes one while the direct way fails or is clearly slower, and holds the others in reserve.
 //!
 //! Invariant: once a direct probe is late, the detours in reserve are probed at once, and each counts
 //! until its own probe is late. So no standby is used for a broken link, and a region that is dead fails
-//! over at most a second later than it would without detours.
+//! over at most a second later than it would without detours. For `ALARM_PAUSE` after a false alarm, this
+//! happens only once the direct way has failed, so that an overloaded node does not add to its own load.
+//!
+//! Cost: a probe of a detour in reserve takes two TLS handshakes, about 25 kB over both links. It is rare
+//! instead of keeping its connection, because all nodes together would fill the middles with tunnels.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +18,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
-use tradewind_model::protocol::relay::RelayState;
+use tradewind_model::protocol::relay::{ProbeSize, RelayState};
 use tradewind_model::protocol::report_details::DetourLink;
 
 use super::directory::{RelayDirectory, RelayId};
@@ -23,7 +27,13 @@ use super::health::Health;
 /// Detours to one region, through as many other regions.
 const PER_REGION: usize = 3;
 /// Between probes of a detour in reserve.
-const RESERVE_INTERVAL: Duration = Duration::from_secs(15);
+const RESERVE_INTERVAL: Duration = Duration::from_secs(300);
+/// The least time between two late direct probes that have the reserves probed.
+const ALARM_PAUSE: Duration = Duration::from_secs(60);
+/// Within this time after a late probe, all relays behind a broken link have failed theirs.
+const ALARM_LIFETIME: Duration = Duration::from_secs(5);
+/// A middle gives way only to a region that is nearer by this much, because a new detour needs a probe.
+const MIDDLE_MARGIN: Duration = Duration::from_millis(10);
 /// A detour is clearly faster if it saves this share of the direct round trip, and `MIN_GAIN`. A smaller
 /// gain may be jitter, and is not worth traffic that the provider bills twice.
 const MIN_GAIN_SHARE: f64 = 0.2;
@@ -83,11 +93,14 @@ struct Destination {
     direct: Direct,
     /// The nearest middle comes first.
     detours: Vec<Detour>,
+    /// When a late direct probe last had the reserves probed, unless the direct way then failed.
+    last_alarm: Option<Moment>,
 }
 
 /// The direct relays of a region together.
 #[derive(Clone, Copy, Debug, Default)]
 struct Direct {
+    /// Whether the region gets requests, on whichever way.
     is_in_use: bool,
     /// Whether all have failed lately.
     fails: bool,
@@ -102,9 +115,9 @@ struct Detour {
     /// None until it has answered.
     node: Option<NodeId>,
     is_taken: bool,
-    /// Whether its middle is, which makes it the last resort.
-    is_drained: bool,
-    /// Whether a direct probe was late since its last own probe.
+    /// Whether its middle is drained or no longer chosen.
+    is_last_resort: bool,
+    /// Whether a direct probe was late or has failed since its last own probe.
     is_doubted: bool,
     /// The probes in a row in which it was clearly faster.
     faster_probes: u8,
@@ -128,18 +141,17 @@ impl Detours {
         let mut before = std::mem::take(&mut self.regions);
         let mut troubled = Vec::new();
         for (region, relays) in &all {
-            let direct = Direct::of(relays, now);
-            if !direct.is_in_use && !direct.fails && !direct.is_late {
-                continue;
-            }
             let mut destination = before.remove(*region).unwrap_or_default();
-            if direct.is_late && !destination.direct.is_late && direct.is_in_use {
-                destination.doubt_reserves();
+            let direct = Direct::of(relays, &destination.detours, now);
+            if direct.is_late && !destination.direct.is_late {
                 troubled.push((*region).to_owned());
             }
-            destination.direct = direct;
+            destination.follow_direct(direct, now);
             destination.give_up_silent_reserves(now);
-            destination.follow_middles(region, &all, &mut self.rng, now);
+            // Detours outlast a pause in the requests, so that each burst does not probe them anew.
+            if direct.needs_detours() || !destination.detours.is_empty() {
+                destination.follow_middles(region, &all, &mut self.rng, now);
+            }
             destination.choose();
             self.regions.insert((*region).to_owned(), destination);
         }
@@ -169,7 +181,7 @@ impl Detours {
     /// Up to `most` detours to probe now. Each needs a call of `probed`.
     pub fn begin_probes(&mut self, most: usize, now: Moment) -> Vec<DetourId> {
         let mut due = Vec::new();
-        for (region, Destination { direct, detours }) in &mut self.regions {
+        for (region, Destination { direct, detours, .. }) in &mut self.regions {
             for detour in detours.iter_mut().filter(|it| it.is_probe_due(*direct, now)) {
                 if due.len() < most {
                     detour.health.begin_probe(now);
@@ -178,6 +190,13 @@ impl Detours {
             }
         }
         due
+    }
+
+    /// The size of the probe that has begun.
+    pub fn probe_size(&self, id: &DetourId) -> ProbeSize {
+        let mut detours = self.regions.get(&id.region).into_iter().flat_map(|it| &it.detours);
+        let detour = detours.find(|detour| detour.through == id.through);
+        detour.map_or(ProbeSize::Small, |detour| detour.health.probe_size())
     }
 
     /// A probe has ended with an answer, or with the cause of its failure.
@@ -245,28 +264,54 @@ impl Detours {
     }
 
     fn find(&mut self, id: &DetourId) -> Option<(&mut Detour, Direct)> {
-        let Destination { direct, detours } = self.regions.get_mut(&id.region)?;
+        let Destination { direct, detours, .. } = self.regions.get_mut(&id.region)?;
         Some((detours.iter_mut().find(|detour| detour.through == id.through)?, *direct))
     }
 }
 
 impl Direct {
-    fn of(relays: &Relays<'_>, now: Moment) -> Direct {
+    fn of(relays: &Relays<'_>, detours: &[Detour], now: Moment) -> Direct {
         let all = || relays.iter().map(|(_, health)| *health);
-        let in_use = || all().filter(|health| health.is_in_use(now));
+        let is_in_use =
+            all().chain(detours.iter().map(|it| &it.health)).any(|it| it.is_in_use(now));
         // The round trips of the other relays may be minutes old, or from before they failed.
-        let current = in_use().filter(|it| it.is_trusted()).filter_map(Health::round_trip).min();
+        let current = all().filter(|it| it.is_watched(now) && it.is_trusted());
+        let current = current.filter_map(Health::round_trip).min();
+        let round_trip = current.or_else(|| all().filter_map(Health::round_trip).min());
+        let is_late = |it: &Health| {
+            // The first probe of a distant relay always seems late, so measured relays take precedence.
+            let is_telling = it.round_trip().is_some() || round_trip.is_none();
+            is_telling && it.is_late(if it.has_connection(now) { 1 } else { 3 }, now)
+        };
         Direct {
-            is_in_use: in_use().next().is_some(),
+            is_in_use,
             fails: !all().any(Health::is_trusted),
-            // Only a relay in use has a connection for its probes.
-            is_late: all().any(|it| it.is_late(if it.is_in_use(now) { 1 } else { 3 }, now)),
-            round_trip: current.or_else(|| all().filter_map(Health::round_trip).min()),
+            is_late: is_in_use && all().any(is_late),
+            round_trip,
         }
+    }
+
+    fn needs_detours(self) -> bool {
+        self.is_in_use || self.fails
     }
 }
 
 impl Destination {
+    /// Has the reserves probed when the direct way becomes late, or fails without such a warning.
+    fn follow_direct(&mut self, direct: Direct, now: Moment) {
+        let before = std::mem::replace(&mut self.direct, direct);
+        let since_alarm = self.last_alarm.map_or(Duration::MAX, |at| now.since(at));
+        if direct.fails && !before.fails {
+            self.last_alarm = None;
+            if since_alarm > ALARM_LIFETIME {
+                self.doubt_reserves();
+            }
+        } else if direct.is_late && !before.is_late && since_alarm >= ALARM_PAUSE {
+            self.last_alarm = direct.round_trip.is_some().then_some(now);
+            self.doubt_reserves();
+        }
+    }
+
     fn doubt_reserves(&mut self) {
         self.detours.iter_mut().for_each(|detour| detour.is_doubted = !detour.is_taken);
     }
@@ -281,6 +326,9 @@ impl Destination {
 
     /// Keeps a detour through each of the nearest regions that have a relay in service, or else a drained
     /// one. The one that is taken stays, however near its region is.
+    ///
+    /// Any other detour stays while it is in use, because requests that wait on it move only when its
+    /// own probe fails.
     fn follow_middles(
         &mut self,
         destination: &str,
@@ -296,8 +344,10 @@ impl Destination {
             let Some(distance) = serving().filter_map(|(_, it)| it.round_trip()).min() else {
                 continue;
             };
-            let is_taken =
-                self.detours.iter().any(|it| it.is_taken && it.through.region == *region);
+            let known = || self.detours.iter().filter(|it| it.through.region == *region);
+            let is_taken = known().any(|it| it.is_taken);
+            let is_chosen = known().any(|it| !it.is_last_resort);
+            let distance = if is_chosen { distance } else { distance + MIDDLE_MARGIN };
             let is_drained = best == Some(RelayState::Draining);
             middles.push((
                 (is_drained, !is_taken, distance),
@@ -307,19 +357,26 @@ impl Destination {
         middles.sort_by_key(|(rank, _)| *rank);
         let mut before = std::mem::take(&mut self.detours);
         for ((is_drained, ..), relays) in middles.into_iter().take(PER_REGION) {
-            let known = before.iter().position(|it| it.through.region == relays[0].region);
+            let known = before.iter().position(|it| relays.contains(&&it.through));
             let mut any = || relays[rng.random_range(0..relays.len())].clone();
-            let detour = match known.map(|at| before.swap_remove(at)) {
-                Some(mut detour) if relays.contains(&&detour.through) => {
+            let detour = match known.map(|at| before.remove(at)) {
+                Some(mut detour) => {
                     // The relay cannot change under a probe, whose result would be lost.
                     if detour.needs_other_relay && detour.health.has_rested(Duration::ZERO, now) {
                         (detour.through, detour.needs_other_relay) = (any(), false);
                     }
                     detour
                 }
-                _ => Detour::new(any(), Health::new(Duration::ZERO, rng.random(), now)),
+                None => Detour::new(any(), Health::new(Duration::ZERO, rng.random(), now)),
             };
-            self.detours.push(Detour { is_drained, ..detour });
+            self.detours.push(Detour { is_last_resort: is_drained, ..detour });
+        }
+        for detour in before.into_iter().filter(|it| it.health.is_in_use(now)) {
+            let mut relays = all.get(&*detour.through.region).into_iter().flatten();
+            let is_listed = relays.any(|(id, _)| **id == detour.through);
+            if is_listed && self.detours.iter().all(|it| it.through != detour.through) {
+                self.detours.push(Detour { is_last_resort: true, ..detour });
+            }
         }
     }
 
@@ -331,11 +388,12 @@ impl Destination {
                 true => detour.saves(direct, 0.5),
                 false => detour.faster_probes >= FASTER_PROBES,
             };
-            detour.health.is_reached() && (direct.fails || is_faster && !detour.is_drained)
+            let is_shortcut = is_faster && direct.is_in_use && !detour.is_last_resort;
+            detour.health.is_reached() && !detour.is_doubted && (direct.fails || is_shortcut)
         };
         let candidates = self.detours.iter().enumerate().filter(|(_, it)| is_worth_it(it));
-        let best =
-            candidates.min_by_key(|(_, it)| (it.is_drained, !it.is_taken, it.health.round_trip()));
+        let best = candidates
+            .min_by_key(|(_, it)| (it.is_last_resort, !it.is_taken, it.health.round_trip()));
         let best = best.map(|(at, _)| at);
         for (at, detour) in self.detours.iter_mut().enumerate() {
             detour.is_taken = best == Some(at);
@@ -350,7 +408,7 @@ impl Detour {
             health,
             node: None,
             is_taken: false,
-            is_drained: false,
+            is_last_resort: false,
             is_doubted: false,
             faster_probes: 0,
             generation: 0,
@@ -375,10 +433,14 @@ impl Detour {
     }
 
     fn is_probe_due(&self, direct: Direct, now: Moment) -> bool {
-        let interval = if self.is_doubted { Duration::ZERO } else { RESERVE_INTERVAL };
-        self.health.is_probe_due(self.is_watched(direct, now), now)
-            || self.health.has_rested(interval, now)
-                && (self.is_doubted || self.health.is_reached())
+        let is_watched = self.is_watched(direct, now);
+        if self.is_doubted {
+            self.health.has_rested(Duration::ZERO, now)
+        } else if is_watched || direct.fails {
+            self.health.is_probe_due(is_watched, now)
+        } else {
+            direct.is_in_use && self.health.is_reserve_probe_due(RESERVE_INTERVAL, now)
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use tradewind_model::ids::NodeId;
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::{RelayList, RelayNode};
-use tradewind_model::protocol::relay::{ProbeAnswer, RelayState};
+use tradewind_model::protocol::relay::{ProbeAnswer, ProbeSize, RelayState};
 
 use super::health::Health;
 
@@ -164,6 +164,15 @@ impl RelayDirectory {
         }
     }
 
+    /// This node has opened a tunnel to a relay for another node. The relay is probed often, but its
+    /// region needs no detours, whose probes would open tunnels at further nodes.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn tunnelled(&mut self, id: &RelayId, now: Moment) {
+        if let Some(entry) = self.entries.get_mut(id) {
+            entry.health.watch(now);
+        }
+    }
+
     /// A request has failed between this node and a relay.
     pub fn request_failed(&mut self, id: &RelayId, now: Moment) {
         if let Some(entry) = self.entries.get_mut(id) {
@@ -177,7 +186,7 @@ impl RelayDirectory {
             let entries = self.entries.iter().filter(|(_, entry)| has(entry));
             entries.map(|(id, _)| id.region.clone()).collect()
         };
-        let in_use = regions(&|entry| entry.health.is_in_use(now));
+        let in_use = regions(&|entry| entry.health.is_watched(now));
         let served = regions(&Entry::is_serving);
         let is_needed = |id: &RelayId| in_use.contains(&id.region) && !served.contains(&id.region);
         let mut due: Vec<_> = self.entries.iter_mut().collect();
@@ -190,6 +199,12 @@ impl RelayDirectory {
             id.clone()
         };
         due.into_iter().take(most).map(begin).collect()
+    }
+
+    /// The size of the probe that has begun.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn probe_size(&self, id: &RelayId) -> ProbeSize {
+        self.entries.get(id).map_or(ProbeSize::Small, |entry| entry.health.probe_size())
     }
 
     /// A probe has ended with an answer, or with the cause of its failure.
@@ -249,12 +264,12 @@ impl RelayDirectory {
     /// Has all relays of a region probed as often as those that get requests.
     pub(super) fn watch_region(&mut self, region: &str, now: Moment) {
         let entries = self.entries.iter_mut().filter(|(id, _)| id.region == region);
-        entries.for_each(|(_, entry)| entry.health.requested(now));
+        entries.for_each(|(_, entry)| entry.health.watch(now));
     }
 
     /// Whether a relay is probed so often that the connection for its probes should be kept.
     pub fn is_in_use(&self, id: &RelayId, now: Moment) -> bool {
-        self.entries.get(id).is_some_and(|entry| entry.health.is_in_use(now))
+        self.entries.get(id).is_some_and(|entry| entry.health.is_watched(now))
     }
 
     /// The relays that requests may use.

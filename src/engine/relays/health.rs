@@ -4,13 +4,14 @@
 //!
 //! Cost at a relay that all of 4,000 nodes know: nodes that send it no requests cause 70 to 90 TLS
 //! handshakes a second together, and keep no connection. Each node that does send it requests keeps one
-//! connection for probes, and exchanges one byte over it about every two seconds.
+//! connection for probes, and uses it about every two seconds: with 1.5 kB each way if a request was sent
+//! since the last probe, and with a few bytes otherwise.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use tradewind_model::moment::Moment;
-use tradewind_model::protocol::relay::RelayState;
+use tradewind_model::protocol::relay::{ProbeSize, RelayState};
 
 /// The health of one relay.
 #[derive(Clone, Debug)]
@@ -30,6 +31,14 @@ pub(super) struct Health {
     /// Those of the last probes, the oldest first.
     round_trips: VecDeque<Duration>,
     last_request: Option<Moment>,
+    /// When there was last a reason to probe it often, such as a request.
+    last_watched: Option<Moment>,
+    /// Whether there was such a reason since its last probe began.
+    is_newly_watched: bool,
+    /// Whether the connection of its last successful probe is kept for the next one.
+    has_connection: bool,
+    /// That of the last probe.
+    probe_size: ProbeSize,
     /// Intervals are multiplied by this, so that the nodes of a fleet probe at different times.
     jitter: f64,
 }
@@ -55,6 +64,10 @@ impl Health {
             relapses: 0,
             round_trips: VecDeque::new(),
             last_request: None,
+            last_watched: None,
+            is_newly_watched: false,
+            has_connection: false,
+            probe_size: ProbeSize::Small,
             jitter: 1.0 - MAX_JITTER * unit,
         }
     }
@@ -109,17 +122,42 @@ impl Health {
         self.last_request.is_some_and(|at| now.since(at) < IN_USE_PERIOD)
     }
 
+    /// Whether it is probed often.
+    pub(super) fn is_watched(&self, now: Moment) -> bool {
+        self.last_watched.is_some_and(|at| now.since(at) < IN_USE_PERIOD)
+    }
+
+    /// Whether a probe needs no new connection.
+    pub(super) fn has_connection(&self, now: Moment) -> bool {
+        self.has_connection && self.is_reached() && self.is_watched(now)
+    }
+
     /// `is_needed` says that its region gets requests and has no relay in service.
     pub(super) fn is_probe_due(&self, is_needed: bool, now: Moment) -> bool {
         let interval = match self.reach {
-            Reach::Failed { .. } if is_needed => self.backoff().min(ACTIVE_INTERVAL),
-            Reach::Failed { .. } => self.backoff(),
-            Reach::Unknown if self.is_in_use(now) => Duration::ZERO,
+            Reach::Failed { .. } if is_needed => self.backoff(ACTIVE_INTERVAL),
+            Reach::Failed { .. } => self.backoff(MAX_BACKOFF),
+            Reach::Unknown if self.is_watched(now) => Duration::ZERO,
             Reach::Unknown => self.first_probe_delay,
-            Reach::Reached { .. } if is_needed || self.is_in_use(now) => ACTIVE_INTERVAL,
+            Reach::Reached { .. } if is_needed || self.is_watched(now) => ACTIVE_INTERVAL,
             Reach::Reached { .. } => IDLE_INTERVAL,
         };
         self.has_rested(interval, now)
+    }
+
+    /// The same for a way in reserve, whose probes slow down to this interval.
+    pub(super) fn is_reserve_probe_due(&self, longest: Duration, now: Moment) -> bool {
+        let interval = match self.reach {
+            Reach::Unknown => self.first_probe_delay,
+            Reach::Failed { .. } => self.backoff(longest),
+            Reach::Reached { .. } => longest,
+        };
+        self.has_rested(interval, now)
+    }
+
+    /// The size of the probe that has begun.
+    pub(super) fn probe_size(&self) -> ProbeSize {
+        self.probe_size
     }
 
     /// Has it probed at once if it has never been.
@@ -133,6 +171,14 @@ impl Health {
 
     pub(super) fn requested(&mut self, now: Moment) {
         self.last_request = Some(now);
+        self.watch(now);
+    }
+
+    /// Has it probed as if it had got a request.
+    pub(super) fn watch(&mut self, now: Moment) {
+        self.has_connection &= self.is_watched(now);
+        self.last_watched = Some(now);
+        self.is_newly_watched = true;
     }
 
     pub(super) fn request_failed(&mut self, now: Moment) {
@@ -143,6 +189,10 @@ impl Health {
 
     pub(super) fn begin_probe(&mut self, now: Moment) {
         self.probing_since = Some(now);
+        // Small probes only keep a good opinion of a way that nothing uses at the moment.
+        let is_quiet = !std::mem::take(&mut self.is_newly_watched);
+        let is_small = is_quiet && self.is_trusted() && self.has_connection(now);
+        self.probe_size = if is_small { ProbeSize::Small } else { ProbeSize::Large };
     }
 
     pub(super) fn measured(&mut self, round_trip: Duration) {
@@ -165,6 +215,7 @@ impl Health {
 
     pub(super) fn probe_succeeded(&mut self, now: Moment) {
         self.probing_since = None;
+        self.has_connection = self.is_watched(now);
         self.probation = self.probation.saturating_sub(1);
         self.checked = now;
         if !self.is_reached() {
@@ -190,15 +241,15 @@ impl Health {
 
     fn distrust(&mut self) {
         if self.is_reached() && self.is_trusted() && self.failures > 0 {
-            // A link that drops only large packets passes every probe.
+            // A way may pass every probe and still fail requests.
             self.relapses = (self.relapses + 1).min(MAX_RELAPSES);
         }
         self.probation = PROBATION << self.relapses;
     }
 
-    fn backoff(&self) -> Duration {
+    fn backoff(&self, longest: Duration) -> Duration {
         let factor = 2_u32.saturating_pow(self.failures.saturating_sub(1));
-        MIN_BACKOFF.saturating_mul(factor).min(MAX_BACKOFF)
+        MIN_BACKOFF.saturating_mul(factor).min(longest)
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tradewind_model::limits;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::RelayNode;
-use tradewind_model::protocol::relay::RelayState;
+use tradewind_model::protocol::relay::{ProbeSize, RelayState};
 
 use super::health::Health;
 use super::{AnnouncedRelay, AnnouncedRelays, Presence};
@@ -97,6 +97,12 @@ impl ParentHealth {
         self.is_probing = true;
         self.health.begin_probe(now);
         true
+    }
+
+    /// The size of the probe that has begun.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn probe_size(&self) -> ProbeSize {
+        self.health.probe_size()
     }
 
     /// A probe has shown whether the parent is draining, or has failed for this cause.

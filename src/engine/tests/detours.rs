@@ -36,11 +36,15 @@ struct World {
     drained: Vec<&'static str>,
     /// Whether the link from `fra` to `sin` passes probes, but no requests.
     drops_requests: bool,
+    /// Whether that link passes only small probes.
+    drops_large_packets: bool,
     has_traffic: bool,
     now: u64,
     /// When each ends, and its round trip if it succeeds.
     probes: Vec<(u64, Probe, Option<u64>)>,
     detour_probes: usize,
+    /// The sizes of the direct probes of `sin`.
+    sizes: Vec<ProbeSize>,
     /// For each request, the region that it went to first; `none` if no way seemed to work.
     ways: Vec<String>,
     rng: ChaCha8Rng,
@@ -74,10 +78,12 @@ impl World {
             older: Vec::new(),
             drained: Vec::new(),
             drops_requests: false,
+            drops_large_packets: false,
             has_traffic: true,
             now: 0,
             probes: Vec::new(),
             detour_probes: 0,
+            sizes: Vec::new(),
             ways: Vec::new(),
             rng: ChaCha8Rng::seed_from_u64(seed),
         }
@@ -116,7 +122,10 @@ impl World {
         }
         self.detours.update(&mut self.directory, now);
         for id in self.directory.begin_probes(32, now) {
-            let is_lost = id.region == "sin" && self.rng.random_bool(self.loss);
+            let size = self.directory.probe_size(&id);
+            self.sizes.extend((id.region == "sin").then_some(size));
+            let is_too_large = self.drops_large_packets && size == ProbeSize::Large;
+            let is_lost = id.region == "sin" && (self.rng.random_bool(self.loss) || is_too_large);
             let round_trip = self.round_trip("fra", &id.region).filter(|_| !is_lost);
             let is_repeated =
                 id.region == "sin" && self.repeats > 0.0 && self.rng.random_bool(self.repeats);
@@ -315,7 +324,7 @@ fn a_region_without_traffic_costs_no_probes_until_its_relays_fail() {
     let mut world = World::usual(1);
     world.detour_probes = 0;
     world.run(600);
-    assert!((35..=55).contains(&world.detour_probes), "{}", world.detour_probes);
+    assert!((2..=3).contains(&world.detour_probes), "{}", world.detour_probes);
     world.has_traffic = false;
     world.run(70);
     world.detour_probes = 0;
@@ -369,4 +378,115 @@ fn a_link_that_passes_only_probes_is_tried_seldom() {
     world.drops_requests = false;
     world.run(80);
     assert!(all_are(&world.run(60), "sin"));
+}
+
+#[test]
+fn a_link_that_drops_large_packets_is_left_until_its_repair() {
+    for seed in 0..10 {
+        let mut world = World::usual(seed);
+        world.drops_large_packets = true;
+        assert!(!world.run(7).contains(&"none".to_owned()), "{seed}");
+        assert!(all_are(&world.run(120), "iad"), "{seed}");
+        // No small probe clears the link during a pause.
+        world.has_traffic = false;
+        world.run(20 * seed);
+        world.has_traffic = true;
+        assert!(all_are(&world.run(10), "iad"), "{seed}");
+        world.drops_large_packets = false;
+        world.run(12);
+        assert!(all_are(&world.run(60), "sin"), "{seed}");
+    }
+}
+
+#[test]
+fn probes_are_small_while_requests_pause() {
+    let mut world = World::usual(0);
+    world.has_traffic = false;
+    world.run(3);
+    world.sizes.clear();
+    world.run(50);
+    assert!(world.sizes.len() >= 20 && !world.sizes.contains(&ProbeSize::Large));
+}
+
+#[test]
+fn requests_that_wait_on_a_detour_learn_that_its_middle_has_vanished() {
+    let mut links = vec![("fra", "sin", 160), ("fra", "iad", 88), ("iad", "sin", 220)];
+    links.extend([("fra", "gru", 200), ("gru", "sin", 320)]);
+    let mut world = World::new(&links, 1, 0);
+    world.run(30);
+    world.links.remove(&("fra", "sin"));
+    world.run(15);
+    let through_iad = |world: &World| {
+        let mut known = world.detours.for_traffic(&world.directory).into_iter();
+        known.find(|it| it.id.region == "sin" && it.through_name == "iad1")
+    };
+    let taken = through_iad(&world).filter(|it| it.is_taken).unwrap();
+    world.links.retain(|(one, other), _| ![*one, *other].contains(&"iad"));
+    // The node notices the loss of the middle before a probe of the detour fails.
+    world.directory.request_failed(&taken.id.through, world.moment());
+    world.run(6);
+    assert_eq!(through_iad(&world).unwrap().state, RelayState::Unreachable);
+    assert!(all_are(&world.run(60), "gru"));
+    assert_eq!(through_iad(&world), None);
+}
+
+#[test]
+fn late_probes_cause_few_others_and_none_without_requests() {
+    let mut world = World::usual(0);
+    world.repeats = 0.3;
+    world.detour_probes = 0;
+    world.run(600);
+    assert!((5..=15).contains(&world.detour_probes), "{}", world.detour_probes);
+    world.has_traffic = false;
+    world.run(130);
+    world.detour_probes = 0;
+    world.sizes.clear();
+    world.run(600);
+    assert_eq!(world.detour_probes, 0);
+    assert!(world.sizes.len() <= 14, "{}", world.sizes.len());
+}
+
+#[test]
+fn a_broken_link_and_a_dead_region_are_told_apart_after_a_false_alarm() {
+    for (seed, is_dead) in (0..12).flat_map(|seed| [(seed, false), (seed, true)]) {
+        let mut world = World::usual(seed);
+        world.repeats = 1.0;
+        world.run(3);
+        world.repeats = 0.0;
+        world.run(seed);
+        assert!(world.detours.regions["sin"].last_alarm.is_some(), "{seed}");
+        world.links.retain(|(from, to), _| *to != "sin" || *from == "iad" && !is_dead);
+        let ways = world.run(9);
+        assert!(is_dead || !ways.contains(&"none".to_owned()), "{seed}: {ways:?}");
+        assert!(all_are(&world.run(30), if is_dead { "none" } else { "iad" }), "{seed}");
+    }
+}
+
+#[test]
+fn reserves_are_seldom_probed_for_bursts_of_requests_or_at_middles_that_refuse() {
+    for older in [vec![], vec![SocketAddr::from(([10, 0, 0, 1], 7600))]] {
+        let mut world = World::usual(0);
+        world.older = older;
+        world.run(900);
+        world.detour_probes = 0;
+        for second in 0..900 {
+            world.has_traffic = second % 90 == 0;
+            world.run(1);
+        }
+        assert!((2..=4).contains(&world.detour_probes), "{}", world.detour_probes);
+    }
+}
+
+#[test]
+fn the_tunnel_of_another_node_has_its_relay_probed_but_no_detours() {
+    let mut world = World::usual(0);
+    world.has_traffic = false;
+    world.run(600);
+    world.detour_probes = 0;
+    world.sizes.clear();
+    let sin = world.directory.for_traffic().pop().unwrap().id;
+    world.directory.tunnelled(&sin, world.moment());
+    world.run(60);
+    assert!(world.sizes.len() >= 20);
+    assert_eq!(world.detour_probes, 0);
 }

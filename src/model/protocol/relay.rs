@@ -15,6 +15,15 @@ pub enum RelayState {
     Unreachable,
 }
 
+/// How much a probe sends in each direction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProbeSize {
+    /// A few bytes.
+    Small,
+    /// Enough for a packet of the full size, which some links drop without notice.
+    Large,
+}
+
 /// What a successful probe has shown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProbeAnswer {

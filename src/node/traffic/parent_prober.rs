@@ -176,10 +176,12 @@ impl ParentProber {
             }
             if self.probes.len() < MAX_PROBES && health.begin_probe(now) {
                 *probe_begun = now;
+                let size = health.probe_size();
                 let (relaying, parent, kept) =
                     (self.relaying.clone(), parent.clone(), connection.take());
                 self.probes.spawn(async move {
-                    let probing = probe(&relaying, &parent.region, parent.relay.address, kept);
+                    let probing =
+                        probe(&relaying, &parent.region, parent.relay.address, size, kept);
                     let result = match timeout(PROBE_TIMEOUT, probing).await {
                         Ok(result) => result.map_err(|failure| failure.cause()),
                         Err(_) => Err(NO_ANSWER),

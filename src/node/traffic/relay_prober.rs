@@ -85,19 +85,23 @@ impl RelayProber {
                 Way::Detour(id) => detours.is_watched(id, now),
             });
             let room = MAX_PROBES.saturating_sub(self.probes.len());
-            let mut due =
-                Vec::from_iter(directory.begin_probes(room, now).into_iter().map(Way::Direct));
-            due.extend(detours.begin_probes(room - due.len(), now).into_iter().map(Way::Detour));
+            let mut due = Vec::new();
+            for id in directory.begin_probes(room, now) {
+                due.push((directory.probe_size(&id), Way::Direct(id)));
+            }
+            for id in detours.begin_probes(room - due.len(), now) {
+                due.push((detours.probe_size(&id), Way::Detour(id)));
+            }
             due
         });
-        for way in due {
+        for (size, way) in due {
             let (relaying, kept) = (self.relaying.clone(), self.kept.remove(&way));
             self.probes.spawn(async move {
                 let result = match &way {
-                    Way::Direct(id) => probe(&relaying, &id.region, id.address, kept).await,
+                    Way::Direct(id) => probe(&relaying, &id.region, id.address, size, kept).await,
                     Way::Detour(DetourId { region, through }) => {
-                        probe_detour(&relaying, region, (&through.region, through.address), kept)
-                            .await
+                        let middle = (&*through.region, through.address);
+                        probe_detour(&relaying, region, middle, size, kept).await
                     }
                 };
                 (way, result)
@@ -156,6 +160,11 @@ fn take_notes(
             Way::Direct(id) => directory.requested(id, now),
             Way::Detour(id) => detours.requested(id, directory, now),
         }
+    }
+    if relay.take_tunnelled()
+        && let Way::Direct(id) = &way
+    {
+        directory.tunnelled(id, now);
     }
     if relay.take_failed() {
         match &way {

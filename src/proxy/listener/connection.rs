@@ -28,7 +28,7 @@ use crate::pipeline::Pipeline;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::Failure;
 use crate::transport::node_identity::{
-    OwnCertificate, RELAY_ALPN, RELAY_PROBE_ALPN, RELAY_TUNNEL_ALPN,
+    OwnCertificate, RELAY_ALPN, RELAY_PADDED_PROBE_ALPN, RELAY_PROBE_ALPN, RELAY_TUNNEL_ALPN,
 };
 
 /// Serves one connection until either side closes it; the permit is dropped last. Parts that are
@@ -187,9 +187,12 @@ async fn serve_node(
 ) {
     let client = service.client.clone();
     let Some(node) = client.node() else { return };
-    if stream.get_ref().1.alpn_protocol() == Some(RELAY_PROBE_ALPN) {
+    if let Some(alpn @ (RELAY_PROBE_ALPN | RELAY_PADDED_PROBE_ALPN)) =
+        stream.get_ref().1.alpn_protocol()
+    {
+        let is_padded = alpn == RELAY_PADDED_PROBE_ALPN;
         let is_draining = &service.pipeline.worker.relaying.is_draining;
-        return relay_probes::answer(stream, node, is_draining, phase).await;
+        return relay_probes::answer(stream, is_padded, node, is_draining, phase).await;
     }
     let serving = async {
         if stream.get_ref().1.alpn_protocol() == Some(RELAY_TUNNEL_ALPN) {

@@ -114,7 +114,7 @@ async fn connect(region: &str, node: &NodePeer, worker: &Worker) -> Option<Watch
     let relays = worker.relaying.relays.load().in_order(region, turn as usize);
     for relay in relays.iter().filter(|relay| !relay.is_detour()) {
         // It is probed often from now on, so that a frozen relay gives way to the next one.
-        relay.note_request();
+        relay.note_tunnel();
         if !relay.is_reachable() {
             continue;
         }

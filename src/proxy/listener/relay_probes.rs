@@ -3,6 +3,7 @@
 //! Probes are answered by a traffic thread, so a relay whose threads hang fails them. They are no
 //! requests: neither the access log nor the request metrics show them.
 
+use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -17,16 +18,17 @@ use crate::transport::node_identity::{NodePeer, PROBE_DRAINING, PROBE_SERVING};
 /// Answers probes until the connection is idle, the other node is revoked, or this process ends.
 pub(super) async fn answer(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    is_padded: bool,
     node: &NodePeer,
     is_draining: &AtomicBool,
     mut phase: watch::Receiver<Phase>,
 ) {
     // The first probe is answered in any phase. During a hand-over the old process still accepts
     // connections, and closing one would make the relay look unreachable.
-    let mut is_open = answer_one(&mut stream, node, is_draining).await;
+    let mut is_open = answer_one(&mut stream, is_padded, node, is_draining).await;
     while is_open {
         is_open = tokio::select! {
-            is_open = answer_one(&mut stream, node, is_draining) => is_open,
+            is_open = answer_one(&mut stream, is_padded, node, is_draining) => is_open,
             _ = phase.wait_for(|phase| *phase != Phase::Serving) => false,
         };
     }
@@ -35,15 +37,29 @@ pub(super) async fn answer(
 /// Waits for one probe and answers it. Returns whether the connection stays open.
 async fn answer_one(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    is_padded: bool,
     node: &NodePeer,
     is_draining: &AtomicBool,
 ) -> bool {
-    let is_probed = matches!(timeout(IDLE_TIMEOUT, stream.read_u8()).await, Ok(Ok(_)));
-    if !is_probed || !(node.counts)() {
+    let Ok(Ok(padding)) = timeout(IDLE_TIMEOUT, read_probe(stream, is_padded)).await else {
+        return false;
+    };
+    if !(node.counts)() {
         return false;
     }
-    let answer = if is_draining.load(Relaxed) { PROBE_DRAINING } else { PROBE_SERVING };
-    stream.write_u8(answer).await.is_ok() && stream.flush().await.is_ok()
+    let state = if is_draining.load(Relaxed) { PROBE_DRAINING } else { PROBE_SERVING };
+    let answer = [&[state], &padding[..]].concat();
+    stream.write_all(&answer).await.is_ok() && stream.flush().await.is_ok()
+}
+
+/// Reads a probe, and returns its padding.
+async fn read_probe(stream: &mut (impl AsyncRead + Unpin), is_padded: bool) -> io::Result<Vec<u8>> {
+    if !is_padded {
+        return stream.read_u8().await.map(|_| Vec::new());
+    }
+    let mut padding = vec![0; usize::from(stream.read_u16().await?)];
+    stream.read_exact(&mut padding).await?;
+    Ok(padding)
 }
 
 /// Several times the interval at which a node probes over a connection that it keeps.

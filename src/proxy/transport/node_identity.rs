@@ -78,6 +78,8 @@ pub(crate) const RELAY_ALPN: &[u8] = b"tradewind-relay";
 pub(crate) const RELAY_HTTP1_ALPN: &[u8] = b"tradewind-relay-http1";
 /// The protocol of probes: the relay answers each byte with `PROBE_SERVING` or `PROBE_DRAINING`.
 pub(crate) const RELAY_PROBE_ALPN: &[u8] = b"tradewind-relay-probe";
+/// The same with padding: a probe is a length in two bytes and so many bytes, which follow the answer.
+pub(crate) const RELAY_PADDED_PROBE_ALPN: &[u8] = b"tradewind-relay-padded-probe";
 /// The answer to a probe from a relay that is in service.
 pub(crate) const PROBE_SERVING: u8 = b's';
 /// The answer to a probe from a relay that is taken out of service.
@@ -92,8 +94,8 @@ pub(crate) const TUNNEL_FOR_REQUESTS: u8 = b'r';
 pub(crate) const TUNNEL_OPEN: u8 = b'o';
 pub(crate) const TUNNEL_FULL: u8 = b'f';
 /// The protocols that a relay speaks, in the order of its preference.
-pub(crate) const RELAY_PROTOCOLS: [&[u8]; 4] =
-    [RELAY_TUNNEL_ALPN, RELAY_PROBE_ALPN, RELAY_ALPN, RELAY_HTTP1_ALPN];
+pub(crate) const RELAY_PROTOCOLS: [&[u8]; 5] =
+    [RELAY_TUNNEL_ALPN, RELAY_PADDED_PROBE_ALPN, RELAY_PROBE_ALPN, RELAY_ALPN, RELAY_HTTP1_ALPN];
 
 /// The settings for a connection to a relay.
 pub(crate) fn client_config(identity: &dyn NodeIdentity, protocols: &[&[u8]]) -> ClientConfig {

@@ -2,7 +2,7 @@
 //!
 //! A probe needs an answer from the process of the relay, so it fails where only the kernel still
 //! accepts connections. Relays of releases without the protocol for probes get a PING of HTTP/2, which
-//! they neither log nor count.
+//! they neither log nor count. Only the padded protocol has large probes.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,11 +13,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 use tokio_rustls::client::TlsStream;
 use tradewind_model::ids::NodeId;
-use tradewind_model::protocol::relay::ProbeAnswer;
+use tradewind_model::protocol::relay::{ProbeAnswer, ProbeSize};
 
 use crate::transport::failure::Failure;
 use crate::transport::node_identity::{
-    NodePeer, PROBE_DRAINING, RELAY_ALPN, RELAY_PROBE_ALPN, TUNNEL_FOR_PROBES,
+    NodePeer, PROBE_DRAINING, RELAY_ALPN, RELAY_PADDED_PROBE_ALPN, RELAY_PROBE_ALPN,
+    TUNNEL_FOR_PROBES,
 };
 use crate::upstream::relays::{Link, Relaying};
 
@@ -35,7 +36,8 @@ pub struct ProbeConnection {
 }
 
 enum Protocol {
-    Probes(Box<TlsStream<Box<dyn Link>>>),
+    Padded(Box<TlsStream<Box<dyn Link>>>),
+    SingleBytes(Box<TlsStream<Box<dyn Link>>>),
     Http2 {
         connection: Box<Connection<TlsStream<Box<dyn Link>>>>,
         pings: PingPong,
@@ -49,9 +51,10 @@ pub async fn probe(
     relaying: &Relaying,
     region: &str,
     address: SocketAddr,
+    size: ProbeSize,
     kept: Option<ProbeConnection>,
 ) -> ProbeResult {
-    probe_over(relaying, region, kept, relaying.link_to(region, address)).await
+    probe_over(relaying, region, size, kept, relaying.link_to(region, address)).await
 }
 
 /// The same through a detour, whose relay in the region `middle` has this address.
@@ -59,6 +62,7 @@ pub async fn probe_detour(
     relaying: &Relaying,
     region: &str,
     (middle, address): (&str, SocketAddr),
+    size: ProbeSize,
     kept: Option<ProbeConnection>,
 ) -> ProbeResult {
     let tunnel = async {
@@ -66,19 +70,20 @@ pub async fn probe_detour(
         let (tunnel, ..) = relaying.open_tunnel(link, (middle, region), TUNNEL_FOR_PROBES).await?;
         Ok(Box::new(tunnel) as Box<dyn Link>)
     };
-    probe_over(relaying, region, kept, tunnel).await
+    probe_over(relaying, region, size, kept, tunnel).await
 }
 
 async fn probe_over(
     relaying: &Relaying,
     region: &str,
+    size: ProbeSize,
     kept: Option<ProbeConnection>,
     new_link: impl Future<Output = Result<Box<dyn Link>, Failure>>,
 ) -> ProbeResult {
     let is_replacement = kept.is_some();
     // The relay may have a new certificate, if the one of this connection is no longer valid.
     if let Some(kept) = kept.filter(|kept| (kept.relay.counts)()) {
-        match (ProbeConnection { is_replacement: false, ..kept }).ask().await {
+        match (ProbeConnection { is_replacement: false, ..kept }).ask(size).await {
             // The relay may have closed the connection, for example in a hand-over.
             Err(Failure::ConnectionEnded) => {}
             result => return result,
@@ -86,7 +91,7 @@ async fn probe_over(
     }
     let opening = async { ProbeConnection::open(relaying, region, new_link.await?).await };
     let opened = timeout(CONNECT_TIMEOUT, opening).await.map_err(|_| Failure::ConnectTimeout)??;
-    ProbeConnection { is_replacement, ..opened }.ask().await
+    ProbeConnection { is_replacement, ..opened }.ask(size).await
 }
 
 impl ProbeConnection {
@@ -99,22 +104,25 @@ impl ProbeConnection {
         region: &str,
         stream: Box<dyn Link>,
     ) -> Result<ProbeConnection, Failure> {
-        let protocols = [RELAY_PROBE_ALPN, RELAY_ALPN];
+        let protocols = [RELAY_PADDED_PROBE_ALPN, RELAY_PROBE_ALPN, RELAY_ALPN];
         let (stream, relay) = relaying.handshake(stream, Some(region), &protocols).await?;
-        if stream.get_ref().1.alpn_protocol() == Some(RELAY_PROBE_ALPN) {
-            return Ok(ProbeConnection::new(relay, Protocol::Probes(Box::new(stream))));
-        }
-        let opened = h2::client::handshake(stream).await;
-        let (_sender, mut connection) = opened.map_err(|_| Failure::ConnectionEnded)?;
-        let pings = connection.ping_pong().ok_or(Failure::Internal)?;
-        let protocol = Protocol::Http2 { connection: Box::new(connection), pings, _sender };
+        let protocol = match stream.get_ref().1.alpn_protocol() {
+            Some(RELAY_PADDED_PROBE_ALPN) => Protocol::Padded(Box::new(stream)),
+            Some(RELAY_PROBE_ALPN) => Protocol::SingleBytes(Box::new(stream)),
+            _ => {
+                let opened = h2::client::handshake(stream).await;
+                let (_sender, mut connection) = opened.map_err(|_| Failure::ConnectionEnded)?;
+                let pings = connection.ping_pong().ok_or(Failure::Internal)?;
+                Protocol::Http2 { connection: Box::new(connection), pings, _sender }
+            }
+        };
         Ok(ProbeConnection::new(relay, protocol))
     }
 
-    async fn ask(mut self) -> ProbeResult {
+    async fn ask(mut self, size: ProbeSize) -> ProbeResult {
         let node = NodeId::parse(&self.relay.name).ok_or(Failure::TlsCertificate)?;
         let begun = Instant::now();
-        let answered = timeout(ANSWER_TIMEOUT, self.protocol.exchange()).await;
+        let answered = timeout(ANSWER_TIMEOUT, self.protocol.exchange(size)).await;
         let is_draining = answered.map_err(|_| Failure::ResponseTimeout)??;
         self.round_trip = begun.elapsed();
         Ok((ProbeAnswer { node, is_draining }, self))
@@ -123,17 +131,15 @@ impl ProbeConnection {
 
 impl Protocol {
     /// Sends a probe and waits for the answer. Returns whether the relay is draining, if it says.
-    async fn exchange(&mut self) -> Result<Option<bool>, Failure> {
+    async fn exchange(&mut self, size: ProbeSize) -> Result<Option<bool>, Failure> {
         match self {
-            Protocol::Probes(stream) => {
-                let answer = async {
-                    stream.write_u8(PROBE).await?;
-                    stream.flush().await?;
-                    stream.read_u8().await
-                };
-                let answer = answer.await.map_err(|_| Failure::ConnectionEnded)?;
-                Ok(Some(answer == PROBE_DRAINING))
+            Protocol::Padded(stream) => {
+                let padding = if size == ProbeSize::Large { LARGE_PADDING } else { 0 };
+                let mut probe = padding.to_be_bytes().to_vec();
+                probe.resize(probe.len() + usize::from(padding), 0);
+                send(stream, &probe, padding).await.map(Some)
             }
+            Protocol::SingleBytes(stream) => send(stream, &[PROBE], 0).await.map(Some),
             Protocol::Http2 { connection, pings, .. } => tokio::select! {
                 pong = pings.ping(Ping::opaque()) => {
                     pong.map(|_| None).map_err(|_| Failure::ConnectionEnded)
@@ -144,7 +150,25 @@ impl Protocol {
     }
 }
 
-/// The byte that is sent. Relays answer any value.
+/// Sends a probe whose answer has so much padding. Returns whether the relay is draining.
+async fn send(
+    stream: &mut TlsStream<Box<dyn Link>>,
+    probe: &[u8],
+    padding: u16,
+) -> Result<bool, Failure> {
+    let mut answer = vec![0; 1 + usize::from(padding)];
+    let exchange = async {
+        stream.write_all(probe).await?;
+        stream.flush().await?;
+        stream.read_exact(&mut answer).await
+    };
+    exchange.await.map_err(|_| Failure::ConnectionEnded)?;
+    Ok(answer[0] == PROBE_DRAINING)
+}
+
+/// Fills a packet of Ethernet's size, and exceeds that size where both ends use jumbo frames.
+const LARGE_PADDING: u16 = 1_500;
+/// The probe of the protocol without padding. Relays answer any value.
 const PROBE: u8 = b'?';
 /// For TCP and TLS: two round trips between continents and one lost packet, or the four of a detour.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -85,6 +85,8 @@ pub struct Relay {
     state: AtomicU8,
     /// Whether it got a request since `take_requested`.
     requested: AtomicBool,
+    /// Whether another node asked for a tunnel to it since `take_tunnelled`.
+    tunnelled: AtomicBool,
     /// Whether a request failed at it since `take_failed`. It is unreachable while this is set.
     failed: AtomicBool,
 }
@@ -266,6 +268,7 @@ impl Relay {
             seed: rand::random(),
             state: AtomicU8::new(RelayState::Unprobed as u8),
             requested: AtomicBool::new(false),
+            tunnelled: AtomicBool::new(false),
             failed: AtomicBool::new(false),
         }
     }
@@ -306,6 +309,11 @@ impl Relay {
         }
     }
 
+    /// Another node asks for a tunnel to it.
+    pub(crate) fn note_tunnel(&self) {
+        self.tunnelled.store(true, Relaxed);
+    }
+
     /// A request has failed between this node and the relay. All threads avoid it from now on.
     pub(crate) fn note_failure(&self) {
         if self.is_reachable() {
@@ -316,6 +324,11 @@ impl Relay {
     /// Whether it got a request since the last call.
     pub fn take_requested(&self) -> bool {
         self.requested.swap(false, Relaxed)
+    }
+
+    /// Whether another node asked for a tunnel to it since the last call.
+    pub fn take_tunnelled(&self) -> bool {
+        self.tunnelled.swap(false, Relaxed)
     }
 
     /// Whether a request failed since the last call. The caller has to set the state then.

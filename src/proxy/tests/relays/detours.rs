@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
+use tradewind_model::protocol::relay::ProbeSize::Large;
 use tradewind_model::protocol::relay::RelayState;
 
 use super::requests::{address, knowing, node, only_from_sin, post, relay};
@@ -93,7 +94,8 @@ fn the_middle_connects_only_directly_and_only_to_a_region_of_its_directory() {
     let sin = relay(only_from_sin(&[closed_port()]), &Arc::default());
     let (fra, known) = (node("fra", &Arc::default()), [address(&sin)]);
     let probe = |through: &Bed, region: &str| {
-        let result = with_runtime(probe_detour(&fra, region, ("iad", address(through)), None));
+        let result =
+            with_runtime(probe_detour(&fra, region, ("iad", address(through)), Large, None));
         result.map(|(answer, _)| answer.node.to_string())
     };
     let iad = middle(&known, &Arc::default(), |_| ());
@@ -110,7 +112,7 @@ fn the_middle_connects_only_directly_and_only_to_a_region_of_its_directory() {
     }
     let drained = middle(&known, &Arc::default(), |it| it.is_draining.store(true, Relaxed));
     assert!(probe(&drained, "sin").is_ok(), "it is the last resort");
-    let mislabelled = with_runtime(probe_detour(&fra, "sin", ("gru", address(&iad)), None));
+    let mislabelled = with_runtime(probe_detour(&fra, "sin", ("gru", address(&iad)), Large, None));
     assert_eq!(mislabelled.err(), Some(Failure::TlsCertificate));
 }
 
@@ -151,7 +153,9 @@ fn a_middle_without_room_refuses_one_request_and_its_detour_stays_in_use() {
     assert_eq!(status(&post(&fra, "one too many")), 503);
     assert!(relays.load().of_region("sin")[1].is_reachable());
     let prober = node("fra", &Arc::default());
-    assert!(with_runtime(probe_detour(&prober, "sin", ("iad", address(&iad)), None)).is_ok());
+    assert!(
+        with_runtime(probe_detour(&prober, "sin", ("iad", address(&iad)), Large, None)).is_ok()
+    );
     tunnels.lock().unwrap().remove("gru1");
     assert_eq!(status(&post(&fra, "the next one")), 200);
 }

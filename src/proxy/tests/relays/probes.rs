@@ -8,8 +8,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
+use tokio::net::TcpStream;
 use tokio::sync::oneshot;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tradewind_model::protocol::relay::ProbeSize::{Large, Small};
 use tradewind_model::protocol::relay::RelayState;
 
 use super::requests::{node, only_from_sin, relay};
@@ -17,7 +20,7 @@ use crate::tests::bed::{
     Bed, Origin, Setup, block_on, closed_port, eventually, ok, status, with_runtime,
 };
 use crate::transport::failure::Failure;
-use crate::transport::node_identity::RELAY_ALPN;
+use crate::transport::node_identity::{RELAY_ALPN, RELAY_PROBE_ALPN, client_config};
 use crate::upstream::relay_probe::probe;
 use crate::upstream::relays::{Relaying, Relays};
 
@@ -30,16 +33,78 @@ fn a_probe_shows_the_name_and_a_drain_and_is_no_request() {
         Bed::set_up(only_from_sin(&[closed_port()]), Setup { relaying, ..Setup::default() });
     let (fra, address) = (node("fra", &Arc::default()), relay.proxy.addresses()[0]);
     with_runtime(async {
-        let (answer, kept) = probe(&fra, "sin", address, None).await.unwrap();
+        let (answer, kept) = probe(&fra, "sin", address, Large, None).await.unwrap();
         assert_eq!((answer.node.as_str(), answer.is_draining), ("sin1", Some(false)));
         is_draining.store(true, Relaxed);
         // With a wrong address, only the kept connection can give an answer.
-        let (answer, _) = probe(&fra, "sin", closed_port(), Some(kept)).await.unwrap();
+        let (answer, _) = probe(&fra, "sin", closed_port(), Small, Some(kept)).await.unwrap();
         assert_eq!(answer.is_draining, Some(true));
-        let elsewhere = probe(&fra, "iad", address, None).await;
+        let elsewhere = probe(&fra, "iad", address, Large, None).await;
         assert_eq!(elsewhere.err(), Some(Failure::TlsCertificate));
     });
     assert_eq!(relay.metrics.relayed.load(Relaxed), 0);
+}
+
+#[test]
+fn only_a_large_probe_fills_a_packet_in_each_direction() {
+    const PROBES: u64 = 50;
+    let relay = relay(only_from_sin(&[closed_port()]), &Arc::default());
+    let fra = node("fra", &Arc::default());
+    for (size, expected) in [(Small, 0..200), (Large, 1_500..1_700)] {
+        with_runtime(async {
+            let link = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let probing = async {
+                let mut kept = None;
+                for _ in 0..PROBES {
+                    let answered = probe(&fra, "sin", link.local_addr().unwrap(), size, kept).await;
+                    kept = Some(answered.unwrap().1);
+                }
+            };
+            let carrying = async {
+                let mut near = link.accept().await.unwrap().0;
+                let mut far = TcpStream::connect(relay.proxy.addresses()[0]).await.unwrap();
+                copy_bidirectional(&mut near, &mut far).await.unwrap()
+            };
+            let ((), (sent, received)) = tokio::join!(probing, carrying);
+            assert!(expected.contains(&(sent / PROBES)), "{size:?}: {sent}");
+            assert!(expected.contains(&(received / PROBES)), "{size:?}: {received}");
+        });
+    }
+}
+
+#[test]
+fn a_relay_answers_each_byte_of_a_node_without_padded_probes() {
+    let relay = relay(only_from_sin(&[closed_port()]), &Arc::default());
+    let identity = node("fra", &Arc::default()).identity.unwrap();
+    let connector = TlsConnector::from(Arc::new(client_config(&*identity, &[RELAY_PROBE_ALPN])));
+    with_runtime(async {
+        let stream = TcpStream::connect(relay.proxy.addresses()[0]).await.unwrap();
+        let mut stream = connector.connect("tradewind".try_into().unwrap(), stream).await.unwrap();
+        for _ in 0..2 {
+            stream.write_u8(b'?').await.unwrap();
+            assert_eq!(stream.read_u8().await.unwrap(), b's');
+        }
+    });
+}
+
+#[test]
+fn a_relay_without_padded_probes_gets_a_single_byte() {
+    let identity = node("sin", &Arc::default()).identity.unwrap();
+    let mut config = rustls::ServerConfig::clone(&identity.server().unwrap());
+    config.alpn_protocols = vec![RELAY_PROBE_ALPN.to_vec(), RELAY_ALPN.to_vec()];
+    let fra = node("fra", &Arc::default());
+    with_runtime(async {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let serving = async {
+            let stream = listener.accept().await.unwrap().0;
+            let mut stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await.unwrap();
+            assert_eq!(stream.read(&mut [0; 8]).await.unwrap(), 1);
+            stream.write_u8(b'd').await.unwrap();
+        };
+        let probing = probe(&fra, "sin", listener.local_addr().unwrap(), Large, None);
+        let ((), answered) = tokio::join!(serving, probing);
+        assert_eq!(answered.unwrap().0.is_draining, Some(true));
+    });
 }
 
 #[test]
@@ -49,9 +114,9 @@ fn a_probe_fails_once_either_node_is_revoked() {
         let relay = relay(only_from_sin(&[closed_port()]), &revoked[0]);
         let (fra, address) = (node("fra", &revoked[1]), relay.proxy.addresses()[0]);
         with_runtime(async {
-            let (_, kept) = probe(&fra, "sin", address, None).await.unwrap();
+            let (_, kept) = probe(&fra, "sin", address, Large, None).await.unwrap();
             revoked[informed].store(true, Relaxed);
-            assert!(probe(&fra, "sin", address, Some(kept)).await.is_err());
+            assert!(probe(&fra, "sin", address, Large, Some(kept)).await.is_err());
         });
     }
 }
@@ -61,9 +126,11 @@ fn a_relay_with_a_valid_certificate_passes_a_probe_after_its_former_one_became_i
     let relay = relay(only_from_sin(&[closed_port()]), &Arc::default());
     let (retired, address) = (Arc::<AtomicBool>::default(), relay.proxy.addresses()[0]);
     with_runtime(async {
-        let (_, kept) = probe(&node("fra", &retired), "sin", address, None).await.unwrap();
+        let (_, kept) = probe(&node("fra", &retired), "sin", address, Large, None).await.unwrap();
         retired.store(true, Relaxed);
-        assert!(probe(&node("fra", &Arc::default()), "sin", address, Some(kept)).await.is_ok());
+        assert!(
+            probe(&node("fra", &Arc::default()), "sin", address, Large, Some(kept)).await.is_ok()
+        );
     });
 }
 
@@ -72,9 +139,9 @@ fn a_connection_that_the_relay_has_closed_is_no_failed_probe() {
     let [old, new] = [(); 2].map(|()| relay(only_from_sin(&[closed_port()]), &Arc::default()));
     let fra = node("fra", &Arc::default());
     with_runtime(async {
-        let (_, kept) = probe(&fra, "sin", old.proxy.addresses()[0], None).await.unwrap();
+        let (_, kept) = probe(&fra, "sin", old.proxy.addresses()[0], Large, None).await.unwrap();
         drop(old);
-        assert!(probe(&fra, "sin", new.proxy.addresses()[0], Some(kept)).await.is_ok());
+        assert!(probe(&fra, "sin", new.proxy.addresses()[0], Large, Some(kept)).await.is_ok());
     });
 }
 
@@ -98,15 +165,15 @@ fn a_relay_of_an_earlier_release_is_pinged_and_fails_when_it_freezes() {
             }
             (listener, connection)
         });
-        let (answer, kept) = probe(&fra, "sin", address, None).await.unwrap();
+        let (answer, kept) = probe(&fra, "sin", address, Large, None).await.unwrap();
         assert_eq!(answer.is_draining, None);
-        let (_, kept) = probe(&fra, "sin", address, Some(kept)).await.unwrap();
+        let (_, kept) = probe(&fra, "sin", address, Large, Some(kept)).await.unwrap();
         freeze.send(()).unwrap();
         let _still_open = serving.await.unwrap();
         tokio::time::pause();
-        let over_kept = probe(&fra, "sin", address, Some(kept)).await;
+        let over_kept = probe(&fra, "sin", address, Large, Some(kept)).await;
         assert_eq!(over_kept.err(), Some(Failure::ResponseTimeout));
-        let over_new = probe(&fra, "sin", address, None).await;
+        let over_new = probe(&fra, "sin", address, Large, None).await;
         assert_eq!(over_new.err(), Some(Failure::ConnectTimeout));
     });
 }
