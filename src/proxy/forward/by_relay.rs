@@ -110,10 +110,12 @@ impl TargetAttempt<'_> {
             relay.note_request();
             self.way = Way::Relay(relay.clone());
             exchange.recorder.relay(&relay);
-            let failed = match self
+            let watch = self.watch_path(&relay);
+            let result = self
                 .send_unless_lost(&relay, (&untried, &known), exchange, retries, body, waited)
-                .await
-            {
+                .await;
+            watch.end(result.as_ref().is_err_and(|it| it.failure == Failure::ResponseTimeout));
+            let failed = match result {
                 Ok(mut response) => match RelayFailure::of(response.head.headers()) {
                     None => {
                         self.read_relay_fields(&mut response);

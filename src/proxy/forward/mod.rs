@@ -15,6 +15,7 @@ mod next_attempt;
 pub(super) mod outgoing_head;
 pub(super) mod parent_choice;
 pub(super) mod parent_distances;
+mod path_watch;
 mod relay_health;
 pub(super) mod response;
 pub(super) mod retry;

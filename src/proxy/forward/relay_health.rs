@@ -1,23 +1,28 @@
-//! Applies the health checks of relays to a request for a target in another region.
+//! Finds a relay that reaches a target, by the health checks of relays and by their failures to connect.
 //!
 //! Normally health reports keep requests away from a target that is down. A relay refuses a request
 //! that is sent before the report has arrived. That is no attempt of the rule, since a node in the
 //! region would not have chosen the target: the request goes to another relay, or another target.
+//! A failure to connect belongs to the relay too, until the others have failed as well.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::exchange::Exchange;
 use crate::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
+use crate::forward::path_watch::{PathWatch, is_unreached};
 use crate::forward::retry::Retries;
 use crate::forward::way::Way;
 use crate::transport::body::RequestBody;
+use crate::transport::failure::Failure;
 use crate::upstream::relays::Relay;
 
 /// After so many refusals of one request, the target counts as down without asking further relays.
 const MAX_REFUSALS: usize = 4;
+/// Further timeouts would only delay the failover from a dead target.
+const MAX_TIMEOUTS: u32 = 2;
 
-impl TargetAttempt<'_> {
+impl<'r> TargetAttempt<'r> {
     /// Sends the request to a relay at which the target passes its health check. Marks the target as
     /// down if there is none.
     pub(super) async fn send_to_region(
@@ -29,18 +34,56 @@ impl TargetAttempt<'_> {
         waited: &mut Duration,
     ) -> Result<TargetResponse, FailedAttempt> {
         let mut refusing = Vec::new();
+        let mut timeouts = 0;
         loop {
-            let mut failed = match self.send_by_relay(region, exchange, retries, body, waited).await
-            {
-                Err(failed) if self.is_reported_down(failed.failure) => failed,
-                result => return result,
+            let result = self.send_by_relay(region, exchange, retries, body, waited).await;
+            let Way::Relay(relay) = &self.way else { return result };
+            let failed_relays = &self.target().endpoint.learned.failed_relays;
+            let Err(mut failed) = result else {
+                failed_relays.remove(relay.address);
+                return result;
             };
-            if !self.record_refusal(region, &mut refusing) {
+            let has_other = if self.is_reported_down(failed.failure) {
+                self.record_refusal(region, &mut refusing)
+            } else if failed.refused && is_unreached(failed.failure) && !relay.is_detour() {
+                let is_repeated = refusing.iter().any(|earlier| Arc::ptr_eq(earlier, relay));
+                refusing.push(relay.clone());
+                failed_relays.add(relay.address, self.worker.clock.now());
+                timeouts += u32::from(failed.failure == Failure::ConnectTimeout);
+                !is_repeated && self.has_promising_relay(region)
+            } else {
+                false
+            };
+            if !has_other {
                 return Err(failed);
             }
-            let Some(unsent) = failed.body.take() else { return Err(failed) };
+            let Some(unsent) = failed.body.take_if(|_| timeouts < MAX_TIMEOUTS) else {
+                self.spares_target |= is_unreached(failed.failure);
+                return Err(failed);
+            };
             body = unsent;
         }
+    }
+
+    /// Whether a relay of the region may reach the target.
+    pub(super) fn has_promising_relay(&self, region: &str) -> bool {
+        let failed = &self.target().endpoint.learned.failed_relays;
+        let now = self.worker.clock.now();
+        self.worker.relaying.relays.load().of_region(region).iter().any(|relay| {
+            let is_in_use = relay.is_reachable() && (!relay.is_detour() || relay.is_taken());
+            is_in_use && !failed.has_just_failed(relay.address, now)
+        })
+    }
+
+    /// Lets other relays take precedence if the target does not answer through this one.
+    pub(super) fn watch_path(&self, relay: &Relay) -> PathWatch<impl Fn() + use<'r>> {
+        let (worker, route) = (self.worker, self.route);
+        let failed = &route.payload.upstreams[self.index].known.endpoint.learned.failed_relays;
+        // The middle of a detour chooses the relay.
+        let address = (!relay.is_detour()).then_some(relay.address);
+        PathWatch::begin(move || {
+            address.into_iter().for_each(|it| failed.add(it, worker.clock.now()))
+        })
     }
 
     /// Records the refusal of the last relay, and adds it to those that have refused this request.
@@ -71,15 +114,18 @@ impl TargetAttempt<'_> {
     }
 
     /// Changes the order in which relays are tried, so that those at which the target fails its
-    /// health check come after the other reachable relays of the region.
+    /// health check, or that cannot reach it, come after the other reachable relays of the region.
     pub(super) fn passing_first(
         &self,
         region: &str,
         mut order: Vec<Arc<Relay>>,
     ) -> Vec<Arc<Relay>> {
-        let Some(check) = &self.upstream().check else { return order };
-        let (verdicts, now) = (check.relay_verdicts(), self.worker.clock.now());
-        if !verdicts.fails_anywhere(now) {
+        let now = self.worker.clock.now();
+        let verdicts = self.upstream().check.as_ref().map(|check| check.relay_verdicts());
+        let verdicts = verdicts.filter(|verdicts| verdicts.fails_anywhere(now));
+        let failed = &self.target().endpoint.learned.failed_relays;
+        let is_trial = || order.first().is_some_and(|first| failed.claim_trial(first.address, now));
+        if verdicts.is_none() && (failed.is_empty() || is_trial()) {
             return order;
         }
         let tried = order.len();
@@ -90,7 +136,10 @@ impl TargetAttempt<'_> {
         }
         // Cached, because another thread may change the state of a relay during the sort.
         order.sort_by_cached_key(|it| {
-            (!it.is_reachable(), verdicts.fails_at(&it.endpoint.address, now))
+            let is_down =
+                verdicts.as_ref().is_some_and(|all| all.fails_at(&it.endpoint.address, now));
+            let is_reserve = it.is_detour() && !it.is_taken();
+            (!it.is_reachable(), is_down, is_reserve, failed.failed_at(it.address))
         });
         order.truncate(tried);
         order

@@ -12,6 +12,7 @@ use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{NAME_OF_HOST, Scheme, TargetAddress};
 
 use crate::transport::failure::Failure;
+use crate::upstream::failed_relays::FailedRelays;
 use crate::upstream::idle_limit::IdleLimit;
 use crate::upstream::names::Replica;
 use crate::upstream::path::PathState;
@@ -56,6 +57,7 @@ pub struct Learned {
     /// last one that was activated with it.
     pub(crate) rule: AtomicU64,
     pub relay_outcome: RelayOutcome,
+    pub(crate) failed_relays: FailedRelays,
     pub(crate) behind_relay: BehindRelay,
     /// Present if the endpoint is a parent of the cache.
     pub(super) certificates: Option<Arc<SeenCertificates>>,

@@ -6,6 +6,7 @@ mod detour;
 pub mod dial;
 pub mod distance;
 pub(crate) mod endpoint;
+mod failed_relays;
 pub mod happy_eyeballs;
 pub(crate) mod http1;
 pub(crate) mod http2;

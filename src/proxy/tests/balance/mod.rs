@@ -5,7 +5,7 @@ mod hedging;
 mod limits;
 mod policies;
 mod repeated_calls;
-mod replicas;
+pub(super) mod replicas;
 mod retries;
 mod steering;
 mod target_outcomes;

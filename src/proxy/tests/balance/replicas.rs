@@ -17,7 +17,7 @@ use crate::tests::relays::requests::{address, first, post, relay};
 use crate::tests::upstream::dialling::BlackHole;
 
 /// Says the last byte of its address.
-fn named(_: &str, stream: &mut TcpStream) -> bool {
+pub(crate) fn named(_: &str, stream: &mut TcpStream) -> bool {
     let at = stream.local_addr().unwrap().ip().to_string();
     let last = at.rsplit('.').next().unwrap();
     write!(stream, "HTTP/1.1 200 OK\r\nx-at: {last}\r\ncontent-length: 0\r\n\r\n").is_ok()
@@ -33,7 +33,7 @@ fn ip(last: u8) -> IpAddr {
 }
 
 /// Servers at 127.0.0.2 and the following addresses, all at the same port.
-fn servers(answers: &[Answering]) -> (u16, Vec<Origin>) {
+pub(crate) fn servers(answers: &[Answering]) -> (u16, Vec<Origin>) {
     let bind = |_| {
         let first = TcpListener::bind((ip(2), 0)).ok()?;
         let port = first.local_addr().unwrap().port();
@@ -47,7 +47,7 @@ fn servers(answers: &[Answering]) -> (u16, Vec<Origin>) {
 }
 
 /// A rule whose first target is the name, with these further fields.
-fn rule(port: u16, mut target: Value, mut data: Value) -> Rule {
+pub(crate) fn rule(port: u16, mut target: Value, mut data: Value) -> Rule {
     target["url"] = json!(format!("http://shop.test:{port}"));
     let others = data["targets"].as_array().cloned().unwrap_or_default();
     data["targets"] = [target].into_iter().chain(others).collect();
@@ -58,7 +58,7 @@ fn policy(name: &str) -> Value {
     json!({ "balance": { "policy": name } })
 }
 
-fn resolve(bed: &mut Bed, lasts: &[u8]) {
+pub(crate) fn resolve(bed: &mut Bed, lasts: &[u8]) {
     answer(bed, Ok(lasts.iter().copied().map(ip).collect()));
 }
 
@@ -69,7 +69,7 @@ fn answer(bed: &mut Bed, found: std::io::Result<Vec<IpAddr>>) {
     bed.state.follow_names(Instant::now());
 }
 
-fn start(rule: Rule, lasts: &[u8]) -> Bed {
+pub(crate) fn start(rule: Rule, lasts: &[u8]) -> Bed {
     let mut bed = Bed::start(rule);
     resolve(&mut bed, lasts);
     bed
@@ -79,7 +79,7 @@ fn get(bed: &Bed, fields: &str) -> String {
     bed.raw(&format!("GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{fields}\r\n"))
 }
 
-fn at(response: &str) -> u8 {
+pub(crate) fn at(response: &str) -> u8 {
     field(response, "x-at").unwrap_or_else(|| panic!("{response}")).parse().unwrap()
 }
 

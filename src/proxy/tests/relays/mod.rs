@@ -4,6 +4,7 @@ mod balancer;
 pub(super) mod detours;
 pub(super) mod health;
 pub(super) mod parents;
+mod paths;
 mod probes;
 pub(super) mod requests;
 mod versions;
