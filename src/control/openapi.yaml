@@ -4985,9 +4985,13 @@ components:
           pattern: ^([Hh][Tt][Tt][Pp][Ss]?|[Hh]2[Cc])://[^/]+/?$
           type: string
         via:
-          description: "\"region\": only nodes of the target's region connect to it, the others send their requests to one of them. The same url may then stand in a rule once for each region."
+          description: |-
+            "region": only nodes of the target's region connect to it, the others send their requests to one of them. The same url may then stand in a rule once for each region.
+
+            "fallback": every node connects to it, and uses a relay of its region while it cannot.
           enum:
           - region
+          - fallback
           type: string
         weight:
           description: "Share of the traffic; absent means 1, 0 means none. Targets of one set share what their weights add up to: inside it the balance policy decides. The sets get their shares at any load and for any latencies; that of a set without an available target goes to the others in proportion. \"hash\" gives each set its share of the keys, and \"first\" knows neither shares nor sets."

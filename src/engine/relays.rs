@@ -66,7 +66,11 @@ impl AnnouncedRelays {
 
     /// The list for a node in this region, which reaches the orchestrator at `here`.
     pub fn list_for(&self, node: &NodeId, region: &str, here: Option<IpAddr>) -> RelayList {
-        let relays = for_node(&self.relays, node, region, here);
+        let mut relays = for_node(&self.relays, node, region, here);
+        // Targets with `via: fallback` need those of the node's own region.
+        let is_sibling = |relay: &RelayNode| relay.region == region && relay.node != *node;
+        relays.extend(chosen(&self.relays, node, here, is_sibling));
+        relays.truncate(limits::RELAYS);
         let is_draining = |node: &NodeId| {
             let found = self.relays.binary_search_by(|one| one.relay.node.cmp(node));
             found.is_ok_and(|at| self.relays[at].is_draining)
@@ -110,12 +114,21 @@ pub fn for_node(
     region: &str,
     here: Option<IpAddr>,
 ) -> Vec<RelayNode> {
+    chosen(all, node, here, |relay| relay.region != region)
+}
+
+fn chosen(
+    all: &[AnnouncedRelay],
+    node: &NodeId,
+    here: Option<IpAddr>,
+    is_wanted: impl Fn(&RelayNode) -> bool,
+) -> Vec<RelayNode> {
     let here = here.map(|ip| ip.to_canonical()).filter(|ip| !ip.is_loopback());
     // Those that follow the node by name, going round.
     let next = all.partition_point(|one| one.relay.node <= *node);
     let (before, after) = all.split_at(next);
-    let elsewhere = after.iter().chain(before).filter(|one| one.relay.region != region);
-    let mut candidates: Vec<_> = elsewhere.enumerate().collect();
+    let wanted = after.iter().chain(before).filter(|one| is_wanted(&one.relay));
+    let mut candidates: Vec<_> = wanted.enumerate().collect();
     candidates.sort_by_key(|(_, one)| (one.presence, one.is_draining));
     let mut addresses: BTreeMap<&str, BTreeSet<SocketAddr>> = BTreeMap::new();
     // In the order of names, which does not change when a relay reconnects.

@@ -2,7 +2,7 @@
 //!
 //! A node judges relays by its own probes. A relay that an orchestrator stops listing is kept, because
 //! the orchestrator may know less than the node; it goes when it is forgotten or revoked, or when better
-//! relays need its place. Relays of the node's own region are known only to be passed on to neighbours.
+//! relays need its place. Relays of the node's own region are passed on to neighbours, and serve as fallbacks.
 //!
 //! Invariant: an address from a neighbour gets no request, is not stored and is not passed on until a
 //! probe has seen the certificate of a node of that region there. So an address at which no relay runs
@@ -272,15 +272,24 @@ impl RelayDirectory {
         self.entries.get(id).is_some_and(|entry| entry.health.is_watched(now))
     }
 
-    /// The relays that requests may use.
+    /// The relays of other regions that requests may use.
     pub fn for_traffic(&self) -> Vec<KnownRelay> {
+        self.with_own_region().into_iter().filter(|relay| relay.id.region != self.region).collect()
+    }
+
+    /// The same with the other relays of this node's region, which targets with `via: fallback` need.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn with_own_region(&self) -> Vec<KnownRelay> {
         let known = |(id, entry): (&RelayId, &Entry)| KnownRelay {
             id: id.clone(),
             name: self.name(id),
             state: entry.health.state(),
             cause: entry.health.failure().map(|(_, cause)| cause),
         };
-        self.usable().filter(|(id, _)| id.region != self.region).map(known).collect()
+        let is_other = |(id, entry): &(&RelayId, &Entry)| {
+            id.region != self.region || entry.node.as_ref() != Some(&self.node)
+        };
+        self.usable().filter(is_other).map(known).collect()
     }
 
     /// The relays that neighbours may learn: this node if it is one, and those that answer its probes.

@@ -55,6 +55,8 @@ fn a_node_receives_a_few_relays_of_each_other_region() {
     assert_eq!(first[1].address.to_string(), "10.0.0.1:7600");
     assert!(!for_node(&all, &id("sin07"), "fra", None).contains(&first[1]), "others get others");
     assert_eq!(names(&for_node(&all, &id("sin07"), "sin", None)), ["fra1", "iad1"]);
+    let list = AnnouncedRelays::of(&followers, |_| false, s(0)).list_for(&id("sin07"), "sin", None);
+    assert_eq!(names(&list.relays[..3]), ["fra1", "iad1", "sin08"], "then its own region");
 }
 
 #[test]

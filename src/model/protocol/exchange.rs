@@ -58,7 +58,7 @@ pub enum FromOrchestrator {
     Usage(OthersUsage),
     /// Batches of purges, or a request for them. Only for a node whose reports have positions.
     Purges(PurgeUpdate),
-    /// Relays of other regions, in place of those before. Only for a node that knows relays.
+    /// Other relays, in place of those before. Only for a node that knows relays.
     Relays(RelayList),
     /// The parents of the cache in all regions, in place of those before. Only for a node that caches.
     Parents(Vec<RelayNode>),

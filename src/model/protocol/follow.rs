@@ -78,10 +78,10 @@ pub struct RelayNode {
     pub address: SocketAddr,
 }
 
-/// What an orchestrator says to one node about the relays of other regions.
+/// What an orchestrator says to one node about the other relays.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RelayList {
-    /// Some relays of each other region. One that is missing here may still work.
+    /// Some relays of each region. One that is missing here may still work.
     pub relays: Vec<RelayNode>,
     /// Those of `relays` that are taken out of service.
     pub draining: Vec<NodeId>,

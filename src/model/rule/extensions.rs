@@ -4,9 +4,13 @@
 //! hold a new type, so one entry of `Rule::filters` holds all later fields. Code that looks for a kind of
 //! filter never matches that entry, and code that shows all filters uses `Rule::listed_filters`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::rule::{ClientScheme, Filter, FilterSettings, Rule, same};
+use crate::rule::{ClientScheme, Filter, FilterSettings, Rule, Target, TargetAddress, same};
+
+/// The value of `via` for a target that is reached through a relay only while it cannot be reached directly.
+pub const VIA_FALLBACK: &str = "fallback";
 
 /// The later fields of a rule or site, as it gives them itself.
 #[derive(Clone, Debug, PartialEq)]
@@ -19,6 +23,8 @@ pub struct RuleExtensions {
     pub grpc_statuses: Vec<u16>,
     /// The later fields of `health.active`.
     pub check: CheckOptions,
+    /// The targets that have `via: fallback`.
+    pub fallbacks: BTreeSet<TargetAddress>,
 }
 
 /// Where an active health check is sent, and what passes it.
@@ -49,12 +55,19 @@ impl RuleExtensions {
         retry_methods: Vec::new(),
         grpc_statuses: Vec::new(),
         check: CheckOptions { port: None, scheme: None, statuses: Vec::new(), announces: false },
+        fallbacks: BTreeSet::new(),
     };
 
     /// Those of this rule.
     pub fn of(rule: &Rule) -> &RuleExtensions {
         static NONE: RuleExtensions = RuleExtensions::NONE;
         rule.filters.iter().find_map(Filter::settings).unwrap_or(&NONE)
+    }
+
+    /// Whether the relays of this region forward the requests of other nodes to a target of the rule.
+    pub fn is_relayed_by(&self, target: &Target, region: &str) -> bool {
+        target.address.via.as_deref() == Some(region)
+            || target.region == region && self.fallbacks.contains(&target.address)
     }
 
     /// The entry for `Rule::filters`. Most rules need none.

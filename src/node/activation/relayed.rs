@@ -9,6 +9,7 @@ use bytes::Bytes;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::rule_set::{RuleSet, Serving};
 use tradewind_model::lock::Locked;
+use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::{Action, Rule, Target};
 use tradewind_rules::wire::document::decode_rule_data;
 use tradewind_rules::wire::rollout_proto;
@@ -52,8 +53,9 @@ impl LocalNode {
     fn relayed(&self, data: &[u8]) -> Option<Rule> {
         // The reason for a rejection may have been a panic.
         let mut rule = catch_unwind(|| decode_rule_data(data).ok()).ok()??;
+        let extensions = RuleExtensions::of(&rule).clone();
         let Action::Forward(targets) = &mut rule.action else { return None };
-        targets.retain(|Target { address, .. }| address.via.as_deref() == Some(&*self.region));
+        targets.retain(|target| extensions.is_relayed_by(target, &self.region));
         targets.retain(|Target { address, .. }| {
             let is_allowed = self.refused_address(address).is_none();
             if !is_allowed {

@@ -141,7 +141,8 @@ impl FleetRelays {
     ) -> T {
         let state = &mut *self.state.locked();
         let result = change(&mut state.directory, &mut state.detours, self.clock.now());
-        let known = (state.directory.for_traffic(), state.detours.for_traffic(&state.directory));
+        let known =
+            (state.directory.with_own_region(), state.detours.for_traffic(&state.directory));
         if known != state.published {
             self.publish(&known.0, &known.1);
             log_detours(&state.published.1, &known.1);

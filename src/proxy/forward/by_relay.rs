@@ -43,8 +43,13 @@ impl TargetAttempt<'_> {
             return Box::pin(self.run_with_parents(request, exchange, retries, waited)).await;
         }
         let (worker, route) = (self.worker, self.route);
-        let target = &route.payload.upstreams[self.index].known.endpoint.address;
-        match worker.relaying.elsewhere(target) {
+        let target = &route.payload.upstreams[self.index].known.endpoint;
+        if let Some(fallback) = &target.fallback {
+            // Boxed, as most targets have none.
+            return Box::pin(self.send_or_fall_back(fallback, exchange, retries, body, waited))
+                .await;
+        }
+        match worker.relaying.elsewhere(&target.address) {
             None => self.send(exchange, retries, body, waited).await,
             // Boxed, as most targets are reached directly.
             Some(region) => {

@@ -6,6 +6,7 @@ mod by_parent;
 pub(super) mod by_relay;
 mod detached;
 mod distances;
+mod fallback;
 pub(super) mod for_node;
 mod grpc_retry;
 pub(super) mod hedge;

@@ -110,6 +110,9 @@ async fn read_request(near: &mut (impl AsyncRead + Unpin)) -> io::Result<(u8, St
 
 /// Connects to a relay of the region. All tunnels of one node lead to the same one while that works.
 async fn connect(region: &str, node: &NodePeer, worker: &Worker) -> Option<Watched> {
+    if region == &*worker.relaying.region {
+        return None;
+    }
     let turn = BuildHasherDefault::<DefaultHasher>::default().hash_one(&node.name);
     let relays = worker.relaying.relays.load().in_order(region, turn as usize);
     for relay in relays.iter().filter(|relay| !relay.is_detour()) {

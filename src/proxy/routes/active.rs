@@ -8,6 +8,7 @@
 use std::mem::offset_of;
 use std::net::IpAddr;
 use std::ops::{Deref, Range};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, OnceLock};
 
@@ -429,6 +430,9 @@ impl Upstream {
             down: self.is_down(),
             ..Candidate::seen_by(cells, &known.cell)
         };
+        if self.takes_fallback() {
+            candidate.last_resort = Some(Scope::Name);
+        }
         if self.check.as_ref().is_some_and(|check| check.is_unchecked()) {
             match self.unchecked {
                 Unchecked::LastResort(scope) => candidate.last_resort = Some(scope),
@@ -445,6 +449,13 @@ impl Upstream {
     pub fn standing(&self, cells: &RuleCells, now: Moment) -> Standing {
         Candidate { down: self.is_down(), ..Candidate::seen_by(cells, &self.known.cell) }
             .standing(now)
+    }
+
+    /// Whether it has `via: fallback`, and this node does not reach it directly.
+    #[inline]
+    pub(crate) fn takes_fallback(&self) -> bool {
+        let Some(fallback) = &self.known.endpoint.fallback else { return false };
+        fallback.is_taken.load(Relaxed) || self.check.as_ref().is_some_and(|it| it.is_down_here())
     }
 
     /// What is wrong with it. Its last error is forgotten once it no longer `fails`.

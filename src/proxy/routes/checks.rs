@@ -7,7 +7,7 @@
 
 mod host;
 mod registry;
-pub(super) mod rounds;
+pub(crate) mod rounds;
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -57,6 +57,8 @@ pub(crate) struct Check {
 #[derive(Debug, Default)]
 struct Results {
     down: AtomicBool,
+    /// The target has `via: fallback`, and one of its relays reports no failure.
+    passes_at_relay: AtomicBool,
     /// Nothing is known, not even from a similar check.
     unchecked: AtomicBool,
     /// Consecutive results of a kind: positive for successes, negative for failures, 0 for none.
@@ -70,6 +72,15 @@ impl Check {
     /// Whether the target gets no requests.
     pub(crate) fn is_down(&self) -> bool {
         self.results.down.load(Relaxed)
+    }
+
+    /// Whether the probes of this node get no response, while the target works through its fallback.
+    fn passes_at_fallback(&self) -> bool {
+        self.results.passes_at_relay.load(Relaxed)
+            && matches!(
+                self.failure(),
+                Some(ProbeFailure::TimedOut(_) | ProbeFailure::NoResponse(_))
+            )
     }
 
     /// Whether nothing is known about the target yet.
@@ -103,7 +114,7 @@ impl Check {
     /// only if a probe or a relay has shown that it is.
     pub(crate) fn usability(&self, region: &str, now: Moment) -> Usability {
         if self.is_down() {
-            return Usability::Down;
+            return if self.passes_at_fallback() { Usability::Usable } else { Usability::Down };
         }
         let passes = if self.endpoint.address.is_reached_from(region) {
             self.results.streak.load(Acquire) != 0 && !self.is_down()
@@ -140,6 +151,13 @@ impl Check {
         let mut verdicts = self.relay_verdicts();
         update(&mut verdicts);
         let down = verdicts.is_down(now);
+        if self.endpoint.fallback.is_some() {
+            // This node has results of its own.
+            return self
+                .results
+                .passes_at_relay
+                .store(!down && verdicts.passes_anywhere(now), Relaxed);
+        }
         let changed = self.results.down.swap(down, Relaxed) != down;
         self.results.unchecked.store(false, Relaxed);
         let is_first = self.results.streak.swap(if down { -1 } else { 1 }, Release) == 0;

@@ -46,7 +46,7 @@ impl HealthReport {
 impl FailingChecks {
     /// Adds a check if it fails and other regions depend on it.
     pub(crate) fn note(&self, check: &Arc<Check>) {
-        if check.endpoint.address.via.is_some() && check.is_down_for_a_host() {
+        if check.endpoint.relay_region().is_some() && check.is_down_for_a_host() {
             let mut failing = self.0.locked();
             failing.insert(Arc::as_ptr(check).addr(), Arc::downgrade(check));
         }
@@ -59,7 +59,7 @@ impl FailingChecks {
         let failing: Vec<_> = self.0.locked().values().filter_map(Weak::upgrade).collect();
         for check in failing.iter().filter(|check| check.endpoint.is_current()) {
             let all = check.endpoint.replica_count();
-            for host in check.hosts().iter().filter(|host| host.is_down()) {
+            for host in check.hosts().iter().filter(|host| host.is_down_here()) {
                 let failing = replicas.entry(host.id).or_default();
                 *failing += 1;
                 report.0.extend((*failing >= all).then_some(host.id));

@@ -81,6 +81,9 @@ impl Prober {
                 if let Some(region) = self.relaying.elsewhere(&check.endpoint.address) {
                     poller.follow(region, &check);
                 } else {
+                    if let Some(fallback) = &check.endpoint.fallback {
+                        poller.follow(&fallback.region, &check);
+                    }
                     let (check, pool) = (Arc::downgrade(&check), pool.clone());
                     let probing =
                         run_check(check, gap * number, pool, self.clock, relay_routes.clone());

@@ -144,7 +144,7 @@ impl RelayRoutes {
     /// The targets of a version that other nodes reach through this relay, with their indexes.
     fn served<'r>(&self, route: &'r ActiveRoute) -> impl Iterator<Item = (usize, &'r Upstream)> {
         let all = route.payload.upstreams.iter().enumerate();
-        all.filter(|(_, it)| it.known.endpoint.address.via.as_ref() == Some(&self.region))
+        all.filter(|(_, it)| it.known.endpoint.relay_region() == Some(&self.region))
     }
 
     /// What distinguishes those targets from the targets of other versions.

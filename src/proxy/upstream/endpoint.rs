@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher, RandomState};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, LazyLock, OnceLock};
 
 use rustls::pki_types::DnsName;
@@ -38,6 +38,8 @@ pub struct Endpoint {
     pub(super) is_named_by_host: bool,
     /// None if the CAs of the node apply.
     pub(crate) trust: Option<TargetTrust>,
+    /// Present if the target has `via: fallback`. Connections do not depend on it.
+    pub(crate) fallback: Option<Arc<Fallback>>,
     /// Whether it is a node that passes requests on to targets of its region.
     pub(crate) is_relay: bool,
     /// Whether connections begin with a PROXY header. Only for health checks, which share none.
@@ -46,6 +48,15 @@ pub struct Endpoint {
     pub(crate) is_passed: bool,
     /// No part of the identity.
     pub learned: Arc<Learned>,
+}
+
+/// The second path to a target that is usually reached directly.
+#[derive(Debug, Default)]
+pub(crate) struct Fallback {
+    /// Of the relays.
+    pub(crate) region: Arc<str>,
+    /// Whether the direct path has failed, so that requests take this one.
+    pub(crate) is_taken: AtomicBool,
 }
 
 /// What was learned of a target from its connections; shared by all traffic threads.
@@ -93,9 +104,15 @@ impl BehindRelay {
 }
 
 /// What tells the targets of rules apart: the address, the TLS server name, whether the target is limited
-/// to HTTP/1.1, its trusted CAs, and the replica.
-pub(crate) type TargetKey =
-    (Arc<TargetAddress>, Option<Arc<str>>, bool, Option<TargetTrust>, Option<IpAddr>);
+/// to HTTP/1.1, its trusted CAs, the region of its fallback, and the replica.
+pub(crate) type TargetKey = (
+    Arc<TargetAddress>,
+    Option<Arc<str>>,
+    bool,
+    Option<TargetTrust>,
+    Option<Arc<str>>,
+    Option<IpAddr>,
+);
 
 /// Uses a hash that was computed before.
 #[derive(Default)]
@@ -120,6 +137,7 @@ impl Endpoint {
             http2_only: false,
             is_named_by_host: false,
             trust: None,
+            fallback: None,
             is_relay: false,
             announces: false,
             is_passed: false,
@@ -190,7 +208,13 @@ impl Endpoint {
 
     pub(crate) fn key(&self) -> TargetKey {
         let Endpoint { address, server_name, http1_only, trust, .. } = self;
-        (address.clone(), server_name.clone(), *http1_only, trust.clone(), self.ip())
+        let fallback = self.fallback.as_ref().map(|fallback| fallback.region.clone());
+        (address.clone(), server_name.clone(), *http1_only, trust.clone(), fallback, self.ip())
+    }
+
+    /// The region whose relays forward the requests of other nodes to this target.
+    pub(crate) fn relay_region(&self) -> Option<&Arc<str>> {
+        self.address.via.as_ref().or(self.fallback.as_ref().map(|fallback| &fallback.region))
     }
 
     /// The address of its replica.

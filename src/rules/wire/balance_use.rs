@@ -6,6 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use tradewind_model::rule::NAME_OF_HOST;
 use tradewind_model::rule::balance::{RegionName, RegionPreference};
+use tradewind_model::rule::extensions::VIA_FALLBACK;
 use tradewind_proto::v1 as proto;
 
 use super::format::{GROUPS_OF_WHEN, uses_groups_of_when};
@@ -27,6 +28,8 @@ const CLIENT_HEADERS_FORMAT: u32 = 11;
 const PASSTHROUGH_FORMAT: u32 = 13;
 /// The one that introduced `accessLog`.
 const ACCESS_LOG_FORMAT: u32 = 14;
+/// The one that introduced `via: fallback`.
+const FALLBACK_FORMAT: u32 = 15;
 
 /// The sticky cookie of a rule.
 #[derive(Debug)]
@@ -45,6 +48,7 @@ pub fn balance_field(data: &Bytes) -> Option<(&'static str, u32)> {
     let check = data.health.and_then(|health| health.active).unwrap_or_default();
     let any_target = |has: fn(&proto::Target) -> bool| data.targets.iter().any(has);
     let fields = [
+        ("via: fallback", FALLBACK_FORMAT, any_target(|it| it.via == VIA_FALLBACK)),
         ("accessLog", ACCESS_LOG_FORMAT, data.filters.iter().any(|it| it.access_log.is_some())),
         ("passthrough", PASSTHROUGH_FORMAT, data.filters.iter().any(|it| it.passthrough.is_some())),
         (
@@ -80,7 +84,7 @@ pub fn sticky_use(data: &Bytes) -> Option<StickyUse> {
     let proto::Sticky { cookie, path, .. } = data.balance?.sticky?;
     let path = if path.is_empty() { "/".to_owned() } else { path };
     let identity = |target: proto::Target| {
-        let via = if target.via.is_empty() { "" } else { &target.region };
+        let via = if target.via == "region" { &target.region } else { "" };
         format!("{} {via} {}", target.url, target.pool)
     };
     Some(StickyUse {

@@ -5,6 +5,7 @@
 //! in a known field gets a line in `of_value`: earlier releases reject a rule with it, too.
 
 use tradewind_model::limits::DOCUMENT_DEPTH;
+use tradewind_model::rule::extensions::VIA_FALLBACK;
 use tradewind_model::rule::{NAME_OF_HOST, RULE_FORMAT};
 
 use super::document::decode_rule_data;
@@ -134,6 +135,7 @@ fn of_value(message: &str, field: &str, text: &str) -> u32 {
         (_, "template" | "pathTemplate") if filters::has_named_value(text) => 3,
         ("RateLimit", "rate") if text.trim_end().ends_with("day") => 4,
         ("Target", "serverName") if text == NAME_OF_HOST => 10,
+        ("Target", "via") if text == VIA_FALLBACK => 15,
         _ => 0,
     }
 }
@@ -207,6 +209,7 @@ mod tests {
             ("{ targets: [{ url: 'https://a', serverName: b }] }", 0),
             ("{ targets: [{ url: 'https://a', serverName: '{host}' }] }", 10),
             ("{ site: {}, filters: [{ clientHeaders: {} }] }", 11),
+            ("{ targets: [{ url: 'http://a', region: b, via: fallback }] }", 15),
             (&grouped("/(?<other>.*)"), 11),
             (&grouped("/(?<name>.*)"), 1),
             ("{ ready: {}, match: { any: [{ path: { exact: /ready } }] } }", 5),

@@ -14,7 +14,7 @@ use tradewind_rules::wire::protection::newest;
 /// What the newest version of a rule needs relays for; `None` if it needs none.
 pub fn relay_use(rule: &RuleId, data: &Bytes) -> Option<RelayUse> {
     let data = proto::RuleData::decode(newest(data)).ok()?;
-    let relayed = data.targets.into_iter().filter(|it| !it.via.is_empty() && it.weight != Some(0));
+    let relayed = data.targets.into_iter().filter(|it| it.via == "region" && it.weight != Some(0));
     let regions: BTreeSet<String> = relayed.map(|target| target.region).collect();
     let proto::NodeSelector { regions: own_regions, labels } = data.nodes.unwrap_or_default();
     let preferences = region_preferences(data.balance.unwrap_or_default());

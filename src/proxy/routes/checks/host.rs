@@ -39,6 +39,11 @@ pub(super) struct LastProbe {
 impl HostCheck {
     /// Whether the target gets no requests of this host.
     pub(crate) fn is_down(&self) -> bool {
+        self.is_down_here() && !self.check.passes_at_fallback()
+    }
+
+    /// The same without regard to the relays of a target with `via: fallback`.
+    pub(crate) fn is_down_here(&self) -> bool {
         self.check.is_down() || self.own_results.down.load(Relaxed)
     }
 

@@ -195,7 +195,7 @@ impl Checks {
         let streak =
             if other.timeout == key.timeout { check.results.streak.load(Relaxed) } else { 0 };
         let (down, unchecked) = (check.is_down().into(), check.is_unchecked().into());
-        Results { down, unchecked, streak: streak.into() }
+        Results { down, unchecked, streak: streak.into(), ..Results::default() }
     }
 
     /// A host that is down alone in a similar shared check stays down until its first result.

@@ -4,12 +4,13 @@
 //! targets, which they share. They keep their version, compiled expressions, filters and counters, and
 //! the state of each target stays with its address.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tradewind_model::ids::{RuleId, Version};
+use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::pool::Pool;
-use tradewind_model::rule::{Action, Rule};
+use tradewind_model::rule::{Action, Rule, TargetAddress};
 use tradewind_routing::balance::distance_hints::expect_distances;
 use tradewind_routing::pools::{PoolUsers, Pools};
 
@@ -21,6 +22,8 @@ use crate::routes::active::{ActiveRoute, ActiveRule, RouteTraffic, TargetList, U
 #[derive(Default)]
 pub(super) struct PoolState {
     pools: Pools,
+    /// The targets with `via: fallback`, by the rule that adds them to a pool.
+    fallbacks: BTreeMap<RuleId, BTreeSet<TargetAddress>>,
     active: PoolUsers<()>,
     pub(super) lists: SharedLists,
     /// The versions that a relay serves only to other nodes.
@@ -36,8 +39,16 @@ impl PoolState {
     /// its id. This comes first, so that the other rules are joined only once.
     pub(super) fn take_pools(&mut self, changes: &mut [RouteChange]) {
         for change in changes {
-            match change.rule.as_ref().map(|rule| &rule.action) {
-                Some(Action::Pool(pool)) => self.set_pool(&change.id, Some(pool)),
+            match change.rule.as_deref() {
+                Some(rule @ Rule { action: Action::Pool(pool), .. }) => {
+                    let fallbacks = &RuleExtensions::of(rule).fallbacks;
+                    if self.fallbacks.get(&change.id).unwrap_or(&BTreeSet::new()) != fallbacks {
+                        // The users of the pool need new targets even if nothing else has changed.
+                        self.set_pool(&change.id, None);
+                        self.fallbacks.insert(change.id.clone(), fallbacks.clone());
+                    }
+                    self.set_pool(&change.id, Some(pool));
+                }
                 Some(_) => continue,
                 None => self.set_pool(&change.id, None),
             }
@@ -66,16 +77,34 @@ impl PoolState {
         let names = rules.iter().flat_map(Rule::pool_names).cloned().collect();
         self.relayed.set(id, names, || (version, rules.to_vec()));
         let served = |rule: &Rule| {
-            let mut rule = self.pools.join(rule, region).unwrap_or_else(|| rule.clone());
+            let mut rule = self.join(rule, region).unwrap_or_else(|| rule.clone());
+            let extensions = RuleExtensions::of(&rule).clone();
             if let Action::Forward(targets) = &mut rule.action {
-                targets.retain(|target| target.address.via.as_deref() == Some(region));
+                targets.retain(|target| extensions.is_relayed_by(target, region));
             }
             Rule { pools: None, ..rule }
         };
         rules.iter().map(served).filter(|rule| !rule.targets().is_empty()).collect()
     }
 
+    /// Like `Pools::join`, which does not know which targets have a fallback.
+    fn join(&self, rule: &Rule, region: &str) -> Option<Rule> {
+        let mut joined = self.pools.join(rule, region)?;
+        let mut extensions = RuleExtensions::of(rule).clone();
+        for (index, target) in joined.targets().iter().enumerate() {
+            let of_source = joined.added_by(index).and_then(|(_, id)| self.fallbacks.get(id));
+            extensions
+                .fallbacks
+                .extend(of_source.and_then(|all| all.get(&target.address)).cloned());
+        }
+        joined.filters = rule.listed_filters().cloned().chain(extensions.into_entry()).collect();
+        Some(joined)
+    }
+
     fn set_pool(&mut self, id: &RuleId, pool: Option<&Pool>) {
+        if pool.is_none() {
+            self.fallbacks.remove(id);
+        }
         for name in self.pools.set(id, pool) {
             self.lists.sweep(Some(&name));
             self.outdated_active.extend(self.active.of(&name).cloned());
@@ -95,7 +124,7 @@ impl RoutesState {
         if let Some(list) = self.pools.lists.find(rule) {
             return list;
         }
-        let mut joined = self.pools.pools.join(rule, &self.region).map(Box::new);
+        let mut joined = self.pools.join(rule, &self.region).map(Box::new);
         if let Some(Rule { action: Action::Forward(targets), .. }) = joined.as_deref_mut() {
             expect_distances(targets, &self.region);
         }

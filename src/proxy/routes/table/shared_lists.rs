@@ -1,12 +1,13 @@
 //! Lets rules that use the same pools or host names alike share one list of targets.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
 
 use tradewind_model::rule::balance::BalanceOptions;
+use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::pool::{PoolEntry, PoolName};
 use tradewind_model::rule::target_trust::TargetTrust;
-use tradewind_model::rule::{Rule, Target};
+use tradewind_model::rule::{Rule, Target, TargetAddress};
 
 use crate::routes::active::TargetList;
 use crate::routes::checks;
@@ -29,6 +30,7 @@ enum Source {
 #[derive(PartialEq)]
 struct ListKey {
     own: Vec<Target>,
+    fallbacks: BTreeSet<TargetAddress>,
     entries: Vec<PoolEntry>,
     balance: Option<Box<BalanceOptions>>,
     checks: [Option<checks::Settings>; 2],
@@ -76,6 +78,7 @@ impl ListKey {
     fn of(rule: &Rule) -> ListKey {
         ListKey {
             own: rule.targets().to_vec(),
+            fallbacks: RuleExtensions::of(rule).fallbacks.clone(),
             entries: rule.pools.as_ref().map(|pools| pools.entries.clone()).unwrap_or_default(),
             balance: rule.balance_options.clone(),
             // The Host of a probe may depend on the rule's hosts, and on the target's server name.

@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tradewind_model::ids::RuleId;
+use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{Rule, Target};
 use tradewind_routing::balance::levels::Level;
@@ -15,7 +16,7 @@ use super::RoutesState;
 use super::predecessors::Predecessors;
 use crate::routes::active::{ResolvedName, TargetList, TargetState, Upstream};
 use crate::routes::steering::{RuleSteering, is_used_from_elsewhere};
-use crate::upstream::endpoint::{Endpoint, TargetKey};
+use crate::upstream::endpoint::{Endpoint, Fallback, TargetKey};
 use crate::upstream::names::Replica;
 
 impl RoutesState {
@@ -36,11 +37,12 @@ impl RoutesState {
         let mut target_indexes = Vec::with_capacity(sets.len());
         for (index, target) in rule.targets().iter().enumerate() {
             let level = steering.as_ref().map_or(Ok(Level::default()), |it| it.placed[index]);
-            let is_relayed = serves_others && target.address.via.as_ref() == Some(&self.region);
+            let is_relayed =
+                serves_others && RuleExtensions::of(rule).is_relayed_by(target, &self.region);
             let replicas = replicas(names[index].as_ref());
             for replica in &replicas {
                 let (known, check) = if level.is_ok() || is_relayed {
-                    let known = self.state_of(target, replica, TargetTrust::of(rule));
+                    let known = self.state_of(target, replica, rule);
                     known.endpoint.learned.rule.store(rule_hash, Relaxed);
                     let is_here = target.address.is_reached_from(&self.region);
                     let check = self.checks.of_rule(rule, &known.endpoint, &known.cell, is_here);
@@ -92,13 +94,25 @@ impl RoutesState {
         &mut self,
         target: &Target,
         replica: &Option<Arc<Replica>>,
-        trust: Option<&TargetTrust>,
+        rule: &Rule,
     ) -> Arc<TargetState> {
+        let trust = TargetTrust::of(rule);
+        let has_fallback = RuleExtensions::of(rule).fallbacks.contains(&target.address);
+        let fallback = has_fallback.then(|| Arc::<str>::from(target.region.as_str()));
         let (address, ip) =
             (Arc::new(target.address.clone()), replica.as_ref().and_then(|it| it.ip));
-        let key = (address, target.server_name.clone(), target.http1_only, trust.cloned(), ip);
+        let key = (
+            address,
+            target.server_name.clone(),
+            target.http1_only,
+            trust.cloned(),
+            fallback.clone(),
+            ip,
+        );
         let known = self.targets.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let endpoint = endpoint(target, replica.clone(), trust);
+            let mut endpoint = endpoint(target, replica.clone(), trust);
+            endpoint.fallback =
+                fallback.map(|region| Arc::new(Fallback { region, ..Fallback::default() }));
             let cell = replica.as_ref().map(|_| self.cell_of_new_replica(&endpoint));
             let known = new_state(endpoint, cell.unwrap_or_else(|| TargetCell::new(None)));
             self.targets.insert(key, Arc::downgrade(&known));
@@ -118,8 +132,8 @@ impl RoutesState {
     /// shares the state of the name with its siblings, and is assumed to be as far away.
     fn cell_of_new_replica(&self, endpoint: &Endpoint) -> TargetCell {
         let with = |ip: Option<IpAddr>| -> TargetKey {
-            let (address, server_name, http1_only, trust, _) = endpoint.key();
-            (address, server_name, http1_only, trust, ip)
+            let (address, server_name, http1_only, trust, fallback, _) = endpoint.key();
+            (address, server_name, http1_only, trust, fallback, ip)
         };
         let of_name = self.targets.range(with(None)..=with(Some([u8::MAX; 16].into())));
         let others: Vec<_> = of_name.filter_map(|(_, known)| known.upgrade()).collect();

@@ -1,14 +1,20 @@
 //! A failure to connect belongs to the path until all paths have failed. A node is cut off from the target
 //! here by resolving its name to an address without a server.
 
+use std::net::TcpListener;
 use std::sync::Arc;
 
 use serde_json::json;
 use tradewind_model::rule::Rule;
+use tradewind_model::samples::id;
+use tradewind_rules::wire::document::rule_data_from_json;
 
+use super::health::checks;
 use super::requests::{address, first, post, relay};
+use crate::routes::checks::rounds::Round;
 use crate::tests::balance::replicas::{at, named, resolve, rule, servers};
-use crate::tests::bed::{Bed, status};
+use crate::tests::bed::{Bed, Origin, block_on, eventually, status};
+use crate::transport::failure::Failure;
 
 const SERVER: u8 = 2;
 const NOBODY: u8 = 11;
@@ -43,4 +49,64 @@ fn a_relay_that_cannot_reach_the_target_gives_way_and_the_target_fails_only_with
     resolve(&mut relays[0], &[SERVER]);
     assert!((0..3).any(|_| status(&post(&nodes[0], "")) == 200));
     assert!((0..8).all(|_| at(&post(&nodes[0], "")) == SERVER));
+}
+
+#[test]
+fn a_node_that_is_cut_off_uses_a_relay_until_it_reaches_the_target_again() {
+    let (port, _servers) = servers(&[named]);
+    let with_fallback = without_retries(port, "fallback");
+    let relay = resolved(relay(with_fallback.clone(), &Arc::default()), SERVER);
+    let node = resolved(first(with_fallback.clone(), &[address(&relay)]), NOBODY);
+    assert!((0..8).all(|_| at(&post(&node, "")) == SERVER) && !is_ejected(&node));
+    let row = format!("target=\"http://shop.test:{port}\",outcome=\"success\"}} 8");
+    assert!(node.shown().contains(&row), "{}", node.shown());
+
+    let plain = first(rule(port, json!({ "region": "sin" }), json!({})), &[address(&relay)]);
+    for other in [plain, first(with_fallback, &[])] {
+        let other = resolved(other, NOBODY);
+        assert!((0..8).all(|_| status(&post(&other, "")) == 502) && is_ejected(&other));
+    }
+
+    let _direct = Origin::at(TcpListener::bind(format!("127.0.0.{NOBODY}:{port}")).unwrap(), named);
+    eventually("requests go directly", || at(&post(&node, "")) == NOBODY);
+}
+
+#[test]
+fn a_check_that_gets_no_response_here_leaves_the_target_up_while_a_relay_passes_it() {
+    let (port, _servers) = servers(&[named, named]);
+    let health = json!({ "health": { "active": { "path": "/" } } });
+    let rule = rule(port, json!({ "region": "sin", "via": "fallback" }), health);
+    let relay = resolved(relay(rule.clone(), &Arc::default()), SERVER);
+    let node = resolved(first(rule, &[address(&relay)]), 3);
+    assert_eq!(at(&node.get()), 3);
+    let check = checks(&node)[0].check.clone();
+    let round = Round { check: check.clone(), number: 1, clock: node.clock };
+    block_on(round.run_shared(async |_| Some(Err(Failure::ConnectTimeout.into()))));
+    let report = |fails: bool| {
+        let (any_relay, now) = (&check.endpoint.address, node.clock.now());
+        check.follow_relays(now, |it| it.reported([(any_relay, fails)].into_iter(), now));
+    };
+    report(false);
+    assert_eq!(at(&node.get()), SERVER);
+    report(true);
+    assert_eq!(status(&node.get()), 503);
+}
+
+#[test]
+fn the_members_of_a_pool_get_and_lose_their_fallback() {
+    let read = |data| rule_data_from_json("any", &data).unwrap().rule;
+    let mut relay = relay(read(json!({ "targets": [{ "pool": "shop" }] })), &Arc::default());
+    let plain = json!({ "url": "http://127.0.0.1:1", "region": "sin" });
+    for has_fallback in [false, true, false] {
+        let mut target = plain.clone();
+        if has_fallback {
+            target["via"] = json!("fallback");
+        }
+        relay.put("pods", read(json!({ "pool": { "name": "shop" }, "targets": [target] })));
+        let route = relay.state.published().load().route(&id("one")).unwrap().clone();
+        assert_eq!(
+            route.payload.upstreams[0].known.endpoint.relay_region().is_some(),
+            has_fallback
+        );
+    }
 }

@@ -91,7 +91,7 @@ pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
         ("Target", "url") => pattern(TARGET_URL),
         (_, "scheme") => words_in_any_case(&["http", "https"]),
         ("Target", "protocol") => words_in_any_case(&["http/1.1"]),
-        ("Target", "via") => json!({ "enum": ["region"] }),
+        ("Target", "via") => json!({ "enum": ["region", "fallback"] }),
         ("RateLimit", "scope") => json!({ "enum": ["node", "fleet"] }),
         ("Compression", "codings") => json!({ "enum": ["zstd", "br", "gzip"] }),
         ("Balance", "policy") => json!({ "enum": Policy::ALL.map(Policy::as_str) }),

@@ -11,6 +11,7 @@ use std::time::Duration;
 use tradewind_model::limits::{
     LATENCY_HINT_SECONDS, RESPOND_BODY_BYTES, TARGET_WEIGHT, TARGETS_PER_RULE,
 };
+use tradewind_model::rule::extensions::VIA_FALLBACK;
 use tradewind_model::rule::pool::{Pool, PoolEntry};
 use tradewind_model::rule::{
     Action, NAME_OF_HOST, Redirect, Respond, Scheme, Target, TargetAddress,
@@ -30,22 +31,30 @@ use crate::wire::schema::{balance, policies, pools, readiness};
 pub(in crate::wire) const ACTIONS: [&str; 7] =
     ["targets", "redirect", "respond", "maintenance", "site", "ready", "drain"];
 
-/// Reads the one of them that is given; nothing where there is not exactly one. The pools that
-/// `targets` names are appended to `entries`.
+/// What a list of targets has besides its `Target`s.
+#[derive(Default)]
+pub(super) struct TargetExtras {
+    /// The pools that it names.
+    pub(super) entries: Vec<PoolEntry>,
+    /// The targets with `via: fallback`.
+    pub(super) fallbacks: BTreeSet<TargetAddress>,
+}
+
+/// Reads the one of them that is given; nothing where there is not exactly one.
 pub(super) fn read(
     data: &mut Section<'_>,
     matching: &RuleMatch,
-    entries: &mut Vec<PoolEntry>,
+    extras: &mut TargetExtras,
     findings: &mut Findings,
 ) -> Option<Action> {
     if data.has("pool") {
         let name = pools::pool(data, findings);
-        let targets = target_list(data, None, findings);
+        let targets = target_list(data, None, &mut extras.fallbacks, findings);
         return Some(Action::Pool(Pool { name: name?, targets }));
     }
     // All that is given is read, so that the faults inside are found, too.
     let actions = [
-        targets(data, entries, findings).map(Action::Forward),
+        targets(data, extras, findings).map(Action::Forward),
         redirect(data, matching, findings).map(Action::Redirect),
         fixed_response(data, ("respond", 200), findings).map(Action::Respond),
         // Nodes that do not know this field see a rule without an action, and refuse it.
@@ -60,7 +69,7 @@ pub(super) fn read(
 
 fn targets(
     data: &mut Section<'_>,
-    entries: &mut Vec<PoolEntry>,
+    TargetExtras { entries, fallbacks }: &mut TargetExtras,
     findings: &mut Findings,
 ) -> Option<Vec<Target>> {
     if data.has_empty_list("targets") {
@@ -69,7 +78,7 @@ fn targets(
         findings.add(&data.place("targets"), flaw.hint(hint));
         return None;
     }
-    let targets = target_list(data, Some(&mut *entries), findings);
+    let targets = target_list(data, Some(&mut *entries), fallbacks, findings);
     (!targets.is_empty() || !entries.is_empty()).then_some(targets)
 }
 
@@ -77,6 +86,7 @@ fn targets(
 fn target_list(
     data: &mut Section<'_>,
     mut entries: Option<&mut Vec<PoolEntry>>,
+    fallbacks: &mut BTreeSet<TargetAddress>,
     findings: &mut Findings,
 ) -> Vec<Target> {
     if let Some(Tree::List(items)) = data.tree_mut("targets") {
@@ -102,7 +112,7 @@ fn target_list(
             continue;
         }
         let known_problems = findings.count();
-        let Some(target) = target(&mut section, findings) else { continue };
+        let Some(target) = target(&mut section, fallbacks, findings) else { continue };
         // With a problem in `via` or `region`, it is not known which address is meant.
         let is_unclear = section.has("via") && findings.count() > known_problems;
         if is_unclear || seen.insert(target.address.clone()) {
@@ -115,7 +125,11 @@ fn target_list(
     targets
 }
 
-fn target(section: &mut Section<'_>, findings: &mut Findings) -> Option<Target> {
+fn target(
+    section: &mut Section<'_>,
+    fallbacks: &mut BTreeSet<TargetAddress>,
+    findings: &mut Findings,
+) -> Option<Target> {
     section.require("url", findings);
     let address = section.read("url", target_address, findings);
     let server_name = section.read("serverName", server_name, findings);
@@ -127,14 +141,18 @@ fn target(section: &mut Section<'_>, findings: &mut Findings) -> Option<Target> 
     let idle_timeout = section.read("idleTimeout", policies::deadline, findings);
     let (priority, leaving) = balance::rank(section, findings);
     let has_region = section.tree("region").is_some_and(|region| *region != Tree::text(""));
-    let is_relayed = section.read("via", |text| via(text, has_region), findings).is_some();
-    if is_relayed && !has_region {
+    let via = section.read("via", |text| via(text, has_region), findings);
+    if via.is_some() && !has_region {
         let flaw = Flaw::new("the target has no region").code(ProblemCode::Conflict);
         let hint = "add region: NAME, as the nodes that reach it have in --region";
         findings.add(&section.place("via"), flaw.hint(hint));
     }
-    let via = is_relayed.then(|| Arc::from(region.as_str()));
-    let address = TargetAddress { via, ..address? };
+    let mut address = address?;
+    match via {
+        Some(VIA_FALLBACK) => _ = fallbacks.insert(address.clone()),
+        Some(_) => address.via = Some(region.as_str().into()),
+        None => {}
+    }
     if address.scheme != Scheme::Https && section.has("serverName") {
         let flaw = Flaw::new(format!("{address} does not use TLS"));
         let flaw = flaw.code(ProblemCode::Conflict).hint("write https://");
@@ -171,11 +189,10 @@ fn protocol(text: &str) -> Result<&'static str, Flaw> {
 
 /// How requests of other regions reach a target.
 fn via(text: &str, has_region: bool) -> Result<&'static str, Flaw> {
-    const REGION: &str = "region";
-    if text == REGION {
-        return Ok(REGION);
+    if let Some(value) = ["region", VIA_FALLBACK].into_iter().find(|value| *value == text) {
+        return Ok(value);
     }
-    let flaw = Flaw::new(format!("{} is not {REGION}", quoted(text)));
+    let flaw = Flaw::new(format!("{} is not region or fallback", quoted(text)));
     let form = match text::label(text) {
         _ if has_region => String::from("via: region"),
         Ok(name) if name != "true" && name != "false" => format!("region: {name:?}, via: region"),

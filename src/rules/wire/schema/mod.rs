@@ -52,8 +52,9 @@ pub(crate) fn read_data(
     let matching = matching::read(&mut data, state, findings);
     let mut reading = Reading { matching: &matching.for_filters, state };
     let mut filters = filters::read(&mut data, &mut reading, findings);
-    let mut entries = Vec::new();
-    let action = action::read(&mut data, &matching.for_filters, &mut entries, findings);
+    let mut extras = action::TargetExtras::default();
+    let action = action::read(&mut data, &matching.for_filters, &mut extras, findings);
+    let action::TargetExtras { entries, fallbacks } = extras;
     if let Some(action) = &action {
         refuse_without_targets(&data, action, findings);
     }
@@ -61,7 +62,7 @@ pub(crate) fn read_data(
         readiness::check_ready(&data, &matching.alternatives, findings);
     }
     let (balance, balance_options) = balance::read(&mut data, findings);
-    let mut extensions = RuleExtensions::NONE;
+    let mut extensions = RuleExtensions { fallbacks, ..RuleExtensions::NONE };
     let mut given = Given {
         timeouts: policies::timeouts(&mut data, findings),
         retry: policies::retry(&mut data, &mut extensions, findings),
