@@ -5,6 +5,7 @@
 
 Each seed stands for a rule, one fault and its repair. A drill runs them with real nodes for about a minute, and checks
 the invariants of docs/internals/guarantees.md. Drills mostly wait, and each has its own namespaces, so many run at once.
+Two idle cores are enough for 15 drills of a release build, or for four of a debug build.
 
 Needs root, ip, nft, openssl, Python 3.11 and grpcio.
 """
@@ -31,6 +32,8 @@ from drills_world import world
 
 WARM_UP_TIMEOUT, CLEAN_UP_TIMEOUT, DRILL_TIMEOUT = 30, 15, 300
 TIME_BEFORE_FAULT = 4
+# If a thread waits for longer in all, late requests may be the fault of the machine.
+MAX_PROCESSOR_WAIT = 10
 # A drill needs the most processor time at its start.
 START_INTERVAL = 1
 STARTING = threading.Lock()
@@ -104,8 +107,8 @@ async def exercise(plan, fleet):
     figures = f"{unserved} of {len(record.requests)} requests failed or were late"
     if plan.fault.links:
         figures += f", {fleet.dropped_packets} packets dropped"
-    if clients.lag > invariants.MAX_TRANSIT_TIME:
-        figures += f", the machine stalled for {clients.lag:.1f} s"
+    if (waited := fleet.processor_wait()) > MAX_PROCESSOR_WAIT:
+        figures += f", OVERLOADED: a node waited {waited:.0f} s for a processor, so use fewer --jobs"
     return Result(invariants.violations(record), list(invariants.trace(record)), unserved, figures)
 
 

@@ -65,8 +65,6 @@ class Clients:
         self.requests = []
         self.tunnels = []
         self.cookies = {}
-        # By how many seconds an overloaded machine has delayed a request at most.
-        self.lag = 0
         self.stopping = asyncio.Event()
         if self.protocol == "grpc":
             options = [("grpc.default_authority", HOST), ("grpc.enable_http_proxy", 0)]
@@ -81,7 +79,6 @@ class Clients:
                 tasks.create_task(self.send(*next(turns)))
                 due = max(due + 1 / RATE, time.monotonic())
                 await asyncio.sleep(due - time.monotonic())
-                self.lag = max(self.lag, time.monotonic() - due)
 
     async def send(self, entry, user):
         method = self.rng.choice(["GET", "GET", "PUT", "POST", "POST"]) if self.protocol == "http" else "POST"

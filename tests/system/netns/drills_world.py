@@ -167,6 +167,15 @@ class World:
             used[name] = (len(os.listdir(f"/proc/{process.pid}/fd")), int(kib) // 1024)
         return used
 
+    def processor_wait(self):
+        """For how many seconds the most delayed thread of any node has waited for a processor, if the kernel says."""
+        waits = [0]
+        for process in self.nodes.values():
+            for statistics in Path(f"/proc/{process.pid}/task").glob("*/schedstat"):
+                with contextlib.suppress(OSError):
+                    waits.append(int(statistics.read_text().split()[1]) / 1e9)
+        return max(waits)
+
     def arrivals(self):
         """The number, the replica and the time of each message that has arrived."""
         lines = map(str.split, (DIRECTORY / "journal").read_text().splitlines())
