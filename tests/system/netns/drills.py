@@ -84,7 +84,9 @@ async def exercise(plan, fleet):
     if not await eventually(is_warm, WARM_UP_TIMEOUT):
         raise SystemExit(f"drills: the primaries do not serve even before the fault: {clients.requests[-RATE:]}")
     record.resources_before = fleet.resources()
-    kinds = itertools.product(ENTRIES, [1, 1, 1, 1, None, None]) if plan.has_tunnels else []
+    # A hash gives way to load from eight open requests on, and each tunnel counts as one.
+    pauses = [1, 1, None] if plan.policy == "hash" else [1, 1, 1, 1, None, None]
+    kinds = itertools.product(ENTRIES, pauses) if plan.has_tunnels else []
     tunnels = [
         asyncio.create_task(clients.hold_tunnel(entry, user, pause))
         for (entry, pause), user in zip(kinds, USERS, strict=False)
