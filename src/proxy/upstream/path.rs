@@ -58,6 +58,14 @@ impl Path {
         }
     }
 
+    /// Keeps new requests from a connection that is still open, and from its pooled siblings, if it has
+    /// missed more acknowledgements than a lossy link explains.
+    pub(super) fn report_misses(&self, misses: u32) {
+        if misses > LOST_AFTER_MISSES {
+            self.report_loss();
+        }
+    }
+
     /// Whether the connection has received nothing since the path was judged lost.
     pub(super) fn is_lost(&self) -> bool {
         self.survived.get() != self.learned.path.losses.load(Relaxed)

@@ -52,6 +52,7 @@ impl Silence {
     /// Takes the missed acknowledgements of a connection, and returns whether it has to end.
     pub(super) fn check(&mut self, misses: u32, path: &Path) -> bool {
         let is_down = path.is_down();
+        path.report_misses(misses);
         // An acknowledgement sets the count back.
         if self.checks == 0 || !is_down && misses < self.last_misses.max(1) {
             *self = Silence { first_misses: misses, ..Silence::default() };
@@ -229,6 +230,15 @@ mod tests {
                 expected,
                 "{misses:?}"
             );
+        }
+    }
+
+    #[test]
+    fn new_requests_avoid_a_silent_connection_long_before_it_ends() {
+        for (misses, is_lost) in [(2, false), (4, true)] {
+            let path = Path::default();
+            assert!(!Silence::default().check(misses, &path));
+            assert_eq!(path.is_lost(), is_lost);
         }
     }
 

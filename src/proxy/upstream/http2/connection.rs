@@ -382,6 +382,13 @@ impl Exchange {
         self.misses_ping() || self.is_silent() && self.connection.liveness.misses_acknowledgement()
     }
 
+    /// Excludes the connection from new exchanges while its packets get no answer.
+    pub(crate) fn check_path(&self) {
+        if self.is_silent() {
+            self.connection.liveness.check_path();
+        }
+    }
+
     /// Excludes the connection from new exchanges.
     pub(crate) fn spoil(&self) {
         self.connection.spoilt.set(true);

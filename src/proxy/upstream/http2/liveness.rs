@@ -102,6 +102,11 @@ impl Liveness {
         self.socket.missed_acknowledgements() > 0
     }
 
+    /// Asks the kernel whether new requests should avoid the connection.
+    pub(super) fn check_path(&self) {
+        self.path.report_misses(self.socket.missed_acknowledgements());
+    }
+
     /// How many requests were abandoned so far.
     pub(super) fn abandoned(&self) -> u64 {
         self.abandoned.get()

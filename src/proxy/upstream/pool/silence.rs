@@ -24,8 +24,14 @@ impl Lease {
         }
     }
 
-    /// Whether the request has gone unacknowledged for too long. An HTTP/2 connection watches itself.
+    /// Whether the request has gone unacknowledged for too long. An HTTP/2 connection ends by itself.
     pub(crate) fn is_dead(&self, silence: &mut Silence) -> bool {
+        // A connection to a relay has PINGs for this.
+        if let Carrier::Http2(exchange) = &self.carrier
+            && !self.endpoint.is_relay
+        {
+            exchange.check_path();
+        }
         matches!(&self.carrier, Carrier::Http1(connection) if connection.is_dead(silence))
     }
 }
