@@ -97,10 +97,12 @@ pub(crate) async fn send(
 async fn first_replica(exchange: &Exchange, route: &ActiveRoute, target: usize) -> Option<usize> {
     let (rule, now) = (&route.payload, exchange.recorder.begun_at());
     let is_in_service = |index: &usize| {
-        !matches!(
-            rule.upstreams[*index].standing(&rule.cells(), now),
-            Standing::Down | Standing::Ejected
-        )
+        let (upstream, cells) = (&rule.upstreams[*index], rule.cells());
+        match upstream.standing(&cells, now) {
+            Standing::Down | Standing::Ejected => false,
+            Standing::HalfOpen => !cells.of(&upstream.known.cell).hangs(now),
+            Standing::Ready | Standing::Unknown => true,
+        }
     };
     let bound = rule.bound_target(target, Visit::default(), exchange.replica_tag);
     let index =

@@ -16,6 +16,7 @@ use tradewind_model::rule::Outlier;
 
 use super::estimate::durations::{MIN_SERVICE_MS, Profile, sample_interval_ms};
 use super::estimate::history::{Entry, Time};
+use super::estimate::path_times::PathKeys;
 use super::estimate::place::{Location, Place};
 use super::estimate::shared::{millis, ms_between};
 use super::estimate::{MAX_MS, MIN_MS};
@@ -48,8 +49,8 @@ pub struct Attempt {
     entry: Option<Entry>,
     /// The service time so far, once the head has come.
     service_ms: f32,
-    /// The key of its path, if that is needed.
-    path: Option<u32>,
+    /// The keys of its path, if they are needed.
+    path: Option<PathKeys>,
     /// Whether its rule has other targets.
     has_choice: bool,
     /// Who sees the response.

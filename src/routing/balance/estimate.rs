@@ -11,8 +11,8 @@ pub(crate) mod durations;
 pub(super) mod errors;
 pub(super) mod fit;
 pub(super) mod history;
+pub(crate) mod path_times;
 pub(super) mod place;
-pub(crate) mod prompt_paths;
 pub(crate) mod shared;
 pub(crate) mod silence;
 

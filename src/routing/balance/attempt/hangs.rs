@@ -10,8 +10,8 @@ use tradewind_model::reports::outcome::{Fault, RequestOutcome};
 use tradewind_model::rule::Outlier;
 
 use super::{Attempt, Ending, Stage};
+use crate::balance::estimate::path_times::PathKeys;
 use crate::balance::estimate::place::Place;
-use crate::balance::estimate::prompt_paths::PromptPaths;
 use crate::balance::estimate::silence::Silence;
 use crate::balance::state::cell::{Standing, TargetCell};
 use crate::balance::state::selector::Selector;
@@ -20,6 +20,8 @@ use crate::balance::state::selector::Selector;
 const LASTING_HANG: Duration = Duration::from_secs(5);
 /// A client that waits this long may not have expected a response.
 const LONG_POLL_MS: f64 = 20_000.0;
+/// An answer may take so many times as long as the slowest one of its path.
+const LONGEST_MARGIN: f64 = 1.5;
 
 impl TargetCell {
     /// An attempt that has just begun asks for this path. If the target is certain to hang, that counts as
@@ -36,13 +38,16 @@ impl TargetCell {
         let place = place.as_deref();
         let hang = self.hang_in(place, now);
         if attempt.is_measured || hang.is_some() {
-            attempt.path = Some(PromptPaths::key(path));
+            attempt.path = Some(PathKeys::of(path));
         }
-        let is_lasting = hang.is_some_and(|since| now.since(since) >= LASTING_HANG);
-        if !is_lasting || !attempt.has_prompt_path(selector) || self.address.is_exploration(now) {
+        let Some((since, path)) = hang.zip(attempt.path) else { return };
+        self.silences(place).for_each(|silence| silence.add_path(path.whole));
+        if now.since(since) < LASTING_HANG || self.address.is_exploration(now) {
             return;
         }
-        self.silences(place).for_each(|silence| silence.confirming.add(self.due_at(attempt)));
+        let Some(expected) = self.expected_by(attempt, place, selector) else { return };
+        self.silences(place)
+            .for_each(|silence| silence.confirming.add(expected.max(self.due_at(attempt))));
         let cells = selector.cells();
         let standing = self.standing_in(self.name().map(|name| cells.of(name)), now);
         let is_in_service = matches!(standing, Standing::Ready | Standing::Unknown);
@@ -85,11 +90,8 @@ impl TargetCell {
         let is_prompt = now <= self.due_at(attempt);
         self.healths().for_each(|health| health.answer(now));
         self.silences(place).for_each(|silence| silence.answer(attempt.begun, is_prompt, now));
-        if is_prompt
-            && attempt.stage == Stage::Responding
-            && let Some(path) = attempt.path
-        {
-            rule.history().prompt_paths.insert(path);
+        if let Some(path) = attempt.path.filter(|_| attempt.stage == Stage::Responding) {
+            rule.history().path_times.record(path, (!is_prompt).then(|| attempt.took_ms(now)), now);
         }
     }
 
@@ -107,12 +109,32 @@ impl TargetCell {
         let is_hopeless = |late: f64| attempt.took_ms(now) >= late;
         let is_late = rule.profile().hopeless_after(self.net_ms()).is_some_and(is_hopeless)
             || now > self.due_at(attempt) && self.silences(None).any(|it| it.is_confirmed(now));
+        let is_late_for_path = match attempt.path {
+            Some(_) => self.expected_by(attempt, None, rule).is_some_and(|by| by <= now),
+            None => attempt.place.is_some(),
+        };
         attempt.is_due()
             && self.hangs_since(now).is_some_and(is_known)
             && !self.address.is_exploration(attempt.begun)
-            && (attempt.place.is_some() || attempt.has_prompt_path(rule))
+            && is_late_for_path
             && attempt.took_ms(now) < LONG_POLL_MS
             && is_late
+    }
+
+    /// By when a working target would answer, going by earlier requests for the same path. An unknown path
+    /// may be a long poll, unless it is one of many that get no answer.
+    fn expected_by(
+        &self,
+        attempt: &Attempt,
+        place: Option<&Place>,
+        rule: &Selector,
+    ) -> Option<Moment> {
+        let path = attempt.path?;
+        let longest_ms = |key| rule.history().path_times.longest_ms(key, attempt.begun);
+        let of_directory = || {
+            self.silences(place).any(Silence::has_many_paths).then(|| longest_ms(path.directory))?
+        };
+        Some(attempt.after(LONGEST_MARGIN * longest_ms(path.whole).or_else(of_directory)?))
     }
 
     /// From when on few requests of its rule are still unanswered.
@@ -135,9 +157,5 @@ impl TargetCell {
 impl Attempt {
     fn after(&self, ms: f64) -> Moment {
         Moment::from_nanos(self.begun.as_nanos().saturating_add((ms * 1e6) as u64))
-    }
-
-    fn has_prompt_path(&self, rule: &Selector) -> bool {
-        self.path.is_some_and(|path| rule.history().prompt_paths.contains(path))
     }
 }

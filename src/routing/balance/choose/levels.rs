@@ -198,6 +198,10 @@ pub fn keeps_client<'c>(
         Standing::Ejected if !own.fails_for_everybody(now) => true,
         // Moving from one ejected target to another would only lose the session.
         Standing::Ejected => outlier.max_ejected <= 0.0 || !has_alternative(),
+        // Its trial may never end, and all of its visitors would wait with it.
+        Standing::HalfOpen if own.cell.hangs(now) => {
+            outlier.max_ejected <= 0.0 || !has_alternative()
+        }
         Standing::Ready | Standing::Unknown | Standing::HalfOpen => true,
     };
     own.weight > 0

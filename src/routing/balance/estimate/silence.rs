@@ -13,6 +13,8 @@ use super::shared::SharedMoment;
 
 /// So many late answers end a silence. Fewer may be reports that were accepted just before a hang.
 const LATE_ANSWERS: u32 = 5;
+/// Long polls have fewer different paths than this.
+const MANY_PATHS: u32 = 6;
 
 /// A count of unanswered requests, and when the first `N` of them are all overdue.
 #[derive(Debug, Default)]
@@ -26,8 +28,10 @@ pub(crate) struct Unanswered<const N: u32> {
 pub(crate) struct Silence {
     /// If a fifth of the requests are reports, twelve in a row are so once in 240 million times.
     requests: Unanswered<12>,
-    /// Those that were sent into a lasting hang, for paths that are usually answered promptly.
+    /// Those that were sent into a lasting hang, for paths whose times are known.
     pub(crate) confirming: Unanswered<3>,
+    /// A bit for each path that was asked for during the hang, chosen by its hash.
+    paths: AtomicU32,
     ended: SharedMoment,
     /// When the newest request began that was answered promptly.
     newest_prompt: SharedMoment,
@@ -101,11 +105,21 @@ impl Silence {
         }
         self.requests.clear();
         self.late_answers.store(0, Relaxed);
+        self.paths.store(0, Relaxed);
         self.ended.store(now);
     }
 
     pub(crate) fn hangs_since(&self, now: Moment) -> Option<Moment> {
         self.requests.overdue_since(now)
+    }
+
+    /// A path with this hash was asked for during the hang.
+    pub(crate) fn add_path(&self, key: u32) {
+        self.paths.fetch_or(1 << (key % u32::BITS), Relaxed);
+    }
+
+    pub(crate) fn has_many_paths(&self) -> bool {
+        self.paths.load(Relaxed).count_ones() >= MANY_PATHS
     }
 
     /// Whether neither long polls nor a pause can explain the hang.

@@ -156,7 +156,8 @@ impl TargetCell {
         healths.filter_map(|health| health.hangs_since(now)).min()
     }
 
-    pub(crate) fn hangs(&self, now: Moment) -> bool {
+    /// Whether it has stopped answering.
+    pub fn hangs(&self, now: Moment) -> bool {
         self.hangs_since(now).is_some()
     }
 

@@ -14,9 +14,9 @@ use super::cell::TargetCell;
 use super::rule_cells::{RuleCells, SharedRuleCells};
 use crate::balance::estimate::TTL;
 use crate::balance::estimate::durations::{Durations, JITTER_MS, Profile, SharedProfile};
+use crate::balance::estimate::path_times::PathTimes;
 pub use crate::balance::estimate::place::SetNumber;
 use crate::balance::estimate::place::{Location, Place, RulePlaces};
-use crate::balance::estimate::prompt_paths::PromptPaths;
 use crate::balance::estimate::shared::{Float, SharedMoment};
 
 /// What one rule has learnt about its traffic as a whole. What every request reads is first.
@@ -39,7 +39,7 @@ pub struct Selector {
 #[derive(Debug, Default)]
 pub(crate) struct History {
     pub(crate) durations: Durations,
-    pub(crate) prompt_paths: PromptPaths,
+    pub(crate) path_times: PathTimes,
     /// When the last request came.
     asked: SharedMoment,
     /// The mean time between requests, in ms.

@@ -9,19 +9,25 @@ use super::*;
 struct Clients {
     service: Service,
     patience: Duration,
+    /// How the requests end that have waited for that time.
+    ending: RequestOutcome,
     waiting: VecDeque<(Moment, TargetCell, Attempt)>,
 }
 
 impl Clients {
     /// After ten seconds of pages.
     fn new(service: Service, patience: u64) -> Clients {
-        let mut clients =
-            Clients { service, patience: Duration::from_secs(patience), waiting: VecDeque::new() };
+        let mut clients = Clients {
+            service,
+            patience: Duration::from_secs(patience),
+            ending: ABANDONED,
+            waiting: VecDeque::new(),
+        };
         clients.send(10, "/orders", |_| false);
         clients
     }
 
-    /// Returns the replica of each request.
+    /// Returns the replica of each request. A `*` in the path stands for a new word each time.
     fn send(&mut self, seconds: u64, path: &str, is_silent: impl Fn(usize) -> bool) -> Vec<usize> {
         let request = |key: u64| {
             self.service.now = self.service.now + ms(50.0);
@@ -29,7 +35,14 @@ impl Clients {
             let Service { selector, outlier, now, replicas, .. } = &self.service;
             let cell = seen_by(selector, &replicas[index].cell);
             let mut attempt = cell.begin(selector, None, *now);
-            cell.ask_for(&mut attempt, &format!("{path}/{}", now.as_nanos()), selector, outlier);
+            let id = now.as_nanos().to_string();
+            let slug: String = id.bytes().map(|digit| char::from(digit - b'0' + b'a')).collect();
+            cell.ask_for(
+                &mut attempt,
+                &format!("{}/{id}", path.replace('*', &slug)),
+                selector,
+                outlier,
+            );
             if is_silent(index) {
                 self.waiting.push_back((*now + self.patience, cell, attempt));
             } else {
@@ -37,7 +50,7 @@ impl Clients {
             }
             let due = self.waiting.partition_point(|(until, ..)| until <= now);
             for (_, cell, attempt) in self.waiting.drain(..due) {
-                cell.end(attempt, *now, ABANDONED, selector, outlier, 0.5);
+                cell.end(attempt, *now, self.ending, selector, outlier, 0.5);
             }
             index
         };
@@ -69,8 +82,7 @@ fn a_frozen_replica_or_primary_loses_its_requests_under_every_policy_and_gets_th
 #[test]
 fn long_polls_end_no_first_wake_no_standby_and_move_no_visitor() {
     for balance in &POLICIES {
-        // Under the latency policy, clients that give up this soon confirm a hang at any path.
-        for patience in [10, 25].into_iter().skip((*balance == Balance::Latency).into()) {
+        for patience in [10, 25] {
             let mut clients = Clients::new(Service::new(balance, &[1, 1], &[0, 1]), patience);
             assert!(!clients.send(40, "/events", |_| true).contains(&1), "{balance:?}");
             assert!(clients.service.replicas[0].cell.hangs(clients.service.now));
@@ -85,4 +97,28 @@ fn a_pause_of_a_few_seconds_ends_no_first() {
     let mut clients = Clients::new(Service::new(&Balance::First, &[1, 1], &[]), 30);
     assert!(!clients.send(4, "/orders", |_| true).contains(&1));
     assert!(!clients.send(40, "/orders", |_| false).contains(&1));
+}
+
+#[test]
+fn a_burst_of_reports_at_a_path_that_also_has_quick_answers_ends_no_first() {
+    let mut clients = Clients::new(Service::new(&Balance::First, &[1, 1], &[]), 15);
+    clients.ending = SUCCESS;
+    clients.send(1, "/orders", |_| true);
+    clients.send(20, "/orders", |_| false);
+    assert!(!clients.send(60, "/orders", |_| true).contains(&1));
+    clients.patience = Duration::from_secs(600);
+    assert!(clients.send(120, "/orders", |_| true).contains(&1), "unless they never end");
+}
+
+#[test]
+fn a_hang_is_noticed_at_paths_that_never_repeat_and_keeps_sticky_visitors_away() {
+    let mut clients = Clients::new(Service::new(&Balance::First, &[1, 1], &[]), 60);
+    clients.send(10, "/wiki/*", |_| false);
+    assert!(!clients.send(15, "/polls/*", |_| true).contains(&1));
+    clients.send(1, "/wiki/*", |_| false);
+    clients.send(10, "/wiki/*", |at| at == 0);
+    for _ in 0..20 {
+        assert!(!clients.send(1, "/wiki/*", |at| at == 0).contains(&0));
+        assert!(!clients.service.keeps_client(0));
+    }
 }
