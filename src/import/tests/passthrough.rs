@@ -68,7 +68,10 @@ fn an_ingress_passes_its_host_through_and_keeps_its_allow_list() {
     let (rules, notes) = import(&[ingress("argocd", "/", &annotations)]);
     assert_eq!((rules.len(), &*notes), (1, ""), "{rules:?}");
     assert!(passed(&rules)[0].contains(" https://") && has(&rules[0], "access"), "{rules:?}");
-    let (rules, _) = import(&[ingress("argocd", "/", &[PASS]), ingress("docs", "/docs", &[])]);
+    let (rules, _) = import(&[
+        created(2021, ingress("argocd", "/", &[PASS])),
+        created(2022, ingress("docs", "/docs", &[])),
+    ]);
     let plain = rules.iter().filter(|it| it["match"]["any"][0]["scheme"] == "http");
     assert_eq!((passed(&rules).len(), plain.count()), (1, 2), "{rules:?}");
 }
@@ -79,7 +82,10 @@ fn an_ingress_is_closed_if_connections_would_bypass_protection_or_have_no_servic
     for documents in [
         vec![ingress("a", "/", &[PASS, ("auth-url", "http://auth.example/check")])],
         vec![ingress("a", "/", &[PASS, ("configuration-snippet", "deny all;")])],
-        vec![ingress("a", "/", &[PASS]), ingress("b", "/admin", &[office])],
+        vec![
+            created(2021, ingress("a", "/", &[PASS])),
+            created(2022, ingress("b", "/admin", &[office])),
+        ],
         vec![ingress("a", "/api", &[PASS])],
         vec![ingress("a", "/", &[("ingress.kubernetes.io/ssl-passthrough", "true")])],
     ] {
@@ -244,6 +250,7 @@ fn in_kubernetes_a_host_stays_with_an_older_route_for_https() {
             (route("HTTPRoute", "https"), 2023, true),
             (route("HTTPRoute", "http"), 2021, true),
             (ingress("docs", "/docs", &[]), 2021, false),
+            (ingress("docs", "/docs", &[]), 2022, false),
             (ingress("docs", "/docs", &[]), 2023, true),
         ] {
             let documents = [gateway.clone(), passing.clone(), created(year, site)];

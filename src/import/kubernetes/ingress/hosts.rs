@@ -235,11 +235,11 @@ fn is_covered(host: &str, certified: &BTreeSet<String>) -> bool {
             .is_some_and(|(_, parent)| certified.contains(&format!("*.{parent}")))
 }
 
-/// Takes a host away from the Ingresses with `ssl-passthrough` if another Ingress had it before all of them.
+/// Takes a host away from the Ingresses with `ssl-passthrough` unless one of them had it first.
 pub(super) fn keep_older_websites(ingresses: &mut [Ingress<'_>], all: &mut Translation) {
     let mut by_age: Vec<_> =
         ingresses.iter_mut().filter(|it| it.annotations.canary.is_none()).collect();
-    by_age.sort_by_key(|it| (it.created, !it.annotations.passes_tls));
+    by_age.sort_by_key(|it| (it.created, it.annotations.passes_tls));
     // The oldest Ingress of each host, unless that passes TLS through.
     let mut websites = BTreeMap::new();
     for Ingress { object, entries, annotations, .. } in by_age {
