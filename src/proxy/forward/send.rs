@@ -104,7 +104,7 @@ impl TargetAttempt<'_> {
                     let had = ended.saturating_duration_since(since.max(progress.moved()));
                     self.cut_short = had < per_try.min(self.allowed(exchange));
                     retries.take_body(&mut lease);
-                    return Err(self.time_out(&mut lease));
+                    return Err(self.time_out(&mut lease, exchange));
                 }
             }
         }
@@ -132,10 +132,12 @@ impl TargetAttempt<'_> {
     }
 
     /// There was no response in time.
-    fn time_out(&mut self, lease: &mut Lease) -> FailedAttempt {
+    fn time_out(&mut self, lease: &mut Lease, exchange: &Exchange) -> FailedAttempt {
         // While the client still sends, only the time of the whole request can be over.
         let clients = self.progress.waits_for_client() && !self.progress.is_complete();
-        lease.record_timeout(self.cut_short);
+        // At the deadline of a gRPC call, its caller has given up by itself.
+        let has_left = self.cut_short && grpc::is_call(&exchange.parts);
+        lease.record_timeout(self.cut_short, !has_left && !exchange.parts.method.is_safe());
         let failure = if clients { Failure::SlowRequest } else { self.timeout_failure(lease) };
         FailedAttempt::new(failure, None)
     }

@@ -85,7 +85,8 @@ pub(crate) struct Exchange {
     reads_before: u64,
     /// Requests that were abandoned on the connection before this exchange.
     abandoned_before: u64,
-    pub(crate) has_timed_out: bool,
+    /// It has timed out, and its client is told that a change has failed.
+    pub(crate) must_not_arrive: bool,
 }
 
 /// The response to a request.
@@ -216,7 +217,7 @@ impl Exchange {
         let window = Rc::new(StreamWindow::of_response(&connection.flow_control));
         Exchange {
             abandoned_before: connection.liveness.abandoned(),
-            has_timed_out: false,
+            must_not_arrive: false,
             connection,
             response: None,
             head: None,
@@ -420,7 +421,7 @@ impl Drop for Exchange {
         self.connection.exchanges.set(self.connection.exchanges.get() - 1);
         self.connection.idle_since.set(Instant::now());
         if self.response.is_some() {
-            self.connection.liveness.abandon(match (self.has_timed_out, self.is_silent()) {
+            self.connection.liveness.abandon(match (self.must_not_arrive, self.is_silent()) {
                 (false, _) => Abandonment::Cancelled,
                 (true, false) => Abandonment::TimedOut,
                 (true, true) => Abandonment::TimedOutInSilence,

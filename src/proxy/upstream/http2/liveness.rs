@@ -19,8 +19,10 @@ use crate::upstream::path::{LOST_AFTER_MISSES, Path};
 /// An answer is missed after a round trip and this time, which is about when TCP retransmits.
 const PING_MARGIN: Duration = Duration::from_millis(300);
 /// A request may be abandoned before its packets are missed, so the connection is checked so often again.
-const RECHECKS: u32 = 40;
+const RECHECKS: u32 = 60;
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// So many misses take over six seconds, so that the other exchanges survive a shorter gap.
+const MISSES_AFTER_CANCEL: u32 = 5;
 
 /// The signs of life of one connection.
 pub(super) struct Liveness {
@@ -34,6 +36,8 @@ pub(super) struct Liveness {
     /// How many requests were abandoned, and how many of those are known to have left the buffers.
     abandoned: Cell<u64>,
     delivered: Cell<u64>,
+    /// The count of `abandoned` with the last request that has timed out.
+    last_timed_out: Cell<u64>,
     rechecks_left: Cell<u32>,
     needs_recheck: Notify,
 }
@@ -41,7 +45,7 @@ pub(super) struct Liveness {
 /// Why a request has ended without a response.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Abandonment {
-    /// Nothing waits for the response any more.
+    /// Its client has left, or it only reads, so it would do little harm by arriving late.
     Cancelled,
     /// Its time is over, and the connection has received something meanwhile.
     TimedOut,
@@ -64,6 +68,7 @@ impl Liveness {
             silent_since: Cell::new(None),
             abandoned: Cell::new(0),
             delivered: Cell::new(0),
+            last_timed_out: Cell::new(0),
             rechecks_left: Cell::new(0),
             needs_recheck: Notify::new(),
         })
@@ -120,6 +125,9 @@ impl Liveness {
     /// Resets the connection if the request may be stuck in it. `exchanges` no longer counts the request.
     pub(super) fn abandon(&self, why: Abandonment) {
         self.abandoned.update(|count| count + 1);
+        if !matches!(why, Abandonment::Cancelled) {
+            self.last_timed_out.set(self.abandoned.get());
+        }
         self.reset_if_stuck(why);
         self.rechecks_left.set(RECHECKS);
         self.needs_recheck.notify_one();
@@ -149,7 +157,12 @@ impl Liveness {
             sleep(RECHECK_INTERVAL).await;
             if self.may_hold_abandoned() {
                 self.rechecks_left.update(|left| left - 1);
-                self.reset_if_stuck(Abandonment::Cancelled);
+                let has_timed_out = self.delivered.get() < self.last_timed_out.get();
+                self.reset_if_stuck(if has_timed_out {
+                    Abandonment::TimedOut
+                } else {
+                    Abandonment::Cancelled
+                });
             } else {
                 self.rechecks_left.set(0);
             }
@@ -175,10 +188,10 @@ impl Liveness {
         let is_unused = self.exchanges.get() == 0;
         match why {
             _ if is_unused && self.path.is_lost() => 0,
-            _ if is_unused || self.path.is_lost() => 1,
+            _ if is_unused || self.path.is_down() => 1,
             Abandonment::TimedOutInSilence => 1,
             Abandonment::TimedOut => LOST_AFTER_MISSES,
-            Abandonment::Cancelled => LOST_AFTER_MISSES + 1,
+            Abandonment::Cancelled => MISSES_AFTER_CANCEL,
         }
     }
 
@@ -217,7 +230,7 @@ mod tests {
                 (Abandonment::Cancelled, 0, 400),
                 (Abandonment::TimedOutInSilence, 1, 400),
                 (Abandonment::TimedOut, 1, 1_200),
-                (Abandonment::Cancelled, 1, 2_800),
+                (Abandonment::Cancelled, 1, 12_400),
             ] {
                 for silent_ms in [needed_ms - 10, needed_ms] {
                     let (liveness, _stream) = pinged(others);

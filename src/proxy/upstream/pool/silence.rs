@@ -6,9 +6,10 @@ use crate::upstream::silence::Silence;
 impl Lease {
     /// Records that the response timed out. A connection without any received byte may be dead even
     /// if its target is not: it is not reused, unless the target had less time than its rule allows.
-    pub(crate) fn record_timeout(&mut self, is_cut_short: bool) {
+    /// Only a request that `must_not_arrive` later is worth ending the others on its connection at once.
+    pub(crate) fn record_timeout(&mut self, is_cut_short: bool, must_not_arrive: bool) {
         if let Carrier::Http2(exchange) = &mut self.carrier {
-            exchange.has_timed_out = true;
+            exchange.must_not_arrive = must_not_arrive;
             if !is_cut_short && exchange.is_silent() {
                 exchange.spoil();
             }
