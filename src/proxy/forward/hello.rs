@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use http::{Response, StatusCode};
 use tokio::time::{Instant, timeout_at};
+use tradewind_routing::balance::Standing;
 
 use crate::exchange::Exchange;
 use crate::exchange::upgrade::UpgradeRequest;
@@ -61,15 +62,17 @@ impl TargetAttempt<'_> {
         Err(FailedAttempt::new(failure, has_alternative.then(|| RequestBody::empty(self.progress))))
     }
 
-    /// Whether another attempt could reach another server.
+    /// Whether another attempt could reach another server, which has not failed itself.
     fn has_alternative(&self, retries: &Retries<'_>) -> bool {
         // Only the relay knows the replicas of a name.
         let may_have_replicas =
             matches!(self.way, Way::Relay(_)) && self.target().endpoint.address.literal().is_none();
+        let (cells, now) = (self.route.payload.cells(), self.worker.clock.now());
         let has_other = self.route.payload.upstreams.iter().enumerate().any(|(index, other)| {
             index != self.index
                 && other.weight > 0
-                && !other.is_down()
+                && matches!(other.standing(&cells, now), Standing::Ready | Standing::Unknown)
+                && !cells.of(&other.known.cell).is_failing()
                 && !retries.tried().contains(&index)
         });
         retries.has_attempt() && (has_other || may_have_replicas)

@@ -419,3 +419,13 @@ fn the_only_target_has_the_time_of_a_request_for_its_answer() {
     assert_eq!((record.status, record.attempts), (504, 1));
     assert!(record.duration >= Duration::from_secs(3));
 }
+
+#[test]
+fn a_slow_target_is_not_given_up_for_a_standby_that_has_failed() {
+    let shop = Shop::start(|data, _| {
+        let standby = json!({ "url": format!("https://{}", closed_port()), "priority": 1 });
+        data["targets"].as_array_mut().unwrap().push(standby);
+        data["timeouts"] = json!({ "connect": "1s", "request": "5s" });
+    });
+    assert_eq!([(); 2].map(|()| shop.refused().attempts), [2, 1]);
+}
