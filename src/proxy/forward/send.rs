@@ -276,7 +276,10 @@ impl TargetAttempt<'_> {
         let is_stale =
             lease.reused && !resent.fresh && (body.is_some() || broken.ends_connection());
         if is_stale {
-            lease.closed_while_idle();
+            // One that has gone silent says nothing about how long the target keeps connections.
+            if !lease.is_stuck() {
+                lease.closed_while_idle();
+            }
             resent.fresh = true;
             // If only the connection to another node was closed, the rule is not asked.
             let is_free =

@@ -76,8 +76,6 @@ impl TargetAttempt<'_> {
                 }
                 check_at = Instant::now() + interval;
                 if lease.is_dead(&mut silence) {
-                    // The target has not merely closed an idle connection.
-                    lease.reused = false;
                     return Poll::Ready(Some(Err(ExchangeError::Ended)));
                 }
             }
