@@ -37,13 +37,20 @@ impl TargetAttempt<'_> {
     ) -> AttemptResult {
         let region = &*fallback.region;
         let mut direct_failure = None;
-        if !self.upstream().takes_fallback() || !self.has_promising_relay(region) {
+        let has_relay = || {
+            self.worker.relaying.relays.load().of_region(region).iter().any(|it| it.is_reachable())
+        };
+        if !self.upstream().takes_fallback() || !has_relay() {
             match self.send_directly(exchange, retries, body, waited).await {
                 Err(FailedAttempt { failure, body: Some(unsent), .. })
                     if is_unreached(failure)
                         && retries.faster_replica.is_none()
                         && self.has_promising_relay(region) =>
                 {
+                    if !self.has_time_for_another_path(failure, exchange, *waited) {
+                        self.spares_target = true;
+                        return Err(FailedAttempt::new(failure, Some(unsent)));
+                    }
                     (direct_failure, body) = (Some(failure), unsent);
                 }
                 result => return result,

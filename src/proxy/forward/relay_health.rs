@@ -8,6 +8,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use crate::exchange::Exchange;
 use crate::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
 use crate::forward::path_watch::{PathWatch, is_unreached};
@@ -19,8 +21,6 @@ use crate::upstream::relays::Relay;
 
 /// After so many refusals of one request, the target counts as down without asking further relays.
 const MAX_REFUSALS: usize = 4;
-/// Further timeouts would only delay the failover from a dead target.
-const MAX_TIMEOUTS: u32 = 2;
 
 impl<'r> TargetAttempt<'r> {
     /// Sends the request to a relay at which the target passes its health check. Marks the target as
@@ -34,7 +34,6 @@ impl<'r> TargetAttempt<'r> {
         waited: &mut Duration,
     ) -> Result<TargetResponse, FailedAttempt> {
         let mut refusing = Vec::new();
-        let mut timeouts = 0;
         loop {
             let result = self.send_by_relay(region, exchange, retries, body, waited).await;
             let Way::Relay(relay) = &self.way else { return result };
@@ -49,7 +48,6 @@ impl<'r> TargetAttempt<'r> {
                 let is_repeated = refusing.iter().any(|earlier| Arc::ptr_eq(earlier, relay));
                 refusing.push(relay.clone());
                 failed_relays.add(relay.address, self.worker.clock.now());
-                timeouts += u32::from(failed.failure == Failure::ConnectTimeout);
                 !is_repeated && self.has_promising_relay(region)
             } else {
                 false
@@ -57,12 +55,31 @@ impl<'r> TargetAttempt<'r> {
             if !has_other {
                 return Err(failed);
             }
-            let Some(unsent) = failed.body.take_if(|_| timeouts < MAX_TIMEOUTS) else {
+            let has_time = self.has_time_for_another_path(failed.failure, exchange, *waited);
+            let Some(unsent) = failed.body.take_if(|_| has_time) else {
                 self.spares_target |= is_unreached(failed.failure);
                 return Err(failed);
             };
             body = unsent;
         }
+    }
+
+    /// Whether the request can afford a second connect timeout. The target may simply be dead, and another
+    /// one then needs time too.
+    pub(super) fn has_time_for_another_path(
+        &self,
+        failure: Failure,
+        exchange: &Exchange,
+        waited: Duration,
+    ) -> bool {
+        let rule = &self.route.payload;
+        let two_timeouts = rule.policy.timeouts.connect.saturating_mul(2);
+        let end = exchange.begun() + exchange.head_timeout;
+        let left = exchange.deadline.map_or(end, |it| it.min(end)) - Instant::now();
+        let is_only_target = rule.upstreams.replicas_of(self.index).len() == rule.upstreams.len();
+        failure != Failure::ConnectTimeout
+            || is_only_target
+            || waited < two_timeouts && left > two_timeouts
     }
 
     /// Whether a relay of the region may reach the target.
@@ -82,7 +99,7 @@ impl<'r> TargetAttempt<'r> {
         // The middle of a detour chooses the relay.
         let address = (!relay.is_detour()).then_some(relay.address);
         PathWatch::begin(move || {
-            address.into_iter().for_each(|it| failed.add(it, worker.clock.now()))
+            address.into_iter().for_each(|it| failed.suspect(it, worker.clock.now()))
         })
     }
 
@@ -139,7 +156,7 @@ impl<'r> TargetAttempt<'r> {
             let is_down =
                 verdicts.as_ref().is_some_and(|all| all.fails_at(&it.endpoint.address, now));
             let is_reserve = it.is_detour() && !it.is_taken();
-            (!it.is_reachable(), is_down, is_reserve, failed.failed_at(it.address))
+            (!it.is_reachable(), is_down, is_reserve, failed.next_trial(it.address))
         });
         order.truncate(tried);
         order

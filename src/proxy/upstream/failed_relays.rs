@@ -10,8 +10,6 @@ use tradewind_model::limits::RELAYS_PER_REGION;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 
-/// For this time after its failure, a relay is not worth a second wait of a request.
-const RECENT: Duration = Duration::from_secs(10);
 /// After this time one request tries the relay again, which may cost it `timeouts.connect`.
 const TRIAL_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -19,7 +17,7 @@ const TRIAL_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(crate) struct FailedRelays {
     has_any: AtomicBool,
-    /// Each with the time of its last failure or trial, the oldest first.
+    /// Each with the time of its next trial, the last one to fail at the end.
     all: Mutex<Vec<(SocketAddr, Moment)>>,
 }
 
@@ -28,13 +26,25 @@ impl FailedRelays {
         !self.has_any.load(Relaxed)
     }
 
+    /// It could not connect to the target.
     pub(crate) fn add(&self, relay: SocketAddr, now: Moment) {
+        self.avoid(relay, now + TRIAL_INTERVAL);
+    }
+
+    /// A request has got no answer through it. That may have been a long poll, so the next one decides.
+    pub(crate) fn suspect(&self, relay: SocketAddr, now: Moment) {
+        if self.next_trial(relay).is_none() {
+            self.avoid(relay, now);
+        }
+    }
+
+    fn avoid(&self, relay: SocketAddr, until: Moment) {
         let mut all = self.all.locked();
         all.retain(|(other, _)| *other != relay);
         if all.len() >= RELAYS_PER_REGION {
             all.remove(0);
         }
-        all.push((relay, now));
+        all.push((relay, until));
         self.has_any.store(true, Relaxed);
     }
 
@@ -47,17 +57,17 @@ impl FailedRelays {
         }
     }
 
-    pub(crate) fn failed_at(&self, relay: SocketAddr) -> Option<Moment> {
+    pub(crate) fn next_trial(&self, relay: SocketAddr) -> Option<Moment> {
         self.all.locked().iter().find(|(other, _)| *other == relay).map(|(_, at)| *at)
     }
 
     pub(crate) fn has_just_failed(&self, relay: SocketAddr, now: Moment) -> bool {
-        self.failed_at(relay).is_some_and(|at| now.since(at) < RECENT)
+        self.next_trial(relay).is_some_and(|at| now < at)
     }
 
     /// Whether the caller's request shall find out if this relay reaches the target again.
     pub(crate) fn claim_trial(&self, relay: SocketAddr, now: Moment) -> bool {
-        let is_due = self.failed_at(relay).is_some_and(|at| now.since(at) >= TRIAL_INTERVAL);
+        let is_due = self.next_trial(relay).is_some_and(|at| at <= now);
         if is_due {
             self.add(relay, now);
         }
@@ -74,11 +84,13 @@ mod tests {
         let (failed, relay) = (FailedRelays::default(), SocketAddr::from(([192, 0, 2, 1], 7600)));
         failed.add(relay, Moment::START);
         assert!(failed.has_just_failed(relay, Moment::START));
-        assert!(!failed.has_just_failed(relay, Moment::START + RECENT));
+        assert!(!failed.has_just_failed(relay, Moment::START + TRIAL_INTERVAL));
         let trials = (0..150)
             .filter(|it| failed.claim_trial(relay, Moment::START + Duration::from_secs(*it)));
         assert!(trials.eq([60, 120]));
         failed.remove(relay);
         assert!(failed.is_empty());
+        failed.suspect(relay, Moment::START);
+        assert!(failed.claim_trial(relay, Moment::START), "one cancelled request proves nothing");
     }
 }

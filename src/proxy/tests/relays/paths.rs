@@ -14,6 +14,7 @@ use super::requests::{address, first, post, relay};
 use crate::routes::checks::rounds::Round;
 use crate::tests::balance::replicas::{at, named, resolve, rule, servers};
 use crate::tests::bed::{Bed, Origin, block_on, eventually, status};
+use crate::tests::upstream::dialling::BlackHole;
 use crate::transport::failure::Failure;
 
 const SERVER: u8 = 2;
@@ -108,5 +109,24 @@ fn the_members_of_a_pool_get_and_lose_their_fallback() {
             route.payload.upstreams[0].known.endpoint.relay_region().is_some(),
             has_fallback
         );
+    }
+}
+
+#[test]
+fn further_paths_to_a_silent_target_leave_time_for_its_standby() {
+    let ((port, _servers), standby) = (servers(&[named]), Origin::start(named));
+    let _silent = BlackHole::at(([127, 0, 0, 21], port).into()).unwrap();
+    let data = json!({
+        "timeouts": { "connect": "3s", "request": "6s" },
+        "targets": [{ "url": format!("http://{}", standby.address), "priority": 1 }],
+    });
+    for via in ["region", "fallback"] {
+        let rule = rule(port, json!({ "region": "sin", "via": via }), data.clone());
+        let relays = [(); 2].map(|()| resolved(relay(rule.clone(), &Arc::default()), 21));
+        let mut node = first(rule, &relays.each_ref().map(address));
+        if via == "fallback" {
+            resolve(&mut node, &[21]);
+        }
+        assert_eq!(at(&post(&node, "")), 1, "{via}");
     }
 }
