@@ -11,6 +11,7 @@ use super::candidate::{Candidate, Criteria};
 use super::draw::draw;
 use super::fitness::Fitness;
 use super::hash::{self, Claim};
+use super::names::is_one_name;
 use super::sets::Turn;
 use crate::balance::scaling::gcd;
 use crate::balance::state::selector::Selector;
@@ -164,7 +165,9 @@ impl Eligible<'_> {
             };
             self.names(among).find(|name| is_same(name[0].0))
         };
-        let name = if let Some((index, rest)) = turn {
+        let name = if is_one_name(self.candidates) {
+            self.names(among).next()?
+        } else if let Some((index, rest)) = turn {
             name_of(index).or_else(|| name_of(rest.find(self.candidates, firsts)?.0))?
         } else {
             let weight = |index: usize| u64::from(self.candidates[index].weight);

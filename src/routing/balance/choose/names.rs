@@ -20,6 +20,11 @@ pub(super) fn replicas_of(candidates: &[Candidate<'_>], index: usize) -> Range<u
     index - before..index + 1 + after
 }
 
+/// Whether the choice is only among the replicas of one name, as at a relay.
+pub(super) fn is_one_name(candidates: &[Candidate<'_>]) -> bool {
+    matches!(candidates, [first, .., last] if first.is_sibling_of(last))
+}
+
 /// The candidate that represents each target.
 pub(super) fn representatives(
     candidates: &[Candidate<'_>],

@@ -20,7 +20,7 @@ use super::candidate::{Candidate, Criteria, NoneReady, Scope};
 use super::eligible::{Eligible, FEW, Targets};
 use super::fitness::Fitness;
 use super::levels::{Level, Levels, Weights, is_available};
-use super::names::{replicas_of, representatives};
+use super::names::{is_one_name, replicas_of, representatives};
 use crate::balance::state::selector::SetNumber;
 
 /// One choice, up to the priority.
@@ -54,7 +54,7 @@ impl<'a> Choice<'a> {
         }
         let of = |(at, one)| Fitness::of(one, criteria.outlier, (at, tried), now);
         let mut fitness: SmallVec<_> = candidates.iter().enumerate().map(of).collect();
-        let is_one_name = matches!(candidates, [first, .., last] if first.is_sibling_of(last));
+        let is_one_name = is_one_name(candidates);
         let counted = if is_one_name {
             (0..candidates.len()).collect()
         } else {

@@ -18,6 +18,7 @@ use super::candidate::Candidate;
 use super::eligible::Targets;
 use super::fitness::Fitness;
 use super::hash::{self, Claim};
+use super::names::is_one_name;
 use super::narrow::{Choice, is_panic};
 use crate::balance::state::selector::Selector;
 pub use crate::balance::state::selector::SetNumber;
@@ -131,6 +132,10 @@ impl Choice<'_> {
     ) -> (Option<SetNumber>, Option<Turn>) {
         if !self.has_sets() {
             return (None, None);
+        }
+        if is_one_name(self.candidates) {
+            // The rule's turns are for choices between names.
+            return (self.candidates[0].set, None);
         }
         let (takes, in_use) = (self.takers(), self.in_use.iter().copied());
         let position = match (self.criteria.hash_key(), self.tried.last()) {

@@ -293,3 +293,17 @@ fn a_retry_goes_to_another_name_unless_the_replica_is_known_to_be_faulty_or_ther
         assert_eq!(service.pick(0, &[0]), Some(1), "{balance:?}");
     }
 }
+
+#[test]
+fn a_relay_takes_no_turn_of_its_own_clients_when_it_chooses_a_replica() {
+    for weights in [[1, 1], [1, 4]] {
+        let mut service = Service::new(&Balance::RoundRobin, &weights, &[]);
+        service.resolve(0, 0.0, 2);
+        let (cells, rng) = (service.selector.cells(), &mut service.rng.clone());
+        let replicas = [0, 1].map(|index| service.candidate(&cells, index));
+        let chosen = [(); 4]
+            .map(|()| pick(service.criteria(0), &replicas, &service.selector, start(), rng, &[]));
+        assert_eq!(chosen, [0, 1, 0, 1].map(Picked::Target));
+        assert_eq!(service.selector.turn(), 0);
+    }
+}
