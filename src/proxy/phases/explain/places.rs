@@ -73,8 +73,7 @@ fn text(place: &ExplainedPlace) -> String {
     }
     if cost.stall > 1.0 {
         text += ", and hangs";
-    }
-    if cost.total - cost.err > 1.5 * cost.est {
+    } else if cost.total - cost.err > 1.5 * cost.est {
         text += ", and more requests would queue";
     }
     if cost.err >= 1.0 {

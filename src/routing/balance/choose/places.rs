@@ -12,7 +12,7 @@ use super::candidate::Candidate;
 use super::eligible::{Eligible, FEW, Targets};
 use super::fitness::Fitness;
 use crate::balance::estimate::distance::is_nearby;
-use crate::balance::estimate::fit::FEW_SAMPLES;
+use crate::balance::estimate::fit::{FEW_SAMPLES, QUEUE_SURCHARGE};
 use crate::balance::estimate::place::Place;
 use crate::balance::estimate::shared::ms_between;
 use crate::balance::estimate::{Estimate, MIN_MS};
@@ -146,6 +146,8 @@ impl TargetCell {
         let is_assumed =
             is_compared && fit.samples < FEW_SAMPLES && (service - usual).abs() < MIN_MS;
         let hang = self.hang_in(Some(place), now).map(|since| ms_between(since, now));
+        // A hang is a queue too. Otherwise it would look cheaper than the load that it moves elsewhere.
+        let queue = queue.max(QUEUE_SURCHARGE * hang.unwrap_or(0.0));
         Estimate { usual, service, is_assumed, queue, in_flight, hang, ..own }
     }
 

@@ -172,6 +172,6 @@ const PROVEN_ERRORS: f64 = 2.5;
 /// The same for `queue_evidence`: of all samples, and of those since a change, which were picked for being slow.
 const QUEUE_EVIDENCE: [f64; 2] = [1.0, 1.5];
 /// How much a wait adds to others, if the queue is proven. A quarter of that is added in any case.
-const QUEUE_SURCHARGE: f64 = 4.0;
+pub(crate) const QUEUE_SURCHARGE: f64 = 4.0;
 /// With fewer samples, a place says little about itself.
 pub(crate) const FEW_SAMPLES: usize = 8;
