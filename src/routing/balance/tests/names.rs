@@ -212,7 +212,8 @@ fn a_rule_with_changing_replicas_chooses_like_one_whose_names_have_one_address_e
                 named.change(name, outcomes[name], down);
                 continue;
             }
-            if rng.random_bool(0.2) {
+            // With more than 32 replicas in all, turns have no strict order.
+            if rng.random_bool(0.2) && named.replicas.len() <= 28 {
                 named.resolve(name, *[0.0, 0.5].choose(rng).unwrap(), rng.random_range(1..=4));
             }
             let state = plain.state();
