@@ -7,13 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
+use tradewind_rules::filters::{Kind, named};
 
 use super::alternative::Alternative;
 use super::draft::Draft;
 use super::missing::Note;
-
-const KEPT_FILTERS: [&str; 7] =
-    ["passthrough", "access", "rateLimit", "clientCertificate", "basicAuth", "forwardAuth", "jwt"];
 
 /// A route's claim to the TLS connections of its hosts. At nodes, passthrough takes a host at every port,
 /// whereas other proxies can serve a website for the same host at another one.
@@ -102,7 +100,8 @@ fn websites(drafts: &[Draft]) -> BTreeMap<&str, (&HostClaim, &str)> {
 
 fn reduce(draft: &mut Draft) {
     draft.order = None;
-    draft.filters.0.retain(|filter| KEPT_FILTERS.iter().any(|key| filter.contains_key(*key)));
+    let is_kept = |key: &String| key == "passthrough" || named(key).is_some_and(Kind::protects);
+    draft.filters.0.retain(|filter| filter.keys().any(is_kept));
     // The other timeouts of the source are for requests, and would end connections.
     let connect = draft.data.get("timeouts").and_then(|it| it.get("connect")).cloned();
     draft.data.retain(|key, _| ["targets", "respond", "home"].contains(&key.as_str()));

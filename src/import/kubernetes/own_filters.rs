@@ -4,6 +4,7 @@
 //! file of a node and no cached response.
 
 use serde_json::{Map, Value};
+use tradewind_rules::filters::{KINDS, named};
 use tradewind_rules::wire::text::parse_text;
 
 use super::api::object::Object;
@@ -12,20 +13,6 @@ use crate::missing::{Missing, Note};
 
 const ANNOTATION: &str = "tradewind.dev/filters";
 const GUIDE: &str = "docs/guides/replacing-ingress-nginx.md#snippets";
-const KINDS: [&str; 12] = [
-    "access",
-    "redirect",
-    "cors",
-    "rateLimit",
-    "rewrite",
-    "clientHeaders",
-    "requestHeaders",
-    "targetTls",
-    "errors",
-    "responseHeaders",
-    "compression",
-    "accessLog",
-];
 /// The fields of `basicAuth` that refine the authentication of other annotations.
 const BASIC_AUTH_FIELDS: [&str; 2] = ["userHeader", "forward"];
 
@@ -103,8 +90,10 @@ fn add(mut filter: Filter, draft: &mut Draft) -> Result<(), String> {
             let known = draft.filters.0.iter_mut().find_map(|it| it.get_mut(&key)?.as_object_mut());
             known.ok_or("basicAuth needs auth-type: basic and its Secret")?.extend(settings);
         }
-        (key, _) if !KINDS.contains(&key) => {
-            return Err(format!("{key} is not allowed here, only {}", KINDS.join(", ")));
+        (key, _) if !named(key).is_some_and(|kind| kind.in_annotation) => {
+            let allowed: Vec<&str> =
+                KINDS.iter().filter(|kind| kind.in_annotation).map(|kind| kind.name).collect();
+            return Err(format!("{key} is not allowed here, only {}", allowed.join(", ")));
         }
         ("rewrite", Some(when)) => add_rewrite(settings, when, draft),
         ("targetTls" | "clientHeaders", None) => draft.filters.set(&key, settings.into()),

@@ -14,19 +14,13 @@ use tradewind_import::input_state::InputState;
 use tradewind_import::kubernetes::{Published, hsts_of_rule, place};
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::{Action, Alternative, HostPattern, Rule};
-use tradewind_rules::filters::ForwardAuth;
+use tradewind_rules::filters::{ForwardAuth, KINDS, KeptBySync, Kind};
 use tradewind_rules::wire::document::rule_data_to_json;
 
 use super::fallbacks::{closed, edited, route_or_site, without_addresses};
 use super::node_writer::Documents;
 use super::stored_input;
 use crate::console::client::Stored;
-
-/// The filters that a ConfigMap adds to all routes.
-const OF_ALL_ROUTES: [&str; 2] = ["access", "forwardAuth"];
-/// The filters that any object which cannot be read may add.
-const PROTECTING: [&str; 5] =
-    ["access", "forwardAuth", "basicAuth", "clientCertificate", "targetTls"];
 
 /// The rules as they were when the source became incomplete; none while it is complete.
 #[derive(Default)]
@@ -170,12 +164,18 @@ fn with_protection(new: &Wanted<'_>, former: &Bytes, is_same_route: bool) -> Opt
     }
     let mut filters = list(&after["filters"]).to_vec();
     // The route was closed for lack of a Secret, whose contents the former version has.
-    let is_lost = |kind: &&str| has_filter(&before, kind) && !has_filter(&after, kind);
-    if is_same_route && ["basicAuth", "clientCertificate"].iter().any(is_lost) {
+    let is_lost = |kind: &Kind| has_filter(&before, kind.name) && !has_filter(&after, kind.name);
+    let mut of_secrets = KINDS.iter().filter(|it| it.kept_by_sync == KeptBySync::InPlaceOfSecret);
+    if is_same_route && of_secrets.any(is_lost) {
         filters.retain(|filter| filter["access"] != deny_all());
     }
     let count = filters.len();
-    let kinds = if is_same_route { &PROTECTING[..] } else { &OF_ALL_ROUTES };
+    let is_kept = |kind: &&Kind| match kind.kept_by_sync {
+        KeptBySync::Nowhere => false,
+        KeptBySync::OnItsRoute | KeptBySync::InPlaceOfSecret => is_same_route,
+        KeptBySync::OnItsHost => true,
+    };
+    let kinds: Vec<&str> = KINDS.iter().filter(is_kept).map(|kind| kind.name).collect();
     for mut filter in list(&before["filters"]).iter().cloned() {
         let Some(kind) = kinds.iter().find(|kind| !filter[**kind].is_null()) else { continue };
         // An `access` filter of the route does not replace that of the controller.

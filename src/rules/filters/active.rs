@@ -171,7 +171,11 @@ pub(super) struct Activation<'a> {
 
 impl ActiveFilters {
     /// Those of a rule; `kinds` is what each kind does, in the order in which requests pass them.
-    pub(super) fn of(rule: &RuleId, filters: &[Filter], kinds: &[Activate]) -> ActiveFilters {
+    pub(super) fn of(
+        rule: &RuleId,
+        filters: &[Filter],
+        kinds: impl Iterator<Item = Activate>,
+    ) -> ActiveFilters {
         let mut active = ActiveFilters::default();
         let numbered: Vec<(&Filter, &[Alternative], Option<usize>)> = filters
             .iter()
@@ -184,7 +188,7 @@ impl ActiveFilters {
                 (filter, when, number)
             })
             .collect();
-        for (order, activate) in kinds.iter().enumerate() {
+        for (order, activate) in kinds.enumerate() {
             for (index, &(filter, conditions, when)) in numbered.iter().enumerate() {
                 let source = FilterSource { level: 0, index };
                 let mut activation =

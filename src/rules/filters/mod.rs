@@ -40,16 +40,12 @@ pub use self::auth::{
 pub use self::coding::{AcceptEncoding, Coding, CompressResponse};
 pub use self::error_response::ErrorResponse;
 pub use self::filter_input::FilterInput;
-use self::kind::Kind;
-pub(crate) use self::kind::{Reading, RuleMatch};
+pub(crate) use self::kind::{AllowedIn, Inheritance, Reading, RuleMatch, WithPassthrough};
+pub use self::kind::{Effect, KeptBySync, Kind};
+pub use self::kinds::KINDS;
 pub use self::kinds::access::{only_denied, reason as access_reason};
 pub(crate) use self::kinds::header_edits::fixed_headers;
 pub(crate) use self::kinds::redirect::read_redirect;
-use self::kinds::{
-    access, access_log, basic_auth, cache, client_certificate, client_headers, compression, cors,
-    errors, forward_auth, jwt, passthrough, rate_limit, redirect, request_headers,
-    response_headers, rewrite, target_tls,
-};
 pub(crate) use self::origin::is_app_origin;
 pub use self::received_request::{ReceivedRequest, TemplateHeaders, cookie, cookie_pairs, cookies};
 pub use self::source::{FilterSource, SourcedStep};
@@ -60,28 +56,6 @@ use crate::schema::conditions;
 use crate::schema::problems::{Findings, Flaw, ProblemCode};
 use crate::schema::section::Section;
 use crate::schema::tree::Tree;
-
-/// Every kind of filter, in the order in which requests pass them.
-const KINDS: [Kind; 18] = [
-    access::KIND,
-    redirect::KIND,
-    cors::KIND,
-    rate_limit::KIND,
-    client_certificate::KIND,
-    basic_auth::KIND,
-    forward_auth::KIND,
-    jwt::KIND,
-    rewrite::KIND,
-    client_headers::KIND,
-    request_headers::KIND,
-    cache::KIND,
-    target_tls::KIND,
-    passthrough::KIND,
-    response_headers::KIND,
-    errors::KIND,
-    compression::KIND,
-    access_log::KIND,
-];
 
 /// Reads `filters`.
 pub(crate) fn read(
@@ -94,7 +68,7 @@ pub(crate) fn read(
     let is_site = data.has("site");
     for element in data.elements("filters", FILTERS, findings) {
         let Some(mut section) = element.open(findings) else { continue };
-        let kind = findings.take(&section.at, kind_of(&section));
+        let kind = findings.take(&section.at, key_of(&section));
         let when = conditions::list(
             &mut section,
             ("when", ALTERNATIVES_PER_RULE),
@@ -105,15 +79,13 @@ pub(crate) fn read(
             let flaw = Flaw::new("has no condition, so that the filter never applies");
             findings.add(&section.place("when"), flaw.hint("leave it out for all requests"));
         }
-        let Some(kind) = KINDS.iter().find(|known| Some(known.name) == kind) else { continue };
+        let Some(kind) = kind.and_then(named) else { continue };
         let settings = section.section(kind.name, findings);
         let matching = &reading.matching.with_groups_of(&when);
         let mut reading = Reading { matching, state: reading.state };
         let filter = settings.and_then(|mut it| (kind.read)(&mut it, &mut reading, findings));
         let Some(filter) = filter else { continue };
-        let is_of_connections =
-            [target_tls::KIND.name, passthrough::KIND.name].contains(&kind.name);
-        if is_of_connections && (is_site || section.has("when")) {
+        if kind.inheritance == Inheritance::Never && (is_site || section.has("when")) {
             let flaw = Flaw::new(format!("{} applies to all connections of one rule", kind.name));
             let hint = "write it without `when`, in the rule that has the targets";
             findings.add(&section.at, flaw.code(ProblemCode::Conflict).hint(hint));
@@ -132,8 +104,8 @@ pub(crate) fn read(
 }
 
 /// The key of the one filter that an entry of `filters` has.
-fn kind_of(entry: &Section<'_>) -> Result<&'static str, Flaw> {
-    entry.chosen(&KINDS.map(|kind| kind.name)).map_err(|flaw| match flaw.code {
+fn key_of(entry: &Section<'_>) -> Result<&'static str, Flaw> {
+    entry.chosen(&Vec::from_iter(names())).map_err(|flaw| match flaw.code {
         ProblemCode::Conflict => flaw.hint("begin an entry of filters for each"),
         _ if entry.has("when") => flaw.hint("write `when` in the same entry as its filter"),
         _ => flaw,
@@ -142,7 +114,7 @@ fn kind_of(entry: &Section<'_>) -> Result<&'static str, Flaw> {
 
 /// What the filters of this rule do, whose expressions have been compiled before.
 pub fn activate(rule: &RuleId, filters: &[Filter]) -> ActiveFilters {
-    ActiveFilters::of(rule, filters, &KINDS.map(|kind| kind.activate))
+    ActiveFilters::of(rule, filters, KINDS.iter().map(|kind| kind.activate))
 }
 
 /// The key of a filter, and its settings in a few words, without its `when`.
@@ -158,22 +130,31 @@ pub fn names() -> impl Iterator<Item = &'static str> {
     KINDS.iter().map(|kind| kind.name)
 }
 
-/// Whether the filter with this key does nothing in a rule without targets.
-pub fn needs_targets(name: &str) -> bool {
-    KINDS.iter().any(|kind| kind.needs_targets && kind.name == name)
+/// The kind with this key.
+pub fn named(name: &str) -> Option<&'static Kind> {
+    KINDS.iter().find(|kind| kind.name == name)
 }
 
-/// The places of filters that do nothing without targets.
-pub(crate) fn needing_targets(data: &Section<'_>) -> Vec<String> {
+/// The kind of a filter.
+pub(crate) fn kind_of(filter: &Filter) -> Option<&'static Kind> {
+    named(describe(filter).0)
+}
+
+/// Whether the filter with this key does nothing in a rule without targets.
+pub fn needs_targets(name: &str) -> bool {
+    named(name).is_some_and(|kind| kind.allowed_in == AllowedIn::RulesWithTargets)
+}
+
+/// The JSON pointers to the filters of a document whose kind is `wanted`.
+pub(crate) fn pointers(data: &Section<'_>, wanted: fn(&Kind) -> bool) -> Vec<String> {
     let Some(Tree::List(filters)) = data.tree("filters") else { return Vec::new() };
-    let mut places = Vec::new();
+    let mut pointers = Vec::new();
     for (index, filter) in filters.iter().enumerate() {
-        let Tree::Map(entries) = filter else { continue };
-        let needless = entries.iter().filter(|(name, _)| needs_targets(name));
-        places
-            .extend(needless.map(|(name, _)| format!("{}/{index}/{name}", data.place("filters"))));
+        for kind in KINDS.iter().filter(|kind| wanted(kind) && filter.get(kind.name).is_some()) {
+            pointers.push(format!("{}/{index}/{}", data.place("filters"), kind.name));
+        }
     }
-    places
+    pointers
 }
 
 /// Filters of a rule; each request looks at all that are for its stage.
@@ -189,7 +170,7 @@ mod tests {
         let message = MESSAGES.named("Filter").unwrap();
         let fields: Vec<_> = message.declared().filter(|field| field.name != "when").collect();
         assert!(fields.iter().all(|field| field.optional), "a field is not `optional`");
-        let mut kinds = KINDS.map(|kind| kind.name);
+        let mut kinds = Vec::from_iter(names());
         let mut fields: Vec<&str> = fields.iter().map(|field| field.name.as_str()).collect();
         kinds.sort_unstable();
         fields.sort_unstable();

@@ -11,6 +11,7 @@ use tradewind_proto::v1 as proto;
 
 use super::format::needed_format;
 use super::rollout_proto::{rollout_of, shown};
+use crate::filters;
 use crate::filters::kinds::authorities::certificates;
 use crate::schema::descriptor::{Content, Field, MessageType, rule_data};
 use crate::schema::quantity::parse_duration;
@@ -122,20 +123,8 @@ fn applies_to_all_urls(filter: &proto::Filter) -> bool {
 /// The kind and the settings of a filter, if it refuses requests.
 fn protecting(filter: Encoded<'_>) -> Option<(ProtectionKind, Encoded<'_>)> {
     filter.messages().find_map(|(field, settings)| {
-        Some((protection_kind(&field.name, settings.has("dryRun"))?, settings))
+        Some((filters::named(&field.name)?.protection(settings.has("dryRun"))?, settings))
     })
-}
-
-/// What the filter with this name checks, if it refuses requests.
-pub(super) fn protection_kind(filter: &str, is_dry_run: bool) -> Option<ProtectionKind> {
-    match filter {
-        "access" => Some(ProtectionKind::Access),
-        "basicAuth" | "forwardAuth" | "jwt" | "clientCertificate" => {
-            Some(ProtectionKind::Authentication)
-        }
-        "rateLimit" if !is_dry_run => Some(ProtectionKind::RateLimit),
-        _ => None,
-    }
 }
 
 impl<'b> Encoded<'b> {
@@ -181,7 +170,7 @@ mod tests {
     use crate::wire::document::{rule_data_from_json, rules_from_yaml_or_json};
 
     proptest! {
-        /// Fails when a new kind of filter protects and `protection_kind` does not know it.
+        /// Fails when a filter's `Effect` and its `FilterSettings::protects` disagree.
         #[test]
         fn an_outline_agrees_with_its_rule(document in any_rule()) {
             let parsed = rule_data_from_json("a", &document).unwrap();

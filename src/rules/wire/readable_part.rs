@@ -9,10 +9,9 @@ use std::collections::BTreeSet;
 
 use tradewind_model::rule::{Action, Alternative, Filter, HostPattern, NodeSelector, Rule};
 
-use super::protection::protection_kind;
 use super::schema::read_data;
 use super::unknown_fields::later_fields;
-use crate::filters;
+use crate::filters::{KINDS, Kind};
 use crate::schema::descriptor::rule_data;
 use crate::schema::problems::Findings;
 use crate::schema::read_state::ReadState;
@@ -126,13 +125,11 @@ impl Stored {
 
     /// Whether an entry of `filters` protects. One of an unknown kind does, unless its number says no.
     fn may_protect(&self, at: &str) -> bool {
-        let settings = |name| Some((name, self.tree.at(at)?.get(name)?));
-        match filters::names().find_map(settings) {
+        let settings = |kind: &'static Kind| Some((kind, self.tree.at(at)?.get(kind.name)?));
+        match KINDS.iter().find_map(settings) {
             // Its hosts must not go to a wildcard rule.
-            Some(("passthrough", _)) => true,
-            Some((name, settings)) => {
-                protection_kind(name, settings.get("dryRun").is_some()).is_some()
-            }
+            Some((Kind { name: "passthrough", .. }, _)) => true,
+            Some((kind, settings)) => kind.protection(settings.get("dryRun").is_some()).is_some(),
             None => self.unknown_in(at).any(|number| !UNPROTECTING_FILTERS.contains(&number)),
         }
     }

@@ -3,6 +3,8 @@
 use axum::response::{IntoResponse, Response};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG, HeaderMap, IF_NONE_MATCH};
 use http::{StatusCode, Uri};
+use serde_json::Value;
+use tradewind_rules::filters::{Effect, KINDS};
 
 use crate::port::problem;
 
@@ -42,7 +44,13 @@ pub(super) fn index() -> String {
     let modules = FILES.iter().filter(|(name, _)| name.ends_with(".js"));
     let links =
         modules.map(|(name, _)| format!("<link rel=\"modulepreload\" href=\"page/{name}\">"));
-    INDEX.replace("<!-- modules -->", &links.collect::<Vec<_>>().join("\n"))
+    let kinds = KINDS.iter().filter_map(|kind| match kind.effect {
+        Effect::Protects(_, label) => Some([kind.name, label]),
+        Effect::Responds | Effect::Modifies => None,
+    });
+    INDEX
+        .replace("<!-- filter kinds -->", &Value::from_iter(kinds).to_string())
+        .replace("<!-- modules -->", &links.collect::<Vec<_>>().join("\n"))
 }
 
 /// `GET /page/{file}`. Browsers ask each time whether a file has changed: another release may serve

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use http::StatusCode;
 use tradewind_model::limits::ALTERNATIVES_PER_RULE;
+use tradewind_model::rule::outline::ProtectionKind;
 use tradewind_model::rule::{Alternative, Filter, FilterSettings, same};
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_routing::matching::protection::conditions::{
@@ -14,13 +15,25 @@ use tradewind_routing::matching::protection::evidence::Evidence;
 
 use crate::filters::active::{Activation, Answer, AnswerRequest};
 use crate::filters::condition_text;
-use crate::filters::kind::{Kind, Reading};
+use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
 use crate::schema::conditions;
 use crate::schema::problems::{Findings, ProblemCode};
 use crate::schema::section::Section;
 
-pub(crate) const KIND: Kind =
-    Kind { name: "access", needs_targets: false, repeats: false, read, activate, describe };
+pub(crate) const KIND: Kind = Kind {
+    name: "access",
+    format: 1,
+    effect: Effect::Protects(ProtectionKind::Access, "access rule"),
+    inheritance: Inheritance::All,
+    allowed_in: AllowedIn::AllRules,
+    with_passthrough: WithPassthrough::ByAddress,
+    in_annotation: true,
+    kept_by_sync: KeptBySync::OnItsHost,
+    repeats: false,
+    read,
+    activate,
+    describe,
+};
 
 /// What `access` says.
 #[derive(Debug, PartialEq)]

@@ -5,12 +5,24 @@ use std::sync::Arc;
 use tradewind_model::rule::{Filter, FilterSettings, same};
 
 use crate::filters::active::Activation;
-use crate::filters::kind::{Kind, Reading};
+use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
 use crate::schema::problems::Findings;
 use crate::schema::section::Section;
 
-pub(crate) const KIND: Kind =
-    Kind { name: "accessLog", needs_targets: false, repeats: false, read, activate, describe };
+pub(crate) const KIND: Kind = Kind {
+    name: "accessLog",
+    format: 14,
+    effect: Effect::Modifies,
+    inheritance: Inheritance::MostSpecific,
+    allowed_in: AllowedIn::AllRules,
+    with_passthrough: WithPassthrough::Applies,
+    in_annotation: true,
+    kept_by_sync: KeptBySync::Nowhere,
+    repeats: false,
+    read,
+    activate,
+    describe,
+};
 
 /// The settings of the filter.
 #[derive(Clone, Copy, Debug, PartialEq)]

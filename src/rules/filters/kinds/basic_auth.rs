@@ -2,17 +2,30 @@
 
 use std::sync::Arc;
 
+use tradewind_model::rule::outline::ProtectionKind;
 use tradewind_model::rule::{Filter, FilterSettings, same};
 
 use super::passwords;
 use crate::filters::active::Activation;
 use crate::filters::auth::{AuthMethod, BasicAuth, file_name, header, some_text};
-use crate::filters::kind::{Kind, Reading};
+use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
 use crate::schema::problems::{Findings, ProblemCode};
 use crate::schema::section::Section;
 
-pub(crate) const KIND: Kind =
-    Kind { name: "basicAuth", needs_targets: false, repeats: false, read, activate, describe };
+pub(crate) const KIND: Kind = Kind {
+    name: "basicAuth",
+    format: 1,
+    effect: Effect::Protects(ProtectionKind::Authentication, "Basic authentication"),
+    inheritance: Inheritance::All,
+    allowed_in: AllowedIn::AllButReady,
+    with_passthrough: WithPassthrough::Refused,
+    in_annotation: false,
+    kept_by_sync: KeptBySync::InPlaceOfSecret,
+    repeats: false,
+    read,
+    activate,
+    describe,
+};
 
 fn read(
     settings: &mut Section<'_>,

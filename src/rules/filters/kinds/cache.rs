@@ -12,14 +12,26 @@ use tradewind_routing::cache::session_cookies::SessionCookies;
 use tradewind_routing::cache::settings::{CacheFilter, CacheSettings, ParentChoice};
 
 use crate::filters::active::Activation;
-use crate::filters::kind::{Kind, Reading};
+use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::quantity::{parse_duration_for, show_duration};
 use crate::schema::section::Section;
 use crate::schema::{conditions, text};
 
-pub(crate) const KIND: Kind =
-    Kind { name: "cache", needs_targets: true, repeats: false, read, activate, describe };
+pub(crate) const KIND: Kind = Kind {
+    name: "cache",
+    format: 6,
+    effect: Effect::Modifies,
+    inheritance: Inheritance::MostSpecific,
+    allowed_in: AllowedIn::RulesWithTargets,
+    with_passthrough: WithPassthrough::Refused,
+    in_annotation: false,
+    kept_by_sync: KeptBySync::Nowhere,
+    repeats: false,
+    read,
+    activate,
+    describe,
+};
 
 /// The entry of `sessionCookies` which says that no cookie matters. Protobuf has no empty lists.
 const NO_COOKIE: &str = "none";

@@ -3,18 +3,25 @@
 use std::sync::Arc;
 
 use tradewind_model::limits::{CLIENT_AUTHORITIES, CLIENT_NAMES, CONDITIONS};
+use tradewind_model::rule::outline::ProtectionKind;
 use tradewind_model::rule::{Filter, FilterSettings, same};
 
 use super::authorities::{certificates, is_whole};
 use crate::filters::active::Activation;
 use crate::filters::auth::{AuthMethod, CertificateAuth, CertificateField, header};
-use crate::filters::kind::{Kind, Reading};
+use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::section::Section;
 
 pub(crate) const KIND: Kind = Kind {
     name: "clientCertificate",
-    needs_targets: false,
+    format: 12,
+    effect: Effect::Protects(ProtectionKind::Authentication, "client certificate"),
+    inheritance: Inheritance::All,
+    allowed_in: AllowedIn::AllButReady,
+    with_passthrough: WithPassthrough::Refused,
+    in_annotation: false,
+    kept_by_sync: KeptBySync::InPlaceOfSecret,
     repeats: false,
     read,
     activate,

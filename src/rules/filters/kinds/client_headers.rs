@@ -6,15 +6,21 @@ use http::header::{HeaderMap, HeaderName, HeaderValue};
 use tradewind_model::rule::{Filter, FilterSettings, RequestValue, same};
 
 use crate::filters::active::{Activation, EditHead};
-use crate::filters::kind::Kind;
 use crate::filters::received_request::ReceivedRequest;
+use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, WithPassthrough};
 
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 
 pub(crate) const KIND: Kind = Kind {
     name: "clientHeaders",
-    needs_targets: true,
+    format: 11,
+    effect: Effect::Modifies,
+    inheritance: Inheritance::ByRequestHeader,
+    allowed_in: AllowedIn::RulesWithTargets,
+    with_passthrough: WithPassthrough::Refused,
+    in_annotation: true,
+    kept_by_sync: KeptBySync::Nowhere,
     repeats: false,
     read: |_, _, _| Some(Filter::Other(Arc::new(ClientHeaders))),
     activate,

@@ -12,13 +12,25 @@ use tradewind_model::rule::{Filter, FilterSettings, same};
 
 use crate::filters::active::Activation;
 use crate::filters::coding::{Coding, CompressResponse};
-use crate::filters::kind::{Kind, Reading};
+use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
 use crate::schema::problems::{Findings, Flaw, quoted};
 use crate::schema::quantity::Size;
 use crate::schema::section::{Normal, Section};
 
-pub(crate) const KIND: Kind =
-    Kind { name: "compression", needs_targets: false, repeats: false, read, activate, describe };
+pub(crate) const KIND: Kind = Kind {
+    name: "compression",
+    format: 1,
+    effect: Effect::Modifies,
+    inheritance: Inheritance::MostSpecific,
+    allowed_in: AllowedIn::AllButReady,
+    with_passthrough: WithPassthrough::Refused,
+    in_annotation: true,
+    kept_by_sync: KeptBySync::Nowhere,
+    repeats: false,
+    read,
+    activate,
+    describe,
+};
 
 /// What `compression` says.
 #[derive(Clone, Debug, PartialEq)]

@@ -23,16 +23,28 @@ use tradewind_routing::matching::preflight::Preflight;
 
 use crate::filters::active::{Activation, Answer, AnswerRequest, CrossOrigin};
 use crate::filters::header_removal::remove_matching;
-use crate::filters::kind::{Kind, Reading};
 use crate::filters::origin::Origin;
 use crate::filters::vary::vary_by;
+use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::quantity::parse_duration_for;
 use crate::schema::section::Section;
 use crate::schema::text;
 
-pub(crate) const KIND: Kind =
-    Kind { name: "cors", needs_targets: false, repeats: false, read, activate, describe };
+pub(crate) const KIND: Kind = Kind {
+    name: "cors",
+    format: 1,
+    effect: Effect::Modifies,
+    inheritance: Inheritance::MostSpecific,
+    allowed_in: AllowedIn::AllButReady,
+    with_passthrough: WithPassthrough::Refused,
+    in_annotation: true,
+    kept_by_sync: KeptBySync::Nowhere,
+    repeats: false,
+    read,
+    activate,
+    describe,
+};
 
 /// What `cors` says.
 #[derive(Clone, Debug, PartialEq)]

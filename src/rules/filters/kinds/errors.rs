@@ -8,12 +8,25 @@ use tradewind_model::rule::{Filter, FilterSettings, same};
 
 use crate::filters::active::Activation;
 use crate::filters::error_response::{ErrorResponse, Page, ReplaceError};
-use crate::filters::kind::{Kind, Reading};
+use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::section::{Normal, Section};
 
-pub(crate) const KIND: Kind =
-    Kind { name: "errors", needs_targets: false, repeats: false, read, activate, describe };
+pub(crate) const KIND: Kind = Kind {
+    name: "errors",
+    format: 1,
+    effect: Effect::Modifies,
+    // A filter without a page for the status leaves the error to the next one.
+    inheritance: Inheritance::All,
+    allowed_in: AllowedIn::AllButReady,
+    with_passthrough: WithPassthrough::Refused,
+    in_annotation: true,
+    kept_by_sync: KeptBySync::Nowhere,
+    repeats: false,
+    read,
+    activate,
+    describe,
+};
 
 /// What `errors` says.
 #[derive(Clone, Debug, PartialEq)]

@@ -7,18 +7,31 @@ use std::time::Duration;
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::limits::CONDITIONS;
+use tradewind_model::rule::outline::ProtectionKind;
 use tradewind_model::rule::{Filter, FilterSettings, same};
 
 use crate::filters::active::Activation;
 use crate::filters::auth::{AuthMethod, ForwardAuth, RememberBy, header};
-use crate::filters::kind::{Kind, Reading};
+use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::quantity::parse_duration_for;
 use crate::schema::section::Section;
 use crate::schema::text;
 
-pub(crate) const KIND: Kind =
-    Kind { name: "forwardAuth", needs_targets: false, repeats: false, read, activate, describe };
+pub(crate) const KIND: Kind = Kind {
+    name: "forwardAuth",
+    format: 1,
+    effect: Effect::Protects(ProtectionKind::Authentication, "forward authentication"),
+    inheritance: Inheritance::All,
+    allowed_in: AllowedIn::AllButReady,
+    with_passthrough: WithPassthrough::Refused,
+    in_annotation: false,
+    kept_by_sync: KeptBySync::OnItsHost,
+    repeats: false,
+    read,
+    activate,
+    describe,
+};
 
 fn read(
     settings: &mut Section<'_>,

@@ -5,18 +5,31 @@ use std::sync::Arc;
 use http::header::{AUTHORIZATION, HeaderName};
 use tradewind_model::limits::CONDITIONS;
 use tradewind_model::login::KeySource;
+use tradewind_model::rule::outline::ProtectionKind;
 use tradewind_model::rule::{Filter, FilterSettings, same};
 
 use crate::filters::active::Activation;
 use crate::filters::auth::{AuthMethod, TokenAuth, TokenSource, file_name, header, some_text};
 use crate::filters::header_spelling::is_read_as;
-use crate::filters::kind::{Kind, Reading};
+use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::section::Section;
 use crate::schema::text;
 
-pub(crate) const KIND: Kind =
-    Kind { name: "jwt", needs_targets: false, repeats: false, read, activate, describe };
+pub(crate) const KIND: Kind = Kind {
+    name: "jwt",
+    format: 1,
+    effect: Effect::Protects(ProtectionKind::Authentication, "JWT"),
+    inheritance: Inheritance::All,
+    allowed_in: AllowedIn::AllButReady,
+    with_passthrough: WithPassthrough::Refused,
+    in_annotation: false,
+    kept_by_sync: KeptBySync::Nowhere,
+    repeats: false,
+    read,
+    activate,
+    describe,
+};
 
 fn read(
     settings: &mut Section<'_>,

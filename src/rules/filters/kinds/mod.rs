@@ -24,3 +24,27 @@ pub mod hash_cost;
 pub(super) mod header_edits;
 pub mod passwords;
 mod url_templates;
+
+use super::Kind;
+
+/// Every kind of filter, in the order in which requests pass them.
+pub static KINDS: &[Kind] = &[
+    access::KIND,
+    redirect::KIND,
+    cors::KIND,
+    rate_limit::KIND,
+    client_certificate::KIND,
+    basic_auth::KIND,
+    forward_auth::KIND,
+    jwt::KIND,
+    rewrite::KIND,
+    client_headers::KIND,
+    request_headers::KIND,
+    cache::KIND,
+    target_tls::KIND,
+    passthrough::KIND,
+    response_headers::KIND,
+    errors::KIND,
+    compression::KIND,
+    access_log::KIND,
+];

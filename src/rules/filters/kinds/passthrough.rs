@@ -5,13 +5,19 @@ use std::sync::Arc;
 use tradewind_model::rule::Filter;
 use tradewind_model::rule::passthrough::Passthrough;
 
-use crate::filters::kind::{Kind, Reading};
+use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
 use crate::schema::problems::Findings;
 use crate::schema::section::Section;
 
 pub(crate) const KIND: Kind = Kind {
     name: "passthrough",
-    needs_targets: true,
+    format: 13,
+    effect: Effect::Modifies,
+    inheritance: Inheritance::Never,
+    allowed_in: AllowedIn::RulesWithTargets,
+    with_passthrough: WithPassthrough::Applies,
+    in_annotation: false,
+    kept_by_sync: KeptBySync::Nowhere,
     repeats: false,
     read,
     activate: |_, _| {},

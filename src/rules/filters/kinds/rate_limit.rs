@@ -6,19 +6,34 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tradewind_model::rule::outline::ProtectionKind;
 use tradewind_model::rule::rate_limit::RateLimit;
 use tradewind_model::rule::{Filter, FilterSettings, TemplatePart, same};
 
 use crate::filters::active::Activation;
 use crate::filters::active_limit::{ActiveLimit, ClientKey};
-use crate::filters::kind::{Kind, Reading, RuleMatch};
 use crate::filters::template;
+use crate::filters::{
+    AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, RuleMatch, WithPassthrough,
+};
 use crate::schema::problems::{Findings, Flaw, quoted};
 use crate::schema::section::{Normal, Section};
 use crate::schema::text;
 
-pub(crate) const KIND: Kind =
-    Kind { name: "rateLimit", needs_targets: false, repeats: true, read, activate, describe };
+pub(crate) const KIND: Kind = Kind {
+    name: "rateLimit",
+    format: 1,
+    effect: Effect::Protects(ProtectionKind::RateLimit, "rate limit"),
+    inheritance: Inheritance::All,
+    allowed_in: AllowedIn::AllButReady,
+    with_passthrough: WithPassthrough::ByAddress,
+    in_annotation: true,
+    kept_by_sync: KeptBySync::Nowhere,
+    repeats: true,
+    read,
+    activate,
+    describe,
+};
 
 /// What `rateLimit` says.
 #[derive(Clone, Debug, PartialEq)]

@@ -9,13 +9,28 @@ use tradewind_routing::matching::matcher::MatchInput;
 use super::rewrite::refuse_prefix;
 use super::url_templates;
 use crate::filters::active::{Activation, Answer, AnswerRequest};
-use crate::filters::kind::{Kind, Reading, RuleMatch};
+use crate::filters::{
+    AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, RuleMatch, WithPassthrough,
+};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::section::Section;
 use crate::schema::text;
 
-pub(crate) const KIND: Kind =
-    Kind { name: "redirect", needs_targets: false, repeats: false, read, activate, describe };
+pub(crate) const KIND: Kind = Kind {
+    name: "redirect",
+    format: 1,
+    effect: Effect::Responds,
+    // A redirect to the requested URL does nothing, and then the next one applies.
+    inheritance: Inheritance::All,
+    allowed_in: AllowedIn::AllButReady,
+    with_passthrough: WithPassthrough::Refused,
+    in_annotation: true,
+    kept_by_sync: KeptBySync::Nowhere,
+    repeats: false,
+    read,
+    activate,
+    describe,
+};
 
 fn read(
     settings: &mut Section<'_>,

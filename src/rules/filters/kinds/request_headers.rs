@@ -6,12 +6,24 @@ use tradewind_model::rule::Filter;
 
 use super::header_edits::{self, ActiveEdits};
 use crate::filters::active::Activation;
-use crate::filters::kind::{Kind, Reading};
+use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::section::Section;
 
-pub(crate) const KIND: Kind =
-    Kind { name: "requestHeaders", needs_targets: true, repeats: false, read, activate, describe };
+pub(crate) const KIND: Kind = Kind {
+    name: "requestHeaders",
+    format: 0,
+    effect: Effect::Modifies,
+    inheritance: Inheritance::ByRequestHeader,
+    allowed_in: AllowedIn::RulesWithTargets,
+    with_passthrough: WithPassthrough::Refused,
+    in_annotation: true,
+    kept_by_sync: KeptBySync::Nowhere,
+    repeats: false,
+    read,
+    activate,
+    describe,
+};
 
 fn read(
     settings: &mut Section<'_>,

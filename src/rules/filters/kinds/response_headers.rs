@@ -7,13 +7,19 @@ use tradewind_model::rule::Filter;
 
 use super::header_edits::{self, ActiveEdits};
 use crate::filters::active::Activation;
-use crate::filters::kind::{Kind, Reading};
+use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
 use crate::schema::problems::Findings;
 use crate::schema::section::Section;
 
 pub(crate) const KIND: Kind = Kind {
     name: "responseHeaders",
-    needs_targets: false,
+    format: 0,
+    effect: Effect::Modifies,
+    inheritance: Inheritance::ByResponseHeader,
+    allowed_in: AllowedIn::AllButReady,
+    with_passthrough: WithPassthrough::Refused,
+    in_annotation: true,
+    kept_by_sync: KeptBySync::Nowhere,
     repeats: false,
     read,
     activate,

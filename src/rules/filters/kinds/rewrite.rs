@@ -8,13 +8,27 @@ use tradewind_routing::matching::path_prefix;
 
 use super::url_templates;
 use crate::filters::active::Activation;
-use crate::filters::kind::{Kind, Reading, RuleMatch};
+use crate::filters::{
+    AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, RuleMatch, WithPassthrough,
+};
 use crate::schema::problems::{Findings, ProblemCode};
 use crate::schema::section::Section;
 use crate::schema::text;
 
-pub(crate) const KIND: Kind =
-    Kind { name: "rewrite", needs_targets: true, repeats: false, read, activate, describe };
+pub(crate) const KIND: Kind = Kind {
+    name: "rewrite",
+    format: 0,
+    effect: Effect::Modifies,
+    inheritance: Inheritance::MostSpecific,
+    allowed_in: AllowedIn::RulesWithTargets,
+    with_passthrough: WithPassthrough::Refused,
+    in_annotation: true,
+    kept_by_sync: KeptBySync::Nowhere,
+    repeats: false,
+    read,
+    activate,
+    describe,
+};
 
 fn read(
     settings: &mut Section<'_>,

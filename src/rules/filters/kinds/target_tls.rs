@@ -8,13 +8,19 @@ use tradewind_model::rule::Filter;
 use tradewind_model::rule::target_trust::TargetTrust;
 
 use super::authorities::certificates;
-use crate::filters::kind::{Kind, Reading};
+use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
 use crate::schema::problems::Findings;
 use crate::schema::section::Section;
 
 pub(crate) const KIND: Kind = Kind {
     name: "targetTls",
-    needs_targets: true,
+    format: 8,
+    effect: Effect::Modifies,
+    inheritance: Inheritance::Never,
+    allowed_in: AllowedIn::RulesWithTargets,
+    with_passthrough: WithPassthrough::HealthChecks,
+    in_annotation: true,
+    kept_by_sync: KeptBySync::OnItsRoute,
     repeats: false,
     read,
     activate: |_, _| {},

@@ -26,6 +26,7 @@ pub(super) use self::action::ACTIONS;
 pub(super) use self::balance::Policy;
 pub(super) use self::policies::{GRPC_STATUSES, RETRY_WORDS};
 pub(super) use self::readiness::check_drain_id;
+use crate::filters::AllowedIn;
 use crate::filters::{self, Reading};
 use crate::schema::descriptor::rule_data;
 use crate::schema::problems::{Findings, Flaw, ProblemCode};
@@ -131,7 +132,7 @@ fn refuse_without_targets(data: &Section<'_>, action: &Action, findings: &mut Fi
     if matches!(action, Action::Ready(_)) {
         return;
     }
-    for at in filters::needing_targets(data) {
+    for at in filters::pointers(data, |kind| kind.allowed_in == AllowedIn::RulesWithTargets) {
         findings.note(&at, ProblemCode::Conflict, detail.as_str());
     }
 }

@@ -1,12 +1,9 @@
 //! What a rule with the filter `passthrough` may have: nothing that needs the content of a request.
 
-use tradewind_model::rule::passthrough::Passthrough;
-use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{Filter, Rule, Scheme};
 
 use crate::filters::connections::decides_on_connections;
-use crate::filters::describe;
-use crate::filters::kinds::access_log::AccessLog;
+use crate::filters::{WithPassthrough, describe, kind_of};
 use crate::schema::problems::{Findings, Flaw, ProblemCode};
 use crate::schema::section::Section;
 
@@ -56,19 +53,17 @@ pub(super) fn check(data: &Section<'_>, rule: &Rule, findings: &mut Findings) {
 
 /// Why a filter cannot stand beside `passthrough`, and what to do.
 fn unfit(filter: &Filter, rule: &Rule) -> Option<(&'static str, &'static str)> {
-    if filter.settings::<Passthrough>().is_some()
-        || filter.settings::<AccessLog>().is_some()
-        || decides_on_connections(filter)
-    {
-        None
-    } else if filter.settings::<TargetTrust>().is_some() {
-        let detail = "has no effect with passthrough, where clients verify the target";
-        rule.health.active.is_none().then_some((detail, "keep it only for health.active"))
-    } else {
-        Some((
+    match kind_of(filter)?.with_passthrough {
+        WithPassthrough::Applies => None,
+        WithPassthrough::ByAddress if decides_on_connections(filter) => None,
+        WithPassthrough::HealthChecks => {
+            let detail = "has no effect with passthrough, where clients verify the target";
+            rule.health.active.is_none().then_some((detail, "keep it only for health.active"))
+        }
+        WithPassthrough::ByAddress | WithPassthrough::Refused => Some((
             "needs a request, and with passthrough nodes see only the address and the server name",
             "only access and rateLimit by address apply; leave the rest to the target",
-        ))
+        )),
     }
 }
 

@@ -8,11 +8,10 @@ use tradewind_model::limits::COMMIT_MESSAGE_BYTES;
 use tradewind_model::readiness::{Drain, MAX_REQUIRED_RULES, drain_rule_id};
 use tradewind_model::rule::{Action, Alternative, PathMatch};
 
-use crate::filters;
+use crate::filters::{self, AllowedIn, KINDS};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::section::{Section, place};
 use crate::schema::text;
-use crate::schema::tree::Tree;
 
 /// Reads `ready`, and returns the rules that it names.
 pub(super) fn ready(data: &mut Section<'_>, findings: &mut Findings) -> Option<Vec<RuleId>> {
@@ -34,7 +33,7 @@ pub(super) fn drain(data: &mut Section<'_>, findings: &mut Findings) -> Option<D
     Some(Drain { region: region?, message })
 }
 
-/// Refuses a `ready` rule that would take requests of applications, or has other filters than `access`.
+/// Refuses a `ready` rule that would take requests of applications, or has a filter without effect.
 pub(super) fn check_ready(
     data: &Section<'_>,
     alternatives: &[Alternative],
@@ -49,16 +48,11 @@ pub(super) fn check_ready(
         let flaw = Flaw::new(detail).code(ProblemCode::Conflict).hint(hint);
         findings.add(&data.place("ready"), flaw);
     }
-    let Some(Tree::List(entries)) = data.tree("filters") else { return };
-    for (index, entry) in entries.iter().enumerate() {
-        for kind in filters::names()
-            .filter(|kind| !matches!(*kind, "access" | "accessLog") && entry.get(kind).is_some())
-        {
-            let at = format!("{}/{index}/{kind}", data.place("filters"));
-            let detail =
-                "has no effect in a rule with ready, to which only access and accessLog apply";
-            findings.note(&at, ProblemCode::Conflict, detail);
-        }
+    for at in filters::pointers(data, |kind| kind.allowed_in != AllowedIn::AllRules) {
+        let allowed = KINDS.iter().filter(|kind| kind.allowed_in == AllowedIn::AllRules);
+        let allowed = allowed.map(|kind| kind.name).collect::<Vec<_>>().join(" and ");
+        let detail = format!("has no effect in a rule with ready, to which only {allowed} apply");
+        findings.note(&at, ProblemCode::Conflict, detail);
     }
 }
 

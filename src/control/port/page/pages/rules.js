@@ -11,11 +11,8 @@ import { ruleTone } from "./refusals.js";
 const ROWS = 50;
 /** A rule with more targets than these names only its first one. */
 const TARGETS = 2;
-const FILTER_KINDS = new Map([
-  ["access", "access rule"], ["basicAuth", "Basic authentication"],
-  ["forwardAuth", "forward authentication"], ["jwt", "JWT"], ["rateLimit", "rate limit"],
-  ["clientCertificate", "client certificate"],
-]);
+/** What people call each kind of protecting filter. The server writes it into the page. */
+const FILTER_KINDS = new Map(JSON.parse(document.getElementById("filter-kinds").textContent));
 
 export function rulesPage(fleet, ui) {
   const { rules = [], targets, total, failure } = selectionOf("rules", fleet);
