@@ -14,8 +14,7 @@ use tradewind_model::protocol::follow::{Hello, Settled};
 
 use super::etcd::log::News;
 use super::expressions::TooLarge;
-use crate::indexes::balance::BalanceUnknown;
-use crate::indexes::pools::PoolsUnknown;
+use crate::indexes::formats::UnknownField;
 
 /// What the driver is asked for.
 pub(crate) enum Command {
@@ -92,18 +91,15 @@ pub(crate) enum DriverError {
     /// A rule's path expressions don't fit beside those of all others; nothing was touched.
     #[error("rule {} cannot be accepted: {}", .0.rule, .0.reason)]
     Expressions(TooLarge),
-    /// Known nodes do not understand a protecting rule; nothing was touched.
+    /// Known nodes would not apply a protecting site; nothing was touched.
     #[error("{0}")]
     NodesTooOld(NodesTooOld),
-    /// Known nodes do not understand pools or `home`; nothing was touched.
+    /// Known nodes do not understand a field of a rule; nothing was touched.
     #[error("{0}")]
-    PoolsUnknown(PoolsUnknown),
+    UnknownField(UnknownField),
     /// A `ready` rule would name a rule without health checks; nothing was touched.
     #[error("{0}")]
     NoHealthCheck(NoHealthCheck),
-    /// Known nodes do not understand levels or a sticky cookie; nothing was touched.
-    #[error("{0}")]
-    BalanceUnknown(BalanceUnknown),
     /// Too many writes wait already; nothing was touched.
     #[error("too many writes wait for the fleet to report")]
     Busy,

@@ -5,15 +5,19 @@ use std::time::Duration;
 
 use tradewind_model::ids::{NodeId, Revision};
 use tradewind_model::moment::WallTime;
+use tradewind_model::protocol::follow::Hello;
 use tradewind_model::reports::traffic::{
     Figures, Requests, RolloutFigures, RuleTraffic, TrafficSummary,
 };
+use tradewind_model::rule::outline::{Outline, RuleChange};
 use tradewind_model::rule::rollout::{Rollout, Scope, Stage, Unclear};
-use tradewind_model::samples::{forwarding, id, node, s, version};
+use tradewind_model::samples::{forwarding, hello, id, node, s, version};
 
+use super::formats::check_formats;
 use super::problem::Problem;
 use super::problems::traffic_problems;
 use super::rollout::{decide, judge, slower, worse};
+use crate::fleet::followers::Followers;
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next};
 use crate::rollout::comparison::Verdict;
@@ -116,4 +120,17 @@ fn a_rollout_is_decided_by_sums() {
     };
     assert_eq!(with(0), Decision::Wait("paused".to_owned()));
     assert!(matches!(with(50), Decision::Revert(_)));
+}
+
+#[test]
+fn a_cache_is_refused_while_a_node_does_not_know_it() {
+    let check = |has_cache, rule_format| {
+        let mut followers = Followers::default();
+        followers.hello(Hello { rule_format, ..hello("n1") }, s(0)).unwrap();
+        let after = Some(Outline { has_cache, format: 6, ..Outline::default() });
+        check_formats(&RuleChange { id: id("a"), before: None, after }, &followers)
+    };
+    let refusal = check(true, 5).unwrap_err().to_string();
+    assert!(refusal.starts_with("rule a has a cache filter, and cannot be put in force at n1"));
+    assert_eq!([check(true, 6), check(false, 5)], [Ok(()), Ok(())]);
 }

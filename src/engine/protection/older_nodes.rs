@@ -10,7 +10,7 @@ use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::follow::Hello;
 use tradewind_model::rule::HostPattern;
-use tradewind_model::rule::outline::{Outline, RuleChange, host_text};
+use tradewind_model::rule::outline::{Outline, host_text};
 
 use crate::fleet::followers::{Follower, Followers};
 use crate::fleet::node_state::Severity;
@@ -65,51 +65,23 @@ enum Cause<'a> {
 /// A host pattern, the position of the rule that should protect it, and why it does not.
 type Gap<'a> = (Option<&'a HostPattern>, usize, Cause<'a>);
 
-/// Checks that all known nodes understand a change, if it protects or has a cache. The limits of a
-/// site count as protection here: without the site its rules would be served without them. A node
-/// that does not know `cache` would reject the whole rule or site.
-///
-/// # Errors
-/// Names the nodes that do not.
-pub fn check_formats(change: &RuleChange, followers: &Followers) -> Result<(), NodesTooOld> {
-    let Some(after) = &change.after else { return Ok(()) };
-    let feature = if after.protects() || after.is_site && after.has_limits {
-        PROTECTS
-    } else if after.has_cache {
-        "has a cache filter"
-    } else {
-        return Ok(());
-    };
-    check_feature(change, feature, followers)
+/// Why every node has to understand a rule, whatever its format is. The limits of a site count as
+/// protection here: without the site its rules would be served without them.
+pub fn essential_feature(rule: &Outline) -> Option<&'static str> {
+    if rule.protects() || rule.is_site && rule.has_limits {
+        return Some(PROTECTS);
+    }
+    rule.has_cache.then_some("has a cache filter")
 }
 
-/// Checks that all known nodes understand a change that has this `feature`.
-///
-/// # Errors
-/// Names the nodes that do not.
-pub fn check_feature(
-    change: &RuleChange,
-    feature: &'static str,
-    followers: &Followers,
-) -> Result<(), NodesTooOld> {
-    let Some(after) = &change.after else { return Ok(()) };
-    // A node that rejects the new version keeps the previous one, whichever nodes the new one is for.
+/// The known nodes with a lower rule format that one of these versions of a rule is for. A node that
+/// rejects the new version keeps the previous one, whichever nodes the new one is for.
+pub fn nodes_below(format: u32, versions: &[&Outline], followers: &Followers) -> Vec<NodeId> {
     let is_affected = |node: &&Hello| {
-        node.rule_format < after.format
-            && change.before.iter().chain([after]).any(|version| selects(version, node))
+        node.rule_format < format && versions.iter().any(|version| selects(version, node))
     };
     let nodes = followers.iter().map(|follower| &follower.hello).filter(is_affected);
-    let nodes: Vec<NodeId> = nodes.map(|node| node.node.clone()).collect();
-    if nodes.is_empty() {
-        return Ok(());
-    }
-    Err(NodesTooOld {
-        rule: change.id.clone(),
-        noun: after.noun(),
-        feature,
-        nodes,
-        older_site: None,
-    })
+    nodes.map(|node| node.node.clone()).collect()
 }
 
 /// Whether a known node applies only the oldest of several sites.

@@ -11,7 +11,7 @@ use tradewind_model::rule::{HostPattern, NodeSelector};
 use tradewind_model::samples::{at, hello, report};
 
 use super::host_index::HostIndex;
-use super::older_nodes::{Held, check_formats, open_hosts};
+use super::older_nodes::{Held, open_hosts};
 use super::order::prerequisites;
 use super::scope::{Scope, ServedHosts, SiteIndex};
 use super::warnings::{applies_nowhere, removed_protection, unenforced_protection};
@@ -136,34 +136,6 @@ fn protection_for_no_known_node_is_found() {
     assert_eq!(applies_nowhere(&only_in("FRA", site("a")), &nodes), None);
     assert_eq!(applies_nowhere(&only_in("iad", rule("a")), &nodes), None);
     assert_eq!(applies_nowhere(&only_in("iad", site("a")), &Followers::default()), None);
-}
-
-#[test]
-fn only_protection_that_an_affected_node_does_not_understand_is_refused() {
-    let nodes = fleet(&[("n0", 0, &[]), ("n1", 1, &[]), ("n2", 2, &[])]);
-    let too_old = |before: Option<Outline>, after: Outline| {
-        let refused = check_formats(&change("a", before, Some(after)), &nodes).err();
-        refused.iter().flat_map(|one| &one.nodes).map(ToString::to_string).collect::<Vec<_>>()
-    };
-    assert_eq!(too_old(None, protected("a", "anna")), ["n0"]);
-    assert_eq!(too_old(None, Outline { format: 2, ..site("a") }), ["n0", "n1"]);
-    let plain_site = Outline { is_site: true, format: 1, ..rule("a") };
-    assert_eq!(too_old(None, Outline { has_limits: true, ..plain_site.clone() }), ["n0"]);
-    assert!(too_old(None, plain_site).is_empty());
-    assert!(too_old(None, only_in("iad", site("a"))).is_empty());
-    assert_eq!(too_old(Some(rule("a")), only_in("iad", protected("a", "anna"))), ["n0"]);
-}
-
-#[test]
-fn a_cache_is_refused_while_an_affected_node_does_not_know_it() {
-    let cached = Outline { has_cache: true, format: 6, ..rule("a") };
-    let check = |after: &Outline, format: u32| {
-        check_formats(&change("a", None, Some(after.clone())), &fleet(&[("n1", format, &[])]))
-    };
-    let refusal = check(&cached, 5).unwrap_err().to_string();
-    assert!(refusal.starts_with("rule a has a cache filter, and cannot be put in force at n1"));
-    assert_eq!(check(&cached, 6), Ok(()));
-    assert_eq!(check(&only_in("iad", cached), 5), Ok(()));
 }
 
 #[test]

@@ -23,8 +23,8 @@ use tradewind_model::limits;
 
 use crate::command::{Command, DriverError, Outcome, Reply, Request};
 use crate::expressions::Expressions;
+use crate::indexes::formats::check_formats;
 use crate::indexes::protection::ProtectionChanges;
-use crate::indexes::{balance, pools};
 use crate::records::Records;
 use crate::shared::Shared;
 use crate::store::Group;
@@ -213,12 +213,9 @@ impl State {
         shared: &Shared,
     ) -> Result<Expressions, DriverError> {
         if !write.note.is_forced() {
-            let checked = pools::check_formats(before, &write.intents, &shared.fleet.followers());
-            checked.map_err(DriverError::PoolsUnknown)?;
+            let checked = check_formats(before, &write.intents, &shared.fleet.followers());
+            checked.map_err(DriverError::UnknownField)?;
             let changes = ProtectionChanges::of(before, &write.intents);
-            changes.check_formats(&shared.fleet.followers()).map_err(DriverError::NodesTooOld)?;
-            let checked = balance::check_formats(before, &write.intents, &shared.fleet.followers());
-            checked.map_err(DriverError::BalanceUnknown)?;
             if changes.has_sites() && has_older_nodes(&shared.fleet.followers()) {
                 // The index follows the published ledger; `before` may have writes that are not stored.
                 let protection = shared.records.protection.of(&shared.records.view().ledger);

@@ -4,6 +4,7 @@
 pub(super) mod balance;
 pub(super) mod cached_hosts;
 pub(super) mod certificate_records;
+pub(super) mod formats;
 pub(super) mod ledger_index;
 pub(super) mod maintenance;
 pub(super) mod never_matching;

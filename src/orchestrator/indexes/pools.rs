@@ -7,7 +7,6 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use tradewind_engine::commits::write::Intent;
-use tradewind_engine::fleet::followers::Followers;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::{Finding, Next, named};
 use tradewind_engine::protection::warnings::Warning;
@@ -19,10 +18,10 @@ use tradewind_model::limits::TARGETS_PER_RULE;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::record_kind::RecordKind;
-use tradewind_model::rule::pool::{POOLS_FORMAT, PoolName};
+use tradewind_model::rule::pool::PoolName;
 use tradewind_model::text::plural::plural;
 use tradewind_routing::pools::Pools;
-use tradewind_rules::wire::pools::{HomeRule, PoolUse, home_rule, pool, pool_field, pool_uses};
+use tradewind_rules::wire::pools::{HomeRule, PoolUse, home_rule, pool, pool_uses};
 
 /// How long the rules of different regions may differ without a warning: a change that goes from
 /// cluster to cluster takes a while.
@@ -33,18 +32,6 @@ const MAX_LISTED: usize = 20;
 /// The index of pools.
 #[derive(Default)]
 pub(crate) struct PoolIndex(Mutex<State>);
-
-/// A rule has a field for pools, which some nodes do not know. Nothing was written.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "rule {rule} has `{field}`, and cannot be put in force at {nodes}, whose release is too old for \
-     it; update these nodes, or `tradewind forget` those that are gone; --force writes it all the same"
-)]
-pub(crate) struct PoolsUnknown {
-    rule: RuleId,
-    field: &'static str,
-    nodes: String,
-}
 
 #[derive(Default)]
 struct State {
@@ -138,24 +125,6 @@ impl PoolIndex {
         state.seen = Some(position);
         state
     }
-}
-
-/// Checks that all known nodes understand the pools and `home` in the rules that a write changes.
-pub(crate) fn check_formats(
-    ledger: &Ledger,
-    intents: &[Intent],
-    followers: &Followers,
-) -> Result<(), PoolsUnknown> {
-    let changed = intents.iter().filter(|intent| changes_rule(ledger, intent));
-    let mut fields = changed.filter_map(|it| Some((&it.id, pool_field(it.body.data()?)?)));
-    let Some((rule, field)) = fields.next() else { return Ok(()) };
-    // `nodes` does not help: a node rejects a rule before it reads whether the rule is for it.
-    let older = followers.iter().filter(|follower| follower.hello.rule_format < POOLS_FORMAT);
-    let older: Vec<&str> = older.map(|follower| follower.hello.node.as_str()).collect();
-    if older.is_empty() {
-        return Ok(());
-    }
-    Err(PoolsUnknown { rule: rule.clone(), field, nodes: named(&older, "nodes") })
 }
 
 fn changes_rule(ledger: &Ledger, intent: &Intent) -> bool {

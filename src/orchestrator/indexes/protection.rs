@@ -17,9 +17,7 @@ use tradewind_engine::protection::auth_services::{
 };
 use tradewind_engine::protection::host_index::HostIndex;
 use tradewind_engine::protection::older_jwt::refused_tokens;
-use tradewind_engine::protection::older_nodes::{
-    Held, NodesTooOld, check_feature, check_formats, check_sites, open_hosts,
-};
+use tradewind_engine::protection::older_nodes::{Held, NodesTooOld, check_sites, open_hosts};
 use tradewind_engine::protection::scope::ServedHosts;
 use tradewind_engine::protection::warnings::{Warning, applies_nowhere, removed_protection};
 use tradewind_model::ids::RuleId;
@@ -31,7 +29,7 @@ use tradewind_model::record_kind::RecordKind;
 use tradewind_model::rule::outline::{Outline, OutlineReader, RuleChange};
 use tradewind_platform::tls::x509::X509;
 use tradewind_rules::wire::protection::{
-    StoredRules, client_authorities, has_cache, is_site, names_peer, newest, remembers_by_url,
+    StoredRules, client_authorities, is_site, newest, remembers_by_url,
 };
 use tradewind_rules::wire::rollout_proto;
 use tradewind_rules::wire::rollout_proto::StagedData;
@@ -59,11 +57,9 @@ struct Entry {
     authorities: Vec<Authorities>,
 }
 
-/// The changes of a write that involve protection, sites or the cache.
+/// The changes of a write that involve protection or sites.
 pub(crate) struct ProtectionChanges {
     changes: Vec<RuleChange>,
-    /// The rules that get a condition `peerAddress`, with which any rule can be a lock.
-    naming_peer: BTreeSet<RuleId>,
 }
 
 impl ProtectionIndex {
@@ -195,45 +191,20 @@ impl Protection {
 impl ProtectionChanges {
     /// What these intents change in a ledger. Of rules in a rollout the new versions are compared.
     pub(crate) fn of(ledger: &Ledger, intents: &[Intent]) -> ProtectionChanges {
-        let mut naming_peer = BTreeSet::new();
         let change = |intent: &Intent| {
             let (before, after) = (held_data(ledger, &intent.id), intent.body.data());
             if intent.id.kind() != RecordKind::Rule || before == after {
                 return None;
             }
             let [before, after] = [before, after].map(|data| data.map(newest));
-            if after.as_ref().is_some_and(|data| names_peer(data)) {
-                naming_peer.insert(intent.id.clone());
-            }
-            let is_checked = before.iter().chain(&after).any(|data| is_indexed(data))
-                || after.as_ref().is_some_and(|data| has_cache(data))
-                || naming_peer.contains(&intent.id);
+            let is_checked = before.iter().chain(&after).any(|data| is_indexed(data));
             is_checked.then(|| RuleChange {
                 id: intent.id.clone(),
                 before: outline(before.as_ref()),
                 after: outline(after.as_ref()),
             })
         };
-        let changes = intents.iter().filter_map(change).collect();
-        ProtectionChanges { changes, naming_peer }
-    }
-
-    /// Checks that all known nodes understand the protection that is written.
-    pub(crate) fn check_formats(&self, followers: &Followers) -> Result<(), NodesTooOld> {
-        if self.changes.is_empty() {
-            return Ok(());
-        }
-        let oldest = followers.iter().map(|follower| follower.hello.rule_format).min();
-        let is_newer = |change: &&RuleChange| {
-            change.after.as_ref().zip(oldest).is_some_and(|(after, oldest)| after.format > oldest)
-        };
-        for change in self.changes.iter().filter(is_newer) {
-            check_formats(change, followers)?;
-            if self.naming_peer.contains(&change.id) {
-                check_feature(change, "has a condition peerAddress", followers)?;
-            }
-        }
-        Ok(())
+        ProtectionChanges { changes: intents.iter().filter_map(change).collect() }
     }
 
     /// Whether a site is written.

@@ -103,9 +103,9 @@ pub(super) fn failed(error: &DriverError) -> Status {
         DriverError::Write(_) | DriverError::Unknown(_) => (Code::Unknown, "OUTCOME_UNKNOWN"),
         DriverError::Expressions(_) => (Code::InvalidArgument, "EXPRESSIONS_TOO_LARGE"),
         // Not FAILED_PRECONDITION: nodes that forward a write take that for a fence.
-        DriverError::NodesTooOld(_)
-        | DriverError::PoolsUnknown(_)
-        | DriverError::BalanceUnknown(_) => (Code::InvalidArgument, "NODES_TOO_OLD"),
+        DriverError::NodesTooOld(_) | DriverError::UnknownField(_) => {
+            (Code::InvalidArgument, "NODES_TOO_OLD")
+        }
         DriverError::NoHealthCheck(_) => (Code::InvalidArgument, "NO_HEALTH_CHECK"),
         DriverError::Unavailable(_) => (Code::Unavailable, "STORE_UNAVAILABLE"),
         DriverError::Busy => (Code::ResourceExhausted, "BUSY"),

@@ -6,6 +6,7 @@ mod cluster;
 mod crashing;
 mod crowds;
 mod following;
+mod formats;
 mod groups;
 mod keeping;
 mod mending;

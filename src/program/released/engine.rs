@@ -150,9 +150,10 @@ pub mod protection {
     }
 
     pub mod older_nodes {
+        pub use tradewind_engine::compat::formats::check_formats;
         pub use tradewind_engine::compat::problems::open_hosts;
         pub use tradewind_engine::protection::older_nodes::{
-            Held, NodesTooOld, check_formats, check_sites, has_older_nodes,
+            Held, NodesTooOld, check_sites, has_older_nodes,
         };
     }
 

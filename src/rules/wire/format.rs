@@ -1,119 +1,33 @@
 //! The rule format that a node needs in order to know all fields of a rule.
 //!
-//! Nodes report the format of their release (`RULE_FORMAT`). A new field of `rule.proto` gets a line
-//! in `FIELDS` with a format that no release has yet; a test fails without it. A new kind of value
-//! in a known field gets a line in `of_value`: earlier releases reject a rule with it, too.
+//! Nodes report the format of their release (`RULE_FORMAT`). The formats of fields are in `fields`. A new
+//! kind of value in a known field gets a line in `of_value`: earlier releases reject a rule with it, too.
 
 use tradewind_model::limits::DOCUMENT_DEPTH;
 use tradewind_model::rule::extensions::VIA_FALLBACK;
 use tradewind_model::rule::{NAME_OF_HOST, RULE_FORMAT};
 
 use super::document::decode_rule_data;
+use super::fields::{FEATURES, Feature};
 use crate::filters;
 use crate::schema::descriptor::{Content, MessageType, rule_data};
 
-/// The format that introduced them, a message, and the names of fields as documents have them.
-/// Nodes that report no format have 0.
-const FIELDS: &[(u32, &str, &str)] = &[
-    (0, "RuleData", "match filters targets redirect respond maintenance balance timeouts"),
-    (0, "RuleData", "retry health limits nodes"),
-    (0, "Match", "hosts any"),
-    (0, "Alternative", "path methods headers query scheme"),
-    (0, "PathMatch", "prefix exact regex"),
-    (0, "Filter", "requestHeaders responseHeaders rewrite"),
-    (0, "HeaderEdits", "set add remove"),
-    (0, "Header", "name value template"),
-    (0, "Rewrite", "host path prefix"),
-    (0, "Target", "url serverName weight region latencyHint group protocol"),
-    (0, "Redirect", "scheme host port path prefix status"),
-    (0, "Respond", "status headers body"),
-    (0, "Balance", "policy hash"),
-    (0, "HashKey", "header cookie clientIp"),
-    (0, "Timeouts", "connect perTry request idle total"),
-    (0, "Retry", "attempts on budget"),
-    (0, "RetryBudget", "percent minPerSecond window"),
-    (0, "Health", "active outlier"),
-    (0, "ActiveHealth", "path grpc tcp host interval timeout"),
-    (0, "GrpcHealth", "service"),
-    (0, "Outlier", "consecutive ejectFor maxEjected"),
-    (0, "Limits", "maxInFlight maxRequestBody"),
-    (0, "NodeSelector", "regions labels"),
-    (1, "RuleData", "site buffering"),
-    (1, "Alternative", "clientAddress hostRegex headerText queryText not"),
-    (1, "Condition", "path methods headers query scheme clientAddress hostRegex"),
-    (1, "Condition", "headerText queryText"),
-    (1, "TextMatch", "name exact contains regex present ignoreCase"),
-    (1, "Filter", "access redirect cors errors rateLimit compression basicAuth forwardAuth"),
-    (1, "Filter", "jwt when"),
-    (1, "BasicAuth", "realm users usersFile forward userHeader"),
-    (1, "ForwardAuth", "rule path copyHeaders remember"),
-    (1, "Jwt", "keysUrl keysFile issuer audience claims copyClaims"),
-    (1, "Compression", "types minSize codings"),
-    (1, "RateLimit", "rate burst key scope dryRun"),
-    (1, "RateLimitKey", "header cookie template"),
-    (1, "Access", "allow deny status close"),
-    (1, "Cors", "origins methods headers exposedHeaders credentials maxAge"),
-    (1, "Errors", "pages"),
-    (1, "ErrorPage", "statuses html replaceTargets"),
-    (1, "HeaderEdits", "security"),
-    (1, "Rewrite", "mapPaths hostTemplate pathTemplate"),
-    (1, "Target", "idleTimeout via"),
-    (1, "Redirect", "hostTemplate pathTemplate"),
-    (1, "Buffering", "request response"),
-    (2, "ForwardAuth", "rememberBy"),
-    (2, "RememberBy", "cookies headers identityHeader"),
-    (3, "ForwardAuth", "copyCookies"),
-    (3, "Jwt", "tokenHeader tokenCookie"),
-    (5, "RuleData", "ready drain"),
-    (5, "Ready", "rules"),
-    (5, "Drain", "region message"),
-    (6, "RuleData", "pool home"),
-    (6, "Pool", "name"),
-    (6, "Target", "pool priority leaving"),
-    (6, "Balance", "regions spillBelow sticky"),
-    (6, "RegionPreference", "from use"),
-    (6, "RegionStep", "regions"),
-    (6, "Sticky", "cookie maxAge path sameSite"),
-    (6, "Filter", "cache"),
-    (6, "Cache", "ttl staleIfError ignoreQuery parent off"),
-    (7, "Cache", "sessionCookies purgeFrom staleWhileRevalidate errorTtl"),
-    (8, "Filter", "targetTls"),
-    (8, "TargetTls", "ca insecureSkipVerify"),
-    (9, "Retry", "hedge"),
-    (10, "Retry", "methods grpcStatuses"),
-    (10, "ActiveHealth", "port scheme statuses"),
-    (11, "Filter", "clientHeaders"),
-    (12, "Alternative", "peerAddress"),
-    (12, "Condition", "peerAddress"),
-    (12, "Filter", "clientCertificate"),
-    (12, "ClientCertificate", "ca names optional copyFields"),
-    (13, "Filter", "passthrough"),
-    (13, "Passthrough", "proxyProtocol"),
-    (14, "Jwt", "issuers"),
-    (14, "Filter", "accessLog"),
-    (14, "AccessLog", "off"),
-];
-
 /// The format in which templates see the groups of their filter's `when`.
-pub(super) const GROUPS_OF_WHEN: u32 = 11;
+const GROUPS_OF_WHEN: u32 = 11;
 
-/// The lowest format that has all fields of one version of a rule.
-pub(super) fn needed_format(data: &[u8]) -> u32 {
-    let of_groups = if uses_groups_of_when(data) { GROUPS_OF_WHEN } else { 0 };
-    of_message(rule_data(), data, DOCUMENT_DEPTH).max(of_groups)
+/// The feature with the highest format in one version of a rule.
+pub fn newest_feature(data: &[u8]) -> Feature {
+    // Only a rule with a named group is read for this.
+    let uses_groups = data.windows(3).any(|it| it == b"(?<" || it == b"(?P")
+        && decode_rule_data(data).is_ok_and(|rule| rule.uses_groups_of_when());
+    let of_groups = uses_groups.then(|| feature(GROUPS_OF_WHEN, "a template with a group of when"));
+    of_message(rule_data(), data, DOCUMENT_DEPTH).max(of_groups).unwrap_or_default()
 }
 
-/// Only a rule with a named group is read for this.
-pub(super) fn uses_groups_of_when(data: &[u8]) -> bool {
-    data.windows(3).any(|it| it == b"(?<" || it == b"(?P")
-        && decode_rule_data(data).is_ok_and(|rule| rule.uses_groups_of_when())
-}
-
-fn of_message(message: &MessageType, bytes: &[u8], levels: usize) -> u32 {
-    let formats = message.fields(bytes).map(|(field, content)| {
-        // A field of a later release.
-        let Ok(field) = field else { return RULE_FORMAT + 1 };
-        let own = of_field(&message.name, &field.name).unwrap_or(RULE_FORMAT);
+fn of_message(message: &'static MessageType, bytes: &[u8], levels: usize) -> Option<Feature> {
+    let features = message.fields(bytes).filter_map(|(field, content)| {
+        let Ok(field) = field else { return Some(feature(RULE_FORMAT + 1, "an unknown field")) };
+        let own = FEATURES.get(&(&message.name, &field.name)).copied();
         match (field.message(), content) {
             (Some(inner), Content::Bytes(bytes)) if levels > 0 => {
                 own.max(of_message(inner, bytes, levels - 1))
@@ -125,60 +39,61 @@ fn of_message(message: &MessageType, bytes: &[u8], levels: usize) -> u32 {
             _ => own,
         }
     });
-    formats.max().unwrap_or(0)
+    features.max()
 }
 
-/// The format that introduced this kind of value of a field.
-fn of_value(message: &str, field: &str, text: &str) -> u32 {
-    match (message, field) {
-        ("Cors", "origins") if filters::is_app_origin(text) => 3,
-        (_, "template" | "pathTemplate") if filters::has_named_value(text) => 3,
-        ("RateLimit", "rate") if text.trim_end().ends_with("day") => 4,
-        ("Target", "serverName") if text == NAME_OF_HOST => 10,
-        ("Target", "via") if text == VIA_FALLBACK => 15,
-        _ => 0,
-    }
+/// The kind of a value, if that is newer than its field.
+fn of_value(message: &str, field: &str, text: &str) -> Option<Feature> {
+    Some(match (message, field) {
+        ("Cors", "origins") if filters::is_app_origin(text) => feature(3, "the origin of an app"),
+        (_, "template" | "pathTemplate") if filters::has_named_value(text) => {
+            feature(3, "a template with a header or a query parameter")
+        }
+        ("RateLimit", "rate") if text.trim_end().ends_with("day") => feature(4, "a rate per day"),
+        ("Target", "serverName") if text == NAME_OF_HOST => feature(10, "serverName: {host}"),
+        ("Target", "via") if text == VIA_FALLBACK => feature(15, "via: fallback"),
+        _ => return None,
+    })
 }
 
-fn of_field(message: &str, field: &str) -> Option<u32> {
-    let mut lines = FIELDS.iter().filter(|(_, name, _)| *name == message);
-    lines.find(|(_, _, fields)| fields.split(' ').any(|name| name == field)).map(|line| line.0)
+fn feature(format: u32, name: &'static str) -> Feature {
+    Feature { format, name, ..Feature::default() }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+    use std::collections::BTreeMap;
 
     use super::*;
     use crate::wire::document::rules_from_yaml_or_json;
 
     /// How many fields each released format introduced. These numbers never change.
-    const RELEASED: [usize; 2] = [82, 82];
+    const RELEASED: [usize; 15] = [82, 82, 4, 3, 0, 5, 22, 4, 3, 1, 5, 1, 7, 2, 3];
 
-    fn declared(message: &MessageType, found: &mut BTreeSet<(String, String)>) {
+    /// Finds the lowest format in which a rule can have each field.
+    fn collect(message: &'static MessageType, above: u32, found: &mut BTreeMap<(&str, &str), u32>) {
         for field in message.declared() {
-            let is_new = found.insert((message.name.clone(), field.name.clone()));
-            if let Some(inner) = field.message().filter(|_| is_new) {
-                declared(inner, found);
+            let key = (message.name.as_str(), field.name.as_str());
+            let format = FEATURES.get(&key).map_or(0, |it| it.format).max(above);
+            found.entry(key).and_modify(|known| *known = format.min(*known)).or_insert(format);
+            if let Some(inner) = field.message() {
+                collect(inner, format, found);
             }
         }
     }
 
     #[test]
-    fn every_field_of_a_rule_has_one_format() {
-        let mut unlisted = BTreeSet::new();
-        declared(rule_data(), &mut unlisted);
-        let mut counts = [0; RULE_FORMAT as usize + 1];
-        for (format, message, fields) in FIELDS {
-            assert!(*format <= RULE_FORMAT, "raise RULE_FORMAT to {format}");
-            for field in fields.split(' ') {
-                let is_declared = unlisted.remove(&((*message).to_owned(), field.to_owned()));
-                assert!(is_declared, "{message}.{field} does not exist, or is listed twice");
-                counts[*format as usize] += 1;
-            }
+    fn a_released_format_gets_no_new_fields() {
+        let mut formats = BTreeMap::new();
+        collect(rule_data(), 0, &mut formats);
+        for (key, feature) in &*FEATURES {
+            assert!(formats.contains_key(key), "{key:?} does not exist");
+            assert!(feature.format <= RULE_FORMAT, "raise RULE_FORMAT to {}", feature.format);
         }
-        assert!(unlisted.is_empty(), "give these fields a format in FIELDS: {unlisted:?}");
-        assert_eq!(counts[..RELEASED.len()], RELEASED, "a released format gets no new fields");
+        for (format, released) in (0..).zip(RELEASED) {
+            let count = formats.values().filter(|it| **it == format).count();
+            assert_eq!(count, released, "format {format}: give a new field a row in fields.rs");
+        }
     }
 
     #[test]
@@ -219,9 +134,9 @@ mod tests {
             ),
         ];
         for (text, format) in cases {
-            assert_eq!(needed_format(&data(text)), format, "{text}");
+            assert_eq!(newest_feature(&data(text)).format, format, "{text}");
         }
         let later = [&data("{ respond: {} }")[..], &[0xa0, 0x38, 0x01]].concat();
-        assert_eq!(needed_format(&later), RULE_FORMAT + 1);
+        assert_eq!(newest_feature(&later).format, RULE_FORMAT + 1);
     }
 }

@@ -9,7 +9,7 @@ use tradewind_model::rule::outline::{
 };
 use tradewind_proto::v1 as proto;
 
-use super::format::needed_format;
+use super::format::newest_feature;
 use super::rollout_proto::{rollout_of, shown};
 use crate::filters;
 use crate::filters::kinds::authorities::certificates;
@@ -64,7 +64,7 @@ impl OutlineReader for StoredRules {
             protections: rule.all("filters").filter_map(protection).collect(),
             auth_rules: decoded.filters.iter().filter_map(auth_rule).collect(),
             auth_rules_of_all_urls: of_all_urls.filter_map(auth_rule).collect(),
-            format: needed_format(&data),
+            format: newest_feature(&data).format,
             newer_claim: claims.find(|claim| is_compared_differently(claim)).cloned(),
         })
     }

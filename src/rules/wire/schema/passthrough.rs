@@ -6,21 +6,7 @@ use crate::filters::connections::decides_on_connections;
 use crate::filters::{WithPassthrough, describe, kind_of};
 use crate::schema::problems::{Findings, Flaw, ProblemCode};
 use crate::schema::section::Section;
-
-/// The fields that apply to requests and not to connections.
-const OF_REQUESTS: [&str; 11] = [
-    "match/any",
-    "balance/sticky",
-    "balance/hash/header",
-    "balance/hash/cookie",
-    "timeouts/perTry",
-    "retry/on",
-    "retry/hedge",
-    "retry/methods",
-    "retry/grpcStatuses",
-    "limits/maxRequestBody",
-    "buffering",
-];
+use crate::wire::fields::rule_fields;
 
 /// Reports what cannot apply to connections. The rule has had no other problem.
 pub(super) fn check(data: &Section<'_>, rule: &Rule, findings: &mut Findings) {
@@ -32,7 +18,8 @@ pub(super) fn check(data: &Section<'_>, rule: &Rule, findings: &mut Findings) {
         let detail = "passthrough needs match.hosts, which the server name (SNI) is compared with";
         refuse("match", detail, "name the hosts that keep their own keys");
     }
-    for at in OF_REQUESTS {
+    for field in rule_fields().filter(|it| it.with_passthrough == WithPassthrough::Refused) {
+        let at = &field.path.replace('.', "/");
         let (key, rest) = at.split_at(at.find('/').unwrap_or(at.len()));
         if data.tree(key).is_some_and(|tree| rest.is_empty() || tree.at(rest).is_some()) {
             refuse(at, "has no effect with passthrough, because nodes see no request", "remove it");

@@ -1,0 +1,22 @@
+//! The released check of formats, which sees only the outline of a rule.
+
+use tradewind_model::rule::outline::{Outline, RuleChange};
+
+use crate::fleet::followers::Followers;
+use crate::protection::older_nodes::{NodesTooOld, essential_feature, nodes_below};
+
+/// Checks that all known nodes understand a change, if it protects, has a cache or is a site with limits.
+///
+/// # Errors
+/// Names the nodes that do not.
+pub fn check_formats(change: &RuleChange, followers: &Followers) -> Result<(), NodesTooOld> {
+    let Some(after) = &change.after else { return Ok(()) };
+    let Some(feature) = essential_feature(after) else { return Ok(()) };
+    let versions: Vec<&Outline> = change.before.iter().chain([after]).collect();
+    let nodes = nodes_below(after.format, &versions, followers);
+    if nodes.is_empty() {
+        return Ok(());
+    }
+    let rule = change.id.clone();
+    Err(NodesTooOld { rule, noun: after.noun(), feature, nodes, older_site: None })
+}

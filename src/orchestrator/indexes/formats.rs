@@ -1,0 +1,101 @@
+//! Checks that the known nodes understand the rules of a write.
+
+use bytes::Bytes;
+use tradewind_engine::commits::write::Intent;
+use tradewind_engine::fleet::followers::Followers;
+use tradewind_engine::fleet::problem::named;
+use tradewind_engine::protection::older_nodes::{essential_feature, nodes_below};
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::ledger::Ledger;
+use tradewind_model::record_kind::RecordKind;
+use tradewind_model::rule::RULE_FORMAT;
+use tradewind_model::rule::outline::{Outline, OutlineReader};
+use tradewind_model::rule::pool::POOLS_FORMAT;
+use tradewind_rules::wire::format::newest_feature;
+use tradewind_rules::wire::pools::pool_field;
+use tradewind_rules::wire::protection::{StoredRules, names_peer, newest};
+
+/// Earlier formats are checked only for protection: releases have accepted their other fields beside
+/// older nodes.
+const FIRST_CHECKED_FORMAT: u32 = 6;
+
+/// A rule has a field that some nodes do not know. Nothing was written.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{cause}, and cannot be put in force at {}, whose release is too old for it{effect}; update these \
+     nodes, or `tradewind forget` those that are gone; --force writes it all the same",
+    named(&.nodes.iter().map(NodeId::as_str).collect::<Vec<_>>(), "nodes")
+)]
+pub(crate) struct UnknownField {
+    cause: String,
+    nodes: Vec<NodeId>,
+    effect: &'static str,
+}
+
+/// The newest rule format that this orchestrator and all known nodes understand.
+pub(crate) fn lowest_format(followers: &Followers) -> u32 {
+    followers.iter().map(|follower| follower.hello.rule_format).fold(RULE_FORMAT, u32::min)
+}
+
+/// Checks that the nodes of each changed rule know all of its fields.
+pub(crate) fn check_formats(
+    ledger: &Ledger,
+    intents: &[Intent],
+    followers: &Followers,
+) -> Result<(), UnknownField> {
+    let lowest = lowest_format(followers);
+    if lowest == RULE_FORMAT {
+        return Ok(());
+    }
+    for (id, data) in changed(ledger, intents) {
+        // Pools are for all nodes, whatever `nodes` says.
+        if lowest < POOLS_FORMAT
+            && let Some(field) = pool_field(data)
+        {
+            let nodes = nodes_below(POOLS_FORMAT, &[&Outline::default()], followers);
+            return Err(UnknownField {
+                cause: format!("rule {id} has `{field}`"),
+                nodes,
+                effect: "",
+            });
+        }
+        let data = newest(data);
+        let feature = newest_feature(&data);
+        if feature.format <= lowest {
+            continue;
+        }
+        // A pool has no outline.
+        let outline = |data: &Bytes| StoredRules.outline(&newest(data)).unwrap_or_default();
+        let before = held(ledger, id).map(outline);
+        let after = outline(&data);
+        let of_peer = names_peer(&data).then_some("has a condition peerAddress");
+        let (cause, effect) = match essential_feature(&after).or(of_peer) {
+            Some(text) => (format!("{} {id} {text}", after.noun()), ""),
+            None if feature.format < FIRST_CHECKED_FORMAT => continue,
+            None => (
+                format!("rule {id} has `{}`", feature.text()),
+                " and would keep the previous version",
+            ),
+        };
+        let versions: Vec<&Outline> = before.iter().chain([&after]).collect();
+        let nodes = nodes_below(feature.format, &versions, followers);
+        if !nodes.is_empty() {
+            return Err(UnknownField { cause, nodes, effect });
+        }
+    }
+    Ok(())
+}
+
+/// The rules that a write creates or changes.
+pub(super) fn changed<'a>(
+    ledger: &'a Ledger,
+    intents: &'a [Intent],
+) -> impl Iterator<Item = (&'a RuleId, &'a Bytes)> {
+    let rules = intents.iter().filter(|intent| intent.id.kind() == RecordKind::Rule);
+    let written = rules.filter_map(|intent| Some((&intent.id, intent.body.data()?)));
+    written.filter(move |(id, data)| held(ledger, id) != Some(*data))
+}
+
+fn held<'a>(ledger: &'a Ledger, id: &RuleId) -> Option<&'a Bytes> {
+    ledger.record(id)?.body.data()
+}

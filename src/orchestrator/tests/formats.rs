@@ -1,0 +1,118 @@
+//! Writes of rules beside nodes that do not know all of their fields.
+
+use std::collections::BTreeSet;
+
+use tradewind_model::rule::RULE_FORMAT;
+use tradewind_proto::v1 as proto;
+use tradewind_rules::wire::document::{ParsedRule, rule_to_proto, rules_from_yaml_or_json};
+use tradewind_rules::wire::fields::FEATURES;
+use tradewind_rules::wire::format::newest_feature;
+
+use super::bed::{Node, rules, start};
+use crate::Orchestrator;
+
+/// An example of each field and kind of value from format 6 on. The fields within one of them need no
+/// example of their own.
+const EXAMPLES: &[(u32, &str)] = &[
+    (6, "pool: { name: a }, TARGETS"),
+    (6, "home: fra, TARGETS"),
+    (6, "targets: [{ pool: a }]"),
+    (6, "targets: [{ URL, priority: 1 }]"),
+    (6, "targets: [{ URL, leaving: true }, { url: 'http://127.0.0.1:2' }]"),
+    (6, "targets: [{ URL, region: a }], balance: { regions: [{ from: [a], use: [[a]] }] }"),
+    (6, "targets: [{ URL, priority: 1 }], balance: { spillBelow: 50% }"),
+    (6, "TARGETS, balance: { sticky: { cookie: a } }"),
+    (6, "TARGETS, filters: [{ cache: {} }]"),
+    (7, "TARGETS, filters: [{ cache: { sessionCookies: [a] } }]"),
+    (7, "TARGETS, filters: [{ cache: { purgeFrom: [127.0.0.1] } }]"),
+    (7, "TARGETS, filters: [{ cache: { staleWhileRevalidate: 1s } }]"),
+    (7, "TARGETS, filters: [{ cache: { errorTtl: 1s } }]"),
+    (8, "TARGETS, filters: [{ targetTls: { insecureSkipVerify: true } }]"),
+    (9, "TARGETS, retry: { hedge: false }"),
+    (10, "TARGETS, retry: { methods: [POST] }"),
+    (10, "TARGETS, retry: { grpcStatuses: [UNAVAILABLE] }"),
+    (10, "TARGETS, health: { active: { path: /, port: 2 } }"),
+    (10, "TARGETS, health: { active: { path: /, scheme: http } }"),
+    (10, "TARGETS, health: { active: { path: /, statuses: ['204'] } }"),
+    (10, "HOSTS, targets: [{ URL, serverName: '{host}' }]"),
+    (11, "TARGETS, filters: [{ clientHeaders: {} }]"),
+    (11, "TARGETS, filters: [{ rewrite: { pathTemplate: '/{a}' }, when: [{ GROUP }] }]"),
+    (12, "TARGETS, match: { any: [{ peerAddress: [127.0.0.1] }] }"),
+    (12, "TARGETS, match: { any: [{ not: [{ peerAddress: [127.0.0.1] }] }] }"),
+    (12, "HOSTS, TARGETS, filters: [{ clientCertificate: { ca: PEM } }]"),
+    (13, "HOSTS, TARGETS, filters: [{ passthrough: {} }]"),
+    (14, "TARGETS, filters: [{ jwt: { keysFile: a, issuers: [a, b], audience: [a] } }]"),
+    (14, "TARGETS, filters: [{ accessLog: { off: true } }]"),
+    (15, "targets: [{ URL, region: a, via: fallback }]"),
+    (15, "pool: { name: a }, targets: [{ URL, region: a, via: fallback }]"),
+];
+
+fn parsed(data: &str) -> ParsedRule {
+    let text = format!("{{ id: a, data: {{ {data} }} }}")
+        .replace("TARGETS", "targets: [{ URL }]")
+        .replace("URL", "url: 'https://127.0.0.1:1'")
+        .replace("HOSTS", "match: { hosts: [a.example] }")
+        .replace("GROUP", "path: { regex: '/b/(?<a>.*)' }")
+        .replace("PEM", r#""-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----""#);
+    rules_from_yaml_or_json(&text).unwrap_or_else(|problems| panic!("{data}: {problems}")).remove(0)
+}
+
+/// Writes the rule `a`, and returns why that was refused.
+async fn refusal(orchestrator: &Orchestrator, data: &str) -> Option<String> {
+    let ParsedRule { id, data, .. } = parsed(data);
+    let rule = rule_to_proto(&id, &data).ok();
+    let request = proto::PutRuleRequest { rule, ..Default::default() };
+    let refused = rules(orchestrator).await.put_rule(request).await.err()?;
+    Some(refused.message().to_owned())
+}
+
+#[test]
+fn every_field_from_format_6_on_has_an_example() {
+    let covered: BTreeSet<_> =
+        EXAMPLES.iter().map(|(_, it)| newest_feature(&parsed(it).data)).collect();
+    for feature in FEATURES.values().filter(|feature| feature.format >= 6) {
+        assert!(covered.contains(feature), "add an example of {}", feature.text());
+    }
+}
+
+#[tokio::test]
+async fn a_field_is_refused_exactly_beside_a_node_of_an_earlier_format() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    for lowest in (5..=RULE_FORMAT).rev() {
+        let _node = Node::join_with_format(&orchestrator, &format!("n{lowest}"), lowest).await;
+        for (format, data) in EXAMPLES {
+            let refusal = refusal(&orchestrator, data).await;
+            assert_eq!(refusal.is_some(), *format > lowest, "{data} at {lowest}: {refusal:?}");
+            assert!(refusal.is_none_or(|why| why.contains("too old")), "{data}");
+        }
+        // An unchanged rule is not checked.
+        assert_eq!(refusal(&orchestrator, "TARGETS").await, None);
+    }
+}
+
+#[tokio::test]
+async fn of_earlier_formats_only_protection_is_refused_and_only_for_affected_nodes() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let _first = Node::join_with_format(&orchestrator, "n0", 0).await;
+    let _second = Node::join_with_format(&orchestrator, "n1", 1).await;
+    let locked = "TARGETS, filters: [{ basicAuth: { usersFile: staff } }]";
+    let elsewhere = &format!("nodes: {{ regions: [nowhere] }}, {locked}");
+    let writes = [
+        (locked, Some("rule a protects its hosts, and cannot be put in force at n0,")),
+        ("site: {}, filters: [{ rateLimit: { rate: 9/day } }]", Some("at 2 nodes (n0, n1),")),
+        ("site: {}, limits: { maxInFlight: 9 }", Some("site a protects its hosts")),
+        ("TARGETS, filters: [{ cache: {} }]", Some("rule a has a cache filter")),
+        ("TARGETS, filters: [{ cache: {} }], nodes: { regions: [nowhere] }", None),
+        (elsewhere, None),
+        ("site: {}", None),
+        // The node would keep the previous version, which is for all nodes.
+        (elsewhere, Some("at n0,")),
+    ];
+    for (data, expected) in writes {
+        let refusal = refusal(&orchestrator, data).await;
+        assert_eq!(refusal.is_some(), expected.is_some(), "{data}: {refusal:?}");
+        assert!(refusal.unwrap_or_default().contains(expected.unwrap_or_default()), "{data}");
+    }
+}

@@ -1,0 +1,105 @@
+//! The facts about the fields of rules: their format, their inheritance, and their effect with `passthrough`.
+//!
+//! A filter states these in its `Kind`. Any other field that `TABLE` lacks has the format of the field that
+//! contains it. A new field has a newer one, so a test fails until it has a row.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use crate::filters::Inheritance::{self, All, MostSpecific, Never};
+use crate::filters::KINDS;
+use crate::filters::WithPassthrough::{self, Applies, Refused};
+use crate::schema::descriptor::rule_data;
+
+/// The format that introduced some fields, the path to their message, their names, and their facts. A
+/// message that has several paths is listed under one. Settings are shown in this order.
+const TABLE: &[(u32, &str, &str, Inheritance, WithPassthrough)] = &[
+    (0, "match.", "any", Never, Refused),
+    (1, "match.any[].", "clientAddress hostRegex headerText queryText not", Never, Refused),
+    (12, "match.any[].", "peerAddress", Never, Refused),
+    (12, "match.any[].not[].", "peerAddress", Never, Refused),
+    (6, "balance.", "regions spillBelow", Never, Applies),
+    (6, "balance.", "sticky", Never, Refused),
+    (0, "balance.hash.", "header cookie", Never, Refused),
+    (0, "timeouts.", "connect", MostSpecific, Applies),
+    (0, "timeouts.", "perTry", MostSpecific, Refused),
+    (0, "timeouts.", "request idle total", MostSpecific, Applies),
+    (0, "retry.", "attempts", MostSpecific, Applies),
+    (0, "retry.", "on", MostSpecific, Refused),
+    (9, "retry.", "hedge", MostSpecific, Refused),
+    (10, "retry.", "methods grpcStatuses", MostSpecific, Refused),
+    (0, "retry.budget.", "percent minPerSecond window", MostSpecific, Applies),
+    (0, "limits.", "maxRequestBody", MostSpecific, Refused),
+    (0, "limits.", "maxInFlight", All, Applies),
+    (1, "", "buffering site", Never, Refused),
+    (5, "", "ready drain", Never, Refused),
+    (6, "", "pool home", Never, Applies),
+    (10, "health.active.", "port scheme statuses", Never, Applies),
+    (1, "targets[].", "idleTimeout via", Never, Applies),
+    (6, "targets[].", "pool priority leaving", Never, Applies),
+    (1, "redirect.", "hostTemplate pathTemplate", Never, Refused),
+];
+
+/// The fields that are newer than their filter, whose `Kind` has their other facts.
+const OF_FILTERS: &[(u32, &str, &str)] = &[
+    (1, "filters[].", "when"),
+    (1, "filters[].responseHeaders.", "security"),
+    (1, "filters[].rewrite.", "mapPaths hostTemplate pathTemplate"),
+    (2, "filters[].forwardAuth.", "rememberBy"),
+    (3, "filters[].forwardAuth.", "copyCookies"),
+    (3, "filters[].jwt.", "tokenHeader tokenCookie"),
+    (7, "filters[].cache.", "sessionCookies purgeFrom staleWhileRevalidate errorTtl"),
+    (14, "filters[].jwt.", "issuers"),
+];
+
+/// A field, or a kind of value, that a rule format has introduced.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Feature {
+    pub format: u32,
+    /// Among the features of one format, messages name that with the highest rank.
+    pub(super) rank: usize,
+    /// The path to its message, such as `retry.`.
+    pub(super) parent: &'static str,
+    pub(super) name: &'static str,
+}
+
+/// The listed fields and the filters, by the names of their message and of the field.
+pub static FEATURES: LazyLock<BTreeMap<(&str, &str), Feature>> = LazyLock::new(|| {
+    let filters = KINDS.iter().map(|kind| (kind.format, "filters[].", kind.name));
+    let fields = TABLE.iter().map(|&(format, parent, names, ..)| (format, parent, names));
+    let mut features = BTreeMap::new();
+    for (format, parent, names) in filters.chain(fields).chain(OF_FILTERS.iter().copied()) {
+        let mut keys = parent.split_terminator('.').map(|key| key.trim_end_matches("[]"));
+        let message = keys.try_fold(rule_data(), |message, key| message.field(key)?.message());
+        let message = message.expect("the tables above name fields of rule.proto");
+        for name in names.split(' ') {
+            let rank = usize::MAX - features.len();
+            features.insert((message.name.as_str(), name), Feature { format, rank, parent, name });
+        }
+    }
+    features
+});
+
+/// A field outside `filters`.
+pub(super) struct RuleField {
+    /// Such as `retry.hedge`.
+    pub(super) path: String,
+    pub(super) inheritance: Inheritance,
+    pub(super) with_passthrough: WithPassthrough,
+}
+
+/// The fields of `TABLE` that a rule has at most once.
+pub(super) fn rule_fields() -> impl Iterator<Item = RuleField> {
+    let rows = TABLE.iter().filter(|(_, parent, ..)| !parent.contains("[]"));
+    rows.flat_map(|&(_, parent, names, inheritance, with_passthrough)| {
+        let paths = names.split(' ').map(move |name| format!("{parent}{name}"));
+        paths.map(move |path| RuleField { path, inheritance, with_passthrough })
+    })
+}
+
+impl Feature {
+    /// Its name in messages, such as `retry.hedge` or `accessLog`.
+    pub fn text(&self) -> String {
+        format!("{}{}", self.parent.trim_start_matches("filters[]."), self.name)
+    }
+}
