@@ -92,6 +92,11 @@ pub enum KeptBySync {
 }
 
 impl Kind {
+    /// How many kinds a request passes before this one.
+    pub fn order(&self) -> usize {
+        super::names().take_while(|name| *name != self.name).count()
+    }
+
     /// Whether such filters can refuse requests.
     pub fn protects(&self) -> bool {
         matches!(self.effect, Effect::Protects(..))

@@ -6,6 +6,7 @@
 
 mod active;
 mod active_limit;
+pub mod applied;
 pub mod client_name;
 mod coding;
 mod combined;
@@ -138,11 +139,6 @@ pub fn named(name: &str) -> Option<&'static Kind> {
 /// The kind of a filter.
 pub(crate) fn kind_of(filter: &Filter) -> Option<&'static Kind> {
     named(describe(filter).0)
-}
-
-/// Whether the filter with this key does nothing in a rule without targets.
-pub fn needs_targets(name: &str) -> bool {
-    named(name).is_some_and(|kind| kind.allowed_in == AllowedIn::RulesWithTargets)
 }
 
 /// The JSON pointers to the filters of a document whose kind is `wanted`.

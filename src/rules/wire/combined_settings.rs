@@ -1,30 +1,46 @@
 //! What applies to the requests of a host: the settings of a rule together with those of its sites, each
-//! with the place that it comes from.
+//! with the rule or site that has it.
 //!
-//! For people who ask. Works on documents, and says what `proxy::rules::policy` and `filters::combined` do.
+//! This is for people. Nodes combine settings in `RulePolicy::within`, and a property test compares both.
+
+use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::Value;
 use tradewind_model::ids::RuleId;
+use tradewind_model::rule::Rule;
+use tradewind_model::rule::passthrough::Passthrough;
 
-use super::document::rule_data_to_json;
+use super::document::{decode_rule_data, rule_data_to_json};
+use super::fields::rule_fields;
 use super::secrets::hide_json;
-use crate::filters;
+use crate::filters::Inheritance;
+use crate::filters::applied::{Extent, applied_filters};
 
 /// A rule or a site, and its data.
 #[derive(Clone, Debug)]
 pub struct Level {
     pub id: String,
+    pub rule: Arc<Rule>,
+    /// The same as a document.
     pub data: Value,
+    pub extent: Extent,
 }
 
 impl Level {
-    /// Of a stored rule, without its passwords; none where this release cannot read it.
+    /// Of a stored rule; none where this release cannot read it.
+    pub fn with_secrets(id: &str, data: &[u8]) -> Option<Level> {
+        let rule = Arc::new(decode_rule_data(data).ok()?);
+        let data = rule_data_to_json(data).ok()?;
+        Some(Level { id: id.to_owned(), rule, data, extent: Extent::Whole })
+    }
+
+    /// The same without its passwords.
     pub fn of(id: &RuleId, data: &[u8]) -> Option<Level> {
-        let mut data = rule_data_to_json(data).ok()?;
-        hide_json(&mut data);
-        Some(Level { id: id.to_string(), data })
+        let mut level = Level::with_secrets(id.as_str(), data)?;
+        hide_json(&mut level.data);
+        Some(level)
     }
 }
 
@@ -43,17 +59,29 @@ pub struct Setting {
 /// The settings of these levels together, the most specific first.
 pub fn combined(levels: &[Level]) -> Vec<Setting> {
     let mut settings = Vec::new();
-    for name in FIRST_COUNTS {
-        let path = format!("/{}", name.replace('.', "/"));
-        let given = levels.iter().find_map(|it| Some((it, it.data.pointer(&path)?)));
-        settings.extend(given.map(|(level, value)| setting(name, value.clone(), level)));
+    let mut whole: Vec<&Level> = levels.iter().filter(|it| it.extent == Extent::Whole).collect();
+    // The timeouts, retries and limits of a site are meant for requests.
+    if levels.first().is_some_and(|level| Passthrough::of(&level.rule).is_some()) {
+        whole.truncate(1);
     }
-    for level in levels {
-        let most = level.data.pointer("/limits/maxInFlight");
-        settings.extend(most.map(|most| setting("limits.maxInFlight", most.clone(), level)));
+    for field in rule_fields().filter(|field| field.inheritance != Inheritance::Never) {
+        let pointer = format!("/{}", field.path.replace('.', "/"));
+        for level in &whole {
+            let Some(value) = level.data.pointer(&pointer) else { continue };
+            settings.push(setting(&field.path, value.clone(), level));
+            if field.inheritance == Inheritance::MostSpecific {
+                break;
+            }
+        }
     }
-    for kind in filters::names() {
-        of_kind(kind, levels, &mut settings);
+    let rules: Vec<(&Rule, Extent)> = levels.iter().map(|it| (&*it.rule, it.extent)).collect();
+    let mut applied: Vec<_> = applied_filters(&rules).collect();
+    applied.sort_by_key(|one| one.kind.order());
+    for one in applied {
+        let level = &levels[one.level];
+        let mut entry = level.data["filters"][one.index].clone();
+        remove_edits(&mut entry[one.kind.name], &one.replaced_headers);
+        settings.push(setting("filters", entry, level));
     }
     settings
 }
@@ -62,83 +90,28 @@ fn setting(name: &str, value: Value, level: &Level) -> Setting {
     Setting { name: name.to_owned(), value, from: level.id.clone() }
 }
 
-/// The filters of one kind that apply.
-fn of_kind(kind: &str, levels: &[Level], settings: &mut Vec<Setting>) {
-    let mut named: Vec<String> = Vec::new();
-    for level in levels {
-        let of_kind = level.data["filters"].as_array().into_iter().flatten();
-        let of_kind = of_kind.filter_map(|filter| Some((filter, filter.get(kind)?)));
-        let (mut is_settled, mut names) = (false, Vec::new());
-        for (filter, value) in of_kind {
-            let mut value = value.clone();
-            if kind.ends_with("Headers") && !without(&mut value, &named) {
-                continue;
-            }
-            let when = filter.get("when");
-            if when.is_none() {
-                is_settled = true;
-                names.extend(edited(&value));
-            }
-            let mut shown = Map::from_iter([(kind.to_owned(), value)]);
-            shown.extend(when.map(|when| ("when".to_owned(), when.clone())));
-            settings.push(setting("filters", Value::Object(shown), level));
-        }
-        named.extend(names);
-        if is_settled && ONE_COUNTS.contains(&kind) {
-            return;
-        }
-    }
-}
-
-/// The names of the headers that a filter edits.
-fn edited(edits: &Value) -> Vec<String> {
-    let lists = ["set", "add", "remove"].iter().filter_map(|key| edits[key].as_array()).flatten();
-    lists.filter_map(|it| it.as_str().or_else(|| it["name"].as_str())).map(str::to_owned).collect()
-}
-
-/// Takes the edits of these headers away; returns whether anything is left.
-fn without(edits: &mut Value, names: &[String]) -> bool {
+/// Removes the edits of these headers from the settings of a filter.
+fn remove_edits(edits: &mut Value, names: &[&str]) {
     let is_named = |it: &Value| {
         let name = it.as_str().or_else(|| it["name"].as_str());
-        name.is_some_and(|name| names.iter().any(|known| known == name))
+        name.is_some_and(|name| names.contains(&name))
     };
-    let Value::Object(lists) = edits else { return false };
+    let Value::Object(lists) = edits else { return };
     for list in lists.values_mut().filter_map(Value::as_array_mut) {
         list.retain(|it| !is_named(it));
     }
     lists.retain(|_, list| list.as_array().is_none_or(|list| !list.is_empty()));
-    !lists.is_empty()
 }
-
-/// Settings of which the most specific one counts.
-const FIRST_COUNTS: [&str; 14] = [
-    "timeouts.connect",
-    "timeouts.perTry",
-    "timeouts.request",
-    "timeouts.idle",
-    "timeouts.total",
-    "retry.attempts",
-    "retry.on",
-    "retry.hedge",
-    "retry.methods",
-    "retry.grpcStatuses",
-    "retry.budget.percent",
-    "retry.budget.minPerSecond",
-    "retry.budget.window",
-    "limits.maxRequestBody",
-];
-
-/// Filters of which the most specific one without conditions settles the matter.
-const ONE_COUNTS: [&str; 3] = ["cors", "rewrite", "accessLog"];
 
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::wire::document::rule_data_from_json;
 
     fn level(id: &str, data: Value) -> Level {
-        Level { id: id.to_owned(), data }
+        Level::with_secrets(id, &rule_data_from_json(id, &data).unwrap().data).unwrap()
     }
 
     #[test]
@@ -147,11 +120,13 @@ mod tests {
         let edits = |headers: Value| json!({ "responseHeaders": { "set": headers } });
         let cors = |origin: &str| json!({ "cors": { "origins": [origin] } });
         let rule = json!({
+            "targets": [{ "url": "http://a" }],
             "timeouts": { "request": "5s" },
             "limits": { "maxInFlight": 9 },
             "filters": [edits(json!([header("x-a", "1")])), cors("https://a")],
         });
         let site = json!({
+            "site": {},
             "timeouts": { "request": "9s", "idle": "1m" },
             "limits": { "maxInFlight": 99 },
             "filters": [

@@ -12,6 +12,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::rule::{Action, Alternative, Filter, PathMatch, Rule};
 use tradewind_routing::matching::matcher::covers;
 use tradewind_rules::filters;
+use tradewind_rules::filters::applied::{Applied, Extent, applied_filters};
 use tradewind_rules::filters::condition_text;
 
 use super::document::FleetDocument;
@@ -22,9 +23,6 @@ use super::selection::Selection;
 const MAX_LISTED: usize = 20;
 /// How many filters the page of a rule lists.
 const MAX_FILTERS: usize = 100;
-/// Of these kinds, only the most specific matching filter applies.
-const EXCLUSIVE_KINDS: [&str; 6] =
-    ["redirect", "cors", "rewrite", "cache", "compression", "accessLog"];
 
 /// The sites of one set of rules.
 #[derive(Default)]
@@ -34,7 +32,7 @@ pub struct SiteSummary {
 }
 
 struct Site {
-    filters: Vec<Filter>,
+    rule: Rule,
     rules_affected: usize,
 }
 
@@ -50,10 +48,7 @@ impl SiteSummary {
         }
         let index =
             SiteIndex::new(listed.iter().map(|(id, site)| ((*id).clone(), Scope::of(site))));
-        let site = |rule: &Rule| Site {
-            filters: rule.listed_filters().cloned().collect(),
-            rules_affected: 0,
-        };
+        let site = |rule: &Rule| Site { rule: rule.clone(), rules_affected: 0 };
         let mut sites: BTreeMap<RuleId, Site> =
             listed.into_iter().map(|(id, rule)| (id.clone(), site(rule))).collect();
         for rule in rules {
@@ -78,11 +73,22 @@ impl SiteSummary {
             }
             let sites = self.sites_of(rule);
             row.sites = sites.iter().take(MAX_LISTED).map(ToString::to_string).collect();
-            let protecting =
-                self.applied(id, rule, &sites).filter(|it| it.filter.parts().0.protects());
-            row.protection = protecting.take(MAX_LISTED).map(|it| it.entry()).collect();
+            let scope = Scope::of(rule);
+            let mut levels = vec![(&**rule, Extent::Whole)];
+            for site in &sites {
+                let has_all_hosts = self.index.covers(site, &scope);
+                let extent = if has_all_hosts { Extent::Whole } else { Extent::SomeHosts };
+                levels.push((&self.sites[*site].rule, extent));
+            }
+            let ids = [&[id], &sites[..]].concat();
+            let entry = |it: Applied<'_>| entry(it.filter, ids[it.level], levels[it.level].1);
+            let applied = || applied_filters(&levels).filter(|it| can_match(it.filter, rule));
+            let protecting = applied().filter(|it| it.filter.parts().0.protects());
+            row.protection = protecting.take(MAX_LISTED).map(entry).collect();
             if selection.is_detailed() {
-                row.filters = Some(in_order(self.applied(id, rule, &sites).take(MAX_FILTERS)));
+                let mut all: Vec<_> = applied().take(MAX_FILTERS).collect();
+                all.sort_by_key(|it| it.kind.order());
+                row.filters = Some(all.into_iter().map(entry).collect());
             }
         }
     }
@@ -96,88 +102,29 @@ impl SiteSummary {
             _ => self.index.sites_of(&Scope::of(rule)).into_iter().map(|(id, _)| id).collect(),
         }
     }
+}
 
-    /// The filters that requests of a rule can meet: its own, and then those of its sites.
-    fn applied<'a>(
-        &'a self,
-        id: &'a RuleId,
-        rule: &'a Rule,
-        sites: &'a [&RuleId],
-    ) -> impl Iterator<Item = Applied<'a>> {
-        let own = rule.listed_filters().map(move |filter| Applied {
-            filter,
-            from: id,
-            has_all_hosts: true,
-        });
-        let scope = Scope::of(rule);
-        let inherited = sites.iter().flat_map(move |from| {
-            let has_all_hosts = self.index.covers(from, &scope);
-            self.sites[*from].filters.iter().map(move |filter| Applied {
-                filter,
-                from,
-                has_all_hosts,
-            })
-        });
-        own.chain(inherited).filter(|it| can_apply(it.filter, rule))
+/// A filter in the words that `explain` uses.
+fn entry(filter: &Filter, from: &RuleId, extent: Extent) -> FilterEntry {
+    let (kind, mut text) = filters::describe(filter);
+    if let when @ [_, ..] = filter.parts().1 {
+        text.push_str(&format!(" for {}", condition_text::any_of(when)));
     }
-}
-
-/// A filter on the way of a rule's requests.
-struct Applied<'a> {
-    filter: &'a Filter,
-    from: &'a RuleId,
-    /// Whether it applies to all hosts of the rule.
-    has_all_hosts: bool,
-}
-
-impl Applied<'_> {
-    /// In the words that `explain` uses.
-    fn entry(&self) -> FilterEntry {
-        let (kind, mut text) = filters::describe(self.filter);
-        if let when @ [_, ..] = self.filter.parts().1 {
-            text.push_str(&format!(" for {}", condition_text::any_of(when)));
-        }
-        if !self.has_all_hosts {
-            text.push_str(", on some of its hosts");
-        }
-        FilterEntry { kind: kind.to_owned(), from: self.from.to_string(), text }
+    if extent == Extent::SomeHosts {
+        text.push_str(", on some of its hosts");
     }
+    FilterEntry { kind: kind.to_owned(), from: from.to_string(), text }
 }
 
-/// Sorts filters as requests pass them, without those that a more specific one always replaces.
-fn in_order<'a>(applied: impl Iterator<Item = Applied<'a>>) -> Vec<FilterEntry> {
-    let mut entries = Vec::new();
-    let mut replaced = Vec::new();
-    for one in applied {
-        let entry = one.entry();
-        if replaced.contains(&entry.kind) {
-            continue;
-        }
-        let applies_always = one.has_all_hosts && one.filter.parts().1.is_empty();
-        if applies_always && EXCLUSIVE_KINDS.contains(&&*entry.kind) {
-            replaced.push(entry.kind.clone());
-        }
-        entries.push(entry);
-    }
-    entries.sort_by_key(|entry| filters::names().position(|name| name == entry.kind));
-    entries
-}
-
-fn can_apply(filter: &Filter, rule: &Rule) -> bool {
-    let kind = || filters::describe(filter).0;
-    let suits_action = match rule.action {
-        Action::Forward(_) | Action::Site => true,
-        // Authentication and rate limits do not apply to readiness checks.
-        Action::Ready(_) => kind() == "access",
-        _ => !filters::needs_targets(kind()),
-    };
+/// Whether a request of the rule can meet the conditions of a filter.
+fn can_match(filter: &Filter, rule: &Rule) -> bool {
     let is_met =
         |condition: &Alternative| rule.alternatives.iter().any(|it| may_both_hold(it, condition));
     let may_match = |any: &[Alternative]| {
         any.is_empty() || rule.alternatives.is_empty() || any.iter().any(is_met)
     };
     let (settings, when) = filter.parts();
-    suits_action && may_match(when) && filters::only_denied(settings).is_none_or(may_match)
+    may_match(when) && filters::only_denied(settings).is_none_or(may_match)
 }
 
 /// False only if the paths or the schemes exclude each other. Protection ignores the case of paths.

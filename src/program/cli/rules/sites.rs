@@ -8,8 +8,9 @@ use tradewind_model::moment::WallTime;
 use tradewind_model::rule::{Action, HostPattern, Rule};
 use tradewind_platform::identity::hosts::covers;
 use tradewind_routing::matching::table::{Route, Table};
+use tradewind_rules::filters::applied::Extent;
 use tradewind_rules::wire::combined_settings::{Level, Setting, combined};
-use tradewind_rules::wire::document::{decode_rule_data, rule_data_to_json};
+use tradewind_rules::wire::protection::is_site;
 
 use super::pools;
 use crate::console::client::{Client, Stored};
@@ -26,14 +27,13 @@ pub(super) async fn show_effective(
     let rule = client.get(id).await?;
     let all = client.list("").await?;
     let sites = site_table(&all);
-    let decoded = rule.data.as_ref().and_then(|data| decode_rule_data(data).ok());
-    let decoded = decoded.ok_or_else(|| Failure::failed(format!("{id} cannot be read")))?;
+    let own = level(&rule).ok_or_else(|| Failure::failed(format!("{id} cannot be read")))?;
+    let decoded = own.rule.clone();
     let targets = pools::effective_targets(&decoded, &all);
     if let Action::Pool(_) = decoded.action {
         return pools::show_pool(&targets, format);
     }
-    let own = level(&rule).into_iter();
-    let own: Vec<Level> = own.filter(|_| decoded.action != Action::Site).collect();
+    let own = (decoded.action != Action::Site).then_some(own);
     let mut groups: Vec<(Vec<String>, Vec<Setting>)> = Vec::new();
     for (name, host) in hosts(&decoded) {
         let levels: Vec<Level> = own.iter().cloned().chain(site_levels(&sites, &host)).collect();
@@ -87,29 +87,22 @@ fn site_levels(sites: &Table<Level>, host: &str) -> Vec<Level> {
     let host = HostPattern::Exact(host.to_owned());
     let is_further = |site: &&Arc<Route<Level>>| {
         let hosts = &site.rule.hosts;
-        oldest.iter().all(|known| known.id != site.id)
+        site.rule.protects()
+            && oldest.iter().all(|known| known.id != site.id)
             && (hosts.is_empty() || hosts.iter().any(|pattern| covers(pattern, &host)))
     };
-    let protection = |site: &Arc<Route<Level>>| {
-        let shown = site.payload.data["filters"].as_array().into_iter().flatten();
-        let protecting =
-            shown.zip(site.rule.listed_filters()).filter(|(_, it)| it.parts().0.protects());
-        let filters: Vec<&Value> = protecting.map(|(shown, _)| shown).collect();
-        Level { id: site.payload.id.clone(), data: json!({ "filters": filters }) }
-    };
+    let protection =
+        |site: &Arc<Route<Level>>| Level { extent: Extent::Protection, ..site.payload.clone() };
     let further = sites.routes().filter(is_further).map(protection);
     oldest.iter().map(|site| site.payload.clone()).chain(further).collect()
 }
 
 fn site_table(rules: &[Stored]) -> Table<Level> {
     let mut table = Table::new(rand::random());
-    for stored in rules {
-        let decoded = stored.data.as_ref().and_then(|data| decode_rule_data(data).ok());
-        let site = decoded.filter(|rule| rule.action == Action::Site);
-        let (Some(site), Some(id)) = (site, RuleId::parse(&stored.id)) else { continue };
-        let Some(level) = level(stored) else { continue };
+    for stored in rules.iter().filter(|stored| stored.data.as_deref().is_some_and(is_site)) {
+        let (Some(level), Some(id)) = (level(stored), RuleId::parse(&stored.id)) else { continue };
         let created = WallTime(stored.created_ms);
-        if let Ok(route) = Route::compile(id, Arc::new(site), created, |_| level) {
+        if let Ok(route) = Route::compile(id, level.rule.clone(), created, |_| level) {
             table.insert(Arc::new(route));
         }
     }
@@ -117,6 +110,5 @@ fn site_table(rules: &[Stored]) -> Table<Level> {
 }
 
 fn level(stored: &Stored) -> Option<Level> {
-    let data = rule_data_to_json(stored.data.as_ref()?).ok()?;
-    Some(Level { id: stored.id.clone(), data })
+    Level::with_secrets(&stored.id, stored.data.as_ref()?)
 }

@@ -2,6 +2,7 @@
 
 mod compression;
 mod cors;
+mod effective;
 mod explanations;
 pub(super) mod filters;
 mod readiness;

@@ -9,8 +9,9 @@ use crate::filters::active::{Activation, EditHead};
 use crate::filters::received_request::ReceivedRequest;
 use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, WithPassthrough};
 
-const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
-const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
+pub(crate) const NAMES: [&str; 2] = ["x-real-ip", "x-forwarded-port"];
+const REAL_IP: HeaderName = HeaderName::from_static(NAMES[0]);
+const FORWARDED_PORT: HeaderName = HeaderName::from_static(NAMES[1]);
 
 pub(crate) const KIND: Kind = Kind {
     name: "clientHeaders",

@@ -1,0 +1,95 @@
+//! Which filters of a rule and of its sites can apply, for `explain`, `--effective` and the dashboard.
+//!
+//! Invariant: these are the filters that `ActiveFilters::combined` lets nodes run. A property test of the
+//! proxy compares both.
+
+use tradewind_model::rule::passthrough::Passthrough;
+use tradewind_model::rule::{Action, Filter, Rule};
+
+use super::kinds::client_headers::{self, ClientHeaders};
+use super::{AllowedIn, Effect, Inheritance, Kind, WithPassthrough, kind_of};
+
+/// How much of a rule or a site applies to the requests in question.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Extent {
+    Whole,
+    /// It applies to some of their hosts, so it replaces nothing for the others.
+    SomeHosts,
+    /// Only its protection applies, because an older site has the same host pattern.
+    Protection,
+}
+
+/// A filter that can apply.
+pub struct Applied<'r> {
+    pub kind: &'static Kind,
+    pub filter: &'r Filter,
+    /// The index of its rule or site among the levels.
+    pub level: usize,
+    /// Its index in the `filters` of that level.
+    pub index: usize,
+    /// The headers that it does not edit, because a more specific level does.
+    pub replaced_headers: Vec<&'r str>,
+}
+
+/// The filters that can apply, in the order of `levels`: a rule if there is one, and then the sites from
+/// the most specific one on.
+pub fn applied_filters<'r>(levels: &[(&'r Rule, Extent)]) -> impl Iterator<Item = Applied<'r>> {
+    let all = levels.iter().enumerate().flat_map(|(level, (rule, _))| {
+        rule.listed_filters().enumerate().map(move |(index, filter)| (level, index, filter))
+    });
+    let mut replaced_kinds: Vec<&str> = Vec::new();
+    let mut edited: Vec<(usize, (Inheritance, &str))> = Vec::new();
+    all.filter_map(move |(level, index, filter)| {
+        let kind = kind_of(filter)?;
+        let extent = levels[level].1;
+        if replaced_kinds.contains(&kind.name)
+            || extent == Extent::Protection && !kind.protects()
+            || level > 0 && !inherits(levels[0].0, kind)
+        {
+            return None;
+        }
+        let (settings, when) = filter.parts();
+        let headers = edited_headers(settings);
+        if when.is_empty() && extent == Extent::Whole {
+            replaced_kinds
+                .extend((kind.inheritance == Inheritance::MostSpecific).then_some(kind.name));
+            edited.extend(headers.iter().map(|name| (level, (kind.inheritance, *name))));
+        }
+        let is_replaced = |name: &&str| {
+            edited.iter().any(|(by, header)| *by < level && *header == (kind.inheritance, name))
+        };
+        let replaced_headers: Vec<&str> = headers.iter().copied().filter(is_replaced).collect();
+        let does_nothing = match settings {
+            Filter::RequestHeaders(edits) | Filter::ResponseHeaders(edits) => {
+                !edits.security && replaced_headers == headers
+            }
+            _ => false,
+        };
+        (!does_nothing).then_some(Applied { kind, filter, level, index, replaced_headers })
+    })
+}
+
+/// Whether a site's filters of this kind have an effect on a rule.
+fn inherits(rule: &Rule, kind: &Kind) -> bool {
+    match rule.action {
+        // Protection that needs a request closes the host.
+        _ if Passthrough::of(rule).is_some() => {
+            kind.protects() || kind.with_passthrough == WithPassthrough::Applies
+        }
+        Action::Forward(_) | Action::Site => true,
+        Action::Ready(_) => kind.allowed_in == AllowedIn::AllRules,
+        Action::Maintenance(_) if kind.effect != Effect::Modifies => false,
+        _ => kind.allowed_in != AllowedIn::RulesWithTargets,
+    }
+}
+
+fn edited_headers(filter: &Filter) -> Vec<&str> {
+    match filter {
+        Filter::RequestHeaders(edits) | Filter::ResponseHeaders(edits) => {
+            let written = edits.set.iter().chain(&edits.add).map(|(name, _)| name);
+            written.chain(&edits.remove).map(String::as_str).collect()
+        }
+        _ if filter.settings::<ClientHeaders>().is_some() => client_headers::NAMES.to_vec(),
+        _ => Vec::new(),
+    }
+}
