@@ -18,6 +18,7 @@ use tradewind_engine::problems::groups::groups;
 use tradewind_engine::times::TIMES;
 use tradewind_model::ids::{NodeId, Revision};
 use tradewind_model::ledger::head::Position;
+use tradewind_model::rule::RULE_FORMAT;
 use tradewind_proto::v1::fleet_service_server::FleetService;
 use tradewind_proto::v1::{
     DrainOrder, ForgetGroupRequest, ForgetGroupResponse, ForgetNodeRequest, ForgetNodeResponse,
@@ -34,6 +35,7 @@ use crate::fleet::document_cache::Reader;
 use crate::fleet::groups::forget_all;
 use crate::fleet::state::FleetState;
 use crate::fleet_document;
+use crate::indexes::formats::lowest_format;
 use crate::problems::problems;
 use crate::records::Records;
 use crate::shared::Shared;
@@ -223,6 +225,8 @@ pub(crate) fn nodes(shared: &Shared, page: &NodePage, here: Option<IpAddr>) -> L
         problems: found.iter().map(|one| words::problem_message(one, at(one))).collect(),
         next_page_token,
         total: u32::try_from(followers.len()).unwrap_or(u32::MAX),
+        lowest_rule_format: Some(lowest_format(&followers)),
+        rule_format: Some(RULE_FORMAT),
     }
 }
 

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use tradewind_model::rule::RULE_FORMAT;
 use tradewind_proto::v1 as proto;
+use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
 use tradewind_rules::wire::document::{ParsedRule, rule_to_proto, rules_from_yaml_or_json};
 use tradewind_rules::wire::fields::FEATURES;
 use tradewind_rules::wire::format::newest_feature;
 
-use super::bed::{Node, rules, start};
+use super::bed::{Node, channel, rules, start};
 use crate::Orchestrator;
 
 /// An example of each field and kind of value from format 6 on. The fields within one of them need no
@@ -81,6 +82,11 @@ async fn a_field_is_refused_exactly_beside_a_node_of_an_earlier_format() {
     let orchestrator = start(home.path()).await;
     for lowest in (5..=RULE_FORMAT).rev() {
         let _node = Node::join_with_format(&orchestrator, &format!("n{lowest}"), lowest).await;
+        let mut fleet = FleetServiceClient::new(channel(&orchestrator).await);
+        let listed =
+            fleet.list_nodes(proto::ListNodesRequest::default()).await.unwrap().into_inner();
+        assert_eq!(listed.lowest_rule_format, Some(lowest));
+        assert_eq!(listed.rule_format, Some(RULE_FORMAT));
         for (format, data) in EXAMPLES {
             let refusal = refusal(&orchestrator, data).await;
             assert_eq!(refusal.is_some(), *format > lowest, "{data} at {lowest}: {refusal:?}");

@@ -1,9 +1,10 @@
 //! Finds out whether all nodes and the orchestrator know the newer fields that rules need.
 //!
-//! The question is a dry run, which writes nothing, of a protecting rule with one of these fields.
-//! An orchestrator of an earlier release refuses the field, and a current one refuses the rule while
-//! it knows a node of an earlier release. With `--force`, only the orchestrator's release matters.
+//! An orchestrator reports the lowest rule format of its fleet. One up to 0.4.0 does not, and is asked by a
+//! dry run of a protecting rule for each format: it refuses the rule unless it and all nodes know the
+//! format. With `--force`, only the orchestrator's release matters.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,11 +15,12 @@ use tradewind_import::translation::{Import, Imported};
 use tradewind_model::network::Party;
 use tradewind_model::protocol::sync_source::{MARKER, SourceKind, SyncFailure};
 use tradewind_model::rule::passthrough::Passthrough;
+use tradewind_model::rule::pool::POOLS_FORMAT;
 use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{Alternative, FilterSettings, Rule};
-use tradewind_rules::filters::CertificateAuth;
 use tradewind_rules::filters::kinds::access_log::AccessLog;
 use tradewind_rules::filters::kinds::client_headers::ClientHeaders;
+use tradewind_rules::filters::{CertificateAuth, kinds};
 
 use super::fallbacks::{closed, edited};
 use super::health::Activity;
@@ -29,30 +31,34 @@ use crate::console::failure::Failure;
 /// How long an answer is used.
 const ANSWER_LIFETIME: Duration = Duration::from_secs(10);
 
+const TARGET_TLS: u32 = kinds::target_tls::KIND.format;
+/// The groups of `when` in templates came with this filter.
+const CLIENT_HEADERS: u32 = kinds::client_headers::KIND.format;
+/// `peerAddress` came with this filter.
+const PEERS: u32 = kinds::client_certificate::KIND.format;
+const PASSTHROUGH: u32 = kinds::passthrough::KIND.format;
+const ACCESS_LOG: u32 = kinds::access_log::KIND.format;
+
 /// What is known about the releases in the fleet.
 #[derive(Default)]
 pub(super) struct Releases {
-    /// About pools, priorities and sticky cookies.
-    pools: Answer,
-    target_tls: Answer,
-    /// About `clientHeaders`, and the groups of `when` in templates, which came with it.
-    client_headers: Answer,
-    /// About `clientCertificate` and `peerAddress`, which came together.
-    peers: Answer,
-    passthrough: Answer,
-    access_log: Answer,
+    /// The last answer about each rule format that was needed.
+    answers: BTreeMap<u32, Answer>,
 }
 
-#[derive(Default)]
 struct Answer {
-    /// Why the orchestrator refused the last dry run, which names the older nodes.
-    refusal: Option<String>,
-    asked_at: Option<Instant>,
+    is_known: bool,
+    asked_at: Instant,
 }
 
 impl Releases {
+    /// Whether the fleet lacks pools, priorities and sticky cookies.
     pub(super) fn has_older(&self) -> bool {
-        self.pools.refusal.is_some()
+        self.lacks(POOLS_FORMAT)
+    }
+
+    fn lacks(&self, format: u32) -> bool {
+        self.answers.get(&format).is_some_and(|answer| !answer.is_known)
     }
 
     /// Asks about the fields that the rules of an import have.
@@ -61,33 +67,7 @@ impl Releases {
         import: &Import,
         prefix: &SharedPrefix,
     ) -> Result<(), Failure> {
-        if import.rules.iter().any(|one| one.substitute.is_some()) {
-            self.pools.ask(route_probe(None), prefix).await?;
-        }
-        if import.rules.iter().any(|one| TargetTrust::of(&one.rule.rule).is_some()) {
-            let filter = json!({ "targetTls": { "insecureSkipVerify": true } });
-            self.target_tls.ask(route_probe(Some(filter)), prefix).await?;
-        }
-        // A site needs no right to targets, which a token for pools lacks.
-        let site = |filters: Value| json!({ "site": {}, "filters": filters });
-        if import
-            .rules
-            .iter()
-            .any(|one| one.rule.rule.uses_groups_of_when() || has_filter::<ClientHeaders>(one))
-        {
-            let filters = json!([{ "access": deny_all() }, { "clientHeaders": {} }]);
-            self.client_headers.ask(site(filters), prefix).await?;
-        }
-        if import.rules.iter().any(|one| checks_peers(&one.rule.rule)) {
-            let filters = json!([{ "access": { "deny": [{ "peerAddress": ["::/0"] }] } }]);
-            self.peers.ask(site(filters), prefix).await?;
-        }
-        if import.rules.iter().any(|one| Passthrough::of(&one.rule.rule).is_some()) {
-            self.passthrough.ask(route_probe(Some(json!({ "passthrough": {} }))), prefix).await?;
-        }
-        if import.rules.iter().any(has_filter::<AccessLog>) {
-            self.access_log.ask(site(json!([{ "accessLog": { "off": true } }])), prefix).await?;
-        }
+        self.ask(import.rules.iter().flat_map(needed_formats).collect(), prefix).await?;
         let closed =
             import.rules.iter().find_map(|one| Some((one, self.obstacle(&one.rule.rule)?)));
         let warning = closed.map(|(one, why)| SyncFailure {
@@ -103,15 +83,47 @@ impl Releases {
         Ok(())
     }
 
+    /// Renews the answers about these formats, except recent ones.
+    async fn ask(
+        &mut self,
+        mut formats: BTreeSet<u32>,
+        prefix: &SharedPrefix,
+    ) -> Result<(), Failure> {
+        let is_old = |answer: &Answer| answer.asked_at.elapsed() >= ANSWER_LIFETIME;
+        formats.retain(|format| self.answers.get(format).is_none_or(is_old));
+        if formats.is_empty() {
+            return Ok(());
+        }
+        let lowest = prefix.client.writable_format().await?;
+        for format in formats {
+            let refusal = match lowest {
+                Some(lowest) => (lowest < format).then(|| {
+                    format!(
+                        "it only knows rule format {lowest}; `tradewind status` has the versions"
+                    )
+                }),
+                None => dry_run(format, prefix).await?,
+            };
+            if let Some(why) = &refusal
+                && !self.lacks(format)
+            {
+                tracing::warn!(format, why, "the fleet has earlier releases");
+            }
+            let answer = Answer { is_known: refusal.is_none(), asked_at: Instant::now() };
+            self.answers.insert(format, answer);
+        }
+        Ok(())
+    }
+
     /// Why a rule has no form that the whole fleet knows, if that is so.
     fn obstacle(&self, rule: &Rule) -> Option<&'static str> {
-        if self.client_headers.refusal.is_some() && rule.uses_groups_of_when() {
+        if self.lacks(CLIENT_HEADERS) && rule.uses_groups_of_when() {
             return Some("a template uses a group of its filter's `when`");
         }
-        if self.passthrough.refusal.is_some() && Passthrough::of(rule).is_some() {
+        if self.lacks(PASSTHROUGH) && Passthrough::of(rule).is_some() {
             return Some("it needs passthrough");
         }
-        let is_unknown = self.peers.refusal.is_some() && checks_peers(rule);
+        let is_unknown = self.lacks(PEERS) && checks_peers(rule);
         is_unknown.then_some("it needs clientCertificate or peerAddress")
     }
 
@@ -121,9 +133,9 @@ impl Releases {
             Some(substitute) if self.has_older() => &substitute.rule,
             _ => &one.rule,
         };
-        let lacks_headers = self.client_headers.refusal.is_some();
-        let lacks_tls = self.target_tls.refusal.is_some() && TargetTrust::of(&rule.rule).is_some();
-        let lacks_log = self.access_log.refusal.is_some() && has_filter::<AccessLog>(one);
+        let lacks_headers = self.lacks(CLIENT_HEADERS);
+        let lacks_tls = self.lacks(TARGET_TLS) && TargetTrust::of(&rule.rule).is_some();
+        let lacks_log = self.lacks(ACCESS_LOG) && has_filter::<AccessLog>(one);
         let in_older_form = |filter: Value| {
             if lacks_headers && filter.get("clientHeaders").is_some() {
                 header_filters(source)
@@ -153,7 +165,7 @@ impl Releases {
     pub(super) async fn explain(&mut self, failure: Failure, prefix: &SharedPrefix) -> Failure {
         let was_refused = failure.is_usage() || failure.is_configuration();
         if !was_refused
-            || self.pools.ask(route_probe(None), prefix).await.is_err()
+            || self.ask([POOLS_FORMAT].into(), prefix).await.is_err()
             || !self.has_older()
         {
             return failure;
@@ -164,6 +176,20 @@ impl Releases {
             "upgrade them, `tradewind forget` nodes that are gone, or run sync without --pools",
         )
     }
+}
+
+/// The formats without which a rule is written in another form.
+fn needed_formats(one: &Imported) -> impl Iterator<Item = u32> {
+    let rule = &one.rule.rule;
+    let needs = [
+        (POOLS_FORMAT, one.substitute.is_some()),
+        (TARGET_TLS, TargetTrust::of(rule).is_some()),
+        (CLIENT_HEADERS, rule.uses_groups_of_when() || has_filter::<ClientHeaders>(one)),
+        (PEERS, checks_peers(rule)),
+        (PASSTHROUGH, Passthrough::of(rule).is_some()),
+        (ACCESS_LOG, has_filter::<AccessLog>(one)),
+    ];
+    needs.into_iter().filter_map(|(format, is_needed)| is_needed.then_some(format))
 }
 
 fn checks_peers(rule: &Rule) -> bool {
@@ -211,28 +237,28 @@ fn route_probe(filter: Option<Value>) -> Value {
     json!({ "home": "probe", "filters": filters, "targets": [{ "url": "https://probe.invalid" }] })
 }
 
-impl Answer {
-    /// Asks the orchestrator about a rule without hosts, unless the last answer is recent.
-    async fn ask(&mut self, mut data: Value, prefix: &SharedPrefix) -> Result<(), Failure> {
-        if self.asked_at.is_some_and(|at| at.elapsed() < ANSWER_LIFETIME) {
-            return Ok(());
+/// Why an orchestrator up to 0.4.0 refuses a rule of this format, if it does.
+async fn dry_run(format: u32, prefix: &SharedPrefix) -> Result<Option<String>, Failure> {
+    // A site needs no right to targets, which a token for pools lacks.
+    let site = |filters: Value| json!({ "site": {}, "filters": filters });
+    let mut data = match format {
+        POOLS_FORMAT => route_probe(None),
+        TARGET_TLS => route_probe(Some(json!({ "targetTls": { "insecureSkipVerify": true } }))),
+        CLIENT_HEADERS => site(json!([{ "access": deny_all() }, { "clientHeaders": {} }])),
+        PEERS => site(json!([{ "access": { "deny": [{ "peerAddress": ["::/0"] }] } }])),
+        PASSTHROUGH => route_probe(Some(json!({ "passthrough": {} }))),
+        ACCESS_LOG => site(json!([{ "accessLog": { "off": true } }])),
+        _ => return Ok(Some("the orchestrator's release is 0.4.0 or older".to_owned())),
+    };
+    let host = format!("probe.{}.owner.invalid", prefix.source.fingerprint);
+    data["match"] = json!({ "hosts": [host] });
+    let rule = json!({ "id": format!("{}{MARKER}probe", prefix.text), "data": data });
+    match prefix.client.apply(&Write::all_of(&rule.to_string())?, true).await {
+        Ok(_) => Ok(None),
+        Err(failure) if failure.is_usage() || failure.is_configuration() => {
+            Ok(Some(failure.summary()))
         }
-        let host = format!("probe.{}.owner.invalid", prefix.source.fingerprint);
-        data["match"] = json!({ "hosts": [host] });
-        let rule = json!({ "id": format!("{}{MARKER}probe", prefix.text), "data": data });
-        let refusal = match prefix.client.apply(&Write::all_of(&rule.to_string())?, true).await {
-            Ok(_) => None,
-            Err(failure) if failure.is_usage() || failure.is_configuration() => {
-                Some(failure.summary())
-            }
-            Err(failure) => return Err(failure),
-        };
-        if let (None, Some(why)) = (&self.refusal, &refusal) {
-            tracing::warn!(why, "a dry run shows that the fleet has earlier releases");
-        }
-        self.refusal = refusal;
-        self.asked_at = Some(Instant::now());
-        Ok(())
+        Err(failure) => Err(failure),
     }
 }
 
@@ -260,8 +286,8 @@ http:
         let mut documents = Documents::default();
         documents.read("traefik.yaml", text, &|_| None).unwrap();
         let import = documents.translate_on(&Disk).unwrap().translation.finish("");
-        let refused = || Answer { refusal: Some(String::new()), asked_at: None };
-        let older = Releases { peers: refused(), client_headers: refused(), ..Releases::default() };
+        let unknown = |format| (format, Answer { is_known: false, asked_at: Instant::now() });
+        let older = Releases { answers: [PEERS, CLIENT_HEADERS].map(unknown).into() };
         assert_eq!(import.rules.len(), 3);
         for one in &import.rules {
             assert_eq!(Releases::default().data_of(one, SourceKind::Docker), one.rule.data);

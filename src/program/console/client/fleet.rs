@@ -174,11 +174,11 @@ impl Client {
 
     /// Every node that the orchestrator knows.
     pub(crate) async fn nodes(&self) -> Result<Fleet, Failure> {
-        let mut answer = self.node_page(String::new()).await?;
+        let mut answer = self.node_page(PAGE, String::new()).await?;
         let mut nodes = std::mem::take(&mut answer.nodes);
         let mut page_token = answer.next_page_token;
         while !page_token.is_empty() {
-            let page = self.node_page(page_token).await?;
+            let page = self.node_page(PAGE, page_token).await?;
             nodes.extend(page.nodes);
             page_token = page.next_page_token;
         }
@@ -198,8 +198,18 @@ impl Client {
         Ok(fleet)
     }
 
-    async fn node_page(&self, page_token: String) -> Result<proto::ListNodesResponse, Failure> {
-        let request = proto::ListNodesRequest { page_size: PAGE, page_token };
+    /// The newest rule format that this client can write. Orchestrators up to 0.4.0 report none.
+    pub(crate) async fn writable_format(&self) -> Result<Option<u32>, Failure> {
+        let answer = self.node_page(1, String::new()).await?;
+        Ok(if self.note.is_forced() { answer.rule_format } else { answer.lowest_rule_format })
+    }
+
+    async fn node_page(
+        &self,
+        page_size: u32,
+        page_token: String,
+    ) -> Result<proto::ListNodesResponse, Failure> {
+        let request = proto::ListNodesRequest { page_size, page_token };
         let (mut client, request) = (self.fleet(), self.request(request));
         self.ask("the nodes cannot be listed", client.list_nodes(request)).await
     }
@@ -221,9 +231,7 @@ impl Client {
 
     /// The id of the cluster; none where the orchestrator does not say.
     pub(super) async fn cluster(&self) -> Option<Bytes> {
-        let request = proto::ListNodesRequest { page_size: 1, page_token: String::new() };
-        let answer = self.fleet().list_nodes(self.request(request)).await.ok()?;
-        let head = answer.into_inner().head?.head?;
+        let head = self.node_page(1, String::new()).await.ok()?.head?.head?;
         Some(head.cluster).filter(|cluster| !cluster.is_empty())
     }
 

@@ -9,7 +9,7 @@ use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, 
 use crate::schema::problems::Findings;
 use crate::schema::section::Section;
 
-pub(crate) const KIND: Kind = Kind {
+pub const KIND: Kind = Kind {
     name: "accessLog",
     format: 14,
     effect: Effect::Modifies,

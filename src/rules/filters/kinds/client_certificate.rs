@@ -13,7 +13,7 @@ use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, 
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::section::Section;
 
-pub(crate) const KIND: Kind = Kind {
+pub const KIND: Kind = Kind {
     name: "clientCertificate",
     format: 12,
     effect: Effect::Protects(ProtectionKind::Authentication, "client certificate"),

@@ -13,7 +13,7 @@ pub(crate) const NAMES: [&str; 2] = ["x-real-ip", "x-forwarded-port"];
 const REAL_IP: HeaderName = HeaderName::from_static(NAMES[0]);
 const FORWARDED_PORT: HeaderName = HeaderName::from_static(NAMES[1]);
 
-pub(crate) const KIND: Kind = Kind {
+pub const KIND: Kind = Kind {
     name: "clientHeaders",
     format: 11,
     effect: Effect::Modifies,

@@ -4,7 +4,7 @@ pub(super) mod access;
 pub mod access_log;
 pub(super) mod basic_auth;
 pub(super) mod cache;
-pub(super) mod client_certificate;
+pub mod client_certificate;
 pub mod client_headers;
 pub(super) mod compression;
 pub(super) mod cors;
@@ -17,7 +17,7 @@ pub(super) mod redirect;
 pub(super) mod request_headers;
 pub(super) mod response_headers;
 pub mod rewrite;
-pub(super) mod target_tls;
+pub mod target_tls;
 
 pub(crate) mod authorities;
 pub mod hash_cost;

@@ -12,7 +12,7 @@ use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, 
 use crate::schema::problems::Findings;
 use crate::schema::section::Section;
 
-pub(crate) const KIND: Kind = Kind {
+pub const KIND: Kind = Kind {
     name: "targetTls",
     format: 8,
     effect: Effect::Modifies,
