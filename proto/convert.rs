@@ -1,141 +1,181 @@
-//! Conversions between model types and messages, field by field, from a list of the fields.
+//! Conversions between model types and messages, in both directions, from one list of the fields.
 //!
-//! Each type of a field says once how it is written and what is checked. Shape only: whether a
-//! signature holds, and whose counts, is the model's business.
+//! Each type says once how it is usually written and what is checked. A field that differs names one of
+//! the [`codecs`](crate::codecs). Only the shape is checked: the model verifies signatures.
 
-use bytes::Bytes;
-use tradewind_model::ids::{ClusterId, Epoch, NodeId, Revision, RuleId, Version};
-use tradewind_model::ledger::fingerprint::Fingerprint;
-use tradewind_model::ledger::key::{PublicKey, Signature};
-use tradewind_model::ledger::record::Body;
-use tradewind_model::limits;
-use tradewind_model::moment::WallTime;
+use bytes::Buf;
+use prost::Message;
 
 use super::error::WireError;
-use super::field;
 
-/// The value of a field that messages have as `W`.
+/// A value that messages have as `W`.
 pub trait Field<W>: Sized {
     fn to_wire(&self) -> W;
 
-    /// An error names the field.
+    /// An error has the name of the field.
     fn from_wire(wire: &W, name: &'static str) -> Result<Self, WireError>;
-}
 
-/// An optional field; where the model type is none, it has to be there.
-impl<M: Field<W>, W> Field<Option<W>> for Option<M> {
-    fn to_wire(&self) -> Option<W> {
-        self.as_ref().map(Field::to_wire)
-    }
-
-    fn from_wire(wire: &Option<W>, name: &'static str) -> Result<Option<M>, WireError> {
-        wire.as_ref().map(|wire| M::from_wire(wire, name)).transpose()
+    /// Writes it into a message, whose other fields stay as they are.
+    fn write_into(&self, wire: &mut W) {
+        *wire = self.to_wire();
     }
 }
 
-/// `message!(Model { field, … })` converts between a model type and the protobuf message of the
-/// same name, `message!(Model as Message { field, … })` and another type. Where names differ, each
-/// field is `field: name`. A relation that has to hold may follow; its first field is to blame.
+/// How a field with a value `M` is written as `W` and read, where that differs from [`Field`].
+pub trait Codec<M, W> {
+    fn write(&self, value: &M) -> W;
+
+    fn read(&self, wire: &W, name: &'static str) -> Result<M, WireError>;
+}
+
+/// The bytes of a value as the message `W`.
+pub fn encode<W: Message>(value: &impl Field<W>) -> Vec<u8> {
+    value.to_wire().encode_to_vec()
+}
+
+/// A value from the bytes of the message `W`, which errors call `name`.
+pub fn decode<W: Message + Default, M: Field<W>>(
+    bytes: impl Buf,
+    name: &'static str,
+) -> Result<M, WireError> {
+    M::from_wire(&W::decode(bytes).map_err(|_| WireError::Undecodable(name))?, name)
+}
+
+/// Implements [`Field`] for a struct or a tuple: `message!(Model as Message { fields })`. Without `as`, the
+/// message is `proto::Model`. The list must have every field of the model, in one of these forms:
+///
+/// | form | meaning |
+/// |---|---|
+/// | `rule` | The message has a field of this name. |
+/// | `ends: expires_ms` | Its field has another name. |
+/// | `age: age_ms = Millis` | The field has this [`Codec`]. |
+/// | `size: CacheSize { fields }` | The message itself has the fields of this inner struct. |
+/// | `ended: _` | It is not written, and is read as its default. |
+///
+/// Other fields of the message keep their defaults. For fields that depend on each other, the list may be
+/// followed by `written = |model, message| …`, which completes the message, and by
+/// `read = |model, message| …`, which completes or checks the model.
 #[macro_export]
 macro_rules! message {
-    ($model:ident { $($fields:tt)* } $($relation:tt)*) => {
-        message!($model as proto::$model { $($fields)* } $($relation)*);
-
-        impl Field<Option<proto::$model>> for $model {
-            fn to_wire(&self) -> Option<proto::$model> {
-                Some(self.into())
-            }
-
-            fn from_wire(
-                wire: &Option<proto::$model>,
-                name: &'static str,
-            ) -> Result<$model, WireError> {
-                field::required(wire.as_ref(), name)?.try_into()
-            }
-        }
+    ($model:ident { $($fields:tt)* } $($hooks:tt)*) => {
+        message!($model as proto::$model { $($fields)* } $($hooks)*);
     };
-    ($model:ident as $message:path { $($field:ident),* $(,)? } $($relation:tt)*) => {
-        message!($model as $message { $($field: $field),* } $($relation)*);
-    };
-    ($model:ident as $message:path { $($field:ident: $name:ident),* $(,)? }
-        $(, $one:ident $relation:tt $other:ident)?) => {
-        impl From<&$model> for $message {
-            fn from(model: &$model) -> $message {
-                $message { $($name: model.$field.to_wire()),* }
+    ($model:tt as $message:path { $($fields:tt)* }
+        $(, written = $written:expr)? $(, read = $read:expr)?) => {
+        impl $crate::convert::Field<$message> for $model {
+            fn to_wire(&self) -> $message {
+                let mut message = <$message>::default();
+                self.write_into(&mut message);
+                message
             }
-        }
 
-        impl TryFrom<&$message> for $model {
-            type Error = WireError;
-
-            fn try_from(message: &$message) -> Result<$model, WireError> {
-                let model =
-                    $model { $($field: Field::from_wire(&message.$name, stringify!($name))?),* };
+            fn write_into(&self, message: &mut $message) {
+                $crate::write_fields!(message, self, { $($fields)* });
                 $(
-                    let holds = model.$one $relation model.$other;
-                    if !holds {
-                        return Err(WireError::Invalid(stringify!($one)));
-                    }
+                    let complete: fn(&Self, &mut $message) = $written;
+                    complete(self, message);
+                )?
+            }
+
+            fn from_wire(message: &$message, _: &'static str) -> $crate::error::Result<Self> {
+                let model = $crate::read_fields!(message, $model { $($fields)* });
+                $(
+                    let complete: fn(&mut Self, &$message) -> $crate::error::Result<()> = $read;
+                    let mut model = model;
+                    complete(&mut model, message)?;
                 )?
                 Ok(model)
             }
         }
-
-        impl Field<$message> for $model {
-            fn to_wire(&self) -> $message {
-                self.into()
-            }
-
-            fn from_wire(wire: &$message, _: &'static str) -> Result<$model, WireError> {
-                wire.try_into()
-            }
-        }
     };
 }
 
-/// Types of fields: how each is written, and how it is read.
+/// The statements of [`message!`] that write a list of fields, or one field. Of two names for a field, the
+/// first is that of the message.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! write_fields {
+    ($to:ident, $of:expr, {
+        $($field:tt $(: $name:tt $({ $($inner:tt)* })?)? $(= $codec:expr)?),* $(,)?
+    }) => {
+        $($crate::write_fields!($to, $of.$field, $($name $({ $($inner)* })?,)? $field $(= $codec)?);)*
+    };
+    ($to:ident, $of:expr, _, $field:tt) => {};
+    ($to:ident, $of:expr, $model:ident { $($inner:tt)* }, $field:tt) => {
+        $crate::write_fields!($to, $of, { $($inner)* })
+    };
+    ($to:ident, $of:expr, $name:ident $(, $field:tt)?) => {
+        $to.$name = $crate::convert::Field::to_wire(&$of)
+    };
+    ($to:ident, $of:expr, $name:ident $(, $field:tt)? = $codec:expr) => {
+        $to.$name = $crate::convert::Codec::write(&$codec, &$of)
+    };
+}
+
+/// The expression of [`message!`] that reads a struct, a tuple, or one field.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! read_fields {
+    ($from:ident, $model:ident {
+        $($field:tt $(: $name:tt $({ $($inner:tt)* })?)? $(= $codec:expr)?),* $(,)?
+    } $(, $outer:tt)?) => {
+        $model {
+            $($field: $crate::read_fields!($from, $($name $({ $($inner)* })?,)? $field $(= $codec)?)),*
+        }
+    };
+    ($from:ident, ($($types:tt)*) {
+        $($index:tt: $name:tt $({ $($inner:tt)* })? $(= $codec:expr)?),* $(,)?
+    }) => {
+        ($($crate::read_fields!($from, $name $({ $($inner)* })? $(= $codec)?)),*)
+    };
+    ($from:ident, _ $(, $field:tt)?) => {
+        Default::default()
+    };
+    ($from:ident, $name:ident $(, $field:tt)?) => {
+        $crate::convert::Field::from_wire(&$from.$name, stringify!($name))?
+    };
+    ($from:ident, $name:ident $(, $field:tt)? = $codec:expr) => {
+        $crate::convert::Codec::read(&$codec, &$from.$name, stringify!($name))?
+    };
+}
+
+/// Implements [`Field`] for types of values: `where [generics] Model as Wire: write, read;`.
 #[macro_export]
 macro_rules! fields {
-    ($($model:ty as $wire:ty: |$own:ident| $write:expr, |$value:ident, $name:ident| $read:expr;)*) => {$(
-        impl Field<$wire> for $model {
+    ($($(where [$($generics:tt)*])?
+        $model:ty as $wire:ty: |$own:ident| $write:expr, |$value:ident, $name:pat_param| $read:expr;
+    )*) => {$(
+        impl<$($($generics)*)?> $crate::convert::Field<$wire> for $model {
             fn to_wire(&self) -> $wire {
                 let $own = self;
                 $write
             }
 
-            fn from_wire($value: &$wire, $name: &'static str) -> Result<$model, WireError> {
+            fn from_wire($value: &$wire, $name: &'static str) -> $crate::error::Result<$model> {
                 $read
             }
         }
     )*};
 }
 
-fields! {
-    ClusterId as Bytes: |it| bytes(&it.0), |wire, name| field::exact(wire, name).map(ClusterId);
-    PublicKey as Bytes: |it| bytes(&it.0), |wire, name| field::exact(wire, name).map(PublicKey);
-    Signature as Bytes: |it| bytes(&it.0), |wire, name| field::exact(wire, name).map(Signature);
-    Fingerprint as Bytes: |it| bytes(&it.0), |wire, name| field::exact(wire, name).map(Fingerprint);
-    u64 as u64: |it| *it, |wire, name| field::number(*wire, name);
-    u64 as Option<u64>: |it| Some(*it), |wire, name| field::number(field::required(*wire, name)?, name);
-    // 0 is before the first commit.
-    Revision as u64: |it| it.0, |wire, name| field::number(*wire, name).map(Revision);
-    Epoch as u64: |it| it.0, |wire, name| match wire {
-        0 => Err(WireError::Invalid(name)),
-        epoch => field::number(*epoch, name).map(Epoch),
-    };
-    Version as u64: |it| it.get(), |wire, _name| field::version(*wire);
-    WallTime as u64: |it| it.0, |wire, _name| Ok(WallTime(*wire));
-    String as String: |it| it.clone(), |wire, name| field::word(wire.clone(), name);
-    RuleId as String: |it| it.to_string(), |wire, _name| field::rule_id(wire);
-    NodeId as String: |it| it.to_string(), |wire, _name| field::node_id(wire);
-    Body as Option<Bytes>: |it| it.data().cloned(), |wire, name| match wire {
-        None => Ok(Body::Retired),
-        Some(data) if data.len() > limits::RULE_BYTES => Err(WireError::TooLarge(name)),
-        // Copied: a slice would keep the frame it came in alive for as long as the rule lives.
-        Some(data) => Ok(Body::Live(bytes(data))),
-    };
-}
+/// Implements [`Codec`] in the same way: `[generics] Codec, Model as Wire: write, read;`. With
+/// `Codec(parameter)`, both directions can use the codec's parameter.
+#[macro_export]
+macro_rules! codecs {
+    ($($([$($generics:tt)*])? $codec:ident $(<$inner:ident>)? $(($parameter:ident))?,
+        $model:ty as $wire:ty: |$own:ident| $write:expr, |$value:ident, $name:pat_param| $read:expr;
+    )*) => {$(
+        #[allow(unused_variables, reason = "a parameter may apply to one direction only")]
+        impl<$($($generics)*)?> $crate::convert::Codec<$model, $wire> for $codec $(<$inner>)? {
+            fn write(&self, $own: &$model) -> $wire {
+                $(let $codec($parameter) = self;)?
+                $write
+            }
 
-fn bytes(some: &[u8]) -> Bytes {
-    Bytes::copy_from_slice(some)
+            fn read(&self, $value: &$wire, $name: &'static str) -> $crate::error::Result<$model> {
+                $(let $codec($parameter) = self;)?
+                $read
+            }
+        }
+    )*};
 }

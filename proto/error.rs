@@ -25,6 +25,9 @@ pub enum WireError {
     Truncated,
 }
 
+/// The result of reading a message.
+pub type Result<T> = std::result::Result<T, WireError>;
+
 impl WireError {
     /// A stable word for metrics and reports.
     pub fn reason(&self) -> &'static str {

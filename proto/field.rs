@@ -43,15 +43,21 @@ pub fn at_most(count: usize, most: usize, field: &'static str) -> Result<(), Wir
 }
 
 /// A reason to display, cut at a character boundary where it is too long.
-pub fn reason(mut text: String) -> String {
-    if text.len() > limits::REASON_BYTES {
-        let end = (0..=limits::REASON_BYTES).rev().find(|at| text.is_char_boundary(*at));
-        text.truncate(end.unwrap_or(0));
-    }
-    text
+pub fn reason(text: String) -> String {
+    beginning(&text, limits::REASON_BYTES).to_owned()
+}
+
+/// The characters that fit into so many bytes.
+pub(crate) fn beginning(text: &str, bytes: usize) -> &str {
+    (0..=bytes.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
 }
 
 /// What must be there.
 pub fn required<T>(field: Option<T>, name: &'static str) -> Result<T, WireError> {
     field.ok_or(WireError::Missing(name))
+}
+
+/// A condition that the field has to meet.
+pub fn valid(holds: bool, field: &'static str) -> Result<(), WireError> {
+    if holds { Ok(()) } else { Err(WireError::Invalid(field)) }
 }

@@ -5,6 +5,7 @@
 //!
 //! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
 
+pub mod codecs;
 pub mod conversions;
 pub mod convert;
 pub mod error;

@@ -2,7 +2,15 @@
 //!
 //! Rust's orphan rule allows them in no other crate.
 
-mod digest;
-mod hello;
+mod values;
+
+mod certificates;
+mod follow;
 mod ledger;
-pub mod traffic;
+mod outcomes;
+pub mod purges;
+mod refusals;
+mod released;
+mod reports;
+mod traffic;
+mod usage;

@@ -1,79 +1,149 @@
-//! The traffic of one rule and its targets, as a traffic summary reports it.
+//! A traffic summary. `tradewind-control` cuts the message to its size.
 
-use tradewind_model::ids::Version;
+use std::time::Duration;
+
+use tradewind_model::limits::WORD_BYTES;
+use tradewind_model::login::{AuthFault, AuthProblem};
+use tradewind_model::moment::WallTime;
+use tradewind_model::readiness::{NotReady, NotReadyCause};
+use tradewind_model::reports::cache_traffic::{
+    CacheRequests, CacheSize, CacheSummary, RuleCacheTraffic,
+};
+use tradewind_model::reports::expiry::{FileCertificate, FileCertificates};
 use tradewind_model::reports::latencies::{BUCKETS, Latencies};
+use tradewind_model::reports::relay_problem::{NAMED_RELAYS, RelayFault, RelayName, RelayProblem};
+use tradewind_model::reports::responses::{PLACES, Responses};
 use tradewind_model::reports::traffic::{
-    Attempts, Requests, RuleTraffic, TargetCondition, TargetTraffic,
+    Attempts, Figures, RefusedClient, Requests, RolloutFigures, RuleTraffic, TargetCondition,
+    TargetTraffic, TrafficSummary,
 };
 
+use super::values::{parsed, without_last_zeros};
+use crate::codecs::{
+    AsIs, AtMost, EmptyIsNone, Micros, Millis, OrDefault, SendFirst, SkipInvalid, WriteRead,
+};
 use crate::convert::Field;
-use crate::error::WireError;
 use crate::{field, fields, message, v1 as proto};
 
 /// Targets of one rule; those in trouble come first.
 const TARGETS: usize = 8;
+/// Regions whose distance is reported.
+const DISTANCES: usize = 24;
+/// Certificates that are named.
+const EXPIRING: usize = 4;
+/// Clients beyond a limit that are named.
+const REFUSED: usize = 4;
+/// Of a path or a client.
+const TEXT_BYTES: usize = 100;
 
+message!(TrafficSummary {
+    window: window_ms = Millis,
+    total = OrDefault,
+    latencies,
+    rules,
+    distances = SendFirst(DISTANCES),
+    rollouts,
+    takes_rollouts,
+    made: made_ms,
+    expiring = SendFirst(EXPIRING),
+    refused = SendFirst(REFUSED),
+    refusals,
+    auth_problems = SkipInvalid,
+    relay_problems = SkipInvalid,
+    not_ready = SkipInvalid,
+    file_certificates,
+    cache,
+});
 message!(Requests as proto::RequestCounts { answered, failed });
+message!(RuleTraffic {
+    rule,
+    version = EmptyIsNone,
+    requests = OrDefault,
+    failed_with,
+    targets = SendFirst(TARGETS),
+});
+message!(TargetTraffic {
+    place,
+    attempts: Attempts { succeeded, failed, unconnected, timed_out },
+    latencies,
+    state
+});
+message!(RolloutFigures {
+    rule,
+    version,
+    uses_new,
+    now: Figures { requests = OrDefault, latencies, responses },
+    before: Figures {
+        requests: requests_before = OrDefault,
+        latencies: latencies_before,
+        responses: responses_before,
+    },
+    waiting,
+});
+message!((String, Duration) as proto::RegionDistance { 0: region, 1: rtt_us = Micros });
+message!((String, WallTime) as proto::Expiry {
+    0: what = WriteRead(SendFirst(TEXT_BYTES), AtMost(WORD_BYTES)),
+    1: expires_ms,
+});
+message!(RefusedClient {
+    rule,
+    limit,
+    client = WriteRead(SendFirst(TEXT_BYTES), AtMost(WORD_BYTES)),
+    requests,
+    is_dry_run: dry_run,
+}, written = |_, message| message.redacted = true);
+message!(AuthProblem {
+    fault,
+    source = SendFirst(TEXT_BYTES),
+    cause = SendFirst(TEXT_BYTES),
+    rule,
+    failing_rules = SkipInvalid,
+});
+// One relay more than a text names, so that the receiver knows that there are others.
+message!(RelayProblem { fault, region, rule, unreachable = SendFirst(NAMED_RELAYS + 1) });
+message!(RelayName as proto::UnreachableRelay { node = AsIs, address = AsIs });
+message!(NotReady { rule, cause, failed_rule = SkipInvalid });
+message!(FileCertificates { names, is_partial: partial });
+message!(FileCertificate { name = AsIs, ends: expires_ms, is_ending: ending });
 
-message!(RuleTraffic { rule, version, requests, failed_with, targets });
+message!(CacheSummary {
+    total = OrDefault,
+    rules,
+    size: CacheSize { bytes = AsIs, limit_bytes = AsIs, entries = AsIs },
+});
+message!(CacheRequests { by_result, hidden_failures });
+message!(
+    RuleCacheTraffic { rule, requests = OrDefault, unstored: _ },
+    written = |traffic, message| {
+        (message.unstored_reason, message.unstored) = traffic.unstored.clone().unwrap_or_default();
+    },
+    read = |traffic, message| {
+        let reason = field::word(message.unstored_reason.clone(), "unstored_reason")?;
+        let count = field::number(message.unstored, "unstored")?;
+        traffic.unstored = (count > 0).then_some((reason, count));
+        Ok(())
+    }
+);
+
+parsed!(as_str: TargetCondition, AuthFault, RelayFault, NotReadyCause);
 
 fields! {
-    Requests as Option<proto::RequestCounts>: |it| Some(it.into()),
-        |wire, _name| wire.as_ref().map_or(Ok(Requests::default()), Requests::try_from);
-    // 0 where a rule has no version.
-    Option<Version> as u64: |it| it.map_or(0, Version::get), |wire, _name| match wire {
-        0 => Ok(None),
-        version => field::version(*version).map(Some),
+    Responses as Vec<u64>: |it| without_last_zeros(it.0.to_vec()), |wire, name| {
+        field::at_most(wire.len(), PLACES, name)?;
+        Field::from_wire(wire, name).map(Responses)
     };
-    u16 as u32: |it| (*it).into(), |wire, _name| Ok(u16::try_from(*wire).unwrap_or(0));
-    Vec<TargetTraffic> as Vec<proto::TargetTraffic>:
-        |it| it.iter().take(TARGETS).map(target_message).collect(),
-        |wire, _name| wire.iter().map(read_target).collect();
-}
-
-fn target_message(traffic: &TargetTraffic) -> proto::TargetTraffic {
-    let Attempts { succeeded, failed, unconnected, timed_out } = traffic.attempts;
-    proto::TargetTraffic {
-        place: traffic.place,
-        succeeded,
-        failed,
-        unconnected,
-        timed_out,
-        latencies: latencies_message(&traffic.latencies),
-        state: traffic.state.as_str().to_owned(),
-    }
-}
-
-fn read_target(message: &proto::TargetTraffic) -> Result<TargetTraffic, WireError> {
-    let count = |count| field::number(count, "attempts");
-    Ok(TargetTraffic {
-        place: message.place,
-        attempts: Attempts {
-            succeeded: count(message.succeeded)?,
-            failed: count(message.failed)?,
-            unconnected: count(message.unconnected)?,
-            timed_out: count(message.timed_out)?,
-        },
-        latencies: read_latencies(message.latencies.as_ref())?,
-        state: TargetCondition::parse(&message.state).ok_or(WireError::Invalid("state"))?,
-    })
-}
-
-pub fn latencies_message(latencies: &Latencies) -> Option<proto::LatencyCounts> {
-    let first = latencies.0.iter().position(|count| *count > 0)?;
-    let last = latencies.0.iter().rposition(|count| *count > 0)?;
-    // Below the number of buckets.
-    let number = u32::try_from(first).unwrap_or(0);
-    Some(proto::LatencyCounts { first: number, counts: latencies.0[first..=last].to_vec() })
-}
-
-pub fn read_latencies(message: Option<&proto::LatencyCounts>) -> Result<Latencies, WireError> {
-    let mut latencies = Latencies::default();
-    let Some(message) = message else { return Ok(latencies) };
-    let first = usize::try_from(message.first).unwrap_or(usize::MAX);
-    field::at_most(first.saturating_add(message.counts.len()), BUCKETS, "latencies")?;
-    for (bucket, count) in message.counts.iter().enumerate() {
-        latencies.add(first + bucket, field::number(*count, "latencies")?);
-    }
-    Ok(latencies)
+    Latencies as Option<proto::LatencyCounts>: |it| {
+        let first = it.0.iter().position(|count| *count > 0)?;
+        let counts = without_last_zeros(it.0[first..].to_vec());
+        Some(proto::LatencyCounts { first: first.to_wire(), counts })
+    }, |wire, name| {
+        let mut latencies = Latencies::default();
+        let Some(message) = wire else { return Ok(latencies) };
+        let first = message.first as usize;
+        field::at_most(first.saturating_add(message.counts.len()), BUCKETS, name)?;
+        for (bucket, count) in message.counts.iter().enumerate() {
+            latencies.add(first + bucket, field::number(*count, name)?);
+        }
+        Ok(latencies)
+    };
 }

@@ -14,6 +14,7 @@ use tradewind_model::ledger::delta::Delta;
 use tradewind_model::ledger::record::{Body, Record};
 use tradewind_model::limits;
 use tradewind_model::record_kind::RecordKind;
+use tradewind_proto::convert::Field;
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 use tradewind_rules::schema::problems::{Findings, Flaw, Problem, ProblemCode, Problems};
@@ -195,10 +196,7 @@ pub fn stored_rule(record: &Record) -> proto::StoredRule {
         created_ms: record.created.0,
         changed_ms: record.changed.0,
         retired: record.body.is_retired(),
-        rollout: record.body.data().and_then(|data| {
-            let staged = rollout_proto::decode(data).ok().flatten()?;
-            Some(rollout_proto::message(&staged.rollout))
-        }),
+        rollout: record.body.data().and_then(rollout_proto::rollout_of).to_wire(),
     }
 }
 

@@ -5,25 +5,18 @@
 
 use bytes::Bytes;
 use prost::Message;
-use tradewind_model::ledger::certificate::{
-    AcmeAccount, CertificateRecord, Challenge, FleetCertificate, ManagedName, NameOrigin,
-    OrderUnderWay, Sealed, SealingKeyId, Upload,
-};
-use tradewind_model::limits;
-use tradewind_model::moment::WallTime;
+use tradewind_model::ledger::certificate::{CertificateRecord, Upload};
+use tradewind_proto::convert::Field;
 use tradewind_proto::error::WireError;
-use tradewind_proto::field::required;
+use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::certificate_record::Kind;
-use tradewind_proto::{field, v1 as proto};
 
 /// The data of a record.
 pub fn encode(record: &CertificateRecord) -> Bytes {
     let kind = match record {
-        CertificateRecord::Account(account) => Kind::Account(account_message(account)),
-        CertificateRecord::Name(name) => Kind::Name(name_message(name)),
-        CertificateRecord::Certificate(certificate) => {
-            Kind::Certificate(certificate_message(certificate))
-        }
+        CertificateRecord::Account(account) => Kind::Account(account.to_wire()),
+        CertificateRecord::Name(name) => Kind::Name(name.to_wire()),
+        CertificateRecord::Certificate(certificate) => Kind::Certificate(certificate.to_wire()),
         CertificateRecord::Upload(upload) => return encode_upload(upload, ""),
         CertificateRecord::UploadKey(generation) => {
             Kind::UploadKey(proto::UploadKey { generation: *generation })
@@ -35,11 +28,8 @@ pub fn encode(record: &CertificateRecord) -> Bytes {
 /// The data of the record of an upload. `team` is empty unless a limited token has made it.
 pub fn encode_upload(upload: &Upload, team: &str) -> Bytes {
     encode_kind(Kind::Upload(proto::UploadedCertificate {
-        certificate: Some(certificate_message(&upload.certificate)),
-        source: upload.source.clone(),
-        generation: upload.generation,
-        self_signed: upload.is_self_signed,
         team: team.to_owned(),
+        ..upload.to_wire()
     }))
 }
 
@@ -66,16 +56,16 @@ pub(super) fn decode_kind(data: &[u8]) -> Result<Option<Kind>, WireError> {
 
 /// What the data of a record says; none for a token, and for a kind of a later release.
 pub fn decode(data: &[u8]) -> Result<Option<CertificateRecord>, WireError> {
-    Ok(match decode_kind(data)? {
-        None | Some(Kind::Token(_)) => None,
-        Some(Kind::Account(account)) => Some(CertificateRecord::Account(read_account(account)?)),
-        Some(Kind::Name(name)) => Some(CertificateRecord::Name(read_name(name)?)),
-        Some(Kind::Certificate(certificate)) => {
-            Some(CertificateRecord::Certificate(read_certificate(certificate)?))
+    Ok(Some(match decode_kind(data)? {
+        None | Some(Kind::Token(_)) => return Ok(None),
+        Some(Kind::Account(it)) => CertificateRecord::Account(Field::from_wire(&it, "account")?),
+        Some(Kind::Name(it)) => CertificateRecord::Name(Field::from_wire(&it, "name")?),
+        Some(Kind::Certificate(it)) => {
+            CertificateRecord::Certificate(Field::from_wire(&it, "certificate")?)
         }
-        Some(Kind::Upload(upload)) => Some(CertificateRecord::Upload(read_upload(upload)?)),
-        Some(Kind::UploadKey(key)) => Some(CertificateRecord::UploadKey(key.generation)),
-    })
+        Some(Kind::Upload(it)) => CertificateRecord::Upload(Field::from_wire(&it, "upload")?),
+        Some(Kind::UploadKey(key)) => CertificateRecord::UploadKey(key.generation),
+    }))
 }
 
 /// The bytes that the file of the cluster key appends to an encoded key link.
@@ -88,128 +78,16 @@ pub fn decode_former_account_key(link: &[u8]) -> Bytes {
     proto::FormerAccountKey::decode(link).unwrap_or_default().key
 }
 
-fn account_message(account: &AcmeAccount) -> proto::AcmeAccount {
-    proto::AcmeAccount {
-        thumbprint: account.thumbprint.clone(),
-        directory: account.directory.clone(),
-        generation: account.generation,
-        credentials: Some(sealed_message(&account.credentials)),
-        next_key: Bytes::copy_from_slice(&account.next_key.0),
-        on_demand: account.on_demand,
-    }
-}
-
-fn read_account(message: proto::AcmeAccount) -> Result<AcmeAccount, WireError> {
-    Ok(AcmeAccount {
-        thumbprint: field::word(message.thumbprint, "thumbprint")?,
-        directory: url(message.directory, "directory")?,
-        generation: message.generation,
-        next_key: SealingKeyId(field::exact(&message.next_key, "next_key")?),
-        on_demand: message.on_demand,
-        credentials: read_sealed(message.credentials, "credentials")?,
-    })
-}
-
-fn name_message(name: &ManagedName) -> proto::ManagedName {
-    let order = name.order.as_ref().map(|order| proto::OrderUnderWay {
-        by: order.by.clone(),
-        until_ms: order.until.0,
-        url: order.url.clone(),
-    });
-    proto::ManagedName {
-        name: name.name.clone(),
-        origin: name.origin.as_str().to_owned(),
-        challenge: name.challenge.as_str().to_owned(),
-        order,
-        failures: name.failures,
-        failure: field::reason(name.failure.clone()),
-        retry_ms: name.retry.0,
-        renew_ms: name.renew.0,
-        revoke: name.revoke,
-        issued_by: name.issued_by.clone(),
-        to_revoke: name.to_revoke.clone(),
-    }
-}
-
-fn read_name(message: proto::ManagedName) -> Result<ManagedName, WireError> {
-    let order = message.order.map(|order| {
-        Ok::<_, WireError>(OrderUnderWay {
-            by: field::word(order.by, "by")?,
-            until: WallTime(order.until_ms),
-            url: url(order.url, "url")?,
-        })
-    });
-    Ok(ManagedName {
-        challenge: Challenge::parse_or_default(&message.challenge, &message.name),
-        name: field::word(message.name, "name")?,
-        // One of a later release is no reason to do without the certificate.
-        origin: NameOrigin::parse(&message.origin).unwrap_or(NameOrigin::Operator),
-        order: order.transpose()?,
-        failures: message.failures,
-        failure: field::reason(message.failure),
-        retry: WallTime(message.retry_ms),
-        renew: WallTime(message.renew_ms),
-        revoke: message.revoke,
-        issued_by: url(message.issued_by, "issued_by")?,
-        to_revoke: message.to_revoke,
-    })
-}
-
-fn certificate_message(certificate: &FleetCertificate) -> proto::FleetCertificate {
-    proto::FleetCertificate {
-        name: certificate.name.clone(),
-        chain: certificate.chain.clone(),
-        key: Some(sealed_message(&certificate.key)),
-        begins_ms: certificate.begins.0,
-        ends_ms: certificate.ends.0,
-    }
-}
-
-fn read_certificate(message: proto::FleetCertificate) -> Result<FleetCertificate, WireError> {
-    if message.chain.is_empty() {
-        return Err(WireError::Missing("chain"));
-    }
-    Ok(FleetCertificate {
-        name: field::word(message.name, "name")?,
-        chain: message.chain,
-        key: read_sealed(message.key, "key")?,
-        begins: WallTime(message.begins_ms),
-        ends: WallTime(message.ends_ms),
-    })
-}
-
-fn read_upload(message: proto::UploadedCertificate) -> Result<Upload, WireError> {
-    if message.source.len() > limits::UPLOAD_SOURCE_BYTES {
-        return Err(WireError::TooLarge("source"));
-    }
-    Ok(Upload {
-        certificate: read_certificate(required(message.certificate, "certificate")?)?,
-        source: message.source,
-        generation: message.generation,
-        is_self_signed: message.self_signed,
-    })
-}
-
-fn sealed_message(sealed: &Sealed) -> proto::Sealed {
-    let (key, content) = (Bytes::copy_from_slice(&sealed.key.0), sealed.content.clone());
-    proto::Sealed { key, content }
-}
-
-fn read_sealed(message: Option<proto::Sealed>, name: &'static str) -> Result<Sealed, WireError> {
-    let proto::Sealed { key, content } = required(message, name)?;
-    Ok(Sealed { key: SealingKeyId(field::exact(&key, name)?), content })
-}
-
-/// CAs may have long URLs.
-fn url(text: String, name: &'static str) -> Result<String, WireError> {
-    if text.len() > limits::REASON_BYTES { Err(WireError::TooLarge(name)) } else { Ok(text) }
-}
-
 /// No protobuf message begins so: it would be the field with the number 0.
 const NO_RULE: u8 = 0;
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::ledger::certificate::{
+        AcmeAccount, Challenge, FleetCertificate, ManagedName, NameOrigin, OrderUnderWay, Sealed,
+        SealingKeyId,
+    };
+    use tradewind_model::moment::WallTime;
     use tradewind_rules::wire::document::{decode_rule_data, maintenance_hosts, rule_to_proto};
 
     use super::*;
@@ -274,7 +152,11 @@ mod tests {
     fn names_of_earlier_releases_keep_their_challenge() {
         for (name, expected) in [("a.example", Challenge::Http), ("*.a.example", Challenge::Dns)] {
             let stored = proto::ManagedName { name: name.to_owned(), ..Default::default() };
-            assert_eq!(read_name(stored).unwrap().challenge, expected, "{name}");
+            assert_eq!(
+                ManagedName::from_wire(&stored, "name").unwrap().challenge,
+                expected,
+                "{name}"
+            );
         }
     }
 

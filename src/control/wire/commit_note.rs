@@ -7,9 +7,9 @@ use http::HeaderMap;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, utf8_percent_encode};
 use prost::Message;
 use tonic::metadata::{MetadataMap, MetadataValue};
-use tradewind_model::ledger::commit_note::{CommitNote, EditOrigin};
+use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::record::Record;
-use tradewind_model::moment::WallTime;
+use tradewind_proto::convert::Field;
 use tradewind_proto::error::WireError;
 use tradewind_proto::v1 as proto;
 
@@ -46,9 +46,7 @@ pub fn add_note(metadata: &mut MetadataMap, note: &CommitNote) {
 pub fn encode_noted(record: &Record, note: &CommitNote) -> Vec<u8> {
     let mut bytes = encode_record(record);
     let (author, message) = (note.author().to_owned(), note.message().to_owned());
-    bytes.extend(
-        NoteFields { author, message, origin: note.origin().map(origin_to_proto) }.encode_to_vec(),
-    );
+    bytes.extend(NoteFields { author, message, origin: note.origin().to_wire() }.encode_to_vec());
     bytes
 }
 
@@ -56,16 +54,8 @@ pub fn encode_noted(record: &Record, note: &CommitNote) -> Vec<u8> {
 pub fn decode_noted(bytes: &[u8]) -> Result<(Record, CommitNote), WireError> {
     let record = decode_record(bytes)?;
     let fields = NoteFields::decode(bytes).map_err(|_| WireError::Undecodable("commit note"))?;
-    let origin = fields.origin.map(origin_from_proto);
+    let origin = Field::from_wire(&fields.origin, "origin")?;
     Ok((record, CommitNote::new(&fields.author, &fields.message).with_origin(origin)))
-}
-
-pub(super) fn origin_to_proto(origin: EditOrigin) -> proto::LogOrigin {
-    proto::LogOrigin { base: origin.base, written_ms: origin.written.0 }
-}
-
-pub(super) fn origin_from_proto(origin: proto::LogOrigin) -> EditOrigin {
-    EditOrigin { base: origin.base, written: WallTime(origin.written_ms) }
 }
 
 /// Fields that only the store knows, behind those of a record.
@@ -88,6 +78,8 @@ const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
 #[cfg(test)]
 mod tests {
     use http::HeaderValue;
+    use tradewind_model::ledger::commit_note::EditOrigin;
+    use tradewind_model::moment::WallTime;
     use tradewind_model::samples;
 
     use super::*;

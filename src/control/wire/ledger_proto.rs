@@ -2,38 +2,36 @@
 //!
 //! Not a file format: framing, checksums and order on disk belong to the stores.
 
-use prost::Message;
 use tradewind_model::ledger::head::{Beacon, Branch, SignedHead};
 use tradewind_model::ledger::key::KeyLink;
 use tradewind_model::ledger::overrides::{AuthorCertificate, Override};
 use tradewind_model::ledger::record::Record;
+use tradewind_proto::convert::{decode, encode};
 use tradewind_proto::error::WireError;
 use tradewind_proto::v1 as proto;
 
 macro_rules! byte_forms {
-    ($($encode:ident, $decode:ident: $model:ident as $message:ident, $name:literal;)*) => {$(
+    ($($encode:ident, $decode:ident: $model:ident, $name:literal;)*) => {$(
         #[doc = concat!("The bytes of a ", $name, ".")]
         pub fn $encode(value: &$model) -> Vec<u8> {
-            proto::$message::from(value).encode_to_vec()
+            encode::<proto::$model>(value)
         }
 
         #[doc = concat!("A ", $name, " from its bytes.")]
         pub fn $decode(bytes: &[u8]) -> Result<$model, WireError> {
-            let message =
-                proto::$message::decode(bytes).map_err(|_| WireError::Undecodable($name))?;
-            $model::try_from(&message)
+            decode::<proto::$model, _>(bytes, $name)
         }
     )*};
 }
 
 byte_forms! {
-    encode_record, decode_record: Record as Record, "record";
-    encode_signed_head, decode_signed_head: SignedHead as SignedHead, "signed head";
-    encode_beacon, decode_beacon: Beacon as Beacon, "beacon";
-    encode_branch, decode_branch: Branch as Branch, "branch point";
-    encode_key_link, decode_key_link: KeyLink as KeyLink, "key link";
-    encode_override, decode_override: Override as Override, "override";
-    encode_certificate, decode_certificate: AuthorCertificate as AuthorCertificate, "certificate";
+    encode_record, decode_record: Record, "record";
+    encode_signed_head, decode_signed_head: SignedHead, "signed head";
+    encode_beacon, decode_beacon: Beacon, "beacon";
+    encode_branch, decode_branch: Branch, "branch point";
+    encode_key_link, decode_key_link: KeyLink, "key link";
+    encode_override, decode_override: Override, "override";
+    encode_certificate, decode_certificate: AuthorCertificate, "certificate";
 }
 
 #[cfg(test)]

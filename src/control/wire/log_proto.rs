@@ -13,14 +13,15 @@ use tradewind_model::ids::{RuleId, WriteId};
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::ledger::delta::Delta;
 use tradewind_model::ledger::head::Position;
-use tradewind_model::ledger::key::{KeyLink, PublicKey};
+use tradewind_model::ledger::key::PublicKey;
 use tradewind_model::ledger::record::Record;
-use tradewind_proto::convert::Field;
+use tradewind_proto::codecs::{AsIs, EmptyIsNone, Required};
+use tradewind_proto::convert::{Codec, Field, decode, encode};
 use tradewind_proto::error::WireError;
-use tradewind_proto::{field, v1 as proto};
+use tradewind_proto::{field, fields, message, v1 as proto};
 
 use super::admin_proto::{decode_remembered, encode_remembered};
-use super::commit_note::{decode_noted, encode_noted, origin_from_proto, origin_to_proto};
+use super::commit_note::{decode_noted, encode_noted};
 use super::delta_parts::{DeltaAssembly, delta_to_parts};
 
 /// Names a log, or the writer's attempt to add a value to it.
@@ -76,6 +77,29 @@ pub struct LogMember {
     pub names_previous: bool,
 }
 
+message!(LogHead { log, number = AsIs, key }, written = |_, message| message.format = FORMAT);
+message!(LogBase { number = AsIs, entries = Required, hash = EmptyIsNone });
+message!(LogMember { url = AsIs, names_previous });
+
+fields! {
+    EntryHash as Bytes: |it| it.0.to_wire(), |wire, name| field::exact(wire, name).map(EntryHash);
+    LogValue as proto::LogValue: |it| {
+        let (inline, parts) = match &it.content {
+            Content::Inline(bytes) => (bytes.clone(), 0),
+            Content::Parts(parts) => (Bytes::new(), *parts),
+        };
+        let previous = EmptyIsNone.write(&it.previous);
+        proto::LogValue { id: it.id.to_wire(), inline, parts, previous }
+    }, |wire, _| {
+        let content = match wire.parts {
+            0 => Content::Inline(wire.inline.clone()),
+            parts => Content::Parts(parts),
+        };
+        let previous = EmptyIsNone.read(&wire.previous, "previous")?;
+        Ok(LogValue { id: field::exact(&wire.id, "id")?, content, previous })
+    };
+}
+
 impl EntryHash {
     /// Of an encoded entry, after this one.
     pub fn of(previous: Option<EntryHash>, id: &LogId, entry: &[u8]) -> EntryHash {
@@ -85,20 +109,11 @@ impl EntryHash {
         }
         EntryHash(*hasher.update(id).update(entry).finalize().as_bytes())
     }
-
-    fn to_wire(hash: Option<EntryHash>) -> Bytes {
-        hash.map_or_else(Bytes::new, |hash| Bytes::copy_from_slice(&hash.0))
-    }
-
-    fn from_wire(bytes: &[u8], name: &'static str) -> Result<Option<EntryHash>, WireError> {
-        if bytes.is_empty() { Ok(None) } else { field::exact(bytes, name).map(EntryHash).map(Some) }
-    }
 }
 
 impl LogHead {
     pub fn encode(&self) -> Vec<u8> {
-        let (log, key) = (Bytes::copy_from_slice(&self.log), self.key.to_wire());
-        proto::LogHead { format: FORMAT, log, number: self.number, key }.encode_to_vec()
+        encode(self)
     }
 
     /// # Errors
@@ -108,65 +123,37 @@ impl LogHead {
         if head.format > FORMAT {
             return Err(WireError::TooLarge("format"));
         }
-        let key = PublicKey::from_wire(&head.key, "key")?;
-        Ok(LogHead { log: field::exact(&head.log, "id")?, number: head.number, key })
+        LogHead::from_wire(&head, "log head")
     }
 }
 
 impl LogValue {
-    fn to_proto(&self) -> proto::LogValue {
-        let (inline, parts) = match &self.content {
-            Content::Inline(bytes) => (bytes.clone(), 0),
-            Content::Parts(parts) => (Bytes::new(), *parts),
-        };
-        let previous = EntryHash::to_wire(self.previous);
-        proto::LogValue { id: Bytes::copy_from_slice(&self.id), inline, parts, previous }
-    }
-
-    fn from_proto(value: proto::LogValue) -> Result<LogValue, WireError> {
-        let content = match value.parts {
-            0 => Content::Inline(value.inline),
-            parts => Content::Parts(parts),
-        };
-        let previous = EntryHash::from_wire(&value.previous, "previous")?;
-        Ok(LogValue { id: field::exact(&value.id, "id")?, content, previous })
-    }
-
     pub fn encode(&self) -> Vec<u8> {
-        self.to_proto().encode_to_vec()
+        encode(self)
     }
 
     pub fn decode(bytes: Bytes) -> Result<LogValue, WireError> {
-        let value = proto::LogValue::decode(bytes);
-        LogValue::from_proto(value.map_err(|_| WireError::Undecodable("log value"))?)
+        decode(bytes, "log value")
     }
 }
 
 impl LogBase {
     pub fn encode(&self) -> Vec<u8> {
-        let entries = Some(self.entries.to_proto());
-        let hash = EntryHash::to_wire(self.hash);
-        proto::LogBase { number: self.number, entries, hash }.encode_to_vec()
+        encode(self)
     }
 
     pub fn decode(bytes: Bytes) -> Result<LogBase, WireError> {
-        let base = proto::LogBase::decode(bytes).map_err(|_| WireError::Undecodable("log base"))?;
-        let entries = base.entries.ok_or(WireError::Missing("entries"))?;
-        let hash = EntryHash::from_wire(&base.hash, "hash")?;
-        Ok(LogBase { number: base.number, entries: LogValue::from_proto(entries)?, hash })
+        decode(bytes, "log base")
     }
 }
 
 impl LogMember {
     pub fn encode(&self) -> Vec<u8> {
-        let LogMember { url, names_previous } = self.clone();
-        proto::LogMember { url, names_previous }.encode_to_vec()
+        encode(self)
     }
 
     pub fn decode(bytes: &[u8]) -> Result<LogMember, WireError> {
-        let member = proto::LogMember::decode(bytes);
-        let member = member.map_err(|_| WireError::Undecodable("log member"))?;
-        Ok(LogMember { url: member.url, names_previous: member.names_previous })
+        decode(bytes, "log member")
     }
 }
 
@@ -204,20 +191,16 @@ fn entry_to_proto(entry: &LogEntry) -> proto::LogEntry {
         id: id.as_str().to_owned(),
         answer: encode_remembered(remembered).into(),
     });
-    let pinned = entry.pinned.iter().map(|(node, key)| proto::LogAuthor {
-        node: node.as_str().to_owned(),
-        key: Bytes::copy_from_slice(&key.0),
-    });
     let none = BTreeMap::new();
     proto::LogEntry {
         delta: delta.into_iter().flat_map(delta_to_parts).collect(),
         filed: entry.filed.iter().map(|filed| filed_to_proto(filed, &records)).collect(),
         answers: answers.collect(),
-        pinned: pinned.collect(),
+        pinned: entry.pinned.to_wire(),
         known: entry.known.as_ref().map(known_to_proto),
-        dismissed: entry.dismissed.iter().map(|node| node.as_str().to_owned()).collect(),
+        dismissed: entry.dismissed.to_wire(),
         discarded: entry.discarded.iter().map(|filed| filed_to_proto(filed, &none)).collect(),
-        links: entry.links.iter().map(proto::KeyLink::from).collect(),
+        links: entry.links.to_wire(),
     }
 }
 
@@ -239,22 +222,15 @@ fn entry_from_proto(entry: proto::LogEntry) -> Result<LogEntry, WireError> {
         let id = WriteId::parse(&answer.id).ok_or(WireError::Invalid("write id"))?;
         Ok((id, decode_remembered(&answer.answer)?))
     });
-    let pinned = entry.pinned.into_iter().map(|author| {
-        Ok((field::node_id(&author.node)?, PublicKey::from_wire(&author.key, "key")?))
-    });
     let discarded = entry.discarded.into_iter().map(|filed| filed_from_proto(filed, &none));
     Ok(LogEntry {
         filed,
         answers: answers.collect::<Result<_, WireError>>()?,
-        pinned: pinned.collect::<Result<_, WireError>>()?,
+        pinned: Field::from_wire(&entry.pinned, "pinned")?,
         known: entry.known.as_ref().map(known_from_proto).transpose()?,
-        dismissed: entry
-            .dismissed
-            .iter()
-            .map(|node| field::node_id(node))
-            .collect::<Result<_, _>>()?,
+        dismissed: Field::from_wire(&entry.dismissed, "dismissed")?,
         discarded: discarded.collect::<Result<_, _>>()?,
-        links: entry.links.iter().map(KeyLink::try_from).collect::<Result<_, _>>()?,
+        links: Field::from_wire(&entry.links, "links")?,
         delta,
     })
 }
@@ -268,12 +244,12 @@ fn filed_to_proto(filed: &Filed, records: &Records<'_>) -> proto::LogFiled {
     };
     proto::LogFiled {
         kind: filed.kind as u32,
-        node: filed.node.as_ref().map_or_else(String::new, |node| node.as_str().to_owned()),
+        node: EmptyIsNone.write(&filed.node),
         author: filed.note.author().to_owned(),
         message: filed.note.message().to_owned(),
         record,
         rule,
-        origin: filed.note.origin().map(origin_to_proto),
+        origin: filed.note.origin().to_wire(),
     }
 }
 
@@ -286,13 +262,15 @@ fn filed_from_proto(filed: proto::LogFiled, records: &Records<'_>) -> Result<Fil
         }
     };
     let kind = usize::try_from(filed.kind).ok().and_then(|kind| FiledKind::ALL.get(kind));
-    let node = match filed.node.as_str() {
-        "" => None,
-        node => Some(field::node_id(node)?),
-    };
+    let node = EmptyIsNone.read(&filed.node, "node")?;
     let kind = *kind.ok_or(WireError::Invalid("kind"))?;
     let note = CommitNote::new(&filed.author, &filed.message);
-    Ok(Filed { record, kind, node, note: note.with_origin(filed.origin.map(origin_from_proto)) })
+    Ok(Filed {
+        record,
+        kind,
+        node,
+        note: note.with_origin(Field::from_wire(&filed.origin, "origin")?),
+    })
 }
 
 /// The records of a delta, by rule.
@@ -315,7 +293,7 @@ fn known_to_proto(known: &KnownHeads) -> proto::LogHeads {
 fn known_from_proto(heads: &proto::LogHeads) -> Result<KnownHeads, WireError> {
     let mut known = KnownHeads::default();
     for head in &heads.heads {
-        let position = Position::from_wire(&head.position, "position")?;
+        let position: Position = Required.read(&head.position, "position")?;
         let fingerprint = field::exact(&head.fingerprint, "fingerprint")?;
         let line = if head.own { Line::Own } else { Line::Merged };
         known.restore(position.epoch.0, position.revision.0, fingerprint, line);

@@ -11,10 +11,11 @@ use tradewind_model::protocol::exchange::FromNode;
 use tradewind_model::protocol::purge_batch::PurgeUpdate;
 use tradewind_model::protocol::report_details::ReportDetails;
 use tradewind_model::protocol::sync_source::SyncReport;
+use tradewind_proto::codecs::{AsIs, Millis};
+use tradewind_proto::convert::Field;
 use tradewind_proto::error::WireError;
-use tradewind_proto::{field, v1 as proto};
+use tradewind_proto::{message, v1 as proto};
 
-use super::purges::batch_proto::update_message;
 use super::stream::follow_proto::{NodeReader, follow_requests};
 use super::stream::report_details::{add_details, read_details};
 use super::sync_source::heartbeat_message;
@@ -33,22 +34,21 @@ pub struct NodeReport {
     pub tick: u64,
 }
 
+message!(NodeReport as proto::RelayResponse {
+    node,
+    stream = AsIs,
+    age: age_ms = Millis,
+    said: _,
+    tick = AsIs,
+});
+
 pub fn node_report_message(report: &NodeReport) -> proto::RelayResponse {
     let said = report.said.as_ref().map(|(said, details)| {
         let mut message = follow_requests(said).swap_remove(0);
         add_details(&mut message, details);
         message
     });
-    proto::RelayResponse {
-        node: report.node.as_str().to_owned(),
-        stream: report.stream,
-        age_ms: u64::try_from(report.age.as_millis()).unwrap_or(u64::MAX),
-        said,
-        tick: report.tick,
-        state: None,
-        heartbeat: None,
-        purges: None,
-    }
+    proto::RelayResponse { said, ..report.to_wire() }
 }
 
 /// The state of the sender. Earlier releases ignore it, because the message names no node.
@@ -65,7 +65,7 @@ pub fn passed_on_heartbeat(heartbeat: &SyncReport) -> proto::RelayResponse {
 
 /// Batches of purges. Only for an orchestrator that has stated its positions.
 pub fn purges_message(update: &PurgeUpdate) -> proto::RelayResponse {
-    proto::RelayResponse { purges: Some(update_message(update)), ..proto::RelayResponse::default() }
+    proto::RelayResponse { purges: Some(update.to_wire()), ..proto::RelayResponse::default() }
 }
 
 /// `None` for a kind of message that only a later release sends.
@@ -77,11 +77,5 @@ pub fn read_node_report(message: &proto::RelayResponse) -> Result<Option<NodeRep
             Some(read) => Some((read, read_details(said)?)),
         },
     };
-    Ok(Some(NodeReport {
-        node: field::node_id(&message.node)?,
-        stream: message.stream,
-        age: Duration::from_millis(message.age_ms),
-        said,
-        tick: message.tick,
-    }))
+    Ok(Some(NodeReport { said, ..Field::from_wire(message, "report")? }))
 }

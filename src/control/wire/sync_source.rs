@@ -14,11 +14,11 @@ use tradewind_model::protocol::sync_source::{
     HEARTBEAT_TIMEOUTS, Heartbeat, MAX_WARNINGS, Marker, Markers, SourceKind, SyncFailure,
     SyncReport, SyncSource,
 };
+use tradewind_proto::codecs::{OrDefault, ReadFirst};
+use tradewind_proto::convert::{Codec, Field};
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 use tradewind_rules::wire::document::{ParsedRule, rules_from_yaml_or_json};
-
-use super::stream::report_details::{balancer_message, read_balancer};
 
 /// What the host of the heartbeat marker has before the host of the owner marker.
 const HEARTBEAT_HOST: &str = "heartbeat.";
@@ -29,10 +29,6 @@ const FINGERPRINT_DIGITS: usize = 32;
 /// A heartbeat as a message.
 pub fn heartbeat_message(report: &SyncReport) -> proto::SendHeartbeatRequest {
     let Heartbeat { prefix, source, failure } = report.heartbeat.clone();
-    let warning = |SyncFailure { cause, next }| proto::SyncWarning {
-        cause: field::reason(cause),
-        next: field::reason(next),
-    };
     let (failure, next) = failure.map(|failure| (failure.cause, failure.next)).unwrap_or_default();
     proto::SendHeartbeatRequest {
         prefix,
@@ -42,8 +38,8 @@ pub fn heartbeat_message(report: &SyncReport) -> proto::SendHeartbeatRequest {
         timeout_ms: millis(source.timeout),
         failure: field::reason(failure),
         next: field::reason(next),
-        warnings: report.warnings.iter().cloned().map(warning).collect(),
-        balancer: Some(balancer_message(report.balancer)),
+        warnings: report.warnings.to_wire(),
+        balancer: Some(report.balancer.to_wire()),
     }
 }
 
@@ -51,15 +47,13 @@ pub fn heartbeat_message(report: &SyncReport) -> proto::SendHeartbeatRequest {
 pub fn read_heartbeat(message: proto::SendHeartbeatRequest) -> Result<SyncReport, WireError> {
     Marker::Heartbeat.id(&message.prefix).ok_or(WireError::Invalid("prefix"))?;
     let source = source(&message.kind, &message.fingerprint, &message.name, message.timeout_ms)?;
-    let texts =
-        |cause, next| SyncFailure { cause: field::reason(cause), next: field::reason(next) };
-    let failure = texts(message.failure, message.next);
+    let failure =
+        SyncFailure { cause: field::reason(message.failure), next: field::reason(message.next) };
     let failure = (!failure.cause.is_empty()).then_some(failure);
-    let warnings = message.warnings.into_iter().take(MAX_WARNINGS);
     Ok(SyncReport {
         heartbeat: Heartbeat { prefix: message.prefix, source, failure },
-        warnings: warnings.map(|one| texts(one.cause, one.next)).collect(),
-        balancer: message.balancer.map(read_balancer).unwrap_or_default(),
+        warnings: ReadFirst(MAX_WARNINGS).read(&message.warnings, "warnings")?,
+        balancer: OrDefault.read(&message.balancer, "balancer")?,
     })
 }
 

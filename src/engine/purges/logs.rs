@@ -12,15 +12,15 @@ use imbl::{OrdMap, Vector};
 use tradewind_model::ids::ClusterId;
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::protocol::purge::{AppliedPurges, LogId, Purge, PurgePositions};
-use tradewind_model::protocol::purge_batch::{MAX_BATCH_BYTES, MAX_LOGS, PurgeBatch};
+use tradewind_model::protocol::purge_batch::{
+    MAX_BATCH_BYTES, MAX_LOGS, MAX_PAGE_BATCHES, PurgeBatch,
+};
 
 /// Bytes of the newest batches that are kept for those who missed them.
 pub const RETAINED_BYTES: usize = 16 << 20;
 /// How long a log is remembered after its last batch. No cached response lives longer without being
 /// revalidated.
 pub const LOG_RETENTION: Duration = Duration::from_secs(30 * 86_400);
-/// Batches in one message: their signatures take about 15 ms to verify.
-pub const MAX_PAGE_BATCHES: usize = 256;
 
 /// All known logs.
 #[derive(Clone, Debug, Default)]

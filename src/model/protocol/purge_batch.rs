@@ -23,6 +23,8 @@ pub const MAX_PURGES: usize = 1_000;
 pub const MAX_BATCH_BYTES: usize = 512 << 10;
 /// Logs that are remembered. Their positions fit into the URL of a request.
 pub const MAX_LOGS: usize = 512;
+/// Batches in one message: their signatures take about 15 ms to verify.
+pub const MAX_PAGE_BATCHES: usize = 256;
 
 /// Purges of one issuer, with their place in its log.
 #[derive(Clone, Debug, PartialEq, Eq)]

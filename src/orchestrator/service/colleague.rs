@@ -15,15 +15,16 @@ use tonic::{Code, Request, Status};
 use tower::service_fn;
 use tradewind_control::port::background;
 use tradewind_control::wire::node_reports_proto::{NodeReport, read_node_report};
-use tradewind_control::wire::purges::batch_proto::{positions_message, read_update};
 use tradewind_control::wire::sync_source::read_heartbeat;
 use tradewind_engine::fleet::followers::StreamId;
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::exchange::FromNode;
+use tradewind_model::protocol::purge_batch::PurgeUpdate;
 use tradewind_platform::identity::stream;
 use tradewind_platform::identity::tls::ControlTls;
+use tradewind_proto::convert::Field;
 use tradewind_proto::field;
 use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
 use tradewind_proto::v1::relay_service_client::RelayServiceClient;
@@ -108,7 +109,7 @@ impl RemoteNodes {
             &self.shared.others,
             RelayRequest {
                 process: self.shared.others.process,
-                purges: Some(positions_message(self.shared.purges.logs().positions())),
+                purges: Some(self.shared.purges.logs().positions().to_wire()),
             },
         );
         let mut client = RelayServiceClient::new(channel);
@@ -122,7 +123,7 @@ impl RemoteNodes {
             }
             if let Some(update) = &message.purges {
                 // The next stream begins at this orchestrator's positions, so nothing is skipped.
-                let update = read_update(update).map_err(status::malformed)?;
+                let update = PurgeUpdate::from_wire(update, "purges").map_err(status::malformed)?;
                 self.shared.purges.receive(update.batches);
                 continue;
             }

@@ -14,7 +14,6 @@ use tradewind_control::port::background;
 use tradewind_control::wire::node_reports_proto::{
     NodeReport, node_report_message, passed_on_heartbeat, purges_message, state_message,
 };
-use tradewind_control::wire::purges::batch_proto::read_positions;
 use tradewind_engine::commits::fence::Fence;
 use tradewind_engine::fleet::followers::StreamId;
 use tradewind_engine::purges::cursor::Cursor;
@@ -23,6 +22,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::protocol::exchange::FromNode;
 use tradewind_model::protocol::purge_batch::PurgeUpdate;
 use tradewind_model::protocol::report_details::ReportDetails;
+use tradewind_proto::convert::Field;
 use tradewind_proto::v1::relay_service_server::RelayService;
 use tradewind_proto::v1::{RelayRequest, RelayResponse};
 
@@ -49,7 +49,7 @@ impl RelayService for NodeReportService {
         if request.get_ref().process == self.shared.others.process {
             return Err(Status::failed_precondition("an orchestrator does not report to itself"));
         }
-        let positions = request.get_ref().purges.as_ref().map(read_positions).transpose();
+        let positions = Option::from_wire(&request.get_ref().purges, "purges");
         let cursor = positions.map_err(status::malformed)?.map(Cursor::at).unwrap_or_default();
         let (out, messages) = mpsc::channel(64);
         let shared = self.shared.clone();

@@ -192,8 +192,9 @@ pub mod purges {
 
     pub mod logs {
         pub use tradewind_engine::purges::logs::{
-            Inserted, LOG_RETENTION, MAX_PAGE_BATCHES, PurgeLogs, RETAINED_BYTES,
+            Inserted, LOG_RETENTION, PurgeLogs, RETAINED_BYTES,
         };
+        pub use tradewind_model::protocol::purge_batch::MAX_PAGE_BATCHES;
     }
 
     pub mod port {

@@ -11,11 +11,9 @@ use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use serde_json::{Value, json};
-use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::record::Body;
-use tradewind_model::limits;
-use tradewind_model::moment::WallTime;
-use tradewind_model::rule::rollout::{Rollout, Scope, Stage, Unclear};
+use tradewind_model::rule::rollout::{Rollout, Stage, Unclear};
+use tradewind_proto::convert::Field;
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, v1 as proto};
 
@@ -57,7 +55,7 @@ pub fn encode(staged: &StagedData) -> Bytes {
         Unclear::Revert(after) => (REVERT, after),
     };
     let unclear_ms = u64::try_from(after.as_millis()).unwrap_or(u64::MAX);
-    let (rollout, unclear) = (Some(message(&staged.rollout)), unclear.to_owned());
+    let (rollout, unclear) = (Some(staged.rollout.to_wire()), unclear.to_owned());
     bytes.extend(Behind { rollout, unclear, unclear_ms }.encode_to_vec());
     Bytes::from(bytes)
 }
@@ -77,7 +75,10 @@ pub fn decode(bytes: &Bytes) -> Result<Option<StagedData>, WireError> {
     let after = Duration::from_millis(behind.unclear_ms);
     // What a later release may say here is safe to wait for.
     let unclear = unclear_after(&behind.unclear, after).unwrap_or_default();
-    Ok(Some(StagedData { old, rollout: Rollout { unclear, ..read(message)? } }))
+    Ok(Some(StagedData {
+        old,
+        rollout: Rollout { unclear, ..Field::from_wire(&message, "rollout")? },
+    }))
 }
 
 /// Reads `wait`, `continue=30m` or `revert=30m`: what becomes of a stage about which too little is known.
@@ -152,51 +153,6 @@ pub fn rollout_of(data: &Bytes) -> Option<Rollout> {
     decode(data).ok().flatten().map(|staged| staged.rollout)
 }
 
-/// A rollout as a message.
-pub fn message(rollout: &Rollout) -> proto::Rollout {
-    let Scope { nodes, share, regions } = &rollout.scope;
-    proto::Rollout {
-        id: rollout.id.clone(),
-        next: rollout.next.clone(),
-        stages: rollout.stages.iter().map(Stage::to_string).collect(),
-        begun: u32::try_from(rollout.begun).unwrap_or(u32::MAX),
-        nodes: nodes.iter().map(NodeId::to_string).collect(),
-        share: *share,
-        regions: regions.clone(),
-        paused: rollout.paused,
-        stage_time_ms: u64::try_from(rollout.stage_time.as_millis()).unwrap_or(u64::MAX),
-        began_ms: rollout.began.0,
-        author: rollout.author.clone(),
-        message: rollout.message.clone(),
-    }
-}
-
-/// A rollout from its message.
-pub fn read(message: proto::Rollout) -> Result<Rollout, WireError> {
-    field::at_most(message.stages.len(), limits::SELECTORS, "stages")?;
-    field::at_most(message.nodes.len(), limits::SELECTORS, "nodes")?;
-    let stage = |text: &String| Stage::parse(text).ok_or(WireError::Invalid("stages"));
-    let nodes = message.nodes.iter().map(|node| field::node_id(node));
-    let scope = Scope {
-        nodes: nodes.collect::<Result<_, _>>()?,
-        share: message.share,
-        regions: message.regions,
-    };
-    Ok(Rollout {
-        id: field::word(message.id, "rollout")?,
-        next: message.next,
-        stages: message.stages.iter().map(stage).collect::<Result<_, _>>()?,
-        begun: usize::try_from(message.begun).unwrap_or(usize::MAX),
-        scope,
-        paused: message.paused,
-        stage_time: Duration::from_millis(message.stage_time_ms),
-        unclear: Unclear::default(),
-        began: WallTime(message.began_ms),
-        author: message.author,
-        message: message.message,
-    })
-}
-
 /// Where the rollout begins.
 fn end_of_old(bytes: &[u8]) -> Option<usize> {
     let mut rest = bytes;
@@ -221,6 +177,10 @@ fn message_bytes(field: &[u8]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use tradewind_model::ids::NodeId;
+    use tradewind_model::moment::WallTime;
+    use tradewind_model::rule::rollout::Scope;
+
     use super::*;
     use crate::wire::document::{decode_rule_data, rules_from_yaml_or_json};
 

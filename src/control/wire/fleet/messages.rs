@@ -11,10 +11,8 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::protocol::report_details::Sighting;
+use tradewind_proto::convert::Field;
 use tradewind_proto::v1 as proto;
-
-use crate::wire::stream::follow_words;
-use crate::wire::stream::report_details::sighting_message;
 
 /// Which rows of the fleet table are asked for.
 pub struct NodePage {
@@ -53,9 +51,8 @@ fn node_status(follower: &Follower, seen: &Observation) -> proto::NodeStatus {
     let fed = seen.fed(follower, condition.state);
     proto::NodeStatus {
         fed_by: fed.map(|fed| fed.by.to_string()).unwrap_or_default(),
-        sighting: fed.map(|fed| {
-            sighting_message(&Sighting { age: now.since(fed.at), ..fed.sighting.clone() })
-        }),
+        sighting: fed
+            .map(|fed| Sighting { age: now.since(fed.at), ..fed.sighting.clone() }.to_wire()),
         node: hello.node,
         region: hello.region,
         labels: hello.labels,
@@ -65,7 +62,7 @@ fn node_status(follower: &Follower, seen: &Observation) -> proto::NodeStatus {
         connected: follower.stream.is_some(),
         last_seen_ms_ago: millis(now.since(follower.last_seen.unwrap_or_default())),
         report: follower.report.as_ref().map(|report| {
-            let mut message = follow_words::report_message(report);
+            let mut message = report.to_wire();
             message.keeps_drain = follower.keeps_drain();
             if follower.is_contested(now) {
                 let own = std::mem::take(&mut message.alarm);
@@ -168,7 +165,7 @@ pub fn propagation_response(
         let node = &follower.hello.node;
         let before = rejections.len();
         rejections.extend(follower.rejects(ledger, position.revision).map(|rejected| {
-            let rejected = Some(follow_words::rejected_message(rejected));
+            let rejected = Some(rejected.to_wire());
             proto::NodeRejection { node: node.to_string(), rejected }
         }));
         if rejections.len() == before {

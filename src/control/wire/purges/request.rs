@@ -12,11 +12,11 @@ use tradewind_model::limits;
 use tradewind_model::protocol::purge::{Purge, PurgeScope};
 use tradewind_model::protocol::purge_batch::MAX_PURGES;
 use tradewind_model::rule::HostPattern;
+use tradewind_proto::conversions::purges::{MAX_HOSTS, MAX_TEXT_BYTES};
+use tradewind_proto::convert::Field;
 use tradewind_proto::v1 as proto;
 use tradewind_routing::matching::matcher;
 use tradewind_rules::schema::text::host_pattern;
-
-use super::batch_proto::{MAX_HOSTS, MAX_TEXT_BYTES, purge_message, read_purge};
 
 /// Bytes of a request.
 pub const MAX_REQUEST_BYTES: usize = 1 << 20;
@@ -158,7 +158,7 @@ impl PurgeRequest {
         if has_others || message.forwarded.len() > MAX_PURGES {
             return invalid(format!("`forwarded` has up to {MAX_PURGES} purges, and stands alone"));
         }
-        match message.forwarded.iter().map(read_purge).collect() {
+        match Vec::from_wire(&message.forwarded, "forwarded") {
             Ok(purges) => Ok(PurgeRequest { purges, wait: wait(is_awaited, timeout_ms)? }),
             Err(error) => invalid(format!("a forwarded purge is not valid: {error}")),
         }
@@ -168,7 +168,7 @@ impl PurgeRequest {
     pub fn forwarded(&self) -> proto::PurgeRequest {
         let timeout = self.wait.unwrap_or_default().as_millis();
         proto::PurgeRequest {
-            forwarded: self.purges.iter().map(purge_message).collect(),
+            forwarded: self.purges.to_wire(),
             wait: self.wait.is_some(),
             timeout_ms: u32::try_from(timeout).unwrap_or(u32::MAX),
             ..proto::PurgeRequest::default()

@@ -9,11 +9,10 @@ use tradewind_engine::purges::issuer::Receipt;
 use tradewind_engine::purges::logs::PurgeLogs;
 use tradewind_engine::purges::progress::{NodeNames, Progress};
 use tradewind_model::protocol::purge::{LogId, Purge};
+use tradewind_proto::convert::Field;
 use tradewind_proto::error::WireError;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::purge::Scope;
-
-use super::batch_proto::purge_message;
 
 /// Purges in `tradewind purge --list` and `GET /v1/purges`.
 pub const LISTED_PURGES: usize = 100;
@@ -114,7 +113,7 @@ pub struct PurgeEntry {
 /// The newest purges as a message.
 pub fn list_message(logs: &PurgeLogs, count: usize) -> proto::ListPurgesResponse {
     let listed = logs.recent(count).into_iter().map(|(batch, purge)| {
-        let mut purge = purge_message(purge);
+        let mut purge = purge.to_wire();
         if let Some(Scope::Url(url)) = &mut purge.scope
             && let Some(query) = url.find('?')
         {

@@ -7,13 +7,13 @@ use tradewind_control::wire::grpc_status::was_not_sent;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::rule::rollout::Rollout;
+use tradewind_proto::convert::Field;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::rule_service_client::RuleServiceClient;
 use tradewind_proto::v1::rule_write;
 use tradewind_rules::wire::document::{
     ParsedRule, accepted_rule_from_proto, rule_to_proto, rules_from_yaml_or_json,
 };
-use tradewind_rules::wire::rollout_proto;
 
 use super::{Client, all_pages, position};
 use crate::console::failure::Failure;
@@ -424,7 +424,7 @@ fn stored(rule: proto::StoredRule) -> Stored {
         node: String::new(),
         author: String::new(),
         message: String::new(),
-        rollout: rule.rollout.and_then(|rollout| rollout_proto::read(rollout).ok()),
+        rollout: rule.rollout.and_then(|rollout| Rollout::from_wire(&rollout, "rollout").ok()),
     }
 }
 

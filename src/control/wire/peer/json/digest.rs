@@ -9,8 +9,10 @@ use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use tradewind_model::limits::DIGEST_VERSIONS;
 use tradewind_model::protocol::digest::{Digest, DigestDetails, DigestReply};
 use tradewind_model::protocol::peer::PeerCard;
+use tradewind_proto::codecs::Limit;
 use tradewind_proto::convert::Field;
 use tradewind_proto::error::WireError;
 use tradewind_proto::message;
@@ -18,7 +20,7 @@ use tradewind_proto::message;
 use super::details::DetailsJson;
 use super::parts::{BeaconJson, Binary, MarksJson, SignedHeadJson, SummaryJson, read, write};
 
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 struct SenderJson {
     /// The peer port of the sender, as `http://IP:PORT`.
     from: String,
@@ -28,7 +30,7 @@ struct SenderJson {
     region: String,
 }
 
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub(super) struct DigestJson {
     #[serde(flatten)]
     from: SenderJson,
@@ -59,7 +61,7 @@ struct RequiredJson<'a> {
     versions: Option<&'a RawValue>,
 }
 
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 struct ReplyJson {
     #[serde(skip_serializing_if = "Option::is_none")]
     head: Option<SignedHeadJson>,
@@ -105,12 +107,12 @@ pub(super) struct ShortReplyJson {
     agreement: AgreementJson,
 }
 
-message!(PeerCard as SenderJson { address: from, node: node, region: region });
+message!(PeerCard as SenderJson { address: from, node, region });
 message!(Digest as DigestJson {
     from, cluster, head, beacon, overrides, versions, marks, orchestrator, purges
 });
 message!(DigestReply as ReplyJson {
-    head, beacon, overrides, want, newer, marks, orchestrator, purges
+    head, beacon, overrides, want = Limit(DIGEST_VERSIONS), newer, marks, orchestrator, purges
 });
 
 /// A digest as JSON.
@@ -118,14 +120,14 @@ pub fn digest_to_json(digest: &Digest, details: &DigestDetails) -> Vec<u8> {
     let mut digest = digest.clone();
     digest.cluster.take_if(|_| details.is_short && digest.head.is_some());
     let details = DetailsJson::of(details, digest.head.as_ref(), &mut digest.beacon);
-    write(&MessageJson { body: DigestJson::from(&digest), details })
+    write(&MessageJson::<DigestJson> { body: digest.to_wire(), details })
 }
 
 /// A digest from JSON.
 pub fn digest_from_json(bytes: &[u8]) -> Result<(Digest, DigestDetails), WireError> {
     let json = read::<DigestJson>(bytes, "digest");
     let json = json.map_err(|error| wrong_required_field(bytes).unwrap_or(error))?;
-    let mut digest = Digest::try_from(&json)?;
+    let mut digest = Digest::from_wire(&json, "digest")?;
     let details = read::<DetailsJson>(bytes, "digest")?;
     let details = details.read(digest.head.as_ref(), &mut digest.beacon)?;
     Ok((digest, details))
@@ -152,7 +154,7 @@ pub fn reply_to_json(mut reply: DigestReply, details: &DigestDetails, to: &Diges
     if same {
         (reply.head, reply.overrides, reply.purges) = (None, None, None);
     }
-    let body = ShortReplyJson { reply: (&reply).into(), agreement: AgreementJson { same } };
+    let body = ShortReplyJson { reply: reply.to_wire(), agreement: AgreementJson { same } };
     write(&MessageJson { body, details })
 }
 
@@ -161,7 +163,7 @@ pub fn reply_from_json(
     bytes: &[u8],
     to: &Digest,
 ) -> Result<(DigestReply, DigestDetails), WireError> {
-    let mut reply = DigestReply::try_from(&read::<ReplyJson>(bytes, "reply")?)?;
+    let mut reply = DigestReply::from_wire(&read::<ReplyJson>(bytes, "reply")?, "reply")?;
     if read::<AgreementJson>(bytes, "reply")?.same {
         (reply.head, reply.overrides, reply.purges) = (to.head, to.overrides, to.purges);
     }

@@ -8,9 +8,11 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tradewind_model::limits;
-use tradewind_model::reports::latency::{AddressLatency, LatencyInfoRow, LatencySource};
+use tradewind_model::reports::latency::{AddressLatency, LatencyInfoRow};
+use tradewind_proto::codecs::AsIs;
+use tradewind_proto::convert::Field;
 use tradewind_proto::error::WireError;
-use tradewind_proto::field;
+use tradewind_proto::{field, message};
 use tradewind_rules::wire::explanation::PlaceEntry;
 
 use super::parts::{read, write};
@@ -59,6 +61,19 @@ struct AddressJson {
     latency_ms: Option<f64>,
 }
 
+message!(LatencyInfoRow as RowJson {
+    // It is the key of the row.
+    target: _,
+    latency_ms,
+    net_ms,
+    svc_ms,
+    err,
+    confidence,
+    samples = AsIs,
+    age_ms = AsIs,
+    source,
+});
+
 /// Latency rows as JSON; at most `limits::LATENCY_ROWS`. `addresses` are those of targets whose
 /// addresses differ, and `handicaps` say what speaks against targets.
 pub fn latency_info_to_json(
@@ -70,7 +85,7 @@ pub fn latency_info_to_json(
     let rows = rows.iter().take(limits::LATENCY_ROWS).map(|row| {
         let addresses = addresses.get(&row.target).into_iter().flatten().map(address_json);
         let handicap = handicaps.get(&row.target).cloned();
-        (row.target.clone(), RowJson { addresses: addresses.collect(), handicap, ..row_json(row) })
+        (row.target.clone(), RowJson { addresses: addresses.collect(), handicap, ..row.to_wire() })
     });
     write(&TableJson { targets: rows.collect(), places })
 }
@@ -87,37 +102,9 @@ fn address_json(of: &AddressLatency) -> AddressJson {
 pub fn latency_info_from_json(bytes: &[u8]) -> Result<Vec<LatencyInfoRow>, WireError> {
     let json: TableJson = read(bytes, "latency info")?;
     field::at_most(json.targets.len(), limits::LATENCY_ROWS, "targets")?;
-    json.targets.into_iter().map(|(target, row)| read_row(target, &row)).collect()
-}
-
-fn row_json(row: &LatencyInfoRow) -> RowJson {
-    let finite = |number: f64| number.is_finite().then_some(number);
-    RowJson {
-        latency_ms: finite(row.latency_ms),
-        net_ms: finite(row.net_ms),
-        svc_ms: finite(row.svc_ms),
-        err: finite(row.err),
-        confidence: finite(row.confidence),
-        samples: row.samples,
-        age_ms: row.age_ms,
-        source: row.source.as_str().to_owned(),
-        addresses: Vec::new(),
-        handicap: None,
-    }
-}
-
-fn read_row(target: String, json: &RowJson) -> Result<LatencyInfoRow, WireError> {
-    let number = |number: Option<f64>| number.unwrap_or(f64::NAN);
-    Ok(LatencyInfoRow {
-        target: field::word(target, "target")?,
-        latency_ms: number(json.latency_ms),
-        net_ms: number(json.net_ms),
-        svc_ms: number(json.svc_ms),
-        err: number(json.err),
-        confidence: number(json.confidence),
-        samples: json.samples,
-        age_ms: json.age_ms,
-        // For a word from a later release: the weakest claim.
-        source: LatencySource::parse(&json.source).unwrap_or(LatencySource::Default),
-    })
+    let row = |(target, row)| {
+        let target = field::word(target, "target")?;
+        Ok(LatencyInfoRow { target, ..Field::from_wire(&row, "targets")? })
+    };
+    json.targets.into_iter().map(row).collect()
 }

@@ -5,12 +5,13 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tradewind_model::ids::PeerAddr;
 use tradewind_model::limits;
 use tradewind_model::moment::WallTime;
 use tradewind_model::protocol::peer::{NeighbourKind, PeerCard};
+use tradewind_proto::codecs::{AsIs, AtMost, SkipInvalid};
+use tradewind_proto::convert::{Codec, Field};
 use tradewind_proto::error::WireError;
-use tradewind_proto::field;
+use tradewind_proto::message;
 
 use super::parts::{read, write};
 
@@ -29,7 +30,7 @@ pub struct ListedNeighbour {
     pub since: Option<WallTime>,
 }
 
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct NeighbourJson {
     /// The peer port, as other nodes name it. It begins with `http://` even if the port needs TLS.
@@ -53,38 +54,22 @@ pub(super) struct NeighbourJson {
     since: Option<u64>,
 }
 
+message!(ListedNeighbour as NeighbourJson {
+    card: PeerCard { address, node, region },
+    url = AsIs,
+    kind = SkipInvalid,
+    rtt_ms = AsIs,
+    since,
+}, written = |_, json| json.rtt_ms = json.rtt_ms.filter(|rtt| rtt.is_finite()));
+
 /// A neighbour list as JSON; at most `limits::NEIGHBOUR_LIST` entries.
 pub fn neighbour_list_to_json(list: &[ListedNeighbour]) -> Vec<u8> {
     let list = list.iter().take(limits::NEIGHBOUR_LIST);
-    write(&list.map(neighbour_json).collect::<Vec<NeighbourJson>>())
+    write(&list.map(Field::to_wire).collect::<Vec<NeighbourJson>>())
 }
 
 /// A neighbour list from JSON.
 pub fn neighbour_list_from_json(bytes: &[u8]) -> Result<Vec<ListedNeighbour>, WireError> {
     let json: Vec<NeighbourJson> = read(bytes, "neighbour list")?;
-    field::at_most(json.len(), limits::NEIGHBOUR_LIST, "neighbours")?;
-    json.into_iter().map(read_neighbour).collect()
-}
-
-fn neighbour_json(neighbour: &ListedNeighbour) -> NeighbourJson {
-    NeighbourJson {
-        address: neighbour.card.address.to_string(),
-        url: neighbour.url.clone(),
-        node: neighbour.card.node.as_ref().map(|node| node.as_str().to_owned()),
-        region: neighbour.card.region.clone(),
-        kind: neighbour.kind.map(|kind| kind.as_str().to_owned()),
-        rtt_ms: neighbour.rtt_ms.filter(|rtt| rtt.is_finite()),
-        since: neighbour.since.map(|since| since.0),
-    }
-}
-
-fn read_neighbour(json: NeighbourJson) -> Result<ListedNeighbour, WireError> {
-    let card = PeerCard {
-        address: PeerAddr::parse(&json.address).ok_or(WireError::Invalid("address"))?,
-        node: json.node.as_deref().map(field::node_id).transpose()?,
-        region: field::word(json.region, "region")?,
-    };
-    let kind = json.kind.as_deref().and_then(NeighbourKind::parse);
-    let (url, rtt_ms) = (json.url, json.rtt_ms);
-    Ok(ListedNeighbour { card, url, kind, rtt_ms, since: json.since.map(WallTime) })
+    AtMost(limits::NEIGHBOUR_LIST).read(&json, "neighbours")
 }

@@ -12,7 +12,8 @@ use tradewind_model::ledger::key::{PublicKey, Signature};
 use tradewind_model::ledger::override_buckets::OverrideBuckets;
 use tradewind_model::ledger::overrides::{OverrideMark, OverrideSummary};
 use tradewind_model::limits;
-use tradewind_proto::convert::Field;
+use tradewind_proto::codecs::{Limit, Required};
+use tradewind_proto::convert::Codec;
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, fields, message};
 
@@ -27,7 +28,7 @@ pub(super) fn read<T: DeserializeOwned>(bytes: &[u8], name: &'static str) -> Res
 }
 
 /// Bytes as base64.
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub(super) struct Binary(String);
 
@@ -46,7 +47,7 @@ impl Binary {
     }
 }
 
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 struct HeadJson {
     cluster: Binary,
     epoch: u64,
@@ -56,7 +57,7 @@ struct HeadJson {
     fingerprint: Binary,
 }
 
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub(super) struct SignedHeadJson {
     #[serde(flatten)]
     head: HeadJson,
@@ -64,7 +65,7 @@ pub(super) struct SignedHeadJson {
     signature: Binary,
 }
 
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub(super) struct BeaconJson {
     #[serde(flatten)]
     head: HeadJson,
@@ -74,14 +75,14 @@ pub(super) struct BeaconJson {
 }
 
 /// How many overrides there are, and a hash over them.
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub(super) struct SummaryJson {
     count: u64,
     hash: Binary,
 }
 
 /// The name of one override.
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub(super) struct MarkJson {
     id: String,
     version: u64,
@@ -97,9 +98,12 @@ impl MarksJson {
     }
 }
 
-message!(Head as HeadJson { cluster, epoch, revision, floor, top, fingerprint }, floor <= revision);
+message!(
+    Head as HeadJson { cluster, epoch, revision, floor, top, fingerprint },
+    read = |head, _| field::valid(head.floor <= head.revision, "floor")
+);
 message!(SignedHead as SignedHeadJson { head, key, signature });
-message!(Beacon as BeaconJson { head, tick, key, signature });
+message!(Beacon as BeaconJson { head, tick = Required, key, signature });
 message!(OverrideSummary as SummaryJson { count, hash });
 message!(OverrideMark as MarkJson { id, version, node });
 
@@ -118,10 +122,7 @@ fields! {
         field::at_most(hashes.len(), limits::OVERRIDE_BUCKETS, name)?;
         Ok(OverrideBuckets(hashes.iter().copied().map(u64::from_be_bytes).collect()))
     };
-    Vec<OverrideMark> as MarksJson: |marks| {
-        MarksJson(marks.iter().take(limits::OVERRIDE_MARKS).map(MarkJson::from).collect())
-    }, |wire, name| {
-        field::at_most(wire.0.len(), limits::OVERRIDE_MARKS, name)?;
-        wire.0.iter().map(OverrideMark::try_from).collect()
-    };
+    Vec<OverrideMark> as MarksJson:
+        |marks| MarksJson(Limit(limits::OVERRIDE_MARKS).write(marks)),
+        |wire, name| Limit(limits::OVERRIDE_MARKS).read(&wire.0, name);
 }

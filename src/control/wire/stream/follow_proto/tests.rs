@@ -1,9 +1,11 @@
 //! Claims about the stream's messages.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use proptest::prelude::*;
 use prost::Message;
+use tradewind_model::ids::PeerAddr;
 use tradewind_model::protocol::follow::{
     FeedState, Path, RejectedRule, RelayList, RelayNode, Report, SettledOutcome,
 };
@@ -197,9 +199,9 @@ fn wrong_and_oversized_fields_are_named() {
     for (hello, error) in cases {
         assert_eq!(refused(hello), Err(error));
     }
-    let mut message = follow_words::report_message(&report());
+    let mut message = report().to_wire();
     message.feed = "fine".into();
-    assert_eq!(follow_words::read_report(&message), Err(WireError::Invalid("feed")));
+    assert_eq!(Report::from_wire(&message, "report"), Err(WireError::Invalid("feed")));
 }
 
 #[test]
@@ -207,7 +209,7 @@ fn a_long_report_is_cut_to_what_is_read() {
     let mut long = report();
     long.rejected = vec![long.rejected[0].clone(); limits::REJECTED_RULES + 1];
     long.alarm = "ü".repeat(limits::REASON_BYTES);
-    let read = follow_words::read_report(&follow_words::report_message(&long)).unwrap();
+    let read = Report::from_wire(&long.to_wire(), "report").unwrap();
     assert_eq!(read.rejected.len(), limits::REJECTED_RULES);
     assert_eq!(read.alarm.len(), limits::REASON_BYTES);
 }

@@ -1,0 +1,88 @@
+//! The field `outcomes` of a traffic summary.
+
+use std::collections::BTreeMap;
+
+use prost::Message;
+use tradewind_model::ids::RuleId;
+use tradewind_model::reports::cache_traffic::RuleCookies;
+use tradewind_model::reports::connections::{ConnectionFault, Connections, TlsHost};
+use tradewind_model::reports::hedges::HedgeCounts;
+use tradewind_model::reports::outcome_counts::{
+    MAX_LISTED, OutcomeSummary, Outcomes, RuleOutcomes, Symptom, TargetError,
+};
+
+use super::values::{parsed, without_last_zeros};
+use crate::codecs::{AsIs, Fitting, OrDefault, SendFirst, SkipInvalid, WriteRead};
+use crate::{field, fields, message, v1 as proto};
+
+/// What a node counts that does not say so: release 0.3.0.
+const FIRST_SYMPTOMS: u32 = 6;
+const CHECK_BYTES: usize = 512;
+const HOST_BYTES: usize = 256;
+const AUTH_FAILURE_BYTES: usize = 256;
+const COOKIE_BYTES: usize = 256;
+/// More than full lists with the longest ids need. The usual size is below 1 KiB.
+const MAX_BYTES: usize = 128 << 10;
+
+message!(
+    OutcomeSummary {
+        total,
+        rules = SendFirst(MAX_LISTED),
+        rollouts = SendFirst(MAX_LISTED),
+        failing_checks = WriteRead(Fitting(CHECK_BYTES), SkipInvalid),
+        target_errors = WriteRead(Fitting(CHECK_BYTES), SkipInvalid),
+        cookies = Fitting(COOKIE_BYTES),
+        connections = OrDefault,
+        auth_failures = Fitting(AUTH_FAILURE_BYTES),
+        unknown_symptoms: known_symptoms,
+    },
+    written = |_, message| _ = message.connections.take_if(|it| it.encoded_len() == 0),
+    read = |_, message| field::at_most(message.encoded_len(), MAX_BYTES, "outcomes")
+);
+message!(
+    RuleOutcomes { rule, outcomes: counts, ended: _, rejected_with, rejected_at, hedges },
+    written = |rule, message| message.ended =
+        (rule.ended != rule.outcomes.requests).then_some(rule.ended),
+    read = |rule, message| {
+        rule.ended = field::number(message.ended.unwrap_or(rule.outcomes.requests), "ended")?;
+        Ok(())
+    }
+);
+message!((String, String) as proto::FailingCheck { 0: url = AsIs, 1: reason });
+message!((String, TargetError) as proto::FailingCheck { 0: url = AsIs, 1: reason });
+message!((RuleId, String) as proto::RuleAuthFailure { 0: rule, 1: reason });
+message!(RuleCookies { rule, misses, dropped = SkipInvalid });
+message!(Connections as proto::ConnectionOutcomes {
+    usable,
+    turned_away,
+    failed,
+    fault = SkipInvalid,
+    hosts = Fitting(HOST_BYTES),
+    redirects,
+});
+message!(TlsHost { name = AsIs, rule, has_certificate, handshakes, failed });
+
+parsed!(as_str: TargetError, ConnectionFault);
+
+fields! {
+    Outcomes as Vec<u64>:
+        |it| without_last_zeros(it.counts().collect()),
+        |wire, name| Ok(Outcomes::from_counts(&Vec::from_wire(wire, name)?));
+    HedgeCounts as Vec<u64>:
+        |it| without_last_zeros(it.0.to_vec()),
+        |wire, _| Ok(HedgeCounts(std::array::from_fn(|at| wire.get(at).copied().unwrap_or(0))));
+    Vec<(u32, u64)> as BTreeMap<u32, u64>:
+        |it| it.iter().copied().collect(),
+        |wire, _| Ok(wire.clone().into_iter().collect());
+    // The symptoms that a node does not know, as the number of those that it knows.
+    &'static [Symptom] as Option<u32>:
+        |it| Some((Symptom::ALL.len() - it.len()).to_wire()),
+        |wire, _| Ok(Symptom::beyond(wire.unwrap_or(FIRST_SYMPTOMS) as usize));
+    (RuleId, [Outcomes; 2]) as proto::RolloutOutcomes: |it| {
+        let [counts, counts_before] = it.1.map(|outcomes| outcomes.to_wire());
+        proto::RolloutOutcomes { rule: it.0.to_wire(), counts, counts_before }
+    }, |wire, name| {
+        let read = |counts| Outcomes::from_wire(counts, name);
+        Ok((field::rule_id(&wire.rule)?, [read(&wire.counts)?, read(&wire.counts_before)?]))
+    };
+}
