@@ -948,63 +948,6 @@ components:
         retired: { type: boolean }
         raw: { type: string, description: "The signed bytes." }
         data: { anyOf: [{ $ref: "#/components/schemas/RuleData" }, { type: "null" }] }
-    NodeStatus:
-      type: object
-      required: [node, region, version, commit, cluster, fingerprint, accepted, active, known, behindMs, stalenessMs,
-        feed, path, orchestrator, orchestrators, provisional, confirmed, trust, alarm, notFollowing, rulesMissing,
-        rules, rejected, overrides, overlays, neighbours, requests, rulesFile, unresolved, draining, drainKept,
-        diskFailing, diskTrouble]
-      properties:
-        node: { type: string }
-        region: { type: string }
-        version: { type: string }
-        commit: { type: [string, "null"] }
-        cluster: { type: [string, "null"] }
-        fingerprint: { type: [string, "null"] }
-        accepted: { anyOf: [{ $ref: "#/components/schemas/LedgerPosition" }, { type: "null" }],
-          description: "What the node has stored." }
-        active: { anyOf: [{ $ref: "#/components/schemas/LedgerPosition" }, { type: "null" }],
-          description: "What it serves with." }
-        known: { anyOf: [{ $ref: "#/components/schemas/LedgerPosition" }, { type: "null" }],
-          description: "A newer position that it has heard of." }
-        behindMs: { type: integer }
-        stalenessMs: { type: [integer, "null"], description: "The time since the last beacon, by any path." }
-        feed: { type: string, description: "The stream is `live`, `lagging` or `lost`." }
-        path: { type: string, description: "How the last revision has arrived." }
-        orchestrator: { type: [string, "null"] }
-        orchestrators: { type: array, items: { $ref: "#/components/schemas/KnownOrchestrator" } }
-        provisional: { type: boolean }
-        confirmed: { type: boolean }
-        trust: { type: string }
-        alarm: { type: string }
-        notFollowing: { type: [string, "null"] }
-        rulesMissing: { type: [string, "null"] }
-        rules: { $ref: "#/components/schemas/RuleCounts" }
-        rejected: { type: array, items: { $ref: "#/components/schemas/Rejected" } }
-        overrides: { type: integer }
-        overlays: { type: integer }
-        neighbours: { type: integer }
-        requests: { type: integer }
-        rulesFile: { type: string }
-        unresolved: { type: object, additionalProperties: { type: string },
-          description: "Why the names of seeds or neighbours have no address." }
-        draining: { type: boolean }
-        drainKept: { type: boolean }
-        diskFailing: { type: boolean }
-        diskTrouble: { type: [string, "null"] }
-    KnownOrchestrator:
-      type: object
-      required: [url, connectMs]
-      properties:
-        url: { type: string }
-        connectMs: { type: [number, "null"] }
-    RuleCounts:
-      type: object
-      required: [active, notHere, rejected]
-      properties:
-        active: { type: integer }
-        notHere: { type: integer }
-        rejected: { type: integer }
     Draining:
       type: object
       required: [draining]
@@ -2352,6 +2295,18 @@ components:
       - hitShare
       - nodes
       type: object
+    KnownOrchestrator:
+      properties:
+        connectMs:
+          type:
+          - number
+          - "null"
+        url:
+          type: string
+      required:
+      - url
+      - connectMs
+      type: object
     Label:
       description: A remark on a rule. Its `kind` decides which other fields it has.
       properties:
@@ -2708,6 +2663,154 @@ components:
       - programVersion
       - lastMessageAt
       - condition
+      type: object
+    NodeStatus:
+      description: The state of a node.
+      properties:
+        accepted:
+          anyOf:
+          - $ref: "#/components/schemas/LedgerPosition"
+          - type: "null"
+          default: null
+          description: What the node has stored.
+        active:
+          anyOf:
+          - $ref: "#/components/schemas/LedgerPosition"
+          - type: "null"
+          default: null
+          description: What it serves with.
+        alarm:
+          type: string
+        behindMs:
+          minimum: 0
+          type: integer
+        cluster:
+          type:
+          - string
+          - "null"
+        commit:
+          type:
+          - string
+          - "null"
+        confirmed:
+          type: boolean
+        diskFailing:
+          type: boolean
+        diskTrouble:
+          type:
+          - string
+          - "null"
+        drainKept:
+          type: boolean
+        draining:
+          type: boolean
+        feed:
+          description: The stream is `live`, `lagging` or `lost`.
+          type: string
+        fingerprint:
+          type:
+          - string
+          - "null"
+        known:
+          anyOf:
+          - $ref: "#/components/schemas/LedgerPosition"
+          - type: "null"
+          default: null
+          description: A newer position that it has heard of.
+        neighbours:
+          minimum: 0
+          type: integer
+        node:
+          type: string
+        notFollowing:
+          type:
+          - string
+          - "null"
+        orchestrator:
+          type:
+          - string
+          - "null"
+        orchestrators:
+          items:
+            $ref: "#/components/schemas/KnownOrchestrator"
+          type: array
+        overlays:
+          minimum: 0
+          type: integer
+        overrides:
+          minimum: 0
+          type: integer
+        path:
+          description: How the last revision has arrived.
+          type: string
+        provisional:
+          type: boolean
+        region:
+          type: string
+        rejected:
+          items:
+            $ref: "#/components/schemas/Rejected"
+          type: array
+        requests:
+          minimum: 0
+          type: integer
+        rules:
+          $ref: "#/components/schemas/RuleCounts"
+        rulesFile:
+          type: string
+        rulesMissing:
+          type:
+          - string
+          - "null"
+        stalenessMs:
+          description: The time since the last beacon, by any path.
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        trust:
+          type: string
+        unresolved:
+          additionalProperties:
+            type: string
+          description: Why the names of seeds or neighbours have no address.
+          type: object
+        version:
+          type: string
+      required:
+      - node
+      - region
+      - version
+      - commit
+      - cluster
+      - fingerprint
+      - accepted
+      - active
+      - known
+      - behindMs
+      - stalenessMs
+      - feed
+      - path
+      - orchestrator
+      - orchestrators
+      - provisional
+      - confirmed
+      - trust
+      - alarm
+      - notFollowing
+      - rulesMissing
+      - rules
+      - rejected
+      - overrides
+      - overlays
+      - neighbours
+      - requests
+      - rulesFile
+      - unresolved
+      - draining
+      - drainKept
+      - diskFailing
+      - diskTrouble
       type: object
     NotReady:
       description: The nodes of a region that are not ready, and the most important cause.
@@ -3786,6 +3889,22 @@ components:
           type: array
       required:
       - origins
+      type: object
+    RuleCounts:
+      properties:
+        active:
+          minimum: 0
+          type: integer
+        notHere:
+          minimum: 0
+          type: integer
+        rejected:
+          minimum: 0
+          type: integer
+      required:
+      - active
+      - notHere
+      - rejected
       type: object
     RuleDrain:
       additionalProperties: false

@@ -3,9 +3,9 @@
 
 use bytes::Bytes;
 use tradewind_control::wire::fleet::document::changes::{Change, Commit, VersionChange};
-use tradewind_control::wire::fleet::document::nodes::{Addresses, Arrival};
+use tradewind_control::wire::fleet::document::nodes::{Addresses, Arrival, NodeEntry};
 use tradewind_control::wire::fleet::document::{FleetDocument, Source};
-use tradewind_control::wire::fleet::facts::{Feed, FleetFacts, NodeRow};
+use tradewind_control::wire::fleet::facts::{Feed, FleetFacts};
 use tradewind_control::wire::fleet::readiness::add_readiness;
 use tradewind_control::wire::fleet::selection::{MAX_LISTED, Selection};
 use tradewind_control::wire::fleet::writer::fleet_document;
@@ -21,6 +21,7 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::{FeedState, Path};
+use tradewind_platform::telemetry::clock::Clock;
 
 use super::fleet::document_cache::Reader;
 use super::inventory;
@@ -85,7 +86,11 @@ pub(crate) fn make(shared: &Shared, selection: &Selection, now: Moment) -> Fleet
             .take(CHANGES)
             .map(|one| change(one, &followers, &view.ledger, now))
             .collect();
-        (node_rows(&followers, &seen), group_rows(&groups(&followers, &seen)), changes)
+        (
+            node_rows(&followers, &seen, &shared.clock),
+            group_rows(&groups(&followers, &seen)),
+            changes,
+        )
     };
     let sites = shared.records.sites.of(&view.ledger);
     let never_matching = shared.records.never_matching.found();
@@ -127,32 +132,34 @@ pub(crate) fn make(shared: &Shared, selection: &Selection, now: Moment) -> Fleet
     document
 }
 
-fn node_rows(followers: &Followers, seen: &Observation) -> Vec<NodeRow> {
+fn node_rows(followers: &Followers, seen: &Observation, clock: &Clock) -> Vec<NodeEntry> {
     let rows = followers.iter().map(|follower| {
         let condition = node_state(follower, seen);
         let fed = seen.fed(follower, condition.state);
-        NodeRow {
-            name: follower.hello.node.clone(),
+        NodeEntry {
+            name: follower.hello.node.to_string(),
             region: follower.hello.region.clone(),
-            state: condition.state.as_str(),
+            state: condition.state.as_str().to_owned(),
             draining: follower.report.as_ref().is_some_and(|report| report.draining),
             needs_attention: condition.state.severity().is_some()
                 && !seen.has_lost(follower, condition.state),
             detail: condition.detail,
             next: condition.next,
-            fed_by: fed.map(|fed| (fed.by.clone(), fed.is_confirmed())),
+            fed_by: fed.map(|fed| fed.by.to_string()),
+            confirmed: fed.map(|fed| fed.is_confirmed()),
             revision: follower.position().map(|active| active.revision.0),
             program_version: follower.hello.program_version.clone(),
-            last_message: follower.last_seen,
-            relay_address: relay_address(follower),
+            last_message_at: follower.last_seen.map(|at| clock.wall_at(at).0),
+            relay_address: relay_address(follower).map(|address| address.to_string()),
             addresses: Some(Addresses {
                 traffic: follower.hello.traffic_addresses.clone(),
                 peer: follower.hello.peer_address.map(|address| address.to_string()),
             }),
             group: follower.hello.group().map(|group| group.name.as_str().to_owned()),
-            feed: Some(feed(follower, condition.state, seen)),
+            feed: Some(feed(follower, condition.state, seen).as_str().to_owned()),
             arrival: arrival(follower, followers, seen.head),
-            links: follower.links().cloned(),
+            reported_links: follower.links().cloned(),
+            ..NodeEntry::default()
         }
     });
     rows.collect()

@@ -8,20 +8,23 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::StatusCode;
 use http::header::{CONTENT_TYPE, HeaderMap};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::BroadcastStream;
 use tokio_stream::wrappers::errors::BroadcastStreamRecvError;
 use tradewind_control::port::{exposition, problem};
+use tradewind_control::wire::peer::json::RejectedJson;
+use tradewind_control::wire::peer::json::status::{KnownOrchestrator, RuleCounts, StatusDocument};
 use tradewind_control::wire::stream::traffic_proto;
 use tradewind_engine::port::{Event, Input};
-use tradewind_model::ledger::head::Position;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::millis;
+use tradewind_model::protocol::follow::RejectedRule;
 use tradewind_model::readiness::NotReadyCause;
 use tradewind_model::release;
 use tradewind_model::release::VERSION;
 use tradewind_platform::telemetry::metric_text::{own_expiry, samples, value};
+use tradewind_proto::convert::Field;
 
 use super::super::message::Message;
 use super::super::view::{Revocation, View};
@@ -31,68 +34,66 @@ use crate::peers::client::{PROTOBUF, SUMMARY_HEADER};
 use crate::reports::{cache_summary, readiness};
 use crate::traffic::limits;
 
-/// GET /v1/status: one row of the fleet table.
+/// GET /v1/status: the state of this node.
 pub(super) async fn status(State(server): State<Arc<PeerState>>) -> Response {
     let view = server.view.load();
     let status = &view.status;
     let now = server.clock.now();
     let since = now.since(view.at);
-    let (active, elsewhere, rejected) = server.activator.counts();
+    let (active, not_here, rejected) = server.activator.counts();
     let head = status.rule_set.ledger.as_ref().map(|ledger| *ledger.head());
     let behind = if status.behind.is_zero() { 0 } else { millis(status.behind + since) };
     let disk = server.disk.trouble();
-    let body = json!({
-        "node": server.node.as_str(),
-        "region": server.region,
-        "version": VERSION,
-        "commit": release::commit_of(server.release),
-        "cluster": head.map(|head| head.cluster.to_string()),
-        "fingerprint": head.map(|head| head.fingerprint.to_string()),
-        "accepted": position(status.accepted),
-        "active": position(status.active),
-        "known": position(status.known),
-        "behindMs": behind,
-        "stalenessMs": status.staleness.map(|staleness| millis(staleness + since)),
-        "feed": status.feed.as_str(),
-        "path": status.path.as_str(),
-        "orchestrator": view.orchestrator.as_deref(),
-        "orchestrators": status.orchestrators.iter().map(|(url, time)| json!({
-            "url": &**url, "connectMs": time.map(|time| time.as_secs_f64() * 1e3),
-        })).collect::<Vec<_>>(),
-        "provisional": view.is_provisional,
-        "confirmed": status.confirmed,
-        "trust": status.trust.as_str(),
-        "alarm": status.alarm,
-        "notFollowing": view.not_following.as_deref(),
-        "rulesMissing": view.rules_missing.as_deref(),
-        "rules": { "active": active, "notHere": elsewhere, "rejected": rejected },
-        "rejected": status.rejected.iter().map(|one| json!({
-            "id": one.id.as_str(), "version": one.version.get(), "why": one.why,
-        })).collect::<Vec<_>>(),
-        "overrides": status.rule_set.overrides.len(),
-        "overlays": status.rule_set.overlays.len(),
-        "rulesFile": *server.rules_file.load_full(),
-        "neighbours": view.neighbours.len(),
-        "unresolved": *server.unresolved.load_full(),
-        "draining": status.draining || is_drained_by_revocation(&server, &view),
-        "drainKept": view.keeps_drain,
-        "diskFailing": disk.is_some(),
-        "diskTrouble": disk.as_deref(),
-        "requests": server.requests.answered(),
+    let orchestrators = status.orchestrators.iter().map(|(url, time)| KnownOrchestrator {
+        url: url.to_string(),
+        connect_ms: time.map(|time| time.as_secs_f64() * 1e3),
     });
-    problem::json(StatusCode::OK, &body)
-}
-
-fn position(position: Option<Position>) -> Value {
-    position.map_or(Value::Null, |at| json!({ "epoch": at.epoch.0, "revision": at.revision.0 }))
+    // Unlike a report, it has the whole reason.
+    let rejection = |one: &RejectedRule| RejectedJson { why: one.why.clone(), ..one.to_wire() };
+    let body = StatusDocument {
+        node: server.node.to_string(),
+        region: server.region.clone(),
+        version: VERSION.to_owned(),
+        commit: release::commit_of(server.release).map(str::to_owned),
+        cluster: head.map(|head| head.cluster.to_string()),
+        fingerprint: head.map(|head| head.fingerprint.to_string()),
+        accepted: status.accepted.to_wire(),
+        active: status.active.to_wire(),
+        known: status.known.to_wire(),
+        behind_ms: behind,
+        staleness_ms: status.staleness.map(|staleness| millis(staleness + since)),
+        feed: status.feed.to_wire(),
+        path: status.path.to_wire(),
+        orchestrator: view.orchestrator.as_deref().map(str::to_owned),
+        orchestrators: orchestrators.collect(),
+        provisional: view.is_provisional,
+        confirmed: status.confirmed,
+        trust: status.trust.as_str().to_owned(),
+        alarm: status.alarm.clone(),
+        not_following: view.not_following.as_deref().map(str::to_owned),
+        rules_missing: view.rules_missing.as_deref().map(str::to_owned),
+        rules: RuleCounts { active, not_here, rejected },
+        rejected: status.rejected.iter().map(rejection).collect(),
+        overrides: status.rule_set.overrides.len(),
+        overlays: status.rule_set.overlays.len(),
+        rules_file: server.rules_file.load().to_string(),
+        neighbours: view.neighbours.len(),
+        unresolved: (**server.unresolved.load()).clone(),
+        draining: status.draining || is_drained_by_revocation(&server, &view),
+        drain_kept: view.keeps_drain,
+        disk_failing: disk.is_some(),
+        disk_trouble: disk.map(|why| why.to_string()),
+        requests: server.requests.answered(),
+    };
+    problem::json(StatusCode::OK, &json!(body))
 }
 
 /// An event as a line of the event stream.
 pub(crate) fn event_json(event: &Event) -> String {
     let body = match event {
         Event::Applied { position: at, rules, path, replaced } => json!({
-            "event": "applied", "position": position(Some(*at)), "rules": rules,
-            "path": path.as_str(), "replaced": replaced,
+            "event": "applied", "position": { "epoch": at.epoch.0, "revision": at.revision.0 },
+            "rules": rules, "path": path.as_str(), "replaced": replaced,
         }),
         Event::Refused { reason, from } => json!({
             "event": "refused", "reason": reason, "from": from.map(|from| from.to_string()),

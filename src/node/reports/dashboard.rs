@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, watch};
 use tonic::transport::Channel;
 use tradewind_control::wire::fleet::document::nodes::NodeEntry;
 use tradewind_control::wire::fleet::document::{FleetDocument, ForwardedDocument, Source};
-use tradewind_control::wire::fleet::facts::{Feed, FleetFacts, NodeRow};
+use tradewind_control::wire::fleet::facts::{Feed, FleetFacts};
 use tradewind_control::wire::fleet::readiness::add_readiness;
 use tradewind_control::wire::fleet::rules::search_text;
 use tradewind_control::wire::fleet::selection::{FleetList, Selection};
@@ -304,48 +304,36 @@ impl FleetPage {
     }
 
     /// This node, its neighbours, and the others that the orchestrator knew.
-    fn node_rows(&self, view: &View, state: &State, now: Moment) -> Vec<NodeRow> {
+    fn node_rows(&self, view: &View, state: &State, now: Moment) -> Vec<NodeEntry> {
         let heard: BTreeMap<&NodeId, Moment> =
             state.traffic.nodes(now).map(|(node, traffic)| (node, traffic.heard)).collect();
-        let row = |name: &NodeId, region: &str, detail: &str| NodeRow {
-            fed_by: None,
-            feed: None,
-            arrival: None,
-            links: None,
-            group: None,
-            addresses: None,
-            name: name.clone(),
+        let row = |name: &NodeId, region: &str, word: &str, detail: &str| NodeEntry {
+            name: name.to_string(),
             region: region.to_owned(),
-            state: "live",
-            needs_attention: false,
-            draining: false,
+            state: word.to_owned(),
             detail: detail.to_owned(),
-            next: String::new(),
-            revision: None,
-            program_version: String::new(),
-            last_message: heard.get(name).copied(),
-            relay_address: state.relay_address(name),
+            last_message_at: heard.get(name).map(|at| self.clock.wall_at(*at).0),
+            relay_address: state.relay_address(name).map(|address| address.to_string()),
+            ..NodeEntry::default()
         };
-        let own = NodeRow {
-            state: own_state(view),
-            feed: Some(self.own_feed(view)),
-            links: Some((now, self.links(state))),
+        let own = NodeEntry {
+            feed: Some(self.own_feed(view).as_str().to_owned()),
+            reported_links: Some((now, self.links(state))),
             draining: view.status.draining,
             revision: view.status.active.map(|active| active.revision.0),
             program_version: self.release.to_owned(),
-            relay_address: self.relay_address,
+            relay_address: self.relay_address.map(|address| address.to_string()),
             addresses: Some(self.process.addresses.clone()),
-            ..row(&self.node, &self.region, "this node")
+            ..row(&self.node, &self.region, own_state(view), "this node")
         };
         let neighbours = state.neighbours.iter().map(|(name, known)| {
-            let row = row(name, &known.region, "a neighbour");
             if known.silent.is_some_and(|since| now.since(since) >= SILENCE_TIMEOUT) {
                 let next = "check its process and its network".to_owned();
-                let detail = "does not answer this node".to_owned();
-                return NodeRow { state: "silent", needs_attention: true, detail, next, ..row };
+                let row = row(name, &known.region, "silent", "does not answer this node");
+                return NodeEntry { needs_attention: true, next, ..row };
             }
             let is_heard = heard.get(name).is_some_and(|at| now.since(*at) < SILENCE_TIMEOUT);
-            if is_heard { row } else { NodeRow { state: "unknown", ..row } }
+            row(name, &known.region, if is_heard { "live" } else { "unknown" }, "a neighbour")
         });
         let others = state.received.iter().flat_map(|last| &last.nodes).filter_map(|node| {
             let name = NodeId::parse(&node.name)?;
@@ -356,7 +344,7 @@ impl FleetPage {
                 "shut_down" => ("shut_down", "before the orchestrator was lost"),
                 _ => ("unknown", "not a neighbour of this node"),
             };
-            is_other.then(|| NodeRow { state, ..row(&name, &node.region, detail) })
+            is_other.then(|| row(&name, &node.region, state, detail))
         });
         std::iter::once(own).chain(neighbours).chain(others).collect()
     }

@@ -6,19 +6,19 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
+use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_control::wire::fleet::messages as words;
 use tradewind_control::wire::fleet::messages::NodePage;
 use tradewind_control::wire::fleet::selection::Selection;
 use tradewind_control::wire::groups_proto::group_rows;
 use tradewind_control::wire::stream::follow_proto::drain_frame;
 use tradewind_engine::fleet::followers::{Forgetting, StreamId};
-use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::problems::groups::groups;
 use tradewind_engine::times::TIMES;
 use tradewind_model::ids::{NodeId, Revision};
 use tradewind_model::ledger::head::Position;
 use tradewind_model::rule::RULE_FORMAT;
+use tradewind_proto::convert::Field;
 use tradewind_proto::v1::fleet_service_server::FleetService;
 use tradewind_proto::v1::{
     DrainOrder, ForgetGroupRequest, ForgetGroupResponse, ForgetNodeRequest, ForgetNodeResponse,
@@ -213,16 +213,16 @@ pub(crate) fn nodes(shared: &Shared, page: &NodePage, here: Option<IpAddr>) -> L
             row.peer_address = address.to_string();
         }
     }
-    let notices = found.iter().filter(|problem| problem.severity == Severity::Notice);
-    let at = |problem: &Finding| problem.since.map(|since| shared.clock.wall_at(since));
+    let entry = |found| ProblemEntry::of(found, |at| shared.clock.wall_at(at).0);
+    let problems: Vec<ProblemEntry> = found.iter().map(entry).collect();
     let groups = if page.is_first() { groups(&followers, &seen) } else { Vec::new() };
     ListNodesResponse {
         nodes,
         groups: group_rows(&groups),
         head: Some(view.ledger.signed().into()),
         fenced,
-        notices: notices.map(|notice| notice.line()).collect(),
-        problems: found.iter().map(|one| words::problem_message(one, at(one))).collect(),
+        notices: problems.iter().filter_map(ProblemEntry::notice).collect(),
+        problems: problems.to_wire(),
         next_page_token,
         total: u32::try_from(followers.len()).unwrap_or(u32::MAX),
         lowest_rule_format: Some(lowest_format(&followers)),

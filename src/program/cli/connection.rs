@@ -10,10 +10,11 @@ use clap::{ArgMatches, Args, Command, FromArgMatches};
 use tokio::net::TcpStream;
 use tradewind_model::ids::NodeId;
 use tradewind_platform::identity::grant::Grant;
+use tradewind_proto::v1::NodeStatus;
 
 use super::completion;
 use super::values::entries;
-use crate::console::client::{Client, NodeRow, START_ONE};
+use crate::console::client::{Client, START_ONE};
 use crate::console::clusters::Clusters;
 use crate::console::credential::{Credential, local_operator};
 use crate::console::failure::Failure;
@@ -124,7 +125,7 @@ impl Destination {
     }
 
     /// A node that the orchestrator knows.
-    async fn node(&self, node: &NodeRow) -> Result<Http, Failure> {
+    async fn node(&self, node: &NodeStatus) -> Result<Http, Failure> {
         let token = self.credential.at(&node.peer_address).await?;
         Ok(Http::new(&node.peer_address, token.as_deref()))
     }

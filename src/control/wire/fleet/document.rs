@@ -9,16 +9,20 @@
 pub mod changes;
 pub mod inventory;
 pub mod nodes;
+pub mod problems;
 pub mod rules;
 pub mod traffic;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use tradewind_model::ledger::head::Position;
+use tradewind_proto::message;
 
 use self::changes::{Change, RolloutEntry};
 use self::inventory::{CertificateEntry, RelayEntry, SyncEntry};
 use self::nodes::{Detour, Distance, NodeEntry, RegionEntry};
+use self::problems::ProblemEntry;
 use self::rules::RuleEntry;
 use self::traffic::{
     Cache, Figures, Flow, History, Refusal, RegionFlow, RegionTargets, TargetEntry,
@@ -125,29 +129,7 @@ pub struct LedgerPosition {
     pub revision: u64,
 }
 
-/// Something that needs attention.
-#[derive(Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default, rename_all = "camelCase")]
-pub struct ProblemEntry {
-    pub severity: String,
-    pub kind: Option<String>,
-    pub text: String,
-    pub next: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub node: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub region: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub rule: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub target: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub command: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub revision: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub since: Option<u64>,
-}
+message!(Position as LedgerPosition { epoch, revision });
 
 #[cfg(test)]
 mod tests {

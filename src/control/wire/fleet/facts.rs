@@ -1,20 +1,16 @@
 //! What an orchestrator or a node knows when it writes the fleet document.
 
-use std::net::SocketAddr;
-use std::sync::Arc;
-
 use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::{Overview, Rules};
-use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::{Moment, WallTime, millis};
-use tradewind_model::protocol::report_details::NodeLinks;
 use tradewind_model::words;
 
 use super::document::Source;
 use super::document::changes::Change;
-use super::document::nodes::{Addresses, Arrival};
+use super::document::nodes::NodeEntry;
 use super::selection::Selection;
 
 /// What a document is made from.
@@ -35,35 +31,9 @@ pub struct FleetFacts<'a> {
     /// Rules that never match, each with the one that takes its requests.
     pub never_matching: &'a [(RuleId, RuleId)],
     pub problems: &'a [Finding],
-    pub nodes: Vec<NodeRow>,
+    /// Without `condition` and what follows from their traffic and their links.
+    pub nodes: Vec<NodeEntry>,
     pub changes: Vec<Change>,
-}
-
-/// One node of the fleet.
-pub struct NodeRow {
-    pub name: NodeId,
-    pub region: String,
-    pub state: &'static str,
-    /// Whether somebody has to look after it.
-    pub needs_attention: bool,
-    /// Whether it is taken out of service, whatever else its state says.
-    pub draining: bool,
-    pub detail: String,
-    pub next: String,
-    /// The neighbour that reports for it, and whether `revision` is confirmed to be in force.
-    pub fed_by: Option<(NodeId, bool)>,
-    pub revision: Option<u64>,
-    pub program_version: String,
-    pub last_message: Option<Moment>,
-    /// The address on which it is a relay.
-    pub relay_address: Option<SocketAddr>,
-    pub addresses: Option<Addresses>,
-    pub group: Option<String>,
-    /// None if it is not known.
-    pub feed: Option<Feed>,
-    pub arrival: Option<Arrival>,
-    /// Its neighbours and targets, and when it reported them.
-    pub links: Option<(Moment, Arc<NodeLinks>)>,
 }
 
 words! {

@@ -3,13 +3,12 @@
 use prost::Message;
 use tradewind_engine::fleet::followers::{Follower, Followers};
 use tradewind_engine::fleet::node_state::{Observation, SAME_NAME, node_state};
-use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::fleet::propagation::Spread;
 use tradewind_engine::problems::relay_regions::relay_address;
 use tradewind_model::ids::NodeId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
-use tradewind_model::moment::{WallTime, millis};
+use tradewind_model::moment::millis;
 use tradewind_model::protocol::report_details::Sighting;
 use tradewind_proto::convert::Field;
 use tradewind_proto::v1 as proto;
@@ -121,24 +120,6 @@ fn shortened(mut rows: Vec<proto::NodeStatus>) -> Vec<proto::NodeStatus> {
         }
     }
     rows
-}
-
-/// Something that needs attention; `since` on the wall clock.
-pub fn problem_message(problem: &Finding, since: Option<WallTime>) -> proto::Problem {
-    let text = |of: Option<&str>| of.unwrap_or_default().to_owned();
-    proto::Problem {
-        severity: problem.severity.as_str().to_owned(),
-        kind: problem.kind.to_owned(),
-        node: text(problem.node.as_ref().map(NodeId::as_str)),
-        region: text(problem.region.as_deref()),
-        rule: text(problem.rule.as_ref().map(|rule| rule.as_str())),
-        target: text(problem.target.as_deref()),
-        since_ms: since.map_or(0, |since| since.0),
-        text: problem.text.clone(),
-        next: problem.next.clone(),
-        command: problem.command.clone().unwrap_or_default(),
-        revision: problem.revision.map_or(0, |revision| revision.0),
-    }
 }
 
 /// How far a commit has come: every connected node has it in force, rejects some of it, or waits.

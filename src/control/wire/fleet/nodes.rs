@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use tradewind_engine::problems::detour_problems::detours_by_regions;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
-use tradewind_model::ids::NodeId;
 use tradewind_model::moment::{Moment, millis};
 use tradewind_model::protocol::report_details::DetourLink;
 use tradewind_model::protocol::report_details::NeighbourLink;
@@ -14,7 +13,7 @@ use super::document::nodes::Detour;
 use super::document::nodes::{
     Distance, LatencyEntry, Links, NeighbourEntry, NodeEntry, ProcessEntry, RegionEntry,
 };
-use super::facts::{Feed, FleetFacts, NodeRow};
+use super::facts::{Feed, FleetFacts};
 use super::figures::{figures, rate, rounded, rounded_ms};
 use super::refusals;
 
@@ -23,74 +22,62 @@ const MAX_SMALL_REGION: usize = 12;
 
 /// The nodes that are listed, and how many the selection includes.
 pub(super) fn nodes(facts: &FleetFacts<'_>, regions: &[RegionEntry]) -> (Vec<NodeEntry>, usize) {
-    let traffic: BTreeMap<&NodeId, _> = facts.traffic.nodes(facts.now).collect();
+    let traffic: BTreeMap<&str, _> =
+        facts.traffic.nodes(facts.now).map(|(node, it)| (node.as_str(), it)).collect();
     let small = regions.iter().filter(|region| region.nodes <= MAX_SMALL_REGION);
     let small: BTreeSet<&String> = small.map(|region| &region.name).collect();
     let is_selected =
-        |row: &&NodeRow| facts.selection.includes(row.name.as_str(), || search_text(row));
-    let mut rows: Vec<&NodeRow> = facts.nodes.iter().filter(is_selected).collect();
+        |row: &&NodeEntry| facts.selection.includes(row.name.as_str(), || search_text(row));
+    let mut rows: Vec<&NodeEntry> = facts.nodes.iter().filter(is_selected).collect();
     rows.sort_by_key(|row| {
         let is_in_large_region = !small.contains(&row.region);
         (!row.needs_attention, row.state == "live", is_in_large_region, &row.region, &row.name)
     });
     let entries = rows.iter().map(|row| {
-        let is_there = !matches!(row.state, "gone" | "shut_down" | "unknown");
-        let heard = traffic.get(&row.name).filter(|_| is_there);
+        let is_there = !matches!(&*row.state, "gone" | "shut_down" | "unknown");
+        let heard = traffic.get(&*row.name).filter(|_| is_there);
         let names = || neighbours(row).iter().map(|link| link.name.clone()).collect();
         NodeEntry {
-            name: row.name.to_string(),
-            region: row.region.clone(),
-            state: row.state.to_owned(),
-            draining: row.draining,
-            detail: row.detail.clone(),
-            next: row.next.clone(),
-            revision: row.revision,
-            program_version: row.program_version.clone(),
-            last_message_at: row.last_message.map(|at| facts.wall_at(at)),
-            fed_by: row.fed_by.as_ref().map(|(neighbour, _)| neighbour.to_string()),
-            confirmed: row.fed_by.as_ref().map(|(_, is_confirmed)| *is_confirmed),
-            relay_address: row.relay_address.map(|address| address.to_string()),
-            group: row.group.clone(),
             requests_per_second: heard
                 .map(|it| rate(it.requests.answered, it.window.as_secs_f64())),
             p99_ms: heard.map(|it| it.p99_ms.map(|ms| rounded(ms, 10.0))),
             failed_share: heard.map(|it| rounded(it.requests.failed_share(), 1e5)),
             condition: condition(row).to_owned(),
-            feed: row.feed.map(|feed| feed.as_str().to_owned()),
-            arrival: row.arrival,
             neighbours: small.contains(&row.region).then(names),
             links: if facts.selection.is_detailed() { links(row, facts) } else { None },
             addresses: if facts.selection.is_detailed() { row.addresses.clone() } else { None },
+            ..NodeEntry::clone(row)
         }
     });
     (facts.selection.first_nodes(entries), rows.len())
 }
 
-fn condition(row: &NodeRow) -> &'static str {
-    match row.state {
-        "live" | "behind" | "silent" | "gone" if row.feed == Some(Feed::Neighbour) => "fed",
+fn condition(row: &NodeEntry) -> &str {
+    let is_fed = row.feed.as_deref() == Some(Feed::Neighbour.as_str());
+    match row.state.as_str() {
+        "live" | "behind" | "silent" | "gone" if is_fed => "fed",
         "silent" | "gone" if row.group.is_some() => "lost",
         state => state,
     }
 }
 
 /// The brackets let a search select exactly one region.
-fn search_text(row: &NodeRow) -> String {
-    let NodeRow { name, region, program_version, .. } = row;
+fn search_text(row: &NodeEntry) -> String {
+    let NodeEntry { name, region, program_version, .. } = row;
     let group = row.group.as_deref().unwrap_or_default();
     format!("{name} [{region}] {group} {} {program_version}", condition(row)).to_lowercase()
 }
 
 /// A node that has stopped keeps its last report, but not its neighbours.
-fn neighbours(row: &NodeRow) -> &[NeighbourLink] {
-    match &row.links {
-        Some((_, links)) if row.feed != Some(Feed::None) => &links.neighbours,
+fn neighbours(row: &NodeEntry) -> &[NeighbourLink] {
+    match &row.reported_links {
+        Some((_, links)) if row.feed.as_deref() != Some(Feed::None.as_str()) => &links.neighbours,
         _ => &[],
     }
 }
 
-fn links(row: &NodeRow, facts: &FleetFacts<'_>) -> Option<Links> {
-    let (at, links) = row.links.as_ref()?;
+fn links(row: &NodeEntry, facts: &FleetFacts<'_>) -> Option<Links> {
+    let (at, links) = row.reported_links.as_ref()?;
     let neighbours = links.neighbours.iter().map(|link| {
         let known = facts.nodes.iter().find(|other| other.name.as_str() == link.name);
         NeighbourEntry {
@@ -171,9 +158,10 @@ pub(super) fn distances(traffic: &FleetTraffic, now: Moment) -> Vec<Distance> {
 /// The detours that running nodes take, one for each pair of regions.
 pub(super) fn detours(facts: &FleetFacts<'_>) -> Vec<Detour> {
     const MAX_DETOURS: usize = 100;
-    let reporting: BTreeSet<_> = facts.traffic.nodes(facts.now).map(|(node, _)| node).collect();
-    let running = facts.nodes.iter().filter(|node| reporting.contains(&node.name));
-    let links = running.filter_map(|node| Some((&*node.region, &*node.links.as_ref()?.1)));
+    let reporting: BTreeSet<_> =
+        facts.traffic.nodes(facts.now).map(|(node, _)| node.as_str()).collect();
+    let running = facts.nodes.iter().filter(|node| reporting.contains(&*node.name));
+    let links = running.filter_map(|node| Some((&*node.region, &*node.reported_links.as_ref()?.1)));
     let detour = |((from, to), link): ((&str, &str), &DetourLink)| Detour {
         from: from.to_owned(),
         to: to.to_owned(),

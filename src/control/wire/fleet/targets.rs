@@ -158,7 +158,7 @@ fn add_details(listed: &mut [(&TargetAddress, TargetEntry)], facts: &FleetFacts<
 fn estimates(url: &str, facts: &FleetFacts<'_>) -> BTreeMap<String, f64> {
     let mut by_region: BTreeMap<&String, Vec<_>> = BTreeMap::new();
     for node in &facts.nodes {
-        let links = node.links.iter().flat_map(|(_, links)| &links.targets);
+        let links = node.reported_links.iter().flat_map(|(_, links)| &links.targets);
         for link in links.filter(|it| it.url == url && it.source != LatencySource::Default.as_str())
         {
             by_region.entry(&node.region).or_default().push(link.latency);

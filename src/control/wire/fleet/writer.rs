@@ -4,12 +4,12 @@
 //! the size of the fleet, and `nodesTotal` and `rulesTotal` say how many there are.
 
 use tradewind_engine::fleet::node_state::Severity;
-use tradewind_engine::fleet::problem::Finding;
-use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::moment::millis;
+use tradewind_proto::convert::Field;
 
+use super::document::FleetDocument;
+use super::document::problems::ProblemEntry;
 use super::document::traffic::Figures;
-use super::document::{FleetDocument, LedgerPosition, ProblemEntry};
 use super::facts::FleetFacts;
 use super::figures::figures;
 use super::history::history;
@@ -34,11 +34,14 @@ pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
     FleetDocument {
         version: 1,
         at: facts.wall.0,
-        position: LedgerPosition { epoch: position.epoch.0, revision: position.revision.0 },
+        position: position.to_wire(),
         window_ms: millis(overview.covered),
         traffic: totals,
         healthy: Some(errors.count() == 0),
-        problems: problems.iter().map(|one| problem(one, &facts)).collect(),
+        problems: problems
+            .iter()
+            .map(|one| ProblemEntry::of(one, |at| facts.wall_at(at)))
+            .collect(),
         regions,
         region_flows: region_flows(overview, seconds),
         region_targets: region_targets(overview, seconds),
@@ -58,22 +61,6 @@ pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
         source: facts.source,
         changes: facts.changes,
         ..FleetDocument::default()
-    }
-}
-
-fn problem(problem: &Finding, facts: &FleetFacts<'_>) -> ProblemEntry {
-    ProblemEntry {
-        severity: problem.severity.as_str().to_owned(),
-        kind: Some(problem.kind.to_owned()),
-        text: problem.text.clone(),
-        next: Some(problem.next.clone()),
-        node: problem.node.as_ref().map(NodeId::to_string),
-        region: problem.region.clone(),
-        rule: problem.rule.as_ref().map(RuleId::to_string),
-        target: problem.target.clone(),
-        command: problem.command.clone(),
-        revision: problem.revision.map(|revision| revision.0),
-        since: problem.since.map(|since| facts.wall_at(since)),
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Not the configuration itself, which is rules. Binary fields are base64 (RFC 4648, padded).
 //! Unknown keys are ignored, so that releases can differ within a fleet; known keys are read
-//! strictly. The JSON types are private: layers above see model types only.
+//! strictly. Apart from `status`, the JSON types are private: layers above see model types only.
 
 mod details;
 mod digest;
@@ -10,7 +10,9 @@ mod latency_info;
 mod neighbour_list;
 mod parts;
 mod relay_list;
+pub mod status;
 
+pub use details::RejectedJson;
 pub use digest::{digest_from_json, digest_to_json, reply_from_json, reply_to_json};
 pub use latency_info::{latency_info_from_json, latency_info_to_json};
 pub use neighbour_list::{ListedNeighbour, neighbour_list_from_json, neighbour_list_to_json};

@@ -13,3 +13,4 @@ pub(super) mod top;
 mod document;
 mod figures;
 mod node_status;
+mod node_table;

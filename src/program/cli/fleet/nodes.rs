@@ -3,12 +3,13 @@
 use clap::Args;
 use http::Method;
 use serde_json::json;
+use tradewind_control::wire::peer::json::status::StatusDocument;
 
 use crate::cli::access::groups;
 use crate::cli::completion;
 use crate::cli::connection::FleetArguments;
 use crate::console::failure::Failure;
-use crate::console::http::Http;
+use crate::console::http::{Http, read};
 use crate::console::output;
 
 #[derive(Debug, Args)]
@@ -54,9 +55,9 @@ pub(crate) async fn drain(
 
 /// Tells the node itself, and returns whether it keeps the drain.
 async fn drain_at(node: &Http, name: &str, draining: bool, keep: bool) -> Result<bool, Failure> {
-    let status = node.get("/v1/status").await?;
-    if status["node"] != name {
-        let cause = format!("--node leads to {}, and not to {name}", status["node"]);
+    let status: StatusDocument = read(&node.get("/v1/status").await?)?;
+    if status.node != name {
+        let cause = format!("--node leads to {:?}, and not to {name}", status.node);
         return Err(Failure::usage(cause)
             .next(format!("name the peer port of {name}, or leave out --node")));
     }

@@ -1,19 +1,23 @@
 //! `status`, `propagation` and `check`: the fleet as the orchestrator sees it.
 
 use clap::Args;
-use serde_json::json;
+use serde_json::{Value, json};
+use tradewind_control::wire::fleet::document::problems::ProblemEntry;
+use tradewind_control::wire::peer::json::status::StatusDocument;
 use tradewind_model::text::plural::plural;
+use tradewind_proto::v1::NodeStatus;
 
-use super::node_status::NodeStatus;
+use super::node_status;
+use super::node_table::{self, is_lost, is_summarised};
 use crate::cli::access::groups;
 use crate::cli::completion;
 use crate::cli::connection::{ClientArguments, FleetArguments};
-use crate::console::client::{Fleet, NodeRow, Problem};
+use crate::console::client::Fleet;
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::http::read;
 use crate::console::output::{self, Format, say};
-use crate::console::propagation::{ago, propagation_text, span};
+use crate::console::propagation::propagation_text;
 
 #[derive(Debug, Args)]
 pub(crate) struct StatusArguments {
@@ -34,15 +38,15 @@ pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), Failure> {
         && let Some(node) = client.node().await?
     {
         let value = node.node_status().await?;
-        let status: NodeStatus = read(&value)?;
-        let known = match value["notFollowing"].is_null() && value["feed"] != "lost" {
+        let status: StatusDocument = read(&value)?;
+        let known = match status.not_following.is_none() && status.feed != "lost" {
             true => None,
             false => node.get("/v1/fleet").await.and_then(|json| read(&json)).ok(),
         };
         return output::print(client.fleet.output, &value, || {
             // Nobody else tells of the others.
             let known = known.map(|known| fleet_text(&Fleet::of_node(known), *all) + "\n\n");
-            known.unwrap_or_default() + &status.text()
+            known.unwrap_or_default() + &node_status::text(&status)
         });
     }
     let orchestrator = client.connect_or_name_nodes("status").await?;
@@ -55,9 +59,9 @@ pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), Failure> {
         "epoch": fleet.epoch,
         "revision": fleet.revision,
         "fenced": fleet.fenced,
-        "nodes": fleet.nodes,
+        "nodes": Value::from_iter(fleet.nodes.iter().map(node_table::row_json)),
         "groups": fleet.groups,
-        "problems": fleet.problems,
+        "problems": Value::from_iter(fleet.problems.iter().map(ProblemEntry::with_nulls)),
         "drainedRegions": drained_regions,
     });
     output::print(client.fleet.output, &value, || fleet_text(&fleet, *all || name.is_some()))
@@ -75,58 +79,12 @@ fn keep_only(fleet: &mut Fleet, name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// For how long a node has lacked the newest revision. That says nothing about one that does not run.
-fn behind(node: &NodeRow) -> String {
-    let has_stopped = matches!(node.state.as_str(), "gone" | "shut_down") && node.fed_by.is_empty();
-    match node.behind_ms {
-        ms if ms == 0 || has_stopped => "-".to_owned(),
-        ms @ ..10_000 => format!("{ms} ms"),
-        ms => span(ms),
-    }
-}
-
 /// The tables, where the fleet is, and what needs attention; with `all` every node of each group.
 fn fleet_text(fleet: &Fleet, all: bool) -> String {
-    let unless_none = |count: u64| match count {
-        0 => "-".to_string(),
-        count => count.to_string(),
-    };
-    let rows = fleet.nodes.iter().filter(|node| all || !node.is_summarised()).map(|node| {
-        let seen = match node.last_seen_ms {
-            ms if node.connected && ms < JUST_NOW_MS => "now".to_string(),
-            ms => ago(ms),
-        };
-        vec![
-            node.node.clone(),
-            node.region.clone(),
-            node.shown_state(),
-            node.active_revision.map_or("-".to_string(), |at| at.to_string()),
-            behind(node),
-            unless_none(node.rejected.len() as u64),
-            unless_none(node.overrides),
-            unless_none(node.requests),
-            seen,
-            node.program_version.clone(),
-            node.relay_address.clone(),
-        ]
-    });
-    let heading = [
-        "NODE",
-        "REGION",
-        "STATE",
-        "REVISION",
-        "BEHIND",
-        "REJECTED",
-        "OVERRIDES",
-        "REQUESTS",
-        "SEEN",
-        "VERSION",
-        "RELAY",
-    ];
-    let rows: Vec<Vec<String>> = rows.collect();
+    let rows: Vec<_> = fleet.nodes.iter().filter(|node| all || !is_summarised(node)).collect();
     let mut tables = Vec::new();
     if !rows.is_empty() || fleet.groups.is_empty() {
-        tables.push(output::table(&heading, rows));
+        tables.push(node_table::table(&rows));
     }
     if !fleet.groups.is_empty() {
         tables.push(groups::table(&fleet.groups));
@@ -146,7 +104,7 @@ fn fleet_text(fleet: &Fleet, all: bool) -> String {
 }
 
 /// A problem and the next step; what nodes and rules say in it cannot add lines.
-fn problem_line(problem: &Problem) -> String {
+fn problem_line(problem: &ProblemEntry) -> String {
     let text = one_line(&problem.text);
     match &problem.next {
         None => text.into_owned(),
@@ -175,13 +133,13 @@ pub(crate) async fn check(client: &ClientArguments) -> Result<(), Failure> {
     let of = |severity: &'static str| {
         fleet.problems.iter().filter(move |problem| problem.severity == severity)
     };
-    let wrong: Vec<&Problem> = of("error").collect();
-    let nodes = fleet.nodes.iter().filter(|node| !node.is_lost()).count();
+    let wrong: Vec<&ProblemEntry> = of("error").collect();
+    let nodes = fleet.nodes.iter().filter(|node| !is_lost(node)).count();
     if format != Format::Table {
         let texts: Vec<&str> = wrong.iter().map(|problem| problem.text.as_str()).collect();
-        let (notices, details) = (&fleet.notices, &fleet.problems);
+        let details = Value::from_iter(fleet.problems.iter().map(ProblemEntry::with_nulls));
         let value = json!({
-            "nodes": nodes, "problems": texts, "notices": notices, "details": details,
+            "nodes": nodes, "problems": texts, "notices": fleet.notices, "details": details,
         });
         output::print(format, &value, String::new)?;
     }
@@ -202,7 +160,7 @@ pub(crate) async fn check(client: &ClientArguments) -> Result<(), Failure> {
 }
 
 /// `9 nodes, all well at revision 48 (1 draining, 2 shut down)`.
-fn summary(nodes: &[NodeRow], revision: u64, warnings: usize) -> String {
+fn summary(nodes: &[NodeStatus], revision: u64, warnings: usize) -> String {
     let apart = [("draining", "draining"), ("shut_down", "shut down")];
     let counts = apart.map(|(state, shown)| {
         let count = nodes.iter().filter(|node| node.state == state).count();
@@ -215,28 +173,6 @@ fn summary(nodes: &[NodeRow], revision: u64, warnings: usize) -> String {
         1 => "no errors, 1 warning,".to_string(),
         more => format!("no errors, {more} warnings,"),
     };
-    let nodes = plural(nodes.iter().filter(|node| !node.is_lost()).count(), "node");
+    let nodes = plural(nodes.iter().filter(|node| !is_lost(node)).count(), "node");
     format!("{nodes}, {well} at revision {revision}{apart}")
-}
-
-/// Nodes report once a second.
-const JUST_NOW_MS: u64 = 2_500;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_node_that_may_run_is_behind_and_a_long_time_is_not_in_milliseconds() {
-        for (state, behind_ms, shown) in [
-            ("live", 0, "-"),
-            ("behind", 1_200, "1200 ms"),
-            ("silent", 115_022, "115 s"),
-            ("gone", 115_022, "-"),
-            ("shut_down", 115_022, "-"),
-        ] {
-            let node = NodeRow { state: state.to_owned(), behind_ms, ..NodeRow::default() };
-            assert_eq!(behind(&node), shown, "{state}");
-        }
-    }
 }

@@ -3,6 +3,8 @@
 //! The node words the verdict and the steps, so that the dashboard shows the same text.
 
 use serde_json::Value;
+use tradewind_control::wire::peer::json::RejectedJson;
+use tradewind_control::wire::peer::json::status::StatusDocument;
 use tradewind_model::reports::relay_problem::RelayName;
 use tradewind_model::text::plural::plural;
 use tradewind_rules::wire::combined_settings::Setting;
@@ -12,7 +14,7 @@ use tradewind_rules::wire::explanation::{
 
 use super::arguments::ExplainArguments;
 use super::pools;
-use crate::cli::json::{encode, list, or_dash, word};
+use crate::cli::json::{encode, or_dash};
 use crate::cli::places;
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
@@ -39,13 +41,13 @@ pub(crate) async fn run(arguments: &ExplainArguments) -> Result<(), Failure> {
     if format != Format::Table {
         return output::print(format, &json, String::new);
     }
-    let status = node.node_status().await?;
+    let status = read(&node.node_status().await?)?;
     let explained = read(&json)?;
     output::print(format, &json, || text(&explained, &status))
 }
 
 /// An explanation as paragraphs. `status` is that of the node.
-fn text(explained: &ExplanationDocument, status: &Value) -> String {
+fn text(explained: &ExplanationDocument, status: &StatusDocument) -> String {
     let mut paragraphs = Vec::new();
     let is_forwarded = if let Some(verdict) = &explained.verdict {
         paragraphs.extend([verdict_text(verdict), steps_text(&explained.steps)]);
@@ -117,7 +119,7 @@ fn site_settings(explained: &ExplanationDocument) -> Vec<String> {
 }
 
 /// The filters and rules that do not apply, and what the explanation does not know.
-fn other_remarks(explained: &ExplanationDocument, status: &Value) -> Vec<String> {
+fn other_remarks(explained: &ExplanationDocument, status: &StatusDocument) -> Vec<String> {
     let mut lines = Vec::new();
     for step in explained.steps.iter().filter(|step| step.result == "skipped") {
         lines.push(format!("not {} of {}: {}", step.phase, source(step), step.text));
@@ -130,9 +132,8 @@ fn other_remarks(explained: &ExplanationDocument, status: &Value) -> Vec<String>
         lines.push(format!("nor {more} more rules: -o json lists them"));
     }
     lines.extend(explained.notes.iter().map(|note| format!("note: {note}")));
-    for rejected in list(&status["rejected"]).iter().take(MAX_NAMED) {
-        let (rule, why) = (word(rejected, "id"), word(rejected, "why"));
-        lines.push(format!("warning: this node rejects {rule} v{}: {why}", rejected["version"]));
+    for RejectedJson { id, version, why } in status.rejected.iter().take(MAX_NAMED) {
+        lines.push(format!("warning: this node rejects {id} v{version}: {why}"));
     }
     lines
 }
@@ -284,13 +285,13 @@ mod tests {
         let mut answer = json!({
             "rule": "shop", "version": 3, "targets": [target], "sites": ["office"], "settings": [filter],
         });
-        let shown = text(&read(&answer).unwrap(), &Value::Null);
+        let shown = text(&read(&answer).unwrap(), &StatusDocument::default());
         for part in ["rule shop v3", "site office", "ignores authentication", "100.0 %"] {
             assert!(shown.contains(part), "{part}: {shown}");
         }
         assert!(!shown.contains('{'), "{shown}");
         (answer["action"], answer["status"]) = (json!("access"), json!(403));
-        let refused = text(&read(&answer).unwrap(), &Value::Null);
+        let refused = text(&read(&answer).unwrap(), &StatusDocument::default());
         assert!(refused.contains("403") && !refused.contains("100.0 %"), "{refused}");
     }
 }

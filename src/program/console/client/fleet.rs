@@ -1,121 +1,25 @@
 //! Client of FleetService.
 
+use std::fmt::Display;
+
 use bytes::Bytes;
 use serde::Serialize;
 use serde_json::Value;
-use tradewind_control::wire::fleet::document::{FleetDocument, ProblemEntry};
+use tradewind_control::wire::fleet::document::FleetDocument;
+use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_control::wire::fleet::selection::Selection;
 use tradewind_control::wire::groups_proto::GroupRow;
+use tradewind_proto::convert::Field;
 use tradewind_proto::v1 as proto;
+use tradewind_proto::v1::NodeStatus;
 use tradewind_proto::v1::fleet_service_client::FleetServiceClient;
 
 use super::Client;
 use crate::console::failure::Failure;
 
-/// One node of the fleet.
-#[derive(Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct NodeRow {
-    pub(crate) node: String,
-    pub(crate) region: String,
-    pub(crate) peer_address: String,
-    pub(crate) traffic_addresses: Vec<String>,
-    pub(crate) connected: bool,
-    pub(crate) last_seen_ms: u64,
-    pub(crate) behind_ms: u64,
-    pub(crate) active_revision: Option<u64>,
-    pub(crate) feed: String,
-    pub(crate) rejected: Vec<RejectedRule>,
-    pub(crate) overrides: u64,
-    pub(crate) draining: bool,
-    pub(crate) requests: u64,
-    pub(crate) alarm: String,
-    /// Empty where the orchestrator is of a release that does not judge nodes.
-    pub(crate) state: String,
-    pub(crate) detail: String,
-    pub(crate) next: String,
-    /// Its version, and the commit where that is known.
-    pub(crate) program_version: String,
-    /// 0 where it is too old for sites.
-    pub(crate) rule_format: u32,
-    /// Its `--relay-listen`; empty if it is no relay.
-    pub(crate) relay_address: String,
-    /// The group that it joined, if any.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) group: String,
-    /// The neighbour that reports for it while its own stream fails or lags.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) fed_by: String,
-    /// With `fed_by`: whether its revision is known to be in force.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) confirmed: Option<bool>,
-}
-
-impl NodeRow {
-    /// Its state for people.
-    pub(crate) fn shown_state(&self) -> String {
-        match self.confirmed {
-            None => self.state.clone(),
-            Some(true) => format!("fed by {}", self.fed_by),
-            Some(false) => format!("fed by {}, unconfirmed", self.fed_by),
-        }
-    }
-
-    /// Whether it is a node of a group that is silent or gone, which is no problem by itself.
-    pub(crate) fn is_lost(&self) -> bool {
-        !self.group.is_empty()
-            && self.fed_by.is_empty()
-            && matches!(self.state.as_str(), "gone" | "silent")
-    }
-
-    /// Whether the line of its group says enough about it.
-    pub(crate) fn is_summarised(&self) -> bool {
-        let is_well = matches!(self.state.as_str(), "live" | "draining" | "shut_down");
-        !self.group.is_empty() && is_well || self.is_lost()
-    }
-}
-
-/// A rule that a node cannot use.
-#[derive(Serialize)]
-pub(crate) struct RejectedRule {
-    pub(crate) id: String,
-    pub(crate) version: u64,
-    pub(crate) why: String,
-}
-
-/// Something that needs attention.
-#[derive(Default, Serialize)]
-pub(crate) struct Problem {
-    /// `error`, `warning` or `notice`.
-    pub(crate) severity: String,
-    pub(crate) kind: Option<String>,
-    pub(crate) node: Option<String>,
-    pub(crate) region: Option<String>,
-    pub(crate) rule: Option<String>,
-    pub(crate) target: Option<String>,
-    /// Unix time in milliseconds.
-    pub(crate) since: Option<u64>,
-    pub(crate) text: String,
-    pub(crate) next: Option<String>,
-    /// The command in `next`, ready for a shell.
-    pub(crate) command: Option<String>,
-    /// The commit that caused it.
-    pub(crate) revision: Option<u64>,
-}
-
-impl Problem {
-    /// The text and the next step in one line, as an orchestrator words its notices.
-    fn line(&self) -> String {
-        match self.next.as_deref() {
-            None | Some("") => self.text.clone(),
-            Some(next) => format!("{}; next: {next}", self.text),
-        }
-    }
-}
-
 /// The fleet as one orchestrator sees it.
 pub(crate) struct Fleet {
-    pub(crate) nodes: Vec<NodeRow>,
+    pub(crate) nodes: Vec<NodeStatus>,
     pub(crate) groups: Vec<GroupRow>,
     pub(crate) epoch: u64,
     pub(crate) revision: u64,
@@ -124,7 +28,7 @@ pub(crate) struct Fleet {
     /// Information for operators that is no problem.
     pub(crate) notices: Vec<String>,
     /// What needs attention, the worst first.
-    pub(crate) problems: Vec<Problem>,
+    pub(crate) problems: Vec<ProblemEntry>,
 }
 
 /// How far a commit has come.
@@ -184,13 +88,13 @@ impl Client {
         }
         let head = answer.head.and_then(|signed| signed.head);
         let mut fleet = Fleet {
-            nodes: nodes.into_iter().map(row).collect(),
+            nodes: nodes.into_iter().map(with_sighting).collect(),
             groups: answer.groups.into_iter().map(GroupRow::from).collect(),
             epoch: head.as_ref().map_or(0, |head| head.epoch),
             revision: head.as_ref().map_or(0, |head| head.revision),
             fenced: answer.fenced,
             notices: answer.notices,
-            problems: answer.problems.into_iter().map(Problem::from).collect(),
+            problems: Vec::from_wire(&answer.problems, "problems").map_err(malformed)?,
         };
         if fleet.nodes.iter().any(|node| node.state.is_empty()) {
             fleet.judge();
@@ -225,8 +129,7 @@ impl Client {
         let mut client = self.fleet();
         let answer = client.get_fleet(request);
         let answer = self.ask("the traffic of the fleet cannot be read", answer).await?;
-        serde_json::from_str(&answer.document)
-            .map_err(|error| Failure::failed(format!("the answer is malformed: {error}")))
+        serde_json::from_str(&answer.document).map_err(malformed)
     }
 
     /// The id of the cluster; none where the orchestrator does not say.
@@ -291,7 +194,7 @@ impl Client {
 impl Fleet {
     /// What a node knows, from its `GET /v1/fleet`.
     pub(crate) fn of_node(document: FleetDocument) -> Fleet {
-        let nodes = document.nodes.into_iter().map(|one| NodeRow {
+        let nodes = document.nodes.into_iter().map(|one| NodeStatus {
             node: one.name,
             region: one.region,
             state: one.state,
@@ -299,27 +202,28 @@ impl Fleet {
             next: one.next,
             program_version: one.program_version,
             relay_address: one.relay_address.unwrap_or_default(),
-            draining: one.draining,
-            active_revision: one.revision,
-            last_seen_ms: document.at.saturating_sub(one.last_message_at.unwrap_or_default()),
-            ..NodeRow::default()
+            report: Some(proto::Report {
+                draining: one.draining,
+                active: one.revision.map(|revision| proto::Position { epoch: 0, revision }),
+                ..proto::Report::default()
+            }),
+            last_seen_ms_ago: document.at.saturating_sub(one.last_message_at.unwrap_or_default()),
+            ..NodeStatus::default()
         });
-        let problems: Vec<Problem> = document.problems.into_iter().map(Problem::from).collect();
-        let notices = problems.iter().filter(|problem| problem.severity == "notice");
-        let notices = notices.map(Problem::line).collect();
+        let notices = document.problems.iter().filter_map(ProblemEntry::notice).collect();
         let age_ms = document.age_ms;
-        let outdated = (age_ms > OUTDATED_MS).then(|| Problem {
+        let outdated = (age_ms > OUTDATED_MS).then(|| ProblemEntry {
             severity: "warning".to_owned(),
             kind: Some("outdated_view".to_owned()),
             text: format!("this node's view of the fleet is {} s old", age_ms / 1_000),
             next: Some("repeat the command, or ask an orchestrator".to_owned()),
-            ..Problem::default()
+            ..ProblemEntry::default()
         });
-        let detached = document.detached.map(|why| Problem {
+        let detached = document.detached.map(|why| ProblemEntry {
             severity: "warning".to_owned(),
             kind: Some("no_orchestrator".to_owned()),
             text: format!("this node and its neighbours only: {why}"),
-            ..Problem::default()
+            ..ProblemEntry::default()
         });
         Fleet {
             nodes: nodes.collect(),
@@ -328,28 +232,32 @@ impl Fleet {
             revision: document.position.revision,
             fenced: String::new(),
             notices,
-            problems: detached.into_iter().chain(outdated).chain(problems).collect(),
+            problems: detached.into_iter().chain(outdated).chain(document.problems).collect(),
         }
     }
 
     /// Finds states and problems for an orchestrator of the first release, which tells none.
     fn judge(&mut self) {
-        let error =
-            |text: String| Problem { severity: "error".to_string(), text, ..Problem::default() };
+        let error = |text: String| ProblemEntry {
+            severity: "error".to_string(),
+            text,
+            ..ProblemEntry::default()
+        };
         if !self.fenced.is_empty() {
             let text = format!("the orchestrator takes no writes: {}", self.fenced);
             self.problems.push(error(text));
         }
         for row in &mut self.nodes {
             let node = &row.node;
+            let report = row.report.clone().unwrap_or_default();
             let mut found = Vec::new();
             if !row.connected {
                 found.push(("gone", format!("{node}: it has no stream")));
             }
-            if !row.alarm.is_empty() {
-                found.push(("alarm", format!("{node}: {}", row.alarm)));
+            if !report.alarm.is_empty() {
+                found.push(("alarm", format!("{node}: {}", report.alarm)));
             }
-            for RejectedRule { id, version, why } in &row.rejected {
+            for proto::RejectedRule { id, version, why } in &report.rejected {
                 let text = format!("rule {id} v{version} is rejected at {node}: {why}");
                 found.push(("rejecting", text));
             }
@@ -358,43 +266,6 @@ impl Fleet {
             }
             row.state = found.first().map_or("live", |(state, _)| state).to_string();
             self.problems.extend(found.into_iter().map(|(_, text)| error(text)));
-        }
-    }
-}
-
-impl From<ProblemEntry> for Problem {
-    fn from(one: ProblemEntry) -> Problem {
-        Problem {
-            severity: one.severity,
-            kind: one.kind,
-            node: one.node,
-            region: one.region,
-            rule: one.rule,
-            target: one.target,
-            since: one.since,
-            text: one.text,
-            next: one.next,
-            command: one.command,
-            revision: one.revision,
-        }
-    }
-}
-
-impl From<proto::Problem> for Problem {
-    fn from(one: proto::Problem) -> Problem {
-        let word = |word: String| Some(word).filter(|word| !word.is_empty());
-        Problem {
-            severity: one.severity,
-            kind: word(one.kind),
-            node: word(one.node),
-            region: word(one.region),
-            rule: word(one.rule),
-            target: word(one.target),
-            since: Some(one.since_ms).filter(|since| *since > 0),
-            text: one.text,
-            next: word(one.next),
-            command: word(one.command),
-            revision: Some(one.revision).filter(|revision| *revision > 0),
         }
     }
 }
@@ -410,41 +281,18 @@ fn rejection(one: proto::NodeRejection) -> Rejection {
     Rejection { node: one.node, rule: rejected.id, why: rejected.why }
 }
 
-fn row(status: proto::NodeStatus) -> NodeRow {
-    let mut report = status.report.unwrap_or_default();
-    let confirmed = status.sighting.as_ref().map(|sighting| sighting.confirmed);
-    if let Some(sighting) = status.sighting {
-        (report.active, report.rejected) = (sighting.position, sighting.rejected);
+/// What a neighbour has seen of a node takes precedence over the node's own, older report.
+fn with_sighting(mut node: NodeStatus) -> NodeStatus {
+    if let Some(sighting) = &node.sighting {
+        let report = node.report.get_or_insert_default();
+        report.active = sighting.position;
+        report.rejected.clone_from(&sighting.rejected);
     }
-    NodeRow {
-        fed_by: status.fed_by,
-        confirmed,
-        node: status.node,
-        region: status.region,
-        peer_address: status.peer_address,
-        traffic_addresses: status.traffic_addresses,
-        connected: status.connected,
-        last_seen_ms: status.last_seen_ms_ago,
-        behind_ms: status.behind_ms,
-        active_revision: report.active.map(|at| at.revision),
-        feed: report.feed,
-        rejected: report.rejected.into_iter().map(rejected).collect(),
-        overrides: report.overrides,
-        draining: report.draining,
-        requests: report.requests,
-        alarm: report.alarm,
-        state: status.state,
-        detail: status.detail,
-        next: status.next,
-        program_version: status.program_version,
-        rule_format: status.rule_format,
-        relay_address: status.relay_address,
-        group: status.group,
-    }
+    node
 }
 
-fn rejected(one: proto::RejectedRule) -> RejectedRule {
-    RejectedRule { id: one.id, version: one.version, why: one.why }
+fn malformed(error: impl Display) -> Failure {
+    Failure::failed(format!("the answer is malformed: {error}"))
 }
 
 /// Nodes that one message lists.

@@ -33,7 +33,7 @@ pub(crate) use self::certificates::{CertificateList, CertificateRow, UploadRow};
 pub(crate) use self::control::{RecoverRequest, Recovery};
 #[cfg(test)]
 pub(crate) use self::fleet::Unreachable;
-pub(crate) use self::fleet::{Fleet, NodeRow, Problem, Propagation, Rejection};
+pub(crate) use self::fleet::{Fleet, Propagation, Rejection};
 pub(crate) use self::groups::{ForgottenGroup, GroupTokenRequest, RevokedGroup};
 pub(crate) use self::heartbeats::{Acknowledgement, HeartbeatClient};
 pub(crate) use self::identity::{Revoked, TokenRequest, TokenRow};

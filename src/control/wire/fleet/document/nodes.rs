@@ -1,15 +1,18 @@
 //! Nodes and regions in the fleet document.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use tradewind_model::moment::Moment;
+use tradewind_model::protocol::report_details::NodeLinks;
 
 use super::traffic::Figures;
 
 /// One node.
-#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct NodeEntry {
     pub name: String,
@@ -50,6 +53,12 @@ pub struct NodeEntry {
     /// Only if this node alone was asked for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub addresses: Option<Addresses>,
+    /// Whether somebody has to look after it. Such nodes are listed first.
+    #[serde(skip)]
+    pub needs_attention: bool,
+    /// What `neighbours` and `links` are made from, and when the node reported it.
+    #[serde(skip)]
+    pub reported_links: Option<(Moment, Arc<NodeLinks>)>,
 }
 
 /// Where a node is reached.
@@ -61,7 +70,7 @@ pub struct Addresses {
 }
 
 /// The process of a node.
-#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ProcessEntry {
     pub started_at: u64,
@@ -80,7 +89,7 @@ pub struct Arrival {
 }
 
 /// The neighbours, the targets and the process of a node, as it reported them at the time `at`.
-#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Links {
     pub at: u64,
@@ -92,7 +101,7 @@ pub struct Links {
 }
 
 /// One neighbour of a node.
-#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct NeighbourEntry {
     pub name: String,
@@ -103,7 +112,7 @@ pub struct NeighbourEntry {
 }
 
 /// The latency from a node to one target.
-#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct LatencyEntry {
     pub url: String,

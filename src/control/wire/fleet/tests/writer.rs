@@ -8,6 +8,7 @@ use tradewind_engine::problems::traffic_problems::traffic_problems;
 use tradewind_engine::traffic::fleet_traffic::FleetTraffic;
 use tradewind_engine::traffic::overview::{Overview, Rules};
 use tradewind_model::ids::{Epoch, Revision, Version};
+use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::reports::latencies::Latencies;
@@ -20,7 +21,7 @@ use tradewind_rules::wire::document::rules_from_yaml_or_json;
 
 use super::*;
 use crate::wire::fleet::document::Source;
-use crate::wire::fleet::facts::NodeRow;
+use crate::wire::fleet::document::nodes::NodeEntry;
 use crate::wire::fleet::selection::{MAX_LISTED, Selection};
 
 const SHOP: &str = "
@@ -89,24 +90,15 @@ fn selected(
     let selection = serde_json::from_value::<Selection>(query).unwrap().checked().unwrap();
     let overview = Overview::new(traffic, rules, now);
     let problems = traffic_problems(&overview, traffic, rules, &Default::default(), now);
-    let node = |number: usize| NodeRow {
-        fed_by: None,
-        feed: None,
-        arrival: None,
-        links: None,
-        group: None,
-        draining: false,
-        name: NodeId::parse(&format!("fra{number}")).unwrap(),
+    let node = |number: usize| NodeEntry {
+        name: format!("fra{number}"),
         region: "fra".to_owned(),
-        state: if number == 700 { "gone" } else { "live" },
+        state: if number == 700 { "gone" } else { "live" }.to_owned(),
         needs_attention: number == 700,
-        detail: String::new(),
-        next: String::new(),
         revision: Some(9),
         program_version: "0.1.0".to_owned(),
-        last_message: Some(now),
-        relay_address: None,
-        addresses: None,
+        last_message_at: Some(1_800_000_000_000),
+        ..NodeEntry::default()
     };
     let document = fleet_document(FleetFacts {
         source: Source::default(),

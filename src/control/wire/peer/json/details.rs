@@ -50,10 +50,10 @@ struct SightingJson {
 }
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
-struct RejectedJson {
-    id: String,
-    version: u64,
-    why: String,
+pub struct RejectedJson {
+    pub id: String,
+    pub version: u64,
+    pub why: String,
 }
 
 message!(Sighting as SightingJson {

@@ -16,6 +16,7 @@ use super::digest::{DigestJson, MessageJson, ShortReplyJson};
 use super::latency_info::TableJson;
 use super::neighbour_list::NeighbourJson;
 use super::relay_list::RelayJson;
+use super::status::StatusDocument;
 use crate::wire::fleet::document::FleetDocument;
 use crate::wire::fleet::document::changes::Commit;
 use crate::wire::fleet::selection::FleetList;
@@ -43,6 +44,7 @@ fn generated() -> Schemas {
     add::<PurgeFields>("PurgeRequest", read(), &mut all);
     add::<TableJson>("LatencyInfo", written(), &mut all);
     add::<NeighbourJson>("Neighbour", written(), &mut all);
+    add::<StatusDocument>("NodeStatus", written(), &mut all);
     add::<RelayJson>("Relay", written(), &mut all);
     add::<ProblemDocument>("Problem", written(), &mut all);
     add::<ExplanationDocument>("Explanation", written(), &mut all);

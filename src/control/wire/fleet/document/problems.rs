@@ -1,0 +1,93 @@
+//! A problem as people see it: in the fleet document, in `ListNodes`, and in `check` and `status`.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tradewind_engine::fleet::problem::Finding;
+use tradewind_model::moment::Moment;
+use tradewind_proto::codecs::AsIs;
+use tradewind_proto::convert::Field;
+use tradewind_proto::{codecs, message, v1 as proto};
+
+/// Something that needs attention.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ProblemEntry {
+    pub severity: String,
+    pub kind: Option<String>,
+    pub text: String,
+    pub next: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rule: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<u64>,
+}
+
+message!(ProblemEntry as proto::Problem {
+    severity = AsIs,
+    kind = IfGiven,
+    text = AsIs,
+    next = IfGiven,
+    node = IfGiven,
+    region = IfGiven,
+    rule = IfGiven,
+    target = IfGiven,
+    command = IfGiven,
+    revision = IfGiven,
+    since: since_ms = IfGiven,
+});
+
+/// Like `EmptyIsNone`, but never refuses a value.
+struct IfGiven;
+
+codecs! {
+    [T: Clone + Default + PartialEq] IfGiven, Option<T> as T:
+        |it| it.clone().unwrap_or_default(),
+        |wire, _| Ok((*wire != T::default()).then(|| wire.clone()));
+}
+
+impl ProblemEntry {
+    /// `wall_at` converts a moment to milliseconds since 1970.
+    pub fn of(found: &Finding, wall_at: impl FnOnce(Moment) -> u64) -> ProblemEntry {
+        ProblemEntry {
+            severity: found.severity.as_str().to_owned(),
+            kind: Some(found.kind.to_owned()),
+            text: found.text.clone(),
+            next: Some(found.next.clone()),
+            node: found.node.to_wire(),
+            region: found.region.clone(),
+            rule: found.rule.to_wire(),
+            target: found.target.clone(),
+            command: found.command.clone(),
+            revision: found.revision.to_wire(),
+            since: found.since.map(wall_at),
+        }
+    }
+
+    /// The text and the next step of a notice, on one line.
+    pub fn notice(&self) -> Option<String> {
+        (self.severity == "notice").then(|| match self.next.as_deref() {
+            None | Some("") => self.text.clone(),
+            Some(next) => format!("{}; next: {next}", self.text),
+        })
+    }
+
+    /// As commands print it: with `null` for the fields that the fleet document leaves out.
+    pub fn with_nulls(&self) -> Value {
+        let mut entry = json!(self);
+        for key in ["node", "region", "rule", "target", "command", "revision", "since"] {
+            entry[key] = entry.get(key).cloned().unwrap_or(Value::Null);
+        }
+        entry
+    }
+}

@@ -1,0 +1,70 @@
+//! `GET /v1/status`: what a node says about itself. Earlier releases lack some fields.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::details::RejectedJson;
+use crate::wire::fleet::document::LedgerPosition;
+
+/// The state of a node.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct StatusDocument {
+    pub node: String,
+    pub region: String,
+    pub version: String,
+    pub commit: Option<String>,
+    pub cluster: Option<String>,
+    pub fingerprint: Option<String>,
+    /// What the node has stored.
+    pub accepted: Option<LedgerPosition>,
+    /// What it serves with.
+    pub active: Option<LedgerPosition>,
+    /// A newer position that it has heard of.
+    pub known: Option<LedgerPosition>,
+    pub behind_ms: u64,
+    /// The time since the last beacon, by any path.
+    pub staleness_ms: Option<u64>,
+    /// The stream is `live`, `lagging` or `lost`.
+    pub feed: String,
+    /// How the last revision has arrived.
+    pub path: String,
+    pub orchestrator: Option<String>,
+    pub orchestrators: Vec<KnownOrchestrator>,
+    pub provisional: bool,
+    pub confirmed: bool,
+    pub trust: String,
+    pub alarm: String,
+    pub not_following: Option<String>,
+    pub rules_missing: Option<String>,
+    pub rules: RuleCounts,
+    pub rejected: Vec<RejectedJson>,
+    pub overrides: usize,
+    pub overlays: usize,
+    pub neighbours: usize,
+    pub requests: u64,
+    pub rules_file: String,
+    /// Why the names of seeds or neighbours have no address.
+    pub unresolved: BTreeMap<String, String>,
+    pub draining: bool,
+    pub drain_kept: bool,
+    pub disk_failing: bool,
+    pub disk_trouble: Option<String>,
+}
+
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct KnownOrchestrator {
+    pub url: String,
+    pub connect_ms: Option<f64>,
+}
+
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RuleCounts {
+    pub active: usize,
+    pub not_here: usize,
+    pub rejected: usize,
+}
