@@ -1,6 +1,9 @@
-//! How far a commit has come, as text for people.
+//! How far a commit has come, as text and as JSON.
 
-use super::client::{Propagation, Rejection};
+use serde_json::{Value, json};
+use tradewind_proto::v1::{NodeRejection, NodeStatus, RejectedRule};
+
+use super::client::Propagation;
 use super::output::lines;
 
 /// How far a commit has come, as text.
@@ -21,7 +24,8 @@ pub(crate) fn propagation_text(state: &Propagation) -> String {
         state.by_stream, state.by_peer
     ));
     let mut text = vec![reached];
-    for Rejection { node, rule, why } in &state.rejections {
+    for NodeRejection { node, rejected } in &state.rejections {
+        let RejectedRule { id: rule, why, .. } = rejected.clone().unwrap_or_default();
         text.push(format!("rejected   {rule} at {node}: {why}"));
     }
     if !state.unconfirmed.is_empty() {
@@ -35,8 +39,8 @@ pub(crate) fn propagation_text(state: &Propagation) -> String {
             .unreachable
             .iter()
             .map(|row| {
-                let (node, seen) = (&row.node, row.last_seen_ms);
-                match row.revision {
+                let (node, seen) = (&row.node, row.last_seen_ms_ago);
+                match revision(row) {
                     Some(at) => format!("{node} (last seen {}, revision {at})", ago(seen)),
                     None => format!("{node} ({})", span(seen)),
                 }
@@ -50,6 +54,41 @@ pub(crate) fn propagation_text(state: &Propagation) -> String {
         ));
     }
     lines(text)
+}
+
+/// The same for `-o json`.
+pub(crate) fn propagation_json(state: &Propagation) -> Value {
+    let position = state.position.unwrap_or_default();
+    let unreachable = state.unreachable.iter().map(|row| {
+        json!({ "node": row.node, "lastSeenMs": row.last_seen_ms_ago, "revision": revision(row) })
+    });
+    let rejections = state.rejections.iter().map(|one| {
+        let rejected = one.rejected.clone().unwrap_or_default();
+        json!({ "node": one.node, "rule": rejected.id, "why": rejected.why })
+    });
+    let mut value = json!({
+        "epoch": position.epoch,
+        "revision": position.revision,
+        "connected": state.connected,
+        "reached": state.reached,
+        "p50Ms": state.p50_ms,
+        "p99Ms": state.p99_ms,
+        "lastMs": state.last_ms,
+        "lastNode": state.last_node,
+        "byStream": state.by_stream,
+        "byPeer": state.by_peer,
+        "waiting": state.waiting,
+        "unreachable": Value::from_iter(unreachable),
+        "rejections": Value::from_iter(rejections),
+    });
+    if !state.unconfirmed.is_empty() {
+        value["unconfirmed"] = json!(state.unconfirmed);
+    }
+    value
+}
+
+fn revision(node: &NodeStatus) -> Option<u64> {
+    Some(node.report.as_ref()?.active?.revision)
 }
 
 /// `41 s ago`.
@@ -68,19 +107,19 @@ pub(crate) fn span(ms: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::console::client::Unreachable;
+    use tradewind_proto::v1::{Position, Report};
 
-    fn gone(node: &str, last_seen_ms: u64, revision: Option<u64>) -> Unreachable {
-        Unreachable { node: node.to_string(), last_seen_ms, revision }
+    use super::*;
+
+    fn gone(node: &str, last_seen_ms_ago: u64, revision: Option<u64>) -> NodeStatus {
+        let active = revision.map(|revision| Position { epoch: 1, revision });
+        let report = Some(Report { active, ..Report::default() });
+        NodeStatus { node: node.to_string(), last_seen_ms_ago, report, ..NodeStatus::default() }
     }
 
     #[test]
     fn what_wait_prints_is_the_wording_of_the_specification() {
         let state = Propagation {
-            unconfirmed: Vec::new(),
-            epoch: 1,
-            revision: 48211,
             connected: 1000,
             reached: 1000,
             p50_ms: 43.2,
@@ -89,10 +128,9 @@ mod tests {
             last_node: "sin4".to_string(),
             by_stream: 971,
             by_peer: 29,
-            waiting: Vec::new(),
             unreachable: vec![gone("gru2", 41_000, Some(47002)), gone("syd9", 10_800_000, None)],
-            rejections: Vec::new(),
             timed: true,
+            ..Propagation::default()
         };
         let expected = [
             "reached    1000/1000  p50 43 ms  p99 140 ms  last 212 ms (sin4)",

@@ -110,17 +110,17 @@ async fn wait(
 ) -> Result<(), Failure> {
     let (begun, mut ready) = (Instant::now(), Vec::new());
     while begun.elapsed() < patience && !names.is_empty() {
-        let rows = client.certificates().await?.ordered;
+        let rows = client.certificates().await?.certificates;
         let state = |name: &String| rows.iter().find(|row| row.name == *name);
         for row in names.iter().filter_map(state) {
             check_order(row, chosen)?;
         }
-        let is_new = |row: &&CertificateRow| row.expires > 0 && row.renewed > 0;
+        let is_new = |row: &&CertificateRow| row.expires_ms > 0 && row.renew_ms > 0;
         let (done, rest): (Vec<String>, Vec<String>) =
             names.into_iter().partition(|name| state(name).filter(is_new).is_some());
         for row in done.iter().filter_map(state) {
             if format == Format::Table {
-                say!("{}: a certificate until {}", row.name, output::time(row.expires));
+                say!("{}: a certificate until {}", row.name, output::time(row.expires_ms));
             }
             ready.push(row_json(row));
         }
@@ -140,7 +140,7 @@ async fn wait(
 /// Fails if the last attempt for a name has failed, or if the name has lost the `chosen` challenge.
 fn check_order(row: &CertificateRow, chosen: Option<Challenge>) -> Result<(), Failure> {
     let name = &row.name;
-    if let Some(chosen) = chosen.filter(|chosen| *chosen != row.challenge) {
+    if let Some(chosen) = chosen.filter(|chosen| *chosen != challenge_of(row)) {
         let flag = chosen.as_str();
         let why = "an orchestrator of an older release, or another command, has changed the name";
         return Err(Failure::failed(format!("--{flag} no longer applies to {name}"))
@@ -153,7 +153,7 @@ fn check_order(row: &CertificateRow, chosen: Option<Challenge>) -> Result<(), Fa
         return Ok(());
     }
     let mut next = format!("correct it, then: tradewind certificate renew {name}");
-    if row.challenge == Challenge::Http && row.expires == 0 {
+    if challenge_of(row) == Challenge::Http && row.expires_ms == 0 {
         next = format!("{next}; if its clients move later: tradewind certificate add {name} --dns");
     }
     let cause = format!("there is no new certificate for {name}");
@@ -162,7 +162,7 @@ fn check_order(row: &CertificateRow, chosen: Option<Challenge>) -> Result<(), Fa
 
 async fn list(client: &FleetArguments) -> Result<(), Failure> {
     let listed = client.connect().await?.certificates().await?;
-    let CertificateList { ordered: rows, uploads } = &listed;
+    let CertificateList { certificates: rows, uploads } = &listed;
     let value = json!({
         "certificates": rows.iter().map(row_json).collect::<Vec<_>>(),
         "uploads": uploads.iter().map(uploads::row_json).collect::<Vec<_>>(),
@@ -177,15 +177,15 @@ async fn list(client: &FleetArguments) -> Result<(), Failure> {
             let state = match row {
                 _ if !row.ordered_by.is_empty() => format!("ordered by {}", row.ordered_by),
                 _ if !row.failure.is_empty() => row.failure.clone(),
-                _ if row.expires == 0 || row.renewed == 0 => "waits for its order".to_owned(),
+                _ if row.expires_ms == 0 || row.renew_ms == 0 => "waits for its order".to_owned(),
                 _ => String::new(),
             };
             vec![
                 row.name.clone(),
                 row.origin.clone(),
-                time(row.expires),
-                time(row.renewed),
-                row.challenge.as_str().to_owned(),
+                time(row.expires_ms),
+                time(row.renew_ms),
+                challenge_of(row).as_str().to_owned(),
                 state,
             ]
         });
@@ -196,18 +196,23 @@ async fn list(client: &FleetArguments) -> Result<(), Failure> {
     })
 }
 
+/// Earlier releases report none.
+fn challenge_of(row: &CertificateRow) -> Challenge {
+    Challenge::parse_or_default(&row.challenge, &row.name)
+}
+
 fn row_json(row: &CertificateRow) -> serde_json::Value {
     let time = |at: u64| (at > 0).then(|| output::time(at));
     json!({
         "name": row.name,
         "origin": row.origin,
-        "challenge": row.challenge.as_str(),
-        "begins": time(row.begins),
-        "expires": time(row.expires),
-        "renewed": time(row.renewed),
+        "challenge": challenge_of(row).as_str(),
+        "begins": time(row.begins_ms),
+        "expires": time(row.expires_ms),
+        "renewed": time(row.renew_ms),
         "orderedBy": Some(&row.ordered_by).filter(|by| !by.is_empty()),
         "failure": Some(&row.failure).filter(|why| !why.is_empty()),
-        "retry": time(row.retry),
+        "retry": time(row.retry_ms),
     })
 }
 
@@ -220,17 +225,7 @@ mod tests {
 
     #[test]
     fn a_choice_that_an_older_orchestrator_has_dropped_is_reported() {
-        let row = CertificateRow {
-            name: "shop.example.com".to_owned(),
-            origin: "operator".to_owned(),
-            challenge: Challenge::Http,
-            begins: 0,
-            expires: 0,
-            renewed: 0,
-            ordered_by: String::new(),
-            failure: String::new(),
-            retry: 0,
-        };
+        let row = CertificateRow { name: "shop.example.com".to_owned(), ..Default::default() };
         assert!(check_order(&row, None).is_ok());
         assert!(check_order(&row, Some(Challenge::Http)).is_ok());
         let failure = check_order(&row, Some(Challenge::Dns)).unwrap_err();

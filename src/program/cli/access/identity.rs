@@ -3,9 +3,11 @@
 use std::io::IsTerminal;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
+use tradewind_model::moment::millis;
 use tradewind_model::readiness::DRAIN_PREFIX;
 use tradewind_platform::identity::grant::Grant;
 use tradewind_platform::identity::group_token::JoinToken;
@@ -93,7 +95,7 @@ pub(crate) async fn join_token(arguments: JoinTokenArguments) -> Result<(), Fail
         groups::warn_of_other_region(&connected, &group, &region).await;
         let may_drain =
             write.iter().any(|prefix| prefix == "*" || DRAIN_PREFIX.starts_with(prefix.as_str()));
-        let request = GroupTokenRequest { group, region, from, write, valid };
+        let request = GroupTokenRequest { group, region, from, write, valid_ms: millis(valid) };
         let (token, expires) = connected.create_group_token(request).await?;
         eprintln!(
             "note: whoever has this token can join the fleet and gets the private keys of all its \
@@ -109,10 +111,10 @@ pub(crate) async fn join_token(arguments: JoinTokenArguments) -> Result<(), Fail
         }
         return hand_out(token, expires, &client, None);
     }
-    let valid = duration(valid.as_deref().unwrap_or("1h"))?;
+    let valid_ms = millis(duration(valid.as_deref().unwrap_or("1h"))?);
     let (name, role, hosts) = (id.unwrap_or_default(), "node".into(), Vec::new());
     let request =
-        TokenRequest { name, role, region, write, hosts, pools: Vec::new(), valid, replace };
+        TokenRequest { name, role, region, write, hosts, pools: Vec::new(), valid_ms, replace };
     create(request, &client, None).await
 }
 
@@ -145,16 +147,14 @@ pub(crate) async fn token(arguments: TokenArguments) -> Result<(), Failure> {
                 .next("tradewind join-token --id NAME"))
         }
         (Some(name), out) => {
-            let (region, replace, valid) = (String::new(), false, duration(&valid)?);
             let request = TokenRequest {
                 name,
                 role,
-                region,
                 write: prefix,
                 hosts: host,
                 pools: pool,
-                valid,
-                replace,
+                valid_ms: millis(duration(&valid)?),
+                ..TokenRequest::default()
             };
             create(request, &client, out.as_deref()).await
         }
@@ -169,7 +169,7 @@ async fn create(
     client: &FleetArguments,
     out: Option<&Path>,
 ) -> Result<(), Failure> {
-    let valid = request.valid;
+    let valid = Duration::from_millis(request.valid_ms);
     let (token, expires) = client.connect_to_write().await?.create_token(request).await?;
     let is_shortened = |grant: Grant| !grant.identity.issuers.is_empty() && grant.valid < valid;
     if Grant::parse(&token).is_some_and(is_shortened) {

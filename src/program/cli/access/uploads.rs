@@ -69,7 +69,8 @@ pub(super) async fn put(arguments: &PutArguments) -> Result<(), Failure> {
     output::print(arguments.client.output, &value, || {
         output::lines(rows.iter().map(|row| {
             let what = if changed.contains(&row.name) { "stored" } else { "unchanged" };
-            let line = format!("{}: {what}, valid until {}", row.name, output::time(row.expires));
+            let line =
+                format!("{}: {what}, valid until {}", row.name, output::time(row.expires_ms));
             let state = states.of_row(row);
             if state.is_empty() { line } else { format!("{line}; {state}") }
         }))
@@ -110,7 +111,7 @@ pub(super) async fn remove(arguments: &RemoveArguments) -> Result<(), Failure> {
 
 /// Refuses to renew a name that has only uploaded certificates.
 pub(super) fn check_renewable(listed: &CertificateList, name: &str) -> Result<(), Failure> {
-    let is_ordered = listed.ordered.iter().any(|row| row.name == name);
+    let is_ordered = listed.certificates.iter().any(|row| row.name == name);
     if is_ordered || !listed.uploads.iter().any(|row| row.name == name) {
         return Ok(());
     }
@@ -125,7 +126,7 @@ pub(super) fn check_renewable(listed: &CertificateList, name: &str) -> Result<()
 pub(super) fn table_rows(listed: &CertificateList) -> Vec<Vec<String>> {
     let states = States::of(listed);
     let cells = |row: &UploadRow| {
-        let (expires, none) = (output::time(row.expires), "-".to_owned());
+        let (expires, none) = (output::time(row.expires_ms), "-".to_owned());
         vec![row.name.clone(), row.source.clone(), expires, none.clone(), none, states.of_row(row)]
     };
     listed.uploads.iter().map(cells).collect()
@@ -135,10 +136,10 @@ pub(super) fn row_json(row: &UploadRow) -> Value {
     json!({
         "name": row.name,
         "source": row.source,
-        "begins": output::time(row.begins),
-        "expires": output::time(row.expires),
-        "exposed": row.is_exposed,
-        "selfSigned": row.is_self_signed,
+        "begins": output::time(row.begins_ms),
+        "expires": output::time(row.expires_ms),
+        "exposed": row.exposed,
+        "selfSigned": row.self_signed,
     })
 }
 
@@ -163,12 +164,14 @@ struct States<'a> {
 impl<'a> States<'a> {
     fn of(listed: &'a CertificateList) -> States<'a> {
         let now = Clock::new().wall().0;
-        let ordered =
-            listed.ordered.iter().map(|it| (&it.name, it.begins, it.expires, true, "ACME"));
+        let ordered = listed
+            .certificates
+            .iter()
+            .map(|it| (&it.name, it.begins_ms, it.expires_ms, true, "ACME"));
         let uploads = listed
             .uploads
             .iter()
-            .map(|it| (&it.name, it.begins, it.expires, !it.is_self_signed, &*it.source));
+            .map(|it| (&it.name, it.begins_ms, it.expires_ms, !it.self_signed, &*it.source));
         let mut best: BTreeMap<&str, (bool, u64, &str)> = BTreeMap::new();
         for (name, begins, expires, has_issuer, source) in ordered.chain(uploads) {
             if (begins..expires).contains(&now) {
@@ -182,15 +185,15 @@ impl<'a> States<'a> {
     /// Empty if nothing is special.
     fn of_row(&self, row: &UploadRow) -> String {
         let best = self.best.get(row.name.as_str());
-        let longer = best.filter(|it| (it.0, it.1) > (!row.is_self_signed, row.expires));
+        let longer = best.filter(|it| (it.0, it.1) > (!row.self_signed, row.expires_ms));
         let parent = row.name.split_once('.').map(|(_, parent)| parent);
         let wildcard = parent.and_then(|parent| self.best.get(format!("*.{parent}").as_str()));
-        let issued = best.into_iter().chain(wildcard).find(|it| it.0 && row.is_self_signed);
+        let issued = best.into_iter().chain(wildcard).find(|it| it.0 && row.self_signed);
         let mut parts = Vec::new();
-        if row.expires <= self.now {
+        if row.expires_ms <= self.now {
             parts.push("expired".to_owned());
-        } else if row.begins > self.now {
-            parts.push(format!("not valid before {}", output::time(row.begins)));
+        } else if row.begins_ms > self.now {
+            parts.push(format!("not valid before {}", output::time(row.begins_ms)));
         } else if let Some((.., source)) = issued {
             parts.push(format!(
                 "not in use, because it is self-signed and the one from {source} is not"
@@ -201,7 +204,7 @@ impl<'a> States<'a> {
         if row.digest.is_empty() {
             parts.push("its key cannot be decrypted, so upload it again".to_owned());
         }
-        if row.is_exposed {
+        if row.exposed {
             parts.push("its private key may be exposed".to_owned());
         }
         parts.join("; ")
@@ -223,7 +226,7 @@ fn chosen_uploads<'a>(
             uploads.entry(&row.source).or_default().push(row.name.clone());
         }
     }
-    let ordered = listed.ordered.iter().filter(|row| Some(row.name.as_str()) == name);
+    let ordered = listed.certificates.iter().filter(|row| Some(row.name.as_str()) == name);
     let origins = ordered.map(|row| row.origin.as_str()).filter(|origin| is_chosen(origin));
     let sources: Vec<&str> = origins.chain(uploads.keys().copied()).collect();
     match from {

@@ -17,7 +17,7 @@ use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::http::read;
 use crate::console::output::{self, Format, say};
-use crate::console::propagation::propagation_text;
+use crate::console::propagation::{propagation_json, propagation_text};
 
 #[derive(Debug, Args)]
 pub(crate) struct StatusArguments {
@@ -118,8 +118,9 @@ pub(crate) async fn propagation(
     client: &FleetArguments,
 ) -> Result<(), Failure> {
     let state = client.connect().await?.propagation(0, rule.unwrap_or_default()).await?;
-    output::print(client.output, &json!(state), || {
-        format!("revision   {}\n{}", state.revision, propagation_text(&state))
+    output::print(client.output, &propagation_json(&state), || {
+        let revision = state.position.unwrap_or_default().revision;
+        format!("revision   {revision}\n{}", propagation_text(&state))
     })
 }
 

@@ -12,7 +12,7 @@ use super::rollout_progress;
 use crate::console::client::{Applied, Client, Propagation, Staging, Started, Write};
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
-use crate::console::propagation::propagation_text;
+use crate::console::propagation::{propagation_json, propagation_text};
 
 #[derive(Debug, Args)]
 pub(crate) struct WaitArguments {
@@ -76,7 +76,7 @@ pub(crate) async fn commit(
     } else if let (Some(wait), Some(position), false) = (wait, applied.position, dry_run) {
         let state = wait.reached(client, position.revision.0).await?;
         result = wait.enough(&state);
-        outcome["propagation"] = json!(state);
+        outcome["propagation"] = propagation_json(&state);
         if format == Format::Table {
             say!("{}", propagation_text(&state));
         }
@@ -230,14 +230,14 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
 mod tests {
+    use tradewind_proto::v1::NodeRejection;
+
     use super::*;
-    use crate::console::client::Rejection;
 
     #[test]
     fn a_node_that_rejects_a_rule_does_not_have_it_in_force() {
         let wait = |share| Wait { share, time: Some(Duration::ZERO) };
-        let [node, rule, why] = ["n1", "a", "no such region"].map(str::to_string);
-        let rejection = Rejection { node, rule, why };
+        let rejection = NodeRejection { node: "n1".to_owned(), rejected: None };
         let state = Propagation {
             connected: 3,
             reached: 2,

@@ -14,6 +14,7 @@ pub(super) mod pools;
 pub(super) mod recovery;
 pub(super) mod rollback;
 pub(super) mod rollout;
+mod rollout_figures;
 pub(super) mod rollout_progress;
 pub(super) mod rule;
 pub(super) mod rule_files;

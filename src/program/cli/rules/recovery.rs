@@ -14,7 +14,7 @@ use super::commit::print_applied;
 use super::history::shown;
 use crate::cli::author::WriteArguments;
 use crate::cli::connection::FleetArguments;
-use crate::console::client::{RecoverRequest, Recovery};
+use crate::console::client::{RecoverRequest, Recovery, position};
 use crate::console::failure::Failure;
 use crate::console::output::{self, Format, say};
 use crate::console::token;
@@ -131,7 +131,11 @@ fn found_text(found: &Recovery) -> String {
             (false, true) => "connected",
             (false, false) => "not connected",
         };
-        vec![node.node.clone(), node.position.map_or("-".to_string(), place), state.to_string()]
+        vec![
+            node.node.clone(),
+            position(node.position.as_ref()).map_or("-".to_string(), place),
+            state.to_string(),
+        ]
     });
     let mut text = output::table(&["NODE", "RULES", "STATE"], rows.collect());
     if !found.changes.is_empty() {
@@ -163,7 +167,7 @@ fn recovery_json(found: &Recovery) -> Value {
         }).collect::<Vec<_>>(),
         "nodes": found.nodes.iter().map(|node| json!({
             "node": node.node,
-            "position": at(node.position),
+            "position": at(position(node.position.as_ref())),
             "connected": node.connected,
             "mayHaveNewerRules": node.lacking,
         })).collect::<Vec<_>>(),

@@ -3,10 +3,10 @@
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+use super::rollout_figures::{figures_rows, rollout_json};
 use crate::cli::author::NoteArguments;
 use crate::cli::completion;
 use crate::cli::connection::FleetArguments;
-use crate::console::client::{Comparison, Figures};
 use crate::console::failure::Failure;
 use crate::console::output;
 
@@ -62,7 +62,7 @@ async fn control(arguments: &RolloutArguments, action: &str, done: &str) -> Resu
 
 async fn status(name: &str, arguments: &FleetArguments) -> Result<(), Failure> {
     let rollouts = arguments.connect().await?.rollouts(name).await?;
-    output::print(arguments.output, &json!(rollouts), || {
+    output::print(arguments.output, &rollouts.iter().map(rollout_json).collect(), || {
         if rollouts.is_empty() {
             return "no rollout is under way, and none ended in the last hour".to_string();
         }
@@ -94,38 +94,4 @@ async fn status(name: &str, arguments: &FleetArguments) -> Result<(), Failure> {
         let heading = ["RULE", "VERSION", "NODES", "REQUESTS", "FAILED", "P50", "P99"];
         format!("{table}\n\n{}", output::table(&heading, compared))
     })
-}
-
-/// The figures of both versions, and those of the same nodes from before.
-fn figures_rows(one: &Comparison) -> Vec<Vec<String>> {
-    let row = |version: &str, nodes: u32, figures: &Figures| {
-        let failed = percent(figures);
-        let millis =
-            |ms: f64| if figures.answered == 0 { "-".into() } else { format!("{ms:.1} ms") };
-        vec![
-            one.rule.clone(),
-            version.to_string(),
-            nodes.to_string(),
-            figures.answered.to_string(),
-            failed,
-            millis(figures.p50_ms),
-            millis(figures.p99_ms),
-        ]
-    };
-    let Comparison { new, old, .. } = one;
-    vec![
-        row("new", new.nodes, &new.now),
-        row("new, before", new.nodes, &new.before),
-        row("old", old.nodes, &old.now),
-        row("old, before", old.nodes, &old.before),
-    ]
-}
-
-fn percent(figures: &Figures) -> String {
-    if figures.answered == 0 {
-        return "-".to_string();
-    }
-    #[allow(clippy::cast_precision_loss, reason = "for display")]
-    let share = figures.failed as f64 / figures.answered as f64;
-    format!("{:.1} %", share * 100.0)
 }

@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use tradewind_model::text::plural::plural;
 
+use super::rollout_figures::rollout_json;
 use crate::console::client::Client;
 use crate::console::failure::Failure;
 use crate::console::output::{Format, say};
@@ -35,7 +36,7 @@ pub(super) async fn wait(
             let cause = format!("another write has replaced the rollout {id}");
             return (Value::Null, Err(Failure::not_met(cause).next("tradewind rule history")));
         };
-        let value = json!(rollout);
+        let value = rollout_json(&rollout);
         match rollout.state.as_str() {
             "running" | "paused" => {}
             "completed" => {

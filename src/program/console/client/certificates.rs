@@ -15,42 +15,13 @@ use crate::console::failure::Failure;
 const OLDER_RELEASE_NO_NAMES: &str = "give at least one name";
 
 /// A name that the fleet has certificates for. Times are in milliseconds since 1970; 0 for none.
-#[derive(Clone, Debug)]
-pub(crate) struct CertificateRow {
-    pub(crate) name: String,
-    /// Why it is there.
-    pub(crate) origin: String,
-    pub(crate) challenge: Challenge,
-    pub(crate) begins: u64,
-    pub(crate) expires: u64,
-    /// When the next certificate is ordered.
-    pub(crate) renewed: u64,
-    /// The orchestrator that orders one now.
-    pub(crate) ordered_by: String,
-    /// Why the last attempt failed.
-    pub(crate) failure: String,
-    pub(crate) retry: u64,
-}
+pub(crate) type CertificateRow = proto::CertificateStatus;
 
 /// An uploaded certificate, for one of its names. Times are in milliseconds since 1970.
-#[derive(Clone, Debug)]
-pub(crate) struct UploadRow {
-    pub(crate) name: String,
-    pub(crate) source: String,
-    pub(crate) begins: u64,
-    pub(crate) expires: u64,
-    /// The `chain_digest`; empty if the orchestrator cannot decrypt the private key.
-    pub(crate) digest: Bytes,
-    /// Whether somebody else may know the private key.
-    pub(crate) is_exposed: bool,
-    pub(crate) is_self_signed: bool,
-}
+pub(crate) type UploadRow = proto::UploadStatus;
 
 /// The certificates in the ledger.
-pub(crate) struct CertificateList {
-    pub(crate) ordered: Vec<CertificateRow>,
-    pub(crate) uploads: Vec<UploadRow>,
-}
+pub(crate) type CertificateList = proto::ListCertificatesResponse;
 
 impl Client {
     fn certificate_service(&self) -> CertificateServiceClient<tonic::transport::Channel> {
@@ -88,31 +59,7 @@ impl Client {
         let request = self.request(proto::ListCertificatesRequest {});
         let mut client = self.certificate_service();
         let listed = client.list_certificates(request);
-        let listed = self.ask("the certificates cannot be listed", listed).await?;
-        let row = |one: proto::CertificateStatus| CertificateRow {
-            challenge: Challenge::parse_or_default(&one.challenge, &one.name),
-            name: one.name,
-            origin: one.origin,
-            begins: one.begins_ms,
-            expires: one.expires_ms,
-            renewed: one.renew_ms,
-            ordered_by: one.ordered_by,
-            failure: one.failure,
-            retry: one.retry_ms,
-        };
-        let upload = |one: proto::UploadStatus| UploadRow {
-            name: one.name,
-            source: one.source,
-            begins: one.begins_ms,
-            expires: one.expires_ms,
-            digest: one.digest,
-            is_exposed: one.exposed,
-            is_self_signed: one.self_signed,
-        };
-        Ok(CertificateList {
-            ordered: listed.certificates.into_iter().map(row).collect(),
-            uploads: listed.uploads.into_iter().map(upload).collect(),
-        })
+        self.ask("the certificates cannot be listed", listed).await
     }
 
     /// Fails unless the connection is encrypted, which it is only with a token that names the cluster.

@@ -9,14 +9,7 @@ use super::{Client, all_pages, position};
 use crate::console::failure::Failure;
 
 /// How to recover.
-pub(crate) struct RecoverRequest {
-    /// URLs of peer ports to ask besides the nodes that follow the orchestrator.
-    pub(crate) from: Vec<String>,
-    pub(crate) new_fleet: bool,
-    /// Continue without rules that nodes were seen with and have not sent.
-    pub(crate) accept_loss: bool,
-    pub(crate) dry_run: bool,
-}
+pub(crate) type RecoverRequest = proto::RecoverRequest;
 
 /// What a recovery did, or would do.
 pub(crate) struct Recovery {
@@ -27,18 +20,9 @@ pub(crate) struct Recovery {
     pub(crate) archived: u64,
     /// The nodes without a usable ledger, and the reasons.
     pub(crate) failures: Vec<(String, String)>,
-    pub(crate) nodes: Vec<RecoveryNode>,
+    pub(crate) nodes: Vec<proto::RecoveryNode>,
     /// Rules that change, and versions that are archived.
     pub(crate) changes: Vec<Stored>,
-}
-
-/// A node, as a recovery sees it.
-pub(crate) struct RecoveryNode {
-    pub(crate) node: String,
-    pub(crate) position: Option<Position>,
-    pub(crate) connected: bool,
-    /// It was seen with rules that it has not sent.
-    pub(crate) lacking: bool,
 }
 
 impl Client {
@@ -48,8 +32,6 @@ impl Client {
 
     /// Merges the rules of the fleet into a fenced orchestrator.
     pub(crate) async fn recover(&self, request: RecoverRequest) -> Result<Recovery, Failure> {
-        let RecoverRequest { from, new_fleet, accept_loss, dry_run } = request;
-        let request = proto::RecoverRequest { from, new_fleet, accept_loss, dry_run };
         let (mut client, request) = (self.control(), self.request(request));
         let answer = self.ask("nothing was recovered", client.recover(request)).await?;
         Ok(Recovery {
@@ -58,16 +40,7 @@ impl Client {
             rules: answer.rules,
             archived: answer.orphaned,
             failures: answer.failures.into_iter().map(|one| (one.from, one.why)).collect(),
-            nodes: answer
-                .nodes
-                .into_iter()
-                .map(|one| RecoveryNode {
-                    position: position(one.position.as_ref()),
-                    node: one.node,
-                    connected: one.connected,
-                    lacking: one.lacking,
-                })
-                .collect(),
+            nodes: answer.nodes,
             changes: answer.changes.into_iter().filter_map(historic).collect(),
         })
     }

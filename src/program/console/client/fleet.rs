@@ -3,7 +3,6 @@
 use std::fmt::Display;
 
 use bytes::Bytes;
-use serde::Serialize;
 use serde_json::Value;
 use tradewind_control::wire::fleet::document::FleetDocument;
 use tradewind_control::wire::fleet::document::problems::ProblemEntry;
@@ -32,44 +31,7 @@ pub(crate) struct Fleet {
 }
 
 /// How far a commit has come.
-#[derive(Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Propagation {
-    pub(crate) epoch: u64,
-    pub(crate) revision: u64,
-    pub(crate) connected: u32,
-    pub(crate) reached: u32,
-    pub(crate) p50_ms: f64,
-    pub(crate) p99_ms: f64,
-    pub(crate) last_ms: f64,
-    pub(crate) last_node: String,
-    pub(crate) by_stream: u32,
-    pub(crate) by_peer: u32,
-    pub(crate) waiting: Vec<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) unconfirmed: Vec<String>,
-    pub(crate) unreachable: Vec<Unreachable>,
-    pub(crate) rejections: Vec<Rejection>,
-    #[serde(skip)]
-    pub(crate) timed: bool,
-}
-
-/// A node that does not follow the orchestrator now.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Unreachable {
-    pub(crate) node: String,
-    pub(crate) last_seen_ms: u64,
-    pub(crate) revision: Option<u64>,
-}
-
-/// A node that cannot use the commit.
-#[derive(Clone, Serialize)]
-pub(crate) struct Rejection {
-    pub(crate) node: String,
-    pub(crate) rule: String,
-    pub(crate) why: String,
-}
+pub(crate) type Propagation = proto::GetPropagationResponse;
 
 impl Client {
     fn fleet(&self) -> FleetServiceClient<tonic::transport::Channel> {
@@ -169,25 +131,7 @@ impl Client {
         let request = proto::GetPropagationRequest { revision, rule: rule.to_string() };
         let (mut client, request) = (self.fleet(), self.request(request));
         let answer = client.get_propagation(request);
-        let answer = self.ask("the propagation is not known", answer).await?;
-        let position = answer.position.unwrap_or_default();
-        Ok(Propagation {
-            epoch: position.epoch,
-            revision: position.revision,
-            connected: answer.connected,
-            reached: answer.reached,
-            p50_ms: answer.p50_ms,
-            p99_ms: answer.p99_ms,
-            last_ms: answer.last_ms,
-            last_node: answer.last_node,
-            by_stream: answer.by_stream,
-            by_peer: answer.by_peer,
-            waiting: answer.waiting,
-            unconfirmed: answer.unconfirmed,
-            unreachable: answer.unreachable.into_iter().map(unreachable).collect(),
-            rejections: answer.rejections.into_iter().map(rejection).collect(),
-            timed: answer.timed,
-        })
+        self.ask("the propagation is not known", answer).await
     }
 }
 
@@ -268,17 +212,6 @@ impl Fleet {
             self.problems.extend(found.into_iter().map(|(_, text)| error(text)));
         }
     }
-}
-
-fn unreachable(status: proto::NodeStatus) -> Unreachable {
-    let (node, last_seen_ms) = (status.node, status.last_seen_ms_ago);
-    let revision = status.report.and_then(|report| report.active).map(|at| at.revision);
-    Unreachable { node, last_seen_ms, revision }
-}
-
-fn rejection(one: proto::NodeRejection) -> Rejection {
-    let rejected = one.rejected.unwrap_or_default();
-    Rejection { node: one.node, rule: rejected.id, why: rejected.why }
 }
 
 /// What a neighbour has seen of a node takes precedence over the node's own, older report.

@@ -1,7 +1,5 @@
 //! Client of IdentityService.
 
-use std::time::Duration;
-
 use tradewind_platform::identity::grant::Grant;
 use tradewind_proto::v1 as proto;
 use tradewind_proto::v1::identity_service_client::IdentityServiceClient;
@@ -10,16 +8,7 @@ use super::{Client, all_pages};
 use crate::console::failure::Failure;
 
 /// A token to be made.
-pub(crate) struct TokenRequest {
-    pub(crate) name: String,
-    pub(crate) role: String,
-    pub(crate) region: String,
-    pub(crate) write: Vec<String>,
-    pub(crate) hosts: Vec<String>,
-    pub(crate) pools: Vec<String>,
-    pub(crate) valid: Duration,
-    pub(crate) replace: bool,
-}
+pub(crate) type TokenRequest = proto::CreateTokenRequest;
 
 /// What is known of a token.
 pub(crate) type TokenRow = proto::IssuedToken;
@@ -28,21 +17,12 @@ pub(crate) type Revoked = proto::RevokeResponse;
 
 impl Client {
     /// A new token, and when it expires, in milliseconds since 1970.
-    pub(crate) async fn create_token(&self, token: TokenRequest) -> Result<(String, u64), Failure> {
-        let TokenRequest { name, role, region, write, hosts, pools, valid, replace } = token;
-        let has_pools = !pools.is_empty();
-        let has_only_pools = has_pools && write.is_empty() && hosts.is_empty();
-        let valid_ms = u64::try_from(valid.as_millis()).unwrap_or(u64::MAX);
-        let request = proto::CreateTokenRequest {
-            name,
-            role,
-            region,
-            write,
-            valid_ms,
-            replace,
-            hosts,
-            pools,
-        };
+    pub(crate) async fn create_token(
+        &self,
+        request: TokenRequest,
+    ) -> Result<(String, u64), Failure> {
+        let has_pools = !request.pools.is_empty();
+        let has_only_pools = has_pools && request.write.is_empty() && request.hosts.is_empty();
         let mut client = IdentityServiceClient::new(self.channel());
         let answer = client.create_token(self.request(request));
         let answer = self.ask("no token was made", answer).await?;

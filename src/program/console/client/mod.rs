@@ -31,13 +31,11 @@ use tradewind_proto::v1 as proto;
 
 pub(crate) use self::certificates::{CertificateList, CertificateRow, UploadRow};
 pub(crate) use self::control::{RecoverRequest, Recovery};
-#[cfg(test)]
-pub(crate) use self::fleet::Unreachable;
-pub(crate) use self::fleet::{Fleet, Propagation, Rejection};
+pub(crate) use self::fleet::{Fleet, Propagation};
 pub(crate) use self::groups::{ForgottenGroup, GroupTokenRequest, RevokedGroup};
 pub(crate) use self::heartbeats::{Acknowledgement, HeartbeatClient};
 pub(crate) use self::identity::{Revoked, TokenRequest, TokenRow};
-pub(crate) use self::rollouts::{Comparison, Figures, Staging, Started};
+pub(crate) use self::rollouts::{Staging, Started};
 pub(crate) use self::rules::{Applied, Changed, Earlier, RuleChange, Stored, Write};
 use crate::console::bearer::Bearer;
 use crate::console::credential::{after_refusal, connector};
@@ -270,7 +268,7 @@ where
     }
 }
 
-fn position(message: Option<&proto::Position>) -> Option<Position> {
+pub(crate) fn position(message: Option<&proto::Position>) -> Option<Position> {
     message.and_then(|at| Position::try_from(at).ok())
 }
 

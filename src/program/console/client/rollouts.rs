@@ -1,7 +1,7 @@
 //! Client of RolloutService.
 
-use serde::Serialize;
 use tradewind_proto::v1 as proto;
+use tradewind_proto::v1::RolloutStatus;
 use tradewind_proto::v1::rollout_service_client::RolloutServiceClient;
 
 use super::rules::{Applied, MESSAGE_BYTES, Write, write_messages};
@@ -25,54 +25,6 @@ pub(crate) struct Staging {
 pub(crate) struct Started {
     pub(crate) id: String,
     pub(crate) rules: Vec<String>,
-}
-
-/// A rollout as the orchestrator sees it.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Rollout {
-    pub(crate) id: String,
-    pub(crate) rules: Vec<String>,
-    pub(crate) state: String,
-    pub(crate) detail: String,
-    pub(crate) stages: Vec<String>,
-    pub(crate) stage: String,
-    pub(crate) stage_number: u32,
-    pub(crate) began_ms: u64,
-    pub(crate) changed_ms: u64,
-    pub(crate) author: String,
-    pub(crate) message: String,
-    pub(crate) nodes_new: u32,
-    pub(crate) nodes_old: u32,
-    pub(crate) comparisons: Vec<Comparison>,
-    pub(crate) unclear: bool,
-}
-
-/// The requests of one rule: at nodes with the new version, and at those with the old one.
-#[derive(Serialize)]
-pub(crate) struct Comparison {
-    pub(crate) rule: String,
-    pub(crate) new: Group,
-    pub(crate) old: Group,
-}
-
-/// The nodes with one of the two versions.
-#[derive(Default, Serialize)]
-pub(crate) struct Group {
-    pub(crate) nodes: u32,
-    pub(crate) now: Figures,
-    pub(crate) before: Figures,
-}
-
-/// Requests in some time.
-#[derive(Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Figures {
-    #[serde(rename = "requests")]
-    pub(crate) answered: u64,
-    pub(crate) failed: u64,
-    pub(crate) p50_ms: f64,
-    pub(crate) p99_ms: f64,
 }
 
 impl Client {
@@ -111,12 +63,12 @@ impl Client {
     }
 
     /// The rollouts under way and those that ended lately; or those with this name or rule.
-    pub(crate) async fn rollouts(&self, name: &str) -> Result<Vec<Rollout>, Failure> {
+    pub(crate) async fn rollouts(&self, name: &str) -> Result<Vec<RolloutStatus>, Failure> {
         let request = proto::ListRolloutsRequest { name: name.to_string() };
         let (mut client, request) = (self.rollout_service(), self.request(request));
         let answer = client.list_rollouts(request);
         let answer = self.ask("the rollouts cannot be listed", answer).await?;
-        Ok(answer.rollouts.into_iter().map(Rollout::from).collect())
+        Ok(answer.rollouts)
     }
 
     /// Pauses, resumes or aborts a rollout; returns the revision of that, and the warnings.
@@ -135,44 +87,5 @@ impl Client {
         let answer = answer.into_inner();
         let at = position(answer.position.as_ref());
         Ok((at.map_or(0, |at| at.revision.0), answer.warnings))
-    }
-}
-
-impl From<proto::RolloutStatus> for Rollout {
-    fn from(one: proto::RolloutStatus) -> Rollout {
-        let comparison = |one: proto::RolloutComparison| Comparison {
-            rule: one.rule,
-            new: group(one.new.unwrap_or_default()),
-            old: group(one.old.unwrap_or_default()),
-        };
-        Rollout {
-            id: one.id,
-            rules: one.rules,
-            state: one.state,
-            detail: one.detail,
-            stages: one.stages,
-            stage: one.stage,
-            stage_number: one.stage_number,
-            began_ms: one.began_ms,
-            changed_ms: one.changed_ms,
-            author: one.author,
-            message: one.message,
-            nodes_new: one.nodes_new,
-            nodes_old: one.nodes_old,
-            comparisons: one.comparisons.into_iter().map(comparison).collect(),
-            unclear: one.unclear,
-        }
-    }
-}
-
-fn group(one: proto::RolloutGroup) -> Group {
-    let figures = |counts: Option<proto::RequestCounts>, p50_ms, p99_ms| {
-        let proto::RequestCounts { answered, failed } = counts.unwrap_or_default();
-        Figures { answered, failed, p50_ms, p99_ms }
-    };
-    Group {
-        nodes: one.nodes,
-        now: figures(one.requests, one.p50_ms, one.p99_ms),
-        before: figures(one.requests_before, one.p50_ms_before, one.p99_ms_before),
     }
 }

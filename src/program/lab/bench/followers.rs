@@ -307,11 +307,8 @@ mod tests {
             name: "follower-1".to_string(),
             role: "node".to_string(),
             region: "fra".to_string(),
-            write: Vec::new(),
-            hosts: Vec::new(),
-            pools: Vec::new(),
-            valid: Duration::from_secs(60),
-            replace: false,
+            valid_ms: 60_000,
+            ..TokenRequest::default()
         };
         let (token, _) = client.create_token(request).await.unwrap();
         let (data, token) = (home.path().to_owned(), Some(TokenSource::of(&token)));

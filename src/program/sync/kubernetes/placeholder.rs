@@ -15,7 +15,7 @@ const NAME: &str = "default.tradewind.invalid";
 pub(super) async fn keep(prefix: &SharedPrefix, held: &mut Vec<UploadRow>) -> Result<(), Failure> {
     let source = format!("{}{DEFAULT_SOURCE}", prefix.text);
     let known = held.extract_if(.., |row| row.source == source && row.name == NAME).next();
-    if known.is_some_and(|row| !row.is_exposed) {
+    if known.is_some_and(|row| !row.exposed) {
         return Ok(());
     }
     let names = [NAME.to_owned()];

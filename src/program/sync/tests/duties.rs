@@ -73,11 +73,11 @@ fn synced(cluster: &Cluster, secrets: &Secrets, held: &mut Vec<UploadRow>) -> Ve
             held.push(UploadRow {
                 name,
                 source,
-                begins: 0,
-                expires: 0,
+                begins_ms: 0,
+                expires_ms: 0,
                 digest,
-                is_exposed: false,
-                is_self_signed: true,
+                exposed: false,
+                self_signed: true,
             });
         }
     }
@@ -152,11 +152,11 @@ fn uploads_follow_the_life_of_a_secret_and_leave_other_sources_alone() {
     let foreign = |source: &str| UploadRow {
         name: "a.example".to_owned(),
         source: source.to_owned(),
-        begins: 0,
-        expires: 0,
+        begins_ms: 0,
+        expires_ms: 0,
         digest: Bytes::new(),
-        is_exposed: false,
-        is_self_signed: false,
+        exposed: false,
+        self_signed: false,
     };
     let held = &mut vec![foreign("upload"), foreign("k-2-secret/shop/tls")];
     let valid = || Secrets::from([secret("shop", &["a.example"])]);

@@ -13,7 +13,7 @@ use base64::engine::general_purpose::STANDARD;
 use http::StatusCode;
 use serde_json::{Value, json};
 use tradewind_import::kubernetes::api::object::{AnyObject, Secret, SecretData};
-use tradewind_model::moment::WallTime;
+use tradewind_model::moment::{WallTime, millis};
 use tradewind_orchestrator::Orchestrator;
 use tradewind_platform::identity::grant::Grant;
 use tradewind_platform::identity::name::Role;
@@ -134,7 +134,7 @@ impl TokenKeeper {
                     region,
                     from: Vec::new(),
                     write: rights.prefixes,
-                    valid: TOKEN_LIFETIME,
+                    valid_ms: millis(TOKEN_LIFETIME),
                 };
                 client.create_group_token(request).await?
             }
@@ -146,7 +146,7 @@ impl TokenKeeper {
                     write: rights.prefixes,
                     hosts: vec!["*".to_owned()],
                     pools: rights.pools,
-                    valid: TOKEN_LIFETIME,
+                    valid_ms: millis(TOKEN_LIFETIME),
                     replace: false,
                 };
                 client.create_token(request).await?
