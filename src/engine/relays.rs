@@ -133,7 +133,7 @@ fn chosen(
     let mut addresses: BTreeMap<&str, BTreeSet<SocketAddr>> = BTreeMap::new();
     // In the order of names, which does not change when a relay reconnects.
     let mut listed = BTreeMap::new();
-    for (place, AnnouncedRelay { relay, is_here, .. }) in candidates {
+    for (index, AnnouncedRelay { relay, is_here, .. }) in candidates {
         let mut address = relay.address;
         if *is_here && let Some(ip) = here {
             address.set_ip(ip);
@@ -142,7 +142,7 @@ fn chosen(
         let has_room = of_region.len() < limits::RELAYS_PER_REGION && listed.len() < limits::RELAYS;
         // A new node may have the address of one that is gone.
         if has_room && of_region.insert(address) {
-            listed.insert(place, RelayNode { address, ..relay.clone() });
+            listed.insert(index, RelayNode { address, ..relay.clone() });
         }
     }
     listed.into_values().collect()

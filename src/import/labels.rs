@@ -12,19 +12,19 @@ pub(super) fn tree<'a>(entries: impl IntoIterator<Item = (&'a str, &'a str)>) ->
     for (name, value) in entries {
         let mut path = String::new();
         let name = name.replace('[', ".").replace(']', "");
-        let mut place = &mut root;
+        let mut slot = &mut root;
         for part in name.split('.').filter(|part| !part.is_empty()).take(DEPTH) {
             // `tls=true` beside `tls.certResolver=x`.
-            if !place.is_object() {
-                *place = json!({});
+            if !slot.is_object() {
+                *slot = json!({});
             }
-            let Value::Object(entries) = place else { break };
+            let Value::Object(entries) = slot else { break };
             path.extend([".", &part.to_ascii_lowercase()]);
             let key = spellings.entry(path.clone()).or_insert_with(|| part.to_owned());
-            place = entries.entry(key.clone()).or_insert(Value::Null);
+            slot = entries.entry(key.clone()).or_insert(Value::Null);
         }
-        if !place.is_object() {
-            *place = json!(value);
+        if !slot.is_object() {
+            *slot = json!(value);
         }
     }
     root

@@ -19,7 +19,7 @@ use super::expression::literal;
 use super::host_patterns;
 use super::missing::Note;
 
-/// The place of a route in the order of its proxy.
+/// The position of a route in the order of its proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Order {
     /// Only routes of the same kind of proxy are compared, such as `traefik`.
@@ -46,9 +46,9 @@ struct Index(BTreeMap<String, BTreeMap<String, Vec<Rc<Earlier>>>>);
 pub(super) fn apply(drafts: &mut Vec<Draft>) -> Vec<Draft> {
     let ordered = drafts.iter().enumerate().filter(|(_, draft)| !draft.is_site());
     let mut ordered: Vec<_> = ordered
-        .filter_map(|(place, draft)| {
+        .filter_map(|(position, draft)| {
             let Order { proxy, priority } = draft.order.clone()?;
-            Some((proxy, Reverse(priority), place))
+            Some((proxy, Reverse(priority), position))
         })
         .collect();
     ordered.sort();
@@ -58,8 +58,8 @@ pub(super) fn apply(drafts: &mut Vec<Draft>) -> Vec<Draft> {
         for equals in of_proxy.chunk_by(|one, next| one.1 == next.1) {
             let originals: Vec<_> =
                 equals.iter().flat_map(|it| Earlier::all(&drafts[it.2])).collect();
-            for &(_, _, place) in equals {
-                is_shadowed[place] = !give_way(&mut drafts[place], &index);
+            for &(_, _, position) in equals {
+                is_shadowed[position] = !give_way(&mut drafts[position], &index);
             }
             originals.into_iter().for_each(|earlier| index.insert(earlier));
         }

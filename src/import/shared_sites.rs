@@ -27,9 +27,9 @@ pub(super) fn gather(drafts: &mut Vec<Draft>) {
         };
         let can_move = |filter: &&Map<String, Value>| {
             let is_shared = all().all(|index| drafts[index].filters.0.contains(filter));
-            let has_places = Value::Object((*filter).clone()).to_string().contains("emplate\"");
+            let has_templates = Value::Object((*filter).clone()).to_string().contains("emplate\"");
             is_shared
-                && !has_places
+                && !has_templates
                 && MOVED.iter().any(|key| filter.contains_key(*key))
                 // Nodes of earlier releases would serve the rules without their site.
                 && !filter.contains_key("access")

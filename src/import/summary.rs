@@ -32,9 +32,9 @@ impl Summary {
     ) -> Summary {
         let mut outcomes: BTreeMap<&str, Outcome> = routes.map(|it| (it, Outcome::Whole)).collect();
         let mut other_settings = 0;
-        for (place, note) in notes.filter(|(_, note)| !note.is_advice) {
+        for (location, note) in notes.filter(|(_, note)| !note.is_advice) {
             let outcome = if note.closes { Outcome::Closed } else { Outcome::Changed };
-            match outcomes.get_mut(place) {
+            match outcomes.get_mut(location) {
                 Some(known) => *known = outcome.max(*known),
                 None => other_settings += 1,
             }

@@ -70,16 +70,16 @@ impl Translation {
         Translation { choices, ..Translation::default() }
     }
 
-    pub(super) fn note(&mut self, place: &str, note: Note) {
-        self.notes.insert((place.to_owned(), note));
+    pub(super) fn note(&mut self, location: &str, note: Note) {
+        self.notes.insert((location.to_owned(), note));
     }
 
     /// Notes a part of the source that could not be read.
-    pub(super) fn note_gap(&mut self, place: &str, what: &str, instead: &str) {
+    pub(super) fn note_gap(&mut self, location: &str, what: &str, instead: &str) {
         self.input.is_incomplete = true;
         let what =
             format!("{what}; served routes keep their protection, but new paths may lack it");
-        self.note(place, Note::fault(what, instead));
+        self.note(location, Note::fault(what, instead));
     }
 
     /// Gives each rule its id, and checks it. Ids begin with `prefix`.
@@ -111,7 +111,7 @@ impl Translation {
         let mut drafts =
             auth_services::extract_rules(&mut self.drafts, |name| id(prefix, name, &mut ids));
         drafts.extend(self.drafts.drain(..).map(|it| (id(prefix, &it.name, &mut ids), it)));
-        let pools = self.place(&mut drafts, |name| id(prefix, name, &mut ids));
+        let pools = self.location(&mut drafts, |name| id(prefix, name, &mut ids));
         let mut rules: Vec<Imported> =
             drafts.into_iter().filter_map(|(id, draft)| self.check(&id, draft)).collect();
         rules.extend(pools);
@@ -127,7 +127,7 @@ impl Translation {
     }
 
     /// Gives the targets their region. With `--pools`, moves them into pool rules, and returns those.
-    fn place(
+    fn location(
         &mut self,
         drafts: &mut [(String, Draft)],
         new_id: impl FnMut(&str) -> String,
@@ -196,7 +196,8 @@ impl Import {
     pub fn to_yaml(&self) -> Result<String, Problems> {
         let mut documents = Vec::new();
         if !self.notes.is_empty() {
-            let lines = self.notes.iter().map(|(place, note)| comment(&format!("{place}: "), note));
+            let lines =
+                self.notes.iter().map(|(location, note)| comment(&format!("{location}: "), note));
             documents.push(format!("# Not taken over:\n{}", lines.collect::<String>()));
         }
         for Imported { rule, source, notes, .. } in &self.rules {
@@ -214,7 +215,7 @@ impl Import {
             .rules
             .iter()
             .flat_map(|one| one.notes.iter().map(|note| (one.source.as_str(), note)));
-        self.notes.iter().map(|(place, note)| (place.as_str(), note)).chain(of_rules)
+        self.notes.iter().map(|(location, note)| (location.as_str(), note)).chain(of_rules)
     }
 }
 

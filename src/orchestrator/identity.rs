@@ -316,8 +316,8 @@ mod tests {
     fn the_ca_file_of_this_fleet_is_replaced_also_after_a_rotation() {
         let data = tempfile::tempdir().unwrap();
         let (first, mut rotated) = (keys(1), keys(2));
-        let place = (first.cluster(), 1, Epoch(9));
-        rotated.links.push(KeyLink::sign(&first.key, rotated.key.public(), place));
+        let succession = (first.cluster(), 1, Epoch(9));
+        rotated.links.push(KeyLink::sign(&first.key, rotated.key.public(), succession));
         for keys in [&first, &first, &rotated] {
             let written = start(data.path(), keys);
             assert_eq!(fs::read_to_string(data.path().join(CA_FILE)).unwrap(), written);

@@ -11,14 +11,14 @@ use tradewind_engine::commits::fence::Fence;
 use tradewind_model::moment::WallTime;
 
 use super::etcd::address::EtcdOptions;
-use super::etcd::log::{LogError, Place, SharedLog};
+use super::etcd::log::{LogError, LogPosition, SharedLog};
 use super::store::error::StoreError;
 use super::store::recent_changes::RecentChanges;
 use super::store::{Opened, STORE, Store};
 
 /// Where an orchestrator keeps its data.
 #[derive(Clone, Debug)]
-pub(crate) struct Places {
+pub(crate) struct Storage {
     /// The directory of the store.
     pub(crate) data: PathBuf,
     /// The directory of the keys.
@@ -27,9 +27,9 @@ pub(crate) struct Places {
     pub(crate) shared: Option<EtcdOptions>,
 }
 
-impl Places {
-    fn of(data: &Path, keys: Option<&Path>, shared: Option<EtcdOptions>) -> Places {
-        Places { data: data.to_owned(), keys: keys.unwrap_or(data).to_owned(), shared }
+impl Storage {
+    fn of(data: &Path, keys: Option<&Path>, shared: Option<EtcdOptions>) -> Storage {
+        Storage { data: data.to_owned(), keys: keys.unwrap_or(data).to_owned(), shared }
     }
 }
 
@@ -38,17 +38,17 @@ pub(crate) struct Start {
     pub(crate) opened: Opened,
     pub(crate) changes: RecentChanges,
     /// The shared log, and how far the copy goes.
-    pub(crate) log: Option<(Arc<SharedLog>, Place)>,
+    pub(crate) log: Option<(Arc<SharedLog>, LogPosition)>,
 }
 
 /// Opens the store, and reads the changes of the last hour.
-pub(crate) async fn open(places: Places, now: WallTime) -> Result<Start, StoreError> {
-    let Some(options) = places.shared.clone() else {
-        let opened = blocking(move || open_single(&places)).await?;
+pub(crate) async fn open(storage: Storage, now: WallTime) -> Result<Start, StoreError> {
+    let Some(options) = storage.shared.clone() else {
+        let opened = blocking(move || open_single(&storage)).await?;
         return complete(opened, None, now).await;
     };
     let log = Arc::new(SharedLog::new(&options)?);
-    let has_store = places.data.join(STORE).exists();
+    let has_store = storage.data.join(STORE).exists();
     let until = Instant::now() + ETCD_START;
     let mut state = log.state().await;
     while let Err(error) = &state
@@ -64,26 +64,27 @@ pub(crate) async fn open(places: Places, now: WallTime) -> Result<Start, StoreEr
         // The copy is enough to serve nodes.
         Err(error) if has_store && !error.is_refusal() => {
             tracing::warn!(%error, "starting with the copy of the shared store");
-            let mut opened = blocking(move || Store::open_copy(&places.data, &places.keys)).await?;
-            let place = opened.held.place.ok_or(error)?;
+            let mut opened =
+                blocking(move || Store::open_copy(&storage.data, &storage.keys)).await?;
+            let position = opened.held.position.ok_or(error)?;
             fence_if_empty(&mut opened, Fence::Unread);
-            return complete(opened, Some((log, place)), now).await;
+            return complete(opened, Some((log, position)), now).await;
         }
         Err(error) => return Err(error.into()),
     };
-    let path = places.data.join(STORE);
+    let path = storage.data.join(STORE);
     let mut opened = match &end {
-        Some(_) => blocking(move || Store::open_copy(&places.data, &places.keys)).await?,
+        Some(_) => blocking(move || Store::open_copy(&storage.data, &storage.keys)).await?,
         // A key without a store and a log is what is left of a cluster.
-        None => blocking(move || Store::open(&places.data, &places.keys)).await?,
+        None => blocking(move || Store::open(&storage.data, &storage.keys)).await?,
     };
     let other = |why| Err(StoreError::OtherLog(path, why));
-    let place = match (&end, opened.held.place) {
+    let position = match (&end, opened.held.position) {
         (Some((_, key)), _) if !opened.keys.trust().knows(key) => return other(OTHER_KEY),
-        (_, Some(place)) => place,
+        (_, Some(position)) => position,
         (_, None) if has_store && !is_untouched(&opened) => return other(IS_SINGLE),
-        (Some((end, _)), None) => Place::start(end.log),
-        (None, None) if opened.held.commits.fence().is_some() => Place::nowhere(),
+        (Some((end, _)), None) => LogPosition::start(end.log),
+        (None, None) if opened.held.commits.fence().is_some() => LogPosition::nowhere(),
         (None, None) => {
             let begun = log.begin(opened.keys.key.public(), None).await?;
             let begun = begun.ok_or_else(|| StoreError::Log(BEGUN.to_owned()))?;
@@ -92,10 +93,10 @@ pub(crate) async fn open(places: Places, now: WallTime) -> Result<Start, StoreEr
     };
     match end {
         None => fence_if_empty(&mut opened, Fence::LostStore),
-        Some((end, _)) if !place.is_end(&end) => fence_if_empty(&mut opened, Fence::Unread),
+        Some((end, _)) if !position.is_end(&end) => fence_if_empty(&mut opened, Fence::Unread),
         Some(_) => {}
     }
-    complete(opened, Some((log, place)), now).await
+    complete(opened, Some((log, position)), now).await
 }
 
 /// An orchestrator without rules must not serve nodes while there are, or were, rules elsewhere.
@@ -105,10 +106,10 @@ fn fence_if_empty(opened: &mut Opened, fence: Fence) {
     }
 }
 
-fn open_single(places: &Places) -> Result<Opened, StoreError> {
-    let opened = Store::open(&places.data, &places.keys)?;
-    match opened.held.place {
-        Some(_) => Err(StoreError::OtherLog(places.data.join(STORE), IS_COPY)),
+fn open_single(storage: &Storage) -> Result<Opened, StoreError> {
+    let opened = Store::open(&storage.data, &storage.keys)?;
+    match opened.held.position {
+        Some(_) => Err(StoreError::OtherLog(storage.data.join(STORE), IS_COPY)),
         None => Ok(opened),
     }
 }
@@ -120,15 +121,15 @@ fn is_untouched(opened: &Opened) -> bool {
 
 async fn complete(
     opened: Opened,
-    log: Option<(Arc<SharedLog>, Place)>,
+    log: Option<(Arc<SharedLog>, LogPosition)>,
     now: WallTime,
 ) -> Result<Start, StoreError> {
     blocking(move || {
-        if let (Some((_, place)), None) = (&log, opened.held.place)
-            && place.log != Place::nowhere().log
+        if let (Some((_, position)), None) = (&log, opened.held.position)
+            && position.log != LogPosition::nowhere().log
         {
             // From now on it is a copy of that log, however little is in it.
-            opened.store.set_place(&opened.held.commits, Some(*place))?;
+            opened.store.set_log_position(&opened.held.commits, Some(*position))?;
         }
         let changes = RecentChanges::read(&opened.store, opened.held.commits.ledger(), now)?;
         Ok(Start { opened, changes, log })
@@ -159,16 +160,16 @@ pub async fn move_to_etcd(
     keys: Option<&Path>,
     to: &EtcdOptions,
 ) -> Result<(), StoreError> {
-    let places = Places::of(data, keys, None);
+    let storage = Storage::of(data, keys, None);
     let log = SharedLog::new(to)?;
-    let path = places.data.join(STORE);
+    let path = storage.data.join(STORE);
     let state = log.state().await?;
     if state.end.is_some() {
         return Err(StoreError::Log(format!("{to} holds rules already: name another prefix")));
     }
     require_store(&path)?;
     let (opened, entries) = blocking(move || {
-        let opened = Store::open(&places.data, &places.keys)?;
+        let opened = Store::open(&storage.data, &storage.keys)?;
         if opened.held.commits.fence() == Some(&Fence::LostStore) {
             return Err(StoreError::Log(Fence::LostStore.to_string()));
         }
@@ -177,10 +178,10 @@ pub async fn move_to_etcd(
     })
     .await?;
     let base = tradewind_control::wire::log_proto::join_entries(&entries);
-    let place = log.begin(opened.keys.key.public(), Some(base)).await?;
-    let place = place.ok_or_else(|| StoreError::Log(BEGUN.to_owned()))?;
+    let position = log.begin(opened.keys.key.public(), Some(base)).await?;
+    let position = position.ok_or_else(|| StoreError::Log(BEGUN.to_owned()))?;
     blocking(move || {
-        opened.store.set_place(&opened.held.commits, Some(place))?;
+        opened.store.set_log_position(&opened.held.commits, Some(position))?;
         opened.store.close();
         Ok(())
     })
@@ -199,9 +200,9 @@ pub async fn move_from_etcd(
 ) -> Result<(), StoreError> {
     let path = data.join(STORE);
     require_store(&path)?;
-    let start = open(Places::of(data, keys, Some(from.clone())), WallTime(0)).await?;
-    let Some((log, place)) = start.log else { return Ok(()) };
-    let is_complete = match log.end(place).await {
+    let start = open(Storage::of(data, keys, Some(from.clone())), WallTime(0)).await?;
+    let Some((log, position)) = start.log else { return Ok(()) };
+    let is_complete = match log.end(position).await {
         // The copy is all that is left.
         Err(LogError::Gone) => true,
         ended => ended?,
@@ -212,7 +213,7 @@ pub async fn move_from_etcd(
         return Err(StoreError::OtherLog(path, why));
     }
     blocking(move || {
-        start.opened.store.set_place(&start.opened.held.commits, None)?;
+        start.opened.store.set_log_position(&start.opened.held.commits, None)?;
         start.opened.store.close();
         Ok(())
     })

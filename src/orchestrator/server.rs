@@ -57,7 +57,7 @@ use super::indexes::sites::SitesIndex;
 use super::indexes::staged_rules::Rollouts;
 use super::indexes::targets::TargetIndex;
 use super::metrics::Metrics;
-use super::opening::{self, Places, Start};
+use super::opening::{self, Start, Storage};
 use super::purges::{PurgeWriter, Purges};
 use super::records::Records;
 use super::rollouts;
@@ -171,8 +171,8 @@ impl OrchestratorOptions {
     }
 
     /// Where its data is.
-    pub(crate) fn places(&self) -> Places {
-        Places {
+    pub(crate) fn storage(&self) -> Storage {
+        Storage {
             data: self.data.clone(),
             keys: self.keys.clone().unwrap_or_else(|| self.data.clone()),
             shared: self.store.clone(),
@@ -202,11 +202,11 @@ impl Orchestrator {
         }
         let (grpc_addr, http_addr) = (address(&grpc)?, address(&http)?);
         let clock = Clock::new();
-        let places = options.places();
-        let start = opening::open(places.clone(), clock.wall()).await;
+        let storage = options.storage();
+        let start = opening::open(storage.clone(), clock.wall()).await;
         let Start { opened, changes, log } = start.map_err(OrchestratorError::Store)?;
         if opened.is_new {
-            let key = places.keys.join("cluster.key");
+            let key = storage.keys.join("cluster.key");
             let key = key.display();
             tracing::info!(%key, "created the cluster key: keep a copy of it in a safe place");
         }
@@ -214,7 +214,7 @@ impl Orchestrator {
         let (commits, tick) = (opened.held.commits.clone(), opened.held.tick);
         let commits_end = Some(commits.ledger().head().epoch);
         let (shared, purge_writer) =
-            share(&options, (grpc_addr, clock), &places, changes, commands, opened)
+            share(&options, (grpc_addr, clock), &storage, changes, commands, opened)
                 .map_err(OrchestratorError::Runtime)?;
         let sharing = log.clone().map(|(log, place)| {
             let (runtime, commands) = (Handle::current(), shared.records.commands.clone());
@@ -230,7 +230,7 @@ impl Orchestrator {
         }
         let access = Access::new(shared.cluster.token.clone(), http_addr.ip(), Vec::new());
         let following = log.map(|(log, _)| log_tasks::follow(shared.clone(), log));
-        let mut tasks = spawn_tasks(&shared, places.data);
+        let mut tasks = spawn_tasks(&shared, storage.data);
         let tls =
             PortTls { cluster: shared.cluster.tls.clone(), files: options.control_certificates };
         tasks.extend([
@@ -314,7 +314,7 @@ impl Drop for Orchestrator {
 fn share(
     options: &OrchestratorOptions,
     (grpc_addr, clock): (SocketAddr, Clock),
-    places: &Places,
+    storage: &Storage,
     changes: RecentChanges,
     commands: mpsc::Sender<Command>,
     opened: Opened,
@@ -328,7 +328,7 @@ fn share(
     let tracer = start_tracer(options, clock)?;
     let cluster = commits.ledger().head().cluster;
     let advertised = options.advertise.as_deref().map(|at| with_port(at, grpc_addr.port()));
-    let directories = (&*places.data, &*places.keys);
+    let directories = (&*storage.data, &*storage.keys);
     let times = (identity::issue_time(commits.ledger()), clock.wall());
     let open = |at: &str| OwnIdentity::open(directories, (at, grpc_addr), &keys, times);
     let own = advertised.as_deref().map(open).transpose()?;
@@ -352,7 +352,7 @@ fn share(
         grpc_addr,
         clock,
     });
-    let (purges, purge_writer) = Purges::open(&places.data, cluster.clone());
+    let (purges, purge_writer) = Purges::open(&storage.data, cluster.clone());
     let records = Records {
         published,
         store: Arc::new(store),
@@ -379,7 +379,7 @@ fn share(
         cluster,
         purges,
         others: Others::new(options.token.clone()),
-        dependencies: Arc::new(Dependencies::new(&places.data, places.shared.as_ref())),
+        dependencies: Arc::new(Dependencies::new(&storage.data, storage.shared.as_ref())),
         metrics: Metrics::new(),
         tracer,
         acme: options.acme.clone(),

@@ -48,7 +48,7 @@ use self::file::StoreFile;
 use self::history::{HISTORY, read_filed};
 use self::key_file::{ClusterKeys, KeyFile};
 use self::node_table::{NodeChange, StoredNodes, read_nodes, write_nodes};
-use super::etcd::log::Place;
+use super::etcd::log::LogPosition;
 
 /// An open store; one per directory.
 pub(crate) struct Store {
@@ -82,7 +82,7 @@ pub(crate) struct Held {
     pub(crate) tick: u64,
     /// The last entry of the shared log that is contained; none in the store of a single
     /// orchestrator.
-    pub(crate) place: Option<Place>,
+    pub(crate) position: Option<LogPosition>,
 }
 
 /// What goes to disk as one.
@@ -102,7 +102,7 @@ pub(crate) struct Group<'a> {
     /// Another history was merged.
     pub(crate) merged: bool,
     /// Where this leaves the shared log.
-    pub(crate) place: Option<Place>,
+    pub(crate) position: Option<LogPosition>,
     /// All histories are written anew.
     pub(crate) is_base: bool,
 }
@@ -121,7 +121,7 @@ impl<'a> Group<'a> {
             discarded: &[],
             tick: None,
             merged: false,
-            place: None,
+            position: None,
             is_base: false,
         }
     }
@@ -189,7 +189,7 @@ impl Store {
 
     /// Opens the file again after it failed, and reads what it holds.
     pub(crate) fn reopen(&self, keys: &ClusterKeys) -> Result<Held, StoreError> {
-        self.check_place(keys)?;
+        self.check_log_position(keys)?;
         let mut database = self.database.locked();
         // Two at once cannot be open.
         drop(database.take());
@@ -201,7 +201,7 @@ impl Store {
 
     /// Checks that the file was not deleted or replaced. If it was, writes the key beside it again:
     /// with the key alone, the rules can be had from the nodes.
-    pub(crate) fn check_place(&self, keys: &ClusterKeys) -> Result<(), StoreError> {
+    pub(crate) fn check_log_position(&self, keys: &ClusterKeys) -> Result<(), StoreError> {
         if identity(&self.path) == self.opened {
             return Ok(());
         }
@@ -237,17 +237,17 @@ impl Store {
     }
 
     /// Makes it the copy of a shared log that goes up to here, or a store of its own.
-    pub(crate) fn set_place(
+    pub(crate) fn set_log_position(
         &self,
         commits: &Commits,
-        place: Option<Place>,
+        position: Option<LogPosition>,
     ) -> Result<(), StoreError> {
-        if place.is_none() {
+        if position.is_none() {
             let transaction = self.begin_write()?;
-            transaction.open_table(META)?.remove(PLACE)?;
+            transaction.open_table(META)?.remove(LOG_POSITION)?;
             transaction.commit()?;
         }
-        self.write(&Group { place, ..Group::between(commits.ledger(), commits) })
+        self.write(&Group { position, ..Group::between(commits.ledger(), commits) })
     }
 
     /// Lets go of the directory; every later call fails.
@@ -284,7 +284,7 @@ impl Store {
         let commits = Commits::new(ledger.clone(), keys.key.public(), fence).trusting(keys.trust());
         self.trust(&keys);
         self.write(&Group { tick: Some(0), ..Group::between(&ledger, &commits) })?;
-        let held = Held { commits, nodes: StoredNodes::default(), tick: 0, place: None };
+        let held = Held { commits, nodes: StoredNodes::default(), tick: 0, position: None };
         Ok(Opened { store: self, keys, held, is_new: false })
     }
 
@@ -343,14 +343,14 @@ impl Reader {
         commits.restore_known(known);
         let tick = read.meta("tick")?.and_then(|tick| tick.try_into().ok());
         let tick = u64::from_le_bytes(tick.unwrap_or_default());
-        let name = read.meta(PLACE_NAME)?;
-        let place = read.meta(PLACE)?;
-        let place = place.and_then(|bytes| Place::decode(&bytes, name.as_deref()));
+        let name = read.meta(LOG_POSITION_NAME)?;
+        let position = read.meta(LOG_POSITION)?;
+        let position = position.and_then(|bytes| LogPosition::decode(&bytes, name.as_deref()));
         let nodes = read_nodes(&read.transaction)?;
         for hello in &nodes.hellos {
             commits.admit(hello.node.clone(), hello.key);
         }
-        Ok(Held { commits, nodes, tick, place })
+        Ok(Held { commits, nodes, tick, position })
     }
 
     fn meta(&self, name: &str) -> Result<Option<Vec<u8>>, StoreError> {
@@ -475,11 +475,11 @@ fn write_group(transaction: &WriteTransaction, group: &Group<'_>) -> Result<(), 
     if let Some(tick) = group.tick {
         meta.insert("tick", tick.to_le_bytes().as_slice())?;
     }
-    if let Some(place) = group.place {
-        meta.insert(PLACE, place.encode().as_slice())?;
-        meta.insert(PLACE_NAME, place.encode_name().as_slice())?;
+    if let Some(position) = group.position {
+        meta.insert(LOG_POSITION, position.encode().as_slice())?;
+        meta.insert(LOG_POSITION_NAME, position.encode_name().as_slice())?;
     }
-    let format = if meta.get(PLACE)?.is_some() { FORMAT } else { SINGLE };
+    let format = if meta.get(LOG_POSITION)?.is_some() { FORMAT } else { SINGLE };
     meta.insert(FORMAT_NAME, [format].as_slice())?;
     Ok(())
 }
@@ -531,10 +531,10 @@ const BRANCHES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("branches
 const WRITES: TableDefinition<'_, u64, (&str, &[u8])> = TableDefinition::new("writes");
 const PINNED: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("pinned");
 
-/// The name in `META` of the place in the shared log.
-const PLACE: &str = "log";
+/// The name in `META` of the position in the shared log.
+const LOG_POSITION: &str = "log";
 /// The name in `META` of the hash of the shared log's last entry.
-const PLACE_NAME: &str = "log-entry";
+const LOG_POSITION_NAME: &str = "log-entry";
 /// The name of the store within its directory.
 pub(crate) const STORE: &str = "store.redb";
 /// The newest version of this table layout. A store with a newer one is not touched.

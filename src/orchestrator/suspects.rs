@@ -123,7 +123,7 @@ fn has_moved_protection(
     let is_unchanged = |id: &RuleId| ledger.record(id).is_some_and(|it| it.revision == revision);
     let is_loosened = |id: &RuleId| {
         let versions = in_force(records, id);
-        let [after, before] = [0, 1].map(|place| outline(&versions.get(place)?.record));
+        let [after, before] = [0, 1].map(|index| outline(&versions.get(index)?.record));
         RuleChange { id: id.clone(), before, after }.loosened().is_some()
     };
     let mut rules = commit.rules.iter().map(|rule| &rule.id);

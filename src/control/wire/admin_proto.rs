@@ -112,11 +112,12 @@ pub fn validate(
         };
         let (list, found) = match next_rule_from_proto(rule, &mut state) {
             Ok(valid) => {
-                let place = |it: Problem| Problem { pointer: format!("{at}{}", it.pointer), ..it };
+                let located =
+                    |it: Problem| Problem { pointer: format!("{at}{}", it.pointer), ..it };
                 let tolerated = state.tolerated.drain(..).flat_map(|(_, all)| all.list().to_vec());
                 (
                     &mut response.warnings,
-                    tolerated.chain(warnings(&valid.data)).map(place).collect(),
+                    tolerated.chain(warnings(&valid.data)).map(located).collect(),
                 )
             }
             Err(found) => (&mut response.problems, found.under(&at).list().to_vec()),
@@ -251,8 +252,8 @@ fn read_intent(
     use proto::rule_write::Kind;
     let version = match write.version.map(Version::new) {
         Some(None) => {
-            let place = format!("{at}/version");
-            findings.note(&place, ProblemCode::Invalid, "is not a version: 1, 2, 3 …");
+            let located = format!("{at}/version");
+            findings.note(&located, ProblemCode::Invalid, "is not a version: 1, 2, 3 …");
             None
         }
         version => version.flatten(),

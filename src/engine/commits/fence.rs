@@ -136,13 +136,13 @@ pub fn judge_head(
 ) -> HeadVerdict {
     let founded = signed.head.cluster == ledger.head().cluster && trust.accepts_head(signed);
     match signed.head == *ledger.head() || founded {
-        true => place_head(&signed.head, ledger, known),
+        true => classify_head(&signed.head, ledger, known),
         false => HeadVerdict::Unfounded,
     }
 }
 
 /// The same for a head whose signature counts.
-pub(super) fn place_head(theirs: &Head, ledger: &Ledger, known: &KnownHeads) -> HeadVerdict {
+pub(super) fn classify_head(theirs: &Head, ledger: &Ledger, known: &KnownHeads) -> HeadVerdict {
     let own = ledger.head();
     match known.line(theirs) {
         _ if theirs == own => HeadVerdict::Behind,

@@ -17,7 +17,7 @@ use tradewind_model::ledger::record::Record;
 use tradewind_model::ledger::trust::Trust;
 use tradewind_model::moment::WallTime;
 
-use super::fence::{Fence, HeadVerdict, judge_head, place_head};
+use super::fence::{Fence, HeadVerdict, classify_head, judge_head};
 use super::filed::{Filed, FiledKind};
 use super::known_heads::{KnownHeads, Line};
 use super::sequencer::{Commits, unsigned};
@@ -214,7 +214,7 @@ impl Commits {
     pub(super) fn end_fence(&mut self) {
         self.unmerged.retain(|head| match head.fingerprint == NOT_KNOWN {
             true => head.position() > self.ledger.position(),
-            false => place_head(head, &self.ledger, &self.known).is_news(),
+            false => classify_head(head, &self.ledger, &self.known).is_news(),
         });
         if self.fence.as_ref().is_some_and(Fence::awaits_merge) {
             let next = self.unmerged.awaited();

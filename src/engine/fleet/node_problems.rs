@@ -108,9 +108,9 @@ fn revoked(follower: &Follower) -> Finding {
 fn of_many(same: &[Finding], what: &str) -> Finding {
     let (severity, kind, region) = (same[0].severity, same[0].kind, &same[0].region);
     let region = region.clone().filter(|_| same.iter().all(|it| it.region == *region));
-    let place = region.as_ref().map_or(String::new(), |region| format!(" in {region}"));
+    let in_region = region.as_ref().map_or(String::new(), |region| format!(" in {region}"));
     let nodes: Vec<&str> = same.iter().flat_map(|it| &it.node).map(NodeId::as_str).collect();
-    let text = format!("{}{place} {what}", named(&nodes, "nodes"));
+    let text = format!("{}{in_region} {what}", named(&nodes, "nodes"));
     let next = Next::advise(
         "check their machines and their network to the orchestrator",
         "tradewind status",

@@ -110,8 +110,8 @@ fn not_ready_problem(region: &str, nodes: &[(&NodeId, &NotReady)]) -> Option<Fin
         }
     };
     let names: Vec<&str> = nodes.iter().map(|(node, _)| node.as_str()).collect();
-    let place = if region.is_empty() { String::new() } else { format!("region {region}: ") };
-    let text = format!("{place}rule {rule} answers 503 at {}: {why}", named(&names, "nodes"));
+    let in_region = if region.is_empty() { String::new() } else { format!("region {region}: ") };
+    let text = format!("{in_region}rule {rule} answers 503 at {}: {why}", named(&names, "nodes"));
     Some(
         Finding::new(severity, "not_ready", text, next)
             .with_region(Some(region.to_owned()).filter(|region| !region.is_empty()))

@@ -81,14 +81,14 @@ pub fn refusal_problems(traffic: &FleetTraffic, versions: &Versions, now: Moment
         .collect();
     findings.sort_by_key(|it| (it.severity(), Reverse(it.ongoing.refused as u64)));
     let mut groups: BTreeMap<(&RuleId, &str, Option<Revision>), Vec<usize>> = BTreeMap::new();
-    for (place, finding) in findings.iter().enumerate() {
+    for (index, finding) in findings.iter().enumerate() {
         let key = (finding.subject, finding.kind(), finding.revision());
-        groups.entry(key).or_default().push(place);
+        groups.entry(key).or_default().push(index);
     }
     let mut groups: Vec<Vec<usize>> = groups.into_values().collect();
     groups.sort();
-    let problems = groups.iter().take(PROBLEMS_MAX).map(|places| {
-        let group: Vec<&Judged<'_>> = places.iter().map(|place| &findings[*place]).collect();
+    let problems = groups.iter().take(PROBLEMS_MAX).map(|indexes| {
+        let group: Vec<&Judged<'_>> = indexes.iter().map(|index| &findings[*index]).collect();
         problem(&group, traffic, now)
     });
     problems.collect()

@@ -128,16 +128,16 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
     let mut faults = TargetFaults::new();
     for (id, (version, rule)) in rules {
         let watched = || traffic.outcomes.targets(id, *version);
-        for (place, own) in watched() {
+        for (index, own) in watched() {
             let Some(own) = own.incident(second).filter(|it| it.is_lasting(REJECTED)) else {
                 continue;
             };
-            let Some(target) = rule.target_at(place) else { continue };
+            let Some(target) = rule.target_at(index) else { continue };
             let is_sibling =
-                |place| rule.target_at(place).is_some_and(|it| it.region == target.region);
+                |index| rule.target_at(index).is_some_and(|it| it.region == target.region);
             let active = own.since.max(own.last.saturating_sub(MIN_SILENCE));
             let siblings = watched().filter(|(other, it)| {
-                *other != place && it.last_second() > active && is_sibling(*other)
+                *other != index && it.last_second() > active && is_sibling(*other)
             });
             let serves: Vec<bool> = siblings.map(|(_, it)| it.share() <= 1.0 - REJECTED).collect();
             let serving = serves.iter().filter(|serves| **serves).count();

@@ -22,7 +22,7 @@ pub struct Scope {
 #[derive(Debug, Default)]
 pub struct SiteIndex {
     sites: Vec<(RuleId, Scope)>,
-    /// The places in `sites`, each with the specificity of the pattern under which it is listed.
+    /// The indexes in `sites`, each with the specificity of the pattern under which it is listed.
     by_host: HostIndex<(usize, usize)>,
 }
 
@@ -65,9 +65,9 @@ impl SiteIndex {
     pub fn new(sites: impl IntoIterator<Item = (RuleId, Scope)>) -> SiteIndex {
         let sites: Vec<(RuleId, Scope)> = sites.into_iter().collect();
         let mut by_host = HostIndex::default();
-        for (place, (_, site)) in sites.iter().enumerate() {
+        for (index, (_, site)) in sites.iter().enumerate() {
             site.patterns()
-                .for_each(|pattern| by_host.insert(pattern, (place, specificity(pattern))));
+                .for_each(|pattern| by_host.insert(pattern, (index, specificity(pattern))));
         }
         SiteIndex { sites, by_host }
     }
@@ -76,16 +76,16 @@ impl SiteIndex {
     pub fn sites_of(&self, rule: &Scope) -> Vec<&(RuleId, Scope)> {
         let mut found: Vec<(usize, usize)> =
             rule.patterns().flat_map(|pattern| self.by_host.overlapping(pattern)).collect();
-        found.sort_by_key(|(place, specificity)| (*place, Reverse(*specificity)));
-        found.dedup_by_key(|(place, _)| *place);
+        found.sort_by_key(|(index, specificity)| (*index, Reverse(*specificity)));
+        found.dedup_by_key(|(index, _)| *index);
         found.sort_by_key(|(_, specificity)| Reverse(*specificity));
-        let sites = found.into_iter().map(|(place, _)| &self.sites[place]);
+        let sites = found.into_iter().map(|(index, _)| &self.sites[index]);
         sites.filter(|(_, site)| site.shares_nodes_with(rule)).collect()
     }
 
     /// Whether a site applies to all hosts of a rule, and not only to some.
     pub fn covers(&self, site: &RuleId, rule: &Scope) -> bool {
-        let is_site = |(place, _): &(usize, usize)| self.sites[*place].0 == *site;
+        let is_site = |(index, _): &(usize, usize)| self.sites[*index].0 == *site;
         rule.patterns().all(|pattern| self.by_host.including(pattern).iter().any(is_site))
     }
 }

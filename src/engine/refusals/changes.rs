@@ -157,14 +157,14 @@ fn recent_changes<'v>(
 ) -> Vec<Change<'v>> {
     let Some(versions) = versions.get(id) else { return Vec::new() };
     let recent = versions.iter().enumerate().take_while(|(_, one)| one.age < BLAME_PERIOD);
-    let changes = recent.filter_map(|(place, after)| {
-        let before = versions.get(place + 1);
+    let changes = recent.filter_map(|(index, after)| {
+        let before = versions.get(index + 1);
         (before.is_some() || after.is_first).then(|| Change {
             id,
             after,
             before: before.filter(|before| before.outline.is_some()),
             current: &versions[0],
-            later: &versions[..place],
+            later: &versions[..index],
             refused_rule,
             is_of_auth_service: false,
         })

@@ -91,11 +91,11 @@ fn grow(scope: &mut Scope, stage: &Stage, rollout: &str, members: &[Member]) {
         }
         Stage::Share(100) => scope.share = u64::MAX,
         Stage::Share(percent) => {
-            let mut places: Vec<u64> = left().map(|one| place(rollout, &one.node)).collect();
-            places.sort_unstable();
+            let mut ranks: Vec<u64> = left().map(|one| place(rollout, &one.node)).collect();
+            ranks.sort_unstable();
             let wanted = (members.len() * usize::from(*percent)).div_ceil(100);
-            let missing = wanted.saturating_sub(members.len() - places.len());
-            let last = missing.checked_sub(1).and_then(|at| places.get(at));
+            let missing = wanted.saturating_sub(members.len() - ranks.len());
+            let last = missing.checked_sub(1).and_then(|at| ranks.get(at));
             scope.share = last.map_or(scope.share, |last| scope.share.max(*last));
         }
         Stage::Region(region) => scope.regions.push(region.clone()),

@@ -113,8 +113,8 @@ impl World {
             figures.requests.answered += 1;
             figures.requests.failed += u64::from(fails);
             let (status, bytes) = if fails { (502, Some(30)) } else { quality.usual };
-            let place = Responses::place(status, bytes.unwrap_or(0), bytes.is_some());
-            figures.responses.add(place, 1);
+            let response_class = Responses::place(status, bytes.unwrap_or(0), bytes.is_some());
+            figures.responses.add(response_class, 1);
             // Other regions are farther from the targets; a tenth takes much longer.
             let distance = 1.0 + (node % 3) as f64 * 4.0;
             let spread = 0.7 + 0.6 * self.rng.random::<f64>();

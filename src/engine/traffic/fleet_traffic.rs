@@ -219,9 +219,9 @@ impl FleetTraffic {
         for rule in &summary.rules {
             let targets = rule.targets.iter();
             for target in targets.filter(|target| target.state > TargetCondition::Failing) {
-                let place = TargetPlace::of(rule, target);
-                let since = before.and_then(|node| node.troubled.get(&place));
-                troubled.insert(place, (target.state, since.map_or(now, |(_, since)| *since)));
+                let target_key = TargetPlace::of(rule, target);
+                let since = before.and_then(|node| node.troubled.get(&target_key));
+                troubled.insert(target_key, (target.state, since.map_or(now, |(_, since)| *since)));
             }
         }
         let traffic = NodeTraffic {
@@ -246,11 +246,11 @@ impl FleetTraffic {
     fn note_evidence(&mut self, summary: &TrafficSummary, now: Moment) {
         for rule in &summary.rules {
             for target in &rule.targets {
-                let place = TargetPlace::of(rule, target);
-                if self.evidence.len() >= FLOWS && !self.evidence.contains_key(&place) {
+                let target_key = TargetPlace::of(rule, target);
+                if self.evidence.len() >= FLOWS && !self.evidence.contains_key(&target_key) {
                     continue;
                 }
-                let Evidence { answered, refused } = self.evidence.entry(place).or_default();
+                let Evidence { answered, refused } = self.evidence.entry(target_key).or_default();
                 // In the second in which it ends, a target answers first: the state is the last word.
                 if target.state == TargetCondition::Used && target.attempts.succeeded > 0 {
                     (*answered, *refused) = (Some(now), None);
@@ -269,10 +269,10 @@ impl FleetTraffic {
     fn learn_medians(&mut self, now: Moment) {
         let (sums, _) = self.recent(now);
         let mut of_rules: BTreeMap<(&RuleId, &str), Latencies> = BTreeMap::new();
-        for (flow @ (region, place), (_, latencies)) in &sums.flows {
+        for (flow @ (region, target_key), (_, latencies)) in &sums.flows {
             let Some(last_ms) = latencies.quantile(0.5) else { continue };
             self.medians.insert(flow.clone(), Median::after(self.medians.get(flow), last_ms, now));
-            *of_rules.entry((&place.rule, region)).or_default() += latencies;
+            *of_rules.entry((&target_key.rule, region)).or_default() += latencies;
         }
         for ((rule, region), latencies) in of_rules {
             if let Some((watch, last_ms)) =
@@ -296,11 +296,11 @@ impl FleetTraffic {
 
     /// The targets that answered no node lately, although some tried or check them.
     pub fn refused(&self, now: Moment) -> impl Iterator<Item = (&TargetPlace, Refused)> {
-        self.evidence.iter().filter_map(move |(place, of)| {
+        self.evidence.iter().filter_map(move |(target_key, of)| {
             let (refused, last) = of.refused?;
             // Others may reach it: they say so once a second.
             let is_answered = of.answered.is_some_and(|at| now.since(at) < ANSWERED);
-            (!is_answered && now.since(last) < WINDOW).then_some((place, refused))
+            (!is_answered && now.since(last) < WINDOW).then_some((target_key, refused))
         })
     }
 
@@ -350,7 +350,7 @@ impl FleetTraffic {
 
     /// The rules that were heard of lately.
     pub fn rules(&self, now: Moment) -> BTreeSet<&RuleId> {
-        let troubled = self.refused(now).map(|(place, _)| &place.rule);
+        let troubled = self.refused(now).map(|(target_key, _)| &target_key.rule);
         let busy = self.seconds.iter().flat_map(|(_, sums)| sums.rules.keys());
         busy.chain(troubled)
             .chain(self.rules_with_incidents(now))
@@ -493,8 +493,8 @@ impl Sums {
             for target in &rule.targets {
                 sums.latencies += &target.latencies;
                 if target.attempts.total() > 0 {
-                    let place = (region.to_owned(), TargetPlace::of(rule, target));
-                    let flow = self.flows.entry(place).or_default();
+                    let target_key = (region.to_owned(), TargetPlace::of(rule, target));
+                    let flow = self.flows.entry(target_key).or_default();
                     flow.0.add(target.attempts);
                     flow.1 += &target.latencies;
                 }

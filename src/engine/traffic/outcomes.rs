@@ -19,7 +19,7 @@ use crate::refusals::changes::BLAME_PERIOD;
 pub(crate) struct FleetOutcomes {
     pub(crate) rules: BTreeMap<RuleId, RuleWatch>,
     pub(crate) nodes: BTreeMap<NodeId, NodeWatch>,
-    /// The rejections of each target, by its rule's version and its place.
+    /// The rejections of each target, by its rule's version and its index.
     targets: BTreeMap<(RuleId, Version, u32), Detector>,
     /// Why targets fail, by their URLs, each with the second in which that was last reported.
     target_errors: BTreeMap<String, (TargetError, u64)>,
@@ -156,7 +156,7 @@ impl FleetOutcomes {
         for target in rule.targets.iter().filter(|it| it.attempts.succeeded > 0) {
             let key = (rule.rule.clone(), version, target.place);
             if self.targets.len() < MAX_TARGETS || self.targets.contains_key(&key) {
-                let rejected = rejected_at.iter().find(|(place, _)| *place == target.place);
+                let rejected = rejected_at.iter().find(|(index, _)| *index == target.place);
                 let rejected = rejected.map_or(0, |(_, count)| *count);
                 let detector = self.targets.entry(key).or_insert_with(|| Detector::new(Norm::Rare));
                 detector.count(second, target.attempts.succeeded, rejected);
@@ -206,14 +206,14 @@ impl FleetOutcomes {
         self.unanswered.iter().flat_map(|(_, sums)| sums.rules.keys())
     }
 
-    /// The rejections at the targets of a rule, by their places.
+    /// The rejections at the targets of a rule, by their indexes.
     pub(crate) fn targets(
         &self,
         id: &RuleId,
         version: Version,
     ) -> impl Iterator<Item = (u32, &Detector)> {
         let all = self.targets.range((id.clone(), version, 0)..=(id.clone(), version, u32::MAX));
-        all.map(|((.., place), target)| (*place, target))
+        all.map(|((.., index), target)| (*index, target))
     }
 
     /// What the health checks of targets have got, by their URLs.

@@ -156,12 +156,13 @@ impl Overview {
             ..Overview::default()
         };
         rules.values().for_each(|(_, rule)| overview.add_targets(rule.targets()));
-        for ((region, place), (attempts, latencies)) in flows {
-            let Some(address) = find(rules, &place) else { continue };
+        for ((region, target_key), (attempts, latencies)) in flows {
+            let Some(address) = find(rules, &target_key) else { continue };
             if let Some(target) = overview.targets.get_mut(address) {
                 target.attempts.add(attempts);
             }
-            *overview.shares.entry((place.rule, address.clone())).or_default() += attempts.total();
+            *overview.shares.entry((target_key.rule, address.clone())).or_default() +=
+                attempts.total();
             let flow = overview.flows.entry((region, address.clone())).or_default();
             flow.0.add(attempts);
             flow.1 += &latencies;
@@ -196,8 +197,8 @@ impl Overview {
     fn find_slow(&mut self, traffic: &FleetTraffic, rules: &Rules) {
         // Of one region to one target, whichever rule: the last median, and the lowest usual one.
         let mut medians: BTreeMap<(&TargetAddress, &str), (f64, f64)> = BTreeMap::new();
-        for ((region, place), median) in traffic.medians() {
-            let Some(address) = find(rules, place) else { continue };
+        for ((region, target_key), median) in traffic.medians() {
+            let Some(address) = find(rules, target_key) else { continue };
             let (last, usual) = medians.entry((address, region)).or_insert((0.0, f64::MAX));
             (*last, *usual) = (last.max(median.last_ms), usual.min(median.usual_ms));
         }
@@ -219,8 +220,8 @@ impl Overview {
     fn find_ejected(&mut self, traffic: &FleetTraffic, rules: &Rules, now: Moment) {
         let mut by: BTreeMap<&TargetAddress, (BTreeSet<&NodeId>, Moment)> = BTreeMap::new();
         for (node, heard) in traffic.nodes(now) {
-            for (place, (_, since)) in &heard.troubled {
-                let Some(address) = find(rules, place) else { continue };
+            for (target_key, (_, since)) in &heard.troubled {
+                let Some(address) = find(rules, target_key) else { continue };
                 let (nodes, first) = by.entry(address).or_insert((BTreeSet::new(), *since));
                 nodes.insert(node);
                 *first = (*first).min(*since);
@@ -233,8 +234,8 @@ impl Overview {
 
     fn find_unreachable(&mut self, traffic: &FleetTraffic, rules: &Rules, now: Moment) {
         let refused: BTreeMap<&TargetPlace, _> = traffic.refused(now).collect();
-        for (place, refused) in refused {
-            let Some(address) = find(rules, place) else { continue };
+        for (target_key, refused) in refused {
+            let Some(address) = find(rules, target_key) else { continue };
             let how = Failure::of(refused.attempts, refused.state);
             let is_sure = refused.state > TargetCondition::Failing
                 || refused.attempts.unsuccessful() >= FAILED_ATTEMPTS;
@@ -267,22 +268,22 @@ pub fn troubled_rules<'a>(
 ) -> BTreeMap<&'a TargetAddress, BTreeSet<RuleId>> {
     let unused = traffic.nodes(now).flat_map(|(_, node)| node.troubled.keys());
     let mut all: BTreeMap<_, BTreeSet<RuleId>> = BTreeMap::new();
-    for place in unused.chain(traffic.refused(now).map(|(place, _)| place)) {
-        if let Some(address) = find(rules, place) {
-            all.entry(address).or_default().insert(place.rule.clone());
+    for target_key in unused.chain(traffic.refused(now).map(|(target_key, _)| target_key)) {
+        if let Some(address) = find(rules, target_key) {
+            all.entry(address).or_default().insert(target_key.rule.clone());
         }
     }
     all
 }
 
 /// The target that a node means.
-fn find<'a>(rules: &'a Rules, place: &TargetPlace) -> Option<&'a TargetAddress> {
-    let (version, rule) = rules.get(&place.rule)?;
+fn find<'a>(rules: &'a Rules, target_key: &TargetPlace) -> Option<&'a TargetAddress> {
+    let (version, rule) = rules.get(&target_key.rule)?;
     // Another version may have other targets at its places.
-    if place.version != Some(*version) {
+    if target_key.version != Some(*version) {
         return None;
     }
-    rule.target_at(place.place).map(|target| &target.address)
+    rule.target_at(target_key.place).map(|target| &target.address)
 }
 
 /// Attempts that have to fail before a target without an ejection counts as unreachable.

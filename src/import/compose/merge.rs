@@ -45,15 +45,15 @@ pub(super) fn merge(base: &mut Value, over: Value) {
             continue;
         }
         let name = key.strip_suffix(OVERRIDE).unwrap_or(&key);
-        let place = base.entry(name).or_insert(Value::Null);
+        let slot = base.entry(name).or_insert(Value::Null);
         let is_command = matches!(name, "command" | "entrypoint") && !value.is_object();
         if name != key || is_command {
-            *place = Value::Null;
+            *slot = Value::Null;
         }
-        if matches!(name, "labels" | "environment") && !place.is_null() {
-            merge_pairs(place, &value);
+        if matches!(name, "labels" | "environment") && !slot.is_null() {
+            merge_pairs(slot, &value);
         } else {
-            merge(place, value);
+            merge(slot, value);
         }
     }
 }

@@ -18,18 +18,18 @@ const DEPLOYMENT_PARAMETERS: [&str; 4] =
 /// The notes about the settings of a Gateway and of one of its listeners.
 pub(super) fn notes(gateway: &Gateway, listener: &Checked<Listener>) -> Vec<Note> {
     let spec = &gateway.spec;
-    let place = format!("Gateway {}, spec", gateway.full_name());
-    let mut notes = spec.notes(&place);
-    notes.extend(listener.notes(&format!("{place}.listeners")));
+    let location = format!("Gateway {}, spec", gateway.full_name());
+    let mut notes = spec.notes(&location);
+    notes.extend(listener.notes(&format!("{location}.listeners")));
     if listener.tls.mode == Some(TlsMode::Passthrough) && listener.is_https() {
-        let what = format!("{place}.listeners: the mode Passthrough needs the protocol TLS");
+        let what = format!("{location}.listeners: the mode Passthrough needs the protocol TLS");
         notes.push(Note::closing(what, "write protocol: TLS, and attach a TLSRoute"));
     }
     if spec.backend_tls.is_some() || spec.tls.backend.is_some() {
-        let what = format!("{place}: its client certificate is not presented to targets");
+        let what = format!("{location}: its client certificate is not presented to targets");
         notes.push(Note::new(what, "let the targets accept nodes without it"));
     }
-    let setting = format!("{place}.infrastructure.parametersRef");
+    let setting = format!("{location}.infrastructure.parametersRef");
     if has_unknown_parameters(gateway) {
         notes.push(Note::unknown(&setting));
     } else if spec.infrastructure.parameters_ref.is_some() {
@@ -68,9 +68,9 @@ pub(super) fn client_check(
     cluster: &Cluster,
 ) -> Result<Option<ClientCheck>, Note> {
     let Some(validation) = validation(&gateway.spec, listener) else { return Ok(None) };
-    let place = format!("frontend validation of the Gateway {}", gateway.full_name());
+    let location = format!("frontend validation of the Gateway {}", gateway.full_name());
     if let Some(mode) = validation.mode.as_ref().filter(|mode| *mode != "AllowValidOnly") {
-        return Err(Missing::ClientCertificate.note(&format!("{place}, mode {mode}")));
+        return Err(Missing::ClientCertificate.note(&format!("{location}, mode {mode}")));
     }
     let read = |key: Key| {
         let is_usable = is_granted(&key.0, &key.1, &key.2, gateway, cluster);
@@ -78,7 +78,7 @@ pub(super) fn client_check(
     };
     let texts: Vec<String> = authorities(gateway, validation).map(read).collect();
     ClientCheck::trusting(&texts).map(Some).ok_or_else(|| {
-        let what = format!("{place}: ca.crt of one of its caCertificateRefs was not found");
+        let what = format!("{location}: ca.crt of one of its caCertificateRefs was not found");
         Note::closing(
             what,
             "provide that object, with a ReferenceGrant if it is in another namespace",

@@ -40,7 +40,7 @@ pub use self::gateways::{Gateways, is_named};
 pub use self::listener_settings::has_unknown_parameters;
 pub use self::listeners::{Condition, Parent};
 pub use self::nginx::{hsts_of_rule, is_of_controller};
-pub use self::published::{Published, place};
+pub use self::published::{Published, host_path};
 pub use self::routes::RouteState;
 pub use self::served::{SecretName, Served, TlsReference};
 pub(crate) use self::traefik_objects::add_traefik_objects;

@@ -21,21 +21,24 @@ pub struct Published {
     /// The `Strict-Transport-Security` of each host that has a rule, even a closed one. The empty
     /// name stands for rules without hosts.
     pub hsts: BTreeMap<String, Option<String>>,
-    /// The host and the path of each route, as `place` gives them.
-    pub places: BTreeSet<(String, String)>,
+    /// The host and the path of each route, as `host_path` gives them.
+    pub host_paths: BTreeSet<(String, String)>,
     pub input: StoredInput,
 }
 
 /// A host and the path of an alternative, in a form that drafts and rules have in common.
-pub fn place(host: &str, path: Option<&Value>) -> (String, String) {
+pub fn host_path(host: &str, path: Option<&Value>) -> (String, String) {
     let text = path.and_then(|it| it.as_object()?.values().next()?.as_str()).unwrap_or_default();
     (host.to_owned(), text.trim_end_matches('/').to_owned())
 }
 
 impl Published {
     /// Whether a route has this host, and a path of this draft.
-    pub(super) fn has_place(&self, host: &str, draft: &Draft) -> bool {
-        draft.alternatives.iter().any(|it| self.places.contains(&place(host, it.get("path"))))
+    pub(super) fn has_host_path(&self, host: &str, draft: &Draft) -> bool {
+        draft
+            .alternatives
+            .iter()
+            .any(|it| self.host_paths.contains(&host_path(host, it.get("path"))))
     }
 
     /// Whether there is a rule for a draft of this name.

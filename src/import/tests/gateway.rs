@@ -131,7 +131,7 @@ fn of_several_gateways_only_the_named_ones_are_served() {
         }
         let mistyped = translate(objects, &["other/edge"]);
         assert!(mistyped.drafts.is_empty());
-        assert!(mistyped.notes.iter().any(|(place, _)| place == "--gateway other/edge"));
+        assert!(mistyped.notes.iter().any(|(location, _)| location == "--gateway other/edge"));
     }
 }
 

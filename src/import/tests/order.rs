@@ -98,7 +98,7 @@ fn every_request_goes_to_the_first_route_that_matches_it() {
         }
     }
     for _ in 0..100 {
-        let mut drafts: Vec<Draft> = (0..5).map(|place| random_draft(-place, rng)).collect();
+        let mut drafts: Vec<Draft> = (0..5).map(|position| random_draft(-position, rng)).collect();
         let alone: Vec<_> =
             drafts.iter().map(|it| table(finish(std::slice::from_ref(it)))).collect();
         drafts.shuffle(rng);

@@ -11,12 +11,12 @@ use crate::fields::text_of;
 use crate::missing::{Missing, Note};
 
 /// `rateLimit`: so many requests per `period`, of each client.
-pub(super) fn rate_limit(mut settings: Settings, place: &str, route: &mut Route) {
+pub(super) fn rate_limit(mut settings: Settings, location: &str, route: &mut Route) {
     let average = settings.number("average").unwrap_or(0);
     let period = settings.read("period", |value| parse_duration(&duration(&text_of(value)?)).ok());
     let period = period.map_or(1.0, |period| period.as_secs_f64());
     let burst = settings.number("burst").unwrap_or(1).clamp(1, MOST);
-    let key = settings.section("sourceCriterion").and_then(|key| client(key, place, route));
+    let key = settings.section("sourceCriterion").and_then(|key| client(key, location, route));
     let is_shared = settings.section("redis").is_some();
     // Zero is no limit.
     if average > 0 && period > 0.0 {
@@ -29,7 +29,7 @@ pub(super) fn rate_limit(mut settings: Settings, place: &str, route: &mut Route)
         }
         route.draft.filters.add("rateLimit", limit);
     }
-    route.close_for_unknown(settings, place);
+    route.close_for_unknown(settings, location);
 }
 
 /// In the largest unit that keeps the number whole.
@@ -42,43 +42,47 @@ fn rate(average: u64, period: f64) -> String {
 }
 
 /// What counts as one client, unless it is the address.
-fn client(mut criterion: Settings, place: &str, route: &mut Route) -> Option<Value> {
+fn client(mut criterion: Settings, location: &str, route: &mut Route) -> Option<Value> {
     let header = criterion.text("requestHeaderName").map(|name| json!({ "header": name }));
     let host = criterion.flag("requestHost").then(|| json!({ "template": "{host}" }));
-    if let Some(note) = ip_strategy(&mut criterion, place, route) {
+    if let Some(note) = ip_strategy(&mut criterion, location, route) {
         route.draft.note(note);
     }
-    route.close_for_unknown(criterion, place);
+    route.close_for_unknown(criterion, location);
     header.or(host)
 }
 
 /// Takes `ipStrategy`. Returns a note if it reads the client's address from `X-Forwarded-For`.
-pub(super) fn ip_strategy(settings: &mut Settings, place: &str, route: &mut Route) -> Option<Note> {
+pub(super) fn ip_strategy(
+    settings: &mut Settings,
+    location: &str,
+    route: &mut Route,
+) -> Option<Note> {
     let mut strategy = settings.section("ipStrategy")?;
-    let place = format!("{place}, ipStrategy");
+    let location = format!("{location}, ipStrategy");
     let reads_header = ["depth", "excludedIPs"].map(|key| strategy.is_set(key)).contains(&true);
-    route.note_untranslated(&mut strategy, &["ipv6Subnet"], &place);
-    route.close_for_unknown(strategy, &place);
-    let what = format!("{place}: nodes find the client's address themselves");
+    route.note_untranslated(&mut strategy, &["ipv6Subnet"], &location);
+    route.close_for_unknown(strategy, &location);
+    let what = format!("{location}: nodes find the client's address themselves");
     let instead = "start nodes with --trusted-proxies, and remove ipStrategy";
     reads_header.then(|| Note::new(what, instead))
 }
 
 /// `basicAuth`. Traefik passes `Authorization` on unless told not to.
-pub(super) fn basic_auth(mut settings: Settings, place: &str, route: &mut Route) {
+pub(super) fn basic_auth(mut settings: Settings, location: &str, route: &mut Route) {
     if settings.text("usersFile").is_some() {
-        let what = format!("{place}, usersFile: its lines are not here");
+        let what = format!("{location}, usersFile: its lines are not here");
         let instead = "filters: [{ basicAuth: { usersFile: … } }], with the file in the directory `logins` of each node";
         return route.draft.note(Note::closing(what, instead));
     }
     let users = settings.texts("users");
     if let Some(flaw) = users.iter().find_map(|line| passwords::read_line(line).err()) {
         let instead = "make a line for the filter basicAuth with: tradewind password NAME";
-        return route.draft.note(Note::closing(format!("{place}: {}", flaw.detail), instead));
+        return route.draft.note(Note::closing(format!("{location}: {}", flaw.detail), instead));
     }
     if users.is_empty() {
         let instead = "filters: [{ basicAuth: { users: … } }]";
-        return route.draft.note(Note::closing(format!("{place}: it has no users"), instead));
+        return route.draft.note(Note::closing(format!("{location}: it has no users"), instead));
     }
     let mut login = json!({ "users": users });
     for (key, field) in [("realm", "realm"), ("headerField", "userHeader")] {
@@ -90,15 +94,15 @@ pub(super) fn basic_auth(mut settings: Settings, place: &str, route: &mut Route)
         login["forward"] = json!(true);
     }
     route.draft.filters.add("basicAuth", login);
-    route.close_for_unknown(settings, place);
+    route.close_for_unknown(settings, location);
 }
 
 /// `forwardAuth`: the auth service becomes a rule of its own, for a host that nobody asks for.
-pub(super) fn forward_auth(mut settings: Settings, place: &str, route: &mut Route) {
+pub(super) fn forward_auth(mut settings: Settings, location: &str, route: &mut Route) {
     let address = settings.text("address").unwrap_or_default();
     let (url, path) = split_url(&address);
     if url.is_empty() {
-        return route.draft.note(Missing::LoginService.note(place));
+        return route.draft.note(Missing::LoginService.note(location));
     }
     let mut login = json!({ "rule": url });
     login["path"] = json!(if path.is_empty() { "/" } else { path });
@@ -108,22 +112,24 @@ pub(super) fn forward_auth(mut settings: Settings, place: &str, route: &mut Rout
     }
     let cookies = settings.texts("addAuthCookiesToResponse");
     if settings.text("addAuthCookiesToResponseRegex").is_some_and(|regex| !regex.is_empty()) {
-        let what = format!("{place}, addAuthCookiesToResponseRegex: clients get all cookies");
+        let what = format!("{location}, addAuthCookiesToResponseRegex: clients get all cookies");
         route.draft.note(Note::new(what, "list their names in copyCookies of forwardAuth"));
     } else if !cookies.is_empty() {
         login["copyCookies"] = json!(cookies);
     }
     if settings.flag("preserveRequestMethod") {
-        let what = format!("{place}, preserveRequestMethod: the auth service always gets a GET");
+        let what = format!("{location}, preserveRequestMethod: the auth service always gets a GET");
         route.draft.note(Note::new(what, "let the service read X-Forwarded-Method"));
     }
-    route.note_untranslated(&mut settings, &["tls", "headerField", "authSigninURL"], place);
+    route.note_untranslated(&mut settings, &["tls", "headerField", "authSigninURL"], location);
     if settings.is_set("authResponseHeadersRegex") {
-        let what = format!("{place}, authResponseHeadersRegex: clients could send these headers");
+        let what =
+            format!("{location}, authResponseHeadersRegex: clients could send these headers");
         route.draft.note(Note::closing(what, "list their names in authResponseHeaders"));
     }
     if settings.flag("forwardBody") {
-        let what = format!("{place}, forwardBody: the auth service would decide without the body");
+        let what =
+            format!("{location}, forwardBody: the auth service would decide without the body");
         route.draft.note(Note::closing(what, "remove it, if the service needs only the headers"));
     }
     // The service gets all headers and no body, and its `Location` is always preserved.
@@ -135,11 +141,11 @@ pub(super) fn forward_auth(mut settings: Settings, place: &str, route: &mut Rout
         "preserveLocationHeader",
     ]);
     route.draft.filters.add("forwardAuth", login);
-    route.close_for_unknown(settings, place);
+    route.close_for_unknown(settings, location);
 }
 
 /// `compress`.
-pub(super) fn compression(mut settings: Settings, place: &str, route: &mut Route) {
+pub(super) fn compression(mut settings: Settings, location: &str, route: &mut Route) {
     let mut compression = json!({});
     let types = settings.texts("includedContentTypes");
     if !types.is_empty() {
@@ -154,9 +160,9 @@ pub(super) fn compression(mut settings: Settings, place: &str, route: &mut Route
         compression["codings"] = json!(codings);
     }
     settings.ignore(&["defaultEncoding"]);
-    route.note_untranslated(&mut settings, &["excludedContentTypes"], place);
+    route.note_untranslated(&mut settings, &["excludedContentTypes"], location);
     route.draft.filters.add("compression", compression);
-    route.close_for_unknown(settings, place);
+    route.close_for_unknown(settings, location);
 }
 
 /// The largest number in a limit.

@@ -125,7 +125,7 @@ impl EntryPoints {
     }
 
     /// Places a router that names these entry points, and has these TLS settings of its own.
-    pub(super) fn place(
+    pub(super) fn assign(
         &self,
         names: &[String],
         tls: Option<&Tls>,
@@ -168,24 +168,26 @@ impl EntryPoints {
         if !listeners.is_empty() {
             return Placement::Served(listeners);
         }
-        obstacle.unwrap_or_else(|| self.place_unserved(names, translation))
+        obstacle.unwrap_or_else(|| self.assign_unserved(names, translation))
     }
 
-    fn place_unserved(&self, names: &[String], translation: &mut Translation) -> Placement {
-        let place = format!("entryPoints {}", names.join(", "));
+    fn assign_unserved(&self, names: &[String], translation: &mut Translation) -> Placement {
+        let location = format!("entryPoints {}", names.join(", "));
         let is_internal = names.iter().all(|name| name == INTERNAL);
         if !is_internal && !names.iter().any(|name| self.all.contains_key(name)) {
-            let what = format!("{place}: Traefik's static configuration has no such entry point");
+            let what =
+                format!("{location}: Traefik's static configuration has no such entry point");
             let instead = "correct the name, or import the file that defines it";
             return Placement::Closed(Note::closing(what, instead));
         }
         if is_internal || !translation.choices.entry_points.is_empty() {
-            let what = format!("{place}: the router is left out, because the fleet serves others");
+            let what =
+                format!("{location}: the router is left out, because the fleet serves others");
             return Placement::LeftOut(Note::advice(what, "to serve it, add --entry-point NAME"));
         }
         let choice =
             MissingChoice { kind: Entrance::EntryPoint, names: self.all.keys().cloned().collect() };
-        let note = Note::closing(format!("{place}: {choice}"), choice.next_step());
+        let note = Note::closing(format!("{location}: {choice}"), choice.next_step());
         translation.missing_choices.insert(choice);
         Placement::Closed(note)
     }

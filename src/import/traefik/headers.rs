@@ -9,7 +9,7 @@ use crate::filters::HeaderEdit;
 use crate::missing::Note;
 
 /// Adds what the middleware does to a route.
-pub(super) fn apply(mut headers: Settings, place: &str, route: &mut Route) {
+pub(super) fn apply(mut headers: Settings, location: &str, route: &mut Route) {
     for (key, target) in
         [("customRequestHeaders", "requestHeaders"), ("customResponseHeaders", "responseHeaders")]
     {
@@ -22,7 +22,7 @@ pub(super) fn apply(mut headers: Settings, place: &str, route: &mut Route) {
             }
         }
     }
-    cors(&mut headers, place, route);
+    cors(&mut headers, location, route);
     security(&mut headers, route);
     let status = if headers.flag("sslTemporaryRedirect") { 307 } else { 308 };
     if headers.flag("sslRedirect") {
@@ -31,7 +31,7 @@ pub(super) fn apply(mut headers: Settings, place: &str, route: &mut Route) {
     }
     if ["sslProxyHeaders", "hostsProxyHeaders"].map(|key| headers.is_set(key)).contains(&true) {
         let what =
-            format!("{place}, headers of a proxy in front: nodes trust a proxy by its address");
+            format!("{location}, headers of a proxy in front: nodes trust a proxy by its address");
         route.draft.note(Note::new(what, "start nodes with --trusted-proxies"));
     }
     let hosts = headers.texts("allowedHosts");
@@ -40,12 +40,12 @@ pub(super) fn apply(mut headers: Settings, place: &str, route: &mut Route) {
             hosts.iter().map(|host| literal(&host.to_ascii_lowercase())).collect();
         route.draft.filters.add("access", json!({ "allow": [{ "hostRegex": names.join("|") }] }));
     }
-    route.note_untranslated(&mut headers, &["publicKey", "sslHost"], place);
+    route.note_untranslated(&mut headers, &["publicKey", "sslHost"], location);
     headers.ignore(&["isDevelopment", "sslForceHost"]);
-    route.close_for_unknown(headers, place);
+    route.close_for_unknown(headers, location);
 }
 
-fn cors(headers: &mut Settings, place: &str, route: &mut Route) {
+fn cors(headers: &mut Settings, location: &str, route: &mut Route) {
     let origins = headers.texts("accessControlAllowOriginList");
     let expressions = headers.texts("accessControlAllowOriginListRegex");
     let mut cors = json!({});
@@ -69,7 +69,7 @@ fn cors(headers: &mut Settings, place: &str, route: &mut Route) {
     }
     headers.ignore(&["addVaryHeader"]);
     if !expressions.is_empty() {
-        let what = format!("{place}, accessControlAllowOriginListRegex: origins are listed");
+        let what = format!("{location}, accessControlAllowOriginListRegex: origins are listed");
         route.draft.note(Note::new(what, "cors: { origins: [\"https://*.shop.example\"] }"));
     }
     if origins.is_empty() {

@@ -33,16 +33,16 @@ pub(super) fn apply(
         return route.draft.note(Note::closing(what, "define one middleware for each kind"));
     };
     let mut settings = Settings::of(settings);
-    let place = format!("middleware {name}, {kind}");
+    let location = format!("middleware {name}, {kind}");
     if kind.eq_ignore_ascii_case("chain") {
         for next in settings.texts("middlewares") {
             apply(&next, &part.provider, configuration, route, depth + 1);
         }
-        return route.close_for_unknown(settings, &place);
+        return route.close_for_unknown(settings, &location);
     }
     match missing(&kind) {
-        Some(missing) => route.draft.note(missing.note(&place)),
-        None => one(&kind.to_ascii_lowercase(), settings, &place, route),
+        Some(missing) => route.draft.note(missing.note(&location)),
+        None => one(&kind.to_ascii_lowercase(), settings, &location, route),
     }
 }
 
@@ -59,15 +59,15 @@ fn missing(kind: &str) -> Option<Missing> {
 }
 
 /// A middleware that rules have, by its name in lower case.
-fn one(kind: &str, mut settings: Settings, place: &str, route: &mut Route) {
+fn one(kind: &str, mut settings: Settings, location: &str, route: &mut Route) {
     match kind {
         "addprefix" | "stripprefix" | "replacepath" | "replacepathregex" => {
             match path_edit(kind, &mut settings) {
                 Some(edit) => route.edits.push(edit),
-                None => route.draft.note(incomplete(place)),
+                None => route.draft.note(incomplete(location)),
             }
         }
-        "redirectscheme" => redirect_scheme(&mut settings, place, route),
+        "redirectscheme" => redirect_scheme(&mut settings, location, route),
         "redirectregex" => match UrlRedirect::read(&mut settings) {
             Ok(redirect) => match redirect.as_filter() {
                 Some(when) => {
@@ -78,17 +78,17 @@ fn one(kind: &str, mut settings: Settings, place: &str, route: &mut Route) {
             Err(why) => {
                 let instead =
                     "write a rule with redirect: docs/guides/recipes.md#moving-a-part-of-the-path";
-                route.draft.note(Note::closing(format!("{place}: {why}"), instead));
+                route.draft.note(Note::closing(format!("{location}: {why}"), instead));
             }
         },
-        "headers" => return headers::apply(settings, place, route),
-        "ratelimit" => return clients::rate_limit(settings, place, route),
-        "basicauth" => return clients::basic_auth(settings, place, route),
-        "forwardauth" => return clients::forward_auth(settings, place, route),
-        "compress" => return clients::compression(settings, place, route),
-        "ipallowlist" | "ipwhitelist" => allow(&mut settings, place, route),
-        "inflightreq" => in_flight(&mut settings, place, route),
-        "buffering" => buffering(&mut settings, place, route),
+        "headers" => return headers::apply(settings, location, route),
+        "ratelimit" => return clients::rate_limit(settings, location, route),
+        "basicauth" => return clients::basic_auth(settings, location, route),
+        "forwardauth" => return clients::forward_auth(settings, location, route),
+        "compress" => return clients::compression(settings, location, route),
+        "ipallowlist" | "ipwhitelist" => allow(&mut settings, location, route),
+        "inflightreq" => in_flight(&mut settings, location, route),
+        "buffering" => buffering(&mut settings, location, route),
         "retry" => {
             let attempts = settings.number("attempts").unwrap_or(1).clamp(1, 10);
             route.draft.set_in("retry", "attempts", json!(attempts));
@@ -97,28 +97,29 @@ fn one(kind: &str, mut settings: Settings, place: &str, route: &mut Route) {
             }
             // A pause between attempts belongs to every retry.
             settings.ignore(&["initialInterval"]);
-            route.note_untranslated(&mut settings, &RETRY_CONDITIONS, place);
+            route.note_untranslated(&mut settings, &RETRY_CONDITIONS, location);
         }
         // Failing targets are always ejected, and content types are never guessed.
         "circuitbreaker" | "contenttype" => return,
         "stripprefixregex" => {
-            let what = format!("{place}: rules remove prefixes by their names");
+            let what = format!("{location}: rules remove prefixes by their names");
             let instead = "path.regex with a named group, and rewrite.pathTemplate";
             route.draft.note(Note::closing(what, instead));
             return;
         }
         _ => {
-            let what = format!("{place}: rules have no such filter, and it may protect the router");
+            let what =
+                format!("{location}: rules have no such filter, and it may protect the router");
             let instead = "docs/guides/migrating.md#terms-of-other-proxies has what comes closest";
             route.draft.note(Note::closing(what, instead));
             return;
         }
     }
-    route.close_for_unknown(settings, place);
+    route.close_for_unknown(settings, location);
 }
 
-fn incomplete(place: &str) -> Note {
-    Note::closing(format!("{place}: a required setting is missing"), "add it, and import again")
+fn incomplete(location: &str) -> Note {
+    Note::closing(format!("{location}: a required setting is missing"), "add it, and import again")
 }
 
 fn path_edit(kind: &str, settings: &mut Settings) -> Option<PathEdit> {
@@ -136,11 +137,11 @@ fn path_edit(kind: &str, settings: &mut Settings) -> Option<PathEdit> {
     }
 }
 
-fn redirect_scheme(settings: &mut Settings, place: &str, route: &mut Route) {
+fn redirect_scheme(settings: &mut Settings, location: &str, route: &mut Route) {
     let status = if settings.flag("permanent") { 308 } else { 307 };
     let port = settings.number("port").filter(|port| *port != 443 && *port != 80);
     let Some(scheme) = settings.text("scheme").map(|scheme| scheme.to_ascii_lowercase()) else {
-        return route.draft.note(incomplete(place));
+        return route.draft.note(incomplete(location));
     };
     let mut redirect = json!({ "scheme": scheme, "status": status });
     if let Some(port) = port {
@@ -153,42 +154,42 @@ fn redirect_scheme(settings: &mut Settings, place: &str, route: &mut Route) {
     }
 }
 
-fn allow(settings: &mut Settings, place: &str, route: &mut Route) {
+fn allow(settings: &mut Settings, location: &str, route: &mut Route) {
     let networks = settings.texts("sourceRange");
     let mut access = json!({ "allow": [{ "clientAddress": networks }] });
     if let Some(status) = settings.number("rejectStatusCode") {
         access["status"] = json!(status);
     }
     if networks.is_empty() {
-        let what = format!("{place}: it lists no network");
+        let what = format!("{location}: it lists no network");
         return route.draft.note(Note::closing(what, "filters: [{ access: { allow: … } }]"));
     }
     route.draft.filters.add("access", access);
     // The address of the proxy in front may itself be in an allowed network.
-    if let Some(note) = clients::ip_strategy(settings, place, route) {
+    if let Some(note) = clients::ip_strategy(settings, location, route) {
         let instead =
             "start nodes with --trusted-proxies, and use the filter access with clientAddress";
         route.draft.note(Note::closing(note.what, instead));
     }
 }
 
-fn in_flight(settings: &mut Settings, place: &str, route: &mut Route) {
+fn in_flight(settings: &mut Settings, location: &str, route: &mut Route) {
     let mut by_client = false;
     if let Some(mut criterion) = settings.section("sourceCriterion") {
         by_client = criterion.is_set("requestHeaderName");
         by_client |= criterion.section("ipStrategy").is_some();
         criterion.ignore(&["requestHost"]);
-        route.close_for_unknown(criterion, place);
+        route.close_for_unknown(criterion, location);
     }
     let amount = settings.number("amount");
     match amount {
-        _ if by_client => route.draft.note(Missing::ClientShare.note(place)),
+        _ if by_client => route.draft.note(Missing::ClientShare.note(location)),
         Some(amount) => route.draft.set_in("limits", "maxInFlight", json!(amount)),
         None => {}
     }
 }
 
-fn buffering(settings: &mut Settings, place: &str, route: &mut Route) {
+fn buffering(settings: &mut Settings, location: &str, route: &mut Route) {
     let size = |bytes: u64| json!(format!("{bytes}B"));
     if let Some(bytes) = settings.number("maxRequestBodyBytes").filter(|bytes| *bytes > 0) {
         route.draft.set_in("limits", "maxRequestBody", size(bytes));
@@ -204,7 +205,7 @@ fn buffering(settings: &mut Settings, place: &str, route: &mut Route) {
         "disableRequestBuffer",
         "disableResponseBuffer",
     ];
-    route.note_untranslated(settings, &others, place);
+    route.note_untranslated(settings, &others, location);
 }
 
 /// The settings of `retry` that choose which requests are repeated.

@@ -68,14 +68,15 @@ impl UrlRedirect {
         let last = host
             .rsplit_once("(?<part")
             .and_then(|(_, group)| group.strip_suffix(">.*)").or(group.strip_suffix(">.+)")));
-        let is_place = |text: &str, group: &str| {
+        let is_placeholder = |text: &str, group: &str| {
             text.ends_with(&format!("${group}")) || text.ends_with(&format!("${{{group}}}"))
         };
         let kept = match (path, last) {
-            ("", Some(group)) => new_path.is_empty() && is_place(new_host, group),
+            ("", Some(group)) => new_path.is_empty() && is_placeholder(new_host, group),
             ("", None) => is_open && new_path.is_empty(),
-            (path, _) => rest_group(path)
-                .is_some_and(|group| new_path.len() <= "/${9}".len() && is_place(new_path, group)),
+            (path, _) => rest_group(path).is_some_and(|group| {
+                new_path.len() <= "/${9}".len() && is_placeholder(new_path, group)
+            }),
         };
         let mut condition = (!kept && !path.is_empty()).then(|| path.to_owned());
         if !kept {

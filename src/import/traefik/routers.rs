@@ -43,7 +43,7 @@ pub(crate) fn translate(configuration: &Configuration, all: &mut Translation) {
     let mut https_hosts = HttpsHosts::default();
     let mut placed = Vec::new();
     for mut router in routers {
-        let listeners = match entry_points.place(&router.entry_points, router.tls.as_ref(), all) {
+        let listeners = match entry_points.assign(&router.entry_points, router.tls.as_ref(), all) {
             // What an entry point does with requests does not apply to connections.
             Placement::Served(_) if router.passes() => vec![Listener::default()],
             Placement::Served(listeners) => listeners,

@@ -39,8 +39,8 @@ impl Route {
     }
 
     /// Closes the route if any of these settings are left.
-    pub(super) fn close_for_unknown(&mut self, settings: Settings, place: &str) {
-        self.add_notes(settings.unknown(place));
+    pub(super) fn close_for_unknown(&mut self, settings: Settings, location: &str) {
+        self.add_notes(settings.unknown(location));
     }
 
     /// Notes those of these keys that are set. They are not translated, and protect nothing.
@@ -48,10 +48,10 @@ impl Route {
         &mut self,
         settings: &mut Settings,
         keys: &[&str],
-        place: &str,
+        location: &str,
     ) {
         for key in keys.iter().filter(|key| settings.is_set(key)) {
-            let what = format!("{place}, {key}: rules have no such setting");
+            let what = format!("{location}, {key}: rules have no such setting");
             let instead = "docs/guides/migrating.md#terms-of-other-proxies has what comes closest";
             self.draft.note(Note::new(what, instead));
         }

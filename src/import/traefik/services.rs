@@ -76,12 +76,12 @@ fn collect(
         Err(note) => return route.draft.note(note),
     };
     let mut service = Settings::of(part.settings.clone());
-    let place = format!("service {name}");
+    let location = format!("service {name}");
     for middleware in service.texts("middlewares") {
         if depth == 0 {
             middlewares::apply(&middleware, &part.provider, configuration, route, 0);
         } else {
-            let what = format!("{place}, middlewares: filters apply to all targets of a rule");
+            let what = format!("{location}, middlewares: filters apply to all targets of a rule");
             route.draft.note(Note::closing(what, "move the middlewares to the router"));
         }
     }
@@ -97,7 +97,7 @@ fn collect(
         COMPOSITE_KINDS.into_iter().find_map(|kind| Some((kind, service.section(kind)?)))
     {
         sticky(&mut settings, &identity, route);
-        let children = children(kind, settings, &format!("{place}, {kind}"), route);
+        let children = children(kind, settings, &format!("{location}, {kind}"), route);
         let first = sets.len();
         for (name, share) in &children {
             // A fallback comes after all levels of the main service.
@@ -112,11 +112,12 @@ fn collect(
         }
         let has_fallback = sets[first..].iter().any(|set| set.priority > priority);
         if kind != "failover" && children.len() > 1 && has_fallback {
-            let what = format!("{place}: a fallback is used only when all main services are down");
+            let what =
+                format!("{location}: a fallback is used only when all main services are down");
             route.draft.note(Note::new(what, "put the weighted service inside the failover one"));
         }
     }
-    route.close_for_unknown(service, &place);
+    route.close_for_unknown(service, &location);
 }
 
 /// What identifies a service on every machine. Each provider has names of its own.
@@ -131,7 +132,7 @@ fn identity(name: &str, provider: &str) -> String {
 fn children(
     kind: &str,
     mut settings: Settings,
-    place: &str,
+    location: &str,
     route: &mut Route,
 ) -> Vec<(String, u64)> {
     let mut children = Vec::new();
@@ -140,18 +141,18 @@ fn children(
             for key in ["service", "fallback"] {
                 children.push((settings.text(key).unwrap_or_default(), 1));
             }
-            route.note_untranslated(&mut settings, &["errors"], place);
+            route.note_untranslated(&mut settings, &["errors"], location);
         }
         "mirroring" => {
             children.push((settings.text("service").unwrap_or_default(), 1));
-            route.draft.note(Missing::Mirror.note(place));
+            route.draft.note(Missing::Mirror.note(location));
             settings.ignore(&["mirrors", "mirrorBody", "maxBodySize"]);
         }
         _ => {
             for mut child in settings.list("services").into_iter().map(Settings::of) {
                 let name = child.text("name").unwrap_or_default();
                 children.push((name, child.number("weight").unwrap_or(1)));
-                route.close_for_unknown(child, place);
+                route.close_for_unknown(child, location);
             }
             if kind == "highestRandomWeight" {
                 client_address(route);
@@ -159,7 +160,7 @@ fn children(
         }
     }
     settings.ignore(&["healthCheck"]);
-    route.close_for_unknown(settings, place);
+    route.close_for_unknown(settings, location);
     children
 }
 
@@ -225,7 +226,7 @@ fn servers(
     proxy_protocol(&mut balancer, &format!("service {name}"), route);
     let transport_name = balancer.text("serversTransport");
     match find_transport(transport_name.as_deref(), &part.provider, configuration) {
-        Ok(Some((settings, place))) => transport(settings, &place, &mut found, route),
+        Ok(Some((settings, location))) => transport(settings, &location, &mut found, route),
         Ok(None) => {}
         Err(note) => route.draft.note(note),
     }
@@ -265,10 +266,14 @@ fn health_check(mut check: Settings, name: &str, route: &mut Route) {
         active["host"] = json!(host);
     }
     route.draft.set_in("health", "active", active);
-    let place = format!("service {name}, healthCheck");
+    let location = format!("service {name}, healthCheck");
     check.ignore(&["unhealthyInterval", "followRedirects"]);
-    route.note_untranslated(&mut check, &["scheme", "method", "status", "port", "headers"], &place);
-    route.close_for_unknown(check, &place);
+    route.note_untranslated(
+        &mut check,
+        &["scheme", "method", "status", "port", "headers"],
+        &location,
+    );
+    route.close_for_unknown(check, &location);
 }
 
 /// The cookie that Traefik sets. One cookie names the target at all levels, so that of the outermost
@@ -311,22 +316,22 @@ fn find_transport<'a>(
 }
 
 /// A TCP service or its transport can have `proxyProtocol`.
-fn proxy_protocol(settings: &mut Settings, place: &str, route: &mut Route) {
+fn proxy_protocol(settings: &mut Settings, location: &str, route: &mut Route) {
     if route.draft.passes()
         && let Some(mut header) = settings.section("proxyProtocol")
     {
         route.draft.filters.set("passthrough", json!({ "proxyProtocol": true }));
         if header.number("version") == Some(1) {
-            let what = format!("{place}, proxyProtocol: nodes send version 2");
+            let what = format!("{location}, proxyProtocol: nodes send version 2");
             route.draft.note(Note::new(what, "check that the servers accept it"));
         }
     }
 }
 
 /// Applies a `serversTransport` to the targets of a service.
-fn transport(settings: &Value, place: &str, targets: &mut [Value], route: &mut Route) {
+fn transport(settings: &Value, location: &str, targets: &mut [Value], route: &mut Route) {
     let mut transport = Settings::of(settings.clone());
-    proxy_protocol(&mut transport, place, route);
+    proxy_protocol(&mut transport, location, route);
     let server_name = transport.text("serverName");
     let mut has_tls = false;
     for target in targets {
@@ -339,18 +344,18 @@ fn transport(settings: &Value, place: &str, targets: &mut [Value], route: &mut R
     }
     if transport.flag("insecureSkipVerify") && has_tls {
         route.draft.accept_any_certificate();
-        let what = format!("{place}, insecureSkipVerify: the rule accepts every certificate");
+        let what = format!("{location}, insecureSkipVerify: the rule accepts every certificate");
         route.draft.note(Note::advice(
             what,
             "name the CA of the targets in targetTls.ca if they have one",
         ));
     }
     if transport.is_set("rootCAs") && has_tls {
-        let what = format!("{place}, rootCAs: the flags of a node name the CAs of targets");
+        let what = format!("{location}, rootCAs: the flags of a node name the CAs of targets");
         route.draft.note(Note::advice(what, "start nodes with --target-ca FILE"));
     }
     if has_tls {
-        route.note_untranslated(&mut transport, &TRANSPORT_TLS, place);
+        route.note_untranslated(&mut transport, &TRANSPORT_TLS, location);
     }
     if let Some(mut times) = transport.section("forwardingTimeouts") {
         for (key, field) in [("dialTimeout", "connect"), ("responseHeaderTimeout", "perTry")] {
@@ -359,11 +364,11 @@ fn transport(settings: &Value, place: &str, targets: &mut [Value], route: &mut R
             }
         }
         times.ignore(&["idleConnTimeout", "readIdleTimeout", "pingTimeout"]);
-        route.close_for_unknown(times, &format!("{place}, forwardingTimeouts"));
+        route.close_for_unknown(times, &format!("{location}, forwardingTimeouts"));
     }
     transport.ignore(&TRANSPORT_TLS);
     transport.ignore(&["maxIdleConnsPerHost", "disableHTTP2"]);
-    route.close_for_unknown(transport, place);
+    route.close_for_unknown(transport, location);
 }
 
 /// A duration as rules write it: a number alone means seconds, and there are no fractions.

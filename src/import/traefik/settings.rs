@@ -146,11 +146,11 @@ impl Settings {
     }
 
     /// A closing note for each key that is left, or that could not be read.
-    pub(super) fn unknown(self, place: &str) -> Vec<Note> {
+    pub(super) fn unknown(self, location: &str) -> Vec<Note> {
         let left = self.entries.iter().filter(|(_, value)| !value.is_null());
-        let left = left.map(|(key, _)| Note::unknown(&format!("{place}, {key}")));
+        let left = left.map(|(key, _)| Note::unknown(&format!("{location}, {key}")));
         let unreadable = self.unreadable.iter().map(|key| {
-            let what = format!("{place}, {key}: the value cannot be read");
+            let what = format!("{location}, {key}: the value cannot be read");
             Note::closing(what, "correct the value, and import again")
         });
         left.chain(unreadable).collect()

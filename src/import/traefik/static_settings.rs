@@ -82,10 +82,10 @@ impl StaticSettings {
         let mut settings = Settings::of(settings);
         for (name, value) in settings.entries("entryPoints") {
             let name = name.to_ascii_lowercase();
-            let place = format!("entry point {name}");
+            let location = format!("entry point {name}");
             let entry_point = self.entry_points.entry(name).or_default();
-            entry_point.source = format!("{place} of {source}");
-            entry_point.read(Settings::of(value), &place, all);
+            entry_point.source = format!("{location} of {source}");
+            entry_point.read(Settings::of(value), &location, all);
         }
         if settings.is_set("certificatesResolvers") {
             let instead = "tradewind orchestrator --acme …, and tradewind certificate add HOST";
@@ -117,7 +117,7 @@ impl StaticSettings {
 
 impl EntryPoint {
     /// Adds settings. If several sources define the entry point, the protection of all applies.
-    fn read(&mut self, mut settings: Settings, place: &str, all: &mut Translation) {
+    fn read(&mut self, mut settings: Settings, location: &str, all: &mut Translation) {
         if let Some(address) = settings.text("address") {
             let (address, protocol) = address.split_once('/').unwrap_or((&address, "tcp"));
             self.port = address.rsplit(':').next().and_then(|port| port.parse().ok());
@@ -134,33 +134,34 @@ impl EntryPoint {
                 all.note(&self.source, Note::advice(what, instead));
             }
             proxies.ignore(&["connection", "notAppendXForwardedFor", "addXForwardedSchemeHeaders"]);
-            self.notes.extend(proxies.unknown(&format!("{place}, {key}")));
+            self.notes.extend(proxies.unknown(&format!("{location}, {key}")));
         }
         if let Some(http) = settings.section("http") {
-            self.read_http(http, &format!("{place}, http"));
+            self.read_http(http, &format!("{location}, http"));
         }
         settings.ignore(&HARMLESS_IN_ENTRY_POINT);
-        self.notes.extend(settings.unknown(place));
+        self.notes.extend(settings.unknown(location));
     }
 
-    fn read_http(&mut self, mut http: Settings, place: &str) {
+    fn read_http(&mut self, mut http: Settings, location: &str) {
         for middleware in http.texts("middlewares") {
             if !self.middlewares.contains(&middleware) {
                 self.middlewares.push(middleware);
             }
         }
         if let Some(settings) = http.section("tls") {
-            let mut tls = Tls::read(settings, &format!("{place}.tls"), &mut self.notes);
+            let mut tls = Tls::read(settings, &format!("{location}.tls"), &mut self.notes);
             let earlier = self.tls.take().and_then(|earlier| earlier.options);
             if earlier.is_some() && tls.options.is_some() && earlier != tls.options {
-                let what = format!("{place}.tls.options: it is set twice, with different values");
+                let what =
+                    format!("{location}.tls.options: it is set twice, with different values");
                 self.notes.push(Note::closing(what, "import only the one that Traefik uses"));
             }
             tls.options = tls.options.or(earlier);
             self.tls = Some(tls);
         }
         if let Some(mut redirections) = http.section("redirections") {
-            let place = format!("{place}.redirections");
+            let location = format!("{location}.redirections");
             if let Some(mut settings) = redirections.section("entryPoint") {
                 self.redirection = Some(Redirection {
                     to: settings.text("to").unwrap_or_default().to_ascii_lowercase(),
@@ -168,24 +169,24 @@ impl EntryPoint {
                     is_permanent: settings.optional_flag("permanent").unwrap_or(true),
                     priority: settings.parsed("priority"),
                 });
-                self.notes.extend(settings.unknown(&place));
+                self.notes.extend(settings.unknown(&location));
             }
-            self.notes.extend(redirections.unknown(&place));
+            self.notes.extend(redirections.unknown(&location));
         }
         for (key, value) in http.pairs("encodedCharacters") {
             if !value.eq_ignore_ascii_case("true") {
-                let what = format!("{place}.encodedCharacters, {key}: rules accept such paths");
+                let what = format!("{location}.encodedCharacters, {key}: rules accept such paths");
                 let instead = "refuse them with path.regex in the filter access";
                 self.notes.push(Note::closing(what, instead));
             }
         }
         if http.text("underscoreHeadersStrategy").is_some_and(|strategy| strategy != "keep") {
-            let what = format!("{place}, underscoreHeadersStrategy: targets get such headers");
+            let what = format!("{location}, underscoreHeadersStrategy: targets get such headers");
             let instead = "list the headers that the target trusts in requestHeaders.remove";
             self.notes.push(Note::closing(what, instead));
         }
         // Protection applies to every spelling of a path, and nodes limit the size of headers.
         http.ignore(&["sanitizePath", "encodeQuerySemicolons", "maxHeaderBytes"]);
-        self.notes.extend(http.unknown(place));
+        self.notes.extend(http.unknown(location));
     }
 }

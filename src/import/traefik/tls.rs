@@ -26,13 +26,13 @@ pub(super) struct Tls {
 }
 
 impl Tls {
-    pub(super) fn read(mut settings: Settings, place: &str, notes: &mut Vec<Note>) -> Tls {
+    pub(super) fn read(mut settings: Settings, location: &str, notes: &mut Vec<Note>) -> Tls {
         let tls = Tls {
             options: settings.text("options").filter(|name| name != DEFAULT_OPTIONS),
             has_resolver: settings.text("certResolver").is_some(),
         };
         settings.ignore(&["domains"]);
-        notes.extend(settings.unknown(place));
+        notes.extend(settings.unknown(location));
         tls
     }
 }
@@ -54,27 +54,27 @@ pub(super) fn read_options(
         None => return None,
     };
     let mut settings = Settings::of(found.map_err(|note| notes.push(note)).ok()?.settings.clone());
-    let place = format!("tls.options {}", name.unwrap_or(DEFAULT_OPTIONS));
+    let location = format!("tls.options {}", name.unwrap_or(DEFAULT_OPTIONS));
     let check = settings.section("clientAuth").and_then(|client_auth| {
-        client_check(client_auth, &format!("{place}, clientAuth"), configuration, notes)
+        client_check(client_auth, &format!("{location}, clientAuth"), configuration, notes)
     });
     if HARMLESS_OPTIONS.map(|key| settings.is_set(key)).contains(&true) {
-        let what = format!("{place}: nodes choose versions and ciphers of TLS themselves");
+        let what = format!("{location}: nodes choose versions and ciphers of TLS themselves");
         notes.push(Note::advice(what, "see docs/guides/https.md"));
     }
-    notes.extend(settings.unknown(&place));
+    notes.extend(settings.unknown(&location));
     check
 }
 
 fn client_check(
     mut settings: Settings,
-    place: &str,
+    location: &str,
     configuration: &Configuration,
     notes: &mut Vec<Note>,
 ) -> Option<ClientCheck> {
     let files = settings.texts("caFiles");
     let kind = settings.text("clientAuthType");
-    notes.extend(settings.unknown(place));
+    notes.extend(settings.unknown(location));
     let is_optional = match kind.as_deref() {
         None if files.is_empty() => return None,
         Some("NoClientCert") => return None,
@@ -83,7 +83,7 @@ fn client_check(
         Some("VerifyClientCertIfGiven") => true,
         Some(other) => {
             let closes = other != "RequestClientCert";
-            let note = Missing::ClientCertificate.note(&format!("{place}Type {other}"));
+            let note = Missing::ClientCertificate.note(&format!("{location}Type {other}"));
             notes.push(Note { closes, ..note });
             return None;
         }
@@ -91,7 +91,7 @@ fn client_check(
     // An entry is the path of a file, or its content.
     let text = |file: &String| configuration.ca_files.get(file).unwrap_or(file).clone();
     let Some(mut check) = ClientCheck::trusting(&Vec::from_iter(files.iter().map(text))) else {
-        let what = format!("{place}: the certificate of a CA was not found");
+        let what = format!("{location}: the certificate of a CA was not found");
         let instead = "run this where the files of caFiles are, write their content there, or \
                        import the Secrets of secretNames too";
         notes.push(Note { closes: !is_optional, ..Note::new(what, instead) });

@@ -105,7 +105,7 @@ pub struct RuleOutcomes {
     pub ended: u64,
     /// The status of the last rejection; 0 if there was none, or it was a gRPC status.
     pub rejected_with: u16,
-    /// The rejections since the last summary by the place of their target, if the rule has several.
+    /// The rejections since the last summary by the index of their target, if the rule has several.
     pub rejected_at: Vec<(u32, u64)>,
     /// Its late requests, if it has `retry.hedge`.
     pub hedges: HedgeCounts,
@@ -171,8 +171,8 @@ impl Outcomes {
 
     /// The reverse. Missing numbers are 0, and further ones are ignored.
     pub fn from_counts(counts: &[u64]) -> Outcomes {
-        let at = |place: usize| counts.get(place).copied().unwrap_or(0);
-        Outcomes { requests: at(0), symptoms: std::array::from_fn(|place| at(place + 1)) }
+        let at = |index: usize| counts.get(index).copied().unwrap_or(0);
+        Outcomes { requests: at(0), symptoms: std::array::from_fn(|index| at(index + 1)) }
     }
 
     /// Adds others.

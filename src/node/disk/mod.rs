@@ -5,12 +5,12 @@
 //! serving meanwhile. A damaged file is renamed, with an error in the log, and the node starts
 //! with an empty state. A directory that is deleted under the running node is created again. A directory of another program or of a later release is not touched.
 
+mod data_directory;
 mod encoding;
 mod file;
 pub(crate) mod kept_drain;
 pub(crate) mod last_outage;
 mod node_key;
-mod place;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -32,8 +32,8 @@ use tradewind_model::lock::Locked;
 use tradewind_platform::storage::format::NewerFormat;
 use tradewind_platform::storage::{deferred, private_file};
 
+use self::data_directory::DataDirectory;
 use self::file::{Files, Loaded, OpenError};
-use self::place::Place;
 use self::writer::Writer;
 
 /// The loaded state, and the handle of the thread that stores it.
@@ -205,8 +205,9 @@ fn open_with(
     let trouble = Trouble::default();
     let (wake, wakes) = mpsc::sync_channel(1);
     let pending = Arc::new(Mutex::new(Pending::default()));
-    let place = Place::new(directory, key.clone()).map_err(unusable("read the state of"))?;
-    let mut writer = Writer::new(files, place, store, &loaded, trouble.clone());
+    let data_directory =
+        DataDirectory::new(directory, key.clone()).map_err(unusable("read the state of"))?;
+    let mut writer = Writer::new(files, data_directory, store, &loaded, trouble.clone());
     if let Some(why) = failure {
         writer.failed(why);
     }

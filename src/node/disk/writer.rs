@@ -22,16 +22,16 @@ use tradewind_model::lock::Locked;
 use tradewind_platform::storage::deferred;
 use tradewind_platform::storage::format::{FORMAT_NAME, META};
 
+use super::data_directory::DataDirectory;
 use super::file::{
     AUTHORED, FALLBACK, FORMAT, Files, Loaded, OVERRIDES, OpenError, RECORDS, SET_ASIDE,
 };
-use super::place::Place;
 use super::{Fallbacks, Lending, Pending, Trouble, encoding};
 
 /// The state of the storing thread.
 pub(super) struct Writer {
     files: Files,
-    place: Place,
+    data_directory: DataDirectory,
     /// None after a failure until the file is opened again.
     store: Option<Database>,
     /// The content of the file after the last successful transaction.
@@ -50,15 +50,15 @@ pub(super) struct Writer {
 impl Writer {
     pub(super) fn new(
         files: Files,
-        mut place: Place,
+        mut data_directory: DataDirectory,
         store: Option<Database>,
         loaded: &Loaded,
         trouble: Trouble,
     ) -> Writer {
-        place.opened(&files.path);
+        data_directory.opened(&files.path);
         Writer {
             files,
-            place,
+            data_directory,
             store,
             last: loaded.state.clone(),
             last_fallbacks: loaded.fallback.clone(),
@@ -91,7 +91,7 @@ impl Writer {
                 stored(ticket, done);
             }
             if self.store.is_some() {
-                deferred::retry(&self.place.directory);
+                deferred::retry(&self.data_directory.directory);
             }
             match pending.lending {
                 Some(Lending::Lend(done)) => {
@@ -166,7 +166,7 @@ impl Writer {
     }
 
     fn write(&mut self, extra: &[Override]) -> Result<(), String> {
-        if self.store.is_some() && !self.place.holds(&self.files.path) {
+        if self.store.is_some() && !self.data_directory.holds(&self.files.path) {
             tracing::error!(
                 path = %self.files.path.display(),
                 "the node's database was deleted or replaced while the node runs: storing the whole \
@@ -180,7 +180,7 @@ impl Writer {
         };
         let state = self.state.as_deref();
         self.transact(&store, state, extra).map_err(|error| error.to_string())?;
-        if !self.place.holds(&self.files.path) {
+        if !self.data_directory.holds(&self.files.path) {
             return Err("the database was deleted or replaced during a write".to_string());
         }
         self.store = Some(store);
@@ -203,9 +203,9 @@ impl Writer {
 
     /// Opens the file again. It may be an empty one by now: schedules the whole last known state.
     fn reopen(&mut self) -> Result<Database, String> {
-        self.place.restore()?;
+        self.data_directory.restore()?;
         let (store, loaded) = self.files.open_or_replace().map_err(|e: OpenError| e.to_string())?;
-        self.place.opened(&self.files.path);
+        self.data_directory.opened(&self.files.path);
         if self.state.is_none() {
             self.state = Some(Box::new(self.last.clone()));
         }

@@ -23,10 +23,10 @@ impl PendingOutcomes {
         if new[Symptom::Rejected] > 0 {
             let (status, mut by_index) = route.payload.stats.counters.symptoms().take_rejections();
             by_index.retain(|index, _| *index < route.payload.upstreams.len());
-            let by_place =
-                by_index.into_iter().map(|(index, count)| (route.place_of(index), count));
+            let reported =
+                by_index.into_iter().map(|(index, count)| (route.reported_index(index), count));
             pending.rejected_with = status;
-            pending.rejected_at = by_place.collect();
+            pending.rejected_at = reported.collect();
             pending.rejected_at.sort_by_key(|(_, count)| Reverse(*count));
             pending.rejected_at.truncate(MAX_LISTED);
         }

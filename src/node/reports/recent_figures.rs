@@ -34,7 +34,7 @@ struct Readings {
     is_partial: bool,
 }
 
-/// The counters that were not 0, by their place among all.
+/// The counters that were not 0, by their index among all.
 #[derive(Clone, Debug, Default)]
 struct Reading(Box<[(u8, u64)]>);
 
@@ -107,10 +107,10 @@ impl Reading {
 
     fn figures(&self) -> Observed {
         let mut counts = [0; Figures::COUNTS + Outcomes::COUNTS];
-        for (place, count) in &self.0 {
-            counts[usize::from(*place)] = *count;
+        for (index, count) in &self.0 {
+            counts[usize::from(*index)] = *count;
         }
-        let figures = Figures::from_counts(&std::array::from_fn(|place| counts[place]));
+        let figures = Figures::from_counts(&std::array::from_fn(|index| counts[index]));
         Observed { figures, outcomes: Outcomes::from_counts(&counts[Figures::COUNTS..]) }
     }
 }

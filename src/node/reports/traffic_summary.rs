@@ -357,7 +357,7 @@ fn targets(
         let error = replicas.clone().filter_map(|it| it.error(fails)).min();
         errors.extend(error.map(|error| (reading.target.to_string(), error)));
         if attempts.total() > 0 || state != TargetCondition::Used {
-            let place = route.place_of(reading.index);
+            let place = route.reported_index(reading.index);
             found.push(TargetTraffic { place, attempts, latencies, state });
         }
     }

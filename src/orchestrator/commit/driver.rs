@@ -22,7 +22,7 @@ use tradewind_platform::storage::deferred;
 use super::deciding::{Newest, State, Turn};
 use super::log_writer::{Decided, Sharing};
 use crate::command::{Command, DriverError};
-use crate::etcd::log::Place;
+use crate::etcd::log::LogPosition;
 use crate::shared::Shared;
 use crate::store::error::StoreError;
 use crate::store::{Group, Held, Store};
@@ -258,19 +258,19 @@ impl Loop {
         Decided { commands, replies, after, turn }
     }
 
-    /// Stores what was decided, publishes it, and answers. `place` is where the shared log has it.
-    pub(crate) fn finish(&mut self, decided: Decided, place: Option<Place>) {
+    /// Stores what was decided, publishes it, and answers. `position` is where the shared log has it.
+    pub(crate) fn finish(&mut self, decided: Decided, position: Option<LogPosition>) {
         let Decided { commands, replies, after, turn } = decided;
         self.shared.metrics.refused_writes.add(turn.refused);
         if turn.awaits_merge {
             self.merge_until = self.shared.clock.now() + TIMES.merge;
         }
-        let is_dirty = turn.is_dirty || place.is_some();
-        let stored = if is_dirty { self.store(&after, &turn, place) } else { Ok(()) };
+        let is_dirty = turn.is_dirty || position.is_some();
+        let stored = if is_dirty { self.store(&after, &turn, position) } else { Ok(()) };
         if let Err(error) = stored {
             let why = self.break_off(&error);
             // What the shared log has is stored, whatever became of the copy here.
-            if place.is_none() {
+            if position.is_none() {
                 for (command, reply) in commands.into_iter().zip(replies) {
                     match reply.is_refusal() {
                         true => command.answer(reply),
@@ -281,7 +281,7 @@ impl Loop {
             }
         }
         self.state = after;
-        let is_news = self.adopt(turn, place);
+        let is_news = self.adopt(turn, position);
         // Writers do not wait until all followers are woken.
         commands.into_iter().zip(replies).for_each(|(command, reply)| command.answer(reply));
         if is_news {
@@ -290,9 +290,9 @@ impl Loop {
     }
 
     /// Goes on from what was stored. Returns whether there is a new view.
-    pub(crate) fn adopt(&mut self, mut turn: Turn, place: Option<Place>) -> bool {
-        if let (Some(sharing), Some(place)) = (&mut self.sharing, place) {
-            sharing.place = place;
+    pub(crate) fn adopt(&mut self, mut turn: Turn, position: Option<LogPosition>) -> bool {
+        if let (Some(sharing), Some(position)) = (&mut self.sharing, position) {
+            sharing.position = position;
         }
         for node in &turn.dismissed {
             if self.shared.fleet.forget(node) == Forgetting::Connected {
@@ -311,9 +311,9 @@ impl Loop {
         &mut self,
         after: &State,
         turn: &Turn,
-        place: Option<Place>,
+        position: Option<LogPosition>,
     ) -> Result<(), StoreError> {
-        self.write(after, turn, place)?;
+        self.write(after, turn, position)?;
         if std::mem::take(&mut self.failures) > 0 {
             tracing::info!("the store works again");
         }
@@ -324,11 +324,11 @@ impl Loop {
         &self,
         after: &State,
         turn: &Turn,
-        place: Option<Place>,
+        position: Option<LogPosition>,
     ) -> Result<(), StoreError> {
         let before = self.state.commits.ledger();
-        let group = Group { place, ..turn.group(before, &after.commits) };
-        self.store.check_place(&self.shared.cluster.keys)?;
+        let group = Group { position, ..turn.group(before, &after.commits) };
+        self.store.check_log_position(&self.shared.cluster.keys)?;
         self.store.write(&group)
     }
 
@@ -360,14 +360,14 @@ impl Loop {
             return;
         }
         match self.store.reopen(&self.shared.cluster.keys) {
-            Ok(Held { mut commits, place, .. }) => {
+            Ok(Held { mut commits, position, .. }) => {
                 self.broken = None;
                 if self.state.commits.fence() == Some(&Fence::Unread) {
                     commits.raise_fence(Fence::Unread);
                 }
                 self.state = State::new(commits);
-                if let (Some(sharing), Some(place)) = (&mut self.sharing, place) {
-                    sharing.place = place;
+                if let (Some(sharing), Some(position)) = (&mut self.sharing, position) {
+                    sharing.position = position;
                 }
                 self.show(None);
             }

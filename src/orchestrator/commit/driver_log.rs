@@ -12,7 +12,7 @@ use super::log_reading::LogReading;
 use super::log_writer::Decided;
 use crate::command::{Command, DriverError, Reply};
 use crate::etcd::base::Whole;
-use crate::etcd::log::{LogError, Logged, Newer, News, Place, Proposed};
+use crate::etcd::log::{LogError, LogPosition, Logged, Newer, News, Proposed};
 use crate::store::Group;
 use crate::store::recent_changes::RecentChanges;
 
@@ -78,7 +78,7 @@ impl Loop {
 
     fn proposed(&mut self, decided: Decided, outcome: Result<Proposed, LogError>) {
         match outcome {
-            Ok(Proposed::Added(place)) => self.finish(decided, Some(place)),
+            Ok(Proposed::Added(position)) => self.finish(decided, Some(position)),
             Ok(Proposed::Overtaken(newer)) => {
                 self.wait_again(decided.commands);
                 self.catch_up(newer);
@@ -97,7 +97,7 @@ impl Loop {
         match newer {
             Newer::Entries(entries, end) if entries.is_empty() => {
                 // Unless a watch has brought later ones since: they would be followed again.
-                if end.number == sharing.place.number {
+                if end.number == sharing.position.number {
                     sharing.reached(end);
                 }
             }
@@ -136,14 +136,14 @@ impl Loop {
         for logged in entries {
             let Some(sharing) = &mut self.sharing else { return };
             sharing.count(&logged, &self.store);
-            if logged.number <= sharing.place.number || self.broken.is_some() {
+            if logged.number <= sharing.position.number || self.broken.is_some() {
                 continue;
             }
-            let place = match checked {
-                true => sharing.place.after(&logged, true),
+            let position = match checked {
+                true => sharing.position.after(&logged, true),
                 false => sharing.after(&logged),
             };
-            let Some(place) = place else {
+            let Some(position) = position else {
                 // What is under way brings what lies between, or says that the log is another one.
                 if !sharing.is_busy() {
                     sharing.read();
@@ -151,11 +151,11 @@ impl Loop {
                 return;
             };
             if let Some(decided) = sharing.written(logged.id) {
-                self.finish(decided, Some(place));
+                self.finish(decided, Some(position));
                 continue;
             }
             let followed = match decode_entry(logged.entry) {
-                Ok(entry) => self.follow_entry(entry, place),
+                Ok(entry) => self.follow_entry(entry, position),
                 Err(_) => false,
             };
             if !followed {
@@ -168,16 +168,16 @@ impl Loop {
         }
     }
 
-    fn follow_entry(&mut self, entry: LogEntry, place: Place) -> bool {
+    fn follow_entry(&mut self, entry: LogEntry, position: LogPosition) -> bool {
         let mut after = self.state.clone();
         let Ok(forgotten) = after.follow(&entry) else { return false };
         let (before, ledger) = (self.state.commits.ledger(), after.commits.ledger());
         let turn = Turn::of_entry(entry, before, ledger, forgotten);
-        if let Err(error) = self.store(&after, &turn, Some(place)) {
+        if let Err(error) = self.store(&after, &turn, Some(position)) {
             self.break_off(&error);
         }
         self.state = after;
-        if self.adopt(turn, Some(place)) {
+        if self.adopt(turn, Some(position)) {
             self.shared.records.published.announce();
         }
         true
@@ -218,8 +218,8 @@ impl Loop {
         outcome: Result<Proposed, LogError>,
     ) {
         let went_on = match outcome {
-            Ok(Proposed::Added(place)) => {
-                reading.place = place;
+            Ok(Proposed::Added(position)) => {
+                reading.position = position;
                 reading.follow(entry).map(|()| {
                     let position = reading.state.commits.ledger().position();
                     tracing::warn!(
@@ -245,15 +245,15 @@ impl Loop {
 
     /// The log has everything that is here.
     fn go_on_from(&mut self, reading: LogReading) {
-        let (place, mut state) = (reading.place, reading.state);
+        let (position, mut state) = (reading.position, reading.state);
         state.commits = self.state.commits.go_on_from(state.commits);
         let groups = reading.groups.iter();
         let groups = groups.map(|group| group.turn.group(&group.before, &group.after));
-        let (place, merged) = (Some(place), true);
+        let (position, merged) = (Some(position), true);
         let last =
-            Group { place, merged, ..Group::between(state.commits.ledger(), &state.commits) };
+            Group { position, merged, ..Group::between(state.commits.ledger(), &state.commits) };
         let groups: Vec<Group<'_>> = groups.chain([last]).collect();
-        let stored = self.store.check_place(&self.shared.cluster.keys);
+        let stored = self.store.check_log_position(&self.shared.cluster.keys);
         if let Err(error) = stored.and_then(|()| self.store.write_all(&groups)) {
             self.break_off(&error);
         }
@@ -264,11 +264,11 @@ impl Loop {
         }
         let dismissed = reading.groups.into_iter().flat_map(|group| group.turn.dismissed).collect();
         let turn = Turn { is_merged: true, dismissed, ..Turn::default() };
-        if self.adopt(turn, place) {
+        if self.adopt(turn, position) {
             self.shared.records.published.announce();
         }
-        if let (Some(sharing), Some(place)) = (&mut self.sharing, place) {
-            sharing.reached(place);
+        if let (Some(sharing), Some(position)) = (&mut self.sharing, position) {
+            sharing.reached(position);
         }
         self.tell_trouble();
     }
@@ -293,15 +293,15 @@ impl Loop {
     }
 
     /// A recovery is complete once the log has what was recovered.
-    fn begun(&mut self, outcome: Result<Option<Place>, LogError>) {
+    fn begun(&mut self, outcome: Result<Option<LogPosition>, LogError>) {
         let Some(sharing) = &mut self.sharing else { return };
         let waiting: Vec<(Command, Reply)> = sharing.begun();
         match outcome {
-            Ok(place) => {
-                if let Some(place) = place {
-                    sharing.reached(place);
+            Ok(position) => {
+                if let Some(position) = position {
+                    sharing.reached(position);
                     (sharing.is_gone, sharing.trouble) = (false, None);
-                    if let Err(error) = self.write(&self.state, &Turn::default(), Some(place)) {
+                    if let Err(error) = self.write(&self.state, &Turn::default(), Some(position)) {
                         self.break_off(&error);
                     }
                 }

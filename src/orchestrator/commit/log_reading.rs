@@ -17,13 +17,13 @@ use tradewind_proto::error::WireError;
 
 use super::deciding::{State, Turn};
 use crate::etcd::base::Whole;
-use crate::etcd::log::{Logged, Place};
+use crate::etcd::log::{LogPosition, Logged};
 use crate::identity::ClusterIdentity;
 use crate::store::history::is_same;
 
 /// What the log comes to.
 pub(crate) struct LogReading {
-    pub(crate) place: Place,
+    pub(crate) position: LogPosition,
     pub(crate) state: State,
     /// How it came there: the first one replaces everything in the copy on disk.
     pub(crate) groups: Vec<Followed>,
@@ -51,7 +51,7 @@ impl LogReading {
         let state = State::new(
             Commits::new(ledger, cluster.keys.key.public(), None).trusting(cluster.trust().clone()),
         );
-        let mut reading = LogReading { place: whole.end, state, groups: Vec::new() };
+        let mut reading = LogReading { position: whole.end, state, groups: Vec::new() };
         reading.follow(LogEntry::default())?;
         for group in &mut reading.groups {
             group.turn.is_base = true;
@@ -65,12 +65,16 @@ impl LogReading {
         Ok(reading)
     }
 
-    /// Goes on with entries that were added meanwhile, up to this place.
-    pub(crate) fn go_on(&mut self, entries: Vec<Logged>, end: Place) -> Result<(), Unfollowable> {
+    /// Goes on with entries that were added meanwhile, up to this position.
+    pub(crate) fn go_on(
+        &mut self,
+        entries: Vec<Logged>,
+        end: LogPosition,
+    ) -> Result<(), Unfollowable> {
         for logged in entries {
             self.follow(decode_entry(logged.entry)?)?;
         }
-        self.place = end;
+        self.position = end;
         Ok(())
     }
 

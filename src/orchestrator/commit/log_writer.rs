@@ -15,7 +15,7 @@ use tradewind_model::ledger::key::PublicKey;
 use super::deciding::{Newest, State, Turn};
 use super::log_reading::LogReading;
 use crate::command::{Command, Reply};
-use crate::etcd::log::{LogError, Logged, News, Place, SharedLog, State as LogState};
+use crate::etcd::log::{LogError, LogPosition, Logged, News, SharedLog, State as LogState};
 use crate::store::Store;
 
 /// A group of commands that is decided and not stored.
@@ -31,7 +31,7 @@ pub(crate) struct Decided {
 pub(crate) struct Sharing {
     log: Arc<SharedLog>,
     key: PublicKey,
-    pub(crate) place: Place,
+    pub(crate) position: LogPosition,
     runtime: Handle,
     commands: mpsc::Sender<Command>,
     attempt: Option<Attempt>,
@@ -67,19 +67,19 @@ impl Sharing {
     pub(crate) fn new(
         log: Arc<SharedLog>,
         key: PublicKey,
-        place: Place,
+        position: LogPosition,
         runtime: Handle,
         commands: mpsc::Sender<Command>,
     ) -> Sharing {
         Sharing {
             log,
             key,
-            place,
+            position,
             runtime,
             commands,
             attempt: None,
             trouble: None,
-            is_gone: place.log == Place::nowhere().log,
+            is_gone: position.log == LogPosition::nowhere().log,
             lost: None,
             unnamed: false,
             is_newest: false,
@@ -120,7 +120,7 @@ impl Sharing {
         self.is_gone = false;
         self.trouble = self.lost.as_ref().map(|(why, _)| why.clone());
         // An end that was read a moment ago may lack our last entry; further reads will show it.
-        let is_end = self.place.is_end(&end) && self.place.hash.is_some();
+        let is_end = self.position.is_end(&end) && self.position.hash.is_some();
         self.is_complete |= is_end;
         if is_end || self.is_busy() {
             return;
@@ -146,17 +146,17 @@ impl Sharing {
         is_new
     }
 
-    /// All entries up to this place were read.
-    pub(crate) fn reached(&mut self, end: Place) {
-        (self.place, self.is_newest, self.is_complete) = (end, true, true);
+    /// All entries up to this position were read.
+    pub(crate) fn reached(&mut self, end: LogPosition) {
+        (self.position, self.is_newest, self.is_complete) = (end, true, true);
         if self.lost.take().is_some() {
             self.trouble = None;
         }
     }
 
-    /// The place after an entry that a watch has brought, if it continues what is here.
-    pub(crate) fn after(&self, next: &Logged) -> Option<Place> {
-        self.place.after(next, self.unnamed)
+    /// The position after an entry that a watch has brought, if it continues what is here.
+    pub(crate) fn after(&self, next: &Logged) -> Option<LogPosition> {
+        self.position.after(next, self.unnamed)
     }
 
     /// Adds an entry, if nobody else has added one meanwhile.
@@ -164,19 +164,19 @@ impl Sharing {
         let id = rand::random();
         self.last_own = id;
         self.attempt = Some(Attempt::Write(id, Box::new(decided)));
-        self.propose(self.place, id, entry);
+        self.propose(self.position, id, entry);
     }
 
     /// Adds what only the copy here has to a log that was read.
     pub(crate) fn join(&mut self, reading: LogReading, entry: LogEntry) {
         let id = rand::random();
-        self.propose(reading.place, id, &entry);
+        self.propose(reading.position, id, &entry);
         self.attempt = Some(Attempt::Join(id, Box::new((reading, entry))));
     }
 
-    fn propose(&self, place: Place, id: LogId, entry: &LogEntry) {
+    fn propose(&self, position: LogPosition, id: LogId, entry: &LogEntry) {
         let (log, key, entry) = (self.log.clone(), self.key, encode_entry(entry).into());
-        self.send(async move { News::Proposed(id, log.propose(place, key, (id, entry)).await) });
+        self.send(async move { News::Proposed(id, log.propose(position, key, (id, entry)).await) });
     }
 
     /// Begins a new log with everything that the store has.
@@ -194,11 +194,11 @@ impl Sharing {
     /// Reads newer entries.
     pub(crate) fn read(&mut self) {
         self.attempt = Some(Attempt::Read);
-        let (log, place) = (self.log.clone(), self.place);
-        self.send(async move { News::Newer(log.newer(place).await) });
+        let (log, position) = (self.log.clone(), self.position);
+        self.send(async move { News::Newer(log.newer(position).await) });
     }
 
-    /// Reads everything, because no entry leads on from the own place.
+    /// Reads everything, because no entry leads on from the own position.
     pub(crate) fn read_whole(&mut self) {
         self.attempt = Some(Attempt::Read);
         let log = self.log.clone();
@@ -263,17 +263,18 @@ impl Sharing {
 
 async fn rebase(log: Arc<SharedLog>, store: Arc<Store>) -> Result<(), LogError> {
     match read_store(store).await? {
-        (Some(place), entries) => log.rebase(place, entries.into()).await,
+        (Some(position), entries) => log.rebase(position, entries.into()).await,
         (None, _) => Ok(()),
     }
 }
 
 /// Everything in a store as the base of a log.
-async fn read_store(store: Arc<Store>) -> Result<(Option<Place>, Vec<u8>), LogError> {
+async fn read_store(store: Arc<Store>) -> Result<(Option<LogPosition>, Vec<u8>), LogError> {
     let failed = |error: &dyn std::fmt::Display| LogError::Store(error.to_string());
     let read = tokio::task::spawn_blocking(move || store.entries()).await;
-    let (place, entries) = read.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
-    Ok((place, join_entries(&entries)))
+    let (position, entries) =
+        read.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
+    Ok((position, join_entries(&entries)))
 }
 
 /// How often the state of the log is read.

@@ -9,7 +9,7 @@ use tradewind_proto::etcd::TxnRequest;
 use super::log::{
     BASE, INLINE, LOG, LONG_TIMEOUT, LogError, Newer, SharedLog, entry_key, lost, parts_key,
 };
-use super::place::{Logged, Place};
+use super::position::{LogPosition, Logged};
 
 /// Everything that a log holds.
 pub(crate) struct Whole {
@@ -17,7 +17,7 @@ pub(crate) struct Whole {
     pub(crate) base: Bytes,
     /// Those that follow.
     pub(crate) entries: Vec<Bytes>,
-    pub(crate) end: Place,
+    pub(crate) end: LogPosition,
 }
 
 impl SharedLog {
@@ -38,10 +38,10 @@ impl SharedLog {
 
     async fn read_whole(&self) -> Result<Option<Whole>, LogError> {
         let (end, _) = self.state().await?.end.ok_or(LogError::Gone)?;
-        let (mut place, mut base) = (Place::start(end.log), Bytes::new());
+        let (mut position, mut base) = (LogPosition::start(end.log), Bytes::new());
         if let Some((held, _)) = self.held_base().await? {
-            place.number = held.number;
-            place.hash = match held.hash {
+            position.number = held.number;
+            position.hash = match held.hash {
                 Some(hash) => Some(hash),
                 None => self.hash_of(held.number).await?.map(|(hash, _)| hash),
             };
@@ -49,13 +49,13 @@ impl SharedLog {
         }
         let mut entries = Vec::new();
         loop {
-            let answer = self.run(self.reads_after(place), LONG_TIMEOUT).await?;
-            match self.read_newer(place, answer, true).await? {
+            let answer = self.run(self.reads_after(position), LONG_TIMEOUT).await?;
+            match self.read_newer(position, answer, true).await? {
                 Newer::Entries(more, end) if more.is_empty() => {
                     return Ok(Some(Whole { base, entries, end }));
                 }
                 Newer::Entries(more, last) => {
-                    place = last;
+                    position = last;
                     entries.extend(more.into_iter().map(|logged| logged.entry));
                 }
                 Newer::Elsewhere => return Ok(None),
@@ -83,24 +83,28 @@ impl SharedLog {
         found.map(|found| Ok((LogBase::decode(found.value)?, found.mod_revision))).transpose()
     }
 
-    /// Replaces the base by everything up to a place, and removes the entries before the last one: an
+    /// Replaces the base by everything up to a position, and removes the entries before the last one: an
     /// orchestrator that is a little behind still finds those after it.
-    pub(crate) async fn rebase(&self, place: Place, entries: Bytes) -> Result<(), LogError> {
+    pub(crate) async fn rebase(
+        &self,
+        position: LogPosition,
+        entries: Bytes,
+    ) -> Result<(), LogError> {
         let held = self.held_base().await?;
-        if held.as_ref().is_some_and(|(base, _)| base.number >= place.number) {
+        if held.as_ref().is_some_and(|(base, _)| base.number >= position.number) {
             return Ok(());
         }
         // The copy may be of another history than a log that was restored.
-        if matches!(self.newer(place).await?, Newer::Elsewhere) {
+        if matches!(self.newer(position).await?, Newer::Elsewhere) {
             return Ok(());
         }
         let (last, revision) = held.map_or((0, 0), |(base, revision)| (base.number, revision));
-        let (number, hash) = (place.number, place.hash);
+        let (number, hash) = (position.number, position.hash);
         let entries = self.value("base-part", number, entries).await?;
         let request = TxnRequest {
             compare: vec![
                 self.keys.unchanged(BASE, revision),
-                self.keys.unchanged(&entry_key(number), place.revision),
+                self.keys.unchanged(&entry_key(number), position.revision),
             ],
             success: vec![
                 self.keys.put(BASE, LogBase { number, entries, hash }.encode()),

@@ -19,7 +19,7 @@ use super::address::EtcdOptions;
 use super::base::Whole;
 use super::client::{Client, EtcdError};
 use super::operations::{Found, Prefix};
-pub(crate) use super::place::{Logged, Place};
+pub(crate) use super::position::{LogPosition, Logged};
 
 /// The log of one cluster.
 pub(crate) struct SharedLog {
@@ -31,16 +31,16 @@ pub(crate) struct SharedLog {
 #[derive(Debug)]
 pub(crate) enum Proposed {
     /// It is the next one.
-    Added(Place),
+    Added(LogPosition),
     /// Others were added before it.
     Overtaken(Newer),
 }
 
-/// What came after a place.
+/// What came after a position.
 #[derive(Debug)]
 pub(crate) enum Newer {
-    /// These entries, and perhaps more; where there are none, the place is this one.
-    Entries(Vec<Logged>, Place),
+    /// These entries, and perhaps more; where there are none, the position is this one.
+    Entries(Vec<Logged>, LogPosition),
     /// No entry leads on from there: the next ones were removed for a newer base, or the log has
     /// another history.
     Elsewhere,
@@ -49,7 +49,7 @@ pub(crate) enum Newer {
 /// What a log holds.
 pub(crate) struct State {
     /// None where there is no log.
-    pub(crate) end: Option<(Place, PublicKey)>,
+    pub(crate) end: Option<(LogPosition, PublicKey)>,
     /// The running orchestrators.
     pub(crate) members: Vec<LogMember>,
     /// The revision of etcd at which this was so.
@@ -62,12 +62,12 @@ pub(crate) enum News {
     Entries(Vec<Logged>),
     /// What became of the entry with this id.
     Proposed(LogId, Result<Proposed, LogError>),
-    /// What came after the driver's place.
+    /// What came after the driver's position.
     Newer(Result<Newer, LogError>),
     /// Everything that it holds.
     Whole(Result<Whole, LogError>),
     /// Whether a new log was begun; `None` where there was one.
-    Begun(Result<Option<Place>, LogError>),
+    Begun(Result<Option<LogPosition>, LogError>),
     /// How far the log goes.
     State(Result<State, LogError>),
 }
@@ -117,38 +117,42 @@ impl SharedLog {
         &self,
         key: PublicKey,
         base: Option<Vec<u8>>,
-    ) -> Result<Option<Place>, LogError> {
-        let mut place = Place::start(rand::random());
+    ) -> Result<Option<LogPosition>, LogError> {
+        let mut position = LogPosition::start(rand::random());
         // What another log left would be taken for a part of this one.
         let mut writes = vec![self.keys.delete(LOG), self.keys.delete("log-part/")];
         if let Some(base) = base {
             // Whoever has nothing must not take itself for complete where there is a base.
-            place.number = 1;
+            position.number = 1;
             let base = Bytes::from(base);
-            let entries = self.value("base-part", place.number, base.clone()).await?;
-            place.hash = Some(EntryHash::of(None, &entries.id, &base));
-            let own = parts_key("base-part", place.number, entries.id);
+            let entries = self.value("base-part", position.number, base.clone()).await?;
+            position.hash = Some(EntryHash::of(None, &entries.id, &base));
+            let own = parts_key("base-part", position.number, entries.id);
             writes.extend(self.keys.delete_others("base-part/", &own));
-            let base = LogBase { number: place.number, entries, hash: place.hash };
+            let base = LogBase { number: position.number, entries, hash: position.hash };
             writes.push(self.keys.put(BASE, base.encode()));
         } else {
             writes.extend([self.keys.delete_key(BASE), self.keys.delete("base-part/")]);
         }
-        writes.extend(self.end_of_log(&place, key));
+        writes.extend(self.end_of_log(&position, key));
         let compare = vec![self.keys.unchanged(HEAD, 0)];
         let failure = vec![self.keys.get(HEAD), self.keys.get(LAST)];
         let request = TxnRequest { compare, success: writes, failure };
         let answer = self.client.transact(request, LONG_TIMEOUT).await?;
         if answer.succeeded {
-            return Ok(Some(Place { revision: revision_of(&answer), is_named: true, ..place }));
+            return Ok(Some(LogPosition {
+                revision: revision_of(&answer),
+                is_named: true,
+                ..position
+            }));
         }
         // The first attempt may have been done, and its answer lost.
         let end = read_end(&mut Found::of(answer))?;
-        Ok(end.map(|(end, _)| end).filter(|end| end.log == place.log))
+        Ok(end.map(|(end, _)| end).filter(|end| end.log == position.log))
     }
 
     /// Ends the log, if this is still its last entry. The entries stay until another log begins.
-    pub(crate) async fn end(&self, last: Place) -> Result<bool, LogError> {
+    pub(crate) async fn end(&self, last: LogPosition) -> Result<bool, LogError> {
         let Newer::Entries(entries, end) = self.newer(last).await? else { return Ok(false) };
         if !entries.is_empty() {
             return Ok(false);
@@ -169,13 +173,13 @@ impl SharedLog {
     /// Where `may_be_done` says so it may have been added, or may still be.
     pub(crate) async fn propose(
         &self,
-        last: Place,
+        last: LogPosition,
         key: PublicKey,
         (id, entry): (LogId, Bytes),
     ) -> Result<Proposed, LogError> {
         let number = last.number + 1;
         let hash = Some(EntryHash::of(last.hash, &id, &entry));
-        let place = Place { number, hash, is_named: true, ..last };
+        let position = LogPosition { number, hash, is_named: true, ..last };
         let is_large = entry.len() > INLINE;
         let content = match is_large {
             true => self.write_parts("log-part", number, id, &entry).await?,
@@ -183,21 +187,21 @@ impl SharedLog {
         };
         let value = LogValue { id, content, previous: last.hash };
         let mut writes = vec![self.keys.put(&entry_key(number), value.encode())];
-        writes.extend(self.end_of_log(&place, key));
+        writes.extend(self.end_of_log(&position, key));
         let mut compare = vec![self.keys.unchanged(HEAD, last.revision)];
         // A restored etcd may come to the same revision with other entries.
         compare.extend(last.is_named.then(|| self.keys.has_value(LAST, last.last())));
         let request = TxnRequest { compare, success: writes, failure: self.reads_after(last) };
         let answer = self.client.transact(request, WRITE).await?;
         if answer.succeeded {
-            return Ok(Proposed::Added(Place { revision: revision_of(&answer), ..place }));
+            return Ok(Proposed::Added(LogPosition { revision: revision_of(&answer), ..position }));
         }
         let newer = self.read_newer(last, answer, false).await?;
         // The first attempt was done, and its answer was lost.
         if let Newer::Entries(entries, _) = &newer
             && let Some(own) = entries.first().filter(|first| first.id == id)
         {
-            return Ok(Proposed::Added(Place { revision: own.revision, ..place }));
+            return Ok(Proposed::Added(LogPosition { revision: own.revision, ..position }));
         }
         if is_large {
             // If this fails, the next base removes them.
@@ -207,8 +211,8 @@ impl SharedLog {
         Ok(Proposed::Overtaken(newer))
     }
 
-    /// The entries after a place; all of them once it answers with none.
-    pub(crate) async fn newer(&self, last: Place) -> Result<Newer, LogError> {
+    /// The entries after a position; all of them once it answers with none.
+    pub(crate) async fn newer(&self, last: LogPosition) -> Result<Newer, LogError> {
         let last = match last.hash {
             Some(_) => last,
             None => match self.find(last).await? {
@@ -221,13 +225,13 @@ impl SharedLog {
     }
 
     /// The end of a copy that the first release made, with its hash, if the log still shows it.
-    async fn find(&self, last: Place) -> Result<Option<Place>, LogError> {
+    async fn find(&self, last: LogPosition) -> Result<Option<LogPosition>, LogError> {
         let found = self.hash_of(last.number).await?;
         let found = found.filter(|(_, revision)| *revision == last.revision);
-        Ok(found.map(|(hash, _)| Place { hash: Some(hash), ..last }))
+        Ok(found.map(|(hash, _)| LogPosition { hash: Some(hash), ..last }))
     }
 
-    pub(super) fn reads_after(&self, last: Place) -> Vec<RequestOp> {
+    pub(super) fn reads_after(&self, last: LogPosition) -> Vec<RequestOp> {
         let entries = self.keys.range(&entry_key(last.number + 1), LOG, ENTRIES);
         vec![self.keys.get(HEAD), self.keys.get(LAST), self.members(), entries]
     }
@@ -237,7 +241,7 @@ impl SharedLog {
     /// release takes part.
     pub(super) async fn read_newer(
         &self,
-        last: Place,
+        last: LogPosition,
         answer: TxnResponse,
         is_whole: bool,
     ) -> Result<Newer, LogError> {
@@ -251,17 +255,17 @@ impl SharedLog {
         if end.number == last.number {
             let is_unknown = last.hash.is_none() || end.hash.is_none();
             let is_end = last.is_end(&end) || is_whole && is_unknown;
-            let end = Place { hash: last.hash.or(end.hash), ..end };
+            let end = LogPosition { hash: last.hash.or(end.hash), ..end };
             return Ok(if is_end { Newer::Entries(Vec::new(), end) } else { Newer::Elsewhere });
         }
-        let (mut entries, mut place) = (Vec::new(), last);
+        let (mut entries, mut position) = (Vec::new(), last);
         for found in found.next() {
             let logged = self.read_entry(found).await?;
-            let Some(next) = place.after(&logged, unnamed) else { break };
-            place = next;
+            let Some(next) = position.after(&logged, unnamed) else { break };
+            position = next;
             entries.push(logged);
         }
-        Ok(if entries.is_empty() { Newer::Elsewhere } else { Newer::Entries(entries, place) })
+        Ok(if entries.is_empty() { Newer::Elsewhere } else { Newer::Entries(entries, position) })
     }
 
     pub(super) async fn read_entry(&self, found: KeyValue) -> Result<Logged, LogError> {
@@ -293,19 +297,19 @@ impl SharedLog {
     }
 
     /// Both keys that say where the log ends.
-    fn end_of_log(&self, place: &Place, key: PublicKey) -> [RequestOp; 2] {
-        let head = LogHead { log: place.log, number: place.number, key };
-        [self.keys.put(HEAD, head.encode()), self.keys.put(LAST, place.last())]
+    fn end_of_log(&self, position: &LogPosition, key: PublicKey) -> [RequestOp; 2] {
+        let head = LogHead { log: position.log, number: position.number, key };
+        [self.keys.put(HEAD, head.encode()), self.keys.put(LAST, position.last())]
     }
 }
 
 /// The end of a log, from the values of `head` and `last`.
-fn read_end(found: &mut Found) -> Result<Option<(Place, PublicKey)>, LogError> {
+fn read_end(found: &mut Found) -> Result<Option<(LogPosition, PublicKey)>, LogError> {
     let (head, last) = (found.next_one(), found.next_one());
     let Some(found) = head else { return Ok(None) };
     let LogHead { log, number, key } = LogHead::decode(&found.value)?;
-    let place = Place { number, revision: found.mod_revision, ..Place::start(log) };
-    Ok(Some((place.named_by(&last.map_or_else(Bytes::new, |last| last.value)), key)))
+    let position = LogPosition { number, revision: found.mod_revision, ..LogPosition::start(log) };
+    Ok(Some((position.named_by(&last.map_or_else(Bytes::new, |last| last.value)), key)))
 }
 
 fn read_members(found: &mut Found) -> Vec<LogMember> {

@@ -1,7 +1,7 @@
 //! The store that several orchestrators share: a log in etcd.
 //!
 //! `client` sends requests to a cluster of etcd, `authentication` gets its token. `log` keeps
-//! entries in it: `place` says what follows what, `base` stands for entries that were removed,
+//! entries in it: `position` says what follows what, `base` stands for entries that were removed,
 //! `membership` names those who take part, `operations` are the parts of transactions. `address`
 //! reads what an operator says about it. What entries mean is not known here.
 
@@ -12,4 +12,4 @@ mod client;
 pub(super) mod log;
 mod membership;
 mod operations;
-mod place;
+mod position;

@@ -160,9 +160,9 @@ fn regions(ledger: &Ledger, fleet: &FleetState, id: &RuleId, rule: &Rule) -> Vec
     let flows = sums
         .flows
         .into_iter()
-        .filter(|((_, place), _)| place.rule == *id && place.version == version);
-    for ((region, place), (attempts, latencies)) in flows {
-        if let Some(target) = rule.target_at(place.place) {
+        .filter(|((_, target_key), _)| target_key.rule == *id && target_key.version == version);
+    for ((region, target_key), (attempts, latencies)) in flows {
+        if let Some(target) = rule.target_at(target_key.place) {
             let flow = (&target.address, attempts.total(), latencies.quantile(0.5));
             match regions.last_mut().filter(|(last, _)| *last == region) {
                 Some((_, flows)) => flows.push(flow),

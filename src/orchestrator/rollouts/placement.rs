@@ -25,7 +25,7 @@ use crate::indexes::staged_rules::Group;
 
 /// Where a new version takes effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum Placement {
     /// At all nodes at once.
     Everywhere,
     /// It stays in the rollout with this name.
@@ -41,7 +41,7 @@ pub(super) struct Placed {
     pub(super) old: Option<Bytes>,
     /// The rollout that the rule is in now.
     running: Option<Rollout>,
-    pub(super) place: Place,
+    pub(super) placement: Placement,
 }
 
 /// Why the rules of a write cannot be placed. Nothing was written.
@@ -64,7 +64,7 @@ pub(crate) enum Unplaceable {
 
 /// Places the intents of a write, in their order. Rules that have to move from a running rollout to the
 /// new one follow them.
-pub(super) fn place(
+pub(super) fn place_rules(
     ledger: &Ledger,
     running: &[Group],
     intents: &[Intent],
@@ -84,10 +84,10 @@ pub(super) fn place(
         };
         rules.push(Placed::new(ledger, intent, true));
     }
-    if rules.iter().any(|rule| rule.place != Place::Everywhere) {
+    if rules.iter().any(|rule| rule.placement != Placement::Everywhere) {
         keep_together(&mut rules)?;
     }
-    rules.retain(|rule| written.contains(&rule.intent.id) || rule.place == Place::New);
+    rules.retain(|rule| written.contains(&rule.intent.id) || rule.placement == Placement::New);
     Ok(rules)
 }
 
@@ -115,19 +115,22 @@ fn keep_together(rules: &mut [Placed]) -> Result<(), Unplaceable> {
 
 /// Puts a rule into the rollout of one that it requires; returns whether a rule was moved.
 fn join(rules: &mut [Placed], at: usize, required: usize) -> Result<bool, Unplaceable> {
-    let (rule, place) = (&rules[at], rules[required].place.clone());
-    if place == Place::Everywhere || place == rule.place || rule.never_has_stages() {
+    let (rule, placement) = (&rules[at], rules[required].placement.clone());
+    if placement == Placement::Everywhere || placement == rule.placement || rule.never_has_stages()
+    {
         return Ok(false);
     }
     if rule.intent.body.is_retired() {
         let (deleted, staged) = (rule.intent.id.clone(), rules[required].intent.id.clone());
         return Err(Unplaceable::Deletion { deleted, staged });
     }
-    if rule.place == Place::Everywhere && rule.unchanged_rollout().as_ref() == Some(&place) {
-        rules[at].place = place;
+    if rule.placement == Placement::Everywhere
+        && rule.unchanged_rollout().as_ref() == Some(&placement)
+    {
+        rules[at].placement = placement;
     } else {
-        rules[at].place = Place::New;
-        rules[required].place = Place::New;
+        rules[at].placement = Placement::New;
+        rules[required].placement = Placement::New;
     }
     Ok(true)
 }
@@ -145,18 +148,19 @@ impl Placed {
             Some(staged) => (staged.old, Some(staged.rollout)),
             None => (held.cloned(), None),
         };
-        let mut rule = Placed { intent, old, running, place: Place::Everywhere };
+        let mut rule = Placed { intent, old, running, placement: Placement::Everywhere };
         let has_stages = |data: &Bytes| !is_unstaged(&rule.intent.id, data);
         if is_chosen && rule.is_changed() && rule.intent.body.data().is_some_and(has_stages) {
-            rule.place = rule.unchanged_rollout().unwrap_or(Place::New);
+            rule.placement = rule.unchanged_rollout().unwrap_or(Placement::New);
         }
         rule
     }
 
     /// Its running rollout, if that has the version that is written.
-    fn unchanged_rollout(&self) -> Option<Place> {
+    fn unchanged_rollout(&self) -> Option<Placement> {
         let running = self.running.as_ref()?;
-        (self.intent.body.data() == Some(&running.next)).then(|| Place::Running(running.id.clone()))
+        (self.intent.body.data() == Some(&running.next))
+            .then(|| Placement::Running(running.id.clone()))
     }
 
     fn is_changed(&self) -> bool {

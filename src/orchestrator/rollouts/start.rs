@@ -13,7 +13,7 @@ use tradewind_model::rule::rollout::{Rollout, Scope, Stage, Unclear};
 use tradewind_rules::wire::document::decode_rule_data;
 use tradewind_rules::wire::rollout_proto::{StagedData, encode};
 
-use super::placement::{Place, Placed, Unplaceable, place};
+use super::placement::{Placed, Placement, Unplaceable, place_rules};
 use crate::fleet::state::FleetState;
 use crate::indexes::rollout_settings::stages_for;
 use crate::records::Records;
@@ -61,8 +61,8 @@ pub(crate) fn plan(
     let settings = &records.rollouts.settings;
     let is_chosen = |id: &RuleId| !request.by_prefix || stages_for(settings, id).is_some();
     let running = records.rollouts.groups(ledger, records.clock.now());
-    let mut rules = place(ledger, &running, &write.intents, is_chosen)?;
-    let new: Vec<&Placed> = rules.iter().filter(|rule| rule.place == Place::New).collect();
+    let mut rules = place_rules(ledger, &running, &write.intents, is_chosen)?;
+    let new: Vec<&Placed> = rules.iter().filter(|rule| rule.placement == Placement::New).collect();
     if new.len() > limits::ROLLOUT_RULES {
         return Err(NotStaged::TooManyRules(new.len()));
     }
@@ -107,11 +107,11 @@ pub(crate) fn plan(
 
 /// Gives a rule the body for its place: in a new rollout, the old version beside the new one.
 fn stage(ledger: &Ledger, rule: &mut Placed, rollout: &Rollout) -> Result<(), NotStaged> {
-    let Placed { intent, old, place, .. } = rule;
+    let Placed { intent, old, placement, .. } = rule;
     let live = ledger.record(&intent.id).filter(|record| !record.body.is_retired());
-    match (place, &intent.body, live) {
-        (Place::Running(_), _, Some(held)) => intent.body = held.body.clone(),
-        (Place::New, Body::Live(next), _) => {
+    match (placement, &intent.body, live) {
+        (Placement::Running(_), _, Some(held)) => intent.body = held.body.clone(),
+        (Placement::New, Body::Live(next), _) => {
             let rollout = Rollout { next: next.clone(), ..rollout.clone() };
             let data = encode(&StagedData { old: old.clone(), rollout });
             if data.len() > limits::RULE_BYTES {

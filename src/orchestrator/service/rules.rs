@@ -48,7 +48,7 @@ use crate::fleet::state::FleetState;
 use crate::indexes::staged_rules::{Group, Staged};
 use crate::records::Records;
 use crate::store::error::StoreError;
-use crate::store::history::{HistoryEntry, HistoryPlace};
+use crate::store::history::{HistoryCursor, HistoryEntry};
 use crate::store::recent_changes::{Period, RecentChange};
 
 /// Reads and writes the fleet's rules.
@@ -343,14 +343,14 @@ fn note_ended_rollouts(response: &mut ApplyRulesResponse, before: &[Group], afte
 /// get what they always got.
 fn history_page(
     entries: &[HistoryEntry],
-    after: Option<HistoryPlace>,
+    after: Option<HistoryCursor>,
     page_size: u32,
 ) -> GetRuleHistoryResponse {
     let (size, most_bytes) = match page_size as usize {
         0 => (PAGE, usize::MAX),
         size => (size.min(PAGE), PAGE_BYTES),
     };
-    let rest = entries.iter().filter(|entry| after.is_none_or(|after| entry.place < after));
+    let rest = entries.iter().filter(|entry| after.is_none_or(|after| entry.cursor < after));
     let (mut rest, mut bytes) = (rest.peekable(), 0);
     let mut page = GetRuleHistoryResponse::default();
     while let Some(entry) = rest.next() {
@@ -358,7 +358,7 @@ fn history_page(
         page.versions.push(words::historic_rule(&entry.filed));
         if page.versions.len() >= size || bytes >= most_bytes {
             page.next_page_token =
-                rest.peek().map_or_else(String::new, |_| entry.place.to_string());
+                rest.peek().map_or_else(String::new, |_| entry.cursor.to_string());
             break;
         }
     }

@@ -29,14 +29,14 @@ impl WriteMethod {
             WriteMethod::Apply => format!("/writes/{}", fault.at),
             WriteMethod::Put | WriteMethod::Delete => String::new(),
         };
-        let place = match (&fault.kind, self) {
+        let suffix = match (&fault.kind, self) {
             (FaultKind::Mismatch { .. }, _) => "/expected_version",
             (FaultKind::VersionRange { .. }, _) => "/version",
             (_, WriteMethod::Put) => "/rule",
             (_, WriteMethod::Apply) => "",
             (_, WriteMethod::Delete) => "/id",
         };
-        prefix + place
+        prefix + suffix
     }
 }
 

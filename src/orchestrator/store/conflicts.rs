@@ -63,9 +63,10 @@ impl Conflict {
 
 /// Such as `v3 from node sin1`.
 fn name(Filed { record, node, .. }: &Filed) -> String {
-    let place = node.as_ref().map_or("the orchestrator".to_owned(), |node| format!("node {node}"));
+    let written_at =
+        node.as_ref().map_or("the orchestrator".to_owned(), |node| format!("node {node}"));
     let kind = if record.body.is_retired() { "the deletion " } else { "" };
-    format!("{kind}v{} from {place}", record.version.get())
+    format!("{kind}v{} from {written_at}", record.version.get())
 }
 
 /// A further edit at a node does not: its author may still be cut off.

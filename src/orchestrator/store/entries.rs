@@ -8,7 +8,7 @@ use tradewind_engine::commits::log_entry::LogEntry;
 use super::error::StoreError;
 use super::history::{HISTORY, read_filed};
 use super::{Store, archive};
-use crate::etcd::log::Place;
+use crate::etcd::log::LogPosition;
 
 impl Store {
     /// The histories of all rules, each oldest first, and then all archived versions.
@@ -25,9 +25,9 @@ impl Store {
         Ok(filed)
     }
 
-    /// Everything that it holds as encoded entries, in their order, and its place in the log. The
+    /// Everything that it holds as encoded entries, in their order, and its position in the log. The
     /// first one replaces the ledger, the others bring the histories.
-    pub(crate) fn entries(&self) -> Result<(Option<Place>, Vec<Vec<u8>>), StoreError> {
+    pub(crate) fn entries(&self) -> Result<(Option<LogPosition>, Vec<Vec<u8>>), StoreError> {
         let reader = self.reader()?;
         let held = reader.held()?;
         let ledger = held.commits.ledger();
@@ -57,7 +57,7 @@ impl Store {
         }
         filed.extend(archive::read_all(&reader.transaction)?);
         add(&mut filed, 0);
-        Ok((held.place, entries))
+        Ok((held.position, entries))
     }
 }
 

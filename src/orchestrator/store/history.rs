@@ -26,13 +26,13 @@ use super::{RECORDS, Store, damaged};
 
 /// A remembered version of a rule.
 pub(crate) struct HistoryEntry {
-    pub(crate) place: HistoryPlace,
+    pub(crate) cursor: HistoryCursor,
     pub(crate) filed: Filed,
 }
 
-/// Where a version is in the history of its rule: the greatest place is shown first.
+/// Where a version is in the history of its rule: the greatest cursor is shown first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct HistoryPlace {
+pub(crate) struct HistoryCursor {
     is_archived: bool,
     number: u64,
 }
@@ -48,8 +48,8 @@ impl Store {
         let filed = lines.map(|line| {
             let (key, value) = line?;
             let (kind, node, record) = value.value();
-            let place = HistoryPlace { is_archived: false, number: key.value().1 };
-            Ok(HistoryEntry { place, filed: read_filed(kind, node, record)? })
+            let cursor = HistoryCursor { is_archived: false, number: key.value().1 };
+            Ok(HistoryEntry { cursor, filed: read_filed(kind, node, record)? })
         });
         let mut filed = filed.collect::<Result<Vec<HistoryEntry>, StoreError>>()?;
         let held = held.map(|record| decode_record(&record)).transpose();
@@ -57,13 +57,13 @@ impl Store {
         let newest = filed.iter().map(|entry| &entry.filed).find(|filed| filed.was_in_force());
         if let Some(held) = held.filter(|held| !is_filed(held, newest.map(|newest| &newest.record)))
         {
-            let number = filed.first().map_or(0, |newest| newest.place.number + 1);
-            let place = HistoryPlace { is_archived: false, number };
-            filed.insert(0, HistoryEntry { place, filed: taken_over(held) });
+            let number = filed.first().map_or(0, |newest| newest.cursor.number + 1);
+            let cursor = HistoryCursor { is_archived: false, number };
+            filed.insert(0, HistoryEntry { cursor, filed: taken_over(held) });
         }
         let archived = self.archived_of(id)?.into_iter().rev().map(|archived| {
-            let place = HistoryPlace { is_archived: true, number: archived.number };
-            Ok(HistoryEntry { place, filed: archived.filed })
+            let cursor = HistoryCursor { is_archived: true, number: archived.number };
+            Ok(HistoryEntry { cursor, filed: archived.filed })
         });
         archived.chain(filed.into_iter().map(Ok)).collect()
     }
@@ -203,19 +203,19 @@ pub(crate) fn read_filed(kind: u8, node: &str, record: &[u8]) -> Result<Filed, S
 }
 
 /// As it stands in page tokens.
-impl fmt::Display for HistoryPlace {
+impl fmt::Display for HistoryCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", if self.is_archived { ARCHIVED } else { "" }, self.number)
     }
 }
 
-impl FromStr for HistoryPlace {
+impl FromStr for HistoryCursor {
     type Err = std::num::ParseIntError;
 
-    fn from_str(text: &str) -> Result<HistoryPlace, Self::Err> {
+    fn from_str(text: &str) -> Result<HistoryCursor, Self::Err> {
         let archived = text.strip_prefix(ARCHIVED);
         let number = archived.unwrap_or(text).parse()?;
-        Ok(HistoryPlace { is_archived: archived.is_some(), number })
+        Ok(HistoryCursor { is_archived: archived.is_some(), number })
     }
 }
 

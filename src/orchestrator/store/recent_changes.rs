@@ -148,8 +148,8 @@ impl Store {
                     rules_total: 0,
                 });
                 let (id, to) = (version.id.clone(), live_version(version));
-                let place = change.rules.partition_point(|other| other.id < id);
-                change.rules.insert(place, ChangedRule { id, from, to });
+                let index = change.rules.partition_point(|other| other.id < id);
+                change.rules.insert(index, ChangedRule { id, from, to });
                 change.rules.truncate(limits::RECENT_COMMIT_RULES);
                 change.rules_total += 1;
                 if changes.len() > limits::RECENT_COMMITS {

@@ -26,7 +26,7 @@ use crate::certificates::names::add;
 use crate::certificates::tests::authority::Authority;
 use crate::certificates::tests::{NAME, settings, until};
 use crate::etcd::address::EtcdOptions;
-use crate::etcd::log::{Newer, Place, SharedLog};
+use crate::etcd::log::{LogPosition, Newer, SharedLog};
 use crate::keeping::{move_from_etcd, move_to_etcd};
 use crate::{Orchestrator, OrchestratorOptions};
 
@@ -206,13 +206,13 @@ async fn etcd_takes_ten_thousand_rules_at_once_and_fills_empty_directories() {
     // What an orchestrator begins with after the entries were removed.
     let log = etcd.log();
     let rebase = async || {
-        let (place, entries) = one.shared().records.store.entries().unwrap();
-        log.rebase(place.unwrap(), join_entries(&entries).into()).await.unwrap();
-        place.unwrap()
+        let (position, entries) = one.shared().records.store.entries().unwrap();
+        log.rebase(position.unwrap(), join_entries(&entries).into()).await.unwrap();
+        position.unwrap()
     };
     rebase().await;
     client.put_rule(put("later", 9001)).await.unwrap();
-    let begun = Place::start(rebase().await.log);
+    let begun = LogPosition::start(rebase().await.log);
     assert!(matches!(log.newer(begun).await, Ok(Newer::Elsewhere)));
     let three = etcd.orchestrator("three").await;
     let mut client = rules(&three).await;
@@ -406,8 +406,8 @@ async fn etcd_with_a_damaged_log_is_told_once_and_serves_no_empty_rules() {
     let mut client = rules(&one).await.max_encoding_message_size(64 << 20);
     client.apply_rules(many((0..10_000).map(|number| format!("r{number}")), 9001)).await.unwrap();
     let (log, store) = (etcd.log(), &one.shared().records.store);
-    let (place, entries) = store.entries().unwrap();
-    log.rebase(place.unwrap(), join_entries(&entries).into()).await.unwrap();
+    let (position, entries) = store.entries().unwrap();
+    log.rebase(position.unwrap(), join_entries(&entries).into()).await.unwrap();
     log.remove("log/").await;
     log.remove("base-part/").await;
     let two = etcd.orchestrator("two").await;
@@ -438,9 +438,9 @@ async fn etcd_with_an_entry_that_nobody_can_follow_takes_no_writes() {
     let mut client = rules(&one).await;
     client.put_rule(put("a", 9001)).await.unwrap();
     let log = etcd.log();
-    let (place, key) = log.state().await.unwrap().end.unwrap();
+    let (position, key) = log.state().await.unwrap().end.unwrap();
     let unknown = Bytes::from_static(&[0xff; 3]);
-    log.propose(place, key, ([7; 16], unknown)).await.unwrap();
+    log.propose(position, key, ([7; 16], unknown)).await.unwrap();
     let refused = async {
         loop {
             let refused = client.put_rule(put("b", 9001)).await.unwrap_err();

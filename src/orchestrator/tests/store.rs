@@ -160,8 +160,8 @@ fn a_flipped_byte_never_becomes_a_rule() {
     let path = home.path().join("store.redb");
     let whole = fs::read(&path).unwrap();
     let mut refused = 0;
-    let places = whole.windows(5).enumerate().filter(|(_, bytes)| bytes == b"body ");
-    for at in places.map(|(at, _)| at).step_by(97) {
+    let offsets = whole.windows(5).enumerate().filter(|(_, bytes)| bytes == b"body ");
+    for at in offsets.map(|(at, _)| at).step_by(97) {
         let mut damaged = whole.clone();
         damaged[at] ^= 1;
         fs::write(&path, &damaged).unwrap();
@@ -179,9 +179,9 @@ fn a_flipped_byte_never_becomes_a_rule() {
 fn a_deleted_store_takes_no_writes_and_its_key_is_written_again() {
     let home = tempfile::tempdir().unwrap();
     let opened = Store::open(home.path(), home.path()).unwrap();
-    opened.store.check_place(&opened.keys).unwrap();
+    opened.store.check_log_position(&opened.keys).unwrap();
     fs::remove_dir_all(home.path()).unwrap();
-    let refused = opened.store.check_place(&opened.keys).unwrap_err().to_string();
+    let refused = opened.store.check_log_position(&opened.keys).unwrap_err().to_string();
     assert!(refused.contains("was deleted or replaced"), "{refused}");
     drop(opened.store);
     let again = Store::open(home.path(), home.path()).unwrap();

@@ -57,11 +57,11 @@ async fn five_errors_in_one_apply_are_all_listed_and_nothing_is_written() {
     let refused = client.apply_rules(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument);
     let violations = refused.get_error_details().bad_request().unwrap().field_violations.clone();
-    let places: Vec<&str> = violations.iter().map(|one| one.field.as_str()).collect();
+    let pointers: Vec<&str> = violations.iter().map(|one| one.field.as_str()).collect();
     let wanted =
         ["/writes/1/put/id", "/writes/2/put/data", "/writes/3/delete", "/writes/4/version"];
-    for place in wanted.into_iter().chain(["/writes/5"]) {
-        assert!(places.contains(&place), "{place} in {places:?}");
+    for pointer in wanted.into_iter().chain(["/writes/5"]) {
+        assert!(pointers.contains(&pointer), "{pointer} in {pointers:?}");
     }
     let list = client.list_rules(ListRulesRequest::default()).await.unwrap().into_inner();
     assert!(list.rules.is_empty() && list.position.unwrap().revision == 0);

@@ -67,8 +67,8 @@ impl LineTexts {
         self.bytes.clear();
         self.lengths[RULE..].fill(NONE);
         let texts = [client, method, host, path, request_id, user_agent, referrer];
-        for (place, text) in texts.into_iter().enumerate() {
-            self.append(place, text);
+        for (index, text) in texts.into_iter().enumerate() {
+            self.append(index, text);
         }
     }
 
@@ -90,17 +90,17 @@ impl LineTexts {
         self.append(RULE + 5, Some(id));
     }
 
-    fn append(&mut self, place: usize, text: Option<&[u8]>) {
+    fn append(&mut self, index: usize, text: Option<&[u8]>) {
         let text = text.map(cut);
         self.bytes.extend_from_slice(text.unwrap_or_default());
-        self.lengths[place] = text.map_or(NONE, |text| text.len() as u16);
+        self.lengths[index] = text.map_or(NONE, |text| text.len() as u16);
     }
 }
 
 impl<'a> Texts<'a> {
     /// Takes the texts of one line from the front.
     pub(super) fn take(lengths: Lengths, all: &mut &'a [u8]) -> Texts<'a> {
-        let mut take = |place: usize| match lengths[place] {
+        let mut take = |index: usize| match lengths[index] {
             NONE => None,
             length => all.split_off(..usize::from(length)),
         };

@@ -57,8 +57,8 @@ impl Exchanges {
     }
 
     /// A response ended so: a place in `Responses`.
-    pub fn ended(&self, place: usize) {
-        self.responses[place].fetch_add(1, Relaxed);
+    pub fn ended(&self, response_class: usize) {
+        self.responses[response_class].fetch_add(1, Relaxed);
     }
 
     /// How all responses so far ended.

@@ -128,11 +128,11 @@ impl RequestRecord {
     }
 
     /// The place of a target's response in `Responses`; none where the client left before its end.
-    pub fn place(&self) -> Option<usize> {
+    pub fn response_class(&self) -> Option<usize> {
         let is_complete = self.outcome != Outcome::Truncated;
         let status = if self.hidden == Some(Symptom::Rejected) { 400 } else { self.status };
-        let place = || Responses::place(status, self.sent, is_complete);
-        (self.outcome != Outcome::Cancelled).then(place)
+        let response_class = || Responses::place(status, self.sent, is_complete);
+        (self.outcome != Outcome::Cancelled).then(response_class)
     }
 }
 

@@ -127,8 +127,8 @@ mod tests {
         let help = command.render_help().to_string();
         assert!(help.contains("\n\nRun:\n  demo ") && help.contains("\n\nOptions:\n"), "{help}");
         let help = command.find_subcommand_mut("node").unwrap().render_help().to_string();
-        let places = ["\nClients:", "--listen ", "--http3", "\nTargets:", "\nCapacity:"];
-        assert!(places.map(|text| help.find(text).unwrap()).is_sorted(), "{help}");
+        let positions = ["\nClients:", "--listen ", "--http3", "\nTargets:", "\nCapacity:"];
+        assert!(positions.map(|text| help.find(text).unwrap()).is_sorted(), "{help}");
         assert!(!help.contains("Store in etcd"), "{help}");
     }
 }

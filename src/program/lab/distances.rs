@@ -42,7 +42,7 @@ impl Distances {
             distances.set(a, b, rtt);
         }
         for (address, region) in raw.regions {
-            distances.place(&address, &region);
+            distances.set_region(&address, &region);
         }
         Ok(distances)
     }
@@ -53,7 +53,7 @@ impl Distances {
     }
 
     /// Sets the region of all addresses that start with `address`.
-    pub(crate) fn place(&mut self, address: &str, region: &str) {
+    pub(crate) fn set_region(&mut self, address: &str, region: &str) {
         self.regions.push((address.to_string(), region.to_string()));
     }
 

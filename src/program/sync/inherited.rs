@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use tradewind_import::deny_all;
 use tradewind_import::input_state::InputState;
-use tradewind_import::kubernetes::{Published, hsts_of_rule, place};
+use tradewind_import::kubernetes::{Published, host_path, hsts_of_rule};
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::{Action, Alternative, HostPattern, Rule};
 use tradewind_rules::filters::{ForwardAuth, KINDS, KeptBySync, Kind};
@@ -224,7 +224,7 @@ pub(super) fn published(prefix: &str, documents: Documents) -> Published {
                 let any = list(&data["match"]["any"]);
                 let paths =
                     any.iter().map(|it| it.get("path")).chain(any.is_empty().then_some(None));
-                published.places.extend(paths.map(|path| place(&host, path)));
+                published.host_paths.extend(paths.map(|path| host_path(&host, path)));
             }
             let hsts = published.hsts.entry(host).or_default();
             if hsts.is_none() {

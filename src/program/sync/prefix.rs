@@ -466,9 +466,9 @@ impl Prefix {
             let notes = one.substitute.iter().flat_map(|substitute| &substitute.notes);
             notes.map(|note| (one.source.as_str(), note))
         });
-        for (place, note) in import.all_notes().chain(of_substitutes) {
+        for (location, note) in import.all_notes().chain(of_substitutes) {
             let closed = if note.closes { " (until then the rule refuses everybody)" } else { "" };
-            let text = format!("{place}: {}; instead: {}{closed}", note.what, note.instead);
+            let text = format!("{location}: {}; instead: {}{closed}", note.what, note.instead);
             if !self.logged_notes.contains(&text) && !now.contains(&text) {
                 tracing::warn!("{}: {}", note.heading(), one_line(&text));
             }

@@ -80,9 +80,9 @@ impl ConnectionService {
         self.client.has_sent_request.set(true);
         let is_purge = parts.method == purge::METHOD;
         // Built in place: the future has three kilobytes.
-        let place = Box::new_uninit();
+        let slot = Box::new_uninit();
         let serving =
-            Box::write(place, self.pipeline.clone().serve(self.client.clone(), parts, body));
+            Box::write(slot, self.pipeline.clone().serve(self.client.clone(), parts, body));
         let mut serving = CatchPanic(Box::into_pin(serving));
         // hyper drops a request unpolled if its client has closed already, as a CMS does after PURGE.
         let mut served = if is_purge { serving.start() } else { None };

@@ -512,8 +512,8 @@ impl RequestRecorder {
         {
             let exchanges = counters.exchanges(counted_at);
             exchanges.exchanged(record.received, record.sent);
-            if let Some(place) = record.place() {
-                exchanges.ended(place);
+            if let Some(response_class) = record.response_class() {
+                exchanges.ended(response_class);
             }
         }
         if self.role.get() == Role::Fetch {

@@ -38,8 +38,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// as long as a request waits.
 const LAST_SILENCE: Duration = Duration::from_secs(10);
 
-/// One of the places for tunnels.
-struct Place<'a> {
+/// One of the permits for tunnels.
+struct Permit<'a> {
     counts: &'a Mutex<BTreeMap<String, usize>>,
     node: &'a str,
 }
@@ -58,7 +58,7 @@ pub(super) async fn carry(
     let Some(counts) = worker.relaying.tunnels.as_deref() else { return };
     let is_for_probes = purpose == TUNNEL_FOR_PROBES;
     let has_room = is_for_probes || !worker.shedding.refuses(&worker.metrics.in_flight);
-    let Some(_place) = Place::take(counts, &node.name, is_for_probes).filter(|_| has_room) else {
+    let Some(_permit) = Permit::take(counts, &node.name, is_for_probes).filter(|_| has_room) else {
         cuts::note(Cut::Overloaded);
         // The node learns of the refusal either way.
         let _ = near.write_u8(TUNNEL_FULL).await.and(near.shutdown().await);
@@ -142,12 +142,12 @@ async fn pass(
     to.shutdown().await.map_err(drop)
 }
 
-impl<'a> Place<'a> {
+impl<'a> Permit<'a> {
     fn take(
         counts: &'a Mutex<BTreeMap<String, usize>>,
         node: &'a str,
         is_for_probes: bool,
-    ) -> Option<Place<'a>> {
+    ) -> Option<Permit<'a>> {
         let mut held = counts.locked();
         let own = held.get(node).copied().unwrap_or_default();
         let has_room = match is_for_probes {
@@ -156,12 +156,12 @@ impl<'a> Place<'a> {
         };
         has_room.then(|| {
             *held.entry(node.to_owned()).or_default() += 1;
-            Place { counts, node }
+            Permit { counts, node }
         })
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for Permit<'_> {
     fn drop(&mut self) {
         let mut held = self.counts.locked();
         if let Some((node, count @ 2..)) = held.remove_entry(self.node) {
@@ -178,10 +178,10 @@ mod tests {
     fn no_node_takes_all_places_and_a_closed_tunnel_frees_its_own() {
         let counts = Mutex::default();
         let all_of =
-            |node| Vec::from_iter(std::iter::from_fn(|| Place::take(&counts, node, false)));
+            |node| Vec::from_iter(std::iter::from_fn(|| Permit::take(&counts, node, false)));
         let mut held = Vec::from(["a", "b", "c", "d", "e"].map(all_of));
         assert_eq!(Vec::from_iter(held.iter().map(Vec::len)), [4_096, 4_096, 4_096, 4_096, 0]);
-        assert!(["a", "e"].iter().all(|node| Place::take(&counts, node, true).is_some()));
+        assert!(["a", "e"].iter().all(|node| Permit::take(&counts, node, true).is_some()));
         held[0].truncate(4_090);
         assert_eq!(all_of("e").len(), 6);
         drop(held);

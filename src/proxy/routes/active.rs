@@ -269,7 +269,7 @@ pub trait RouteTargets {
     fn added_by(&self, index: usize) -> Option<&(PoolName, RuleId)>;
 
     /// The number of that target in traffic summaries.
-    fn place_of(&self, index: usize) -> u32;
+    fn reported_index(&self, index: usize) -> u32;
 
     /// Its own rule with the targets of its pools, which is a copy if it uses any.
     fn rule_with_targets(&self) -> Arc<Rule>;
@@ -288,7 +288,7 @@ impl RouteTargets for ActiveRoute {
         self.joined().added_by(self.payload.upstreams.target_index(index))
     }
 
-    fn place_of(&self, index: usize) -> u32 {
+    fn reported_index(&self, index: usize) -> u32 {
         self.joined().place_of(self.payload.upstreams.target_index(index))
     }
 

@@ -35,7 +35,7 @@ pub struct Routes {
     pub(crate) published: Instant,
 }
 
-/// The places in memory of the sites, the further protecting routes and the rule, which this snapshot
+/// The addresses in memory of the sites, the further protecting routes and the rule, which this snapshot
 /// keeps alive. The first number says how many are sites.
 type Key = Vec<usize>;
 
@@ -107,14 +107,14 @@ impl Routes {
         protecting: &[&Arc<ActiveRoute>],
         rule: Option<&Arc<ActiveRoute>>,
     ) -> Arc<ActiveRoute> {
-        let place = |route: &&Arc<ActiveRoute>| Arc::as_ptr(route) as usize;
-        let places = sites.iter().chain(protecting).chain(rule.as_ref()).map(place);
-        let numbers = std::iter::once(sites.len()).chain(places);
+        let address = |route: &&Arc<ActiveRoute>| Arc::as_ptr(route) as usize;
+        let addresses = sites.iter().chain(protecting).chain(rule.as_ref()).map(address);
+        let numbers = std::iter::once(sites.len()).chain(addresses);
         let mut usual = [0; USUAL_KEY_LENGTH];
         let long: Key;
         let key = match usual.get_mut(..1 + sites.len() + protecting.len() + rule.iter().len()) {
             Some(key) => {
-                key.iter_mut().zip(numbers).for_each(|(place, number)| *place = number);
+                key.iter_mut().zip(numbers).for_each(|(address, number)| *address = number);
                 &*key
             }
             None => {

@@ -19,7 +19,7 @@ pub struct Budget {
     /// Which tenth of a window since the start it is; 0 was never. Twice that number, and one more
     /// while there may be repeats or timeouts in the window.
     number: AtomicU64,
-    /// Of the last ten tenths, each in the place of its number.
+    /// Of the last ten tenths, each in the slot of its number.
     successes: [AtomicU32; SLOTS],
     repeats: [AtomicU32; SLOTS],
     /// Requests that ended in a timeout although they asked for a repeat.
@@ -29,16 +29,16 @@ pub struct Budget {
 impl Budget {
     /// A request has succeeded: it earns its share.
     pub fn earn(&self, terms: &RetryBudget, now: Moment) {
-        self.successes[self.place(terms, now)].fetch_add(1, Relaxed);
+        self.successes[self.slot(terms, now)].fetch_add(1, Relaxed);
     }
 
     /// Whether one more repeat may be made; it is counted when it may.
     pub fn spend(&self, terms: &RetryBudget, now: Moment) -> bool {
-        let place = self.place(terms, now);
+        let slot = self.slot(terms, now);
         let (successes, repeats) = self.sums();
         let allowed = f64::from(repeats) + 1.0 <= allowance(terms, successes);
         if allowed {
-            self.repeats[place].fetch_add(1, Relaxed);
+            self.repeats[slot].fetch_add(1, Relaxed);
             // Last: a thread that advances the slot in between does not see the repeat yet.
             self.number.fetch_or(REPEATED, Relaxed);
         }
@@ -47,7 +47,7 @@ impl Budget {
 
     /// A request has ended in a timeout after a repeat, or for lack of one.
     pub fn timed_out(&self, terms: &RetryBudget, now: Moment) {
-        self.timeouts[self.place(terms, now)].fetch_add(1, Relaxed);
+        self.timeouts[self.slot(terms, now)].fetch_add(1, Relaxed);
         self.number.fetch_or(REPEATED, Relaxed);
     }
 
@@ -57,7 +57,7 @@ impl Budget {
         if self.number.load(Relaxed) & REPEATED == 0 {
             return true;
         }
-        self.place(terms, now);
+        self.slot(terms, now);
         let ((successes, repeats), timeouts) = (self.sums(), sum(&self.timeouts));
         let is_overloaded =
             timeouts >= MIN_TIMEOUTS && timeouts.saturating_add(repeats) > successes;
@@ -70,14 +70,14 @@ impl Budget {
         if self.number.load(Relaxed) & REPEATED == 0 {
             return None;
         }
-        self.place(terms, now);
+        self.slot(terms, now);
         let (successes, repeats) = self.sums();
         let allowance = allowance(terms, successes);
         (repeats > 0).then(|| (1.0 - f64::from(repeats) / allowance).max(0.0))
     }
 
     /// Where this moment is counted, once what has left the window is forgotten.
-    fn place(&self, terms: &RetryBudget, now: Moment) -> usize {
+    fn slot(&self, terms: &RetryBudget, now: Moment) -> usize {
         let number = number(terms, now);
         let found = self.number.load(Relaxed);
         let (before, repeated) = (found >> 1, found & REPEATED);

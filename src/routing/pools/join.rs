@@ -20,7 +20,7 @@ use crate::balance::scaling::{MAX_WEIGHT, common_factor};
 use crate::balance::sets::SetName;
 
 /// Set in the places of joined targets, so that they differ from every position in a list.
-const JOINED_PLACE: u32 = 1 << 31;
+const JOINED_INDEX: u32 = 1 << 31;
 
 /// A target of a pool, as one rule uses it.
 struct Member<'p> {
@@ -81,7 +81,7 @@ impl Pools {
         for (_, mut target, added_by) in joined {
             let further = further_weights.get(&target.address).copied().unwrap_or(0);
             target.weight = target.weight.saturating_add(further);
-            let place = hash::identity(target.address.to_string().as_bytes()) as u32 | JOINED_PLACE;
+            let place = hash::identity(target.address.to_string().as_bytes()) as u32 | JOINED_INDEX;
             origins.push(TargetOrigin { added_by, place });
             targets.push(target);
         }

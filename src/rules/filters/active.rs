@@ -80,7 +80,7 @@ pub struct Stage<T: ?Sized>(pub(super) Vec<Step<T>>);
 pub(super) struct Step<T: ?Sized> {
     /// The number of its conditions; none where it applies to every request.
     pub(super) when: Option<usize>,
-    /// The place of its kind among all.
+    /// The index of its kind among all.
     pub(super) order: usize,
     pub(super) source: FilterSource,
     pub(super) does: Arc<T>,

@@ -96,14 +96,14 @@ pub struct AmbiguousBuckets {
 }
 
 impl ActiveLimit {
-    /// The limit of a rule that has `place` others before it.
+    /// The limit of a rule that has `index` others before it.
     pub(super) fn new(
-        (rule, place): (RuleId, usize),
+        (rule, index): (RuleId, usize),
         (rate, limit): (String, RateLimit),
         key: ClientKey,
         (is_shared, is_dry_run): (bool, bool),
     ) -> ActiveLimit {
-        let own = blake3::hash(format!("{rule}\n{place}\n{rate}\n{}", limit.burst).as_bytes());
+        let own = blake3::hash(format!("{rule}\n{index}\n{rate}\n{}", limit.burst).as_bytes());
         let predecessors = OnceLock::new();
         ActiveLimit { rule, rate, limit, is_shared, is_dry_run, key, own, predecessors }
     }
@@ -202,8 +202,8 @@ pub(super) fn succeed(mut new_limits: Vec<&ActiveLimit>, mut old_limits: Vec<&Ac
     for is_like in likenesses {
         new_limits.retain(|new| {
             let fits = |old: &&ActiveLimit| old.key == new.key && is_like(&old.limit, &new.limit);
-            let Some(place) = old_limits.iter().position(fits) else { return true };
-            new.succeed(old_limits.remove(place));
+            let Some(index) = old_limits.iter().position(fits) else { return true };
+            new.succeed(old_limits.remove(index));
             false
         });
     }

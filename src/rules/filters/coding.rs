@@ -63,13 +63,13 @@ impl AcceptEncoding {
         let (name, parameters) = entry.split_at(end);
         let name = name.trim_ascii();
         let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
-        let place = match Coding::ALL.into_iter().find(|coding| is(coding.name())) {
+        let index = match Coding::ALL.into_iter().find(|coding| is(coding.name())) {
             Some(coding) => &mut self.codings[coding as usize],
             None if is("*") => &mut self.any,
             None if is("identity") => &mut self.identity,
             None => return,
         };
-        place.get_or_insert_with(|| weight(parameters).unwrap_or(1.0));
+        index.get_or_insert_with(|| weight(parameters).unwrap_or(1.0));
     }
 
     /// The offered coding that the client likes best, and of several the first one. `None` if the

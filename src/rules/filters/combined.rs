@@ -14,7 +14,7 @@ use super::source::FilterSource;
 struct Level<'l> {
     filters: &'l ActiveFilters,
     moved: usize,
-    /// Its place among the levels.
+    /// Its index among the levels.
     number: usize,
 }
 

@@ -78,7 +78,7 @@ pub(crate) fn read(
         );
         if section.has_empty_list("when") {
             let flaw = Flaw::new("has no condition, so that the filter never applies");
-            findings.add(&section.place("when"), flaw.hint("leave it out for all requests"));
+            findings.add(&section.pointer_to("when"), flaw.hint("leave it out for all requests"));
         }
         let Some(kind) = kind.and_then(named) else { continue };
         let settings = section.section(kind.name, findings);
@@ -147,7 +147,7 @@ pub(crate) fn pointers(data: &Section<'_>, wanted: fn(&Kind) -> bool) -> Vec<Str
     let mut pointers = Vec::new();
     for (index, filter) in filters.iter().enumerate() {
         for kind in KINDS.iter().filter(|kind| wanted(kind) && filter.get(kind.name).is_some()) {
-            pointers.push(format!("{}/{index}/{}", data.place("filters"), kind.name));
+            pointers.push(format!("{}/{index}/{}", data.pointer_to("filters"), kind.name));
         }
     }
     pointers

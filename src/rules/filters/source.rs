@@ -6,10 +6,10 @@ use super::filter_input::FilterInput;
 /// The filter that a step was made from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FilterSource {
-    /// The place of its rule or site in the arguments of `ActiveFilters::combined`: the rule, then
+    /// The index of its rule or site in the arguments of `ActiveFilters::combined`: the rule, then
     /// the sites, then the further protection. It is 0 for the filters of a rule alone.
     pub level: usize,
-    /// Its place in the `filters` of that rule or site.
+    /// Its index in the `filters` of that rule or site.
     pub index: usize,
 }
 

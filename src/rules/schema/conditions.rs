@@ -103,7 +103,7 @@ fn further(
         if state.is_new() && section.has_empty_list(key) {
             let flaw = Flaw::new("has no address, so that it would match every client");
             let hint = "list the addresses, or leave it out for all clients";
-            findings.add(&section.place(key), flaw.hint(hint));
+            findings.add(&section.pointer_to(key), flaw.hint(hint));
         }
     }
     let host = |text: &str| regex(text, state, expression::compiled_bytes);
@@ -134,7 +134,7 @@ fn texts(
         let text = text_condition(&mut section, ignore_case, state, findings);
         if ignore_case && matches!(text, Some(TextCondition::Present | TextCondition::Absent)) {
             let detail = "present compares no text";
-            findings.note(&section.place("ignoreCase"), ProblemCode::Conflict, detail);
+            findings.note(&section.pointer_to("ignoreCase"), ProblemCode::Conflict, detail);
         }
         let one = name.zip(text).map(|(name, text)| TextMatch { name, text, ignore_case });
         texts.extend(one);

@@ -30,11 +30,11 @@ pub(crate) fn path(text: &str) -> Result<(), Flaw> {
         let is_parameter = segment.starts_with('{') && segment.ends_with('}');
         segment.starts_with('*') || segment.ends_with('*') || is_parameter
     };
-    let Some(place) = text.split('/').position(stands_for_any) else { return Ok(()) };
+    let Some(index) = text.split('/').position(stands_for_any) else { return Ok(()) };
     let segments: Vec<&str> = text.split('/').collect();
     let flaw = Flaw::new(format!("{} would match only these characters", quoted(text)));
-    if place + 1 == segments.len() && matches!(segments[place], "*" | "**") {
-        let prefix = segments[..place].join("/");
+    if index + 1 == segments.len() && matches!(segments[index], "*" | "**") {
+        let prefix = segments[..index].join("/");
         let prefix = if prefix.is_empty() { "/" } else { &prefix };
         return Err(flaw.hint(format!("write prefix: {prefix}, which covers all paths below it")));
     }

@@ -76,8 +76,8 @@ impl ProblemCode {
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let place = if self.pointer.is_empty() { "document" } else { &self.pointer };
-        write!(f, "{place}: {}: {}", self.code.as_str(), self.detail)?;
+        let position = if self.pointer.is_empty() { "document" } else { &self.pointer };
+        write!(f, "{position}: {}: {}", self.code.as_str(), self.detail)?;
         match &self.hint {
             Some(hint) => write!(f, " ({hint})"),
             None => Ok(()),

@@ -105,8 +105,8 @@ impl<'a> Section<'a> {
     }
 
     /// JSON pointer to a key.
-    pub(crate) fn place(&self, key: &str) -> String {
-        place(&self.at, key)
+    pub(crate) fn pointer_to(&self, key: &str) -> String {
+        pointer_to(&self.at, key)
     }
 
     /// Whether the key is given.
@@ -145,14 +145,14 @@ impl<'a> Section<'a> {
     /// Notes that the key is required, if it is not.
     pub(crate) fn require(&self, key: &str, findings: &mut Findings) {
         if !self.has(key) {
-            findings.note(&self.place(key), ProblemCode::Missing, "is required");
+            findings.note(&self.pointer_to(key), ProblemCode::Missing, "is required");
         }
     }
 
     /// The text under the key, as it stands.
     pub(crate) fn text(&self, key: &str, findings: &mut Findings) -> Option<&str> {
         let tree = self.tree(key)?;
-        text(tree, &|| self.place(key), findings)
+        text(tree, &|| self.pointer_to(key), findings)
     }
 
     /// The text under the key, read as something.
@@ -163,7 +163,7 @@ impl<'a> Section<'a> {
         findings: &mut Findings,
     ) -> Option<T> {
         let (name, tree) = self.entries.iter_mut().find(|(name, _)| name == key)?;
-        let at = || place(&self.at, name);
+        let at = || pointer_to(&self.at, name);
         let value = parsed(tree, &at, parse, findings)?;
         normalise(tree, &value);
         Some(value)
@@ -184,7 +184,7 @@ impl<'a> Section<'a> {
             {
                 flaw = flaw.hint("write it without quotes");
             }
-            findings.add(&self.place(key), flaw);
+            findings.add(&self.pointer_to(key), flaw);
             return None;
         };
         let (least, most) = (*range.start(), *range.end());
@@ -195,7 +195,7 @@ impl<'a> Section<'a> {
             .ok_or_else(|| {
                 Flaw::new(format!("{number} is not a whole number from {least} to {most}"))
             });
-        findings.take(&self.place(key), read)
+        findings.take(&self.pointer_to(key), read)
     }
 
     /// The boolean under the key.
@@ -203,7 +203,7 @@ impl<'a> Section<'a> {
         match self.tree(key)? {
             Tree::Flag(flag) => Some(*flag),
             other => {
-                findings.add(&self.place(key), wrong_type("true or false", other));
+                findings.add(&self.pointer_to(key), wrong_type("true or false", other));
                 None
             }
         }
@@ -213,7 +213,7 @@ impl<'a> Section<'a> {
     pub(crate) fn only_true(&self, key: &str, findings: &mut Findings) -> Option<()> {
         let flag = self.flag(key, findings)?;
         let flaw = Flaw::new("can only be true").hint("leave the key out");
-        findings.take(&self.place(key), flag.then_some(()).ok_or(flaw))
+        findings.take(&self.pointer_to(key), flag.then_some(()).ok_or(flaw))
     }
 
     /// The items of the list under the key, each with its pointer; none where it is not given.
@@ -226,7 +226,7 @@ impl<'a> Section<'a> {
         if !self.has(key) {
             return Vec::new();
         }
-        let at = self.place(key);
+        let at = self.pointer_to(key);
         self.tree_mut(key).map_or_else(Vec::new, |tree| items_of(tree, &at, most, findings))
     }
 
@@ -244,7 +244,7 @@ impl<'a> Section<'a> {
         {
             // One mistake, however long the list is.
             let detail = format!("expected mappings in the list, found {}", items[0].describe());
-            findings.note(&self.place(key), ProblemCode::WrongType, detail);
+            findings.note(&self.pointer_to(key), ProblemCode::WrongType, detail);
             return Vec::new();
         }
         let items = self.list(key, most, findings).into_iter();
@@ -303,7 +303,8 @@ impl<'a> Section<'a> {
             };
             let meant = Tree::List(items.iter().take(most_lists).map(wrapped).collect());
             let flaw = wrong_type("lists in the list", scalar);
-            findings.add(&self.place(key), flaw.hint(format!("write {key}: {}", meant.inline())));
+            findings
+                .add(&self.pointer_to(key), flaw.hint(format!("write {key}: {}", meant.inline())));
             return Vec::new();
         }
         let mut lists = Vec::new();
@@ -311,7 +312,7 @@ impl<'a> Section<'a> {
             if matches!(tree, Tree::Map(_)) {
                 let Some(section) = Section::open(tree, at, message, findings) else { continue };
                 section.require(&field.name, findings);
-                at = section.place(&field.name);
+                at = section.pointer_to(&field.name);
                 let Section { entries, .. } = section;
                 let entry = entries.iter_mut().find(|(name, _)| *name == field.name);
                 let Some((_, inner)) = entry else { continue };
@@ -338,12 +339,12 @@ impl<'a> Section<'a> {
         if !self.has(key) {
             return pairs;
         }
-        let at = self.place(key);
+        let at = self.pointer_to(key);
         match self.tree_mut(key) {
             None => {}
             Some(Tree::Map(entries)) if entries.len() <= most => {
                 for (name, tree) in entries {
-                    let at = place(&at, name);
+                    let at = pointer_to(&at, name);
                     let read = findings.take(&at, parse_name(name));
                     let value = parsed(tree, &|| at.clone(), parse_value, findings);
                     let (Some(read), Some(value)) = (read, value) else { continue };
@@ -365,7 +366,7 @@ impl<'a> Section<'a> {
         if !self.has(key) {
             return None;
         }
-        let (message, at) = (self.message_of(key)?, self.place(key));
+        let (message, at) = (self.message_of(key)?, self.pointer_to(key));
         Section::open(self.tree_mut(key)?, at, message, findings)
     }
 
@@ -392,7 +393,7 @@ impl<'a> Element<'a> {
 pub(crate) type Parser = fn(&str) -> Result<String, Flaw>;
 
 /// JSON pointer (RFC 6901) to a key of the mapping at a pointer.
-pub(crate) fn place(at: &str, key: &str) -> String {
+pub(crate) fn pointer_to(at: &str, key: &str) -> String {
     // Called for every key of every rule: joining is cheaper than formatting.
     if key.contains(['~', '/']) {
         [at, "/", &key.replace('~', "~0").replace('/', "~1")].concat()
@@ -460,9 +461,9 @@ fn look_over<'a>(
     for (index, (key, _)) in entries.iter().enumerate() {
         if !is_known(key) {
             let flaw = unknown_key(key, &keys());
-            findings.add(&place(at, key), flaw);
+            findings.add(&pointer_to(at, key), flaw);
         } else if entries[..index].iter().any(|(earlier, _)| earlier == key) {
-            findings.note(&place(at, key), ProblemCode::Duplicate, "this key appears twice");
+            findings.note(&pointer_to(at, key), ProblemCode::Duplicate, "this key appears twice");
         }
     }
     Some(entries)
@@ -478,7 +479,7 @@ fn unknown_key(key: &str, keys: &[&str]) -> Flaw {
     flaw.hint(format!("{close}valid keys: {}", keys.join(", ")))
 }
 
-/// Puts the normal form of the value that was read in the place of its text, where it is another one.
+/// Puts the normal form of the value that was read in place of its text, where it is another one.
 fn normalise(tree: &mut Tree, value: &impl Normal) {
     let normal = value.normal();
     if !matches!(tree, Tree::Text(written) if *written == normal) {

@@ -19,10 +19,10 @@ use tradewind_test_support::repository_path;
 use crate::schema::descriptor::{Field, Kind, MESSAGES, MessageType, rule_data};
 use crate::schema::problems::{Findings, Problem};
 use crate::schema::read_state::ReadState;
-use crate::schema::section::place;
+use crate::schema::section::pointer_to;
 use crate::schema::tree::Tree;
 use crate::tests::manual_examples::EXAMPLES;
-use crate::tests::rules_manual::{covers, documented_values, shared_place};
+use crate::tests::rules_manual::{covers, documented_values, shared_path};
 use crate::wire::schema::read_data;
 use crate::wire::text::parse_text;
 
@@ -32,16 +32,17 @@ pub(crate) fn any_rule() -> impl Strategy<Value = Value> {
     any.prop_filter_map("nothing is left of it", |(data, choice)| made_valid(data, choice))
 }
 
-/// Calls `check` with arbitrary valid rules and places in them, once for each kind of place.
-pub(crate) fn for_each_place(mut check: impl FnMut(&Value, &str)) {
+/// Calls `check` with arbitrary valid rules and pointers into them, once for each kind of pointer.
+pub(crate) fn for_each_pointer(mut check: impl FnMut(&Value, &str)) {
     let (any_rule, mut runner) = (any_rule(), TestRunner::deterministic());
     let mut seen = BTreeSet::new();
     for _ in 0..300 {
         let rule = json!({ "id": "a", "data": any_rule.new_tree(&mut runner).unwrap().current() });
-        for place in places(&rule) {
-            let keys = place.rsplit('/').map(|key| key.trim_matches(|c: char| c.is_ascii_digit()));
+        for pointer in pointers(&rule) {
+            let keys =
+                pointer.rsplit('/').map(|key| key.trim_matches(|c: char| c.is_ascii_digit()));
             if seen.insert(keys.take(3).collect::<Vec<&str>>().join("/")) {
-                check(&rule, &place);
+                check(&rule, &pointer);
             }
         }
     }
@@ -49,24 +50,26 @@ pub(crate) fn for_each_place(mut check: impl FnMut(&Value, &str)) {
 }
 
 /// The JSON pointers to all keys of a document.
-pub(crate) fn places(document: &Value) -> Vec<String> {
-    let mut places = Vec::new();
-    collect_places(document, "", &mut places);
-    places
+pub(crate) fn pointers(document: &Value) -> Vec<String> {
+    let mut pointers = Vec::new();
+    collect_pointers(document, "", &mut pointers);
+    pointers
 }
 
-fn collect_places(value: &Value, at: &str, places: &mut Vec<String>) {
+fn collect_pointers(value: &Value, at: &str, pointers: &mut Vec<String>) {
     match value {
         Value::Object(entries) => {
             for (key, value) in entries {
-                let at = place(at, key);
-                places.push(at.clone());
-                collect_places(value, &at, places);
+                let at = pointer_to(at, key);
+                pointers.push(at.clone());
+                collect_pointers(value, &at, pointers);
             }
         }
         Value::Array(items) => {
             let items = items.iter().enumerate();
-            items.for_each(|(index, item)| collect_places(item, &format!("{at}/{index}"), places));
+            items.for_each(|(index, item)| {
+                collect_pointers(item, &format!("{at}/{index}"), pointers)
+            });
         }
         _ => {}
     }
@@ -119,7 +122,7 @@ fn any_field(field: &Field, path: &str) -> BoxedStrategy<Value> {
     let one = match field.kind {
         Kind::Message(inner) => {
             let inner = MESSAGES.at(inner);
-            let above = shared_place(inner).map_or(format!("{below}."), str::to_owned);
+            let above = shared_path(inner).map_or(format!("{below}."), str::to_owned);
             // There are conditions in many places: few of them in each keep rules small.
             let share = if above == "match.any[]." { 0.3 } else { 0.7 };
             any_message(inner, &above, share)
@@ -163,7 +166,7 @@ fn made_valid(mut data: Value, choice: Index) -> Option<Value> {
         let (mut findings, mut state) = (Findings::default(), ReadState::of_new_rules());
         read_data(&mut Tree::from(&data), String::new(), &mut state, &mut findings);
         let Err(problems) = findings.finish(Some(())) else { return Some(data) };
-        // From the end, so that the places of the others stay as they are.
+        // From the end, so that the pointers of the others stay as they are.
         for problem in problems.list().iter().rev() {
             take_away(&mut data, problem, choice);
         }
@@ -213,7 +216,7 @@ fn take_away(data: &mut Value, problem: &Problem, choice: Index) {
     }
 }
 
-/// The pointer to what holds a place, and its key there.
+/// The pointer to what holds a value, and its key there.
 fn above(pointer: &str) -> (&str, String) {
     let (parent, key) = pointer.rsplit_once('/').unwrap_or(("", pointer));
     (parent, key.replace("~1", "/").replace("~0", "~"))

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::any_rule::for_each_place;
+use super::any_rule::for_each_pointer;
 use crate::schema::comments;
 use crate::schema::descriptor::{self, MessageType};
 use crate::schema::problems::{Problem, ProblemCode};
@@ -135,13 +135,13 @@ fn a_key_at_the_wrong_level_gets_its_place() {
     assert_corrections(DATA, "site: { hosts: [a] } => site: {}, «match: { hosts: [a] }»");
     assert_corrections(DATA, "site: { name: a } => site: «{}»");
     assert_corrections("{ id: a, @ }", "match: {}, site: {} => data: { match: {}, site: {} }");
-    for (rule, wrong, place) in [
+    for (rule, wrong, pointer) in [
         (FILTER, "compression: { when: [{ scheme: http }] }", " beside compression"),
         (DATA, "site: { hosts: [a] }", " beside site"),
         (RULE, "weight: 5", "in the entries of targets"),
     ] {
         let hint = only_hint(&rule.replace('@', wrong));
-        assert!(hint.contains(place), "{hint}");
+        assert!(hint.contains(pointer), "{hint}");
     }
 }
 
@@ -256,61 +256,64 @@ fn hints_are_not_checked_without_end() {
     assert_eq!(hints[99], r#"for example nodes: { regions: ["fra"] }"#);
 }
 
-fn with_value(rule: &Value, place: &str, value: Value) -> String {
+fn with_value(rule: &Value, pointer: &str, value: Value) -> String {
     let mut rule = rule.clone();
-    *rule.pointer_mut(place).unwrap() = value;
+    *rule.pointer_mut(pointer).unwrap() = value;
     rule.to_string()
 }
 
 #[test]
 fn one_wrong_value_is_at_most_one_problem() {
-    for_each_place(|rule, place| {
+    for_each_pointer(|rule, pointer| {
         for wrong in [json!(null), json!(true), json!(0.5), json!("\u{1}"), json!([["\u{1}"]])] {
-            let found = problems(&with_value(rule, place, wrong.clone()));
-            assert!(found.len() <= 1, "{wrong} at {place}: {found:#?}");
+            let found = problems(&with_value(rule, pointer, wrong.clone()));
+            assert!(found.len() <= 1, "{wrong} at {pointer}: {found:#?}");
             let is_dead_end =
                 |it: &Problem| it.detail.starts_with("expected ") && it.hint.is_none();
             // The values of a map of names have no example.
-            let has_field = field_at(place).is_some();
-            assert!(!has_field || !found.iter().any(is_dead_end), "{wrong} at {place}: {found:?}");
+            let has_field = field_at(pointer).is_some();
+            assert!(
+                !has_field || !found.iter().any(is_dead_end),
+                "{wrong} at {pointer}: {found:?}"
+            );
         }
     });
 }
 
 #[test]
 fn one_misspelt_key_is_one_problem() {
-    for_each_place(|rule, place| {
-        let Some((_, key)) = field_at(place) else { return };
+    for_each_pointer(|rule, pointer| {
+        let Some((_, key)) = field_at(pointer) else { return };
         let mut rule = rule.clone();
-        let parent = rule.pointer_mut(place.rsplit_once('/').unwrap().0).unwrap();
+        let parent = rule.pointer_mut(pointer.rsplit_once('/').unwrap().0).unwrap();
         let entries = parent.as_object_mut().unwrap();
         let value = entries.remove(key).unwrap();
         entries.insert(key.to_uppercase(), value);
         let hint = only_hint(&rule.to_string());
-        assert!(hint.contains(key), "{place}: {hint}");
+        assert!(hint.contains(key), "{pointer}: {hint}");
     });
 }
 
 #[test]
 fn the_example_of_every_field_is_valid() {
-    for_each_place(|rule, place| {
-        let Some((message, key)) = field_at(place) else { return };
+    for_each_pointer(|rule, pointer| {
+        let Some((message, key)) = field_at(pointer) else { return };
         let Some(example) = comments::field_example(message, message.field(key).unwrap()) else {
-            return assert_eq!(key, "users", "{place} has no example in rule.proto");
+            return assert_eq!(key, "users", "{pointer} has no example in rule.proto");
         };
-        let found = problems(&with_value(rule, place, Value::from(example)));
+        let found = problems(&with_value(rule, pointer, Value::from(example)));
         // It may not go with the rest of an arbitrary rule.
         let is_wrong = |it: &&Problem| {
-            it.pointer.starts_with(place)
+            it.pointer.starts_with(pointer)
                 && !matches!(it.code, ProblemCode::Conflict | ProblemCode::Duplicate)
         };
-        assert_eq!(found.iter().find(is_wrong), None, "{place}");
+        assert_eq!(found.iter().find(is_wrong), None, "{pointer}");
     });
 }
 
-/// The message and the key of the field at a place; nothing for a name in a map.
-fn field_at(place: &str) -> Option<(&'static MessageType, &str)> {
-    let (parent, key) = place.rsplit_once('/')?;
+/// The message and the key of the field at a pointer; nothing for a name in a map.
+fn field_at(pointer: &str) -> Option<(&'static MessageType, &str)> {
+    let (parent, key) = pointer.rsplit_once('/')?;
     let mut keys = parent.split('/').skip(1).filter(|key| key.parse::<usize>().is_err());
     let message =
         keys.try_fold(descriptor::rule(), |message, key| message.field(key)?.message())?;

@@ -9,7 +9,7 @@ use tradewind_test_support::repository_path;
 use super::*;
 use crate::schema::problems::{ProblemCode, Problems};
 use crate::schema::read_state::ReadState;
-use crate::tests::any_rule::{any_rule, for_each_place};
+use crate::tests::any_rule::{any_rule, for_each_pointer};
 use crate::tests::manual_examples::EXAMPLES;
 use crate::wire::document::read_file;
 use crate::wire::text::parse_text;
@@ -164,15 +164,15 @@ fn typical_mistakes_are_rejected() {
 /// accepts, and to reject what the reader rejects for a key, a type or a range.
 #[test]
 fn the_schema_and_the_reader_agree_on_changed_rules() {
-    for_each_place(|rule, place| {
-        changed(rule, place).iter().for_each(|changed| assert_agreement(changed, place));
+    for_each_pointer(|rule, pointer| {
+        changed(rule, pointer).iter().for_each(|changed| assert_agreement(changed, pointer));
     });
 }
 
-/// The rule without what stands at this place, and with other values there.
-fn changed(rule: &Value, place: &str) -> Vec<Value> {
+/// The rule without what stands at this pointer, and with other values there.
+fn changed(rule: &Value, pointer: &str) -> Vec<Value> {
     let mut values = vec![json!(null), json!(true), json!("x"), json!([]), json!({})];
-    match rule.pointer(place).unwrap() {
+    match rule.pointer(pointer).unwrap() {
         Value::Number(_) => {
             let limits = [0, 1, 10, 200, 301, 308, 400, 599, 1_000, 65_535, 1_000_000, 1i64 << 32];
             values.extend(limits.iter().flat_map(|it| [it - 1, *it, it + 1]).map(Value::from));
@@ -186,10 +186,10 @@ fn changed(rule: &Value, place: &str) -> Vec<Value> {
     }
     let mut rules = vec![rule.clone(); values.len()];
     for (rule, value) in rules.iter_mut().zip(values) {
-        *rule.pointer_mut(place).unwrap() = value;
+        *rule.pointer_mut(pointer).unwrap() = value;
     }
     let mut without = rule.clone();
-    let (parent, key) = place.rsplit_once('/').unwrap();
+    let (parent, key) = pointer.rsplit_once('/').unwrap();
     if let Some(Value::Object(entries)) = without.pointer_mut(parent) {
         entries.remove(key);
         rules.push(without);
@@ -197,9 +197,9 @@ fn changed(rule: &Value, place: &str) -> Vec<Value> {
     rules
 }
 
-fn assert_agreement(rule: &Value, place: &str) {
+fn assert_agreement(rule: &Value, pointer: &str) {
     let Err(problems) = by_reader(&rule.to_string()) else {
-        return by_schema(rule).unwrap_or_else(|error| panic!("{place}: {error}: {rule}"));
+        return by_schema(rule).unwrap_or_else(|error| panic!("{pointer}: {error}: {rule}"));
     };
     let is_structural = problems.list().iter().any(|problem| match problem.code {
         ProblemCode::UnknownKey | ProblemCode::WrongType => true,
@@ -209,7 +209,10 @@ fn assert_agreement(rule: &Value, place: &str) {
         }
         _ => problem.detail.contains("is not a whole number"),
     });
-    assert!(!is_structural || by_schema(rule).is_err(), "{place}: only the reader says {problems}");
+    assert!(
+        !is_structural || by_schema(rule).is_err(),
+        "{pointer}: only the reader says {problems}"
+    );
 }
 
 proptest! {

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::*;
 use crate::schema::descriptor::{Kind, MESSAGES, MessageType};
-use crate::tests::any_rule::{any_rule, places};
+use crate::tests::any_rule::{any_rule, pointers};
 
 /// The fields of a message and of those inside it, as far as the document has them.
 fn given_fields(message: &MessageType, tree: &Tree, found: &mut BTreeSet<String>) {
@@ -69,21 +69,21 @@ fn every_field_of_a_rule_is_read_and_kept() {
     assert!(missing.is_empty(), "no valid rule has {missing:?}: does the manual show a value?");
 }
 
-/// Places where a value of no valid type is not noticed.
+/// Pointers where a value of no valid type is not noticed.
 fn fields_that_nobody_reads(document: &Value) -> Vec<String> {
-    let mut places = places(document);
-    places.retain(|place| {
+    let mut pointers = pointers(document);
+    pointers.retain(|pointer| {
         let mut wrong = document.clone();
-        *wrong.pointer_mut(place).unwrap() = Value::Null;
+        *wrong.pointer_mut(pointer).unwrap() = Value::Null;
         match rule_data_from_json("a", &wrong) {
             Err(problems) => {
-                let place = format!("/data{place}");
-                !problems.list().iter().any(|it| it.pointer.starts_with(&place))
+                let pointer = format!("/data{pointer}");
+                !problems.list().iter().any(|it| it.pointer.starts_with(&pointer))
             }
             Ok(_) => true,
         }
     });
-    places
+    pointers
 }
 
 /// Reads data that is valid.
@@ -136,9 +136,9 @@ proptest! {
     /// Protobuf leaves out what is empty, 0 or false.
     #[test]
     fn what_may_be_empty_comes_back(document in any_rule()) {
-        for place in places(&document) {
+        for pointer in pointers(&document) {
             let mut changed = document.clone();
-            let value = changed.pointer_mut(&place).unwrap();
+            let value = changed.pointer_mut(&pointer).unwrap();
             *value = match value {
                 Value::String(_) => json!(""),
                 Value::Number(_) => json!(0),
@@ -147,7 +147,7 @@ proptest! {
             };
             if let Ok(rule) = rule_data_from_json("a", &changed) {
                 let stored = decode_rule_data(&rule.data);
-                prop_assert_eq!(stored.as_ref(), Ok(&rule.rule), "{}: {}", place, changed);
+                prop_assert_eq!(stored.as_ref(), Ok(&rule.rule), "{}: {}", pointer, changed);
             }
         }
     }

@@ -76,7 +76,7 @@ fn collect_fields(message: &MessageType, above: &str, fields: &mut BTreeSet<Stri
         if let Kind::Message(inner) = field.kind {
             let below = format!("{path}{}", if field.repeated { "[]." } else { "." });
             let inner = MESSAGES.at(inner);
-            if shared_place(inner).is_none_or(|place| place == below) {
+            if shared_path(inner).is_none_or(|pointer| pointer == below) {
                 collect_fields(inner, &below, fields);
             }
         }
@@ -85,7 +85,7 @@ fn collect_fields(message: &MessageType, above: &str, fields: &mut BTreeSet<Stri
 }
 
 /// Where the fields of a message are documented that stands in several places.
-pub(crate) fn shared_place(message: &MessageType) -> Option<&'static str> {
+pub(crate) fn shared_path(message: &MessageType) -> Option<&'static str> {
     match message.name.as_str() {
         "Alternative" | "Condition" => Some("match.any[]."),
         "Redirect" => Some("redirect."),

@@ -12,7 +12,7 @@ use tradewind_model::limits::COMMIT_RULES;
 
 use crate::schema::problems::{Findings, ProblemCode, Problems};
 use crate::schema::read_state::ReadState;
-use crate::schema::section::place;
+use crate::schema::section::pointer_to;
 pub use crate::wire::counted::ReadError;
 use crate::wire::counted::{RULE_VALUES, count_json};
 use crate::wire::document::{ParsedRule, read_text, rules_under};
@@ -47,7 +47,7 @@ pub fn read_rules<T>(
         }
         if let Some(id) = ids.replace(id) {
             let detail = format!("there is a rule {id} in this text already");
-            findings.note(&place("", &id), ProblemCode::Duplicate, detail);
+            findings.note(&pointer_to("", &id), ProblemCode::Duplicate, detail);
         }
     }
     findings.finish(Some(kept)).map_err(ReadError::Rules)

@@ -19,7 +19,7 @@ use crate::schema::descriptor::{self, rule_data};
 use crate::schema::empty_list::EmptyList;
 use crate::schema::problems::{Findings, Flaw, ProblemCode, Problems, quoted};
 use crate::schema::read_state::ReadState;
-use crate::schema::section::{Section, place};
+use crate::schema::section::{Section, pointer_to};
 use crate::schema::tree::Tree;
 use crate::schema::{hints, message, text};
 use crate::wire::included_files::{FileReader, include};
@@ -50,7 +50,7 @@ pub fn rules_from_yaml_or_json(text: &str) -> Result<Vec<ParsedRule>, Problems> 
 
 /// The same with a given state.
 pub(crate) fn read_text(text: &str, state: &mut ReadState) -> Result<Vec<ParsedRule>, Problems> {
-    read_entries(places(&mut parse_text(text)?), state)
+    read_entries(entries_of(&mut parse_text(text)?), state)
 }
 
 /// Reads every rule of a file's text, which may include other files beside it.
@@ -60,12 +60,12 @@ pub fn read_file(
     state: &mut ReadState,
 ) -> Result<Vec<ParsedRule>, Problems> {
     let mut documents = parse_text(text)?;
-    let mut entries = places(&mut documents);
+    let mut entries = entries_of(&mut documents);
     let mut findings = Findings::default();
     for Entry { at, tree, .. } in &mut entries {
         let Tree::Map(keys) = &mut **tree else { continue };
         for (_, data) in keys.iter_mut().filter(|(key, _)| key == "data") {
-            include(data, &place(at, "data"), files, &mut findings);
+            include(data, &pointer_to(at, "data"), files, &mut findings);
         }
     }
     findings.finish(Some(()))?;
@@ -247,16 +247,16 @@ struct Entry<'a> {
 
 impl<'a> Entry<'a> {
     fn under(id: &'a str, tree: &'a mut Tree) -> Entry<'a> {
-        Entry { at: place("", id), id: Some(id), tree }
+        Entry { at: pointer_to("", id), id: Some(id), tree }
     }
 
     fn id_pointer(&self) -> String {
-        if self.id.is_some() { self.at.clone() } else { place(&self.at, "id") }
+        if self.id.is_some() { self.at.clone() } else { pointer_to(&self.at, "id") }
     }
 }
 
 /// The rules of the documents; a lone rule stands at the root, others below their index.
-fn places(documents: &mut [Tree]) -> Vec<Entry<'_>> {
+fn entries_of(documents: &mut [Tree]) -> Vec<Entry<'_>> {
     let mut entries = Vec::new();
     let mut index = 0;
     let is_lone = documents.len() == 1;
@@ -317,9 +317,9 @@ fn read_entry(
     };
     let version = section
         .tree("version")
-        .and_then(|tree| findings.take(&section.place("version"), read_version(tree)));
+        .and_then(|tree| findings.take(&section.pointer_to("version"), read_version(tree)));
     section.require("data", findings);
-    let at = section.place("data");
+    let at = section.pointer_to("data");
     let data = section.tree_mut("data")?;
     let parsed = read_parts(id, data, at, state, findings)?;
     state.empty_lists.extend(EmptyList::all(&parsed.id, data));

@@ -37,8 +37,8 @@ fn entry<'t>(tree: &'t mut Tree, key: &str) -> Option<&'t mut Tree> {
 /// The items of a list under a key, each with its pointer.
 fn items<'t>(tree: &'t mut Tree, key: &str, at: &str) -> Vec<(&'t mut Tree, String)> {
     let Some(Tree::List(items)) = entry(tree, key) else { return Vec::new() };
-    let place = |(index, item)| (item, format!("{at}/{key}/{index}"));
-    items.iter_mut().enumerate().map(place).collect()
+    let with_pointer = |(index, item)| (item, format!("{at}/{key}/{index}"));
+    items.iter_mut().enumerate().map(with_pointer).collect()
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ pub struct ReadablePart {
     pub filters: Option<Vec<Filter>>,
 }
 
-/// A rule as a document, and the places of the fields that the document lacks.
+/// A rule as a document, and the pointers of the fields that the document lacks.
 struct Stored {
     tree: Tree,
     unknown: BTreeSet<(String, u64)>,
@@ -146,9 +146,9 @@ impl Stored {
     }
 
     /// These entries of `filters`, if they can be read completely.
-    fn filters(&self, places: &[String]) -> Option<Vec<Filter>> {
+    fn filters(&self, pointers: &[String]) -> Option<Vec<Filter>> {
         let entry = |at: &String| self.tree.at(at).filter(|_| self.is_known(at)).cloned();
-        let entries = places.iter().map(entry).collect::<Option<Vec<Tree>>>()?;
+        let entries = pointers.iter().map(entry).collect::<Option<Vec<Tree>>>()?;
         // The key of a rate limit may use what `match` captures.
         let matching = self.tree.get("match").map(|matching| ("match", matching.clone()));
         let part = matching.into_iter().chain([("filters", Tree::List(entries))]);
@@ -162,18 +162,18 @@ impl Stored {
         }
     }
 
-    /// The numbers of the unknown fields of the message at this place.
+    /// The numbers of the unknown fields of the message at this pointer.
     fn unknown_in(&self, at: &str) -> impl Iterator<Item = u64> {
         let range = (at.to_owned(), 0)..=(at.to_owned(), u64::MAX);
         self.unknown.range(range).map(|(_, number)| *number)
     }
 
-    /// Whether there is no unknown field at this place or below it.
+    /// Whether there is no unknown field at this pointer or below it.
     fn is_known(&self, at: &str) -> bool {
         let below = format!("{at}/");
         let next = self.unknown.range((below.clone(), 0)..).next();
         self.unknown_in(at).next().is_none()
-            && next.is_none_or(|(place, _)| !place.starts_with(&below))
+            && next.is_none_or(|(pointer, _)| !pointer.starts_with(&below))
     }
 }
 

@@ -48,8 +48,8 @@ pub fn parse_text(text: &str) -> Result<Vec<Tree>, Problems> {
 fn parse_json(text: &str) -> Result<Tree, Problems> {
     serde_json::from_str(text).map_err(|error| {
         let shown = error.to_string();
-        let place = format!(" at line {} column {}", error.line(), error.column());
-        let why = shown.strip_suffix(&place).unwrap_or(&shown);
+        let position = format!(" at line {} column {}", error.line(), error.column());
+        let why = shown.strip_suffix(&position).unwrap_or(&shown);
         syntax("JSON", error.line() as u64, error.column() as u64, why)
     })
 }
@@ -80,12 +80,16 @@ fn parse_yaml(text: &str) -> Result<Vec<Tree>, Problems> {
             if let Some(cause) = copied(text) {
                 return Problems::whole(ProblemCode::Syntax, cause);
             }
-            let place = error.location().map_or((0, 0), |at| (at.line(), at.column()));
+            let position = error.location().map_or((0, 0), |at| (at.line(), at.column()));
             let shown = error.without_snippet().to_string();
-            let suffix = format!(" at line {}, column {}", place.0, place.1);
-            let problems =
-                syntax("YAML", place.0, place.1, shown.strip_suffix(&suffix).unwrap_or(&shown));
-            let wildcard = unquoted_wildcard(text, place);
+            let suffix = format!(" at line {}, column {}", position.0, position.1);
+            let problems = syntax(
+                "YAML",
+                position.0,
+                position.1,
+                shown.strip_suffix(&suffix).unwrap_or(&shown),
+            );
+            let wildcard = unquoted_wildcard(text, position);
             match wildcard {
                 Some(word) => problems.hint(format!("put it in quotes: \"{word}\"")),
                 None => problems,

@@ -10,7 +10,7 @@ use tradewind_model::limits::{DOCUMENT_DEPTH, PROBLEMS};
 
 use crate::schema::descriptor::{Content, Kind, MESSAGES, MessageType, rule_data};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, Problems};
-use crate::schema::section::place;
+use crate::schema::section::pointer_to;
 
 /// A problem for each field that a request to the rule service has and its schema has not;
 /// `request` is the name of its message.
@@ -78,7 +78,7 @@ fn walk(
         if let (Kind::Message(inner) | Kind::Map(inner), Content::Bytes(bytes)) =
             (&field.kind, content)
         {
-            let mut at = place(at, &field.name);
+            let mut at = pointer_to(at, &field.name);
             if field.repeated {
                 at = format!("{at}/{index}");
             }
@@ -114,7 +114,7 @@ mod tests {
         let labels = nested(11, &nested(2, &nested(3, b"x")));
         let matching = nested(1, &nested(2, &nested(1, &LATER)));
         let bytes = [&LATER[..], &target, &nested(3, b""), &target, &labels, &matching].concat();
-        let places: Vec<String> =
+        let pointers: Vec<String> =
             rule_unknown_fields(&bytes).into_iter().map(|(at, _)| at).collect();
         let wanted = [
             "/data",
@@ -123,7 +123,7 @@ mod tests {
             "/data/nodes/labels/0",
             "/data/match/any/0/path",
         ];
-        assert_eq!(places, wanted);
+        assert_eq!(pointers, wanted);
     }
 
     #[test]

@@ -6,7 +6,7 @@
 use crate::schema::descriptor::{MessageType, rule_data};
 use crate::schema::message;
 use crate::schema::problems::{Problem, ProblemCode, quoted};
-use crate::schema::section::place;
+use crate::schema::section::pointer_to;
 use crate::schema::tree::Tree;
 use crate::schema::variable::{self, Braces, Variable};
 
@@ -47,13 +47,18 @@ fn check_mapping(message: &MessageType, tree: &Tree, at: &str, warnings: &mut Ve
         match (message.field(key).and_then(|field| field.message()), value) {
             (Some(inner), Tree::List(items)) => {
                 for (index, item) in items.iter().enumerate() {
-                    check_mapping(inner, item, &format!("{}/{index}", place(at, key)), warnings);
+                    check_mapping(
+                        inner,
+                        item,
+                        &format!("{}/{index}", pointer_to(at, key)),
+                        warnings,
+                    );
                 }
             }
-            (Some(inner), _) => check_mapping(inner, value, &place(at, key), warnings),
+            (Some(inner), _) => check_mapping(inner, value, &pointer_to(at, key), warnings),
             (None, Tree::Text(text)) => {
                 let role = role(message, key, at);
-                warnings.extend(role.and_then(|role| warning(role, text, place(at, key))));
+                warnings.extend(role.and_then(|role| warning(role, text, pointer_to(at, key))));
             }
             (None, _) => {}
         }

@@ -82,7 +82,7 @@ pub(super) fn rules(
         labels.extend(balance::labels(id, rule, facts.overview));
         labels.extend(cache::label(rule));
         let used = rule.targets().iter();
-        let used = used.filter_map(|target| targets.places.get(&target.address).copied());
+        let used = used.filter_map(|target| targets.indexes.get(&target.address).copied());
         let mut row = RuleEntry {
             id: id.to_string(),
             version: version.get(),
@@ -154,7 +154,7 @@ fn canary(id: &RuleId, rule: &Rule, overview: &Overview, targets: &Targets<'_>) 
         label.actual = Some(rounded(share(got, attempts), 1e4));
     }
     if let [address] = addresses[..] {
-        label.target = Some(targets.places.get(address).copied());
+        label.target = Some(targets.indexes.get(address).copied());
     }
     Some(label)
 }

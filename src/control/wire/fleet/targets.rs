@@ -26,12 +26,12 @@ type Known<'a> = (&'a TargetAddress, &'a TargetOverview);
 /// What is wrong with each target, and since when.
 type Reasons<'a> = BTreeMap<&'a TargetAddress, (String, Option<Moment>)>;
 
-/// The targets in the document: flows and rules name them by their place.
+/// The targets in the document: flows and rules name them by their index.
 pub(super) struct Targets<'a> {
     pub(super) entries: Vec<TargetEntry>,
     /// How many the selection includes.
     pub(super) total: usize,
-    pub(super) places: BTreeMap<&'a TargetAddress, usize>,
+    pub(super) indexes: BTreeMap<&'a TargetAddress, usize>,
 }
 
 impl<'a> Targets<'a> {
@@ -58,8 +58,8 @@ impl<'a> Targets<'a> {
             listed = selection.first_targets(listed.into_iter());
             add_details(&mut listed, facts, seconds);
         }
-        let places = listed.iter().enumerate().map(|(at, (address, _))| (*address, at)).collect();
-        Targets { entries: listed.into_iter().map(|(_, entry)| entry).collect(), total, places }
+        let indexes = listed.iter().enumerate().map(|(at, (address, _))| (*address, at)).collect();
+        Targets { entries: listed.into_iter().map(|(_, entry)| entry).collect(), total, indexes }
     }
 }
 
@@ -197,7 +197,7 @@ pub(super) fn flows(overview: &Overview, targets: &Targets<'_>, seconds: f64) ->
         *totals.entry(region).or_default() += attempts.total();
     }
     let listed = overview.flows.iter().filter_map(|((region, address), (attempts, latencies))| {
-        let target = *targets.places.get(address)?;
+        let target = *targets.indexes.get(address)?;
         let total = totals.get(region.as_str()).copied().unwrap_or_default();
         Some(Flow {
             region: region.clone(),

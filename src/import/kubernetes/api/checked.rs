@@ -54,13 +54,13 @@ impl<T> Checked<T> {
         self.value
     }
 
-    /// A closing note for each flaw. `place` names the value.
-    pub(crate) fn notes(&self, place: &str) -> Vec<Note> {
+    /// A closing note for each flaw. `location` names the value.
+    pub(crate) fn notes(&self, location: &str) -> Vec<Note> {
         let note = |Flaw { path, is_unknown }: &Flaw| {
             if *is_unknown {
-                return Note::unknown(&format!("{place}{path}"));
+                return Note::unknown(&format!("{location}{path}"));
             }
-            let what = format!("{place}{path}: its value is not known, or has the wrong type");
+            let what = format!("{location}{path}: its value is not known, or has the wrong type");
             Note::closing(what, "correct the value as the API of this object defines it")
         };
         self.flaws.iter().map(note).collect()

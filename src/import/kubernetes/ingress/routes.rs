@@ -35,7 +35,7 @@ pub(super) struct Ingress<'a> {
 }
 
 /// The host, path and path type by which a canary finds its main Ingress.
-type Place<'a> = (&'a str, &'a str, PathKind);
+type HostPath<'a> = (&'a str, &'a str, PathKind);
 
 /// What the drafts of one Ingress need to know of the others.
 struct Context<'a> {
@@ -43,7 +43,7 @@ struct Context<'a> {
     hosts: Hosts<'a>,
     /// Whether an Ingress asks for client certificates, so that pods may trust `ssl-client-*`.
     has_client_checks: bool,
-    canaries: BTreeMap<Place<'a>, (&'a Ingress<'a>, &'a Entry)>,
+    canaries: BTreeMap<HostPath<'a>, (&'a Ingress<'a>, &'a Entry)>,
 }
 
 /// Adds the rules of all Ingresses, except those that become routers of Traefik.
@@ -82,7 +82,7 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
     let has_client_checks = mains.iter().any(|it| it.annotations.client_check.is_some());
     let mut context = Context { cluster, hosts, has_client_checks, canaries: BTreeMap::new() };
     let main_entries = mains.iter().flat_map(|ingress| &ingress.entries);
-    let taken: BTreeSet<Place<'_>> = main_entries.flat_map(places).collect();
+    let taken: BTreeSet<HostPath<'_>> = main_entries.flat_map(host_paths).collect();
     for canary in canaries {
         context.add_canary(canary, &taken, all);
     }
@@ -197,17 +197,17 @@ impl<'a> Context<'a> {
     fn add_canary(
         &mut self,
         canary: &'a Ingress<'a>,
-        taken: &BTreeSet<Place<'a>>,
+        taken: &BTreeSet<HostPath<'a>>,
         all: &mut Translation,
     ) {
         for entry in &canary.entries {
             let mut alone = Entry { hosts: Vec::new(), ..entry.clone() };
-            for place in places(entry) {
-                if !taken.contains(&place) {
-                    alone.hosts.push(place.0.to_owned());
+            for host_path in host_paths(entry) {
+                if !taken.contains(&host_path) {
+                    alone.hosts.push(host_path.0.to_owned());
                     continue;
                 }
-                let (first, _) = self.canaries.entry(place).or_insert((canary, entry));
+                let (first, _) = self.canaries.entry(host_path).or_insert((canary, entry));
                 if first.position != canary.position {
                     let what = "canary: this path has another canary, which takes precedence";
                     all.note(&canary.source(entry), Note::new(what, "remove one of them"));
@@ -225,19 +225,20 @@ impl<'a> Context<'a> {
     fn drafts(&self, ingress: &'a Ingress<'a>, entry: &'a Entry) -> Vec<Draft> {
         let mut groups: Vec<(Draft, Option<(&Ingress<'_>, &Entry)>)> = Vec::new();
         let mut drafts = Vec::new();
-        for place in places(entry) {
-            let host = self.hosts.get(place.0);
-            if let Some(host) = host.filter(|host| host.passes_to(entry) && !place.0.is_empty()) {
-                drafts.push(self.passing_draft(ingress, entry, place.0));
+        for host_path in host_paths(entry) {
+            let host = self.hosts.get(host_path.0);
+            if let Some(host) = host.filter(|host| host.passes_to(entry) && !host_path.0.is_empty())
+            {
+                drafts.push(self.passing_draft(ingress, entry, host_path.0));
                 if host.has_redirect_site && host.aliases.is_empty() {
                     continue;
                 }
             }
-            let canary = self.canaries.get(&place).copied();
+            let canary = self.canaries.get(&host_path).copied();
             let canary_name = canary.map(|(_, entry)| &entry.name);
             let aliases = host.into_iter().flat_map(|host| &host.aliases);
-            for name in [place.0].into_iter().chain(aliases.copied()) {
-                let draft = self.draft(ingress, entry, place.0, name);
+            for name in [host_path.0].into_iter().chain(aliases.copied()) {
+                let draft = self.draft(ingress, entry, host_path.0, name);
                 let same = groups.iter_mut().find(|(known, other)| {
                     known.order == draft.order
                         && known.alternatives == draft.alternatives
@@ -343,7 +344,7 @@ impl<'a> Context<'a> {
         } else {
             draft.claim = Some(ingress.object.claim());
         }
-        if !self.cluster.published.has_place(name, &draft) {
+        if !self.cluster.published.has_host_path(name, &draft) {
             draft.notes.extend(annotations.note_for_new_routes.clone());
         }
         if entry.service.is_none() && !draft.data.contains_key("redirect") {
@@ -409,6 +410,6 @@ impl<'a> Context<'a> {
     }
 }
 
-fn places(entry: &Entry) -> impl Iterator<Item = Place<'_>> {
+fn host_paths(entry: &Entry) -> impl Iterator<Item = HostPath<'_>> {
     entry.hosts.iter().map(|host| (host.as_str(), entry.path.as_str(), entry.kind))
 }

@@ -36,18 +36,18 @@ pub(super) fn read(
     let pattern = settings.text("auth-tls-match-cn");
     let passes_pem = settings.flag("auth-tls-pass-certificate-to-upstream") == Some(true);
     let secret = secret.filter(|_| !is_disabled)?;
-    let place = |name: &str| format!("auth-tls-{name} of the Ingress {}", ingress.full_name());
+    let location = |name: &str| format!("auth-tls-{name} of the Ingress {}", ingress.full_name());
     let check =
-        trusting(&secret, &place("secret"), ingress, global, cluster).and_then(|mut check| {
+        trusting(&secret, &location("secret"), ingress, global, cluster).and_then(|mut check| {
             check.is_optional = match mode.as_deref() {
                 None | Some("on") => false,
                 // A client without a certificate has no name that could match.
                 Some("optional") => pattern.is_none(),
-                Some(_) => return Err(Missing::ClientCertificate.note(&place("verify-client"))),
+                Some(_) => return Err(Missing::ClientCertificate.note(&location("verify-client"))),
             };
             if let Some(pattern) = &pattern {
                 check.names = names(pattern).ok_or_else(|| {
-                    let what = format!("{}: it is more than a list of names", place("match-cn"));
+                    let what = format!("{}: it is more than a list of names", location("match-cn"));
                     Note::closing(what, "write CN=NAME or CN=(NAME|NAME), with whole names")
                 })?;
             }
@@ -59,20 +59,20 @@ pub(super) fn read(
 
 fn trusting(
     secret: &str,
-    place: &str,
+    location: &str,
     ingress: &Object,
     global: &Global,
     cluster: &Cluster,
 ) -> Result<ClientCheck, Note> {
-    let mut data = global.secret(place, secret, ingress, cluster)?;
+    let mut data = global.secret(location, secret, ingress, cluster)?;
     if data.contains_key("ca.crl") {
         let what =
-            format!("{place}: nodes do not read revocation lists, and the Secret has ca.crl");
+            format!("{location}: nodes do not read revocation lists, and the Secret has ca.crl");
         let instead = "remove ca.crl, and list the valid clients in auth-tls-match-cn";
         return Err(Note::closing(what, instead));
     }
     ClientCheck::trusting(data.remove("ca.crt").as_slice()).ok_or_else(|| {
-        let what = format!("{place}: ca.crt of the Secret {secret} was not found");
+        let what = format!("{location}: ca.crt of the Secret {secret} was not found");
         Note::closing(what, secrets::how_to_provide(cluster))
     })
 }

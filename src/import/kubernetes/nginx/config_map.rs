@@ -85,17 +85,17 @@ pub(crate) struct Global {
 }
 
 impl Global {
-    /// The contents of the Secret that an Ingress names at `place`, if it may use that Secret.
+    /// The contents of the Secret that an Ingress names at `location`, if it may use that Secret.
     pub(super) fn secret(
         &self,
-        place: &str,
+        location: &str,
         secret: &str,
         ingress: &Object,
         cluster: &Cluster,
     ) -> Result<BTreeMap<String, String>, Note> {
         let (_, namespace, name) = secrets::key(secret, ingress);
         if cluster.is_live() && namespace != ingress.namespace() && !self.shares_secrets {
-            let what = format!("{place}: the Secret {secret} is in another namespace");
+            let what = format!("{location}: the Secret {secret} is in another namespace");
             let instead = "copy it, or set allow-cross-namespace-resources in the ConfigMap";
             return Err(Note::closing(what, instead));
         }
@@ -133,7 +133,7 @@ impl Global {
         global.closing_notes = settings.invalid;
         let source = object.source();
         for (key, value) in settings.values {
-            let place = format!("{key} of the ConfigMap {}", object.name());
+            let location = format!("{key} of the ConfigMap {}", object.name());
             if is_listed(&key, DEFAULTS) {
                 global.defaults.insert(key, value);
             } else if let Some(name) = key.strip_prefix("global-auth-") {
@@ -141,11 +141,12 @@ impl Global {
             } else if is_listed(&key, SNIPPETS) {
                 global
                     .closing_notes
-                    .extend(global.own_filters.snippet_note(&place, "that ConfigMap"));
+                    .extend(global.own_filters.snippet_note(&location, "that ConfigMap"));
             } else if key == "plugins" {
-                global.closing_notes.push(Missing::Plugin.note(&place));
+                global.closing_notes.push(Missing::Plugin.note(&location));
             } else if key == "bind-address" {
-                let what = format!("{place}: the controller may listen only on a private address");
+                let what =
+                    format!("{location}: the controller may listen only on a private address");
                 let instead =
                     "remove the key if nodes may serve these routes at all their addresses";
                 global.closing_notes.push(Note::closing(what, instead));

@@ -104,7 +104,7 @@ impl<'a> ConfigMaps<'a> {
             global.closing_notes.push(Note::closing(what, "name one with --nginx-config-map"));
             return global;
         }
-        let place = format!("ingress class {name}");
+        let location = format!("ingress class {name}");
         let wanted = self.named.as_ref().map(|(namespace, name)| format!("{namespace}/{name}"));
         let (why, instead) = self.why_missing(wanted.clone().or(stored.map(|it| it.full_name())));
         if let Some(stored) = stored {
@@ -119,13 +119,13 @@ impl<'a> ConfigMaps<'a> {
             let keys = if keys.is_empty() { "only defaults".to_owned() } else { keys.join(", ") };
             let what =
                 format!("{why}, so the stored copy of {} applies: {keys}", stored.full_name());
-            all.note(&place, Note::fault(what, instead.as_str()));
+            all.note(&location, Note::fault(what, instead.as_str()));
             global = Global::read(stored, all);
         } else if self.cluster.is_live() || wanted.is_some() {
             // Otherwise a list that was edited while `sync` was down would be inherited beside the new one.
             let (was_incomplete, has_nothing_to_keep) =
                 (all.input.is_incomplete, self.has_never_applied());
-            all.note_gap(&place, &why, &instead);
+            all.note_gap(&location, &why, &instead);
             all.input.is_incomplete = was_incomplete || !has_nothing_to_keep;
             all.input.stored.began_without_config_map = has_nothing_to_keep;
         }

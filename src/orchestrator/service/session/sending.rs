@@ -46,7 +46,7 @@ impl Following {
             if !self.shared.fleet.followers().may_stay(&self.node, self.stream, now) {
                 return Err(Status::aborted("this node has opened another stream"));
             }
-            if !self.place(&view, &mut progress) {
+            if !self.locate(&view, &mut progress) {
                 self.fetch(&view, out).await?;
             } else if view.fence.is_none() && self.catch_up(&view, &mut progress, out).await? {
                 // Something may have come while that was sent.
@@ -87,7 +87,7 @@ impl Following {
     }
 
     /// Finds out where the next delta begins; `false` while the follower holds something else.
-    fn place(&self, view: &View, progress: &mut Progress) -> bool {
+    fn locate(&self, view: &View, progress: &mut Progress) -> bool {
         let same_epoch =
             progress.at.is_some_and(|signed| signed.head.epoch == view.ledger.head().epoch);
         if progress.cursor.is_some() && same_epoch {

@@ -65,7 +65,7 @@ pub(crate) async fn log_in(arguments: LoginArguments) -> Result<(), Failure> {
         return Err(Failure::usage(BadToken::ForJoining.as_str()));
     }
     let mut saved = Clusters::read()?;
-    let (name, place) = match Grant::parse(token) {
+    let (name, destination) = match Grant::parse(token) {
         Some(grant) => {
             check_personal(&grant, &urls)?;
             (saved.log_in(name, &grant, token), format!("{} as {}", grant.address, grant.identity))
@@ -75,11 +75,11 @@ pub(crate) async fn log_in(arguments: LoginArguments) -> Result<(), Failure> {
                 urls.push(ORCHESTRATOR.to_owned());
             }
             check_shared(token, &urls).await?;
-            let place = format!("{} with the cluster's token", urls.join(", "));
-            (saved.log_in_shared(name, urls, token), place)
+            let destination = format!("{} with the cluster's token", urls.join(", "));
+            (saved.log_in_shared(name, urls, token), destination)
         }
     };
-    say!("logged in at {place}; the token is in {}", saved.save()?.display());
+    say!("logged in at {destination}; the token is in {}", saved.save()?.display());
     say!("commands now use this cluster, {name}; for another one: tradewind cluster use NAME");
     Ok(())
 }

@@ -70,7 +70,7 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<(), Failure> {
         return Err(Failure::failed("the response has no position"));
     };
     if position == branch && recovery.changes.is_empty() && !arguments.new_fleet {
-        say!("nothing to recover: {} has everything that the nodes have", place(position));
+        say!("nothing to recover: {} has everything that the nodes have", position_text(position));
     } else {
         say_recovered(recovery.rules, position, branch);
     }
@@ -133,7 +133,7 @@ fn found_text(found: &Recovery) -> String {
         };
         vec![
             node.node.clone(),
-            position(node.position.as_ref()).map_or("-".to_string(), place),
+            position(node.position.as_ref()).map_or("-".to_string(), position_text),
             state.to_string(),
         ]
     });
@@ -175,7 +175,7 @@ fn recovery_json(found: &Recovery) -> Value {
     })
 }
 
-fn place(at: Position) -> String {
+fn position_text(at: Position) -> String {
     format!("revision {} of epoch {}", at.revision.0, at.epoch.0)
 }
 

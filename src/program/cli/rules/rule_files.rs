@@ -161,7 +161,7 @@ fn parse(sources: &[Source], is_stored: Option<&IsStored>) -> Result<Parsed, Fai
     let mut warnings = Vec::new();
     let mut empty_lists = Vec::new();
     let mut rules: Vec<ParsedRule> = Vec::new();
-    let mut places: BTreeMap<RuleId, &str> = BTreeMap::new();
+    let mut locations: BTreeMap<RuleId, &str> = BTreeMap::new();
     let mut wrong = Vec::new();
     for Source { name, text, folder } in sources {
         let beside = |path: &str| {
@@ -173,7 +173,7 @@ fn parse(sources: &[Source], is_stored: Option<&IsStored>) -> Result<Parsed, Fai
         match read_file(text, &beside, &mut state) {
             Ok(parsed) => {
                 for rule in parsed {
-                    if let Some(other) = places.insert(rule.id.clone(), name) {
+                    if let Some(other) = locations.insert(rule.id.clone(), name) {
                         wrong.push(format!("{name}: the rule {} is in {other}, too", rule.id));
                     }
                     rules.push(rule);

@@ -84,14 +84,14 @@ pub(crate) fn run(arguments: &ImportArguments) -> Result<(), Failure> {
 /// Lists what the rules leave out, and what to do about it.
 pub(super) fn report(import: &Import) {
     let mut seen = BTreeSet::new();
-    for (place, note) in import.all_notes() {
-        if !seen.insert((place, note)) {
+    for (location, note) in import.all_notes() {
+        if !seen.insert((location, note)) {
             continue;
         }
-        let (place, what, instead) =
-            (one_line(place), one_line(&note.what), one_line(&note.instead));
+        let (location, what, instead) =
+            (one_line(location), one_line(&note.what), one_line(&note.instead));
         let step = if note.is_advice { "next" } else { "instead" };
-        eprintln!("{}: {place}: {what}\n  {step}: {instead}", note.heading());
+        eprintln!("{}: {location}: {what}\n  {step}: {instead}", note.heading());
         if note.closes {
             eprintln!("  until then the rule refuses everybody: see its filter `access`");
         }

@@ -242,11 +242,11 @@ fn rules(count: usize, steady: SocketAddr, sockets: SocketAddr) -> String {
 
 /// How many WebSockets have a connection each; the rest shares some. A node takes as many
 /// connections as descriptors allow with one to a target for each, and keeps none open for another
-/// request while fewer than one place in sixteen is left.
+/// request while fewer than one connection in sixteen is left.
 fn split(websockets: usize, connections: usize) -> (usize, usize) {
     let limit = rlimit::Resource::NOFILE.get().map_or(1_024, |(soft, _)| soft);
-    let places = usize::try_from(limit).unwrap_or(usize::MAX).saturating_sub(512) / 2;
-    let single = websockets.min((places / 16 * 15).saturating_sub(connections + 128));
+    let permits = usize::try_from(limit).unwrap_or(usize::MAX).saturating_sub(512) / 2;
+    let single = websockets.min((permits / 16 * 15).saturating_sub(connections + 128));
     (single, websockets - single)
 }
 

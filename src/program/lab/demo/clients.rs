@@ -33,7 +33,7 @@ pub(super) struct Entry {
 struct Clients {
     /// All nodes, the nearest first.
     nearest: Vec<Arc<Entry>>,
-    /// Kept connections, each with the place of its node in `nearest`.
+    /// Kept connections, each with the index of its node in `nearest`.
     idle: Mutex<Vec<(usize, Client)>>,
 }
 
@@ -67,10 +67,10 @@ pub(super) fn start(nearest: Vec<Arc<Entry>>, rate: u32) {
 impl Clients {
     /// Sends one request; returns the tally of the node, and the target that answered.
     async fn send(self: Arc<Clients>) -> (Arc<Tally>, Result<String, AnyError>) {
-        let (place, mut client) = self.connection().await;
+        let (index, mut client) = self.connection().await;
         let answered = target_of_response(&mut client).await;
-        self.idle.locked().push((place, client));
-        (self.nearest[place].tally.clone(), answered)
+        self.idle.locked().push((index, client));
+        (self.nearest[index].tally.clone(), answered)
     }
 
     /// A kept connection, or a new one to the node that DNS names.
@@ -79,11 +79,11 @@ impl Clients {
         let resolved = self.nearest.iter().position(|it| it.is_ready.load(Relaxed)).unwrap_or(0);
         loop {
             let idle = self.idle.locked().pop();
-            let Some((place, mut client)) = idle else { break };
+            let Some((index, mut client)) = idle else { break };
             // Nothing ends the connections to a farther node, so the demo drops them when a nearer
             // one is back.
-            if place <= resolved && client.is_connected().await {
-                return (place, client);
+            if index <= resolved && client.is_connected().await {
+                return (index, client);
             }
         }
         (resolved, Client::new(self.nearest[resolved].address.to_string(), None))

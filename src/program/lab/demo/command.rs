@@ -9,7 +9,7 @@ use tradewind_control::port::background;
 use tradewind_platform::telemetry::logs;
 
 use super::arguments::{DEFAULT_CONTROL, DemoArguments, DemoCommand};
-use super::fleet::{Fleet, Places};
+use super::fleet::{Addresses, Fleet};
 use super::{control, load, target};
 use crate::build_info::unoptimised_warning;
 use crate::console::client::{Client, Write};
@@ -69,8 +69,8 @@ async fn play(directory: &Path, arguments: &DemoArguments) -> Result<(), Failure
     // Either rate takes about 40 % of one core in its build.
     let rate = rate.unwrap_or(if unoptimised_warning().is_some() { 10 } else { 100 });
     let begun = Instant::now();
-    let places = if check || free_ports { Places::anywhere()? } else { Places::usual() };
-    let fleet = Fleet::start(directory, places, rate).await?;
+    let addresses = if check || free_ports { Addresses::anywhere()? } else { Addresses::usual() };
+    let fleet = Fleet::start(directory, addresses, rate).await?;
     let ready = fleet.reached(0, Duration::from_secs(20)).await;
     let banner = fleet.banner(begun.elapsed());
     let own = match control.to_string() {

@@ -30,7 +30,7 @@ use crate::lab::gate::Gate;
 use crate::lab::ports::free_ports;
 
 /// Where everything listens.
-pub(super) struct Places {
+pub(super) struct Addresses {
     grpc: SocketAddr,
     http: SocketAddr,
     /// Where each node reaches the orchestrator.
@@ -47,7 +47,7 @@ pub(super) struct Places {
 pub(super) struct Fleet(Arc<Inner>);
 
 struct Inner {
-    places: Places,
+    addresses: Addresses,
     directory: PathBuf,
     orchestrator: Mutex<Option<Orchestrator>>,
     nodes: Vec<Member>,
@@ -89,9 +89,9 @@ const NOTICED: Duration = Duration::from_secs(15);
 const NODES: usize = REGIONS.len() * NODES_PER_REGION;
 const TARGETS: usize = REGIONS.len() * TARGETS_PER_REGION;
 
-impl Places {
+impl Addresses {
     /// The ports that the documentation names.
-    pub(super) fn usual() -> Places {
+    pub(super) fn usual() -> Addresses {
         let ports =
             (7400..).take(2 + NODES).chain((8081..).take(NODES)).chain((7501..).take(NODES));
         let all: Vec<SocketAddr> = ports
@@ -99,20 +99,20 @@ impl Places {
             .chain((7601..).take(REGIONS.len()))
             .map(|port| SocketAddr::from(([127, 0, 0, 1], port)))
             .collect();
-        Places::at(&all)
+        Addresses::at(&all)
     }
 
     /// Free ports, so that a check does not collide with a running demo.
-    pub(super) fn anywhere() -> Result<Places, Failure> {
-        Ok(Places::at(&free_ports::<{ 2 + 3 * NODES + TARGETS + REGIONS.len() }>()?))
+    pub(super) fn anywhere() -> Result<Addresses, Failure> {
+        Ok(Addresses::at(&free_ports::<{ 2 + 3 * NODES + TARGETS + REGIONS.len() }>()?))
     }
 
-    fn at(all: &[SocketAddr]) -> Places {
+    fn at(all: &[SocketAddr]) -> Addresses {
         let (gates, others) = all[2..].split_at(NODES);
         let (nodes, targets) = others.split_at(2 * NODES);
         let (traffic, peers) = nodes.split_at(NODES);
         let (targets, relays) = targets.split_at(TARGETS);
-        Places {
+        Addresses {
             grpc: all[0],
             http: all[1],
             gates: gates.to_vec(),
@@ -130,11 +130,11 @@ impl Places {
         }
         for (all, each) in [(&self.targets, TARGETS_PER_REGION), (&self.peers, NODES_PER_REGION)] {
             for (index, at) in all.iter().enumerate() {
-                distances.place(&at.to_string(), REGIONS[index / each]);
+                distances.set_region(&at.to_string(), REGIONS[index / each]);
             }
         }
         for at in self.gates.iter().chain([&self.grpc]) {
-            distances.place(&at.to_string(), REGIONS[0]);
+            distances.set_region(&at.to_string(), REGIONS[0]);
         }
         distances
     }
@@ -164,22 +164,23 @@ impl Fleet {
     /// Starts everything: targets, orchestrator with rules, nodes, load.
     pub(super) async fn start(
         directory: &Path,
-        places: Places,
+        addresses: Addresses,
         rate: u32,
     ) -> Result<Fleet, Failure> {
         let mut targets = Vec::new();
-        for (index, at) in places.targets.iter().enumerate() {
+        for (index, at) in addresses.targets.iter().enumerate() {
             targets.push(Target::start(*at, REGIONS[index / TARGETS_PER_REGION], None).await?);
         }
-        let orchestrator = start_orchestrator(directory, &places).await?;
-        let client = Client::connect(&format!("http://{}", places.grpc), None).await?;
-        client.apply(&Write::all_of(&places.rules())?, false).await?;
-        let links = Links::new(places.distances(), places.relays.iter().copied().zip(REGIONS));
+        let orchestrator = start_orchestrator(directory, &addresses).await?;
+        let client = Client::connect(&format!("http://{}", addresses.grpc), None).await?;
+        client.apply(&Write::all_of(&addresses.rules())?, false).await?;
+        let links =
+            Links::new(addresses.distances(), addresses.relays.iter().copied().zip(REGIONS));
         let authority = RelayAuthority::new(directory);
         let mut nodes = Vec::new();
-        for index in 0..places.peers.len() {
-            let gate = Gate::start(places.gates[index], places.grpc.to_string()).await?;
-            let mut options = node_options(directory, &places, index, links.clone());
+        for index in 0..addresses.peers.len() {
+            let gate = Gate::start(addresses.gates[index], addresses.grpc.to_string()).await?;
+            let mut options = node_options(directory, &addresses, index, links.clone());
             let certify = |it: &RelayAuthority| it.certify(options.id.as_str(), &options.region);
             options.simulated_identity = authority.as_ref().and_then(certify);
             let started = Node::start(options.clone()).await;
@@ -188,7 +189,7 @@ impl Fleet {
             nodes.push(Member { options, running, gate, tally: Arc::default() });
         }
         Ok(Fleet(Arc::new(Inner {
-            places,
+            addresses,
             directory: directory.to_path_buf(),
             orchestrator: Mutex::new(Some(orchestrator)),
             nodes,
@@ -201,7 +202,7 @@ impl Fleet {
 
     /// Begins to send requests through every node, or through the next one while it is not ready.
     pub(super) fn load(&self) {
-        let nodes = self.0.nodes.iter().zip(&self.0.places.traffic);
+        let nodes = self.0.nodes.iter().zip(&self.0.addresses.traffic);
         let entries: Vec<_> =
             nodes.map(|(node, at)| Entry::start(*at, node.tally.clone())).collect();
         for home in 0..entries.len() {
@@ -255,7 +256,7 @@ impl Fleet {
     }
 
     pub(super) fn orchestrator_url(&self) -> String {
-        format!("http://{}", self.0.places.grpc)
+        format!("http://{}", self.0.addresses.grpc)
     }
 
     /// Of the last requests, those answered in the region of the node that they went through.
@@ -371,7 +372,7 @@ impl Fleet {
         self.0.nodes.iter().for_each(|node| node.gate.silence(false));
         let mut orchestrator = self.0.orchestrator.lock().await;
         if orchestrator.is_none() {
-            let started = start_orchestrator(&self.0.directory, &self.0.places).await;
+            let started = start_orchestrator(&self.0.directory, &self.0.addresses).await;
             *orchestrator = Some(started.map_err(|failure| failure.to_string())?);
         }
         drop(orchestrator);
@@ -409,16 +410,16 @@ impl Fleet {
             (true, false) => "up",
         };
         let slowed = self.0.targets.iter().filter(|target| target.slowness() > 0);
-        let places = &self.0.places;
+        let addresses = &self.0.addresses;
         let texts =
             |list: &[SocketAddr]| list.iter().map(SocketAddr::to_string).collect::<Vec<_>>();
         json!({
             "addresses": {
-                "orchestrator": places.grpc.to_string(),
-                "page": places.http.to_string(),
-                "traffic": texts(&places.traffic),
-                "peers": texts(&places.peers),
-                "targets": texts(&places.targets),
+                "orchestrator": addresses.grpc.to_string(),
+                "page": addresses.http.to_string(),
+                "traffic": texts(&addresses.traffic),
+                "peers": texts(&addresses.peers),
+                "targets": texts(&addresses.targets),
             },
             "nodes": nodes,
             "orchestrator": orchestrator,
@@ -433,7 +434,7 @@ impl Fleet {
 
     /// The text that the demo prints first.
     pub(super) fn banner(&self, took: Duration) -> String {
-        let places = &self.0.places;
+        let addresses = &self.0.addresses;
         let range = |list: &[SocketAddr]| match (list.first(), list.last()) {
             (Some(first), Some(last)) => format!("{first} to {}", last.port()),
             _ => String::new(),
@@ -443,15 +444,15 @@ impl Fleet {
             ("{regions}", REGIONS.len().to_string()),
             ("{targets}", self.0.targets.len().to_string()),
             ("{took}", format!("{:.1}", took.as_secs_f64())),
-            ("{grpc}", places.grpc.to_string()),
-            ("{http}", places.http.to_string()),
-            ("{traffic}", range(&places.traffic)),
-            ("{peers}", range(&places.peers)),
-            ("{target_range}", range(&places.targets)),
-            ("{near}", places.traffic[0].to_string()),
-            ("{far}", places.traffic[places.traffic.len() - 1].to_string()),
-            ("{peer}", places.peers[0].to_string()),
-            ("{target}", places.targets[0].to_string()),
+            ("{grpc}", addresses.grpc.to_string()),
+            ("{http}", addresses.http.to_string()),
+            ("{traffic}", range(&addresses.traffic)),
+            ("{peers}", range(&addresses.peers)),
+            ("{target_range}", range(&addresses.targets)),
+            ("{near}", addresses.traffic[0].to_string()),
+            ("{far}", addresses.traffic[addresses.traffic.len() - 1].to_string()),
+            ("{peer}", addresses.peers[0].to_string()),
+            ("{target}", addresses.targets[0].to_string()),
         ];
         let banner = include_str!("banner.txt").to_string();
         words.iter().fold(banner, |text, (name, word)| text.replace(name, word))
@@ -471,28 +472,33 @@ fn by_distance_from(home: usize) -> Vec<usize> {
     nodes
 }
 
-fn node_options(directory: &Path, places: &Places, index: usize, links: Arc<Links>) -> NodeOptions {
+fn node_options(
+    directory: &Path,
+    addresses: &Addresses,
+    index: usize,
+    links: Arc<Links>,
+) -> NodeOptions {
     let region = REGIONS[index / NODES_PER_REGION];
     let name = format!("{region}{}", index % NODES_PER_REGION + 1);
     let relay =
-        index.is_multiple_of(NODES_PER_REGION).then(|| places.relays[index / NODES_PER_REGION]);
-    let first = places.peers[0];
-    let seeds = if index == 0 { places.peers[1..2].to_vec() } else { vec![first] };
+        index.is_multiple_of(NODES_PER_REGION).then(|| addresses.relays[index / NODES_PER_REGION]);
+    let first = addresses.peers[0];
+    let seeds = if index == 0 { addresses.peers[1..2].to_vec() } else { vec![first] };
     NodeOptions {
         control_certificates: None,
         release: RELEASE,
         id: NodeId::parse(&name).expect("regions are lower case and short"),
         region: region.to_string(),
         labels: BTreeMap::new(),
-        listen: vec![places.traffic[index]],
+        listen: vec![addresses.traffic[index]],
         traffic: TrafficOptions {
             listen_relay: Vec::from_iter(relay),
             ..TrafficOptions::default()
         },
         traffic_threads: 1,
-        peer_listen: places.peers[index],
+        peer_listen: addresses.peers[index],
         peer_advertise: None,
-        orchestrators: vec![format!("http://{}", places.gates[index])],
+        orchestrators: vec![format!("http://{}", addresses.gates[index])],
         seeds: seeds.iter().map(|seed| format!("http://{seed}")).collect(),
         neighbours: Vec::new(),
         near: 3,
@@ -540,10 +546,13 @@ async fn start_again(options: &NodeOptions) -> Result<Node, String> {
     Err(last)
 }
 
-async fn start_orchestrator(directory: &Path, places: &Places) -> Result<Orchestrator, Failure> {
+async fn start_orchestrator(
+    directory: &Path,
+    addresses: &Addresses,
+) -> Result<Orchestrator, Failure> {
     let options = OrchestratorOptions {
-        grpc_listen: places.grpc,
-        http_listen: places.http,
+        grpc_listen: addresses.grpc,
+        http_listen: addresses.http,
         ..local_orchestrator(directory.join("orchestrator"))
     };
     Orchestrator::start(options)
@@ -565,9 +574,9 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn the_first_request_through_each_node_is_answered_in_its_region() {
         let home = tempfile::tempdir().unwrap();
-        let fleet = Fleet::start(home.path(), Places::anywhere().unwrap(), 0).await.unwrap();
+        let fleet = Fleet::start(home.path(), Addresses::anywhere().unwrap(), 0).await.unwrap();
         fleet.reached(0, Duration::from_secs(60)).await.unwrap();
-        for (member, at) in fleet.0.nodes.iter().zip(&fleet.0.places.traffic) {
+        for (member, at) in fleet.0.nodes.iter().zip(&fleet.0.addresses.traffic) {
             let mut client = Client::new(at.to_string(), None);
             let answer = client.exchange(&request("GET", "/", "demo.example", "")).await.unwrap();
             let named = answer.header(super::super::target::TARGET_HEADER).unwrap().to_string();

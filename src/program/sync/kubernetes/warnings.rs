@@ -20,17 +20,17 @@ impl Warnings {
         let mut warnings = Warnings(BTreeMap::new());
         // Other advice is about objects that another fleet may serve.
         let config_maps: Vec<String> = cluster.of_kind("ConfigMap").map(|it| it.source()).collect();
-        let is_shown = |(place, note): &(&str, &Note)| {
-            !note.is_advice || config_maps.iter().any(|it| it == place)
+        let is_shown = |(location, note): &(&str, &Note)| {
+            !note.is_advice || config_maps.iter().any(|it| it == location)
         };
-        for (place, note) in outcome.import.all_notes().filter(is_shown) {
-            warnings.add(place, note.clone());
+        for (location, note) in outcome.import.all_notes().filter(is_shown) {
+            warnings.add(location, note.clone());
         }
         // The heartbeats report these as a failure.
-        for (place, refusal) in &outcome.refused {
+        for (location, refusal) in &outcome.refused {
             let note =
                 Note::new(format!("its rule was refused: {refusal}"), "see `tradewind check`");
-            warnings.add(place, note);
+            warnings.add(location, note);
         }
         for reference in &outcome.tls_references {
             if let Some(fault) =
@@ -45,8 +45,8 @@ impl Warnings {
         warnings
     }
 
-    fn add(&mut self, place: &str, note: Note) {
-        self.0.entry(note).or_default().insert(object_of(place).to_owned());
+    fn add(&mut self, location: &str, note: Note) {
+        self.0.entry(note).or_default().insert(object_of(location).to_owned());
     }
 
     /// Those that keep requests from being served. A route that only differs is not among them.
@@ -69,17 +69,20 @@ pub(super) fn cause(note: &Note) -> String {
 
 /// The objects that have a closed or refused route, or share a host with one, by their sources.
 pub(super) fn closed_objects(outcome: &Outcome) -> BTreeSet<&str> {
-    let closed = outcome.import.all_notes().filter(|(_, note)| note.closes).map(|(place, _)| place);
+    let closed =
+        outcome.import.all_notes().filter(|(_, note)| note.closes).map(|(location, _)| location);
     let closed: BTreeSet<&str> = closed.chain(outcome.refused.keys().map(String::as_str)).collect();
     let rules =
         || outcome.import.rules.iter().map(|one| (one.source.as_str(), &one.rule.rule.hosts));
-    let hosts: BTreeSet<_> =
-        rules().filter(|(place, _)| closed.contains(place)).flat_map(|(_, hosts)| hosts).collect();
+    let hosts: BTreeSet<_> = rules()
+        .filter(|(location, _)| closed.contains(location))
+        .flat_map(|(_, hosts)| hosts)
+        .collect();
     let beside = rules().filter(|(_, own)| own.iter().any(|host| hosts.contains(host)));
-    beside.map(|(place, _)| place).chain(closed).map(object_of).collect()
+    beside.map(|(location, _)| location).chain(closed).map(object_of).collect()
 }
 
 /// The source of a route is that of its object, a comma, and its place in the object.
-fn object_of(place: &str) -> &str {
-    place.split_once(',').map_or(place, |(object, _)| object)
+fn object_of(location: &str) -> &str {
+    location.split_once(',').map_or(location, |(object, _)| object)
 }

@@ -224,14 +224,14 @@ fn no_edit_opens_a_covered_path_or_leaves_a_deleted_ingress_published() {
             bed.update();
             for (name, path) in NAMES.into_iter().flat_map(|name| PATHS.map(|path| (name, path))) {
                 let rule = bed.rule_for(name, path);
-                let place = format!("TEST_SEED={seed}, step {step}, {name}{path}: {rule}");
+                let context = format!("TEST_SEED={seed}, step {step}, {name}{path}: {rule}");
                 let is_routed =
                     paths.get(name).into_iter().flatten().any(|own| path.starts_with(own));
-                assert_eq!(rule.contains(&pod), is_routed, "{place}");
-                assert_eq!(rule.is_empty(), !is_routed, "{place}");
+                assert_eq!(rule.contains(&pod), is_routed, "{context}");
+                assert_eq!(rule.is_empty(), !is_routed, "{context}");
                 let is_protected = rule.contains(OFFICE) || is_closed(&rule);
-                assert!(is_protected || !is_routed || !covered.contains(&name), "{place}");
-                assert!(!is_closed(&rule) || is_named && !is_exact, "{place}");
+                assert!(is_protected || !is_routed || !covered.contains(&name), "{context}");
+                assert!(!is_closed(&rule) || is_named && !is_exact, "{context}");
             }
         }
     }

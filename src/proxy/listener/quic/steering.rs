@@ -45,7 +45,7 @@ pub(crate) struct Secret(pub(crate) [u8; 32]);
 
 /// Where a connection is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct EndpointId {
     generation: u8,
     endpoint: u16,
 }
@@ -108,30 +108,30 @@ impl Steering {
         self.mask.as_ref().and_then(|key| key.new_mask(&sample).ok()).unwrap_or_default()
     }
 
-    fn id(&self, place: Place) -> [u8; LENGTH] {
+    fn id(&self, endpoint_id: EndpointId) -> [u8; LENGTH] {
         let nonce: [u8; NONCE] = rand::random();
-        let [high, low] = place.endpoint.to_be_bytes();
+        let [high, low] = endpoint_id.endpoint.to_be_bytes();
         let (mask, mut id) = (self.mask(&nonce), [0; LENGTH]);
         id[..NONCE].copy_from_slice(&nonce);
-        for (at, plain) in [place.generation, high, low, 0, 0].into_iter().enumerate() {
+        for (at, plain) in [endpoint_id.generation, high, low, 0, 0].into_iter().enumerate() {
             id[NONCE + at] = plain ^ mask[at];
         }
         id
     }
 
     /// The place that an id names; none for ids that others have made up.
-    fn place(&self, id: &[u8]) -> Option<Place> {
+    fn endpoint_id(&self, id: &[u8]) -> Option<EndpointId> {
         let (nonce, masked) = id.split_at_checked(NONCE)?;
         let (mask, masked) = (self.mask(nonce), <[u8; MASKED]>::try_from(masked).ok()?);
         let [generation, high, low, 0, 0] = std::array::from_fn(|at| masked[at] ^ mask[at]) else {
             return None;
         };
-        Some(Place { generation, endpoint: u16::from_be_bytes([high, low]) })
+        Some(EndpointId { generation, endpoint: u16::from_be_bytes([high, low]) })
     }
 
     /// The place of the connection that a datagram belongs to; none where the client chose the id, as in
     /// its first ones.
-    fn owner(&self, datagram: &[u8]) -> Option<Place> {
+    fn owner(&self, datagram: &[u8]) -> Option<EndpointId> {
         let id = if datagram.first()? & 0x80 == 0 {
             datagram.get(1..=LENGTH)?
         } else if usize::from(*datagram.get(5)?) == LENGTH {
@@ -139,19 +139,19 @@ impl Steering {
         } else {
             return None;
         };
-        self.place(id)
+        self.endpoint_id(id)
     }
 
     /// Passes a datagram on to its connection; false where that cannot be reached.
     pub(crate) fn pass_on(&self, about: RecvMeta, datagram: &[u8]) -> bool {
-        let Some(place) = self.owner(datagram) else { return false };
-        if place.generation == self.generation {
-            let Some(mailbox) = self.mailboxes.get(usize::from(place.endpoint)) else {
+        let Some(endpoint_id) = self.owner(datagram) else { return false };
+        if endpoint_id.generation == self.generation {
+            let Some(mailbox) = self.mailboxes.get(usize::from(endpoint_id.endpoint)) else {
                 return false;
             };
             mailbox.put(about, datagram);
         } else {
-            let is_later = place.generation.wrapping_sub(self.generation) < 128;
+            let is_later = endpoint_id.generation.wrapping_sub(self.generation) < 128;
             let process = if is_later { &self.next } else { &self.before };
             let process = process.locked().clone();
             let Some(process) = process else { return false };
@@ -211,8 +211,9 @@ pub(crate) struct Ids {
 
 impl ConnectionIdGenerator for Ids {
     fn generate_cid(&mut self) -> ConnectionId {
-        let place = Place { generation: self.steering.generation, endpoint: self.endpoint };
-        ConnectionId::new(&self.steering.id(place))
+        let endpoint_id =
+            EndpointId { generation: self.steering.generation, endpoint: self.endpoint };
+        ConnectionId::new(&self.steering.id(endpoint_id))
     }
 
     fn cid_len(&self) -> usize {
@@ -241,7 +242,7 @@ impl SteeredSocket {
         about: &mut [RecvMeta],
         received: usize,
     ) -> usize {
-        let own = Place { generation: self.steering.generation, endpoint: self.endpoint };
+        let own = EndpointId { generation: self.steering.generation, endpoint: self.endpoint };
         let mut kept = 0;
         for at in 0..received {
             let of = about[at];
@@ -350,14 +351,15 @@ mod tests {
     #[test]
     fn an_id_names_its_endpoint_to_those_who_have_the_key() {
         let steering = Steering::new(Secret([1; 32]), 3, 2);
-        let place = Place { generation: 3, endpoint: 700 };
-        let (one, other) = (steering.id(place), steering.id(place));
-        assert_eq!(steering.owner(&datagram(&one)), Some(place));
+        let endpoint_id = EndpointId { generation: 3, endpoint: 700 };
+        let (one, other) = (steering.id(endpoint_id), steering.id(endpoint_id));
+        assert_eq!(steering.owner(&datagram(&one)), Some(endpoint_id));
         let long = [&[0xc0, 0, 0, 0, 1, LENGTH as u8], &other[..]].concat();
-        assert_eq!(steering.owner(&long), Some(place));
+        assert_eq!(steering.owner(&long), Some(endpoint_id));
         assert_ne!(one, other);
         let stranger = Steering::new(Secret([2; 32]), 3, 2);
-        let strange = (0..64).filter(|_| stranger.place(&steering.id(place)).is_some()).count();
+        let strange =
+            (0..64).filter(|_| stranger.endpoint_id(&steering.id(endpoint_id)).is_some()).count();
         assert!(strange < 2, "{strange}");
         assert_eq!(steering.owner(b"\x40short"), None);
     }
@@ -393,7 +395,7 @@ mod tests {
     fn datagrams_of_one_buffer_go_to_their_endpoints() {
         let steering = Arc::new(Steering::new(Secret([1; 32]), 0, 2));
         let [own, other] =
-            [0, 1].map(|endpoint| datagram(&steering.id(Place { generation: 0, endpoint })));
+            [0, 1].map(|endpoint| datagram(&steering.id(EndpointId { generation: 0, endpoint })));
         let socket = SteeredSocket { inner: Arc::new(Unused), steering, endpoint: 0 };
         let received = [other.clone(), [&own[..], &other, &own, b"\x40"].concat()];
         let mut about = received.each_ref().map(|all| RecvMeta {

@@ -209,12 +209,12 @@ const ANY_PASSWORD: &str = "authorization: Basic eDp4";
 fn token_needed(source: &TokenSource) -> (String, String) {
     let header = source.header.as_ref().map(|name| format!("the header `{name}`"));
     let cookie = source.cookie.as_ref().map(|name| format!("the cookie `{name}`"));
-    let places: Vec<String> = header.into_iter().chain(cookie).collect();
+    let locations: Vec<String> = header.into_iter().chain(cookie).collect();
     let example = match (&source.header, &source.cookie) {
         (None, Some(cookie)) => format!("cookie: {cookie}=x"),
         (header, _) => format!("{}: Bearer x", header.as_ref().unwrap_or(&AUTHORIZATION)),
     };
-    (format!("needs a token (JWT) in {}", places.join(" or ")), example)
+    (format!("needs a token (JWT) in {}", locations.join(" or ")), example)
 }
 
 fn unavailable(step: Step) -> Box<Verdict> {

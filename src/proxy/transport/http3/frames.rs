@@ -12,7 +12,7 @@ pub(crate) struct FrameDecoder {
     state: State,
     /// The header of a frame as far as it has arrived; mostly it arrives at once.
     header: Vec<u8>,
-    place: Place,
+    phase: Phase,
 }
 
 /// What a frame carries; the others of a request mean nothing (RFC 9114, section 9).
@@ -45,7 +45,7 @@ enum State {
 
 /// What was received: nothing, the head, or the trailers.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Place {
+enum Phase {
     #[default]
     Begin,
     Head,
@@ -130,16 +130,16 @@ impl FrameDecoder {
     fn begin(&mut self, kind: u64, length: u64) -> Result<State, FrameError> {
         let state = match kind {
             HEADERS => {
-                self.place = match self.place {
-                    Place::Begin => Place::Head,
-                    Place::Head => Place::Trailers,
-                    Place::Trailers => return Err(FrameError::Unexpected),
+                self.phase = match self.phase {
+                    Phase::Begin => Phase::Head,
+                    Phase::Head => Phase::Trailers,
+                    Phase::Trailers => return Err(FrameError::Unexpected),
                 };
                 let length = usize::try_from(length).ok();
                 let length = length.filter(|length| *length <= REQUEST_HEAD_BYTES as usize);
                 State::Fields(BytesMut::new(), length.ok_or(FrameError::TooLarge)?)
             }
-            DATA if self.place == Place::Head => State::Data(length),
+            DATA if self.phase == Phase::Head => State::Data(length),
             DATA => return Err(FrameError::Unexpected),
             // Of control streams, of servers, or of HTTP/2.
             0x2..=0x9 | 0xd => return Err(FrameError::Unexpected),

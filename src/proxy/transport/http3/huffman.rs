@@ -39,7 +39,7 @@ struct Code {
     short: [(u8, u8); 256],
     /// Symbols in the order of their codes.
     symbols: [u16; SYMBOLS],
-    /// For each length: its first code, how many there are, and the place of the first in `symbols`.
+    /// For each length: its first code, how many there are, and the offset of the first in `symbols`.
     lengths: [(u32, u32, usize); LONGEST + 1],
 }
 
@@ -49,14 +49,14 @@ impl Code {
     const fn new() -> Code {
         let mut made =
             Code { short: [(0, 0); 256], symbols: [0; SYMBOLS], lengths: [(0, 0, 0); LONGEST + 1] };
-        let (mut length, mut code, mut place) = (1, 0_u32, 0);
+        let (mut length, mut code, mut offset) = (1, 0_u32, 0);
         while length <= LONGEST {
             code <<= 1;
-            let (first, begins) = (code, place);
+            let (first, begins) = (code, offset);
             let mut symbol = 0;
             while symbol < SYMBOLS {
                 if LENGTHS[symbol] as usize == length {
-                    made.symbols[place] = symbol as u16;
+                    made.symbols[offset] = symbol as u16;
                     if length <= 8 {
                         let mut byte = (code << (8 - length)) as usize;
                         while byte < ((code + 1) << (8 - length)) as usize {
@@ -64,7 +64,7 @@ impl Code {
                             byte += 1;
                         }
                     }
-                    (code, place) = (code + 1, place + 1);
+                    (code, offset) = (code + 1, offset + 1);
                 }
                 symbol += 1;
             }
@@ -79,8 +79,8 @@ impl Code {
     fn long(&self, bits: u64) -> Option<(u8, u8)> {
         let found = (9..=LONGEST).find_map(|length| {
             let (first, count, begins) = self.lengths[length];
-            let place = ((bits >> (64 - length)) as u32).checked_sub(first)?;
-            (place < count).then(|| (self.symbols[begins + place as usize], length as u8))
+            let offset = ((bits >> (64 - length)) as u32).checked_sub(first)?;
+            (offset < count).then(|| (self.symbols[begins + offset as usize], length as u8))
         });
         let (symbol, length) = found?;
         Some((u8::try_from(symbol).ok()?, length))

@@ -151,7 +151,7 @@ impl<T> Branch<T> {
 
     /// Whether there is a prefix of this length.
     fn has(&self, length: usize) -> bool {
-        let counted = || self.rest.as_ref().is_some_and(|rest| rest.place(length).is_ok());
+        let counted = || self.rest.as_ref().is_some_and(|rest| rest.position(length).is_ok());
         self.lengths & bit(length) != 0 && (length < LAST || counted())
     }
 
@@ -173,13 +173,13 @@ impl<T> IsEmpty for Branch<T> {
 }
 
 impl<T> Rest<T> {
-    fn place(&self, length: usize) -> Result<usize, usize> {
+    fn position(&self, length: usize) -> Result<usize, usize> {
         self.lengths.binary_search_by_key(&length, |(length, _)| *length)
     }
 
     /// Counts a prefix of this length that has come, or one that has gone.
     fn count(&mut self, length: usize, comes: bool) {
-        match (self.place(length), comes) {
+        match (self.position(length), comes) {
             (Ok(at), true) => self.lengths[at].1 += 1,
             (Ok(at), false) if self.lengths[at].1 > 1 => self.lengths[at].1 -= 1,
             (Ok(at), false) => {

@@ -74,7 +74,7 @@ fn read(
     let closes = settings.flag("close", findings).unwrap_or_default();
     if closes && settings.has("status") {
         let detail = "a connection that is closed gets no status";
-        findings.note(&settings.place("status"), ProblemCode::Conflict, detail);
+        findings.note(&settings.pointer_to("status"), ProblemCode::Conflict, detail);
     }
     let status = status.and_then(|status| StatusCode::from_u16(u16::try_from(status).ok()?).ok());
     let refusal = match closes {

@@ -57,7 +57,7 @@ fn read(
     let off = settings.flag("off", findings).unwrap_or(false);
     if off && let Some(key) = settings.other_keys(&["off"]).first() {
         let flaw = Flaw::new("has no effect with off: true").code(ProblemCode::Conflict);
-        findings.add(&settings.place(key), flaw.hint("remove off, or all other settings"));
+        findings.add(&settings.pointer_to(key), flaw.hint("remove off, or all other settings"));
     }
     let basic = CacheSettings { ttl, stale_if_error, ignore_query, parent, off };
     let filter =
@@ -99,7 +99,7 @@ fn session_cookies(settings: &mut Section<'_>, findings: &mut Findings) -> Optio
     let key = "sessionCookies";
     let hint = "list the cookies that the application reads, or write [none] if no cookie matters";
     if settings.has_empty_list(key) {
-        findings.add(&settings.place(key), Flaw::new("has no name").hint(hint));
+        findings.add(&settings.pointer_to(key), Flaw::new("has no name").hint(hint));
     }
     let names = settings.read_list(key, CONDITIONS, text::cookie_name, findings);
     if names == [NO_COOKIE] {
@@ -107,7 +107,7 @@ fn session_cookies(settings: &mut Section<'_>, findings: &mut Findings) -> Optio
     }
     if names.iter().any(|name| name == NO_COOKIE) {
         let flaw = Flaw::new("has none beside other names").code(ProblemCode::Conflict);
-        findings.add(&settings.place(key), flaw.hint(hint));
+        findings.add(&settings.pointer_to(key), flaw.hint(hint));
     }
     (!names.is_empty()).then_some(SessionCookies(names))
 }

@@ -60,8 +60,10 @@ fn read(
     let names = settings.read_list("names", CLIENT_NAMES, client_name, findings);
     if settings.has_empty_list("names") {
         let flaw = Flaw::new("has no name, so that every certificate of the CAs would pass");
-        findings
-            .add(&settings.place("names"), flaw.hint("list the names, or leave it out for all"));
+        findings.add(
+            &settings.pointer_to("names"),
+            flaw.hint("list the names, or leave it out for all"),
+        );
     }
     let is_optional = settings.flag("optional", findings).unwrap_or_default();
     let readers = (field_name as fn(&str) -> _, header as fn(&str) -> _);

@@ -76,7 +76,7 @@ fn read(
     let origins = settings.read_list("origins", CONDITIONS, Origin::parse, findings);
     if settings.has_empty_list("origins") {
         let flaw = Flaw::new("names no origin").hint("\"*\" stands for any");
-        findings.add(&settings.place("origins"), flaw);
+        findings.add(&settings.pointer_to("origins"), flaw);
     }
     let methods = settings.read_list("methods", CONDITIONS, text::method, findings);
     let headers = settings.read_list("headers", CONDITIONS, text::header_name, findings);
@@ -86,7 +86,7 @@ fn read(
     if credentials && origins.contains(&Origin::Any) {
         let flaw = Flaw::new("would let every site act in the name of its visitors");
         let flaw = flaw.code(ProblemCode::Conflict).hint("name the origins instead of \"*\"");
-        findings.add(&settings.place("credentials"), flaw);
+        findings.add(&settings.pointer_to("credentials"), flaw);
     }
     let max_age = settings.read("maxAge", max_age, findings);
     Some(Filter::Other(Arc::new(Cors {

@@ -60,18 +60,18 @@ fn read(
         page.require("html", findings);
         let statuses = page.read_words("statuses", CONDITIONS, statuses, findings);
         if page.has_empty_list("statuses") {
-            findings.add(&page.place("statuses"), Flaw::new("names no status").hint(STATUSES));
+            findings.add(&page.pointer_to("statuses"), Flaw::new("names no status").hint(STATUSES));
         }
         let html = page.text("html", findings).unwrap_or_default().to_owned();
         if html.len() > RESPOND_BODY_BYTES {
             let detail = format!("a page has at most {RESPOND_BODY_BYTES} bytes");
-            findings.note(&page.place("html"), ProblemCode::TooLarge, detail);
+            findings.note(&page.pointer_to("html"), ProblemCode::TooLarge, detail);
         }
         let replace_targets = page.flag("replaceTargets", findings).unwrap_or_default();
         pages.push(ErrorPage { statuses, html, replace_targets });
     }
     if settings.has_empty_list("pages") {
-        findings.add(&settings.place("pages"), Flaw::new("has no page"));
+        findings.add(&settings.pointer_to("pages"), Flaw::new("has no page"));
     }
     Some(Filter::Other(Arc::new(Errors(pages))))
 }

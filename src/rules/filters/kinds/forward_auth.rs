@@ -47,7 +47,7 @@ fn read(
     let copied_cookies = settings.read_list("copyCookies", CONDITIONS, text::cookie_name, findings);
     if settings.has_empty_list("copyCookies") {
         let flaw = Flaw::new("names no cookie").hint("leave it out to pass on all cookies");
-        findings.add(&settings.place("copyCookies"), flaw);
+        findings.add(&settings.pointer_to("copyCookies"), flaw);
     }
     let remembered = settings.read("remember", remembered, findings).unwrap_or_default();
     let remembered_by = settings
@@ -55,7 +55,8 @@ fn read(
         .and_then(|mut section| read_remember_by(&mut section, findings));
     if settings.has("rememberBy") && !settings.has("remember") {
         let flaw = Flaw::new("has no effect without remember").code(ProblemCode::Conflict);
-        findings.add(&settings.place("rememberBy"), flaw.hint("add a time such as remember: 30s"));
+        findings
+            .add(&settings.pointer_to("rememberBy"), flaw.hint("add a time such as remember: 30s"));
     }
     Some(Filter::Other(Arc::new(ForwardAuth {
         rule: RuleId::parse(&rule?)?,
@@ -77,7 +78,7 @@ fn read_remember_by(section: &mut Section<'_>, findings: &mut Findings) -> Optio
     if !section.has("identityHeader") {
         let flaw = Flaw::new("is required").code(ProblemCode::Missing);
         let hint = "name the header in which the auth service returns the user";
-        findings.add(&section.place("identityHeader"), flaw.hint(hint));
+        findings.add(&section.pointer_to("identityHeader"), flaw.hint(hint));
     }
     let identity_header = section.read("identityHeader", text::header_name, findings)?;
     Some(RememberBy {

@@ -34,7 +34,7 @@ pub(crate) fn read(
     for (index, (name, _)) in set.iter().enumerate() {
         if set[..index].iter().any(|(earlier, _)| earlier == name) {
             let detail = format!("{} is set twice", quoted(name));
-            findings.note(&settings.place("set"), ProblemCode::Duplicate, detail);
+            findings.note(&settings.pointer_to("set"), ProblemCode::Duplicate, detail);
         }
     }
     let security = settings.flag("security", findings).unwrap_or_default();
@@ -92,7 +92,7 @@ pub(crate) fn names<'s>(settings: &'s Section<'_>) -> Vec<(String, &'s str)> {
     for key in ["set", "add", "remove"] {
         let Some(Tree::List(items)) = settings.tree(key) else { continue };
         for (index, item) in items.iter().enumerate() {
-            let at = format!("{}/{index}", settings.place(key));
+            let at = format!("{}/{index}", settings.pointer_to(key));
             match item {
                 Tree::Text(name) => names.push((at, name.as_str())),
                 Tree::Map(entries) => names.extend(entries.iter().find_map(|entry| match entry {

@@ -57,7 +57,10 @@ fn read(
     };
     if source.header.as_ref().is_some_and(|name| *name != AUTHORIZATION && is_copied_to(name)) {
         let flaw = Flaw::new("is also a header of copyClaims").code(ProblemCode::Conflict);
-        findings.add(&settings.place("tokenHeader"), flaw.hint("copy the claim to another header"));
+        findings.add(
+            &settings.pointer_to("tokenHeader"),
+            flaw.hint("copy the claim to another header"),
+        );
     }
     Some(Filter::Other(Arc::new(TokenAuth {
         keys: keys?,

@@ -153,7 +153,7 @@ fn apr1(password: &[u8], salt: &[u8]) -> String {
         }
         hash = next.finalize();
     }
-    let places = [(0, 6, 12), (1, 7, 13), (2, 8, 14), (3, 9, 15), (4, 10, 5)];
+    let orders = [(0, 6, 12), (1, 7, 13), (2, 8, 14), (3, 9, 15), (4, 10, 5)];
     let mut text = String::with_capacity(22);
     let mut write = |mut value: u32, digits: usize| {
         for _ in 0..digits {
@@ -161,7 +161,7 @@ fn apr1(password: &[u8], salt: &[u8]) -> String {
             value >>= 6;
         }
     };
-    for (a, b, c) in places {
+    for (a, b, c) in orders {
         write(u32::from(hash[a]) << 16 | u32::from(hash[b]) << 8 | u32::from(hash[c]), 4);
     }
     write(u32::from(hash[11]), 2);

@@ -93,7 +93,7 @@ fn activate(filter: &Filter, activation: &mut Activation<'_>) {
     let limit =
         (rate.normal().into_owned(), RateLimit { count: rate.count, window, burst: *burst });
     let (rule, how) = (activation.rule.clone(), (*is_shared, *is_dry_run));
-    activation.limit(|place| ActiveLimit::new((rule, place), limit, key.clone(), how));
+    activation.limit(|index| ActiveLimit::new((rule, index), limit, key.clone(), how));
 }
 
 fn describe(filter: &Filter) -> Option<String> {

@@ -76,7 +76,7 @@ pub(crate) fn read_redirect(
         && !REDIRECT_STATUSES.contains(&status)
     {
         let detail = format!("{status} is not one of 301, 302, 303, 307, 308");
-        findings.note(&section.place("status"), ProblemCode::Invalid, detail);
+        findings.note(&section.pointer_to("status"), ProblemCode::Invalid, detail);
     }
     Redirect {
         scheme: scheme.map(|scheme| scheme.as_str().to_owned()),

@@ -33,7 +33,7 @@ fn read(
     let edits = header_edits::read(settings, reading.matching, findings);
     if edits.security {
         let flaw = Flaw::new("these headers are for responses").code(ProblemCode::Conflict);
-        findings.add(&settings.place("security"), flaw.hint("write it in responseHeaders"));
+        findings.add(&settings.pointer_to("security"), flaw.hint("write it in responseHeaders"));
     }
     // Without these a forwarding loop would not be noticed.
     for (at, name) in header_edits::names(settings) {

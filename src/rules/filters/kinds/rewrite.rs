@@ -44,7 +44,7 @@ fn read(
     let map_paths = settings.flag("mapPaths", findings).unwrap_or_default();
     if map_paths && !settings.has("prefix") {
         let detail = "needs `prefix`: without it there is no path to map";
-        findings.note(&settings.place("mapPaths"), ProblemCode::Conflict, detail);
+        findings.note(&settings.pointer_to("mapPaths"), ProblemCode::Conflict, detail);
     }
     Some(Filter::Rewrite(Rewrite { host, path: whole.or(prefix), map_paths, templates }))
 }
@@ -71,7 +71,7 @@ pub(crate) fn refuse_prefix(section: &Section<'_>, matching: &RuleMatch, finding
     }
     if section.has("prefix") && !matching.only_prefixes {
         let detail = "needs a prefix path in every alternative of the match";
-        findings.note(&section.place("prefix"), ProblemCode::Conflict, detail);
+        findings.note(&section.pointer_to("prefix"), ProblemCode::Conflict, detail);
     }
 }
 

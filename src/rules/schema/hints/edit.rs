@@ -3,7 +3,7 @@
 //! Invariant: an edit overwrites nothing but the place of the mistake.
 
 use super::location::Location;
-use crate::schema::section::place;
+use crate::schema::section::pointer_to;
 use crate::schema::tree::Tree;
 
 /// A guess at what was meant.
@@ -66,7 +66,7 @@ impl Edit {
             None => Edit { patch: Tree::entry(&location.key, value), ..removal },
             Some(index) => Edit {
                 removed: Vec::new(),
-                to: format!("{}/{index}", place(&removal.from, &location.key)),
+                to: format!("{}/{index}", pointer_to(&removal.from, &location.key)),
                 patch: value,
                 placement: Placement::Replace,
                 ..removal

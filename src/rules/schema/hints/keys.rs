@@ -227,7 +227,7 @@ impl<'l> Destination<'l> {
                 after: " there".to_owned(),
             };
         }
-        let place = if self.field.name != location.key {
+        let location_text = if self.field.name != location.key {
             format!("it is called {}", self.field.name)
         } else if route.is_empty() {
             "it belongs further out".to_owned()
@@ -237,7 +237,11 @@ impl<'l> Destination<'l> {
         let is_elsewhere = self.level.at != location.mapping().at;
         let after =
             if is_elsewhere { format!(" beside {}", self.level.key) } else { String::new() };
-        Wording::Around { before: format!("{place}: {introduction} "), part: String::new(), after }
+        Wording::Around {
+            before: format!("{location_text}: {introduction} "),
+            part: String::new(),
+            after,
+        }
     }
 }
 

@@ -4,7 +4,7 @@
 //! Follows a JSON pointer through the descriptors; it does not look at the document.
 
 use crate::schema::descriptor::{Field, MessageType};
-use crate::schema::section::place;
+use crate::schema::section::pointer_to;
 use crate::schema::tree::{Tree, pointer_keys};
 
 /// A key of a mapping, or an item of the list under that key.
@@ -37,7 +37,7 @@ impl Location {
                 return Some(Location { levels, key, index: None });
             }
             let field = message.field(&key)?;
-            at = place(&at, &key);
+            at = pointer_to(&at, &key);
             if field.is_list() {
                 let index = keys.next()?.parse().ok()?;
                 if keys.peek().is_none() {

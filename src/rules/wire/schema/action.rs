@@ -75,7 +75,7 @@ fn targets(
     if data.has_empty_list("targets") {
         let flaw = Flaw::new("empty target list");
         let hint = "a target with weight 0 stays known and gets no traffic";
-        findings.add(&data.place("targets"), flaw.hint(hint));
+        findings.add(&data.pointer_to("targets"), flaw.hint(hint));
         return None;
     }
     let targets = target_list(data, Some(&mut *entries), fallbacks, findings);
@@ -119,7 +119,7 @@ fn target_list(
             targets.push(target);
         } else {
             let detail = format!("there is a target {} already", target.address);
-            findings.note(&section.place("url"), ProblemCode::Duplicate, detail);
+            findings.note(&section.pointer_to("url"), ProblemCode::Duplicate, detail);
         }
     }
     targets
@@ -145,7 +145,7 @@ fn target(
     if via.is_some() && !has_region {
         let flaw = Flaw::new("the target has no region").code(ProblemCode::Conflict);
         let hint = "add region: NAME, as the nodes that reach it have in --region";
-        findings.add(&section.place("via"), flaw.hint(hint));
+        findings.add(&section.pointer_to("via"), flaw.hint(hint));
     }
     let mut address = address?;
     match via {
@@ -156,12 +156,12 @@ fn target(
     if address.scheme != Scheme::Https && section.has("serverName") {
         let flaw = Flaw::new(format!("{address} does not use TLS"));
         let flaw = flaw.code(ProblemCode::Conflict).hint("write https://");
-        findings.add(&section.place("serverName"), flaw);
+        findings.add(&section.pointer_to("serverName"), flaw);
     }
     if address.scheme != Scheme::Https && protocol.is_some() {
         let flaw = Flaw::new("only https:// targets have a protocol");
         let flaw = flaw.code(ProblemCode::Conflict).hint("leave it out");
-        findings.add(&section.place("protocol"), flaw);
+        findings.add(&section.pointer_to("protocol"), flaw);
     }
     Some(Target {
         address,
@@ -247,13 +247,13 @@ fn fixed_response(
     let body = section.text("body", findings).unwrap_or_default().to_owned();
     if body.len() > RESPOND_BODY_BYTES {
         let detail = format!("a body has at most {RESPOND_BODY_BYTES} bytes");
-        findings.note(&section.place("body"), ProblemCode::TooLarge, detail);
+        findings.note(&section.pointer_to("body"), ProblemCode::TooLarge, detail);
     }
     if let Some(status @ (204 | 205 | 304)) = status
         && !body.is_empty()
     {
         let detail = format!("an answer with status {status} has no body");
-        findings.note(&section.place("body"), ProblemCode::Conflict, detail);
+        findings.note(&section.pointer_to("body"), ProblemCode::Conflict, detail);
     }
     Some(Respond {
         status: status.and_then(|status| u16::try_from(status).ok()).unwrap_or(default),

@@ -40,7 +40,7 @@ pub(super) fn read(
     if options.sticky.is_some() && matches!(balance, Balance::Hash(_)) {
         let flaw = Flaw::new("cannot be combined with policy: hash").code(ProblemCode::Conflict);
         let hint = "the cookie keeps visitors on their targets: leave policy and hash out";
-        findings.add(&section.place("sticky"), flaw.hint(hint));
+        findings.add(&section.pointer_to("sticky"), flaw.hint(hint));
     }
     (balance, (options != BalanceOptions::default()).then(|| Box::new(options)))
 }
@@ -83,7 +83,7 @@ pub(super) fn check_regions(
         } else {
             continue;
         };
-        let at = format!("{}/regions/{index}", data.place("balance"));
+        let at = format!("{}/regions/{index}", data.pointer_to("balance"));
         findings.add(&at, flaw.code(ProblemCode::Conflict));
     }
 }
@@ -98,7 +98,7 @@ fn policy(section: &mut Section<'_>, findings: &mut Findings) -> Balance {
         section.require("hash", findings);
     } else if section.has("hash") && (policy.is_some() || !section.has("policy")) {
         let flaw = Flaw::new("needs policy: hash").code(ProblemCode::Conflict);
-        findings.add(&section.place("hash"), flaw);
+        findings.add(&section.pointer_to("hash"), flaw);
     }
     match policy {
         None => Balance::default(),
@@ -166,7 +166,7 @@ fn regions(balance: &mut Section<'_>, findings: &mut Findings) -> Vec<RegionPref
         entry.require("use", findings);
         if entry.has_empty_list("use") {
             let flaw = Flaw::new("has no step").hint("write it such as [[own], [any]]");
-            findings.add(&entry.place("use"), flaw);
+            findings.add(&entry.pointer_to("use"), flaw);
         }
         let steps = entry.read_lists("use", REGION_STEPS, SELECTORS, region_name, findings);
         entries.push(RegionPreference { from, steps });
@@ -205,7 +205,7 @@ fn sticky(balance: &mut Section<'_>, findings: &mut Findings) -> Option<Sticky> 
     if cookie.to_ascii_lowercase().starts_with("__host-") && path != "/" {
         let flaw = Flaw::new("browsers accept a cookie named __Host-… only with the path /");
         let flaw = flaw.code(ProblemCode::Conflict).hint("leave path out");
-        findings.add(&section.place("path"), flaw);
+        findings.add(&section.pointer_to("path"), flaw);
     }
     Some(Sticky { cookie, max_age, path, same_site })
 }

@@ -47,14 +47,14 @@ fn active_health(
         _ => (&[], ""),
     };
     for key in useless.iter().filter(|key| section.has(key)) {
-        findings.note(&section.place(key), ProblemCode::Conflict, detail);
+        findings.note(&section.pointer_to(key), ProblemCode::Conflict, detail);
     }
     let are_comparable = timeout.is_some() && interval.is_some() == section.has("interval");
     let interval = interval.unwrap_or(PROBE_INTERVAL);
     let timeout = timeout.unwrap_or(PROBE_TIMEOUT.min(interval));
     if are_comparable && timeout > interval {
         let detail = format!("is longer than interval ({})", show_duration(interval));
-        findings.note(&section.place("timeout"), ProblemCode::Conflict, detail);
+        findings.note(&section.pointer_to("timeout"), ProblemCode::Conflict, detail);
     }
     Some(ActiveHealth { probe: probe?, interval, timeout, host })
 }
@@ -65,7 +65,7 @@ fn check_options(active: &mut Section<'_>, findings: &mut Findings) -> CheckOpti
     let statuses = active.read_words("statuses", CONDITIONS, statuses, findings);
     if active.has_empty_list("statuses") {
         let flaw = Flaw::new("names no status").hint("leave it out for 2xx and 3xx");
-        findings.add(&active.place("statuses"), flaw);
+        findings.add(&active.pointer_to("statuses"), flaw);
     }
     CheckOptions {
         port: port.and_then(|port| port.try_into().ok()),

@@ -125,7 +125,7 @@ fn refuse_without_targets(data: &Section<'_>, action: &Action, findings: &mut Fi
     let detail = format!("has no effect in a rule with {answer}; it needs targets");
     for key in ["balance", "timeouts", "retry", "health", "limits", "buffering"] {
         if data.has(key) {
-            findings.note(&data.place(key), ProblemCode::Conflict, detail.as_str());
+            findings.note(&data.pointer_to(key), ProblemCode::Conflict, detail.as_str());
         }
     }
     // `check_ready` reports the filters of a `ready` rule.
@@ -142,14 +142,15 @@ fn refuse_in_site(data: &Section<'_>, findings: &mut Findings) {
     for key in ["balance", "health", "buffering"] {
         if data.has(key) {
             let flaw = Flaw::new("has no effect in a site").code(ProblemCode::Conflict);
-            findings.add(&data.place(key), flaw.hint("write it in the rules with the targets"));
+            findings
+                .add(&data.pointer_to(key), flaw.hint("write it in the rules with the targets"));
         }
     }
     let matching = data.tree("match");
     if matches!(matching, Some(Tree::Map(entries)) if entries.iter().any(|(key, _)| key == "any")) {
         let flaw = Flaw::new("a site matches by its hosts alone").code(ProblemCode::Conflict);
         let hint = "give its filters a `when` with these conditions";
-        findings.add(&format!("{}/any", data.place("match")), flaw.hint(hint));
+        findings.add(&format!("{}/any", data.pointer_to("match")), flaw.hint(hint));
     }
 }
 
@@ -167,6 +168,6 @@ fn refuse_grpc_over_http1(
     if let Some(target) = plain.filter(|_| asks) {
         let flaw = Flaw::new(format!("{} does not speak HTTP/2", target.address));
         let flaw = flaw.code(ProblemCode::Conflict).hint("write h2c:// or https://");
-        findings.add(&format!("{}/active/grpc", data.place("health")), flaw);
+        findings.add(&format!("{}/active/grpc", data.pointer_to("health")), flaw);
     }
 }

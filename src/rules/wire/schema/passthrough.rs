@@ -97,7 +97,7 @@ mod tests {
     #[test]
     fn what_needs_a_request_is_refused_at_its_place() {
         let any = json!({ "hosts": ["db.example"], "any": [{ "path": { "prefix": "/a" } }] });
-        for (fields, place) in [
+        for (fields, pointer) in [
             (json!({ "match": {} }), "match"),
             (json!({ "match": any }), "any"),
             (json!({ "balance": { "sticky": { "cookie": "a" } } }), "sticky"),
@@ -111,7 +111,7 @@ mod tests {
             ),
         ] {
             let problems = read(&fields, &[]).unwrap_err();
-            assert!(problems.contains(place) && problems.contains("passthrough"), "{problems}");
+            assert!(problems.contains(pointer) && problems.contains("passthrough"), "{problems}");
         }
         let site = json!({ "site": {}, "filters": [{ "passthrough": {} }] });
         assert!(rule_data_from_json("site", &site).is_err());

@@ -39,7 +39,7 @@ pub(super) fn retry(
     let on = section.read_words("on", CONDITIONS, retry_on, findings);
     if section.has_empty_list("on") {
         let flaw = Flaw::new("names no failure").hint("attempts: 1 says that nothing is repeated");
-        findings.add(&section.place("on"), flaw);
+        findings.add(&section.pointer_to("on"), flaw);
     }
     extensions.hedge = section.flag("hedge", findings);
     let method = |name: &str| never_matches::method(name).and_then(|()| text::method(name));

@@ -26,7 +26,7 @@ pub(super) fn pool(data: &mut Section<'_>, findings: &mut Findings) -> Option<Po
     for key in data.other_keys(&["pool", "targets"]) {
         let flaw = Flaw::new("a rule with pool has only targets").code(ProblemCode::Conflict);
         let hint = "write this in the rules that use the pool, with targets: [{ pool: NAME }]";
-        findings.add(&data.place(key), flaw.hint(hint));
+        findings.add(&data.pointer_to(key), flaw.hint(hint));
     }
     let mut section = data.section("pool", findings)?;
     section.require("name", findings);
@@ -45,7 +45,7 @@ pub(super) fn check_member(target: &Section<'_>, findings: &mut Findings) {
     ] {
         if target.has(key) {
             let flaw = Flaw::new(detail).code(ProblemCode::Conflict).hint(hint);
-            findings.add(&target.place(key), flaw);
+            findings.add(&target.pointer_to(key), flaw);
         }
     }
 }
@@ -67,7 +67,7 @@ pub(super) fn add_entry(
             "group" => "leave it out: a pool is a group of its own",
             _ => "write this on the targets of the rules that add to the pool",
         };
-        findings.add(&target.place(key), flaw.code(ProblemCode::Conflict).hint(hint));
+        findings.add(&target.pointer_to(key), flaw.code(ProblemCode::Conflict).hint(hint));
     }
     let weight = target.whole("weight", 0..=TARGET_WEIGHT, findings).unwrap_or(1);
     let priority = target.whole("priority", 0..=MAX_PRIORITY, findings);
@@ -75,10 +75,10 @@ pub(super) fn add_entry(
     let Some(name) = target.read("pool", pool_name, findings) else { return };
     if entries.iter().any(|entry| entry.name == name) {
         let detail = format!("the rule uses the pool {name} already");
-        findings.note(&target.place("pool"), ProblemCode::Duplicate, detail);
+        findings.note(&target.pointer_to("pool"), ProblemCode::Duplicate, detail);
     } else if entries.len() >= POOLS_PER_RULE {
         let detail = format!("a rule can use at most {POOLS_PER_RULE} pools");
-        findings.note(&target.place("pool"), ProblemCode::TooLarge, detail);
+        findings.note(&target.pointer_to("pool"), ProblemCode::TooLarge, detail);
     } else {
         entries.push(PoolEntry { name, weight, priority, position });
     }

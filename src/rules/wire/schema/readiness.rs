@@ -10,7 +10,7 @@ use tradewind_model::rule::{Action, Alternative, PathMatch};
 
 use crate::filters::{self, AllowedIn, KINDS};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
-use crate::schema::section::{Section, place};
+use crate::schema::section::{Section, pointer_to};
 use crate::schema::text;
 
 /// Reads `ready`, and returns the rules that it names.
@@ -28,7 +28,7 @@ pub(super) fn drain(data: &mut Section<'_>, findings: &mut Findings) -> Option<D
     let message = section.text("message", findings).unwrap_or_default().to_owned();
     if message.len() > COMMIT_MESSAGE_BYTES {
         let detail = format!("a message has at most {COMMIT_MESSAGE_BYTES} bytes");
-        findings.note(&section.place("message"), ProblemCode::TooLarge, detail);
+        findings.note(&section.pointer_to("message"), ProblemCode::TooLarge, detail);
     }
     Some(Drain { region: region?, message })
 }
@@ -46,7 +46,7 @@ pub(super) fn check_ready(
                       precedence over all other rules";
         let hint = "for example match: { any: [{ path: { exact: /.well-known/ready } }] }";
         let flaw = Flaw::new(detail).code(ProblemCode::Conflict).hint(hint);
-        findings.add(&data.place("ready"), flaw);
+        findings.add(&data.pointer_to("ready"), flaw);
     }
     for at in filters::pointers(data, |kind| kind.allowed_in != AllowedIn::AllRules) {
         let allowed = KINDS.iter().filter(|kind| kind.allowed_in == AllowedIn::AllRules);
@@ -61,14 +61,14 @@ pub(super) fn check_drain(data: &Section<'_>, findings: &mut Findings) {
     let keys = "match filters balance timeouts retry health limits buffering nodes home".split(' ');
     for key in keys.filter(|key| data.has(key)) {
         findings.note(
-            &data.place(key),
+            &data.pointer_to(key),
             ProblemCode::Conflict,
             "has no effect in a rule with drain",
         );
     }
 }
 
-/// Refuses a drain under another id than that of its region. `at` is the place of the rule's data.
+/// Refuses a drain under another id than that of its region. `at` is the pointer to the rule's data.
 pub(in crate::wire) fn check_drain_id(
     id: &RuleId,
     action: &Action,
@@ -79,7 +79,7 @@ pub(in crate::wire) fn check_drain_id(
     if let Some(expected) = drain_rule_id(region).filter(|expected| expected != id) {
         let flaw = Flaw::new(format!("is valid only in the rule with the id {expected}"));
         let hint = format!("an operator writes it with `tradewind drain --region {region}`");
-        findings.add(&place(at, "drain"), flaw.code(ProblemCode::Conflict).hint(hint));
+        findings.add(&pointer_to(at, "drain"), flaw.code(ProblemCode::Conflict).hint(hint));
     }
 }
 

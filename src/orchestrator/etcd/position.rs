@@ -1,14 +1,14 @@
-//! Places in the shared log, and whether an entry continues what leads to a place.
+//! Positions in the shared log, and whether an entry continues what leads to a position.
 //!
 //! Numbers are not enough: after etcd was restored or emptied, equal ones may mean different
-//! histories. Invariant: whoever is at equal places has taken the same entries.
+//! histories. Invariant: whoever is at equal positions has taken the same entries.
 
 use bytes::Bytes;
 use tradewind_control::wire::log_proto::{EntryHash, LogId};
 
-/// A place in the log.
+/// A position in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct LogPosition {
     pub(crate) log: LogId,
     /// The number of the last entry that is known.
     pub(crate) number: u64,
@@ -33,28 +33,28 @@ pub(crate) struct Logged {
     pub(crate) entry: Bytes,
 }
 
-impl Place {
+impl LogPosition {
     /// The beginning of a log.
-    pub(crate) fn start(log: LogId) -> Place {
+    pub(crate) fn start(log: LogId) -> LogPosition {
         let hash = Some(EntryHash::of(None, &log, &[]));
-        Place { log, number: 0, revision: 0, hash, is_named: false }
+        LogPosition { log, number: 0, revision: 0, hash, is_named: false }
     }
 
     /// Where an orchestrator is that knows of no log.
-    pub(crate) fn nowhere() -> Place {
-        Place::start(LogId::default())
+    pub(crate) fn nowhere() -> LogPosition {
+        LogPosition::start(LogId::default())
     }
 
-    /// The place after an entry, if that continues this one. One that names no entry before it may do
+    /// The position after an entry, if that continues this one. One that names no entry before it may do
     /// so where `unnamed` ones are expected.
-    pub(crate) fn after(&self, next: &Logged, unnamed: bool) -> Option<Place> {
+    pub(crate) fn after(&self, next: &Logged, unnamed: bool) -> Option<LogPosition> {
         let continues = match (next.previous, self.hash) {
             (Some(previous), Some(hash)) => previous == hash,
             _ => unnamed,
         };
         let fits = continues && next.number == self.number + 1;
         let hash = || EntryHash::of(next.previous, &next.id, &next.entry);
-        fits.then(|| Place {
+        fits.then(|| LogPosition {
             log: self.log,
             number: next.number,
             revision: next.revision,
@@ -64,7 +64,7 @@ impl Place {
     }
 
     /// Whether this is the end of a log as it was read from etcd.
-    pub(crate) fn is_end(&self, end: &Place) -> bool {
+    pub(crate) fn is_end(&self, end: &LogPosition) -> bool {
         let is_same = match (self.hash, end.hash) {
             (Some(own), Some(last)) => own == last,
             _ => self.revision == end.revision || self.number == 0,
@@ -72,17 +72,21 @@ impl Place {
         is_same && self.log == end.log && self.number == end.number
     }
 
-    /// The value of the key `last` at this place.
+    /// The value of the key `last` at this position.
     pub(super) fn last(&self) -> Bytes {
         let hash = self.hash.map_or([0; 32], |hash| hash.0);
         [&self.log[..], &self.number.to_be_bytes(), &hash].concat().into()
     }
 
     /// Takes the hash from the key `last`, unless the first release has added entries since.
-    pub(super) fn named_by(self, last: &[u8]) -> Place {
+    pub(super) fn named_by(self, last: &[u8]) -> LogPosition {
         let hash = last.last_chunk().copied().map(EntryHash);
-        let named = Place { hash, is_named: true, ..self };
-        if named.last() == last { named } else { Place { hash: None, is_named: false, ..self } }
+        let named = LogPosition { hash, is_named: true, ..self };
+        if named.last() == last {
+            named
+        } else {
+            LogPosition { hash: None, is_named: false, ..self }
+        }
     }
 
     /// For the copy on disk, as the first release reads it.
@@ -98,18 +102,22 @@ impl Place {
         }
     }
 
-    /// A name of another place is one that the first release has left.
-    pub(crate) fn decode(bytes: &[u8], name: Option<&[u8]>) -> Option<Place> {
+    /// A name of another position is one that the first release has left.
+    pub(crate) fn decode(bytes: &[u8], name: Option<&[u8]>) -> Option<LogPosition> {
         let (log, rest) = bytes.split_first_chunk()?;
         let (number, rest) = rest.split_first_chunk()?;
         let (number, revision) = (u64::from_le_bytes(*number), rest.try_into().ok()?);
-        let place = Place { number, revision: i64::from_le_bytes(revision), ..Place::start(*log) };
+        let position = LogPosition {
+            number,
+            revision: i64::from_le_bytes(revision),
+            ..LogPosition::start(*log)
+        };
         if number == 0 {
-            return Some(place);
+            return Some(position);
         }
         let (is_named, last) = name.and_then(|name| name.split_last()).unwrap_or((&0, &[]));
-        let named = place.named_by(last);
-        Some(Place { is_named: named.is_named && *is_named == 1, ..named })
+        let named = position.named_by(last);
+        Some(LogPosition { is_named: named.is_named && *is_named == 1, ..named })
     }
 }
 
@@ -124,7 +132,7 @@ mod tests {
 
     #[test]
     fn an_entry_continues_only_the_history_that_it_names() {
-        let start = Place::start([9; 16]);
+        let start = LogPosition::start([9; 16]);
         let one = start.after(&logged(1, start.hash, "one"), false).unwrap();
         let other = start.after(&logged(1, start.hash, "other"), false).unwrap();
         assert_ne!(one.hash, other.hash);
@@ -142,18 +150,18 @@ mod tests {
 
     #[test]
     fn a_place_survives_its_bytes_and_the_first_release() {
-        let start = Place::start([9; 16]);
-        let place = start.after(&logged(1, start.hash, "one"), false).unwrap();
-        let later = place.after(&logged(2, None, "two"), true).unwrap();
-        for place in [start, place, later] {
-            let (bytes, name) = (place.encode(), place.encode_name());
-            assert_eq!(Place::decode(&bytes, Some(&name)), Some(place));
+        let start = LogPosition::start([9; 16]);
+        let position = start.after(&logged(1, start.hash, "one"), false).unwrap();
+        let later = position.after(&logged(2, None, "two"), true).unwrap();
+        for position in [start, position, later] {
+            let (bytes, name) = (position.encode(), position.encode_name());
+            assert_eq!(LogPosition::decode(&bytes, Some(&name)), Some(position));
         }
-        // It goes on, and leaves the name of an earlier place.
-        let read = Place::decode(&later.encode(), Some(&place.encode_name())).unwrap();
-        assert_eq!(read, Place { hash: None, is_named: false, ..later });
-        assert_eq!(Place::decode(&later.encode(), None), Some(read));
-        assert_eq!(place.named_by(&later.last()).hash, None);
-        assert_eq!(Place { hash: None, ..place }.named_by(&place.last()), place);
+        // It goes on, and leaves the name of an earlier position.
+        let read = LogPosition::decode(&later.encode(), Some(&position.encode_name())).unwrap();
+        assert_eq!(read, LogPosition { hash: None, is_named: false, ..later });
+        assert_eq!(LogPosition::decode(&later.encode(), None), Some(read));
+        assert_eq!(position.named_by(&later.last()).hash, None);
+        assert_eq!(LogPosition { hash: None, ..position }.named_by(&position.last()), position);
     }
 }

@@ -13,7 +13,7 @@ use tradewind_model::ledger::key::PrivateKey;
 use super::{file, node_key};
 
 /// Where the state is stored.
-pub(super) struct Place {
+pub(super) struct DataDirectory {
     pub(super) directory: PathBuf,
     /// The file system that the directory was on at the start.
     device: u64,
@@ -23,10 +23,10 @@ pub(super) struct Place {
     key: PrivateKey,
 }
 
-impl Place {
-    pub(super) fn new(directory: &Path, key: PrivateKey) -> io::Result<Place> {
+impl DataDirectory {
+    pub(super) fn new(directory: &Path, key: PrivateKey) -> io::Result<DataDirectory> {
         let device = fs::metadata(directory)?.dev();
-        Ok(Place { directory: directory.to_owned(), device, opened: None, key })
+        Ok(DataDirectory { directory: directory.to_owned(), device, opened: None, key })
     }
 
     /// Remembers the database file that was opened at `path`.
