@@ -54,7 +54,7 @@ message!((RuleId, String) as proto::RuleAuthFailure { 0: rule, 1: reason });
 message!(RuleCookies { rule, misses, dropped = SkipInvalid });
 message!(Connections as proto::ConnectionOutcomes {
     usable,
-    turned_away,
+    refused: turned_away,
     failed,
     fault = SkipInvalid,
     hosts = Fitting(HOST_BYTES),

@@ -83,7 +83,7 @@ message!(DetourLink {
     through = AsIs,
     rtt: rtt_us = Micros,
     direct_rtt: direct_rtt_us = Optional(Micros),
-    is_only_way: only_way,
+    is_only_path: only_way,
 });
 message!(ProcessFigures {
     uptime: uptime_ms = Millis,

@@ -295,7 +295,7 @@ impl World {
                 self.later.entry(self.second + 4).or_default().push((SHOP, Some(Symptom::Slow)))
             }
             Some(Fault::Malformed) => self.counted[0][SHOP].malformed += 1,
-            Some(Fault::NoDescriptors) => self.connections[0].turned_away += 1,
+            Some(Fault::NoDescriptors) => self.connections[0].refused += 1,
             Some(Fault::BadCertificate) => {
                 self.connections[0].failed += 1;
                 self.connections[0].fault = Some(ConnectionFault::Certificate);

@@ -5,7 +5,7 @@
 //! learned only outside of runs, so an incident of hours does not become normal. Scanners and long polls
 //! add bad requests, whereas a fault turns good ones into bad ones: that decides how certain a rise is.
 
-pub(crate) mod ebb;
+pub(crate) mod traffic_drop;
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub(crate) enum Norm {
     Usual,
     /// The same, but from `share` on it shows how these clients behave, and no rise counts. They may take
     /// `delay` seconds to show that.
-    Habit { share: f64, delay: u64 },
+    Baseline { share: f64, delay: u64 },
 }
 
 /// Watches one kind of bad request of one rule, target or node.
@@ -30,10 +30,10 @@ pub(crate) struct Detector {
     norm: Norm,
     usual: Tally,
     /// The good requests by which the last seconds fall short of half of the usual ones, and those seconds.
-    debt: f64,
-    indebted: Tally,
+    deficit: f64,
+    in_deficit: Tally,
     first: u64,
-    habit_until: u64,
+    baseline_until: u64,
     run: Option<Box<Run>>,
     /// The last second with requests. They are judged when it is over, because nodes differ.
     second: u64,
@@ -69,7 +69,7 @@ struct Run {
     all: Tally,
     recent: Tally,
     /// Since the last second with a good request.
-    barren: Tally,
+    since_last_success: Tally,
     /// The seconds with a bad request: their number, the last one, and the longest time between two.
     active: u32,
     last_bad: u64,
@@ -107,10 +107,10 @@ impl Detector {
         Detector {
             norm,
             usual: none,
-            debt: 0.0,
-            indebted: none,
+            deficit: 0.0,
+            in_deficit: none,
             first: 0,
-            habit_until: 0,
+            baseline_until: 0,
             run: None,
             second: 0,
             pending: none,
@@ -179,10 +179,11 @@ impl Detector {
                 return self.learn(sample);
             }
             // Visitors who had left before were not driven away. Only a hang shows later than its loss.
-            let (due, limit) = self.usual.ebb_terms();
-            if matches!(self.norm, Norm::Usual) && self.debt + due * sample.seconds > limit {
+            let (due, limit) = self.usual.deficit_terms();
+            if matches!(self.norm, Norm::Usual) && self.deficit + due * sample.seconds > limit {
                 let pause = Tally { seconds: sample.seconds, ..Tally::default() };
-                (self.usual, self.debt) = (std::mem::take(&mut self.indebted).plus(pause), 0.0);
+                (self.usual, self.deficit) =
+                    (std::mem::take(&mut self.in_deficit).plus(pause), 0.0);
             }
             // A short pause may be the beginning of a hang, but a long one was a lack of clients.
             let idle = (sample.seconds - MAX_SILENCE as f64).max(0.0);
@@ -205,7 +206,7 @@ impl Detector {
     fn weigh(&self, sample: &Tally) -> f64 {
         let (fine, high) = match self.norm {
             Norm::Rare => (RARE, RARE + RISE),
-            Norm::Usual | Norm::Habit { .. } => {
+            Norm::Usual | Norm::Baseline { .. } => {
                 let fine = (self.usual.share() + MARGIN).min(1.0 - RISE - MARGIN);
                 (fine, fine + RISE)
             }
@@ -226,13 +227,13 @@ impl Detector {
             return run.verdict;
         }
         // The run may have begun with a scanner or with a smaller fault.
-        let is_habit = run.since < self.habit_until;
+        let is_baseline = run.since < self.baseline_until;
         // The events of long polls fade, whereas a hang is sudden.
-        let is_sudden = run.barren.bad >= run.all.bad * NEARLY_ALL;
-        let was_serving = !is_habit || is_sudden && self.usual.share() < MOSTLY_POLLS;
+        let is_sudden = run.since_last_success.bad >= run.all.bad * NEARLY_ALL;
+        let was_serving = !is_baseline || is_sudden && self.usual.share() < MOSTLY_POLLS;
         if was_serving
-            && run.barren.bad >= RECENT_BAD
-            && compare(&self.usual, &run.barren) == Verdict::Certain
+            && run.since_last_success.bad >= RECENT_BAD
+            && compare(&self.usual, &run.since_last_success) == Verdict::Certain
         {
             return Verdict::Certain;
         }
@@ -245,9 +246,11 @@ impl Detector {
             && run.all.bad / run.all.seconds <= self.usual.good_rate() * RETRY_FACTOR
             && has_risen(&self.usual, &run.all);
         match (compare(&self.usual, &run.all), self.norm) {
-            _ if is_habit || !self.is_comparable(run) => run.verdict,
+            _ if is_baseline || !self.is_comparable(run) => run.verdict,
             _ if is_replaced => Verdict::Certain,
-            (Verdict::Suspected, Norm::Habit { delay, .. }) if run.since < self.first + delay => {
+            (Verdict::Suspected, Norm::Baseline { delay, .. })
+                if run.since < self.first + delay =>
+            {
                 Verdict::Harmless
             }
             (verdict, _) => verdict,
@@ -271,24 +274,27 @@ impl Detector {
         }
     }
 
-    /// A burst that has ended by itself is not usual, unless it may be a habit.
+    /// A burst that has ended by itself is not usual, unless it may be the baseline of these clients.
     fn end_run(&mut self) {
         let Some(run) = self.run.take() else { return };
-        let has_habits = matches!(self.norm, Norm::Habit { .. });
-        let is_ordinary = run.verdict == Verdict::Harmless && (!run.is_alarming || has_habits);
+        let can_become_baseline = matches!(self.norm, Norm::Baseline { .. });
+        let is_ordinary =
+            run.verdict == Verdict::Harmless && (!run.is_alarming || can_become_baseline);
         if is_ordinary || self.has_become_usual(&run) && !run.has_recovered() {
             self.learn(run.all);
         }
     }
 
     fn learn(&mut self, more: Tally) {
-        self.debt = (self.debt + self.usual.ebb_terms().0 * more.seconds - more.good).max(0.0);
-        self.indebted = if self.debt > 0.0 { self.indebted.plus(more) } else { Tally::default() };
+        self.deficit =
+            (self.deficit + self.usual.deficit_terms().0 * more.seconds - more.good).max(0.0);
+        self.in_deficit =
+            if self.deficit > 0.0 { self.in_deficit.plus(more) } else { Tally::default() };
         let all = self.usual.plus(more);
         self.usual = all.as_baseline();
-        if matches!(self.norm, Norm::Habit { share, .. } if all.share() >= share && all.bad >= MIN_BASELINE)
+        if matches!(self.norm, Norm::Baseline { share, .. } if all.share() >= share && all.bad >= MIN_BASELINE)
         {
-            self.habit_until = self.second + HABIT_SECONDS;
+            self.baseline_until = self.second + BASELINE_RETENTION_SECONDS;
         }
     }
 }
@@ -335,10 +341,11 @@ impl Run {
         self.score = (self.score + weight).min(MAX_SCORE);
         self.is_alarming |= self.score >= ALARM;
         self.all = self.all.plus(sample);
-        self.barren = if sample.good > 0.0 { Tally::default() } else { self.barren.plus(sample) };
+        self.since_last_success =
+            if sample.good > 0.0 { Tally::default() } else { self.since_last_success.plus(sample) };
         self.recent =
             self.recent.times(if self.recent.bad < RECENT_BAD { 1.0 } else { 0.5 }).plus(sample);
-        if self.barren.bad >= RECENT_BAD / 2.0 {
+        if self.since_last_success.bad >= RECENT_BAD / 2.0 {
             self.recent.good = 0.0;
         }
         self.clean += sample.good;
@@ -373,8 +380,8 @@ impl Tally {
         (self.squares[1] / self.bad - self.bad / self.seconds).max(1.0)
     }
 
-    /// Of a baseline: half of its good requests a second, and the debt of them that chance does not explain.
-    fn ebb_terms(&self) -> (f64, f64) {
+    /// Of a baseline: half of its good requests a second, and the deficit of them that chance does not explain.
+    fn deficit_terms(&self) -> (f64, f64) {
         let has_baseline = self.seconds >= MIN_SILENCE as f64;
         let due = if has_baseline { self.good_rate() * MOST } else { 0.0 };
         (due, MAX_SCORE * self.good_burst() + due * MIN_SILENCE as f64)
@@ -483,10 +490,10 @@ const SUSPICION_BURSTS: f64 = 10.0;
 const MAX_SCAN_SECONDS: u64 = 300;
 /// After this time a rise is probably intended, unless nearly all requests are bad.
 const MAX_RISE_SECONDS: u64 = 3_600;
-/// Above this share of a habit, even the loss of all responses may only be a lack of events.
+/// Above this share in the baseline, even the loss of all responses may only be a lack of events.
 const MOSTLY_POLLS: f64 = 0.25;
-/// For how long a habit is remembered.
-const HABIT_SECONDS: u64 = 900;
+/// For how long a share that reached that of `Norm::Baseline` is remembered.
+const BASELINE_RETENTION_SECONDS: u64 = 900;
 /// The seconds without a bad request that end an incident, depending on how rare they were.
 pub(crate) const MIN_SILENCE: u64 = 10;
 const MAX_SILENCE: u64 = 75;

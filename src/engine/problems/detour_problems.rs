@@ -16,7 +16,7 @@ pub fn detours_by_regions<'a>(
     for (from, links) in nodes {
         for detour in &links.detours {
             let known: &mut &DetourLink = found.entry((from, &*detour.region)).or_insert(detour);
-            if detour.is_only_way && !known.is_only_way {
+            if detour.is_only_path && !known.is_only_path {
                 *known = detour;
             }
         }
@@ -31,13 +31,13 @@ pub fn add_detours<'a>(
     nodes: impl Iterator<Item = (&'a str, &'a NodeLinks)>,
 ) {
     for ((from, to), detour) in detours_by_regions(nodes) {
-        let DetourLink { through, rtt, direct_rtt, is_only_way, .. } = detour;
+        let DetourLink { through, rtt, direct_rtt, is_only_path, .. } = detour;
         // The last round trip of a failing link may be that of a lost packet.
-        let direct = direct_rtt.filter(|direct| !is_only_way || direct < rtt);
+        let direct = direct_rtt.filter(|direct| !is_only_path || direct < rtt);
         let direct = direct.map(|it| format!(" instead of {} ms", it.as_millis()));
         let times = format!("{} ms{}", rtt.as_millis(), direct.unwrap_or_default());
-        let how = if *is_only_way { "only" } else { "faster" };
-        let (severity, next) = if *is_only_way {
+        let how = if *is_only_path { "only" } else { "faster" };
+        let (severity, next) = if *is_only_path {
             problems.retain(|it| it.kind != "relay_degraded" || it.region.as_deref() != Some(to));
             let next = format!(
                 "check the network from {from} to {to}, and the firewalls before the --relay-listen \
@@ -61,10 +61,10 @@ mod tests {
 
     #[test]
     fn the_nodes_of_a_region_share_one_problem_which_is_a_warning_if_one_has_no_other_way() {
-        let [faster, only] = [false, true].map(|is_only_way| {
+        let [faster, only] = [false, true].map(|is_only_path| {
             let (rtt, direct_rtt) = (Duration::from_millis(310), Some(Duration::from_millis(460)));
             let (region, through) = ("sin".to_owned(), "iad".to_owned());
-            let detours = vec![DetourLink { region, through, rtt, direct_rtt, is_only_way }];
+            let detours = vec![DetourLink { region, through, rtt, direct_rtt, is_only_path }];
             NodeLinks { detours, ..NodeLinks::default() }
         });
         let found = |nodes: &[&NodeLinks]| {

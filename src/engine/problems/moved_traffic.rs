@@ -32,8 +32,9 @@ pub(super) fn takeover<'a>(facts: &Facts<'a>, to: &RuleId) -> Option<Takeover<'a
         let (former, changed) = (watches.get(from).filter(|_| from != to)?, change.second(now)?);
         let current = facts.rules.get(from).map(|(_, rule)| &rule.hosts);
         let before = change.outline_before().filter(|_| change.id == from).map(|it| &it.hosts);
-        let is_certain = former.ebb.incident(second(now)).is_some_and(|ebb| {
-            change.is_within(&ebb.causes(0), now) && incident.rate >= ebb.rate * MOST / 2.0
+        let is_certain = former.traffic_drop.incident(second(now)).is_some_and(|traffic_drop| {
+            change.is_within(&traffic_drop.causes(0), now)
+                && incident.rate >= traffic_drop.rate * MOST / 2.0
         });
         // A new rule for one path takes too few requests for the other rule to miss them. It may also be
         // for sign-ins or streams.
@@ -64,26 +65,27 @@ pub(super) fn takeover<'a>(facts: &Facts<'a>, to: &RuleId) -> Option<Takeover<'a
 pub(super) fn ended(facts: &Facts<'_>, explained: &[&RuleId]) -> Option<Finding> {
     let second = second(facts.now);
     let rules = facts.traffic.outcomes.rules.iter().filter_map(|(id, watch)| {
-        let ebb = watch.ebb.incident(second).filter(|it| it.is_certain)?;
+        let traffic_drop = watch.traffic_drop.incident(second).filter(|it| it.is_certain)?;
         let is_idle = watch.last_served < second.checked_sub(MIN_SILENCE / 2)
             && watch.prevailing(second).is_none()
             && watch.incidents(second).next().is_none();
         (is_idle
-            && ebb.lost >= NEARLY_ALL
+            && traffic_drop.lost >= NEARLY_ALL
             && facts.rules.contains_key(id)
             && !explained.contains(&id))
-        .then_some((id, ebb))
+        .then_some((id, traffic_drop))
     });
     let rules: Vec<(&RuleId, Incident)> = rules.collect();
-    let (first, ebb) = rules.iter().max_by(|one, other| one.1.rate.total_cmp(&other.1.rate))?;
+    let (first, traffic_drop) =
+        rules.iter().max_by(|one, other| one.1.rate.total_cmp(&other.1.rate))?;
     let names: Vec<&str> = rules.iter().map(|(id, _)| id.as_str()).collect();
-    let rate: f64 = rules.iter().map(|(_, ebb)| ebb.rate).sum();
+    let rate: f64 = rules.iter().map(|(_, traffic_drop)| traffic_drop.rate).sum();
     let text =
         format!("{}: the traffic of {rate:.1} requests/s has stopped", named(&names, "rules"));
     let advice = "if that is not expected, check DNS, the load balancer, and the recent changes";
     let next = Next::advise(advice, "tradewind rule history");
     let found = Finding::new(Severity::Notice, "traffic_stopped", text, next);
-    Some(found.with_rule((*first).clone()).with_since(ebb.began()))
+    Some(found.with_rule((*first).clone()).with_since(traffic_drop.began()))
 }
 
 /// Whether two rules have a host in common.

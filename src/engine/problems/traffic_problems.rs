@@ -92,7 +92,7 @@ fn unrouted_requests(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item 
 /// Nodes at which clients do not get as far as a request.
 fn lost_connections(traffic: &FleetTraffic, second: u64) -> impl Iterator<Item = Finding> {
     let what = "connections are closed at once, because --max-connections or the limit of open files is reached";
-    let full = |node: &NodeWatch| node.turned_away.incident(second);
+    let full = |node: &NodeWatch| node.refused_connections.incident(second);
     let full = of_nodes(traffic, full, "node_full", what, "raise these limits, or add capacity");
     let failing = ConnectionFault::ALL.into_iter().filter_map(move |fault| {
         let incident = |node: &NodeWatch| {

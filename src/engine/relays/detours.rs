@@ -9,7 +9,7 @@
 //! happens only once the direct way has failed, so that an overloaded node does not add to its own load.
 //!
 //! Cost: a probe of a detour in reserve takes two TLS handshakes, about 25 kB over both links. It is rare
-//! instead of keeping its connection, because all nodes together would fill the middles with tunnels.
+//! instead of keeping its connection, because all nodes together would fill the transit relays with tunnels.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,7 +32,7 @@ const RESERVE_INTERVAL: Duration = Duration::from_secs(300);
 const ALARM_PAUSE: Duration = Duration::from_secs(60);
 /// Within this time after a late probe, all relays behind a broken link have failed theirs.
 const ALARM_LIFETIME: Duration = Duration::from_secs(5);
-/// A middle gives way only to a region that is nearer by this much, because a new detour needs a probe.
+/// A transit region gives way only to a region that is nearer by this much, because a new detour needs a probe.
 const MIDDLE_MARGIN: Duration = Duration::from_millis(10);
 /// A detour is clearly faster if it saves this share of the direct round trip, and `MIN_GAIN`. A smaller
 /// gain may be jitter, and is not worth traffic that the provider bills twice.
@@ -55,7 +55,7 @@ pub struct Detours {
 pub struct DetourId {
     /// The region that it leads to.
     pub region: String,
-    /// The relay in the middle, which chooses one of that region.
+    /// The transit relay, which chooses one of that region.
     pub through: RelayId,
 }
 
@@ -91,7 +91,7 @@ pub struct KnownDetour {
 #[derive(Debug, Default)]
 struct Destination {
     direct: Direct,
-    /// The nearest middle comes first.
+    /// The nearest transit region comes first.
     detours: Vec<Detour>,
     /// When a late direct probe last had the reserves probed, unless the direct way then failed.
     last_alarm: Option<Moment>,
@@ -115,14 +115,14 @@ struct Detour {
     /// None until it has answered.
     node: Option<NodeId>,
     is_taken: bool,
-    /// Whether its middle is drained or no longer chosen.
+    /// Whether its transit relay is drained or no longer chosen.
     is_last_resort: bool,
     /// Whether a direct probe was late or has failed since its last own probe.
-    is_doubted: bool,
+    needs_probe: bool,
     /// The probes in a row in which it was clearly faster.
     faster_probes: u8,
     generation: u32,
-    /// Whether another relay of the middle region should be tried, which may have a later release.
+    /// Whether another relay of the transit region should be tried, which may have a later release.
     needs_other_relay: bool,
 }
 
@@ -150,13 +150,13 @@ impl Detours {
             destination.give_up_silent_reserves(now);
             // Detours outlast a pause in the requests, so that each burst does not probe them anew.
             if direct.needs_detours() || !destination.detours.is_empty() {
-                destination.follow_middles(region, &all, &mut self.rng, now);
+                destination.follow_transit_regions(region, &all, &mut self.rng, now);
             }
             destination.choose();
             self.regions.insert((*region).to_owned(), destination);
         }
         if self.regions.values().any(|it| it.direct.fails || it.direct.is_late) {
-            // A node that has just started knows no distance to a middle yet.
+            // A node that has just started knows no distance to a transit region yet.
             directory.survey();
         }
         // If the link is broken, the idle relays of the region are not reachable either.
@@ -207,7 +207,7 @@ impl Detours {
         now: Moment,
     ) {
         let Some((detour, direct)) = self.find(id) else { return };
-        detour.is_doubted = false;
+        detour.needs_probe = false;
         detour.needs_other_relay = result.is_err();
         match result {
             Ok(DetourAnswer { node, round_trip, was_closed }) => {
@@ -253,7 +253,7 @@ impl Detours {
             through: detour.through.region.clone(),
             rtt: detour.health.round_trip().unwrap_or_default(),
             direct_rtt: direct.round_trip,
-            is_only_way: direct.fails,
+            is_only_path: direct.fails,
         };
         taken.map(link).collect()
     }
@@ -304,20 +304,20 @@ impl Destination {
         if direct.fails && !before.fails {
             self.last_alarm = None;
             if since_alarm > ALARM_LIFETIME {
-                self.doubt_reserves();
+                self.require_probes_of_reserves();
             }
         } else if direct.is_late && !before.is_late && since_alarm >= ALARM_PAUSE {
             self.last_alarm = direct.round_trip.is_some().then_some(now);
-            self.doubt_reserves();
+            self.require_probes_of_reserves();
         }
     }
 
-    fn doubt_reserves(&mut self) {
-        self.detours.iter_mut().for_each(|detour| detour.is_doubted = !detour.is_taken);
+    fn require_probes_of_reserves(&mut self) {
+        self.detours.iter_mut().for_each(|detour| detour.needs_probe = !detour.is_taken);
     }
 
     fn give_up_silent_reserves(&mut self, now: Moment) {
-        for Detour { health, .. } in self.detours.iter_mut().filter(|it| it.is_doubted) {
+        for Detour { health, .. } in self.detours.iter_mut().filter(|it| it.needs_probe) {
             if health.is_late(TUNNEL_ROUND_TRIPS, now) {
                 health.request_failed(now);
             }
@@ -329,14 +329,14 @@ impl Destination {
     ///
     /// Any other detour stays while it is in use, because requests that wait on it move only when its
     /// own probe fails.
-    fn follow_middles(
+    fn follow_transit_regions(
         &mut self,
         destination: &str,
         all: &BTreeMap<&str, Vec<(&RelayId, &Health)>>,
         rng: &mut ChaCha8Rng,
         now: Moment,
     ) {
-        let mut middles = Vec::new();
+        let mut transit_regions = Vec::new();
         for (region, relays) in all.iter().filter(|(region, _)| **region != destination) {
             let reached = relays.iter().filter(|(_, it)| it.is_reached());
             let best = reached.map(|(_, it)| it.state()).min();
@@ -349,14 +349,14 @@ impl Destination {
             let is_chosen = known().any(|it| !it.is_last_resort);
             let distance = if is_chosen { distance } else { distance + MIDDLE_MARGIN };
             let is_drained = best == Some(RelayState::Draining);
-            middles.push((
+            transit_regions.push((
                 (is_drained, !is_taken, distance),
                 Vec::from_iter(serving().map(|(id, _)| *id)),
             ));
         }
-        middles.sort_by_key(|(rank, _)| *rank);
+        transit_regions.sort_by_key(|(rank, _)| *rank);
         let mut before = std::mem::take(&mut self.detours);
-        for ((is_drained, ..), relays) in middles.into_iter().take(PER_REGION) {
+        for ((is_drained, ..), relays) in transit_regions.into_iter().take(PER_REGION) {
             let known = before.iter().position(|it| relays.contains(&&it.through));
             let mut any = || relays[rng.random_range(0..relays.len())].clone();
             let detour = match known.map(|at| before.remove(at)) {
@@ -389,7 +389,7 @@ impl Destination {
                 false => detour.faster_probes >= FASTER_PROBES,
             };
             let is_shortcut = is_faster && direct.is_in_use && !detour.is_last_resort;
-            detour.health.is_reached() && !detour.is_doubted && (direct.fails || is_shortcut)
+            detour.health.is_reached() && !detour.needs_probe && (direct.fails || is_shortcut)
         };
         let candidates = self.detours.iter().enumerate().filter(|(_, it)| is_worth_it(it));
         let best = candidates
@@ -409,7 +409,7 @@ impl Detour {
             node: None,
             is_taken: false,
             is_last_resort: false,
-            is_doubted: false,
+            needs_probe: false,
             faster_probes: 0,
             generation: 0,
             needs_other_relay: false,
@@ -434,7 +434,7 @@ impl Detour {
 
     fn is_probe_due(&self, direct: Direct, now: Moment) -> bool {
         let is_watched = self.is_watched(direct, now);
-        if self.is_doubted {
+        if self.needs_probe {
             self.health.has_rested(Duration::ZERO, now)
         } else if is_watched || direct.fails {
             self.health.is_probe_due(is_watched, now)

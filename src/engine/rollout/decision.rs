@@ -219,8 +219,9 @@ fn hangs(
         "{rule}: {} requests wait for a response, {} got one",
         new.waiting, new.now.requests.answered
     );
-    let has_habit = |node: &NodeFigures| node.before.outcomes[Symptom::AbandonedLate] >= WAITING;
-    let has_long_polls = nodes.iter().any(has_habit);
+    let had_long_polls =
+        |node: &NodeFigures| node.before.outcomes[Symptom::AbandonedLate] >= WAITING;
+    let has_long_polls = nodes.iter().any(had_long_polls);
     if own > 1.0 && (control <= 1.0 || old.waiting < WAITING) && !has_long_polls {
         return Some(Decision::Revert(text));
     }

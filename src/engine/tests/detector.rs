@@ -2,7 +2,7 @@
 
 use super::*;
 
-const POLLS: Norm = Norm::Habit { share: 0.2, delay: 15 };
+const POLLS: Norm = Norm::Baseline { share: 0.2, delay: 15 };
 
 /// Whether an incident is certain after these phases of seconds, good and bad requests a second.
 fn after(norm: Norm, phases: &[(u64, u64, u64)]) -> Option<bool> {
@@ -67,7 +67,7 @@ fn long_polls_are_no_incident_when_they_begin_or_when_their_events_stop() {
 #[test]
 fn some_long_polls_do_not_hide_that_nothing_is_answered() {
     assert_eq!(
-        after(Norm::Habit { share: 0.02, delay: 150 }, &[(300, 6, 1), (20, 0, 1), (10, 0, 7)]),
+        after(Norm::Baseline { share: 0.02, delay: 150 }, &[(300, 6, 1), (20, 0, 1), (10, 0, 7)]),
         Some(true)
     );
 }
@@ -84,16 +84,16 @@ fn on_a_quiet_rule_five_bad_requests_at_the_usual_pace_are_certain_and_a_flood_i
 
 /// The lost part of the traffic after these phases of seconds and requests a second.
 fn lost_after(phases: &[(u64, u64)]) -> Option<f64> {
-    let (mut ebb, mut now) = (ebb::Ebb::default(), 0);
+    let (mut traffic_drop, mut now) = (traffic_drop::TrafficDrop::default(), 0);
     for &(seconds, good) in phases {
-        (now..now + seconds).for_each(|second| ebb.count(second, good));
+        (now..now + seconds).for_each(|second| traffic_drop.count(second, good));
         now += seconds;
     }
-    ebb.incident(now).map(|incident| (incident.lost * 10.0).round() / 10.0)
+    traffic_drop.incident(now).map(|incident| (incident.lost * 10.0).round() / 10.0)
 }
 
 #[test]
-fn traffic_has_ebbed_while_less_than_half_of_it_arrives() {
+fn traffic_has_dropped_while_less_than_half_of_it_arrives() {
     for (phases, expected) in [
         (&[(3, 0)][..], None),
         (&[(20, 0)], Some(1.0)),

@@ -136,8 +136,8 @@ impl World {
             self.begin(Probe::Direct(id), round_trip, is_kept);
         }
         for id in self.detours.begin_probes(32, now) {
-            let middle = id.through.region.clone();
-            let legs = self.round_trip("fra", &middle).zip(self.round_trip(&middle, &id.region));
+            let transit = id.through.region.clone();
+            let legs = self.round_trip("fra", &transit).zip(self.round_trip(&transit, &id.region));
             let legs = legs.filter(|_| !self.older.contains(&id.through.address));
             self.detour_probes += 1;
             self.begin(Probe::Detour(id), legs.map(|(first, second)| first + second), false);
@@ -225,7 +225,7 @@ fn requests_go_round_a_broken_link_and_return_after_its_repair() {
         assert!(all_are(&world.run(600), "iad"), "{seed}: {ways:?}");
         let [link] = &world.detours.taken()[..] else { panic!("{seed}") };
         let millis = (link.rtt.as_millis(), link.direct_rtt.unwrap().as_millis());
-        assert_eq!((&*link.through, link.is_only_way, millis), ("iad", true, (308, 160)));
+        assert_eq!((&*link.through, link.is_only_path, millis), ("iad", true, (308, 160)));
         world.links.insert(("fra", "sin"), 160);
         assert_eq!(changes(&world.run(12)), 1, "{seed}");
         assert!(all_are(&world.run(120), "sin") && world.detours.taken().is_empty(), "{seed}");
@@ -263,7 +263,7 @@ fn a_clearly_faster_way_is_taken_and_kept_until_half_of_its_gain_is_lost() {
         world.links.insert(("fra", "sin"), direct);
         assert!(changes(&world.run(30)) <= 1, "{direct}");
         assert!(all_are(&world.run(300), expected), "{direct}");
-        assert!(world.detours.taken().iter().all(|link| !link.is_only_way));
+        assert!(world.detours.taken().iter().all(|link| !link.is_only_path));
     }
 }
 
@@ -297,8 +297,9 @@ fn three_of_the_nearest_regions_are_probed_and_the_next_one_replaces_a_failing_d
     }
     let mut world = World::new(&links, 1, 1);
     world.run(30);
-    let middles = world.detours.for_traffic(&world.directory).into_iter().map(|it| it.through_name);
-    assert_eq!(Vec::from_iter(middles), ["lhr1", "mad1", "iad1"]);
+    let transit_regions =
+        world.detours.for_traffic(&world.directory).into_iter().map(|it| it.through_name);
+    assert_eq!(Vec::from_iter(transit_regions), ["lhr1", "mad1", "iad1"]);
     for (broken, expected) in [("fra", "lhr"), ("lhr", "mad"), ("mad", "iad")] {
         world.links.remove(&(broken, "sin"));
         world.run(8);
@@ -351,7 +352,7 @@ fn a_node_that_starts_during_a_cut_has_a_detour_before_its_first_request_gives_u
 }
 
 #[test]
-fn a_drained_middle_is_the_last_resort() {
+fn a_drained_transit_relay_is_the_last_resort() {
     let mut links = vec![("fra", "sin", 160)];
     links.extend([
         ("fra", "iad", 88),
@@ -409,7 +410,7 @@ fn probes_are_small_while_requests_pause() {
 }
 
 #[test]
-fn requests_that_wait_on_a_detour_learn_that_its_middle_has_vanished() {
+fn requests_that_wait_on_a_detour_learn_that_its_transit_relay_has_vanished() {
     let mut links = vec![("fra", "sin", 160), ("fra", "iad", 88), ("iad", "sin", 220)];
     links.extend([("fra", "gru", 200), ("gru", "sin", 320)]);
     let mut world = World::new(&links, 1, 0);
@@ -422,7 +423,7 @@ fn requests_that_wait_on_a_detour_learn_that_its_middle_has_vanished() {
     };
     let taken = through_iad(&world).filter(|it| it.is_taken).unwrap();
     world.links.retain(|(one, other), _| ![*one, *other].contains(&"iad"));
-    // The node notices the loss of the middle before a probe of the detour fails.
+    // The node notices the loss of the transit relay before a probe of the detour fails.
     world.directory.request_failed(&taken.id.through, world.moment());
     world.run(6);
     assert_eq!(through_iad(&world).unwrap().state, RelayState::Unreachable);

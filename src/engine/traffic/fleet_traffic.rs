@@ -373,7 +373,7 @@ impl FleetTraffic {
     pub fn unserved_rules(&self, now: Moment) -> impl Iterator<Item = &RuleId> {
         let (all, second) = (self.outcomes.rules.iter(), seconds(now));
         all.filter(move |(_, it)| {
-            it.ebb.incident(second).is_some() || it.prevailing(second).is_some()
+            it.traffic_drop.incident(second).is_some() || it.prevailing(second).is_some()
         })
         .map(|(id, _)| id)
     }

@@ -38,7 +38,7 @@ pub(crate) struct NodeWatch {
     pub(crate) unrouted: Detector,
     pub(crate) are_malformed: bool,
     /// Of its connections, and why the last one failed.
-    pub(crate) turned_away: Detector,
+    pub(crate) refused_connections: Detector,
     pub(crate) unusable: Detector,
     pub(crate) fault: Option<ConnectionFault>,
     /// The hosts in its last summary, each with its failed handshakes.
@@ -239,7 +239,7 @@ impl FleetOutcomes {
 
 impl NodeWatch {
     fn new() -> NodeWatch {
-        let [failed, shed, turned_away] = [Norm::Rare; 3].map(Detector::new);
+        let [failed, shed, refused_connections] = [Norm::Rare; 3].map(Detector::new);
         let (unrouted, are_malformed, unusable, fault, hosts, redirects, heard, failing_checks) =
             Default::default();
         NodeWatch {
@@ -247,7 +247,7 @@ impl NodeWatch {
             are_malformed,
             failed,
             shed,
-            turned_away,
+            refused_connections,
             unusable,
             fault,
             hosts,
@@ -258,8 +258,8 @@ impl NodeWatch {
     }
 
     fn count_connections(&mut self, connections: &Connections, second: u64) {
-        let Connections { usable, turned_away, failed, fault, redirects, .. } = *connections;
-        self.turned_away.count(second, usable + turned_away, turned_away);
+        let Connections { usable, refused, failed, fault, redirects, .. } = *connections;
+        self.refused_connections.count(second, usable + refused, refused);
         self.unusable.count(second, usable + failed, failed);
         (self.fault, self.redirects) = (fault.or(self.fault), redirects);
         let before = std::mem::take(&mut self.hosts);

@@ -1,7 +1,7 @@
 //! Watches the good responses of one rule, and whatever takes their place.
 //!
 //! Every request that has ended is good or has one symptom. Each symptom is held against the good requests by
-//! itself, because a scanner or a habit of the clients that adds one symptom must not hide another.
+//! itself, because a scanner or a usual behaviour of the clients that adds one symptom must not hide another.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +10,16 @@ use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
 
 use super::fleet_traffic::Median;
-use crate::detector::ebb::Ebb;
+use crate::detector::traffic_drop::TrafficDrop;
 use crate::detector::{Detector, Incident, MOST, Norm, RECENT_BAD};
 
-const SOON: Norm = Norm::Habit { share: 0.2, delay: 15 };
+const SOON: Norm = Norm::Baseline { share: 0.2, delay: 15 };
 /// Long polls and streams.
-const LATE: Norm = Norm::Habit { share: 0.02, delay: 150 };
+const LATE: Norm = Norm::Baseline { share: 0.02, delay: 150 };
 
 /// Refusals are watched with their reasons, in `refusals`.
 const WATCHED: [(Symptom, Norm); 9] = [
-    (Symptom::Slow, Norm::Habit { share: MOST, delay: 0 }),
+    (Symptom::Slow, Norm::Baseline { share: MOST, delay: 0 }),
     (Symptom::Failed, Norm::Rare),
     (Symptom::Rejected, Norm::Usual),
     (Symptom::Cancelled, Norm::Usual),
@@ -36,7 +36,7 @@ pub(crate) struct RuleWatch {
     /// All symptoms together, whatever is usual, and which they were lately.
     unserved: Detector,
     recent: Outcomes,
-    pub(crate) ebb: Ebb,
+    pub(crate) traffic_drop: TrafficDrop,
     /// The first second with requests, and the last one with a good request.
     pub(crate) first: u64,
     pub(crate) last_served: Option<u64>,
@@ -53,7 +53,7 @@ impl RuleWatch {
             detectors: WATCHED.map(|(_, norm)| Detector::new(norm)),
             unserved: Detector::new(Norm::Rare),
             recent: Outcomes::default(),
-            ebb: Ebb::default(),
+            traffic_drop: TrafficDrop::default(),
             first: second,
             last_served: None,
             medians: BTreeMap::new(),
@@ -76,7 +76,7 @@ impl RuleWatch {
         }
         let good = ended.requests.saturating_sub(ended.symptoms.iter().sum());
         self.unserved.count(second, ended.requests, ended.requests - good);
-        self.ebb.count(second, good);
+        self.traffic_drop.count(second, good);
         self.last_served = self.last_served.max((good > 0).then_some(second));
         if self.recent.requests as f64 > RECENT_BAD {
             self.recent =

@@ -75,14 +75,14 @@ pub struct ProcessFigures {
 pub struct DetourLink {
     /// The region that it leads to.
     pub region: String,
-    /// The region in the middle.
+    /// The transit region.
     pub through: String,
     /// The round trip of the whole way.
     pub rtt: Duration,
     /// That of the direct way, from before it failed if it has.
     pub direct_rtt: Option<Duration>,
     /// False if the direct way works, but is slower.
-    pub is_only_way: bool,
+    pub is_only_path: bool,
 }
 
 /// One neighbour of a node.

@@ -9,7 +9,7 @@ pub struct Connections {
     /// Those that could carry requests.
     pub usable: u64,
     /// Those for which the node had no room, or no file descriptor.
-    pub turned_away: u64,
+    pub refused: u64,
     /// Those that failed afterwards.
     pub failed: u64,
     /// Why the last one did.

@@ -39,7 +39,7 @@ impl RelayAccess {
         let state = |relay: &Arc<Relay>| RelayStatus {
             name: RelayName {
                 node: match &relay.through {
-                    Some(middle) => format!("{} through {}", relay.node, middle.node),
+                    Some(transit) => format!("{} through {}", relay.node, transit.node),
                     None => relay.node.to_string(),
                 },
                 address: relay.endpoint.address.authority(),

@@ -28,13 +28,13 @@ pub(crate) struct RelayProber {
     relays: FleetRelays,
     relaying: Relaying,
     view: Arc<ArcSwap<View>>,
-    probes: JoinSet<(Way, ProbeResult)>,
-    /// The connections of the ways that are probed often, between their probes.
-    kept: BTreeMap<Way, ProbeConnection>,
+    probes: JoinSet<(ProbedPath, ProbeResult)>,
+    /// The connections of the paths that are probed often, between their probes.
+    kept: BTreeMap<ProbedPath, ProbeConnection>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Way {
+enum ProbedPath {
     Direct(RelayId),
     Detour(DetourId),
 }
@@ -75,49 +75,51 @@ impl RelayProber {
                 directory.apply_revocations(|node| is_revoked(ledger, node), now);
             }
             for (region, relay) in self.relaying.relays.load().iter() {
-                take_notes(Way::of(region, relay), relay, (directory, detours), now);
+                take_notes(ProbedPath::of(region, relay), relay, (directory, detours), now);
             }
             if self.relaying.tunnels.is_some() {
                 detours.update(directory, now);
             }
-            self.kept.retain(|way, _| match way {
-                Way::Direct(id) => directory.is_in_use(id, now),
-                Way::Detour(id) => detours.is_watched(id, now),
+            self.kept.retain(|path, _| match path {
+                ProbedPath::Direct(id) => directory.is_in_use(id, now),
+                ProbedPath::Detour(id) => detours.is_watched(id, now),
             });
             let room = MAX_PROBES.saturating_sub(self.probes.len());
             let mut due = Vec::new();
             for id in directory.begin_probes(room, now) {
-                due.push((directory.probe_size(&id), Way::Direct(id)));
+                due.push((directory.probe_size(&id), ProbedPath::Direct(id)));
             }
             for id in detours.begin_probes(room - due.len(), now) {
-                due.push((detours.probe_size(&id), Way::Detour(id)));
+                due.push((detours.probe_size(&id), ProbedPath::Detour(id)));
             }
             due
         });
-        for (size, way) in due {
-            let (relaying, kept) = (self.relaying.clone(), self.kept.remove(&way));
+        for (size, path) in due {
+            let (relaying, kept) = (self.relaying.clone(), self.kept.remove(&path));
             self.probes.spawn(async move {
-                let result = match &way {
-                    Way::Direct(id) => probe(&relaying, &id.region, id.address, size, kept).await,
-                    Way::Detour(DetourId { region, through }) => {
-                        let middle = (&*through.region, through.address);
-                        probe_detour(&relaying, region, middle, size, kept).await
+                let result = match &path {
+                    ProbedPath::Direct(id) => {
+                        probe(&relaying, &id.region, id.address, size, kept).await
+                    }
+                    ProbedPath::Detour(DetourId { region, through }) => {
+                        let transit = (&*through.region, through.address);
+                        probe_detour(&relaying, region, transit, size, kept).await
                     }
                 };
-                (way, result)
+                (path, result)
             });
         }
     }
 
-    fn finish(&mut self, way: Way, result: ProbeResult) {
+    fn finish(&mut self, path: ProbedPath, result: ProbeResult) {
         let result = result.map_err(|failure| failure.cause()).map(|(answer, connection)| {
             let measured = (answer, connection.round_trip, connection.is_replacement);
-            // The next tick closes it, unless the way is in use.
-            self.kept.insert(way.clone(), connection);
+            // The next tick closes it, unless the path is in use.
+            self.kept.insert(path.clone(), connection);
             measured
         });
-        self.relays.update_with_detours(|directory, detours, now| match &way {
-            Way::Direct(id) => {
+        self.relays.update_with_detours(|directory, detours, now| match &path {
+            ProbedPath::Direct(id) => {
                 result.iter().for_each(|(_, round_trip, _)| directory.measured(id, *round_trip));
                 directory.probed(id, result.map(|(answer, ..)| answer), now);
                 // The traffic threads learn of a failure and of its detour at the same time.
@@ -125,7 +127,7 @@ impl RelayProber {
                     detours.update(directory, now);
                 }
             }
-            Way::Detour(id) => {
+            ProbedPath::Detour(id) => {
                 let answer = result.map(|(ProbeAnswer { node, .. }, round_trip, was_closed)| {
                     DetourAnswer { node, round_trip, was_closed }
                 });
@@ -135,14 +137,14 @@ impl RelayProber {
     }
 }
 
-impl Way {
-    fn of(region: &str, relay: &Relay) -> Way {
+impl ProbedPath {
+    fn of(region: &str, relay: &Relay) -> ProbedPath {
         let (region, address) = (region.to_owned(), relay.address);
         match &relay.through {
-            None => Way::Direct(RelayId { region, address }),
-            Some(middle) => {
-                let through = RelayId { region: middle.region.clone(), address };
-                Way::Detour(DetourId { region, through })
+            None => ProbedPath::Direct(RelayId { region, address }),
+            Some(transit) => {
+                let through = RelayId { region: transit.region.clone(), address };
+                ProbedPath::Detour(DetourId { region, through })
             }
         }
     }
@@ -150,26 +152,26 @@ impl Way {
 
 /// Passes on what the traffic threads have noted about a relay or a detour.
 fn take_notes(
-    way: Way,
+    path: ProbedPath,
     relay: &Relay,
     (directory, detours): (&mut RelayDirectory, &mut Detours),
     now: Moment,
 ) {
     if relay.take_requested() {
-        match &way {
-            Way::Direct(id) => directory.requested(id, now),
-            Way::Detour(id) => detours.requested(id, directory, now),
+        match &path {
+            ProbedPath::Direct(id) => directory.requested(id, now),
+            ProbedPath::Detour(id) => detours.requested(id, directory, now),
         }
     }
     if relay.take_tunnelled()
-        && let Way::Direct(id) = &way
+        && let ProbedPath::Direct(id) = &path
     {
         directory.tunnelled(id, now);
     }
     if relay.take_failed() {
-        match &way {
-            Way::Direct(id) => directory.request_failed(id, now),
-            Way::Detour(id) => detours.request_failed(id, now),
+        match &path {
+            ProbedPath::Direct(id) => directory.request_failed(id, now),
+            ProbedPath::Detour(id) => detours.request_failed(id, now),
         }
     }
 }

@@ -188,9 +188,9 @@ impl FleetRelays {
         }
         for KnownDetour { id, through_name, node, state, is_taken, generation } in detours {
             let RelayId { region, address } = id.through.clone();
-            let middle =
+            let transit =
                 Middle { node: through_name.clone(), region, address, generation: *generation };
-            let detour = table.add_detour(&id.region, node.as_str(), middle, &before);
+            let detour = table.add_detour(&id.region, node.as_str(), transit, &before);
             detour.replace_state(*state);
             detour.set_taken(*is_taken);
         }

@@ -19,7 +19,7 @@ use tradewind_model::ledger::key::PrivateKey;
 use tradewind_model::ledger::trust::Trust;
 use tradewind_model::protocol::exchange::{FromNode, FromOrchestrator};
 use tradewind_model::protocol::follow::{
-    FeedState, Hello, Path as Way, RejectedRule, Report, Welcome,
+    FeedState, Hello, Path as DeliveryPath, RejectedRule, Report, Welcome,
 };
 use tradewind_model::rule::RULE_FORMAT;
 use tradewind_proto::v1 as proto;
@@ -245,7 +245,7 @@ impl Node {
         let report = Report {
             accepted: position,
             active: position,
-            path: Way::Stream,
+            path: DeliveryPath::Stream,
             rejected,
             feed: FeedState::Live,
             overrides: 0,

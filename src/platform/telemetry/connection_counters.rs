@@ -12,7 +12,7 @@ use tradewind_model::reports::connections::{ConnectionFault, Connections};
 #[derive(Debug, Default)]
 pub struct ConnectionCounters {
     usable: AtomicU64,
-    turned_away: AtomicU64,
+    refused: AtomicU64,
     failed: Mutex<(u64, Option<ConnectionFault>)>,
     names: Mutex<BTreeMap<String, Handshakes>>,
 }
@@ -33,8 +33,8 @@ impl ConnectionCounters {
     }
 
     /// There is no room or no file descriptor for a connection.
-    pub fn turned_away(&self) {
-        self.turned_away.fetch_add(1, Relaxed);
+    pub fn refused(&self) {
+        self.refused.fetch_add(1, Relaxed);
     }
 
     /// An accepted connection has failed before its first request.
@@ -58,7 +58,7 @@ impl ConnectionCounters {
     /// The counts since the last call, and the handshakes by name.
     pub fn take(&self) -> (Connections, BTreeMap<String, Handshakes>) {
         let (failed, fault) = std::mem::take(&mut *self.failed.locked());
-        let [usable, turned_away] = [&self.usable, &self.turned_away].map(|it| it.swap(0, Relaxed));
+        let [usable, refused] = [&self.usable, &self.refused].map(|it| it.swap(0, Relaxed));
         let mut names = self.names.locked();
         let taken = names.clone();
         names.retain(|_, counts| {
@@ -66,7 +66,7 @@ impl ConnectionCounters {
             *counts = Handshakes { quiet, ..Handshakes::default() };
             quiet < QUIET_SUMMARIES
         });
-        (Connections { usable, turned_away, failed, fault, ..Connections::default() }, taken)
+        (Connections { usable, refused, failed, fault, ..Connections::default() }, taken)
     }
 
     /// Stops counting for a name that no rule has, so that scanners leave room for others.

@@ -44,17 +44,17 @@ pub struct RequestMetrics {
     /// Requests refused because of load shedding.
     pub shed: AtomicU64,
     /// Connections closed because too many were open.
-    pub turned_away: AtomicU64,
+    pub refused_connections: AtomicU64,
     /// What becomes of connections, for summaries.
     pub connection_outcomes: super::connection_counters::ConnectionCounters,
     /// Spans that the collector did not take.
     pub spans_dropped: Arc<AtomicU64>,
     /// Connections of load balancers that sent no PROXY header.
-    pub unannounced: AtomicU64,
+    pub missing_proxy_headers: AtomicU64,
     /// Bytes of bodies that were spliced.
     pub spliced_bytes: AtomicU64,
     /// Failed TLS handshakes.
-    pub unsecured: AtomicU64,
+    pub failed_handshakes: AtomicU64,
     /// Requests of other nodes, which count them.
     pub relayed: AtomicU64,
     /// Bytes that this node has carried between two other regions.
@@ -326,18 +326,18 @@ impl RequestMetrics {
             ),
             (
                 "tradewind_connections_refused_total",
-                &self.turned_away,
+                &self.refused_connections,
                 "Connections closed because too many were open.",
             ),
             (
                 "tradewind_proxy_headers_missing_total",
-                &self.unannounced,
+                &self.missing_proxy_headers,
                 "Connections of load balancers without a PROXY header.",
             ),
             ("tradewind_spliced_bytes_total", &self.spliced_bytes, "Bytes of spliced bodies."),
             (
                 "tradewind_tls_handshakes_failed_total",
-                &self.unsecured,
+                &self.failed_handshakes,
                 "TLS handshakes of clients that failed.",
             ),
             (

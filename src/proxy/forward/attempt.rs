@@ -20,7 +20,7 @@ use crate::exchange::body::open::{OpenBody, Undecided};
 use crate::exchange::observation::Observation;
 use crate::exchange::worker::Worker;
 use crate::exchange::{Exchange, grpc, outcome};
-use crate::forward::way::Way;
+use crate::forward::target_path::TargetPath;
 use crate::forward::witness;
 use crate::routes::active::{ActiveRoute, TargetState, Upstream};
 use crate::transport::body::{Progress, RequestBody};
@@ -46,7 +46,7 @@ pub(crate) struct TargetAttempt<'r> {
     /// The attempt ended before the target had the time that the rule gives it: the client, or the
     /// whole request, had no more.
     pub(crate) cut_short: bool,
-    pub(crate) way: Way,
+    pub(crate) path: TargetPath,
     /// Another node has failed, and not the target.
     pub(crate) spares_target: bool,
     /// The rule has a retry left for this request, which a relay may use.
@@ -64,7 +64,7 @@ pub(super) struct SuspendedAttempt {
     is_counted: bool,
     longest: Duration,
     cut_short: bool,
-    way: Way,
+    path: TargetPath,
     spares_target: bool,
     parent_result: Option<ParentResult>,
 }
@@ -112,7 +112,7 @@ impl<'r> TargetAttempt<'r> {
             progress,
             longest: Duration::MAX,
             cut_short: false,
-            way: Way::Direct,
+            path: TargetPath::Direct,
             spares_target: false,
             is_repeatable: false,
             has_asked_parents: false,
@@ -141,14 +141,14 @@ impl<'r> TargetAttempt<'r> {
             ..
         } = *self;
         let observation = self.observation.take();
-        let way = std::mem::replace(&mut self.way, Way::Direct);
+        let path = std::mem::replace(&mut self.path, TargetPath::Direct);
         SuspendedAttempt {
             index,
             observation,
             is_counted,
             longest,
             cut_short,
-            way,
+            path,
             spares_target,
             parent_result,
         }
@@ -169,7 +169,7 @@ impl<'r> TargetAttempt<'r> {
             progress,
             longest: state.longest,
             cut_short: state.cut_short,
-            way: state.way,
+            path: state.path,
             spares_target: state.spares_target,
             is_repeatable: false,
             has_asked_parents: false,
@@ -301,7 +301,7 @@ impl<'r> TargetAttempt<'r> {
     pub(crate) fn open_body(&mut self, exchange: &Exchange) -> OpenBody {
         let undecided = self.observation.take().map(|observation| {
             let (worker, upload) = (exchange.worker.clone(), self.progress.clone());
-            let is_over_relay = matches!(self.way, Way::Relay(_));
+            let is_over_relay = matches!(self.path, TargetPath::Relay(_));
             Box::new(Undecided { observation, worker, upload, is_over_relay, waiting_since: None })
         });
         OpenBody::begin(self.route.clone(), self.index, undecided)
@@ -335,7 +335,7 @@ impl<'r> TargetAttempt<'r> {
         }
         self.measure_from_last_byte(now);
         let rule = &self.route.payload;
-        if !matches!(self.way, Way::Relayed)
+        if !matches!(self.path, TargetPath::Relayed)
             && let Some(counted_at) = rule.counted_at(self.index)
         {
             rule.stats.counters.attempt(counted_at, end);

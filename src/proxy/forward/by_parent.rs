@@ -16,7 +16,7 @@ use crate::exchange::parent::{ParentAnswer, ParentRequest};
 use crate::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
 use crate::forward::parent_choice::{TargetParents, subject};
 use crate::forward::retry::Retries;
-use crate::forward::way::Way;
+use crate::forward::target_path::TargetPath;
 use crate::forward::{parent_distances, retry};
 use crate::transport::body::RequestBody;
 use crate::transport::failure::Failure;
@@ -61,7 +61,7 @@ impl TargetAttempt<'_> {
             }
             break;
         }
-        self.way = Way::Direct;
+        self.path = TargetPath::Direct;
         self.cut_short = false;
         exchange.recorder.no_relay();
         let body = RequestBody::empty(self.progress);
@@ -113,7 +113,7 @@ impl TargetAttempt<'_> {
         }
         parent.relay.note_request();
         exchange.recorder.relay(&parent.relay);
-        self.way = Way::Parent(parent.relay.clone());
+        self.path = TargetPath::Parent(parent.relay.clone());
         self.is_repeatable = retries.may_repeat();
         let (begun, available) = (Instant::now(), self.available_time(exchange));
         let body = RequestBody::empty(self.progress);

@@ -18,7 +18,7 @@ use crate::exchange::Exchange;
 use crate::exchange::worker::Worker;
 use crate::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
 use crate::forward::retry::Retries;
-use crate::forward::way::Way;
+use crate::forward::target_path::TargetPath;
 use crate::routes::relay_routes::settings_digest;
 use crate::transport::body::RequestBody;
 use crate::transport::failure::Failure;
@@ -113,7 +113,7 @@ impl TargetAttempt<'_> {
             let Some(next) = reachable.or_else(direct) else { break };
             let relay = untried.remove(next);
             relay.note_request();
-            self.way = Way::Relay(relay.clone());
+            self.path = TargetPath::Relay(relay.clone());
             exchange.recorder.relay(&relay);
             let watch = self.watch_path(&relay);
             let result = self
@@ -139,7 +139,7 @@ impl TargetAttempt<'_> {
                     self.relay_failed(relay, failed.failure, &mut untried, &mut reconnects);
                     failed
                 }
-                // The middle has no room for one more tunnel, but those that are open work.
+                // The transit relay has no room for one more tunnel, but those that are open work.
                 Err(failed) if failed.failure == Failure::Overloaded && relay.is_detour() => {
                     if !untried.iter().any(|other| other.is_reachable()) {
                         return Err(failed);
@@ -268,7 +268,7 @@ impl TargetAttempt<'_> {
         &self,
         exchange: &Exchange,
     ) -> Option<impl Iterator<Item = (http::HeaderName, HeaderValue)>> {
-        let (Way::Relay(_) | Way::Parent(_)) = &self.way else { return None };
+        let (TargetPath::Relay(_) | TargetPath::Parent(_)) = &self.path else { return None };
         let begun = exchange.begun().max(self.progress.moved());
         let millis = |end: Instant| end.saturating_duration_since(Instant::now()).as_millis();
         let mut deadline = millis(begun + exchange.head_timeout).to_string();

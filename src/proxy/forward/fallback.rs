@@ -15,7 +15,7 @@ use crate::forward::attempt::{FailedAttempt, TargetAttempt};
 use crate::forward::detached::AttemptResult;
 use crate::forward::path_watch::{PathWatch, is_unreached};
 use crate::forward::retry::Retries;
-use crate::forward::way::Way;
+use crate::forward::target_path::TargetPath;
 use crate::routes::active::{TargetState, Upstream};
 use crate::transport::body::RequestBody;
 use crate::transport::failure::Failure;
@@ -61,7 +61,7 @@ impl TargetAttempt<'_> {
         else {
             return result;
         };
-        self.way = Way::Direct;
+        self.path = TargetPath::Direct;
         match direct_failure {
             Some(failure) => Err(FailedAttempt::new(failure, Some(unsent))),
             None => self.send_directly(exchange, retries, unsent, waited).await,

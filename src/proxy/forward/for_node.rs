@@ -17,7 +17,7 @@ use crate::forward::attempt::{TargetAttempt, TargetResponse};
 use crate::forward::next_attempt::after_connection_failure;
 use crate::forward::retry::Retries;
 use crate::forward::selection::pick_replica;
-use crate::forward::way::Way;
+use crate::forward::target_path::TargetPath;
 use crate::forward::{attempts, response};
 use crate::routes::active::{ActiveRoute, Upstream};
 use crate::transport::body::Progress;
@@ -68,7 +68,7 @@ pub(crate) async fn send(
     loop {
         let mut attempt = TargetAttempt::begin(worker, route, index, &progress, worker.clock.now());
         attempt.announce(exchange);
-        attempt.way = Way::Relayed;
+        attempt.path = TargetPath::Relayed;
         let failed = match attempt.send(exchange, &mut retries, body, &mut waited).await {
             Ok(answered) => {
                 return Ok((respond(attempt, answered, exchange).map_err(own)?, waited));

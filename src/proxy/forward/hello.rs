@@ -13,7 +13,7 @@ use crate::exchange::Exchange;
 use crate::exchange::upgrade::UpgradeRequest;
 use crate::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
 use crate::forward::retry::Retries;
-use crate::forward::way::Way;
+use crate::forward::target_path::TargetPath;
 use crate::transport::body::RequestBody;
 use crate::transport::failure::Failure;
 use crate::transport::header_presence::HeaderPresence;
@@ -32,7 +32,7 @@ impl TargetAttempt<'_> {
     ) -> Result<TargetResponse, FailedAttempt> {
         let head = of_relay.unwrap_or_else(|| switching_protocols(exchange));
         let hello = match &exchange.upgrade {
-            UpgradeRequest::Bytes(hello) if !matches!(self.way, Way::Relayed) => hello,
+            UpgradeRequest::Bytes(hello) if !matches!(self.path, TargetPath::Relayed) => hello,
             // The other node sends the hello once it has this response.
             _ => return Ok(TargetResponse { head, lease, at: self.worker.clock.now() }),
         };
@@ -65,8 +65,8 @@ impl TargetAttempt<'_> {
     /// Whether another attempt could reach another server, which has not failed itself.
     fn has_alternative(&self, retries: &Retries<'_>) -> bool {
         // Only the relay knows the replicas of a name.
-        let may_have_replicas =
-            matches!(self.way, Way::Relay(_)) && self.target().endpoint.address.literal().is_none();
+        let may_have_replicas = matches!(self.path, TargetPath::Relay(_))
+            && self.target().endpoint.address.literal().is_none();
         let (cells, now) = (self.route.payload.cells(), self.worker.clock.now());
         let has_other = self.route.payload.upstreams.iter().enumerate().any(|(index, other)| {
             index != self.index

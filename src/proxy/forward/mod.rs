@@ -24,6 +24,6 @@ mod returned_urls;
 pub(super) mod selection;
 pub(super) mod send;
 mod take_in;
+pub(super) mod target_path;
 mod waiting;
-pub(super) mod way;
 pub(super) mod witness;

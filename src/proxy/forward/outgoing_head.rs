@@ -7,7 +7,7 @@ use http_body::Body;
 use crate::exchange::Exchange;
 use crate::forward::attempt::TargetAttempt;
 use crate::forward::grpc_retry;
-use crate::forward::way::Way;
+use crate::forward::target_path::TargetPath;
 use crate::transport::body::RequestBody;
 use crate::transport::headers::{Fields, Hop};
 use crate::transport::{headers, parent_headers, relay_headers};
@@ -21,7 +21,7 @@ impl TargetAttempt<'_> {
         let parts = &exchange.parts;
         request::line(&parts.method, &exchange.outgoing.uri, out);
         let filters = &self.route.payload.policy.filters.request;
-        let is_direct = matches!(self.way, Way::Direct);
+        let is_direct = matches!(self.path, TargetPath::Direct);
         let edited = !filters.is_empty() || parts.method == Method::OPTIONS || !is_direct;
         if edited {
             request::fields(&self.fields(exchange), out);
@@ -44,7 +44,7 @@ impl TargetAttempt<'_> {
             None
         };
         let traceparent = exchange.trace.as_ref().and_then(|trace| trace.traceparent());
-        if let Way::Relayed = self.way {
+        if let TargetPath::Relayed = self.path {
             let host = exchange.outgoing.host.as_ref().or(own.as_ref());
             return relay_headers::pass_on(
                 &exchange.parts.headers,
@@ -60,7 +60,7 @@ impl TargetAttempt<'_> {
     pub(crate) fn fields(&self, exchange: &Exchange) -> HeaderMap {
         let mut out = HeaderMap::with_capacity(exchange.parts.headers.len() + 8);
         self.for_target(exchange, &mut out);
-        if let Way::Relayed = self.way {
+        if let TargetPath::Relayed = self.path {
             return out;
         }
         if exchange.parts.method == Method::OPTIONS
@@ -74,7 +74,7 @@ impl TargetAttempt<'_> {
             // Neither a filter nor authentication may say where the request goes.
             relay_headers::remove_all(&mut out);
             out.extend(fields);
-            if let (Way::Parent(_), Some(request)) = (&self.way, &exchange.parent) {
+            if let (TargetPath::Parent(_), Some(request)) = (&self.path, &exchange.parent) {
                 out.insert(parent_headers::CACHE, request.cache.clone());
                 out.insert(parent_headers::PURGED, request.purged.clone());
             }

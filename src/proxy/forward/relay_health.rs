@@ -14,7 +14,7 @@ use crate::exchange::Exchange;
 use crate::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
 use crate::forward::path_watch::{PathWatch, is_unreached};
 use crate::forward::retry::Retries;
-use crate::forward::way::Way;
+use crate::forward::target_path::TargetPath;
 use crate::transport::body::RequestBody;
 use crate::transport::failure::Failure;
 use crate::upstream::relays::Relay;
@@ -36,7 +36,7 @@ impl<'r> TargetAttempt<'r> {
         let mut refusing = Vec::new();
         loop {
             let result = self.send_by_relay(region, exchange, retries, body, waited).await;
-            let Way::Relay(relay) = &self.way else { return result };
+            let TargetPath::Relay(relay) = &self.path else { return result };
             let failed_relays = &self.target().endpoint.learned.failed_relays;
             let Err(mut failed) = result else {
                 failed_relays.remove(relay.address);
@@ -96,7 +96,7 @@ impl<'r> TargetAttempt<'r> {
     pub(super) fn watch_path(&self, relay: &Relay) -> PathWatch<impl Fn() + use<'r>> {
         let (worker, route) = (self.worker, self.route);
         let failed = &route.payload.upstreams[self.index].known.endpoint.learned.failed_relays;
-        // The middle of a detour chooses the relay.
+        // The transit relay of a detour chooses the relay.
         let address = (!relay.is_detour()).then_some(relay.address);
         PathWatch::begin(move || {
             address.into_iter().for_each(|it| failed.suspect(it, worker.clock.now()))
@@ -106,7 +106,7 @@ impl<'r> TargetAttempt<'r> {
     /// Records the refusal of the last relay, and adds it to those that have refused this request.
     /// Returns whether another relay is worth asking.
     fn record_refusal(&self, region: &str, refusing: &mut Vec<Arc<Relay>>) -> bool {
-        let (Some(check), Way::Relay(relay)) = (&self.upstream().check, &self.way) else {
+        let (Some(check), TargetPath::Relay(relay)) = (&self.upstream().check, &self.path) else {
             return false;
         };
         let (interval, now) = (check.health.interval, self.worker.clock.now());

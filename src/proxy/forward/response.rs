@@ -13,7 +13,7 @@ use crate::exchange::body::tunnel::Tunnel;
 use crate::exchange::upgrade::UpgradeRequest;
 use crate::exchange::{Exchange, error_page};
 use crate::forward::attempt::{TargetAttempt, TargetResponse};
-use crate::forward::way::Way;
+use crate::forward::target_path::TargetPath;
 use crate::forward::{grpc_retry, retry, returned_urls};
 use crate::transport::body::BodyTimeouts;
 use crate::transport::failure::Failure;
@@ -47,7 +47,7 @@ pub(crate) fn for_client(
     parts.version = Version::HTTP_11;
     let named = headers::named_by_connection(&parts.headers, presence);
     headers::for_client(&mut parts.headers, presence, &named, framing);
-    if let Way::Relayed = attempt.way {
+    if let TargetPath::Relayed = attempt.path {
         // The other node knows what its client has asked for, and what the rule changes.
         let body = streamed(&mut attempt, named, lease, None, exchange);
         return Ok(Response::from_parts(parts, body));
@@ -133,7 +133,7 @@ fn switch_protocols(
         attempt.fail(Failure::BadResponse);
         return Err(Failure::BadResponse);
     };
-    if exchange.upgrade.is_bytes() && matches!(attempt.way, Way::Relayed) {
+    if exchange.upgrade.is_bytes() && matches!(attempt.path, TargetPath::Relayed) {
         // The hello has yet to come through the tunnel.
         attempt.wait_for_node();
     } else if exchange.upgrade.is_bytes() {

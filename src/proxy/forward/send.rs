@@ -12,8 +12,8 @@ use tradewind_model::rule::{Scheme, Timeouts};
 use crate::exchange::{Exchange, grpc, spliced, url};
 use crate::forward::attempt::{FailedAttempt, TargetAttempt, TargetResponse};
 use crate::forward::retry::Retries;
+use crate::forward::target_path::TargetPath;
 use crate::forward::waiting::{Deadlines, unless_evicted};
-use crate::forward::way::Way;
 use crate::transport::body::{Progress, RequestBody};
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::failure::Failure;
@@ -112,13 +112,13 @@ impl TargetAttempt<'_> {
 
     /// Whether this node connects a client that is passed through to the target itself.
     fn passes_bytes(&self, exchange: &Exchange) -> bool {
-        exchange.upgrade.is_bytes() && matches!(self.way, Way::Direct | Way::Relayed)
+        exchange.upgrade.is_bytes() && matches!(self.path, TargetPath::Direct | TargetPath::Relayed)
     }
 
     /// Keeps a connection for the client that may be authenticated on it. All clients of another node share a
     /// connection of HTTP/2 to this one: then nobody uses it again.
     fn keep_for_client(&self, lease: &mut Lease, exchange: &Exchange) {
-        if matches!(self.way, Way::Relayed) && exchange.parts.version == Version::HTTP_2 {
+        if matches!(self.path, TargetPath::Relayed) && exchange.parts.version == Version::HTTP_2 {
             lease.spoil();
         } else {
             lease.belongs_to(exchange.client.bound_connections());
@@ -152,9 +152,9 @@ impl TargetAttempt<'_> {
     ) -> Result<(Lease, Instant), Failure> {
         let upstream = self.upstream();
         let pool = &self.worker.pool;
-        let to = match &self.way {
-            Way::Relay(relay) | Way::Parent(relay) => &relay.endpoint,
-            Way::Direct | Way::Relayed => &upstream.known.endpoint,
+        let to = match &self.path {
+            TargetPath::Relay(relay) | TargetPath::Parent(relay) => &relay.endpoint,
+            TargetPath::Direct | TargetPath::Relayed => &upstream.known.endpoint,
         };
         let special = self.special_endpoint(to, exchange);
         let to = special.as_deref().unwrap_or(to);
@@ -185,7 +185,9 @@ impl TargetAttempt<'_> {
         // Boxed: most requests find a kept connection, and a large future is costly to move.
         let opened = if authenticates {
             timeout_at(until, Box::pin(pool.open_for_connection_auth(to, tunnel))).await
-        } else if upstream.has_siblings && matches!(self.way, Way::Direct | Way::Relayed) {
+        } else if upstream.has_siblings
+            && matches!(self.path, TargetPath::Direct | TargetPath::Relayed)
+        {
             let opening = Box::pin(unless_evicted(self.progress, pool.open(to, tunnel)));
             timeout_at(until, Box::pin(self.race_replicas(opening, exchange, retries, until))).await
         } else {
@@ -199,7 +201,7 @@ impl TargetAttempt<'_> {
         }
         // The distance to a parent says nothing about the distance to the target.
         if let Some(rtt) = rtt
-            && !matches!(self.way, Way::Parent(_))
+            && !matches!(self.path, TargetPath::Parent(_))
         {
             upstream.known.cell.observe_connect(rtt, self.worker.clock.at(ended.into_std()));
         }
@@ -282,8 +284,8 @@ impl TargetAttempt<'_> {
             }
             resent.fresh = true;
             // If only the connection to another node was closed, the rule is not asked.
-            let is_free =
-                matches!(self.way, Way::Relay(_) | Way::Parent(_)) && retries.may_repeat();
+            let is_free = matches!(self.path, TargetPath::Relay(_) | TargetPath::Parent(_))
+                && retries.may_repeat();
             if let Some(body) =
                 body.take().or_else(|| is_free.then(|| retries.body_again(progress))?)
             {

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::exchange::Exchange;
 use crate::forward::attempt::TargetAttempt;
-use crate::forward::way::Way;
+use crate::forward::target_path::TargetPath;
 use crate::transport::body::Progress;
 use crate::transport::exchange_error::ExchangeError;
 use crate::transport::failure::Failure;
@@ -46,7 +46,7 @@ impl TargetAttempt<'_> {
         let exchange = deadlines.exchange;
         let mut timer = exchange.client.timer.take();
         let mut silence = Silence::default();
-        let has_pings = matches!(self.way, Way::Relay(_)) && lease.is_http2();
+        let has_pings = matches!(self.path, TargetPath::Relay(_)) && lease.is_http2();
         let mut is_relay_silent = false;
         let interval = if has_pings { PING_CHECK_INTERVAL } else { CHECK_INTERVAL };
         let mut check_at = deadlines.begun + interval;
@@ -86,7 +86,7 @@ impl TargetAttempt<'_> {
     /// Stops the target's time if a connection to the relay has to be opened first.
     #[inline]
     pub(super) fn discount_connecting(&mut self, exchange: &Exchange) {
-        if let Way::Relay(relay) = &self.way
+        if let TargetPath::Relay(relay) = &self.path
             && (self.carries_tunnel(exchange) || !self.worker.pool.has_shared(&relay.endpoint))
         {
             self.wait_for_node();
@@ -96,7 +96,7 @@ impl TargetAttempt<'_> {
     /// The failure of an attempt whose time is over. `by_relay` takes a timeout of the connection for
     /// the relay's.
     pub(super) fn timeout_failure(&mut self, lease: &Lease) -> Failure {
-        if matches!(self.way, Way::Relay(_)) && lease.is_stuck() {
+        if matches!(self.path, TargetPath::Relay(_)) && lease.is_stuck() {
             self.wait_for_node();
             return Failure::ConnectTimeout;
         }

@@ -94,7 +94,7 @@ async fn begins_with_handshake(stream: &TcpStream, pipeline: &Pipeline) -> bool 
 
 fn note_missing_header(pipeline: &Pipeline, address: IpAddr, has_hung_up: bool) {
     let metrics = &pipeline.worker.metrics;
-    metrics.unannounced.fetch_add(1, Relaxed);
+    metrics.missing_proxy_headers.fetch_add(1, Relaxed);
     if !has_hung_up {
         metrics.connection_outcomes.failed(ConnectionFault::NoProxyHeader);
     }
@@ -124,7 +124,7 @@ async fn serve_tls(
         .unwrap_or_else(|late| Err(late.into()))
     {
         Ok(Handshake::Secured(stream, identity, chain)) => (stream, identity, chain),
-        Ok(Handshake::Unannounced) => return note_missing_header(&pipeline, address, false),
+        Ok(Handshake::MissingProxyHeader) => return note_missing_header(&pipeline, address, false),
         Ok(Handshake::Node(mut stream, node, own)) => {
             stream.get_mut().0.is_shared = true;
             // The reset of a node that has given up may have been lost with its link.
@@ -138,7 +138,7 @@ async fn serve_tls(
             return Box::pin(passthrough::serve(stream, &plain, hello, &pipeline)).await;
         }
         Ok(Handshake::PlainHttp(mut stream)) => {
-            metrics.unsecured.fetch_add(1, Relaxed);
+            metrics.failed_handshakes.fetch_add(1, Relaxed);
             outcomes.failed(ConnectionFault::PlainHttp);
             let lingering = pipeline.worker.bounds.lingering;
             let service = ConnectionService { pipeline, client: plain };
@@ -146,7 +146,7 @@ async fn serve_tls(
             return linger(stream, lingering).await;
         }
         Err(error) => {
-            metrics.unsecured.fetch_add(1, Relaxed);
+            metrics.failed_handshakes.fetch_add(1, Relaxed);
             if !is_hang_up(&error) {
                 // Other nodes report their own problems with relays.
                 if port.certificates.is_some() {

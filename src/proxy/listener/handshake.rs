@@ -42,7 +42,7 @@ pub(super) enum Handshake {
     /// With a request instead of a handshake.
     PlainHttp(Stream),
     /// By a client that lacks the PROXY header, which only nodes may omit.
-    Unannounced,
+    MissingProxyHeader,
 }
 
 pub(super) async fn handshake(
@@ -71,7 +71,7 @@ pub(super) async fn handshake(
         return Ok(Handshake::Node(Box::new(stream), node, own));
     }
     if is_only_for_nodes {
-        return Ok(Handshake::Unannounced);
+        return Ok(Handshake::MissingProxyHeader);
     }
     if let Some(bytes) = kept.filter(|_| port.certificates.is_some())
         && let Some(name) =

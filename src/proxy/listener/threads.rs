@@ -371,8 +371,8 @@ async fn accept(
                 // hang.
                 let permit = connections.clone().try_acquire_owned().ok();
                 let Some(permit) = permit.filter(|_| has_descriptor) else {
-                    pipeline.worker.metrics.turned_away.fetch_add(1, Relaxed);
-                    pipeline.worker.metrics.connection_outcomes.turned_away();
+                    pipeline.worker.metrics.refused_connections.fetch_add(1, Relaxed);
+                    pipeline.worker.metrics.connection_outcomes.refused();
                     cuts::note(Cut::MaxConnections);
                     continue;
                 };
@@ -384,7 +384,7 @@ async fn accept(
             }
             Err(error) => {
                 tracing::warn!(%error, "accepting a connection failed; the node tries again");
-                pipeline.worker.metrics.connection_outcomes.turned_away();
+                pipeline.worker.metrics.connection_outcomes.refused();
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }

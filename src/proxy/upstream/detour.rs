@@ -1,5 +1,5 @@
 //! Opens a detour: a tunnel through a relay of a third region, inside which the usual TLS with a relay of
-//! the target's region begins. `listener::detours` is the side of the middle.
+//! the target's region begins. `listener::detours` is the side of the transit relay.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,18 +19,18 @@ use crate::upstream::stream::Stream;
 use crate::upstream::tls::ClosingTls;
 
 impl Relaying {
-    /// Asks the relay of the region `middle` at the other end of a new connection for a tunnel to
+    /// Asks the relay of the region `transit` at the other end of a new connection for a tunnel to
     /// `region`. Returns it with that relay, and the round trip of the whole way.
     pub(super) async fn open_tunnel<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,
-        (middle, region): (&str, &str),
+        (transit, region): (&str, &str),
         purpose: u8,
     ) -> Result<(TlsStream<S>, NodePeer, Duration), Failure> {
         // With the first protocol alone, a relay of an earlier release would take this node for a
         // client, and report a failed handshake.
         let protocols = [RELAY_TUNNEL_ALPN, RELAY_PROBE_ALPN];
-        let (mut stream, relay) = self.handshake(stream, Some(middle), &protocols).await?;
+        let (mut stream, relay) = self.handshake(stream, Some(transit), &protocols).await?;
         if stream.get_ref().1.alpn_protocol() != Some(RELAY_TUNNEL_ALPN) {
             return Err(Failure::TlsFailed);
         }
@@ -49,18 +49,18 @@ impl Relaying {
     }
 
     /// A new connection with its round trip, continued through the tunnel if the endpoint is a detour.
-    /// It then fails once the relay in the middle is revoked.
+    /// It then fails once the transit relay is revoked.
     pub(super) async fn enter_detour(
         &self,
         (stream, rtt): (Box<dyn Stream>, Duration),
         endpoint: &Endpoint,
     ) -> Result<(Box<dyn Stream>, Duration), Failure> {
         let regions =
-            endpoint.learned.middle_region.as_deref().zip(endpoint.address.via.as_deref());
+            endpoint.learned.transit_region.as_deref().zip(endpoint.address.via.as_deref());
         let Some(regions) = regions else { return Ok((stream, rtt)) };
         let opening = self.open_tunnel(stream, regions, TUNNEL_FOR_REQUESTS);
         // Boxed: the state of a TLS handshake is large, and few connections need it.
-        let (stream, middle, rtt) = Box::pin(opening).await?;
-        Ok((Box::new(RelayStream::new(ClosingTls::new(stream), Arc::new(middle))), rtt))
+        let (stream, transit, rtt) = Box::pin(opening).await?;
+        Ok((Box::new(RelayStream::new(ClosingTls::new(stream), Arc::new(transit))), rtt))
     }
 }

@@ -155,11 +155,11 @@ impl Dialer {
         let mut newer = self.resolver.newer(endpoint, &addresses);
         let connected = happy_eyeballs::first(&mut addresses, &mut newer, connect).await;
         let connected = connected.map_err(|failure| failure.unwrap_or(Failure::NameUnknown))?;
-        Ok(self.whole_way(endpoint, connected).await?.1)
+        Ok(self.whole_path(endpoint, connected).await?.1)
     }
 
     /// The stream to the far end of an endpoint, which may be a detour, and the round trip to there.
-    async fn whole_way(
+    async fn whole_path(
         &self,
         endpoint: &Endpoint,
         Connected { mut stream, rtt, .. }: Connected,
@@ -224,7 +224,7 @@ impl Dialer {
         let path = Path::new(endpoint.learned.clone());
         let mut remote =
             Remote { stands_in, is_relay: endpoint.is_relay, own_certificate: None, path };
-        let (stream, rtt) = self.whole_way(endpoint, connected).await?;
+        let (stream, rtt) = self.whole_path(endpoint, connected).await?;
         let (stream, http2) = match endpoint.address.scheme {
             Scheme::Http => (stream, false),
             Scheme::H2c => (stream, true),

@@ -73,7 +73,7 @@ pub struct Learned {
     /// Present if the endpoint is a parent of the cache.
     pub(super) certificates: Option<Arc<SeenCertificates>>,
     /// Present if the endpoint is a detour: the region of the relay at its address.
-    pub(super) middle_region: Option<Arc<str>>,
+    pub(super) transit_region: Option<Arc<str>>,
     /// Few targets need them.
     round_trips: OnceLock<Box<RoundTrips>>,
 }
@@ -250,10 +250,10 @@ impl Endpoint {
         Endpoint::of_own_connections(at, region, learned)
     }
 
-    /// A detour to `region` through the relay of `middle` at this address. It shares no connection with
+    /// A detour to `region` through the relay of `transit_region` at this address. It shares no connection with
     /// an earlier one, whose relay may be about to stop.
-    pub(super) fn of_detour(at: SocketAddr, middle: &str, region: &str) -> Endpoint {
-        let learned = Learned { middle_region: Some(middle.into()), ..Learned::default() };
+    pub(super) fn of_detour(at: SocketAddr, transit_region: &str, region: &str) -> Endpoint {
+        let learned = Learned { transit_region: Some(transit_region.into()), ..Learned::default() };
         Endpoint::of_own_connections(at, region, learned)
     }
 

@@ -76,9 +76,9 @@ impl Path {
         self.is_lost() && self.learned.path.is_down.load(Relaxed)
     }
 
-    /// Whether a relay in the middle acknowledges the packets, and not the other end.
+    /// Whether a transit relay acknowledges the packets, and not the other end.
     pub(super) fn is_detour(&self) -> bool {
-        self.learned.middle_region.is_some()
+        self.learned.transit_region.is_some()
     }
 }
 

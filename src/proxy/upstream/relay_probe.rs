@@ -57,17 +57,18 @@ pub async fn probe(
     probe_over(relaying, region, size, kept, relaying.link_to(region, address)).await
 }
 
-/// The same through a detour, whose relay in the region `middle` has this address.
+/// The same through a detour, whose relay in the region `transit_region` has this address.
 pub async fn probe_detour(
     relaying: &Relaying,
     region: &str,
-    (middle, address): (&str, SocketAddr),
+    (transit_region, address): (&str, SocketAddr),
     size: ProbeSize,
     kept: Option<ProbeConnection>,
 ) -> ProbeResult {
     let tunnel = async {
-        let link = relaying.link_to(middle, address).await?;
-        let (tunnel, ..) = relaying.open_tunnel(link, (middle, region), TUNNEL_FOR_PROBES).await?;
+        let link = relaying.link_to(transit_region, address).await?;
+        let (tunnel, ..) =
+            relaying.open_tunnel(link, (transit_region, region), TUNNEL_FOR_PROBES).await?;
         Ok(Box::new(tunnel) as Box<dyn Link>)
     };
     probe_over(relaying, region, size, kept, tunnel).await

@@ -73,7 +73,7 @@ pub struct Relay {
     /// The name of the node; its address where that is not known.
     pub node: Box<str>,
     pub endpoint: Endpoint,
-    /// Of a detour, it is that of the relay in the middle.
+    /// Of a detour, it is that of the transit relay.
     pub address: SocketAddr,
     /// Present if it is a detour.
     pub through: Option<Middle>,
@@ -91,7 +91,7 @@ pub struct Relay {
     failed: AtomicBool,
 }
 
-/// The relay in the middle of a detour.
+/// The transit relay of a detour.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Middle {
     pub node: String,

@@ -111,8 +111,8 @@ impl EndpointSettings {
                 continue;
             }
             let Ok(permit) = connections.clone().try_acquire_owned() else {
-                pipeline.worker.metrics.turned_away.fetch_add(1, Relaxed);
-                pipeline.worker.metrics.connection_outcomes.turned_away();
+                pipeline.worker.metrics.refused_connections.fetch_add(1, Relaxed);
+                pipeline.worker.metrics.connection_outcomes.refused();
                 cuts::note(Cut::MaxConnections);
                 incoming.refuse();
                 continue;
@@ -140,7 +140,7 @@ impl EndpointSettings {
     ) {
         let connecting = async { incoming.accept()?.await };
         let Ok(Ok(connection)) = timeout(pipeline.worker.bounds.handshake, connecting).await else {
-            pipeline.worker.metrics.unsecured.fetch_add(1, Relaxed);
+            pipeline.worker.metrics.failed_handshakes.fetch_add(1, Relaxed);
             return;
         };
         drop(handshake);

@@ -10,7 +10,7 @@ use crate::forward::parent_choice::TargetParents;
 use crate::routes::active::ActiveRoute;
 
 /// Different ways of a rule's targets that are described.
-const MAX_WAYS: usize = 8;
+const MAX_PATHS: usize = 8;
 
 /// One sentence for each way that a miss can take. None in a fleet that neither has nor names parents.
 pub(super) fn describe(
@@ -24,23 +24,23 @@ pub(super) fn describe(
     }
     let usable = route.payload.upstreams.iter().enumerate().filter(|(_, it)| it.weight > 0);
     // Each way with the first target that takes it.
-    let mut ways: Vec<(String, &str)> = Vec::new();
+    let mut paths: Vec<(String, &str)> = Vec::new();
     for (index, upstream) in usable {
         let of_target = TargetParents::new(node.parents, node.region, route, index, choice);
-        let way = match of_target.for_key(hash::identity(&key.0), node.clock.now()) {
+        let path = match of_target.for_key(hash::identity(&key.0), node.clock.now()) {
             Ok(parents) => {
                 let names = parents.iter().map(|it| format!("{} in {}", it.node, it.region));
                 format!("goes to the parent {}", names.collect::<Vec<_>>().join(", or else to "))
             }
             Err(reason) => format!("uses no parent, because {}", explanation(reason)),
         };
-        if ways.len() < MAX_WAYS && !ways.iter().any(|(known, _)| *known == way) {
-            ways.push((way, &upstream.known.text));
+        if paths.len() < MAX_PATHS && !paths.iter().any(|(known, _)| *known == path) {
+            paths.push((path, &upstream.known.text));
         }
     }
-    match &ways[..] {
-        [(way, _)] => vec![format!("a miss {way}")],
-        ways => ways.iter().map(|(way, target)| format!("a miss for {target} {way}")).collect(),
+    match &paths[..] {
+        [(path, _)] => vec![format!("a miss {path}")],
+        paths => paths.iter().map(|(path, target)| format!("a miss for {target} {path}")).collect(),
     }
 }
 

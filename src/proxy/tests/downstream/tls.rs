@@ -332,7 +332,7 @@ fn who_does_not_come_to_terms_is_let_go() {
     let mut odd = StreamOwned::new(connection, bed.client());
     assert!(odd.conn.complete_io(&mut odd.sock).is_err(), "RFC 7301 3.2: nothing in common");
     eventually("nothing is left of them", || bed.metrics.connections.get() == 0);
-    assert_eq!(bed.metrics.unsecured.load(Relaxed), 4, "all but the stranger");
+    assert_eq!(bed.metrics.failed_handshakes.load(Relaxed), 4, "all but the stranger");
     assert!(origin.is_left_alone());
 }
 

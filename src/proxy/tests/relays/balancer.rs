@@ -73,8 +73,10 @@ fn nodes_need_no_proxy_header_but_may_have_one_and_clients_always_need_it() {
         let (balancer, _) = balancer(0, address(&relay), header);
         assert_eq!(status(&post(&first(rule.clone(), &[balancer]), "whole")), 200, "{header}");
     }
-    let before = relay.metrics.unannounced.load(Relaxed);
+    let before = relay.metrics.missing_proxy_headers.load(Relaxed);
     let client = ClientConnection::new(wardrobe.client(&[]), "shop.example".try_into().unwrap());
     assert!(client.unwrap().complete_io(&mut relay.client()).is_err());
-    eventually("the client is counted", || relay.metrics.unannounced.load(Relaxed) > before);
+    eventually("the client is counted", || {
+        relay.metrics.missing_proxy_headers.load(Relaxed) > before
+    });
 }

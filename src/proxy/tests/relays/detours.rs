@@ -22,7 +22,7 @@ use crate::upstream::relay_probe::probe_detour;
 use crate::upstream::relays::{Middle, Relaying, Relays};
 
 /// A relay in `iad` that knows these relays in `sin`, and has no rule for their target.
-pub(crate) fn middle(
+pub(crate) fn transit(
     relays: &[SocketAddr],
     revoked: &Arc<AtomicBool>,
     change: impl FnOnce(&mut Relaying),
@@ -37,17 +37,17 @@ pub(crate) fn middle(
     Bed::set_up(forward(&[closed_port()]), Setup { relaying, ..Setup::default() })
 }
 
-/// What a node knows that has this direct relay in `sin`, and a detour through `middle`.
-pub(crate) fn ways(
+/// What a node knows that has this direct relay in `sin`, and a detour through `transit`.
+pub(crate) fn paths(
     direct: SocketAddr,
-    middle: SocketAddr,
+    transit: SocketAddr,
     state: RelayState,
     is_taken: bool,
 ) -> Arc<ArcSwap<Relays>> {
     let none = Relays::default();
     let mut relays = Relays::new([("sin".to_owned(), "sin1".to_owned(), direct)], &none);
     let through =
-        Middle { node: "iad1".into(), region: "iad".into(), address: middle, generation: 0 };
+        Middle { node: "iad1".into(), region: "iad".into(), address: transit, generation: 0 };
     let detour = relays.add_detour("sin", "sin1", through, &none);
     detour.replace_state(state);
     detour.set_taken(is_taken);
@@ -72,9 +72,9 @@ fn a_detour_carries_a_request_once_if_it_is_taken_or_the_direct_way_fails() {
         (address(&sin), RelayState::Unreachable, true, (200, false)),
         (closed_port(), RelayState::Unreachable, false, (502, false)),
     ] {
-        // The middle passes over a relay that is gone.
-        let iad = middle(&[closed_port(), address(&sin)], &Arc::default(), |_| ());
-        let fra = in_fra(&origin, ways(direct, address(&iad), state, is_taken), &Arc::default());
+        // The transit relay passes over a relay that is gone.
+        let iad = transit(&[closed_port(), address(&sin)], &Arc::default(), |_| ());
+        let fra = in_fra(&origin, paths(direct, address(&iad), state, is_taken), &Arc::default());
         let answer = post(&fra, "whole");
         assert_eq!(
             (status(&answer), iad.metrics.detour_bytes.load(Relaxed) > 0),
@@ -90,7 +90,7 @@ fn a_detour_carries_a_request_once_if_it_is_taken_or_the_direct_way_fails() {
 }
 
 #[test]
-fn the_middle_connects_only_directly_and_only_to_a_region_of_its_directory() {
+fn the_transit_relay_connects_only_directly_and_only_to_a_region_of_its_directory() {
     let sin = relay(only_from_sin(&[closed_port()]), &Arc::default());
     let (fra, known) = (node("fra", &Arc::default()), [address(&sin)]);
     let probe = |through: &Bed, region: &str| {
@@ -98,19 +98,19 @@ fn the_middle_connects_only_directly_and_only_to_a_region_of_its_directory() {
             with_runtime(probe_detour(&fra, region, ("iad", address(through)), Large, None));
         result.map(|(answer, _)| answer.node.to_string())
     };
-    let iad = middle(&known, &Arc::default(), |_| ());
+    let iad = transit(&known, &Arc::default(), |_| ());
     assert_eq!(probe(&iad, "sin"), Ok("sin1".to_owned()));
     for region in ["gru", "iad", "", &address(&sin).to_string()] {
         assert_eq!(probe(&iad, region), Err(Failure::ConnectRefused), "{region}");
     }
-    let own_detour = ways(closed_port(), address(&iad), RelayState::Serving, true);
+    let own_detour = paths(closed_port(), address(&iad), RelayState::Serving, true);
     for unwilling in [
-        middle(&[], &Arc::default(), |it| it.relays = own_detour),
-        middle(&known, &Arc::default(), |it| it.tunnels = None),
+        transit(&[], &Arc::default(), |it| it.relays = own_detour),
+        transit(&known, &Arc::default(), |it| it.tunnels = None),
     ] {
         assert_eq!(probe(&unwilling, "sin"), Err(Failure::ConnectRefused));
     }
-    let drained = middle(&known, &Arc::default(), |it| it.is_draining.store(true, Relaxed));
+    let drained = transit(&known, &Arc::default(), |it| it.is_draining.store(true, Relaxed));
     assert!(probe(&drained, "sin").is_ok(), "it is the last resort");
     let mislabelled = with_runtime(probe_detour(&fra, "sin", ("gru", address(&iad)), Large, None));
     assert_eq!(mislabelled.err(), Some(Failure::TlsCertificate));
@@ -123,10 +123,10 @@ fn a_websocket_ends_as_soon_as_any_of_the_three_nodes_learns_of_a_revocation() {
         let (origin, tunnels) = (Origin::start(shouting), Arc::default());
         let sin = relay(only_from_sin(&[origin.address]), &revoked[0]);
         let iad =
-            middle(&[address(&sin)], &revoked[1], |it| it.tunnels = Some(Arc::clone(&tunnels)));
+            transit(&[address(&sin)], &revoked[1], |it| it.tunnels = Some(Arc::clone(&tunnels)));
         let fra = in_fra(
             &origin,
-            ways(closed_port(), address(&iad), RelayState::Serving, true),
+            paths(closed_port(), address(&iad), RelayState::Serving, true),
             &revoked[2],
         );
         let mut client = fra.client();
@@ -142,12 +142,12 @@ fn a_websocket_ends_as_soon_as_any_of_the_three_nodes_learns_of_a_revocation() {
 }
 
 #[test]
-fn a_middle_without_room_refuses_one_request_and_its_detour_stays_in_use() {
+fn a_transit_relay_without_room_refuses_one_request_and_its_detour_stays_in_use() {
     let origin = Origin::start(echo);
     let sin = relay(only_from_sin(&[origin.address]), &Arc::default());
     let tunnels = Arc::new(Mutex::new(BTreeMap::from([("gru1".to_owned(), 1 << 20)])));
-    let iad = middle(&[address(&sin)], &Arc::default(), |it| it.tunnels = Some(tunnels.clone()));
-    let relays = ways(closed_port(), address(&iad), RelayState::Serving, true);
+    let iad = transit(&[address(&sin)], &Arc::default(), |it| it.tunnels = Some(tunnels.clone()));
+    let relays = paths(closed_port(), address(&iad), RelayState::Serving, true);
     relays.load().of_region("sin")[0].replace_state(RelayState::Unreachable);
     let fra = in_fra(&origin, relays.clone(), &Arc::default());
     assert_eq!(status(&post(&fra, "one too many")), 503);
@@ -164,12 +164,12 @@ fn a_middle_without_room_refuses_one_request_and_its_detour_stays_in_use() {
 fn a_request_that_waits_for_a_broken_link_takes_a_detour_that_is_found_meanwhile() {
     let origin = Origin::start(echo);
     let sin = relay(only_from_sin(&[origin.address]), &Arc::default());
-    let iad = middle(&[address(&sin)], &Arc::default(), |_| ());
+    let iad = transit(&[address(&sin)], &Arc::default(), |_| ());
     let broken = TcpListener::bind("127.0.0.1:0").unwrap();
     let direct = broken.local_addr().unwrap();
     let relays = knowing(&[direct], &Arc::default()).relays;
     let fra = in_fra(&origin, relays.clone(), &Arc::default());
-    let found = ways(direct, address(&iad), RelayState::Serving, true).load_full();
+    let found = paths(direct, address(&iad), RelayState::Serving, true).load_full();
     std::thread::spawn(move || {
         let _waiting = broken.accept().unwrap();
         relays.store(found);

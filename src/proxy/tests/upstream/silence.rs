@@ -14,7 +14,7 @@ use crate::tests::bed::{
     Bed, Origin, Setup, closed_port, eventually, forward, forward_by, ok, read_until, status,
 };
 use crate::tests::link::Link;
-use crate::tests::relays::detours::{middle, ways};
+use crate::tests::relays::detours::{paths, transit};
 use crate::tests::relays::requests::{address, first, knowing, node, only_from_sin, post, relay};
 use crate::upstream::relays::Relaying;
 
@@ -53,13 +53,13 @@ fn a_request_that_has_failed_does_not_reach_its_relay_after_the_repair() {
 }
 
 #[test]
-fn the_middle_of_a_detour_discards_a_request_that_has_failed() {
+fn the_transit_relay_of_a_detour_discards_a_request_that_has_failed() {
     let origin = Origin::start(ok);
     let rule = impatient(only_from_sin(&[origin.address]));
     let sin = relay(rule.clone(), &Arc::default());
     let link = Link::to(address(&sin));
-    let iad = middle(&[link.address], &Arc::default(), |_| ());
-    let relays = ways(closed_port(), address(&iad), RelayState::Serving, true);
+    let iad = transit(&[link.address], &Arc::default(), |_| ());
+    let relays = paths(closed_port(), address(&iad), RelayState::Serving, true);
     let relaying = Relaying { relays, ..node("fra", &Arc::default()) };
     let fra = Bed::set_up(rule, Setup { relaying, ..Setup::default() });
     fail_post(&fra, &link);

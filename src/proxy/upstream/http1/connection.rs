@@ -156,7 +156,7 @@ impl<B: Body<Data = Bytes> + Unpin> Connection<B> {
         }
         // A resumable upload keeps what has arrived before its client broke off.
         let waits_for_client = !self.outgoing.is_over() && !self.outgoing.is_partly_sent();
-        // The middle of a detour may hold bytes that it has acknowledged.
+        // The transit relay of a detour may hold bytes that it has acknowledged.
         if self.remote.is_relay || misses.is_some_and(|it| it > 0 || !waits_for_client) {
             self.stream.reset_on_drop();
         }

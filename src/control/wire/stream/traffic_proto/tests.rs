@@ -191,7 +191,7 @@ fn outcomes_arrive_beside_a_full_summary_on_a_stream_and_within_its_size_at_neig
         target_errors: vec![("https://app:443".to_owned(), TargetError::Certificate)],
         connections: Connections {
             usable: 9,
-            turned_away: 2,
+            refused: 2,
             failed: 3,
             fault: Some(ConnectionFault::Certificate),
             hosts: vec![TlsHost {

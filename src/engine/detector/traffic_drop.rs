@@ -1,25 +1,25 @@
 //! Finds out when the good requests of a rule have stopped coming, whatever came instead.
 //!
-//! The same test as for bad requests, with the missing ones in their place: a debt grows at half of the
-//! usual rate, and each good request repays one. What is usual is only learned without a debt.
+//! The same test as for bad requests, with the missing ones in their place: a deficit grows at half of the
+//! usual rate, and each good request lowers it by one. What is usual is only learned without a deficit.
 
 use super::{Incident, MAX_RISE_SECONDS, Tally};
 
 /// Watches the good requests of one rule.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Ebb {
+pub(crate) struct TrafficDrop {
     usual: Tally,
-    /// The seconds since there was no debt.
+    /// The seconds since there was no deficit.
     run: Tally,
-    debt: f64,
-    /// The second in which chance no longer explained the debt.
+    deficit: f64,
+    /// The second in which chance no longer explained the deficit.
     found: Option<u64>,
     /// The first second that is not judged yet, and its requests.
     second: u64,
     pending: f64,
 }
 
-impl Ebb {
+impl TrafficDrop {
     /// Counts good requests that were reported in this second.
     pub(crate) fn count(&mut self, second: u64, good: u64) {
         if good > 0 {
@@ -56,20 +56,20 @@ impl Ebb {
     }
 
     fn judge(&mut self, sample: Tally) {
-        let (due, limit) = self.usual.ebb_terms();
-        let debt = self.debt + due * sample.seconds - sample.good;
-        if debt >= limit {
-            self.found.get_or_insert(self.second + ((limit - self.debt) / due) as u64);
+        let (due, limit) = self.usual.deficit_terms();
+        let deficit = self.deficit + due * sample.seconds - sample.good;
+        if deficit >= limit {
+            self.found.get_or_insert(self.second + ((limit - self.deficit) / due) as u64);
         }
-        (self.debt, self.run) = (debt.clamp(0.0, limit), self.run.plus(sample));
+        (self.deficit, self.run) = (deficit.clamp(0.0, limit), self.run.plus(sample));
         self.second += sample.seconds as u64;
         let has_become_usual = self.run.seconds > MAX_RISE_SECONDS as f64;
-        if self.debt == 0.0 || has_become_usual {
+        if self.deficit == 0.0 || has_become_usual {
             let run = std::mem::take(&mut self.run);
             if self.found.take().is_none() || has_become_usual {
                 self.usual = self.usual.plus(run).as_baseline();
             }
-            self.debt = 0.0;
+            self.deficit = 0.0;
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::upstream::relays::Relay;
 
 /// How a request gets from this node to its target.
-pub(crate) enum Way {
+pub(crate) enum TargetPath {
     Direct,
     /// Over this node of the target's region.
     Relay(Arc<Relay>),
