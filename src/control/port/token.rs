@@ -87,8 +87,13 @@ impl Token {
             verifier: Arc::new(Verifier::new(token)),
         });
         let sessions = token.map(|token| Arc::new(Sessions::new(token.as_bytes())));
-        let (refused, in_use) = Default::default();
-        Token { secret, cluster: None, sessions, refused, in_use }
+        Token {
+            secret,
+            cluster: None,
+            sessions,
+            refused: Arc::default(),
+            in_use: TokensInUse::default(),
+        }
     }
 
     /// The same in a cluster with an authority: a certificate or a token of one's own counts, too, and

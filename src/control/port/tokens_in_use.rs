@@ -43,7 +43,7 @@ impl TokensInUse {
         let mut held = self.lock();
         if in_use.ends.is_none() && !is_of_former_key && !in_use.is_old {
             held.remove(&holder);
-        } else if held.len() < MOST || held.contains_key(&holder) {
+        } else if held.len() < MAX_HOLDERS || held.contains_key(&holder) {
             held.insert(holder, in_use);
         }
     }
@@ -85,5 +85,5 @@ impl TokensInUse {
 /// For how long tokens are valid that do not say it: those of earlier releases.
 const USUAL: Duration = Duration::from_secs(90 * 86_400);
 /// People and programs that are remembered.
-const MOST: usize = 100;
+const MAX_HOLDERS: usize = 100;
 const DAY: Duration = Duration::from_secs(86_400);

@@ -27,7 +27,7 @@ impl KnownHeads {
     /// Remembers a head; gives the one that was forgotten for it.
     pub fn insert(&mut self, head: &Head, line: Line) -> Option<(Position, Fingerprint)> {
         self.heads.insert((head.position(), head.fingerprint), line);
-        let full = self.heads.len() > MOST;
+        let full = self.heads.len() > MAX_HEADS;
         let lowest = full.then(|| self.heads.get_min().map(|(key, _)| *key)).flatten()?;
         self.heads.remove(&lowest);
         Some(lowest)
@@ -47,7 +47,7 @@ impl KnownHeads {
                 self.heads.insert(*key, line);
             }
         }
-        while self.heads.len() > MOST
+        while self.heads.len() > MAX_HEADS
             && let Some(lowest) = self.heads.get_min().map(|(key, _)| *key)
         {
             self.heads.remove(&lowest);
@@ -90,4 +90,4 @@ impl KnownHeads {
 }
 
 /// 80 bytes each: enough for a day with a commit every five seconds.
-const MOST: usize = 16_384;
+const MAX_HEADS: usize = 16_384;

@@ -36,7 +36,7 @@ impl Unmerged {
     /// A node holds this head. Whether writes have to wait for its ledger.
     pub(super) fn insert(&mut self, head: Head, node: &NodeId) -> bool {
         let key = (head.position(), head.fingerprint);
-        if self.heads.len() < MOST {
+        if self.heads.len() < MAX_HEADS {
             self.heads.insert(key, (head, node.clone()));
         }
         !self.excused.contains(&key)
@@ -67,4 +67,4 @@ impl Unmerged {
 /// Stands for the content of a head of which only the position is known.
 pub(super) const NOT_KNOWN: Fingerprint = Fingerprint([0; 32]);
 /// A fleet has a few.
-const MOST: usize = 1_024;
+const MAX_HEADS: usize = 1_024;

@@ -383,7 +383,7 @@ impl Tally {
     /// Of a baseline: half of its good requests a second, and the deficit of them that chance does not explain.
     fn deficit_terms(&self) -> (f64, f64) {
         let has_baseline = self.seconds >= MIN_SILENCE as f64;
-        let due = if has_baseline { self.good_rate() * MOST } else { 0.0 };
+        let due = if has_baseline { self.good_rate() * EXPECTED_TRAFFIC_SHARE } else { 0.0 };
         (due, MAX_SCORE * self.good_burst() + due * MIN_SILENCE as f64)
     }
 
@@ -434,7 +434,10 @@ impl Incident {
     pub(crate) fn is_collapse(&self) -> bool {
         let is_sudden =
             (self.found - self.since) as f64 <= SUSPICION_SECONDS + RECENT_BAD / self.rate;
-        self.is_certain && self.lost >= MOST && self.is_lasting(MOST) && is_sudden
+        self.is_certain
+            && self.lost >= REPLACED_SHARE
+            && self.is_lasting(REPLACED_SHARE)
+            && is_sudden
     }
 
     /// Whether it has lasted longer than the visit of a scanner.
@@ -455,8 +458,10 @@ pub(crate) fn second(moment: Moment) -> u64 {
 
 /// The share that is "nearly all".
 pub(crate) const NEARLY_ALL: f64 = 0.9;
-/// The share that is "most".
-pub(crate) const MOST: f64 = 0.5;
+/// Traffic varies, so only what is missing from this share of the usual good requests is a deficit.
+const EXPECTED_TRAFFIC_SHARE: f64 = 0.5;
+/// With this share of the good requests lost and of all requests bad, the bad ones have replaced them.
+const REPLACED_SHARE: f64 = 0.5;
 /// The score of an incident: four failures in a row reach it.
 const ALARM: f64 = 6.4;
 /// From here, about 150 good requests end an incident.

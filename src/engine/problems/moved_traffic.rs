@@ -7,11 +7,14 @@ use tradewind_model::rule::HostPattern;
 use tradewind_model::rule::outline::Outline;
 
 use super::rule_problems::Facts;
-use crate::detector::{Incident, MIN_SILENCE, MOST, NEARLY_ALL, second};
+use crate::detector::{Incident, MIN_SILENCE, NEARLY_ALL, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named};
 use crate::protection::host_index::HostIndex;
 use crate::refusals::changes::{Change, reroutings};
+
+/// The share of the missing requests that must appear elsewhere. It is low because visitors leave after an error.
+const MIN_MOVED_SHARE: f64 = 0.25;
 
 /// A commit after which a rule answers badly what another one has served.
 pub(super) struct Takeover<'a> {
@@ -34,7 +37,7 @@ pub(super) fn takeover<'a>(facts: &Facts<'a>, to: &RuleId) -> Option<Takeover<'a
         let before = change.outline_before().filter(|_| change.id == from).map(|it| &it.hosts);
         let is_certain = former.traffic_drop.incident(second(now)).is_some_and(|traffic_drop| {
             change.is_within(&traffic_drop.causes(0), now)
-                && incident.rate >= traffic_drop.rate * MOST / 2.0
+                && incident.rate >= traffic_drop.rate * MIN_MOVED_SHARE
         });
         // A new rule for one path takes too few requests for the other rule to miss them. It may also be
         // for sign-ins or streams.

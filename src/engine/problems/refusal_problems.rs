@@ -15,7 +15,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::refusal::{CERTIFICATE_EXPIRED, RefusalCause, RefusalReason};
 
 use super::auth_problems::auth_problems;
-use crate::detector::{MIN_ACTIVE_SECONDS, MIN_BASELINE, MOST, NEARLY_ALL, RECENT_BAD, second};
+use crate::detector::{MIN_ACTIVE_SECONDS, MIN_BASELINE, NEARLY_ALL, RECENT_BAD, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named};
 use crate::refusals::changes::{Versions, relevant_changes};
@@ -23,6 +23,10 @@ use crate::refusals::history::{Ongoing, RuleHistory};
 use crate::refusals::rise::{Rise, are_real_clients, effective_from, find_rise};
 use crate::traffic::fleet_traffic::FleetTraffic;
 
+/// Below this share of refused requests, the recent ones are too few to find the reason.
+const PARTIAL_SHARE: f64 = 0.5;
+/// A reason explains an incident if it has at least as many refusals as all others together.
+const MAIN_REASON_SHARE: f64 = 0.5;
 /// A rise is an error for this long after its commit. By then the refusals are probably intended, and
 /// it is a warning until `BLAME_PERIOD` ends.
 pub const ERROR_PERIOD: Duration = Duration::from_secs(1_800);
@@ -118,10 +122,12 @@ fn judge<'a>(
     };
     let recent = history.ongoing(reason, from..second(now), RECENT_BAD).filter(is_large);
     // The refusals of a smaller part of the clients take more requests to tell.
-    let partial = incident.filter(|it| it.share < MOST && cause != RefusalCause::RateLimit);
+    let partial =
+        incident.filter(|it| it.share < PARTIAL_SHARE && cause != RefusalCause::RateLimit);
     let all = partial
         .and_then(|it| history.ongoing(reason, from.max(it.since)..second(now), f64::INFINITY));
-    let ongoing = all.filter(|all| all.refused >= all.all_refused * MOST).or(recent)?;
+    let ongoing =
+        all.filter(|all| all.refused >= all.all_refused * MAIN_REASON_SHARE).or(recent)?;
     // A rule may have one partner as its only client, and scanners send no certificates.
     let has_expired = ongoing.auth_failure.as_deref() == Some(CERTIFICATE_EXPIRED);
     let without_commit = match cause {

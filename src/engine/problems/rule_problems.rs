@@ -14,7 +14,7 @@ use super::refusal_problems::ERROR_PERIOD;
 use super::relay_problems::reported_for_rule;
 use super::target_problems::TargetFaults;
 use super::{auth_problems, moved_traffic};
-use crate::detector::{Incident, MOST, NEARLY_ALL, second};
+use crate::detector::{Incident, NEARLY_ALL, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named};
 use crate::refusals::changes::{Change, Versions, blamed, edits};
@@ -124,7 +124,7 @@ impl<'a> Facts<'a> {
         let causes = rule.map(|rule| self.causes(id, rule, symptom)).unwrap_or_default();
         let is_explained =
             change.is_some_and(|it| it.after.age < ERROR_PERIOD) || !causes.text.is_empty();
-        let is_massive = incident.is_certain && incident.share >= MOST;
+        let is_massive = incident.is_certain && incident.share >= MASSIVE_SHARE;
         // Clients cause most of these symptoms themselves, and services choose the others.
         let severity = match symptom {
             Symptom::Rejected
@@ -298,6 +298,8 @@ impl Trouble<'_> {
     }
 }
 
+/// From this share of bad requests on, a few odd clients no longer explain a symptom.
+const MASSIVE_SHARE: f64 = 0.5;
 /// Targets and regions that are named as the cause.
 const NAMED_CAUSES: usize = 2;
 /// The default time for a response head.

@@ -8,7 +8,7 @@ use tradewind_model::reports::outcome_counts::{Symptom, TargetError};
 use tradewind_model::rule::TargetAddress;
 
 use super::relay_problems::is_hidden_by_relays;
-use crate::detector::{MIN_SILENCE, MOST, second};
+use crate::detector::{MIN_SILENCE, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, named};
 use crate::traffic::fleet_traffic::{FleetTraffic, WINDOW};
@@ -141,7 +141,7 @@ fn rejecting<'a>(traffic: &FleetTraffic, rules: &'a Rules, second: u64) -> Targe
             });
             let serves: Vec<bool> = siblings.map(|(_, it)| it.share() <= 1.0 - REJECTED).collect();
             let serving = serves.iter().filter(|serves| **serves).count();
-            if serving > 0 && serving as f64 >= serves.len() as f64 * MOST {
+            if serving > 0 && serving as f64 >= serves.len() as f64 * MIN_SERVING_SIBLINGS {
                 let status = traffic.outcomes.rules.get(id).map_or(0, |watch| watch.rejected_with);
                 let answer =
                     if status == 0 { "with gRPC errors".to_owned() } else { status.to_string() };
@@ -226,6 +226,8 @@ fn finding(same: &[(&TargetAddress, &Fault<'_>)], rules: &Rules) -> Finding {
     found
 }
 
+/// Unless this share of the other targets serves, the requests are at fault and not one target.
+const MIN_SERVING_SIBLINGS: f64 = 0.5;
 /// A target rejects at least this share, and serves as much.
 const REJECTED: f64 = 0.8;
 /// From this many targets on, those with the same fault are one problem.

@@ -207,12 +207,11 @@ fn the_target_that_fails_requests_is_named_before_one_that_only_fails_its_check(
     for (failing, unchecked) in [(0, 1), (1, 0)] {
         let (rules, mut traffic) = (shop(&[1, 1]), FleetTraffic::default());
         let mut summary = second(failing, 10, TargetCondition::Ejected);
-        let (attempts, latencies) = Default::default();
         let state = TargetCondition::Down;
         summary.rules[0].targets.push(TargetTraffic {
             place: unchecked,
-            attempts,
-            latencies,
+            attempts: Default::default(),
+            latencies: Default::default(),
             state,
         });
         (0..5).for_each(|now| {

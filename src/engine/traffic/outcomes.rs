@@ -239,21 +239,18 @@ impl FleetOutcomes {
 
 impl NodeWatch {
     fn new() -> NodeWatch {
-        let [failed, shed, refused_connections] = [Norm::Rare; 3].map(Detector::new);
-        let (unrouted, are_malformed, unusable, fault, hosts, redirects, heard, failing_checks) =
-            Default::default();
         NodeWatch {
-            unrouted,
-            are_malformed,
-            failed,
-            shed,
-            refused_connections,
-            unusable,
-            fault,
-            hosts,
-            redirects,
-            heard,
-            failing_checks,
+            failed: Detector::new(Norm::Rare),
+            shed: Detector::new(Norm::Rare),
+            refused_connections: Detector::new(Norm::Rare),
+            unrouted: Detector::default(),
+            are_malformed: false,
+            unusable: Detector::default(),
+            fault: None,
+            hosts: Vec::new(),
+            redirects: false,
+            heard: 0,
+            failing_checks: Vec::new(),
         }
     }
 

@@ -11,15 +11,19 @@ use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
 
 use super::fleet_traffic::Median;
 use crate::detector::traffic_drop::TrafficDrop;
-use crate::detector::{Detector, Incident, MOST, Norm, RECENT_BAD};
+use crate::detector::{Detector, Incident, Norm, RECENT_BAD};
 
+/// A rule with this share of slow requests is slow by its nature, so more of them are no incident.
+const USUALLY_SLOW_SHARE: f64 = 0.5;
+/// A rule that fails as many requests as it serves is reported even without a better past.
+const PREVAILING_SHARE: f64 = 0.5;
 const SOON: Norm = Norm::Baseline { share: 0.2, delay: 15 };
 /// Long polls and streams.
 const LATE: Norm = Norm::Baseline { share: 0.02, delay: 150 };
 
 /// Refusals are watched with their reasons, in `refusals`.
 const WATCHED: [(Symptom, Norm); 9] = [
-    (Symptom::Slow, Norm::Baseline { share: MOST, delay: 0 }),
+    (Symptom::Slow, Norm::Baseline { share: USUALLY_SLOW_SHARE, delay: 0 }),
     (Symptom::Failed, Norm::Rare),
     (Symptom::Rejected, Norm::Usual),
     (Symptom::Cancelled, Norm::Usual),
@@ -110,7 +114,8 @@ impl RuleWatch {
 
     /// The symptom that most requests have, even if that has never been different.
     pub(crate) fn prevailing(&self, second: u64) -> Option<(Symptom, Incident)> {
-        let incident = self.unserved.incident(second).filter(|it| it.is_lasting(MOST))?;
+        let incident =
+            self.unserved.incident(second).filter(|it| it.is_lasting(PREVAILING_SHARE))?;
         Some((Symptom::ALL.into_iter().max_by_key(|symptom| self.recent[*symptom])?, incident))
     }
 }

@@ -15,7 +15,7 @@ pub(super) fn rate_limit(mut settings: Settings, location: &str, route: &mut Rou
     let average = settings.number("average").unwrap_or(0);
     let period = settings.read("period", |value| parse_duration(&duration(&text_of(value)?)).ok());
     let period = period.map_or(1.0, |period| period.as_secs_f64());
-    let burst = settings.number("burst").unwrap_or(1).clamp(1, MOST);
+    let burst = settings.number("burst").unwrap_or(1).clamp(1, MAX_COUNT);
     let key = settings.section("sourceCriterion").and_then(|key| client(key, location, route));
     let is_shared = settings.section("redis").is_some();
     // Zero is no limit.
@@ -38,7 +38,7 @@ fn rate(average: u64, period: f64) -> String {
     let counts = units.map(|(unit, length)| (average as f64 * length / period, unit));
     let exact = counts.iter().find(|(count, _)| *count >= 1.0 && count.fract() == 0.0);
     let (count, unit) = exact.unwrap_or(&counts[2]);
-    format!("{}/{unit}", (count.round() as u64).clamp(1, MOST))
+    format!("{}/{unit}", (count.round() as u64).clamp(1, MAX_COUNT))
 }
 
 /// What counts as one client, unless it is the address.
@@ -166,4 +166,4 @@ pub(super) fn compression(mut settings: Settings, location: &str, route: &mut Ro
 }
 
 /// The largest number in a limit.
-const MOST: u64 = 1_000_000;
+const MAX_COUNT: u64 = 1_000_000;

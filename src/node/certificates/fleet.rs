@@ -99,18 +99,17 @@ impl FleetCertificates {
         challenges: Arc<ArcSwap<Challenges>>,
         (certificates, demand): (Option<Arc<Certificates>>, Arc<Demand>),
     ) -> FleetCertificates {
-        let (seen, records, opened, unusable, missing) = Default::default();
         let mut all = FleetCertificates {
             view,
             keys,
             challenges,
             certificates,
             demand,
-            seen,
-            records,
-            opened,
-            unusable,
-            missing,
+            seen: None,
+            records: BTreeMap::default(),
+            opened: BTreeMap::default(),
+            unusable: BTreeSet::default(),
+            missing: BTreeSet::default(),
         };
         all.update();
         all

@@ -67,8 +67,12 @@ impl RelayAccess {
 
 impl RelayProblems {
     pub(crate) fn new(access: RelayAccess) -> RelayProblems {
-        let (targets, blocked) = Default::default();
-        RelayProblems { access, searched: Weak::new(), targets, blocked }
+        RelayProblems {
+            access,
+            searched: Weak::new(),
+            targets: BTreeMap::default(),
+            blocked: BTreeMap::default(),
+        }
     }
 
     /// The current problems, the worst first.

@@ -58,8 +58,15 @@ impl Authority {
         status: Arc<AcmeStatus>,
     ) -> Result<Authority, String> {
         let client = AuthorityClient::new(settings.authorities.as_deref())?;
-        let (open, lost) = Default::default();
-        Ok(Authority { settings, client, records, cluster, status, open, lost })
+        Ok(Authority {
+            settings,
+            client,
+            records,
+            cluster,
+            status,
+            open: Mutex::default(),
+            lost: Default::default(),
+        })
     }
 
     /// The account, which is made if there is none.

@@ -27,8 +27,15 @@ impl Demand {
     /// With the names that clients want.
     pub fn new() -> (Demand, mpsc::Receiver<String>) {
         let (wanted, names) = mpsc::channel(WAITING);
-        let (is_on, asked, decided) = Default::default();
-        (Demand { is_on, wanted, asked, decided }, names)
+        (
+            Demand {
+                is_on: AtomicBool::default(),
+                wanted,
+                asked: Mutex::default(),
+                decided: Default::default(),
+            },
+            names,
+        )
     }
 
     pub fn set(&self, is_on: bool) {

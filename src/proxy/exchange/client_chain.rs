@@ -57,8 +57,12 @@ mod tests {
     #[test]
     fn a_decision_holds_for_its_own_settings_and_until_its_end() {
         let settings = || {
-            let (authorities, names, copied) = Default::default();
-            Arc::new(CertificateAuth { authorities, names, is_optional: false, copied })
+            Arc::new(CertificateAuth {
+                authorities: Default::default(),
+                names: Default::default(),
+                is_optional: false,
+                copied: Default::default(),
+            })
         };
         let (chain, one, other) = (ClientChain::new(&[]), settings(), settings());
         let refuse = |_: &[_]| (Err(AuthFailure::CertificateExpired), u64::MAX);

@@ -123,7 +123,7 @@ async fn converse(
         received.drain(..upload);
         match (file, named) {
             (Some((_, response)), _) => stream.write_all(response).await?,
-            (None, Some(bytes)) => stream.write_all(&answer(bytes.min(MOST))).await?,
+            (None, Some(bytes)) => stream.write_all(&answer(bytes.min(MAX_BODY_BYTES))).await?,
             (None, None) => stream.write_all(&usual).await?,
         }
     }
@@ -153,6 +153,6 @@ static SITE: LazyLock<Vec<(&str, Vec<u8>)>> =
 /// Connections that wait to be taken; thousands of WebSockets may come at once.
 const BACKLOG: u32 = 4_096;
 /// Bytes that a request may name.
-const MOST: usize = 64 << 20;
+const MAX_BODY_BYTES: usize = 64 << 20;
 /// How long what is under way may take when it ends.
 const FAREWELL: Duration = Duration::from_secs(2);

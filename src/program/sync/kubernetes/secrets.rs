@@ -56,8 +56,16 @@ pub(super) struct SecretSync {
 
 impl SecretSync {
     pub(super) fn new(api: Api, prefix: SharedPrefix, now: fn() -> WallTime) -> SecretSync {
-        let (contents, fetched, faults, logged) = Default::default();
-        SecretSync { api, prefix, now, fetched, is_listed: false, contents, faults, logged }
+        SecretSync {
+            api,
+            prefix,
+            now,
+            fetched: Contents::default(),
+            is_listed: false,
+            contents: BTreeMap::default(),
+            faults: SecretFaults::default(),
+            logged: BTreeSet::default(),
+        }
     }
 
     /// Follows the `references` until their sender is dropped. A change of the `faults` is also

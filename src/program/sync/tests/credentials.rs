@@ -114,13 +114,12 @@ async fn the_next_step_fits_the_reason_why_the_cluster_cannot_be_read() {
         let url = script.lock().unwrap().url.clone();
         let folder = tempfile::tempdir().unwrap();
         let api = with_plugin(folder.path(), &url, plugin);
-        let (choices, duties) = Default::default();
         let cluster = Kubernetes {
             allows_external_names: false,
             api,
             controller: String::new(),
-            choices,
-            duties,
+            choices: Default::default(),
+            duties: Default::default(),
         };
         let failure = cluster.source().await.unwrap_err();
         assert!(failure.next_step().unwrap().contains(step), "{failure}");

@@ -46,8 +46,12 @@ impl<'a> Places<'a> {
         selector: &'a Selector,
         mut choose: impl FnMut(&[usize]) -> Option<usize>,
     ) -> Places<'a> {
-        let (offer_of, offers) = Default::default();
-        let mut places = Places { eligible, selector, offer_of, offers };
+        let mut places = Places {
+            eligible,
+            selector,
+            offer_of: SmallVec::default(),
+            offers: SmallVec::default(),
+        };
         let mut known = selector.places();
         for &(index, fitness) in &eligible.targets {
             let Candidate { cell, set, .. } = eligible.candidates[index];

@@ -23,9 +23,18 @@ impl Pool {
     fn new(balance: Balance, distances: impl Iterator<Item = f64>) -> Pool {
         let cells: Vec<_> = distances.map(|net| TargetCell::new(Some(ms(net)))).collect();
         let (sets, down) = (vec![None; cells.len()], vec![false; cells.len()]);
-        let (selector, shortlist, looks) = Default::default();
         let rng = ChaCha8Rng::seed_from_u64(8);
-        Pool { cells, balance, sets, down, selector, shortlist, rng, now: start(), looks }
+        Pool {
+            cells,
+            balance,
+            sets,
+            down,
+            selector: Selector::default(),
+            shortlist: Shortlist::default(),
+            rng,
+            now: start(),
+            looks: Cell::default(),
+        }
     }
 
     /// Sends so many requests of 1 ms, and counts those of each target.

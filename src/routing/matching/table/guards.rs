@@ -124,8 +124,13 @@ impl<T> Guard<T> {
 impl<T> Guards<T> {
     /// No guards. The seed is as in `Table::new`.
     pub fn new(seed: u64) -> Guards<T> {
-        let (exact, suffix, any) = Default::default();
-        Guards { by_id: OrdMap::new(), exact, suffix, any, seed: Seed::new(seed) }
+        Guards {
+            by_id: OrdMap::new(),
+            exact: Trie::default(),
+            suffix: Trie::default(),
+            any: Paths::default(),
+            seed: Seed::new(seed),
+        }
     }
 
     /// Whether there is no guard.

@@ -59,7 +59,7 @@ fn read(
 ) -> Option<Filter> {
     settings.require("rate", findings);
     let rate = settings.read("rate", rate, findings);
-    let burst = settings.whole("burst", 1..=MOST, findings);
+    let burst = settings.whole("burst", 1..=MAX_COUNT, findings);
     let key = settings.section("key", findings).map_or(ClientKey::Address, |mut section| {
         read_key(&mut section, reading.matching, findings).unwrap_or(ClientKey::Address)
     });
@@ -165,7 +165,7 @@ fn rate(text: &str) -> Result<Rate, Flaw> {
     let (count, unit) = (count.trim(), unit.trim());
     let known = UNITS.iter().find(|(name, _)| *name == unit);
     if let Some(unit) = known
-        && let Some(count) = count.parse().ok().filter(|count| (1..=MOST).contains(count))
+        && let Some(count) = count.parse().ok().filter(|count| (1..=MAX_COUNT).contains(count))
     {
         return Ok(Rate { count, unit });
     }
@@ -203,7 +203,7 @@ const OTHER_UNITS: [(&str, &str); 12] = [
     ("24h", "day"),
 ];
 /// The largest count and burst.
-const MOST: u32 = 1_000_000;
+const MAX_COUNT: u32 = 1_000_000;
 
 #[cfg(test)]
 mod tests {
