@@ -48,7 +48,7 @@ pub fn reason(text: String) -> String {
 }
 
 /// The characters that fit into so many bytes.
-pub(crate) fn beginning(text: &str, bytes: usize) -> &str {
+pub fn beginning(text: &str, bytes: usize) -> &str {
     (0..=bytes.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
 }
 

@@ -20,8 +20,8 @@ use tradewind_control::port::caller::Caller;
 use tradewind_control::port::host_rights::refuse_changes;
 use tradewind_control::port::problem;
 use tradewind_control::wire::commit_note::note_from_headers;
-use tradewind_control::wire::peer::write_proto::ForwardedWrite;
 use tradewind_control::wire::problem_document::ProblemDocument;
+use tradewind_engine::commits::write::Intent;
 use tradewind_engine::port::{Expected, OverrideWrite, WriteRefused};
 use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::{RuleId, Version, WriteId};
@@ -425,7 +425,7 @@ fn version_too_low(writes: &[OverrideWrite], set: &RuleSet) -> Option<WriteRefus
 }
 
 /// Converts writes to the form in which an orchestrator reads them.
-fn to_forward(writes: &[OverrideWrite], set: &RuleSet) -> Vec<ForwardedWrite> {
+fn to_forward(writes: &[OverrideWrite], set: &RuleSet) -> Vec<Intent> {
     let forward = |write: &OverrideWrite| {
         let current = set.effective(&write.id).map(|rule| rule.version);
         let expected = match &write.expected {
@@ -436,12 +436,12 @@ fn to_forward(writes: &[OverrideWrite], set: &RuleSet) -> Vec<ForwardedWrite> {
         let (id, body) = (write.id.clone(), write.body.clone());
         match write.version {
             Some(named) if Some(named) > current => {
-                ForwardedWrite { id, body, expected, version: Some(named) }
+                Intent { id, body, expected, version: Some(named) }
             }
             // An edit of a version that was read: it must still be the current one.
             named => {
                 let expected = expected.or(named.map(Version::get));
-                ForwardedWrite { id, body, expected, version: None }
+                Intent { id, body, expected, version: None }
             }
         }
     };

@@ -19,11 +19,10 @@ use tonic_health::pb::health_client::HealthClient;
 use tonic_types::StatusExt;
 use tradewind_control::wire::commit_note::add_note;
 use tradewind_control::wire::fleet::selection::Selection;
-use tradewind_control::wire::peer::write_proto::{
-    ForwardedResult, ForwardedWrite, apply_request, read_apply,
-};
+use tradewind_control::wire::peer::write_proto::{ForwardedResult, apply_request, read_apply};
 use tradewind_control::wire::purges::request::PurgeRequest;
 use tradewind_control::wire::purges::response::Purged;
+use tradewind_engine::commits::write::Intent;
 use tradewind_model::ids::WriteId;
 use tradewind_model::ledger::commit_note::CommitNote;
 use tradewind_model::network::without_brackets;
@@ -177,7 +176,7 @@ impl Orchestrators {
     /// Sends the writes to the orchestrator that the node follows.
     pub(crate) async fn apply(
         &self,
-        writes: &[ForwardedWrite],
+        writes: &[Intent],
         id: &WriteId,
         note: &CommitNote,
     ) -> Forwarded {
@@ -199,7 +198,7 @@ impl Orchestrators {
     async fn apply_at(
         &self,
         channel: Channel,
-        writes: &[ForwardedWrite],
+        writes: &[Intent],
         id: &WriteId,
         note: &CommitNote,
     ) -> Forwarded {

@@ -1,5 +1,6 @@
 //! A write that a node forwards to an orchestrator, as protobuf and back.
 
+use tradewind_engine::commits::write::Intent;
 use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::{RuleId, Version, WriteId};
 use tradewind_model::ledger::head::Position;
@@ -9,19 +10,6 @@ use tradewind_proto::v1::rule_write;
 use tradewind_proto::{field, v1 as proto};
 use tradewind_rules::schema::problems::Problems;
 use tradewind_rules::wire::document::rule_to_proto;
-
-/// One rule to be written through an orchestrator.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ForwardedWrite {
-    /// Which rule.
-    pub id: RuleId,
-    /// What it shall say.
-    pub body: Body,
-    /// The version that must be current; 0 for none.
-    pub expected: Option<u64>,
-    /// A higher version than the next one.
-    pub version: Option<Version>,
-}
 
 /// What a write made.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +24,7 @@ pub struct ForwardedResult {
 
 /// The request that stands for these writes.
 pub fn apply_request(
-    writes: &[ForwardedWrite],
+    writes: &[Intent],
     write_id: &WriteId,
 ) -> Result<proto::ApplyRulesRequest, Problems> {
     let writes = writes

@@ -12,9 +12,10 @@ use tradewind_model::limits;
 use tradewind_model::protocol::purge::{Purge, PurgeScope};
 use tradewind_model::protocol::purge_batch::MAX_PURGES;
 use tradewind_model::rule::HostPattern;
+use tradewind_proto::codecs::AsIs;
 use tradewind_proto::conversions::purges::{MAX_HOSTS, MAX_TEXT_BYTES};
 use tradewind_proto::convert::Field;
-use tradewind_proto::v1 as proto;
+use tradewind_proto::{field, message, v1 as proto};
 use tradewind_routing::matching::matcher;
 use tradewind_rules::schema::text::host_pattern;
 
@@ -40,6 +41,19 @@ pub struct PurgeFields {
     pub timeout_ms: u32,
     pub author: String,
 }
+
+// `parse` checks the texts, with better messages.
+message!(PurgeFields as proto::PurgeRequest {
+    urls = AsIs,
+    hosts = AsIs,
+    prefixes = AsIs,
+    tags = AsIs,
+    all,
+    soft,
+    wait,
+    timeout_ms,
+    author = AsIs,
+});
 
 /// A valid request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,7 +86,7 @@ impl PurgeFields {
             let (host, scope) = url_scope(url)?;
             covered.push((vec![host], scope));
         }
-        let author = &self.author[..self.author_length()];
+        let author = field::beginning(&self.author, limits::WORD_BYTES);
         let purges = covered.into_iter().map(|(hosts, scope)| Purge {
             hosts,
             scope,
@@ -81,23 +95,6 @@ impl PurgeFields {
             rule_prefixes: Vec::new(),
         });
         Ok(PurgeRequest { purges: purges.collect(), wait: wait(self.wait, self.timeout_ms)? })
-    }
-
-    pub fn message(self) -> proto::PurgeRequest {
-        let PurgeFields { urls, hosts, prefixes, tags, all, soft, wait, timeout_ms, author } = self;
-        let forwarded = Vec::new();
-        proto::PurgeRequest {
-            urls,
-            hosts,
-            prefixes,
-            tags,
-            all,
-            soft,
-            wait,
-            timeout_ms,
-            author,
-            forwarded,
-        }
     }
 
     /// `scopes` is the number of purges that need `hosts`.
@@ -126,12 +123,6 @@ impl PurgeFields {
         let patterns = named.map(|host| read_host(host)).collect::<Result<Vec<_>, _>>()?;
         Ok(if patterns.len() < self.hosts.len() { Vec::new() } else { patterns })
     }
-
-    /// How much of the author's name is kept.
-    fn author_length(&self) -> usize {
-        let longest = self.author.len().min(limits::WORD_BYTES);
-        (0..=longest).rev().find(|end| self.author.is_char_boundary(*end)).unwrap_or(0)
-    }
 }
 
 impl PurgeRequest {
@@ -146,20 +137,17 @@ impl PurgeRequest {
     }
 
     pub fn from_message(message: proto::PurgeRequest) -> Result<PurgeRequest, InvalidPurge> {
-        let proto::PurgeRequest { urls, hosts, prefixes, tags, all, soft, .. } = message;
-        let (is_awaited, timeout_ms, author) = (message.wait, message.timeout_ms, message.author);
         if message.forwarded.is_empty() {
-            let wait = is_awaited;
-            let fields =
-                PurgeFields { urls, hosts, prefixes, tags, all, soft, wait, timeout_ms, author };
-            return fields.parse();
+            let fields = PurgeFields::from_wire(&message, "purge");
+            return fields.map_err(|error| InvalidPurge(error.to_string()))?.parse();
         }
+        let proto::PurgeRequest { urls, hosts, prefixes, tags, all, timeout_ms, .. } = message;
         let has_others = all || [urls, hosts, prefixes, tags].iter().any(|list| !list.is_empty());
         if has_others || message.forwarded.len() > MAX_PURGES {
             return invalid(format!("`forwarded` has up to {MAX_PURGES} purges, and stands alone"));
         }
         match Vec::from_wire(&message.forwarded, "forwarded") {
-            Ok(purges) => Ok(PurgeRequest { purges, wait: wait(is_awaited, timeout_ms)? }),
+            Ok(purges) => Ok(PurgeRequest { purges, wait: wait(message.wait, timeout_ms)? }),
             Err(error) => invalid(format!("a forwarded purge is not valid: {error}")),
         }
     }

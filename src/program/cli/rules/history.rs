@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
+use tradewind_control::wire::fleet::document::changes::VersionChange;
 use tradewind_model::ids::RuleId;
 use tradewind_model::limits::HISTORY;
 use tradewind_model::moment::millis;
@@ -18,7 +19,7 @@ use super::differences::HeldRules;
 use crate::cli::author::WriteArguments;
 use crate::cli::connection::FleetArguments;
 use crate::cli::values::rule_id;
-use crate::console::client::{Changed, Client, RuleChange, Stored, Write};
+use crate::console::client::{Changed, Client, Stored, Write};
 use crate::console::confirm::{ask, can_ask};
 use crate::console::failure::Failure;
 use crate::console::output;
@@ -118,7 +119,7 @@ fn changed_rules(one: &Changed) -> String {
     parts.join(", ")
 }
 
-fn change(RuleChange { id, from, to }: &RuleChange) -> String {
+fn change(VersionChange { id, from, to }: &VersionChange) -> String {
     match (from, to) {
         (_, None) => format!("{id} deleted"),
         (0, Some(to)) => format!("{id} v{to} (new)"),

@@ -36,7 +36,7 @@ pub(crate) use self::groups::{ForgottenGroup, GroupTokenRequest, RevokedGroup};
 pub(crate) use self::heartbeats::{Acknowledgement, HeartbeatClient};
 pub(crate) use self::identity::{Revoked, TokenRequest, TokenRow};
 pub(crate) use self::rollouts::{Staging, Started};
-pub(crate) use self::rules::{Applied, Changed, Earlier, RuleChange, Stored, Write};
+pub(crate) use self::rules::{Applied, Changed, Earlier, Stored, Write};
 use crate::console::bearer::Bearer;
 use crate::console::credential::{after_refusal, connector};
 use crate::console::failure::Failure;

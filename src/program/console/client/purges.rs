@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use tradewind_control::wire::purges::request::PurgeFields;
 use tradewind_control::wire::purges::response::{Purged, listed_json};
+use tradewind_proto::convert::Field;
 use tradewind_proto::v1::ListPurgesRequest;
 use tradewind_proto::v1::purge_service_client::PurgeServiceClient;
 
@@ -13,7 +14,7 @@ impl Client {
     /// Issues purges, and waits for the nodes if `fields` says so.
     pub(crate) async fn purge(&self, fields: PurgeFields) -> Result<Purged, Failure> {
         let mut service = PurgeServiceClient::new(self.channel());
-        let answer = service.purge(self.request(fields.message()));
+        let answer = service.purge(self.request(fields.to_wire()));
         let answer = self.ask("the purge was not confirmed", answer).await?;
         Purged::from_message(answer).map_err(|error| {
             Failure::failed(format!("the orchestrator's answer cannot be read: {error}"))

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use serde::Serialize;
 use tonic::Streaming;
+use tradewind_control::wire::fleet::document::changes::VersionChange;
 use tradewind_control::wire::grpc_status::was_not_sent;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::head::Position;
@@ -107,16 +108,8 @@ pub(crate) struct Changed {
     pub(crate) author: String,
     pub(crate) message: String,
     /// The first of them.
-    pub(crate) rules: Vec<RuleChange>,
+    pub(crate) rules: Vec<VersionChange>,
     pub(crate) rules_total: u64,
-}
-
-/// A rule that a commit changed: the version before, 0 for none, and after.
-#[derive(Serialize)]
-pub(crate) struct RuleChange {
-    pub(crate) id: String,
-    pub(crate) from: u64,
-    pub(crate) to: Option<u64>,
 }
 
 impl Client {
@@ -284,7 +277,7 @@ impl From<proto::RecentChange> for Changed {
     fn from(one: proto::RecentChange) -> Changed {
         let at = position(one.position.as_ref());
         let rules = one.rules.into_iter();
-        let change = |rule: proto::ChangedRule| RuleChange {
+        let change = |rule: proto::ChangedRule| VersionChange {
             id: rule.id,
             from: rule.previous_version,
             to: rule.version,
