@@ -10,11 +10,10 @@ use clap::{ArgMatches, Args, Command, FromArgMatches};
 use tokio::net::TcpStream;
 use tradewind_model::ids::NodeId;
 use tradewind_platform::identity::grant::Grant;
-use tradewind_proto::v1::NodeStatus;
 
 use super::completion;
 use super::values::entries;
-use crate::console::client::{Client, START_ONE};
+use crate::console::client::{Client, NodeStatus, START_ONE};
 use crate::console::clusters::Clusters;
 use crate::console::credential::{Credential, local_operator};
 use crate::console::failure::Failure;

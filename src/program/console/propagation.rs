@@ -1,9 +1,8 @@
 //! How far a commit has come, as text and as JSON.
 
 use serde_json::{Value, json};
-use tradewind_proto::v1::{NodeRejection, NodeStatus, RejectedRule};
 
-use super::client::Propagation;
+use super::client::{NodeRejection, NodeStatus, Propagation, RejectedRule};
 use super::output::lines;
 
 /// How far a commit has come, as text.

@@ -1,8 +1,8 @@
 //! The nodes in `status`, as a table and as JSON.
 
 use serde_json::{Value, json};
-use tradewind_proto::v1::{NodeStatus, Report};
 
+use crate::console::client::{NodeStatus, Report};
 use crate::console::output;
 use crate::console::propagation::{ago, span};
 

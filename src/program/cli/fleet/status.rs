@@ -5,14 +5,13 @@ use serde_json::{Value, json};
 use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_control::wire::peer::json::status::StatusDocument;
 use tradewind_model::text::plural::plural;
-use tradewind_proto::v1::NodeStatus;
 
 use super::node_status;
 use super::node_table::{self, is_lost, is_summarised};
 use crate::cli::access::groups;
 use crate::cli::completion;
 use crate::cli::connection::{ClientArguments, FleetArguments};
-use crate::console::client::Fleet;
+use crate::console::client::{Fleet, NodeStatus};
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::http::read;

@@ -3,7 +3,8 @@
 use serde::Serialize;
 use serde_json::{Value, json};
 use tradewind_model::reports::traffic::share;
-use tradewind_proto::v1::{RequestCounts, RolloutComparison, RolloutGroup, RolloutStatus};
+
+use crate::console::client::{RequestCounts, RolloutComparison, RolloutGroup, RolloutStatus};
 
 /// The requests of the nodes with one version, in some time.
 #[derive(Serialize)]

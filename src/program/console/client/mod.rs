@@ -28,6 +28,11 @@ use tradewind_node::subscriber::failure::{NOT_GRPC, is_not_grpc};
 use tradewind_platform::http_client::client::root_cause;
 use tradewind_platform::identity::stream::is_other_cluster;
 use tradewind_proto::v1 as proto;
+// The rows that commands show as the orchestrator sends them.
+pub(crate) use tradewind_proto::v1::{
+    NodeRejection, NodeStatus, RejectedRule, Report, RequestCounts, RolloutComparison,
+    RolloutGroup, RolloutStatus,
+};
 
 pub(crate) use self::certificates::{CertificateList, CertificateRow, UploadRow};
 pub(crate) use self::control::{RecoverRequest, Recovery};
