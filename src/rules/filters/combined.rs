@@ -68,9 +68,10 @@ impl ActiveFilters {
     }
 
     /// Those that apply to a connection that is passed through.
-    pub fn for_connections(self) -> ActiveFilters {
-        let protection = self.protection();
-        ActiveFilters { access_log: self.access_log, ..protection }
+    pub fn for_connections(mut self) -> ActiveFilters {
+        let limits = std::mem::take(&mut self.limits);
+        let auth = std::mem::take(&mut self.auth);
+        ActiveFilters { limits, auth, ..self.only_access() }
     }
 
     /// The filters that protect, without the others.

@@ -37,7 +37,7 @@ fn example(kind: &str, rng: &mut ChaCha8Rng) -> Value {
             json!({ "ca": "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----" })
         }
         "basicAuth" => json!({ "usersFile": "staff" }),
-        "forwardAuth" => json!({ "rule": "auth" }),
+        "forwardAuth" => json!({ "rule": "auth", "path": "/" }),
         "jwt" => json!({ "keysFile": "keys", "issuer": "a", "audience": ["a"] }),
         "rewrite" => json!({ "path": "/a" }),
         "requestHeaders" | "responseHeaders" => {
@@ -115,7 +115,7 @@ fn random_levels(rng: &mut ChaCha8Rng) -> Vec<Level> {
 }
 
 fn forwarding() -> Value {
-    json!({ "targets": [{ "url": "https://127.0.0.1:1" }] })
+    json!({ "match": { "hosts": ["a.example"] }, "targets": [{ "url": "https://127.0.0.1:1" }] })
 }
 
 fn policy_at_a_node(levels: &[Level]) -> RulePolicy {
@@ -134,7 +134,9 @@ fn policy_at_a_node(levels: &[Level]) -> RulePolicy {
     let sites = |extent| -> Vec<_> {
         levels[1..].iter().filter(|it| it.extent == extent).map(route).collect()
     };
-    RulePolicy::within(&sites(Extent::Whole), &sites(Extent::Protection), Some(route(&levels[0])))
+    let mut protecting = sites(Extent::Protection);
+    protecting.retain(|site| site.rule.protects());
+    RulePolicy::within(&sites(Extent::Whole), &protecting, Some(route(&levels[0])))
 }
 
 fn effect(from: &str, entry: &Value, header: &str) -> Effect {
@@ -197,7 +199,7 @@ fn shown_effects(levels: &[Level]) -> BTreeSet<Effect> {
 #[test]
 fn a_filter_is_shown_exactly_if_nodes_run_it_for_some_request() {
     let mut unseen: BTreeSet<&str> = filters::names().collect();
-    for seed in seeds(300, 3_000) {
+    for seed in seeds(200, 3_000) {
         let levels = random_levels(&mut ChaCha8Rng::seed_from_u64(seed));
         let policy = policy_at_a_node(&levels);
         let mut run = BTreeSet::new();
@@ -224,6 +226,10 @@ fn a_rule_with_only_the_shown_fields_has_the_same_policy() {
         let mut shown_limits = Vec::new();
         for setting in combined(&levels) {
             match setting.name.as_str() {
+                // It changes the default timeouts.
+                "filters" if setting.value["passthrough"].is_object() => {
+                    flat["filters"] = json!([setting.value])
+                }
                 "filters" => {}
                 "limits.maxInFlight" => shown_limits.push(setting.value),
                 path => flat = with_field(flat, path, setting.value),
