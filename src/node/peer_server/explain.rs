@@ -22,6 +22,7 @@ use tradewind_rules::wire::combined_settings::Level;
 use tradewind_rules::wire::explanation::{
     AddressEntry, ExplanationDocument, RelayEntry, RelayProblemEntry, TargetEntry,
 };
+use tradewind_rules::wire::rollout_proto::rollout_of;
 
 use super::state::PeerState;
 
@@ -60,7 +61,11 @@ fn answer(server: &PeerState, request: &Request<()>) -> ExplanationDocument {
         }
     }
     let view = server.view.load();
-    let level = |id: &RuleId| Level::of(id, view.status.rule_set.effective(id)?.body.data()?);
+    let level = |id: &RuleId| {
+        let data = view.status.rule_set.effective(id)?.body.data()?.clone();
+        let rollout = rollout_of(&data).filter(|it| it.includes(&server.node, &server.region));
+        rollout.and_then(|it| Level::of(id, &it.next)).or_else(|| Level::of(id, &data))
+    };
     let mut body = explanation_document(&found, level);
     body.node = Some(server.node.as_str().to_owned());
     if let Some(rule) = &found.rule {

@@ -22,7 +22,7 @@ impl LastSiteSummary {
             let rules = rules
                 .filter(|route| !matches!(route.rule.action, Action::Ready(_) | Action::Drain(_)));
             *summary = Arc::new(SiteSummary::new(
-                sites.map(|site| (&site.id, &*site.rule)),
+                sites.map(|site| (site.created, &site.id, &*site.rule)),
                 rules.map(|route| Scope::of(&route.rule)),
             ));
             *summarized = Arc::downgrade(routes);

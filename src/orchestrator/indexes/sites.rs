@@ -12,6 +12,7 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::lock::Locked;
+use tradewind_model::moment::WallTime;
 use tradewind_model::rule::Rule;
 use tradewind_rules::wire::document::decode_rule_data;
 use tradewind_rules::wire::protection::is_site;
@@ -24,7 +25,7 @@ pub(crate) struct SitesIndex(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    sites: LedgerIndex<Rule>,
+    sites: LedgerIndex<(WallTime, Rule)>,
     scopes: LedgerIndex<Scope>,
     summarized: Option<Position>,
     summary: Arc<SiteSummary>,
@@ -35,15 +36,20 @@ impl SitesIndex {
     pub(crate) fn of(&self, ledger: &Ledger) -> Arc<SiteSummary> {
         let state = &mut *self.0.locked();
         if state.summarized < Some(ledger.position()) {
-            let site =
-                |record: &Record| decode_rule_data(data(record).filter(|it| is_site(it))?).ok();
+            let site = |record: &Record| {
+                Some((
+                    record.created,
+                    decode_rule_data(data(record).filter(|it| is_site(it))?).ok()?,
+                ))
+            };
             state.sites.follow(ledger, site);
             if state.sites.rules.is_empty() {
                 state.scopes = LedgerIndex::default();
             } else {
                 state.scopes.follow(ledger, |record| rule_scope(data(record)?));
             }
-            let summary = SiteSummary::new(state.sites.rules.iter(), state.scopes.rules.values());
+            let sites = state.sites.rules.iter().map(|(id, (created, site))| (*created, id, site));
+            let summary = SiteSummary::new(sites, state.scopes.rules.values());
             state.summary = Arc::new(summary);
             state.summarized = Some(ledger.position());
         }

@@ -13,8 +13,8 @@ use super::{AllowedIn, Effect, Inheritance, Kind, WithPassthrough, kind_of};
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Extent {
     Whole,
-    /// It applies to some of their hosts, so it replaces nothing for the others.
-    SomeHosts,
+    /// It applies to some of their hosts or at some nodes, so it replaces nothing elsewhere.
+    Partial,
     /// Only its protection applies, because an older site has the same host pattern.
     Protection,
 }
@@ -27,7 +27,8 @@ pub struct Applied<'r> {
     pub level: usize,
     /// Its index in the `filters` of that level.
     pub index: usize,
-    /// The headers that it does not edit, because a more specific level does.
+    /// The headers that it does not edit, because a more specific level does. A site still edits them
+    /// in the node's own errors.
     pub replaced_headers: Vec<&'r str>,
 }
 
@@ -41,9 +42,9 @@ pub fn applied_filters<'r>(levels: &[(&'r Rule, Extent)]) -> impl Iterator<Item 
     let mut edited: Vec<(usize, (Inheritance, &str))> = Vec::new();
     all.filter_map(move |(level, index, filter)| {
         let kind = kind_of(filter)?;
-        let extent = levels[level].1;
+        let (own, extent) = levels[level];
         if replaced_kinds.contains(&kind.name)
-            || extent == Extent::Protection && !kind.protects()
+            || extent == Extent::Protection && !(kind.protects() && own.protects())
             || level > 0 && !inherits(levels[0].0, kind)
         {
             return None;
@@ -59,13 +60,7 @@ pub fn applied_filters<'r>(levels: &[(&'r Rule, Extent)]) -> impl Iterator<Item 
             edited.iter().any(|(by, header)| *by < level && *header == (kind.inheritance, name))
         };
         let replaced_headers: Vec<&str> = headers.iter().copied().filter(is_replaced).collect();
-        let does_nothing = match settings {
-            Filter::RequestHeaders(edits) | Filter::ResponseHeaders(edits) => {
-                !edits.security && replaced_headers == headers
-            }
-            _ => false,
-        };
-        (!does_nothing).then_some(Applied { kind, filter, level, index, replaced_headers })
+        Some(Applied { kind, filter, level, index, replaced_headers })
     })
 }
 

@@ -59,17 +59,18 @@ pub struct Setting {
 /// The settings of these levels together, the most specific first.
 pub fn combined(levels: &[Level]) -> Vec<Setting> {
     let mut settings = Vec::new();
-    let mut whole: Vec<&Level> = levels.iter().filter(|it| it.extent == Extent::Whole).collect();
+    let mut with_fields: Vec<&Level> =
+        levels.iter().filter(|it| it.extent != Extent::Protection).collect();
     // The timeouts, retries and limits of a site are meant for requests.
     if levels.first().is_some_and(|level| Passthrough::of(&level.rule).is_some()) {
-        whole.truncate(1);
+        with_fields.truncate(1);
     }
     for field in rule_fields().filter(|field| field.inheritance != Inheritance::Never) {
         let pointer = format!("/{}", field.path.replace('.', "/"));
-        for level in &whole {
+        for level in &with_fields {
             let Some(value) = level.data.pointer(&pointer) else { continue };
             settings.push(setting(&field.path, value.clone(), level));
-            if field.inheritance == Inheritance::MostSpecific {
+            if field.inheritance == Inheritance::MostSpecific && level.extent == Extent::Whole {
                 break;
             }
         }
@@ -80,8 +81,9 @@ pub fn combined(levels: &[Level]) -> Vec<Setting> {
     for one in applied {
         let level = &levels[one.level];
         let mut entry = level.data["filters"][one.index].clone();
-        remove_edits(&mut entry[one.kind.name], &one.replaced_headers);
-        settings.push(setting("filters", entry, level));
+        if remove_edits(&mut entry[one.kind.name], &one.replaced_headers) {
+            settings.push(setting("filters", entry, level));
+        }
     }
     settings
 }
@@ -90,17 +92,18 @@ fn setting(name: &str, value: Value, level: &Level) -> Setting {
     Setting { name: name.to_owned(), value, from: level.id.clone() }
 }
 
-/// Removes the edits of these headers from the settings of a filter.
-fn remove_edits(edits: &mut Value, names: &[&str]) {
+/// Removes the edits of these headers from the settings of a filter. Returns false if it had no others.
+fn remove_edits(edits: &mut Value, names: &[&str]) -> bool {
     let is_named = |it: &Value| {
         let name = it.as_str().or_else(|| it["name"].as_str());
         name.is_some_and(|name| names.contains(&name))
     };
-    let Value::Object(lists) = edits else { return };
+    let Some(lists) = edits.as_object_mut().filter(|it| !it.is_empty()) else { return true };
     for list in lists.values_mut().filter_map(Value::as_array_mut) {
         list.retain(|it| !is_named(it));
     }
     lists.retain(|_, list| list.as_array().is_none_or(|list| !list.is_empty()));
+    !lists.is_empty()
 }
 
 #[cfg(test)]

@@ -4,12 +4,15 @@
 //! document looks up only those of the rules that it lists.
 
 use std::borrow::Borrow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_engine::protection::scope::{Scope, SiteIndex};
 use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::RuleId;
-use tradewind_model::rule::{Action, Alternative, Filter, PathMatch, Rule};
+use tradewind_model::moment::WallTime;
+use tradewind_model::rule::{
+    Action, Alternative, Filter, HostPattern, NodeSelector, PathMatch, Rule,
+};
 use tradewind_routing::matching::matcher::covers;
 use tradewind_rules::filters;
 use tradewind_rules::filters::applied::{Applied, Extent, applied_filters};
@@ -28,6 +31,8 @@ const MAX_FILTERS: usize = 100;
 #[derive(Default)]
 pub struct SiteSummary {
     index: SiteIndex,
+    /// The sites by the host patterns for which they are the oldest one at some node.
+    oldest: SiteIndex,
     sites: BTreeMap<RuleId, Site>,
 }
 
@@ -37,20 +42,23 @@ struct Site {
 }
 
 impl SiteSummary {
-    /// Summarizes these sites. `rules` are all that sites can affect; they are read only if there is a site.
+    /// Summarizes these sites, each with the time of its creation. `rules` are all that sites can affect; they
+    /// are read only if there is a site.
     pub fn new<'r>(
-        sites: impl Iterator<Item = (&'r RuleId, &'r Rule)>,
+        sites: impl Iterator<Item = (WallTime, &'r RuleId, &'r Rule)>,
         rules: impl Iterator<Item = impl Borrow<Scope>>,
     ) -> SiteSummary {
-        let listed: Vec<(&RuleId, &Rule)> = sites.collect();
+        let mut listed: Vec<_> = sites.collect();
         if listed.is_empty() {
             return SiteSummary::default();
         }
-        let index =
-            SiteIndex::new(listed.iter().map(|(id, site)| ((*id).clone(), Scope::of(site))));
+        listed.sort_by_key(|(created, id, _)| (*created, *id));
+        let scopes = || listed.iter().map(|(_, id, site)| ((*id).clone(), Scope::of(site)));
+        let index = SiteIndex::new(scopes());
+        let oldest = oldest_sites(scopes());
         let site = |rule: &Rule| Site { rule: rule.clone(), rules_affected: 0 };
         let mut sites: BTreeMap<RuleId, Site> =
-            listed.into_iter().map(|(id, rule)| (id.clone(), site(rule))).collect();
+            listed.into_iter().map(|(_, id, rule)| (id.clone(), site(rule))).collect();
         for rule in rules {
             for (id, _) in index.sites_of(rule.borrow()) {
                 if let Some(site) = sites.get_mut(id) {
@@ -58,7 +66,28 @@ impl SiteSummary {
                 }
             }
         }
-        SiteSummary { index, sites }
+        SiteSummary { index, oldest, sites }
+    }
+
+    /// The sites that apply to some requests of a scope, the most specific and then the oldest one first.
+    pub fn sites_of(&self, scope: &Scope) -> Vec<(&RuleId, Extent)> {
+        let oldest: BTreeSet<&RuleId> =
+            self.oldest.sites_of(scope).into_iter().map(|(id, _)| id).collect();
+        let extent = |id: &RuleId, site: &Scope| {
+            if !oldest.contains(id) {
+                Extent::Protection
+            } else if self.oldest.covers(id, scope) && includes(&site.nodes, &scope.nodes) {
+                Extent::Whole
+            } else {
+                Extent::Partial
+            }
+        };
+        self.index.sites_of(scope).into_iter().map(|(id, site)| (id, extent(id, site))).collect()
+    }
+
+    /// Whether a site is for all hosts of a scope.
+    pub fn has_all_hosts(&self, site: &RuleId, scope: &Scope) -> bool {
+        self.index.covers(site, scope)
     }
 
     /// Adds the keys to the rows in `rules` of a fleet document that was made of these rules.
@@ -71,17 +100,23 @@ impl SiteSummary {
             if rule.action == Action::Site {
                 row.rules_affected = Some(self.sites.get(id).map_or(0, |it| it.rules_affected));
             }
-            let sites = self.sites_of(rule);
-            row.sites = sites.iter().take(MAX_LISTED).map(ToString::to_string).collect();
             let scope = Scope::of(rule);
-            let mut levels = vec![(&**rule, Extent::Whole)];
-            for site in &sites {
-                let has_all_hosts = self.index.covers(site, &scope);
-                let extent = if has_all_hosts { Extent::Whole } else { Extent::SomeHosts };
-                levels.push((&self.sites[*site].rule, extent));
+            let sites = match rule.action {
+                // These take no requests.
+                Action::Drain(_) | Action::Pool(_) | Action::Site => Vec::new(),
+                _ => self.sites_of(&scope),
+            };
+            // Maintenance responds before the protection of any site.
+            if !matches!(rule.action, Action::Maintenance(_)) {
+                row.sites = sites.iter().take(MAX_LISTED).map(|(id, _)| id.to_string()).collect();
             }
-            let ids = [&[id], &sites[..]].concat();
-            let entry = |it: Applied<'_>| entry(it.filter, ids[it.level], levels[it.level].1);
+            let mut levels = vec![(&**rule, Extent::Whole)];
+            levels.extend(sites.iter().map(|(id, extent)| (&self.sites[*id].rule, *extent)));
+            let entry = |it: Applied<'_>| match it.level.checked_sub(1).map(|index| sites[index].0)
+            {
+                None => entry(&it, id, true),
+                Some(site) => entry(&it, site, self.has_all_hosts(site, &scope)),
+            };
             let applied = || applied_filters(&levels).filter(|it| can_match(it.filter, rule));
             let protecting = applied().filter(|it| it.filter.parts().0.protects());
             row.protection = protecting.take(MAX_LISTED).map(entry).collect();
@@ -92,26 +127,48 @@ impl SiteSummary {
             }
         }
     }
+}
 
-    fn sites_of(&self, rule: &Rule) -> Vec<&RuleId> {
-        match rule.action {
-            // Maintenance responds before the protection of any site, and the others take no requests.
-            Action::Maintenance(_) | Action::Drain(_) | Action::Pool(_) | Action::Site => {
-                Vec::new()
+/// Indexes sites, which come in the order of their age, without the host patterns that an older one has at
+/// all of their nodes.
+fn oldest_sites(sites: impl Iterator<Item = (RuleId, Scope)>) -> SiteIndex {
+    let mut taken: BTreeMap<Option<HostPattern>, Vec<NodeSelector>> = BTreeMap::new();
+    SiteIndex::new(sites.filter_map(|(id, site)| {
+        let mut own = Vec::new();
+        for pattern in site.patterns() {
+            let older = taken.entry(pattern.cloned()).or_default();
+            if !older.iter().any(|nodes| includes(nodes, &site.nodes)) {
+                older.push(site.nodes.clone());
+                own.push(pattern.cloned());
             }
-            _ => self.index.sites_of(&Scope::of(rule)).into_iter().map(|(id, _)| id).collect(),
         }
+        (!own.is_empty())
+            .then(|| (id, Scope { hosts: own.into_iter().flatten().collect(), ..site }))
+    }))
+}
+
+/// Whether `outer` selects every node that `inner` selects.
+fn includes(outer: &NodeSelector, inner: &NodeSelector) -> bool {
+    let selects = |region: &String| outer.selects(region, &inner.labels);
+    if inner.regions.is_empty() {
+        selects(&String::new())
+    } else {
+        inner.regions.iter().all(selects)
     }
 }
 
 /// A filter in the words that `explain` uses.
-fn entry(filter: &Filter, from: &RuleId, extent: Extent) -> FilterEntry {
+fn entry(applied: &Applied<'_>, from: &RuleId, has_all_hosts: bool) -> FilterEntry {
+    let Applied { filter, replaced_headers, .. } = applied;
     let (kind, mut text) = filters::describe(filter);
     if let when @ [_, ..] = filter.parts().1 {
         text.push_str(&format!(" for {}", condition_text::any_of(when)));
     }
-    if extent == Extent::SomeHosts {
+    if !has_all_hosts {
         text.push_str(", on some of its hosts");
+    }
+    if !replaced_headers.is_empty() {
+        text.push_str(&format!("; a more specific filter edits {}", replaced_headers.join(", ")));
     }
     FilterEntry { kind: kind.to_owned(), from: from.to_string(), text }
 }
@@ -176,11 +233,36 @@ mod tests {
 ";
 
     #[test]
+    fn a_site_applies_as_a_whole_only_if_it_is_the_oldest_at_all_nodes_of_the_rule() {
+        let text = "
+- { id: regional, data: { site: {}, match: { hosts: [a] }, nodes: { regions: [iad] } } }
+- { id: older, data: { site: {}, match: { hosts: [a] } } }
+- { id: newer, data: { site: {}, match: { hosts: [a, b] } } }
+";
+        let parsed = rules_from_yaml_or_json(text).unwrap();
+        let sites = (0..).zip(&parsed).map(|(created, it)| (WallTime(created), &it.id, &it.rule));
+        let summary = SiteSummary::new(sites, std::iter::empty::<Scope>());
+        let extents = |hosts: &[&str], region: Option<&str>| {
+            let hosts = hosts.iter().map(|host| HostPattern::Exact(host.to_string())).collect();
+            let regions = Vec::from_iter(region.map(str::to_owned));
+            let scope = Scope { hosts, nodes: NodeSelector { regions, ..NodeSelector::default() } };
+            Vec::from_iter(
+                summary.sites_of(&scope).iter().map(|(id, extent)| format!("{id} {extent:?}")),
+            )
+        };
+        assert_eq!(extents(&["a"], None), ["regional Partial", "older Whole", "newer Protection"]);
+        assert_eq!(extents(&["a"], Some("fra")), ["older Whole", "newer Protection"]);
+        assert_eq!(extents(&["a"], Some("iad"))[0], "regional Whole");
+        assert_eq!(extents(&["b"], None), ["newer Whole"]);
+        assert_eq!(extents(&["a", "b"], Some("fra")), ["older Partial", "newer Partial"]);
+    }
+
+    #[test]
     fn a_row_has_the_sites_and_the_protection_that_apply_to_its_rule() {
         let parsed = rules_from_yaml_or_json(RULES).unwrap();
         let sites = parsed.iter().filter(|it| it.rule.action == Action::Site);
         let scopes = parsed.iter().filter_map(|it| rule_scope(&it.data));
-        let summary = SiteSummary::new(sites.map(|it| (&it.id, &it.rule)), scopes);
+        let summary = SiteSummary::new(sites.map(|it| (WallTime(1), &it.id, &it.rule)), scopes);
         let rules: Rules = parsed
             .iter()
             .map(|it| (it.id.clone(), (Version::FIRST, Arc::new(it.rule.clone()))))

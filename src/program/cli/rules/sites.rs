@@ -1,13 +1,13 @@
 //! Sites in commands: what applies to a rule together with its sites.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use tradewind_control::wire::fleet::protection::SiteSummary;
+use tradewind_engine::protection::scope::Scope;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
-use tradewind_model::rule::{Action, HostPattern, Rule};
-use tradewind_platform::identity::hosts::covers;
-use tradewind_routing::matching::table::{Route, Table};
+use tradewind_model::rule::{Action, HostPattern};
 use tradewind_rules::filters::applied::Extent;
 use tradewind_rules::wire::combined_settings::{Level, Setting, combined};
 use tradewind_rules::wire::protection::is_site;
@@ -26,7 +26,9 @@ pub(super) async fn show_effective(
 ) -> Result<(), Failure> {
     let rule = client.get(id).await?;
     let all = client.list("").await?;
-    let sites = site_table(&all);
+    let sites = sites(&all);
+    let listed = sites.iter().map(|(id, (created, site))| (*created, id, &*site.rule));
+    let summary = SiteSummary::new(listed, std::iter::empty::<Scope>());
     let own = level(&rule).ok_or_else(|| Failure::failed(format!("{id} cannot be read")))?;
     let decoded = own.rule.clone();
     let targets = pools::effective_targets(&decoded, &all);
@@ -35,8 +37,15 @@ pub(super) async fn show_effective(
     }
     let own = (decoded.action != Action::Site).then_some(own);
     let mut groups: Vec<(Vec<String>, Vec<Setting>)> = Vec::new();
-    for (name, host) in hosts(&decoded) {
-        let levels: Vec<Level> = own.iter().cloned().chain(site_levels(&sites, &host)).collect();
+    for pattern in Scope::of(&decoded).patterns() {
+        let name = pattern.map_or_else(|| "any host".to_owned(), HostPattern::text);
+        let scope = Scope { hosts: Vec::from_iter(pattern.cloned()), nodes: decoded.nodes.clone() };
+        let mut of_host = summary.sites_of(&scope);
+        of_host.retain(|(id, _)| summary.has_all_hosts(id, &scope));
+        of_host.sort_by_key(|(_, extent)| *extent == Extent::Protection);
+        let of_host =
+            of_host.into_iter().map(|(id, extent)| Level { extent, ..sites[id].1.clone() });
+        let levels: Vec<Level> = own.iter().cloned().chain(of_host).collect();
         let settings = combined(&levels);
         match groups.iter_mut().find(|(_, known)| *known == settings) {
             Some((names, _)) => names.push(name),
@@ -71,42 +80,12 @@ fn settings_table(settings: &[Setting]) -> String {
     output::table(&["SETTING", "VALUE", "FROM"], rows.collect())
 }
 
-/// The patterns of a rule, each with a host that the same sites have.
-fn hosts(rule: &Rule) -> Vec<(String, String)> {
-    if rule.hosts.is_empty() {
-        return vec![("any host".to_owned(), String::new())];
-    }
-    // No site names a host `*.SUFFIX`, so that name finds only the sites for all of its hosts.
-    rule.hosts.iter().map(|pattern| (pattern.text(), pattern.text())).collect()
-}
-
-/// The sites of a host. Of several with the same pattern, the oldest applies as a whole, and the
-/// protection of the others.
-fn site_levels(sites: &Table<Level>, host: &str) -> Vec<Level> {
-    let oldest = sites.sites(host);
-    let host = HostPattern::Exact(host.to_owned());
-    let is_further = |site: &&Arc<Route<Level>>| {
-        let hosts = &site.rule.hosts;
-        site.rule.protects()
-            && oldest.iter().all(|known| known.id != site.id)
-            && (hosts.is_empty() || hosts.iter().any(|pattern| covers(pattern, &host)))
-    };
-    let protection =
-        |site: &Arc<Route<Level>>| Level { extent: Extent::Protection, ..site.payload.clone() };
-    let further = sites.routes().filter(is_further).map(protection);
-    oldest.iter().map(|site| site.payload.clone()).chain(further).collect()
-}
-
-fn site_table(rules: &[Stored]) -> Table<Level> {
-    let mut table = Table::new(rand::random());
-    for stored in rules.iter().filter(|stored| stored.data.as_deref().is_some_and(is_site)) {
-        let (Some(level), Some(id)) = (level(stored), RuleId::parse(&stored.id)) else { continue };
-        let created = WallTime(stored.created_ms);
-        if let Ok(route) = Route::compile(id, level.rule.clone(), created, |_| level) {
-            table.insert(Arc::new(route));
-        }
-    }
-    table
+/// The sites among these rules, each with the time of its creation.
+fn sites(rules: &[Stored]) -> BTreeMap<RuleId, (WallTime, Level)> {
+    let sites = rules.iter().filter(|stored| stored.data.as_deref().is_some_and(is_site));
+    sites
+        .filter_map(|it| Some((RuleId::parse(&it.id)?, (WallTime(it.created_ms), level(it)?))))
+        .collect()
 }
 
 fn level(stored: &Stored) -> Option<Level> {

@@ -1,6 +1,7 @@
 //! The part of the response to `GET /v1/explain` that nodes and orchestrators have in common.
 
 use tradewind_model::ids::RuleId;
+use tradewind_rules::filters::applied::Extent;
 use tradewind_rules::wire::combined_settings::{Level, Setting, combined};
 use tradewind_rules::wire::explanation::{ExplanationDocument, OtherRule, StepEntry, VerdictEntry};
 
@@ -86,6 +87,8 @@ fn settings(found: &Explanation, level: impl Fn(&RuleId) -> Option<Level>) -> Ve
         return Vec::new();
     }
     let rule = found.rule.iter().filter(|rule| !found.sites.contains(rule));
-    let levels: Vec<Level> = rule.chain(&found.sites).filter_map(level).collect();
+    let mut levels: Vec<Level> = rule.chain(&found.sites).filter_map(&level).collect();
+    let protecting = found.protecting.iter().filter_map(level);
+    levels.extend(protecting.map(|level| Level { extent: Extent::Protection, ..level }));
     combined(&levels)
 }
