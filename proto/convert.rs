@@ -1,7 +1,7 @@
 //! Conversions between model types and messages, in both directions, from one list of the fields.
 //!
 //! Each type says once how it is usually written and what is checked. A field that differs names one of
-//! the [`codecs`](crate::codecs). Only the shape is checked: the model verifies signatures.
+//! the [`codecs`](mod@crate::codecs). Only the shape is checked: the model verifies signatures.
 
 use bytes::Buf;
 use prost::Message;

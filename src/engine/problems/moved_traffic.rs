@@ -13,7 +13,8 @@ use crate::fleet::problem::{Finding, Next, named};
 use crate::protection::host_index::HostIndex;
 use crate::refusals::changes::{Change, reroutings};
 
-/// The share of the missing requests that must appear elsewhere. It is low because visitors leave after an error.
+/// The share of the missing requests that must appear elsewhere. It is low because visitors
+/// leave after an error.
 const MIN_MOVED_SHARE: f64 = 0.25;
 
 /// A commit after which a rule answers badly what another one has served.

@@ -22,7 +22,10 @@ pub(super) fn rollout_json(rollout: &RolloutStatus) -> Value {
         let [now, before] = now_and_before(&group);
         json!({ "nodes": group.nodes, "now": now, "before": before })
     };
-    let comparison = |one: &RolloutComparison| json!({ "rule": one.rule, "new": group(one.new), "old": group(one.old) });
+    let comparisons = rollout
+        .comparisons
+        .iter()
+        .map(|one| json!({ "rule": one.rule, "new": group(one.new), "old": group(one.old) }));
     json!({
         "id": rollout.id,
         "rules": rollout.rules,
@@ -37,7 +40,7 @@ pub(super) fn rollout_json(rollout: &RolloutStatus) -> Value {
         "message": rollout.message,
         "nodesNew": rollout.nodes_new,
         "nodesOld": rollout.nodes_old,
-        "comparisons": Value::from_iter(rollout.comparisons.iter().map(comparison)),
+        "comparisons": Value::from_iter(comparisons),
         "unclear": rollout.unclear,
     })
 }
