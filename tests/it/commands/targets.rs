@@ -50,6 +50,10 @@ fn all_targets_are_listed_with_their_rules_also_those_of_idle_rules_and_pools() 
 #[test]
 fn a_dead_target_is_listed_first_with_its_reason() {
     let mut fleet = Fleet::start(2);
+    // By latency, a target gets no request if its first connection was slow on a busy machine.
+    let rule = fleet.demo_rule() + "  balance: { policy: round_robin }\n";
+    let file = fleet.rules_file("even.yaml", &rule);
+    ok(&["apply", "-f", &file, "--wait=all", "--orchestrator", &fleet.url()]);
     let (dead, process) = fleet.targets.pop().unwrap();
     process.kill();
     let (url, dead) = (fleet.url(), format!("http://{dead}"));
