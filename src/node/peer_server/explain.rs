@@ -72,9 +72,9 @@ fn answer(server: &PeerState, request: &Request<()>) -> ExplanationDocument {
         let route = routes.route(rule).filter(|_| !found.targets.is_empty());
         body.places = route.map_or_else(Vec::new, |it| places::of_rule(it, server.clock.now()));
         let urls = body.places.iter().enumerate();
-        let reported_index: BTreeMap<&String, usize> =
+        let place_of: BTreeMap<&String, usize> =
             urls.flat_map(|(at, place)| place.targets.iter().map(move |url| (url, at))).collect();
-        let place = |it: &ExplainedTarget| reported_index.get(&it.address.to_string()).copied();
+        let place = |it: &ExplainedTarget| place_of.get(&it.address.to_string()).copied();
         let mut targets: Vec<&ExplainedTarget> = found.targets.iter().collect();
         targets.sort_by(|a, b| a.now.cost.total.total_cmp(&b.now.cost.total));
         targets.sort_by_cached_key(|it| (it.level, place(it).unwrap_or(usize::MAX)));
