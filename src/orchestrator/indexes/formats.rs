@@ -66,7 +66,7 @@ pub(crate) fn check_formats(
         }
         // A pool has no outline.
         let outline = |data: &Bytes| StoredRules.outline(&newest(data)).unwrap_or_default();
-        let before = held(ledger, id).map(outline);
+        let before = held_data(ledger, id).map(outline);
         let after = outline(&data);
         let of_peer = names_peer(&data).then_some("has a condition peerAddress");
         let (cause, effect) = match essential_feature(&after).or(of_peer) {
@@ -93,9 +93,9 @@ pub(super) fn changed<'a>(
 ) -> impl Iterator<Item = (&'a RuleId, &'a Bytes)> {
     let rules = intents.iter().filter(|intent| intent.id.kind() == RecordKind::Rule);
     let written = rules.filter_map(|intent| Some((&intent.id, intent.body.data()?)));
-    written.filter(move |(id, data)| held(ledger, id) != Some(*data))
+    written.filter(move |(id, data)| held_data(ledger, id) != Some(*data))
 }
 
-fn held<'a>(ledger: &'a Ledger, id: &RuleId) -> Option<&'a Bytes> {
+pub(super) fn held_data<'a>(ledger: &'a Ledger, id: &RuleId) -> Option<&'a Bytes> {
     ledger.record(id)?.body.data()
 }

@@ -34,6 +34,7 @@ use tradewind_rules::wire::protection::{
 use tradewind_rules::wire::rollout_proto;
 use tradewind_rules::wire::rollout_proto::StagedData;
 
+use super::formats::held_data;
 use super::ledger_index::LedgerIndex;
 
 /// The index of protecting rules and of sites.
@@ -317,10 +318,6 @@ fn outline(data: Option<&Bytes>) -> Option<Outline> {
 
 fn staged_data(data: &Bytes) -> Option<StagedData> {
     rollout_proto::decode(data).ok().flatten()
-}
-
-fn held_data<'a>(ledger: &'a Ledger, id: &RuleId) -> Option<&'a Bytes> {
-    ledger.record(id)?.body.data()
 }
 
 /// How many rules with the same kind of problem are reported one by one.
