@@ -12,7 +12,6 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use http::{Response, Version, request};
 use tradewind_model::rule::passthrough::Passthrough;
-use tradewind_platform::telemetry::request_record::Outcome;
 
 use crate::cache;
 use crate::cache::Cache;
@@ -113,7 +112,7 @@ impl Pipeline {
         let status = result.map_or_else(
             |failure| {
                 refusal::record_failure(exchange, failure);
-                exchange.recorder.ends(Outcome::Failed);
+                exchange.recorder.fails(failure);
                 failure.status()
             },
             |response| response.status(),
@@ -174,10 +173,14 @@ impl Pipeline {
 
         // Metrics and the access log show the HTTP status of an error, also for gRPC.
         exchange.recorder.respond(response.status());
-        if grpc::is_call(&exchange.parts) {
+        let is_call = grpc::is_call(&exchange.parts);
+        if is_call {
             exchange.recorder.decided(outcome::of_grpc_status(response.headers()));
         }
         error_page::convert_for_streams(exchange, &mut response, failure);
+        if is_call {
+            exchange.recorder.answers_call(response.headers());
+        }
         auth::add_response_headers(exchange, &mut response);
         observe::finish(exchange, &mut response);
         response

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 
 use http::Version;
 use memchr::{memchr, memchr2, memmem, memrchr};
+use tradewind_model::text::hex::hex;
 
 use super::json_text::{self, field_value, number, string};
 use super::refusals::Refusal;
@@ -191,9 +192,21 @@ pub(super) fn write(
     });
 }
 
-/// What authentication, the cache, hedging and the sticky cookie did, where the rule has them.
+/// The fields that only some requests have.
 #[inline]
 fn write_results(record: &RequestRecord, line: &mut Vec<u8>) {
+    if let Some(error) = record.error {
+        line.extend_from_slice(b",\"error\":");
+        string(Some(error.as_bytes()), line);
+    }
+    if let Some(status) = record.grpc_status {
+        line.extend_from_slice(b",\"grpc_status\":");
+        number(status.into(), line);
+    }
+    if let Some(id) = &record.trace_id {
+        line.extend_from_slice(b",\"trace_id\":");
+        string(Some(hex(id).as_bytes()), line);
+    }
     if let Some(reason) = record.auth_failure {
         line.extend_from_slice(b",\"auth_failure\":");
         string(Some(reason.as_str().as_bytes()), line);

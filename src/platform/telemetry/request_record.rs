@@ -43,6 +43,13 @@ pub struct RequestRecord {
     pub outcome: Outcome,
     /// What `status` does not show: a gRPC error, a broken body, or a cancelled upload.
     pub hidden: Option<Symptom>,
+    /// Why this node has answered with an error, or why the body broke off: an error type of RFC 9209.
+    pub error: Option<&'static str>,
+    /// Whether it is a gRPC call, and the status that its client got.
+    pub is_grpc: bool,
+    pub grpc_status: Option<u16>,
+    /// In network byte order.
+    pub trace_id: Option<[u8; 16]>,
     /// Why authentication has refused the request.
     pub auth_failure: Option<AuthFailure>,
     /// Present if this node has refused the request.
@@ -117,6 +124,10 @@ impl RequestRecord {
             responded: None,
             outcome: Outcome::Cancelled,
             hidden: None,
+            error: None,
+            is_grpc: false,
+            grpc_status: None,
+            trace_id: None,
             auth_failure: None,
             refusal: None,
             cache: None,

@@ -122,6 +122,23 @@ pub(crate) fn print(
     Ok(())
 }
 
+/// Prints one of a stream of values: JSON on one line, and YAML as a document of its own.
+pub(crate) fn print_event(
+    format: Format,
+    value: &Value,
+    text: impl FnOnce() -> String,
+) -> Result<(), Failure> {
+    match format {
+        Format::Table => say!("{}", text()),
+        Format::Json => say!("{value}"),
+        Format::Yaml => {
+            say!("---");
+            print(format, value, text)?;
+        }
+    }
+    Ok(())
+}
+
 /// A time such as `2026-12-24T08:15:00Z`.
 pub(crate) fn time(millis: u64) -> String {
     let seconds = i64::try_from(millis / 1_000).unwrap_or(i64::MAX);

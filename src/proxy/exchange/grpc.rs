@@ -8,7 +8,6 @@ use std::time::Duration;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use http::{Response, StatusCode, Version, request};
 
-use crate::exchange::body::response::ProxyBody;
 use crate::transport::body::BodyError;
 use crate::transport::failure::Failure;
 
@@ -80,12 +79,16 @@ pub(crate) fn shorten_timeout(headers: &mut HeaderMap, elapsed: Duration) {
 /// Turns the response to a failure into that of gRPC: a head with the status, and no body. A
 /// misdirected request keeps its HTTP status, so that the client sends it over another connection.
 /// `overdue`: the deadline of the caller is over.
-pub(crate) fn convert_error(response: &mut Response<ProxyBody>, failure: Failure, overdue: bool) {
+pub(crate) fn convert_error<B: Default>(
+    response: &mut Response<B>,
+    failure: Failure,
+    overdue: bool,
+) {
     if failure.status() == StatusCode::MISDIRECTED_REQUEST {
         return;
     }
     *response.status_mut() = StatusCode::OK;
-    *response.body_mut() = ProxyBody::empty();
+    *response.body_mut() = B::default();
     let headers = response.headers_mut();
     headers.remove(CONTENT_LENGTH);
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
@@ -116,8 +119,12 @@ pub(crate) fn trailers_of(error: &BodyError) -> HeaderMap {
 /// The status of a call that has ended with its response head. A client takes some statuses of HTTP for
 /// UNAVAILABLE.
 pub(crate) fn status_of_head(status: StatusCode, headers: &HeaderMap) -> Option<u16> {
-    let stated = headers.get(GRPC_STATUS).and_then(|code| code.to_str().ok()?.parse().ok());
-    stated.or(matches!(status.as_u16(), 429 | 502..=504).then_some(UNAVAILABLE))
+    stated_status(headers).or(matches!(status.as_u16(), 429 | 502..=504).then_some(UNAVAILABLE))
+}
+
+/// The value of `grpc-status` in a head or in trailers.
+pub(crate) fn stated_status(fields: &HeaderMap) -> Option<u16> {
+    fields.get(GRPC_STATUS)?.to_str().ok()?.parse().ok()
 }
 
 /// The gRPC status for a failure.

@@ -53,15 +53,24 @@ impl RequestTrace {
         parts: &request::Parts,
         scheme: &str,
         client: &HeaderValue,
+        request_id: Option<&HeaderValue>,
         rng: &mut impl Rng,
     ) -> RequestTrace {
         let received = parts.headers.get(TRACEPARENT).map(HeaderValue::as_bytes);
         let context = tracer.begin(received, rng.random());
-        let attributes =
-            if context.is_sampled { attributes_of(parts, scheme, client) } else { Vec::new() };
+        let attributes = if context.is_sampled {
+            attributes_of(parts, scheme, client, request_id)
+        } else {
+            Vec::new()
+        };
         let (id, first_attempt) = (rng.random::<u64>().max(1), rng.random());
         let attempts = RefCell::default();
         RequestTrace { tracer: tracer.clone(), context, id, first_attempt, attributes, attempts }
+    }
+
+    /// The id of the trace.
+    pub(crate) fn id(&self) -> u128 {
+        self.context.trace
     }
 
     /// What the target of the current attempt gets as `traceparent`.
@@ -93,6 +102,7 @@ impl RequestTrace {
         method: &str,
         route: Option<&Arc<ActiveRoute>>,
         record: &RequestRecord,
+        has_failed: bool,
     ) {
         if !self.context.is_sampled {
             return;
@@ -109,16 +119,11 @@ impl RequestTrace {
             let version = record.rule_version.map(|version| version.get());
             attributes.extend(version.map(|of| ("tradewind.rule_version", number(of))));
         }
-        let is_failed = record.status >= 500 || !record.outcome.is_complete();
-        let failure = is_failed.then(|| match record.outcome {
-            Outcome::Truncated => (text("truncated"), "the response broke off".to_owned()),
-            Outcome::Cancelled => {
-                (text("cancelled"), "the client closed its connection".to_owned())
-            }
-            _ => (text(&record.status.to_string()), format!("status {}", record.status)),
-        });
-        let (kind, error) = failure.unzip();
-        attributes.extend(kind.map(|kind| ("error.type", kind)));
+        if let Some(status) = record.grpc_status {
+            attributes.push(("rpc.grpc.status_code", number(status.into())));
+        }
+        let (kind, error) = has_failed.then(|| error_of(record)).unzip();
+        attributes.extend(kind.map(|kind| ("error.type", SpanValue::Text(kind))));
         let rule = route.map_or("no rule", |route| route.id.as_str());
         let mut spans = vec![Span {
             trace: self.context.trace,
@@ -129,13 +134,13 @@ impl RequestTrace {
             begun: record.begun,
             ended,
             attributes,
-            error,
+            error: error.clone(),
         }];
         for (number, attempt) in (1..).zip(self.attempts.borrow().iter()) {
             let mut span = self.attempt_span(number, attempt, method, route, ended);
-            if record.hedge.is_some() && attempt.ended.is_none() && !is_failed {
-                // Losing against another attempt is no error.
-                span.error = None;
+            // An attempt with a good head, or without any, has ended in the same way as its request.
+            if attempt.ended.is_none_or(|(_, result)| result == Ok(record.status)) {
+                span.error = span.error.or_else(|| error.clone());
             }
             spans.push(span);
         }
@@ -168,7 +173,7 @@ impl RequestTrace {
                 (status >= 500).then(|| format!("status {status}"))
             }
             Some(Err(failure)) => Some(failure.cause().to_owned()),
-            None => Some("the request ended before".to_owned()),
+            None => None,
         };
         Span {
             trace: self.context.trace,
@@ -184,11 +189,26 @@ impl RequestTrace {
     }
 }
 
+/// The `error.type` and the description of a request that has failed.
+fn error_of(record: &RequestRecord) -> (String, String) {
+    match (record.outcome, record.grpc_status) {
+        (Outcome::Truncated, _) => ("truncated".to_owned(), "the response broke off".to_owned()),
+        (_, Some(status)) if record.status < 500 => {
+            (format!("grpc_{status}"), format!("gRPC status {status}"))
+        }
+        _ => {
+            let cause = record.error.map(|cause| format!(": {cause}")).unwrap_or_default();
+            (record.status.to_string(), format!("status {}{cause}", record.status))
+        }
+    }
+}
+
 /// What the semantic conventions ask of a server's span. The query is left out, as it may hold secrets.
 fn attributes_of(
     parts: &request::Parts,
     scheme: &str,
     client: &HeaderValue,
+    request_id: Option<&HeaderValue>,
 ) -> Vec<(&'static str, SpanValue)> {
     let header = |name| parts.headers.get(name)?.to_str().ok();
     let authority =
@@ -207,6 +227,7 @@ fn attributes_of(
         ("client.address", client.to_str().ok()),
         ("network.protocol.version", version),
         ("user_agent.original", header(USER_AGENT)),
+        ("tradewind.request_id", request_id.and_then(|id| id.to_str().ok())),
     ];
     let default_port = if scheme == "https" { 443 } else { 80 };
     let port = authority.as_ref().map(|it| it.port_u16().unwrap_or(default_port));

@@ -1,7 +1,6 @@
 //! The response to a failure of this node.
 
 use http::{Response, Version};
-use tradewind_platform::telemetry::request_record::Outcome;
 
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::{Exchange, error_page, grpc, reply};
@@ -9,7 +8,7 @@ use crate::transport::failure::Failure;
 
 /// The response to a failure, with the page that the rule has for it.
 pub(crate) fn render(exchange: &Exchange, failure: Failure) -> Response<ProxyBody> {
-    exchange.recorder.ends(Outcome::Failed);
+    exchange.recorder.fails(failure);
     if failure == Failure::Internal {
         tracing::error!("a request failed because of a defect of this proxy");
     }

@@ -3,11 +3,12 @@
 use http::Response;
 use http::header::HeaderValue;
 use rand::RngExt;
+use tradewind_model::reports::span::TraceContext;
 
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::trace::RequestTrace;
-use crate::transport::headers::REQUEST_ID;
+use crate::transport::headers::{REQUEST_ID, TRACEPARENT};
 
 /// Gives the request a random id unless it has one, and records its head before a phase changes it.
 pub(crate) fn begin(exchange: &mut Exchange) {
@@ -20,13 +21,19 @@ pub(crate) fn begin(exchange: &mut Exchange) {
     begin_trace(exchange);
 }
 
-/// Begins the request's span, if traces are exported.
+/// Begins the request's span, if traces are exported. Otherwise only notes the client's trace.
 pub(super) fn begin_trace(exchange: &mut Exchange) {
     if let Some(tracer) = &exchange.worker.tracer {
         let rng = &mut *exchange.worker.rng.borrow_mut();
         let (scheme, client) = (exchange.scheme(), exchange.client_text());
-        let trace = RequestTrace::begin(tracer, &exchange.parts, scheme, client, rng);
+        let id = exchange.request_id();
+        let trace = RequestTrace::begin(tracer, &exchange.parts, scheme, client, id, rng);
         exchange.trace = Some(exchange.recorder.trace(trace));
+    } else if exchange.presence.traceparent
+        && let Some(header) = exchange.parts.headers.get(TRACEPARENT)
+        && let Some(context) = TraceContext::parse(header.as_bytes())
+    {
+        exchange.recorder.trace_id(context.trace);
     }
 }
 

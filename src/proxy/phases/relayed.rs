@@ -15,7 +15,6 @@ use http::{Response, StatusCode, Uri, request};
 use tokio::time::Instant;
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::cache_traffic::CacheResult;
-use tradewind_platform::telemetry::request_record::Outcome;
 use tradewind_routing::balance::sticky::ReplicaTag;
 
 use crate::cache::Cache;
@@ -23,6 +22,7 @@ use crate::cache::bypass::Bypass;
 use crate::cache::parent::ChildRequest;
 use crate::cache::status::{CacheStatus, Forward};
 use crate::exchange::body::response::ProxyBody;
+use crate::exchange::grpc;
 use crate::exchange::upgrade::{BYTES, UpgradeRequest};
 use crate::exchange::{Exchange, OutgoingUrl, url};
 use crate::forward::{for_node, parent_distances};
@@ -30,6 +30,7 @@ use crate::phases::{keep_alive, observe};
 use crate::routes::active::ActiveRoute;
 use crate::transport::client_body::ClientBody;
 use crate::transport::cuts::{self, Cut};
+use crate::transport::failure::Failure;
 use crate::transport::relay_headers::RelayFailure;
 use crate::transport::{parent_headers, relay_headers};
 
@@ -45,13 +46,19 @@ pub(crate) async fn serve(cache: &Arc<Cache>, exchange: &mut Exchange) -> Respon
     recorder.describe(&exchange.parts, exchange.client_text(), None);
     recorder.relayed_from(exchange.client.node().map_or("", |node| &node.name));
     let mut response = respond(cache, exchange).await.unwrap_or_else(|failure| {
-        recorder.ends(Outcome::Failed);
+        recorder.fails(match failure {
+            RelayFailure::Target { failure, .. } => failure,
+            RelayFailure::Relay => Failure::NoRelay,
+        });
         let mut response = Response::new(ProxyBody::empty());
         *response.status_mut() = StatusCode::BAD_GATEWAY;
         response.headers_mut().insert(relay_headers::FAILURE, failure.value());
         response
     });
     recorder.respond(response.status());
+    if grpc::is_call(&exchange.parts) {
+        recorder.answers_call(response.headers());
+    }
     keep_alive::decide(exchange, &mut response, None, false);
     response
 }

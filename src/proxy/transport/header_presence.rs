@@ -27,6 +27,7 @@ pub(crate) struct HeaderPresence {
     pub(crate) request_id: bool,
     pub(crate) set_cookie: bool,
     pub(crate) te: bool,
+    pub(crate) traceparent: bool,
     pub(crate) transfer_encoding: bool,
     pub(crate) upgrade: bool,
     pub(crate) via: bool,
@@ -71,6 +72,7 @@ impl HeaderPresence {
                 _ => match name.as_str() {
                     "cdn-loop" => presence.cdn_loop = true,
                     "x-request-id" => presence.request_id = true,
+                    "traceparent" => presence.traceparent = true,
                     "if" => presence.entity_tags = true,
                     _ => presence.hop_by_hop |= headers::is_hop_by_hop(name),
                 },

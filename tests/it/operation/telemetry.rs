@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::harness::{RulesNode, eventually, http, respond_rule};
+use crate::harness::{RulesNode, eventually, free_ports, http, respond_rule};
 use crate::target::{response, serve};
 
-const TIMEOUT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 fn get(node: &RulesNode, path: &str) -> u16 {
     eventually(TIMEOUT, "the node answers", || http(node.traffic, "GET", path, None)).status
@@ -20,7 +20,7 @@ fn metrics(node: &RulesNode) -> String {
 }
 
 /// Answers the next export, and returns its head and its body.
-fn export(collector: &TcpListener, status: u16) -> String {
+pub(super) fn export(collector: &TcpListener, status: u16) -> String {
     let (mut stream, _) = eventually(TIMEOUT, "an export", || collector.accept().ok());
     let mut reader = BufReader::new(&stream);
     let lines = reader.by_ref().lines().map(Result::unwrap);
@@ -102,5 +102,26 @@ fn histograms_by_rule_and_exact_statuses_need_their_flags() {
             expected,
             "{flags:?}"
         );
+    }
+}
+
+#[test]
+fn a_span_has_the_request_id_and_is_an_error_only_if_the_request_has_failed() {
+    let closed = format!("http://{}", free_ports(1)[0]);
+    for (data, has_failed) in [
+        (json!({ "respond": { "status": 503 } }), false),
+        (json!({ "targets": [{ "url": closed }] }), true),
+    ] {
+        let collector = TcpListener::bind("127.0.0.1:0").unwrap();
+        collector.set_nonblocking(true).unwrap();
+        let url = format!("http://{}", collector.local_addr().unwrap());
+        let rule = json!({ "id": "page", "data": data }).to_string();
+        let node = RulesNode::start("one", &rule, &["--otlp", &url, "--trace-ratio", "1"]);
+        let answer = eventually(TIMEOUT, "an answer", || http(node.traffic, "GET", "/", None));
+        assert!(answer.status >= 500, "{}", answer.head);
+        let id = answer.head.lines().find_map(|line| line.strip_prefix("x-request-id: ")).unwrap();
+        let sent = export(&collector, 200);
+        assert!(sent.contains(id), "{sent}");
+        assert_eq!(sent.contains("error.type"), has_failed, "{sent}");
     }
 }

@@ -10,7 +10,7 @@ use crate::cli::connection::ClientArguments;
 use crate::cli::json::{encode, word};
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
-use crate::console::output::{self, Format, say};
+use crate::console::output::{self, Format};
 
 #[derive(Debug, Args)]
 pub(crate) struct TapArguments {
@@ -84,20 +84,12 @@ fn network(text: &str) -> Result<Network, &'static str> {
         .ok_or("expected an address or a network, such as 203.0.113.7 or 10.0.0.0/8")
 }
 
-/// A line per request; YAML as a stream of documents.
+/// Prints a request, in a table as one line.
 fn show(request: &Value, format: Format) -> Result<(), Failure> {
-    match format {
-        Format::Json => say!("{request}"),
-        Format::Yaml => {
-            say!("---");
-            output::print(format, request, String::new)?;
-        }
-        Format::Table => {
-            let width = output::terminal().map_or(usize::MAX, |(columns, _)| columns.into());
-            say!("{}", line(request).chars().take(width).collect::<String>());
-        }
-    }
-    Ok(())
+    output::print_event(format, request, || {
+        let width = output::terminal().map_or(usize::MAX, |(columns, _)| columns.into());
+        line(request).chars().take(width).collect()
+    })
 }
 
 fn line(request: &Value) -> String {
@@ -111,11 +103,29 @@ fn line(request: &Value) -> String {
         ["method", "host", "path", "rule"].map(|name| word(request, name));
     let (status, ms) = (&request["status"], request["duration_ms"].as_f64().unwrap_or_default());
     // Before the URL, because a terminal cuts the line at its end.
-    let refusal = refusal(request).unwrap_or_default();
+    let cause = refusal(request).or_else(|| failure(request)).unwrap_or_default();
+    let target = target(request).unwrap_or_default();
     let cache = request["cache"].as_str().map(|it| format!("[cache {it}] ")).unwrap_or_default();
-    let text =
-        format!("{time} {node} {status} {ms:.0} ms {rule} {refusal}{cache}{method} {host}{path}");
+    let text = format!(
+        "{time} {node} {status} {ms:.0} ms {rule} {target}{cause}{cache}{method} {host}{path}"
+    );
     one_line(&text).into_owned()
+}
+
+/// Such as `-> shop.internal:8080 (10.0.0.7) `.
+fn target(request: &Value) -> Option<String> {
+    let (_, authority) = request["target"].as_str()?.split_once("://")?;
+    let replica = request["replica"].as_str().map(|it| format!("({it}) ")).unwrap_or_default();
+    Some(format!("-> {authority} {replica}"))
+}
+
+/// Such as `[connection_refused] ` or `[gRPC status 15] `.
+fn failure(request: &Value) -> Option<String> {
+    if let Some(error) = request["error"].as_str() {
+        return Some(format!("[{error}] "));
+    }
+    let status = request["grpc_status"].as_u64().filter(|status| *status != 0)?;
+    Some(format!("[gRPC status {status}] "))
 }
 
 /// Such as `[203.0.113.7 refused by basicAuth of office: wrong_password] `.
@@ -154,6 +164,17 @@ mod tests {
         let expected = "12:00:00 fra1 200 4 ms shop GET shop.example/a\\u000ab";
         assert_eq!(line(&request), expected);
         assert_eq!(line(&json!({ "node": "fra1", "skipped": 7 })), "fra1: 7 more requests");
+    }
+
+    #[test]
+    fn a_failure_names_the_target_and_the_cause() {
+        let mut request =
+            json!({ "target": "http://web:80", "replica": "10.0.0.7", "grpc_status": 0 });
+        assert!(!line(&request).contains('['));
+        request["grpc_status"] = 14.into();
+        assert!(line(&request).contains("-> web:80 (10.0.0.7) [gRPC status 14] "));
+        request["error"] = "connection_refused".into();
+        assert!(line(&request).contains("(10.0.0.7) [connection_refused] "));
     }
 
     #[test]

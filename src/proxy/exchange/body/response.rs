@@ -189,7 +189,7 @@ impl ResponseBody {
         }
         match ready!(self.watch.over(polled, &self.progress.moved, cx)) {
             Some(Err(error)) => {
-                self.record(|recorder| recorder.ends(Outcome::Truncated));
+                self.record(|recorder| recorder.breaks_off(&error));
                 self.broken = Some(error);
                 cx.waker().wake_by_ref();
                 Poll::Pending
@@ -272,6 +272,11 @@ impl Body for ResponseBody {
             body.record(|recorder| recorder.sent(data.map_or(0, Bytes::len)));
         }
         if !matches!(frame, Some(Err(_))) && (ends(&frame) || body.source.is_end_stream()) {
+            if let Some(Ok(frame)) = &frame
+                && let Some(trailers) = frame.trailers_ref()
+            {
+                body.record(|recorder| recorder.trailers(trailers));
+            }
             body.ended();
         }
         Poll::Ready(frame)
@@ -279,6 +284,12 @@ impl Body for ResponseBody {
 
     fn is_end_stream(&self) -> bool {
         self.broken.is_none() && self.source.is_end_stream()
+    }
+}
+
+impl Default for ProxyBody {
+    fn default() -> ProxyBody {
+        ProxyBody::empty()
     }
 }
 

@@ -15,8 +15,9 @@ use tradewind_platform::telemetry::access_log::AccessLog;
 
 use crate::tests::bed::{
     Bed, Origin, Setup, block_on, closed_port, eventually, forward, forward_by, ok, read_until,
-    silent,
+    silent, with_runtime,
 };
+use crate::tests::downstream::http2::{ask, connect, whole};
 use crate::tests::upstream::targets::Origin2;
 
 pub(crate) struct Logged {
@@ -234,4 +235,39 @@ fn what_a_drain_cuts_off_is_said_before_the_drain_is_over() {
     let text = std::fs::read_to_string(logged.path).unwrap();
     let line: Value = serde_json::from_str(text.trim()).unwrap();
     assert_eq!((&line["path"], &line["status"]), (&"/cut".into(), &0.into()), "{line}");
+}
+
+#[test]
+fn a_line_has_the_cause_of_an_error_and_the_trace_of_the_client() {
+    let trace = "0af7651916cd43dd8448eb211c80319c";
+    let logged = Logged::start(forward(&[closed_port()]));
+    let header = format!("traceparent: 00-{trace}-b7ad6b7169203331-01");
+    logged.bed.raw(&format!("GET / HTTP/1.0\r\nhost: a\r\n{header}\r\n\r\n"));
+    let line = &logged.lines(1)[0];
+    assert!(line["error"] == "connection_refused" && line["trace_id"] == trace, "{line}");
+    assert!(line.get("grpc_status").is_none(), "{line}");
+}
+
+#[test]
+fn a_call_has_the_grpc_status_of_its_target_or_of_this_node() {
+    async fn data_loss(_: usize, _: Request<RecvStream>, mut respond: SendResponse<Bytes>) {
+        let mut body = respond.send_response(Response::new(()), false).unwrap();
+        let trailers = [(HeaderName::from_static("grpc-status"), HeaderValue::from(15))];
+        body.send_trailers(HeaderMap::from_iter(trailers)).unwrap();
+    }
+    let origin = Origin2::start(data_loss);
+    for (target, status, error) in
+        [(origin.address, 15, None), (closed_port(), 14, Some("connection_refused"))]
+    {
+        let logged = Logged::start(forward_by(Scheme::H2c, &[target]));
+        with_runtime(async {
+            let call =
+                Request::post("http://a/shop/save").header("content-type", "application/grpc");
+            let client = connect(&logged.bed, &h2::client::Builder::new()).await;
+            let response = ask(&client, call.body(()).unwrap()).await.unwrap();
+            whole(response.into_body()).await.unwrap();
+        });
+        let line = &logged.lines(1)[0];
+        assert!(line["grpc_status"] == status && line["error"].as_str() == error, "{line}");
+    }
 }

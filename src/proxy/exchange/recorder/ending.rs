@@ -1,0 +1,186 @@
+//! The end of a request: its outcome is counted, and its record goes to the metrics, the log and the trace.
+
+use std::sync::Arc;
+
+use http::StatusCode;
+use tokio::time::Instant;
+use tradewind_model::lock::Locked;
+use tradewind_model::reports::outcome::RequestOutcome;
+use tradewind_model::reports::outcome_counts::{Symptom, TargetError};
+use tradewind_platform::telemetry::request_record::{Outcome, RequestRecord};
+
+use super::{RequestRecorder, Role};
+use crate::exchange::outcome;
+use crate::exchange::worker::Worker;
+use crate::routes::active::{ActiveRoute, RouteTraffic, TargetState, Upstream};
+use crate::transport::failure::Failure;
+
+impl RequestRecorder {
+    /// The target of a connection that is passed through has answered the hello, or failed to. The outcome
+    /// is counted now: otherwise only the failures would be known, while the good connections last for hours.
+    pub(crate) fn hello_answered(&self, outcome: RequestOutcome) {
+        self.decided(outcome);
+        let record = &mut *self.record.borrow_mut();
+        if let RequestOutcome::Failed(_) = outcome {
+            record.status = StatusCode::BAD_GATEWAY.as_u16();
+            if let Some(target) = target(self.route.get(), record.attempts, self.target.get()) {
+                *target.last_error.locked() = Some(TargetError::Handshake);
+            }
+        }
+        if self.from.get().is_none() {
+            self.judge(record);
+        }
+    }
+
+    #[inline]
+    fn judge(&self, record: &RequestRecord) {
+        if self.is_judged.replace(true) {
+            return;
+        }
+        self.count_symptom(record);
+        if let Some(route) = self.route.get() {
+            route.payload.stats.counters.ended();
+        }
+    }
+
+    #[inline]
+    fn symptom(&self, record: &RequestRecord) -> Option<Symptom> {
+        let forwards = || self.route.get().is_some_and(|route| route.forwards());
+        outcome::symptom(record, &self.method, forwards)
+    }
+
+    fn count_symptom(&self, record: &RequestRecord) {
+        let Some(symptom) = self.symptom(record) else { return };
+        let route = self.route.get();
+        // An auth service approves with an empty 200, and asks for a sign-in with a redirect.
+        if self.role.get() == Role::Subrequest
+            && matches!(symptom, Symptom::Empty | Symptom::Redirected)
+        {
+            return;
+        }
+        if record.outcome == Outcome::Truncated {
+            if self.has_former_target(record) {
+                return;
+            }
+            if let Some(target) = target(route, record.attempts, self.target.get()) {
+                *target.last_error.locked() = Some(TargetError::Broken);
+            }
+        }
+        let rule = route.map(|route| &route.payload);
+        let counters =
+            rule.map_or(&self.worker.metrics.unrouted, |rule| &rule.stats.counters).symptoms();
+        counters.count(symptom, record.status);
+        let upstreams = rule.map(|rule| &rule.upstreams).filter(|_| record.attempts > 0);
+        if let Some(upstreams) = upstreams.filter(|_| symptom == Symptom::Rejected)
+            && let replicas = upstreams.replicas_of(self.target.get())
+            && replicas.len() < upstreams.len()
+        {
+            counters.rejected_at(replicas.start);
+        }
+    }
+
+    /// Whether the rule no longer has the target. A deployment ends the streams of such a target as a
+    /// matter of course, which says nothing about its successor.
+    #[cold]
+    fn has_former_target(&self, record: &RequestRecord) -> bool {
+        let (routes, route) = (self.worker.routes.load(), self.route.get());
+        let current = route.and_then(|route| routes.route(&route.id));
+        let Some((current, used)) = current.zip(target(route, record.attempts, self.target.get()))
+        else {
+            return false;
+        };
+        let is_other = |it: &Upstream| it.known.endpoint.address != used.endpoint.address;
+        !used.endpoint.is_current() || current.payload.upstreams.iter().all(is_other)
+    }
+
+    /// Passes the record to everything that reads finished requests.
+    fn finish(&self) {
+        let record = &*self.record.borrow();
+        let Worker { tally, access_log, .. } = &*self.worker;
+        if record.responded.is_some()
+            && self.role.get() != Role::Client
+            && let Some((counters, counted_at)) = self.counted()
+        {
+            let exchanges = counters.exchanges(counted_at);
+            exchanges.exchanged(record.received, record.sent);
+            if let Some(response_class) = record.response_class() {
+                exchanges.ended(response_class);
+            }
+        }
+        if self.role.get() == Role::Fetch {
+            return;
+        }
+        let (relay, from) = (self.relay.take(), self.from.get());
+        if from.is_none() {
+            tally.duration.observe(record.duration);
+            self.judge(record);
+        }
+        if let Some(overhead) = record.overhead {
+            tally.overhead.observe(overhead);
+        }
+        let rule = self.route.get().map(|route| route.id.as_str());
+        if let (Some(access_log), Some(mut texts)) = (access_log, self.texts.take()) {
+            let target = target(self.route.get(), record.attempts, self.target.get());
+            texts.add_route(rule.map(str::as_bytes), target.map(|target| target.text.as_bytes()));
+            let detour = relay.as_ref().and_then(|it| Some(it.through.as_ref()?.node.as_bytes()));
+            let relay = relay.as_ref().map(|relay| relay.node.as_bytes());
+            texts.add_nodes(relay, from.map(|node| node.as_bytes()), detour);
+            if let Some(id) = self.refused_by.take() {
+                texts.add_refused_by(id.as_str().as_bytes());
+            }
+            let replica = target.and_then(|target| target.endpoint.ip());
+            access_log.send(&RequestRecord { replica, ..*record }, texts);
+        }
+        if let Some(trace) = self.trace.get() {
+            let has_failed = self.symptom(record) == Some(Symptom::Failed);
+            trace.finish(self.method.as_str(), self.route.get(), record, has_failed);
+        }
+        tracing::debug!(
+            rule,
+            version = record.rule_version.map(|version| version.get()),
+            method = self.method.as_str(),
+            status = record.status,
+            attempts = record.attempts,
+            received = record.received,
+            sent = record.sent,
+            outcome = ?record.outcome,
+            "request finished"
+        );
+        #[cfg(test)]
+        let _ = self.worker.records.send(*record);
+    }
+}
+
+impl Drop for RequestRecorder {
+    fn drop(&mut self) {
+        self.leave_limit();
+        if self.role.get() == Role::Attempt {
+            return;
+        }
+        let now = Instant::now();
+        self.worker.metrics.in_flight.add(-1);
+        self.activity.ends(now);
+        if std::thread::panicking() && self.record.get_mut().status == 0 {
+            // The connection sends this response in place of the phase that panicked.
+            self.respond(Failure::Internal.status());
+            self.fails(Failure::Internal);
+        }
+        let record = self.record.get_mut();
+        if let Some(upload) = self.upload.take() {
+            record.received += upload.received();
+            if record.status == 0 && !upload.is_complete() && upload.waits_for_client() {
+                record.hidden = Some(Symptom::Cancelled);
+            }
+        }
+        record.duration = now - self.begun;
+        if !self.is_omitted.get() {
+            self.finish();
+        }
+    }
+}
+
+/// The target of the last attempt, if there was any.
+fn target(route: Option<&Arc<ActiveRoute>>, attempts: u32, target: usize) -> Option<&TargetState> {
+    let upstream = route.filter(|_| attempts > 0)?.payload.upstreams.get(target)?;
+    Some(&upstream.known)
+}
