@@ -18,6 +18,7 @@ use crate::{field, fields, message, v1 as proto};
 /// What a node counts that does not say so: release 0.3.0.
 const FIRST_SYMPTOMS: u32 = 6;
 const CHECK_BYTES: usize = 512;
+const MAX_PLANNED: usize = 128;
 const HOST_BYTES: usize = 256;
 const AUTH_FAILURE_BYTES: usize = 256;
 const COOKIE_BYTES: usize = 256;
@@ -31,6 +32,7 @@ message!(
         rollouts = SendFirst(MAX_LISTED),
         failing_checks = WriteRead(Fitting(CHECK_BYTES), SkipInvalid),
         target_errors = WriteRead(Fitting(CHECK_BYTES), SkipInvalid),
+        planned_downtimes = WriteRead(SendFirst(MAX_PLANNED), AsIs),
         cookies = Fitting(COOKIE_BYTES),
         connections = OrDefault,
         auth_failures = Fitting(AUTH_FAILURE_BYTES),

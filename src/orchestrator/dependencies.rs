@@ -67,7 +67,9 @@ impl Dependencies {
             let text = format!("the member {member} of etcd does not answer");
             let next = "start it again, or replace it before another one fails: \
                         docs/operate/high-availability.md#replace-a-member-of-etcd";
-            Finding::new(Severity::Error, "etcd_member_gone", text, next).with_since(*since)
+            Finding::new(Severity::Error, "etcd_member_gone", text, next)
+                .about([member])
+                .with_since(*since)
         };
         self.state().silent.iter().map(problem).collect()
     }

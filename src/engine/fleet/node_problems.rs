@@ -116,7 +116,10 @@ fn of_many(same: &[Finding], what: &str) -> Finding {
         "tradewind status",
     );
     let since = same.iter().filter_map(|it| it.since).min();
-    Finding::new(severity, kind, text, next).with_region(region).with_since(since)
+    Finding::new(severity, kind, text, next)
+        .with_region(region)
+        .with_since(since)
+        .with_nodes(same.iter().flat_map(|it| &it.node))
 }
 
 /// A node that is up to date although its stream is slow.
@@ -154,7 +157,7 @@ impl Shared<'_> {
     fn problem(&self, state: NodeState, text: String) -> Finding {
         let only = Some(&self.nodes).filter(|nodes| nodes.len() == 1).map(|nodes| nodes[0]);
         Finding::new(self.severity, kind(state), text, self.next.clone())
-            .with_node(only.map(|follower| follower.hello.node.clone()))
+            .with_nodes(self.nodes.iter().map(|follower| &follower.hello.node))
             .with_region(only.and_then(region_of))
             .with_since(self.since)
     }

@@ -1,5 +1,7 @@
 //! The form in which everything is reported that needs attention in a fleet.
 
+use std::collections::BTreeSet;
+
 use tradewind_model::ids::{NodeId, Revision, RuleId};
 use tradewind_model::moment::Moment;
 
@@ -33,6 +35,11 @@ pub struct Finding {
     pub command: Option<String>,
     /// The requests a second that go wrong because of it.
     pub affected: f64,
+    /// All rules and nodes that it is about, where `rule` and `node` cannot name them.
+    pub(crate) rules: Vec<RuleId>,
+    pub(crate) nodes: Vec<NodeId>,
+    /// Empty if they follow from the other fields.
+    pub(crate) subjects: Vec<String>,
 }
 
 impl Finding {
@@ -57,6 +64,9 @@ impl Finding {
             next,
             command,
             affected: 0.0,
+            rules: Vec::new(),
+            nodes: Vec::new(),
+            subjects: Vec::new(),
         }
     }
 
@@ -66,6 +76,45 @@ impl Finding {
             "" => self.text.clone(),
             next => format!("{}; next: {next}", self.text),
         }
+    }
+
+    /// The rules that it is about.
+    pub fn rules(&self) -> BTreeSet<&RuleId> {
+        self.rules.iter().chain(&self.rule).collect()
+    }
+
+    /// The nodes that it is about.
+    pub fn nodes(&self) -> BTreeSet<&NodeId> {
+        self.nodes.iter().chain(&self.node).collect()
+    }
+
+    /// What tells it from other problems of its kind: its own subjects, or else its rules, its nodes or its
+    /// region. There is at least one, which is empty for a problem of the whole fleet.
+    pub fn subjects(&self) -> Vec<String> {
+        let rules = self.rules().into_iter().map(ToString::to_string).collect();
+        let nodes = self.nodes().into_iter().map(ToString::to_string).collect();
+        let named = [self.subjects.clone(), rules, nodes].into_iter().find(|it| !it.is_empty());
+        named.unwrap_or_else(|| vec![self.region.clone().unwrap_or_default()])
+    }
+
+    /// Sets its subjects, which must stay the same for as long as it lasts.
+    pub fn about(mut self, subjects: impl IntoIterator<Item = impl ToString>) -> Finding {
+        let subjects: BTreeSet<String> = subjects.into_iter().map(|it| it.to_string()).collect();
+        self.subjects = subjects.into_iter().collect();
+        self
+    }
+
+    /// Adds rules that it is about.
+    pub fn with_rules<'a>(mut self, rules: impl IntoIterator<Item = &'a RuleId>) -> Finding {
+        self.rules.extend(rules.into_iter().cloned());
+        self
+    }
+
+    /// Sets the nodes that it is about, and `node` if there is only one.
+    pub fn with_nodes<'a>(mut self, nodes: impl IntoIterator<Item = &'a NodeId>) -> Finding {
+        self.nodes = BTreeSet::from_iter(nodes).into_iter().cloned().collect();
+        self.node = (self.nodes.len() == 1).then(|| self.nodes[0].clone());
+        self
     }
 
     /// Sets `rule`.

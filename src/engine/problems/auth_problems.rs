@@ -1,7 +1,7 @@
 //! Password files, keys and auth services that nodes cannot use: one problem for each, however many
 //! nodes have it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::login::{AuthFault, AuthProblem};
@@ -15,6 +15,8 @@ use crate::traffic::fleet_traffic::FleetTraffic;
 pub(super) struct Reported<'a> {
     problem: &'a AuthProblem,
     nodes: Vec<&'a NodeId>,
+    /// The rules whose requests have failed at any of them.
+    rules: BTreeSet<&'a RuleId>,
 }
 
 /// The problems that nodes have reported lately.
@@ -44,7 +46,10 @@ fn reported(
     for (node, summary) in traffic.nodes(now) {
         for problem in summary.auth_problems.iter().filter(|problem| is_wanted(problem)) {
             let key = (problem.fault, problem.source.as_str());
-            found.entry(key).or_insert(Reported { problem, nodes: Vec::new() }).nodes.push(node);
+            let first = Reported { problem, nodes: Vec::new(), rules: BTreeSet::new() };
+            let reported = found.entry(key).or_insert(first);
+            reported.nodes.push(node);
+            reported.rules.extend(&problem.failing_rules);
         }
     }
     found.into_values().collect()
@@ -78,11 +83,11 @@ impl Reported<'_> {
             (Severity::Warning, "auth_degraded")
         };
         let text = format!("{}: {}", self.node_names(), self.problem);
-        Finding {
-            node: (self.nodes.len() == 1).then(|| self.nodes[0].clone()),
-            rule: Some(self.problem.rule.clone()),
-            ..Finding::new(severity, kind, text, self.next_step())
-        }
+        Finding::new(severity, kind, text, self.next_step())
+            .about([&self.problem.source])
+            .with_nodes(self.nodes.iter().copied())
+            .with_rule(self.problem.rule.clone())
+            .with_rules(self.rules.iter().copied())
     }
 }
 

@@ -34,7 +34,10 @@ pub fn authority_problems<'a>(
         let text = format!("the CA {subject} for client certificates of {names} {state}");
         let next =
             "add its successor to clientCertificate.ca, and remove it once no client uses it";
-        expiry_problem("client_ca_expires", text, next, is_over).with_rule(rules[0].clone())
+        expiry_problem("client_ca_expires", text, next, is_over)
+            .with_rule(rules[0].clone())
+            .with_rules(rules)
+            .about([subject])
     };
     found.into_iter().map(problem).collect()
 }

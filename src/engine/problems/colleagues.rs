@@ -69,11 +69,12 @@ impl Colleagues {
                 let text = format!("the orchestrator {url} does not answer");
                 let next = "start it again, or look at its machine and its network".to_owned();
                 let gone = Finding::new(Severity::Error, "orchestrator_gone", text, next);
-                return Some(gone.with_since(since));
+                return Some(gone.about([url]).with_since(since));
             }
             let text = format!("the orchestrator {url}: {}", held.trouble);
             let next = Next::run(format!("tradewind check --orchestrator {url}"));
-            let troubled = || Finding::new(Severity::Error, "orchestrator_trouble", text, next);
+            let troubled =
+                || Finding::new(Severity::Error, "orchestrator_trouble", text, next).about([url]);
             (!held.trouble.is_empty()).then(troubled)
         };
         self.known.iter().filter_map(problem).collect()

@@ -24,7 +24,7 @@ pub fn old_token_problems(holders: &[String]) -> Vec<Finding> {
              orchestrator can be reached carry the name of the node, and it is not limited to hosts"
         );
         let next = Next::run(format!("tradewind token {name} --role {role}"));
-        Finding::new(Severity::Notice, "old_token", text, next)
+        Finding::new(Severity::Notice, "old_token", text, next).about([name])
     };
     holders.iter().map(problem).collect()
 }

@@ -49,7 +49,8 @@ pub fn add_detours<'a>(
             (Severity::Notice, next)
         };
         let text = format!("{from} reaches {to} {how} through {through} ({times})");
-        problems.push(Finding::new(severity, "detour", text, next).with_region(to.to_owned()));
+        let found = Finding::new(severity, "detour", text, next).about([format!("{from}/{to}")]);
+        problems.push(found.with_region(to.to_owned()));
     }
 }
 

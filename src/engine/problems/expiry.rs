@@ -27,7 +27,7 @@ pub fn certificate_problems<'a>(
     let problem = |(what, (at, nodes)): (&str, (WallTime, Vec<&str>))| {
         let next = "renew the file: nodes take it by themselves, or their logs say what is wrong";
         let text = format!("{what} {} at {}", expires(at, now), named(&nodes, "nodes"));
-        expiry_problem("certificate_expires", text, next.to_owned(), at <= now)
+        expiry_problem("certificate_expires", text, next.to_owned(), at <= now).about([what])
     };
     found.into_iter().map(problem).collect()
 }
@@ -38,7 +38,7 @@ pub fn token_problems(tokens: &[Expiry], now: WallTime) -> Vec<Finding> {
         let (role, name) = holder.split_once(' ').unwrap_or(("reader", holder));
         let next = Next::run(format!("tradewind token {name} --role {role}"));
         let text = format!("the token of {name} {}", expires(*at, now));
-        expiry_problem("token_expires", text, next, *at <= now)
+        expiry_problem("token_expires", text, next, *at <= now).about([holder])
     };
     tokens.iter().map(problem).collect()
 }

@@ -106,12 +106,13 @@ fn ca_unavailable(waiting: &[&ManagedName], now: WallTime) -> Option<Finding> {
     let first = waiting.iter().min_by_key(|state| state.retry)?;
     let names: Vec<&str> = waiting.iter().map(|state| state.name.as_str()).collect();
     let text = format!("there is no certificate for {}: {}", named(&names, "names"), first.failure);
-    Some(Finding::new(Severity::Error, "certificate_missing", text, again(first, now)))
+    Some(Finding::new(Severity::Error, "certificate_missing", text, again(first, now)).about(names))
 }
 
 fn missing(state: &ManagedName, orders: bool, now: WallTime) -> Option<Finding> {
     let name = &state.name;
-    let problem = |text, next| Finding::new(Severity::Error, "certificate_missing", text, next);
+    let problem =
+        |text, next| Finding::new(Severity::Error, "certificate_missing", text, next).about([name]);
     if !state.failure.is_empty() {
         let text = format!("there is no certificate for {name}: {}", state.failure);
         return Some(problem(text, again(state, now)));
@@ -131,6 +132,7 @@ fn late(state: &ManagedName, certificate: &FleetCertificate, now: WallTime) -> O
             let why = &state.failure;
             let text = format!("the key for {name} may be exposed, and is not replaced: {why}");
             Finding::new(Severity::Warning, "certificate_not_renewed", text, again(state, now))
+                .about([name])
         });
     }
     let time = span(Duration::from_millis(certificate.ends.0.abs_diff(now.0)));
@@ -142,7 +144,7 @@ fn late(state: &ManagedName, certificate: &FleetCertificate, now: WallTime) -> O
     };
     let text = format!("the certificate for {name} {when}: {why}");
     let severity = if is_over { Severity::Error } else { Severity::Warning };
-    Some(Finding::new(severity, "certificate_not_renewed", text, again(state, now)))
+    Some(Finding::new(severity, "certificate_not_renewed", text, again(state, now)).about([name]))
 }
 
 /// What to do after the cause was corrected.

@@ -116,7 +116,7 @@ pub fn group_problems(
         let found =
             [group.loss(now, wall), group.ending_token(wall), group.revoked_token(&written)];
         let region = Some(group.region.to_owned()).filter(|region| !region.is_empty());
-        let located = |problem: Finding| problem.with_region(region.clone());
+        let located = |problem: Finding| problem.about([&group.name]).with_region(region.clone());
         problems.extend(found.into_iter().flatten().map(located));
     }
     problems
@@ -152,7 +152,7 @@ impl Group<'_> {
         let region = Some(self.region.to_owned()).filter(|region| !region.is_empty());
         let problem =
             Finding::new(Severity::Error, "token_key_retired", text, self.replace_token());
-        Some(problem.with_region(region))
+        Some(problem.about([&self.name]).with_region(region))
     }
 
     /// The token in use that expires first.

@@ -74,7 +74,11 @@ pub fn host_problems(
         let affected =
             group.iter().filter_map(|(.., incident)| Some(incident.as_ref()?.rate)).sum();
         let found = Finding { affected, ..Finding::new(severity, kind, text, next) };
-        found.with_rule(rule.clone()).with_since(incident.map(|it| it.began()))
+        found
+            .about(group.iter().map(|(host, ..)| &host.name))
+            .with_rules(group.iter().map(|(host, ..)| &host.rule))
+            .with_rule(rule.clone())
+            .with_since(incident.map(|it| it.began()))
     };
     groups.into_iter().map(finding).collect()
 }

@@ -1,6 +1,7 @@
 //! What needs attention in a fleet, by subject: the findings of `check` and the dashboard.
 
 pub mod auth_problems;
+pub mod causes;
 pub mod certificate_states;
 pub mod client_authorities;
 pub mod clocks;

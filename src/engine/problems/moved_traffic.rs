@@ -89,6 +89,7 @@ pub(super) fn ended(facts: &Facts<'_>, explained: &[&RuleId]) -> Option<Finding>
     let advice = "if that is not expected, check DNS, the load balancer, and the recent changes";
     let next = Next::advise(advice, "tradewind rule history");
     let found = Finding::new(Severity::Notice, "traffic_stopped", text, next);
+    let found = found.with_rules(rules.iter().map(|(id, _)| *id));
     Some(found.with_rule((*first).clone()).with_since(traffic_drop.began()))
 }
 

@@ -114,6 +114,8 @@ fn not_ready_problem(region: &str, nodes: &[(&NodeId, &NotReady)]) -> Option<Fin
     let text = format!("{in_region}rule {rule} answers 503 at {}: {why}", named(&names, "nodes"));
     Some(
         Finding::new(severity, "not_ready", text, next)
+            .about([region])
+            .with_nodes(nodes.iter().map(|(node, _)| *node))
             .with_region(Some(region.to_owned()).filter(|region| !region.is_empty()))
             .with_rule(concerned.clone()),
     )

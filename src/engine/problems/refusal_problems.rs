@@ -208,7 +208,7 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
         found.affected =
             group.iter().map(|it| it.ongoing.refused / it.ongoing.seconds.max(1.0)).sum();
     }
-    found
+    found.about([subject]).with_rules(group.iter().map(|it| it.rule))
 }
 
 /// Such as `40 % of the requests for shop`, or `all of its requests` if a rule refuses its own.

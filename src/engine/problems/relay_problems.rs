@@ -158,7 +158,8 @@ fn problem(
     };
     Some(
         Finding::new(severity, kind, problem.text(&reported.node_names(), &cause), next)
-            .with_node((reported.nodes.len() == 1).then(|| reported.nodes[0].clone()))
+            .about([&problem.region])
+            .with_nodes(reported.nodes.iter().copied())
             .with_region(problem.region.clone())
             .with_rule(problem.rule.clone()),
     )

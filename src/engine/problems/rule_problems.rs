@@ -48,6 +48,8 @@ struct Trouble<'a> {
 #[derive(Default)]
 struct Causes<'a> {
     targets: Vec<&'a TargetAddress>,
+    /// A region that nodes cannot reach over relays.
+    cut_off: Option<String>,
     /// Each begins with a semicolon.
     text: String,
     next: Option<Next>,
@@ -176,6 +178,7 @@ impl<'a> Facts<'a> {
         for reported in relays.filter(|it| it.problem.fault.blocks_requests()).take(NAMED_CAUSES) {
             let (nodes, region) = (reported.node_names(), &reported.problem.region);
             causes.text.push_str(&format!("; {nodes} cannot reach region {region} over relays"));
+            causes.cut_off.get_or_insert_with(|| region.clone());
             causes.next.get_or_insert_with(|| reported.problem.next_step().into());
         }
         if let Some(by) = self.traffic.refusal_history().full_limit(id, second(self.now)) {
@@ -224,7 +227,8 @@ fn finding(mut group: Vec<Trouble<'_>>) -> Finding {
     found.target = first.causes.targets.first().map(ToString::to_string);
     found.revision = first.change.map(|change| change.after.revision);
     found.since = group.iter().map(|it| it.incident.began()).min();
-    found
+    found.region.clone_from(&first.causes.cut_off);
+    found.with_rules(group.iter().map(|it| it.id))
 }
 
 /// The highest median latency of a rule from any region, and what that usually is, in milliseconds.

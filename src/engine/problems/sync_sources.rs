@@ -115,7 +115,10 @@ impl SyncSources {
             let heard = self.heard.get(&status.prefix).filter(|heard| heard.is_of(&status.source));
             for SyncFailure { cause, next } in heard.into_iter().flat_map(|heard| &heard.warnings) {
                 let text = format!("`sync` of {}*: {cause}", status.prefix);
-                findings.push(Finding::new(Severity::Warning, "sync_warning", text, next.clone()));
+                findings.push(
+                    Finding::new(Severity::Warning, "sync_warning", text, next.clone())
+                        .about([&status.prefix]),
+                );
             }
         }
         findings
@@ -152,7 +155,7 @@ impl SyncSources {
                  clients connect directly, give `sync` a ConfigMap without that setting with \
                  --nginx-config-map"
             );
-            findings.push(Finding::new(severity, "balancer_not_trusted", text, next));
+            findings.push(Finding::new(severity, "balancer_not_trusted", text, next).about([flag]));
         }
         findings
     }
@@ -277,7 +280,7 @@ impl SourceStatus {
             source.description(),
             self.detail(now)
         );
-        Some(Finding::new(Severity::Error, kind, text, next).with_since(self.since))
+        Some(Finding::new(Severity::Error, kind, text, next).about([prefix]).with_since(self.since))
     }
 }
 
@@ -288,7 +291,10 @@ pub fn source_problems(statuses: &[SourceStatus], now: Moment) -> Vec<Finding> {
     if let Some(first) = rest.first() {
         let text = format!("{} more sources of `sync` are not followed", rest.len());
         let next = "the dashboard lists them".to_owned();
-        problems.push(Finding::new(Severity::Error, first.kind, text, next));
+        problems.push(
+            Finding::new(Severity::Error, first.kind, text, next)
+                .about(rest.iter().flat_map(Finding::subjects)),
+        );
     }
     problems
 }

@@ -1,11 +1,11 @@
 //! What is wrong with single targets. Many targets with the same fault are one problem.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome_counts::{Symptom, TargetError};
-use tradewind_model::rule::TargetAddress;
+use tradewind_model::rule::{Target, TargetAddress};
 
 use super::relay_problems::is_hidden_by_relays;
 use crate::detector::{MIN_SILENCE, second};
@@ -37,6 +37,8 @@ enum Kind<'a> {
     /// Its last addresses still serve.
     NameGone,
     Ejected,
+    /// It has taken itself out of service, and others serve its rules.
+    Planned,
     Slow,
 }
 
@@ -52,7 +54,7 @@ impl Fault<'_> {
             }
             Kind::Rejects(id) => id == rule && symptom == Symptom::Rejected,
             Kind::Slow => symptom == Symptom::Slow,
-            Kind::NameGone | Kind::Ejected => false,
+            Kind::NameGone | Kind::Ejected | Kind::Planned => false,
         }
     }
 }
@@ -66,11 +68,19 @@ pub fn faults<'a>(
 ) -> TargetFaults<'a> {
     let (mut faults, checks) =
         (rejecting(traffic, rules, second(now)), traffic.outcomes.failing_checks());
+    let indispensable = indispensable(overview, traffic, rules, now);
     for (address, target) in &overview.targets {
         let url = address.to_string();
         let recent = second(now).saturating_sub(WINDOW.as_secs());
         let error = traffic.outcomes.target_error(&url, recent);
+        // What nodes have reported about a target outlasts its return by one window.
+        let announced = traffic.outcomes.planned_downtimes.get(&url);
+        let is_planned = announced.is_some_and(|heard| heard + WINDOW.as_secs() >= recent)
+            && !indispensable.contains(address);
         let kind = match target.state {
+            TargetState::Unreachable { .. } | TargetState::Ejected { .. } if is_planned => {
+                Kind::Planned
+            }
             TargetState::Unreachable { .. } => Kind::Unreachable,
             _ if error == Some(TargetError::NameGone) => Kind::NameGone,
             TargetState::Ejected { .. } => Kind::Ejected,
@@ -81,6 +91,9 @@ pub fn faults<'a>(
         let (error, detail) =
             (error.filter(|_| !is_checked).map(TargetError::as_str), target.state.detail());
         let text = match (kind, checks.get(url.as_str()), error) {
+            (Kind::Planned, ..) => {
+                "has taken itself out of service by failing its health check".to_owned()
+            }
             (Kind::NameGone, _, Some(error)) => {
                 format!("{error}; nodes still use its last addresses")
             }
@@ -102,6 +115,31 @@ pub fn faults<'a>(
         }
     }
     faults
+}
+
+/// The targets of the rules that fail, or have no working target. Their downtime is never harmless.
+fn indispensable<'a>(
+    overview: &Overview,
+    traffic: &FleetTraffic,
+    rules: &'a Rules,
+    now: Moment,
+) -> BTreeSet<&'a TargetAddress> {
+    if traffic.outcomes.planned_downtimes.is_empty() {
+        return BTreeSet::new();
+    }
+    let works = |target: &Target| {
+        let state = overview.targets.get(&target.address).map(|it| &it.state);
+        target.weight > 0 && !matches!(state, Some(TargetState::Unreachable { .. }))
+    };
+    let unserved = rules.iter().filter(|(id, (_, rule))| {
+        let watch = traffic.outcomes.rules.get(id).into_iter();
+        let fails =
+            watch.flat_map(|it| it.incidents(second(now))).any(|(it, _)| it == Symptom::Failed);
+        let is_answered =
+            overview.rules.get(id).is_some_and(|it| it.requests.answered > it.requests.failed);
+        fails || !(is_answered || rule.targets().iter().any(works))
+    });
+    unserved.flat_map(|(_, (_, rule))| rule.targets()).map(|it| &it.address).collect()
 }
 
 /// Targets at which requests hang, with since when: those that a rule has alone, and that end no attempt.
@@ -193,6 +231,12 @@ fn finding(same: &[(&TargetAddress, &Fault<'_>)], rules: &Rules) -> Finding {
             "",
             format!("restore the DNS record of {}, or correct the target", address.host),
         ),
+        Kind::Planned => (
+            Severity::Warning,
+            "target_out_of_service",
+            "",
+            "nothing during a deployment; after ten minutes it becomes an error".to_owned(),
+        ),
         Kind::Ejected => (Severity::Warning, "target_ejected", ":", check),
         Kind::Slow => (
             Severity::Warning,
@@ -223,7 +267,11 @@ fn finding(same: &[(&TargetAddress, &Fault<'_>)], rules: &Rules) -> Finding {
     (found.target, found.region, found.since) =
         (Some(address.to_string()), region.cloned(), fault.since);
     found.affected = same.iter().map(|(_, fault)| fault.affected).sum();
-    found
+    let addresses: BTreeSet<_> = same.iter().map(|(address, _)| *address).collect();
+    let users = rules
+        .iter()
+        .filter(|(_, (_, rule))| rule.targets().iter().any(|it| addresses.contains(&it.address)));
+    found.with_rules(users.map(|(id, _)| id)).about(addresses)
 }
 
 /// Unless this share of the other targets serves, the requests are at fault and not one target.

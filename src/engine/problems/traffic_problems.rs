@@ -122,15 +122,13 @@ fn of_nodes(
     let nodes =
         traffic.outcomes.nodes.iter().filter_map(|(node, watch)| Some((node, incident(watch)?)));
     let (nodes, incidents): (Vec<&NodeId>, Vec<Incident>) = nodes.unzip();
-    let first = *nodes.first()?;
+    let since = incidents.iter().map(Incident::began).min()?;
     let names: Vec<&str> = nodes.iter().map(|node| node.as_str()).collect();
     let (affected, part) = Incident::together(&incidents);
     let text = format!("{}: {part} {what}", named(&names, "nodes"));
     let next = Next::advise(advice, "tradewind top");
-    let mut found = Finding { affected, ..Finding::new(Severity::Error, kind, text, next) };
-    found.node = (nodes.len() == 1).then(|| first.clone());
-    found.since = incidents.iter().map(Incident::began).min();
-    Some(found)
+    let found = Finding { affected, ..Finding::new(Severity::Error, kind, text, next) };
+    Some(found.with_nodes(nodes).with_since(since))
 }
 
 /// Without earlier responses, a service that hangs cannot be told from one that only has long polls.
@@ -150,7 +148,7 @@ fn never_answered(overview: &Overview, traffic: &FleetTraffic, now: Moment) -> O
     );
     let mut found = Finding::new(Severity::Notice, "no_responses", text, next);
     found.rule = Some(first.clone());
-    Some(found)
+    Some(found.with_rules(rules.keys()))
 }
 
 const MAX_PROBLEMS: usize = 40;

@@ -85,7 +85,7 @@ pub fn expiry_problems(
         }
     }
     let problem = |((ends, source), names): ((WallTime, &str), Vec<&str>)| {
-        let (names, when) = (named(&names, "names"), expires(ends, now));
+        let (shown, when) = (named(&names, "names"), expires(ends, now));
         let (from, next) = if source == MANUAL_SOURCE {
             ("certificate put", "renew it, then: tradewind certificate put FILE".into())
         } else {
@@ -95,8 +95,8 @@ pub fn expiry_problems(
             );
             (source, next)
         };
-        let text = format!("the certificate for {names}, from {from}, {when}");
-        expiry_problem("certificate_expires", text, next, ends <= now)
+        let text = format!("the certificate for {shown}, from {from}, {when}");
+        expiry_problem("certificate_expires", text, next, ends <= now).about(names)
     };
     ending.into_iter().map(problem).collect()
 }

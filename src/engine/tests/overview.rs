@@ -264,6 +264,26 @@ fn a_target_is_reported_with_its_last_error_and_a_lost_name_while_it_still_serve
     }
 }
 
+#[test]
+fn an_announced_downtime_is_no_error_while_another_target_can_serve() {
+    for (weights, is_announced, kind) in [
+        ([1, 1], true, "target_out_of_service"),
+        ([1, 1], false, "target_unreachable"),
+        ([1, 0], true, "target_unreachable"),
+    ] {
+        let (rules, mut traffic) = (shop(&weights), FleetTraffic::default());
+        let mut summary = second(0, 0, TargetCondition::Down);
+        summary.rules[0].requests = Requests::default();
+        summary.rules[0].targets[0].attempts = Attempts::default();
+        let planned_downtimes = Vec::from_iter(is_announced.then(|| address(8_080).to_string()));
+        let outcomes = OutcomeSummary { planned_downtimes, ..OutcomeSummary::default() };
+        traffic.add_summary(&NodeId::parse("a").unwrap(), "", &summary, Some(&outcomes), at(100));
+        let overview = Overview::new(&traffic, &rules, at(109));
+        let found = traffic_problems(&overview, &traffic, &rules, &Versions::new(), at(109));
+        assert_eq!(Vec::from_iter(found.iter().map(|it| it.kind)), [kind]);
+    }
+}
+
 /// Adds these seconds of ten requests to the only target, which take this long.
 fn respond_in(traffic: &mut FleetTraffic, seconds: std::ops::Range<u64>, ms: u64) {
     let mut summary = second(0, 0, TargetCondition::Used);

@@ -23,6 +23,8 @@ pub(crate) struct FleetOutcomes {
     targets: BTreeMap<(RuleId, Version, u32), Detector>,
     /// Why targets fail, by their URLs, each with the second in which that was last reported.
     target_errors: BTreeMap<String, (TargetError, u64)>,
+    /// When each target was last reported to be out of service on purpose.
+    pub(crate) planned_downtimes: BTreeMap<String, u64>,
     /// The late requests of each rule, in the recent seconds that had any.
     hedges: BTreeMap<(RuleId, u64), HedgeCounts>,
     unanswered: VecDeque<(u64, Unanswered)>,
@@ -98,6 +100,8 @@ impl FleetOutcomes {
         }
         if let Some(outcomes) = outcomes {
             self.add_unanswered(region, outcomes, second);
+            self.planned_downtimes
+                .extend(outcomes.planned_downtimes.iter().map(|url| (url.clone(), second)));
             let errors = outcomes.target_errors.iter();
             self.target_errors.extend(errors.map(|(url, error)| (url.clone(), (*error, second))));
         }
@@ -183,6 +187,7 @@ impl FleetOutcomes {
             self.rules.retain(|_, watch| watch.last_second() + BLAME_PERIOD.as_secs() >= second);
             self.targets.retain(|_, target| target.last_second() + RECENT_SECONDS >= second);
             self.target_errors.retain(|_, (_, heard)| *heard + RECENT_SECONDS >= second);
+            self.planned_downtimes.retain(|_, heard| *heard + RECENT_SECONDS >= second);
             self.hedges.retain(|(_, at), _| at + RECENT_SECONDS > second);
             self.nodes.retain(|_, watch| watch.heard + RECENT_SECONDS >= second);
         }

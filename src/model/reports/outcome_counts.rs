@@ -82,6 +82,8 @@ pub struct OutcomeSummary {
     pub rollouts: Vec<(RuleId, [Outcomes; 2])>,
     /// The URLs of targets that fail a health check, and what the last probe got.
     pub failing_checks: Vec<(String, String)>,
+    /// The URLs of targets whose health checks say that they are out of service on purpose.
+    pub planned_downtimes: Vec<String>,
     /// The URLs of targets whose last attempt got no response, or whose name is gone.
     pub target_errors: Vec<(String, TargetError)>,
     /// The rules whose caches were affected by cookies since the last summary.

@@ -27,6 +27,7 @@ use tradewind_control::wire::purges::response::{DASHBOARD_PURGES, list_json};
 use tradewind_engine::fleet::node_state::{Severity, correct};
 use tradewind_engine::fleet::problem::{Finding, worst_first};
 use tradewind_engine::problems::auth_problems::auth_problems;
+use tradewind_engine::problems::causes::merge_effects;
 use tradewind_engine::problems::detour_problems::add_detours;
 use tradewind_engine::problems::readiness::{drain_notices, not_ready_problems};
 use tradewind_engine::problems::refusal_problems::refusal_problems;
@@ -278,6 +279,7 @@ impl FleetPage {
         problems.extend(not_ready_problems(&state.traffic, now));
         let uncounted = |_: &_| Some(format!("nodes other than {}", self.node));
         problems.extend(drain_notices(&drains, &overview, uncounted, now, self.clock.wall()));
+        merge_effects(&mut problems);
         worst_first(&mut problems);
         let head = view.status.rule_set.ledger.as_ref().map(|ledger| *ledger.head());
         let nowhere = Position { epoch: Epoch(0), revision: Revision(0) };

@@ -3,7 +3,7 @@
 //! Reads the counters of all rules: two or three cache lines each, so that with very many rules it
 //! is done less often. Invariant: a request is in one summary only, and never in an earlier one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -186,6 +186,7 @@ impl Summarizer {
             rules: self.pending.take(),
             rollouts: staged.collect(),
             failing_checks: self.failing_checks(&routes),
+            planned_downtimes: self.planned_downtimes(&routes, now),
             target_errors: errors.into_iter().take(MAX_LISTED).collect(),
             cookies,
             unknown_symptoms: &[],
@@ -233,24 +234,41 @@ impl Summarizer {
         Counted { total, busy, sites }
     }
 
-    /// The health checks that fail, of the targets that were just read.
+    /// The targets that were just read, each with its replicas.
+    fn read_targets<'a>(
+        &'a self,
+        routes: &'a Routes,
+    ) -> impl Iterator<Item = (&'a TargetAddress, &'a [Upstream])> {
+        let rules =
+            self.before.iter().filter_map(|(id, readings)| Some((routes.route(id)?, readings)));
+        rules.flat_map(|(route, readings)| {
+            let upstreams = &route.payload.upstreams;
+            readings.iter().map(|it| (&*it.target, &upstreams[upstreams.replicas_of(it.index)]))
+        })
+    }
+
+    /// The health checks that fail.
     fn failing_checks(&self, routes: &Routes) -> Vec<(String, String)> {
-        let mut failing = BTreeMap::new();
-        for (id, readings) in &self.before {
-            let Some(route) = routes.route(id) else { continue };
-            for Reading { index, target, .. } in readings {
-                let upstreams = &route.payload.upstreams;
-                let replicas = upstreams.replicas_of(*index);
-                if failing.len() < MAX_LISTED && upstreams[replicas].iter().all(Upstream::is_down) {
-                    failing.extend(
-                        upstreams[*index]
-                            .check_failure()
-                            .map(|reason| (target.to_string(), reason)),
-                    );
-                }
-            }
-        }
-        failing.into_iter().collect()
+        let down = self
+            .read_targets(routes)
+            .filter(|(_, replicas)| replicas.iter().all(Upstream::is_down));
+        let failing: BTreeMap<_, _> = down
+            .filter_map(|(target, replicas)| Some((target, replicas.first()?.check_failure()?)))
+            .collect();
+        failing
+            .into_iter()
+            .take(MAX_LISTED)
+            .map(|(target, reason)| (target.to_string(), reason))
+            .collect()
+    }
+
+    /// The targets whose servers are all out of service on purpose.
+    fn planned_downtimes(&self, routes: &Routes, now: Moment) -> Vec<String> {
+        let planned = self
+            .read_targets(routes)
+            .filter(|(_, replicas)| replicas.iter().all(|it| it.is_planned_downtime(now)));
+        let planned: BTreeSet<_> = planned.map(|(target, _)| target).collect();
+        planned.into_iter().map(ToString::to_string).collect()
     }
 
     /// The figures of all rules in a rollout, those with requests first. A summary may have no room for

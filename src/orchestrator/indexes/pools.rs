@@ -238,6 +238,6 @@ impl<'a> Fault<'a> {
                 Finding::new(Severity::Warning, "pool_too_large", text, next.to_owned())
             }
         };
-        problem.with_rule(ids.first().map(|id| (*id).clone()))
+        problem.with_rule(ids.first().map(|id| (*id).clone())).with_rules(ids.iter().copied())
     }
 }

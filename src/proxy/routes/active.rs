@@ -471,6 +471,11 @@ impl Upstream {
         self.check.as_ref().is_some_and(|check| check.is_down())
     }
 
+    /// Whether its health check says that it is out of service on purpose.
+    pub fn is_planned_downtime(&self, now: Moment) -> bool {
+        self.check.as_ref().is_some_and(|check| check.is_planned_downtime(now))
+    }
+
     /// What the last probe of this node got, while the target fails its health check.
     pub fn check_failure(&self) -> Option<String> {
         self.check.as_ref()?.failure().map(|failure| failure.to_string())

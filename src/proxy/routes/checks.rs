@@ -5,6 +5,7 @@
 //!
 //! A target that only another region reaches is not probed: its check follows that region's relays.
 
+mod downtime;
 mod host;
 mod registry;
 pub(crate) mod rounds;
@@ -25,6 +26,7 @@ use tradewind_model::rule::extensions::CheckOptions;
 use tradewind_routing::balance::TargetCell;
 use tradewind_routing::readiness::Usability;
 
+use self::downtime::Downtime;
 pub(crate) use self::host::HostCheck;
 pub(crate) use self::registry::{Checks, Settings, settings};
 use crate::routes::probe_failure::ProbeFailure;
@@ -45,8 +47,7 @@ pub(crate) struct Check {
     /// The target, whose ejection ends when the check recovers.
     cell: ArcSwapOption<TargetCell>,
     results: Results,
-    /// Of the last probe that failed.
-    last_failure: Mutex<Option<ProbeFailure>>,
+    downtime: Mutex<Option<Downtime>>,
     /// What relays say, if the target is in another region.
     relay_verdicts: Mutex<RelayVerdicts>,
     /// Notified of the first result.
@@ -107,7 +108,8 @@ impl Check {
 
     /// Why it is down, if this node probes it.
     pub(super) fn failure(&self) -> Option<ProbeFailure> {
-        self.last_failure.locked().filter(|_| self.is_down())
+        let downtime = (*self.downtime.locked())?;
+        self.is_down().then_some(downtime.last)
     }
 
     /// What is known about the target at a node of this region. Unlike for requests, a target is usable

@@ -10,7 +10,7 @@ use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
 use tradewind_routing::readiness::Usability;
 
-use super::{Check, Results};
+use super::{Check, Downtime, Results};
 use crate::routes::probe_failure::ProbeFailure;
 
 /// One host of a check.
@@ -32,8 +32,7 @@ pub(super) struct LastProbe {
     /// Its round, counted from 1. It is 0 before the first probe.
     pub(super) round: u64,
     pub(super) has_passed: bool,
-    /// Of the last one that failed.
-    pub(super) failure: Option<ProbeFailure>,
+    pub(super) downtime: Option<Downtime>,
 }
 
 impl HostCheck {
@@ -57,7 +56,13 @@ impl HostCheck {
         if !self.is_down() {
             return None;
         }
-        self.check.failure().or(self.last_probe.locked().failure)
+        self.check.failure().or(self.last_probe.locked().downtime.map(|it| it.last))
+    }
+
+    /// Whether the server has taken itself out of service, as for a deployment.
+    pub(crate) fn is_planned_downtime(&self, now: Moment) -> bool {
+        let of_host = if self.is_separate() { self.last_probe.locked().downtime } else { None };
+        of_host.or(*self.check.downtime.locked()).is_some_and(|it| it.is_planned(now))
     }
 
     /// Like `Check::usability`, for this host.

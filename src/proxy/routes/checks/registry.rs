@@ -163,7 +163,7 @@ impl Checks {
             hosts: Mutex::default(),
             cell: ArcSwapOption::empty(),
             results: self.initial_results(&key),
-            last_failure: Mutex::default(),
+            downtime: Mutex::default(),
             relay_verdicts: Mutex::default(),
             first_result: Notify::new(),
         });

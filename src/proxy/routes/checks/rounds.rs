@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tradewind_model::lock::Locked;
 use tradewind_platform::telemetry::clock::Clock;
 
-use super::{Check, HostCheck};
+use super::{Check, Downtime, HostCheck};
 use crate::routes::probe_failure::ProbeFailure;
 
 /// So many hosts have to fail in one round before the target counts as failing for all.
@@ -43,8 +43,8 @@ impl Round {
                 return self.record_for_all(true);
             }
         }
-        if failure.is_some() {
-            *self.check.last_failure.locked() = failure;
+        if let Some(failure) = failure {
+            Downtime::record(&mut self.check.downtime.locked(), failure, self.clock.now());
             self.record_for_all(false);
         }
     }
@@ -87,7 +87,12 @@ impl Round {
         let mut last = host.last_probe.locked();
         last.round = self.number;
         last.has_passed = result.is_ok();
-        last.failure = result.err().or(last.failure);
+        if !host.is_separate() {
+            last.downtime = None;
+        }
+        if let Err(failure) = result {
+            Downtime::record(&mut last.downtime, failure, self.clock.now());
+        }
         Some(result)
     }
 
@@ -95,6 +100,9 @@ impl Round {
         let changed = self.check.record(healthy);
         if healthy {
             self.check.passed(changed, self.clock.now());
+            if !self.check.is_down() {
+                *self.check.downtime.locked() = None;
+            }
         }
         if changed {
             self.log_change(None, healthy, self.check.failure());
@@ -108,7 +116,8 @@ impl Round {
         if healthy {
             self.check.passed(true, self.clock.now());
         }
-        self.log_change(host.host.as_deref(), healthy, host.last_probe.locked().failure);
+        let failure = host.last_probe.locked().downtime.map(|it| it.last);
+        self.log_change(host.host.as_deref(), healthy, failure);
     }
 
     fn log_change(&self, host: Option<&str>, healthy: bool, failure: Option<ProbeFailure>) {

@@ -203,6 +203,7 @@ fn outcomes_arrive_beside_a_full_summary_on_a_stream_and_within_its_size_at_neig
             }],
             redirects: true,
         },
+        planned_downtimes: vec!["http://10.1.0.11:8080".to_owned()],
         failing_checks: vec![("http://10.1.0.10:8080".to_owned(), "status 404".to_owned())],
         cookies: vec![RuleCookies {
             rule: samples::id("shop"),

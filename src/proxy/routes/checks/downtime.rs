@@ -1,0 +1,61 @@
+//! Tells a planned deployment from a failure, by how a health check began to fail.
+
+use std::time::Duration;
+
+use http::StatusCode;
+use tradewind_model::moment::Moment;
+
+use crate::routes::probe_failure::ProbeFailure;
+
+/// A server that is out of service for longer than this is no longer being deployed.
+const MAX_PLANNED: Duration = Duration::from_secs(600);
+
+/// The failed probes since a target was last healthy.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Downtime {
+    since: Moment,
+    first: ProbeFailure,
+    pub(super) last: ProbeFailure,
+}
+
+impl Downtime {
+    /// Adds a failed probe.
+    pub(super) fn record(downtime: &mut Option<Downtime>, failure: ProbeFailure, now: Moment) {
+        downtime.get_or_insert(Downtime { since: now, first: failure, last: failure }).last =
+            failure;
+    }
+
+    /// Whether the server has announced it before its restart, or says now that it is starting.
+    pub(super) fn is_planned(&self, now: Moment) -> bool {
+        let announcements =
+            [ProbeFailure::Status(StatusCode::SERVICE_UNAVAILABLE), ProbeFailure::NotServing];
+        now.since(self.since) < MAX_PLANNED
+            && (announcements.contains(&self.first) || announcements.contains(&self.last))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transport::failure::Failure;
+
+    #[test]
+    fn a_503_announces_a_restart_for_ten_minutes_and_a_crash_announces_nothing() {
+        let leaving = ProbeFailure::Status(StatusCode::SERVICE_UNAVAILABLE);
+        let refused = ProbeFailure::from(Failure::ConnectRefused);
+        for (failures, is_planned) in [
+            (&[leaving, refused][..], true),
+            (&[refused, leaving], true),
+            (&[ProbeFailure::NotServing], true),
+            (&[refused, leaving, refused], false),
+            (&[ProbeFailure::Status(StatusCode::INTERNAL_SERVER_ERROR)], false),
+        ] {
+            let mut downtime = None;
+            failures.iter().for_each(|it| Downtime::record(&mut downtime, *it, Moment::START));
+            let after = |seconds| {
+                downtime.unwrap().is_planned(Moment::START + Duration::from_secs(seconds))
+            };
+            assert_eq!([after(599), after(600)], [is_planned, false], "{failures:?}");
+        }
+    }
+}
