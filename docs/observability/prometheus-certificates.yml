@@ -12,6 +12,10 @@ global:
 rule_files:
   - alerts.yml
 
+# alerting:
+#   alertmanagers:
+#     - static_configs: [{ targets: ["127.0.0.1:9093"] }]
+
 scrape_configs:
   # The peer port of every node. The alerts and the dashboard use the name of this job.
   - job_name: tradewind-nodes
@@ -19,8 +23,12 @@ scrape_configs:
     # The certificates of all nodes have this name.
     tls_config: { ca_file: /etc/prometheus/tradewind-ca.pem, server_name: node.tradewind.internal }
     authorization: { credentials_file: /etc/prometheus/tradewind.token }
-    static_configs:
-      - targets: ["fra1.example.com:7500", "iad1.example.com:7500"]
+    # Repeat this entry for each orchestrator.
+    http_sd_configs:
+      - url: https://one.example.com:7401/v1/scrape-targets
+        tls_config: { ca_file: /etc/prometheus/tradewind-ca.pem, server_name: localhost }
+        # Prometheus 2.42 has no default for `type` here.
+        authorization: { type: Bearer, credentials_file: /etc/prometheus/tradewind.token }
 
   # The HTTP port of every orchestrator.
   - job_name: tradewind-orchestrator

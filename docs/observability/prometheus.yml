@@ -7,22 +7,19 @@ global:
 rule_files:
   - alerts.yml
 
+# alerting:
+#   alertmanagers:
+#     - static_configs: [{ targets: ["127.0.0.1:9093"] }]
+
 scrape_configs:
   # The peer port of every node. The alerts and the dashboard use the name of this job.
   - job_name: tradewind-nodes
     # Ports beyond loopback require the cluster token:
     # authorization: { credentials_file: /etc/tradewind/token }
-    static_configs:
-      - targets:
-          - 127.0.0.1:7501
-          - 127.0.0.1:7502
-          - 127.0.0.1:7503
-          - 127.0.0.1:7504
-          - 127.0.0.1:7505
-          - 127.0.0.1:7506
-          - 127.0.0.1:7507
-          - 127.0.0.1:7508
-          - 127.0.0.1:7509
+    http_sd_configs:
+      - url: http://127.0.0.1:7401/v1/scrape-targets
+        # Prometheus 2.42 has no default for `type` here.
+        # authorization: { type: Bearer, credentials_file: /etc/tradewind/token }
 
   # The HTTP port of the orchestrator.
   - job_name: tradewind-orchestrator

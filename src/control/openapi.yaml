@@ -387,6 +387,25 @@ paths:
           content:
             application/json: { schema: { $ref: "#/components/schemas/Nodes" } }
         default: { $ref: "#/components/responses/Problem" }
+  /v1/scrape-targets:
+    get:
+      operationId: listScrapeTargets
+      tags: [orchestrator]
+      summary: List the nodes for Prometheus's http_sd_configs
+      responses:
+        "200":
+          description: One group for each node.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  type: object
+                  required: [targets, labels]
+                  properties:
+                    targets: { type: array, items: { type: string } }
+                    labels: { type: object, additionalProperties: { type: string } }
+        default: { $ref: "#/components/responses/Problem" }
   /v1/propagation:
     get:
       operationId: getPropagation
@@ -2961,10 +2980,26 @@ components:
     ProblemEntry:
       description: Something that needs attention.
       properties:
+        affected:
+          description: The requests a second that go wrong because of it.
+          type: number
         command:
           type:
           - string
           - "null"
+        ended:
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        firstSeen:
+          minimum: 0
+          type:
+          - integer
+          - "null"
+        id:
+          description: "`KIND:SUBJECT`, which stays the same while it lasts."
+          type: string
         kind:
           type:
           - string
@@ -2977,6 +3012,14 @@ components:
           type:
           - string
           - "null"
+        nodes:
+          items:
+            type: string
+          type: array
+        recurrences:
+          description: How often it has come back since `firstSeen`.
+          minimum: 0
+          type: integer
         region:
           type:
           - string
@@ -2990,8 +3033,16 @@ components:
           type:
           - string
           - "null"
+        rules:
+          items:
+            type: string
+          type: array
         severity:
           type: string
+        silence:
+          anyOf:
+          - $ref: "#/components/schemas/Silence"
+          - type: "null"
         since:
           minimum: 0
           type:
@@ -3008,6 +3059,9 @@ components:
       - kind
       - text
       - next
+      - id
+      - affected
+      - recurrences
       type: object
     ProblemError:
       description: One of several things that are wrong.
@@ -5284,6 +5338,32 @@ components:
       - fingerprint
       - key
       - signature
+      type: object
+    Silence:
+      description: Keeps problems out of alerts and notifications.
+      properties:
+        author:
+          type: string
+        name:
+          type: string
+        reason:
+          type: string
+        scope:
+          description: "`problem`, `rule` or `node`."
+          type: string
+        since:
+          minimum: 0
+          type: integer
+        until:
+          minimum: 0
+          type: integer
+      required:
+      - scope
+      - name
+      - since
+      - until
+      - reason
+      - author
       type: object
     Source:
       description: The server of a document.

@@ -25,7 +25,7 @@ use tradewind_platform::telemetry::clock::Clock;
 
 use super::fleet::document_cache::Reader;
 use super::inventory;
-use super::problems::problems_with;
+use super::problems::{listed, problems_with};
 use super::shared::Shared;
 use super::store::recent_changes::RecentChange;
 
@@ -125,6 +125,7 @@ pub(crate) fn make(shared: &Shared, selection: &Selection, now: Moment) -> Fleet
     document.purges = list_json(&shared.purges.logs(), DASHBOARD_PURGES);
     document.rollouts = Some(shared.records.rollouts.documents());
     drop(traffic);
+    document.problems = listed(shared, problems);
     document.groups = Some(groups.into_iter().map(GroupRow::from).collect());
     let maintenance = shared.records.hosts_in_maintenance().into_iter().take(MAX_LISTED);
     document.maintenance = Some(maintenance.map(|(host, _)| host).collect());

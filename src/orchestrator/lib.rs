@@ -30,6 +30,7 @@ mod in_process;
 mod inventory;
 mod metrics;
 mod opening;
+mod problem_tasks;
 mod problems;
 mod purges;
 mod records;
@@ -41,11 +42,13 @@ mod view;
 pub mod etcd;
 mod fleet;
 mod indexes;
+mod on_call;
 pub(crate) mod store;
 
 pub use acme_settings::AcmeSettings;
 pub use certificates::names::certifiable_name;
 pub use indexes::rollout_settings::RolloutSetting;
+pub use on_call::webhook::Webhook;
 pub use server::{Orchestrator, OrchestratorError, OrchestratorOptions};
 pub use store::error as store_error;
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_control::wire::rules::readiness::required_rule;
 use tradewind_control::wire::token_proto::token_records;
 use tradewind_engine::commits::fence::Fence;
@@ -15,6 +16,7 @@ use tradewind_engine::fleet::node_problems::with_revocations;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::{Finding, Next, worst_first};
 use tradewind_engine::problems::auth_problems::auth_problems;
+use tradewind_engine::problems::causes::merge_effects;
 use tradewind_engine::problems::credentials::{
     former_key_problem, old_token_problems, peer_auth_problem,
 };
@@ -39,6 +41,7 @@ use tradewind_model::ledger::marks::revocation_of_node;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::report_details::NodeLinks;
 use tradewind_platform::identity::token_record::TokenState;
+use tradewind_platform::telemetry::clock::Clock;
 
 use super::certificates::uploads::UploadKeys;
 use super::dependencies::Dependencies;
@@ -49,11 +52,23 @@ use super::shared::Shared;
 use super::suspects;
 use crate::store::conflicts::Conflict;
 
-/// Everything that needs attention now, the worst first; at most `PROBLEMS`.
-pub(crate) fn problems(shared: &Shared) -> Vec<Finding> {
+/// Everything that needs attention now, the worst first.
+pub(crate) fn all_problems(shared: &Shared) -> Vec<Finding> {
     let now = shared.clock.now();
     let (overview, rules) = shared.overview(&shared.records.view().ledger, now);
     problems_with(shared, &overview, &rules, now)
+}
+
+/// The first `PROBLEMS` of them as people see them, with their past and their silences.
+pub(crate) fn listed(shared: &Shared, found: Vec<Finding>) -> Vec<ProblemEntry> {
+    let found = limited(found);
+    let mut problems: Vec<_> = found.iter().map(|it| describe(it, shared.clock)).collect();
+    shared.on_call.annotate(&mut problems, &found, shared.clock.wall().0);
+    problems
+}
+
+pub(crate) fn describe(found: &Finding, clock: Clock) -> ProblemEntry {
+    ProblemEntry::of(found, |at| clock.wall_at(at).0)
 }
 
 /// Everything that needs attention, from an overview that was made already.
@@ -70,7 +85,8 @@ pub(crate) fn problems_with(
     let mut problems: Vec<Finding> = view.fence.iter().filter(is_told).map(fenced).collect();
     let store_works = trouble.is_none();
     problems.extend(trouble.map(|why| store_trouble(&shared.dependencies, why)));
-    problems.extend(shared.dependencies.full_disk().map(full_disk));
+    let full_disk = shared.dependencies.full_disk().map(full_disk);
+    problems.extend(full_disk.map(|it| it.about(shared.others.own_url.get())));
     problems.extend(shared.others.colleagues().findings(now));
     problems.extend(shared.records.pools.problems(&view.ledger, shared.clock.wall()));
     {
@@ -124,8 +140,9 @@ pub(crate) fn problems_with(
     problems.extend(of_setup(shared, &view.ledger, now));
     let mut found = of_clients(shared, overview, rules, now);
     found.extend(problems);
+    merge_effects(&mut found);
     worst_first(&mut found);
-    limited(found)
+    found
 }
 
 /// The region and the links of a node that is connected.
@@ -165,6 +182,7 @@ fn of_setup(shared: &Shared, ledger: &Ledger, now: Moment) -> Vec<Finding> {
     found.extend(auth_problems(&shared.fleet.traffic(), now));
     found.extend(refused_clients(&shared.fleet.traffic(), now));
     found.extend(shared.fleet.refusals.recent(now));
+    found.extend(shared.on_call.delivery_problem());
     found
 }
 
@@ -196,7 +214,10 @@ pub(crate) fn tokens_of_revoked_issuers(shared: &Shared) -> Vec<Finding> {
             );
             let flag = if token.is_of_group() { "--force --group " } else { "" };
             let next = Next::run(format!("tradewind revoke {flag}{holder}"));
-            findings.push(Finding::new(Severity::Error, "token_of_revoked_issuer", text, next));
+            findings.push(
+                Finding::new(Severity::Error, "token_of_revoked_issuer", text, next)
+                    .about([holder]),
+            );
         }
     }
     findings
@@ -342,7 +363,9 @@ fn maintenance(records: &Records) -> Vec<Finding> {
     let notice = |text| Finding::new(Severity::Notice, "maintenance", text, next());
     let named = hosts.into_iter().take(NAMED).map(|(host, since)| {
         let host = if host == "*" { "'*'" } else { &host };
-        notice(format!("{host} is in maintenance")).with_since(records.clock.moment_at(since))
+        notice(format!("{host} is in maintenance"))
+            .about([host])
+            .with_since(records.clock.moment_at(since))
     });
     let rest = (more > 0).then(|| notice(format!("{more} more hosts are in maintenance")));
     named.chain(rest).collect()

@@ -57,6 +57,8 @@ use super::indexes::sites::SitesIndex;
 use super::indexes::staged_rules::Rollouts;
 use super::indexes::targets::TargetIndex;
 use super::metrics::Metrics;
+use super::on_call::state::OnCall;
+use super::on_call::webhook::Webhook;
 use super::opening::{self, Start, Storage};
 use super::purges::{PurgeWriter, Purges};
 use super::records::Records;
@@ -110,6 +112,9 @@ pub struct OrchestratorOptions {
     /// Certificates of both ports, for browsers and other clients.
     #[cfg_attr(not(doc), doc(hidden))]
     pub control_certificates: Option<Arc<Certificates>>,
+    /// Where errors are posted; none posts none.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub notify: Option<Webhook>,
 }
 
 /// A running orchestrator.
@@ -167,6 +172,7 @@ impl OrchestratorOptions {
             release: VERSION,
             explain: None,
             control_certificates: None,
+            notify: None,
         }
     }
 
@@ -325,7 +331,6 @@ fn share(
     if let Some(fence) = commits.fence().filter(|fence| **fence != Fence::Unread) {
         tracing::error!(%fence, "the orchestrator is fenced and accepts no writes");
     }
-    let tracer = start_tracer(options, clock)?;
     let cluster = commits.ledger().head().cluster;
     let advertised = options.advertise.as_deref().map(|at| with_port(at, grpc_addr.port()));
     let directories = (&*storage.data, &*storage.keys);
@@ -379,9 +384,10 @@ fn share(
         cluster,
         purges,
         others: Others::new(options.token.clone()),
+        on_call: OnCall::open(&storage.data, options.notify.clone()),
         dependencies: Arc::new(Dependencies::new(&storage.data, storage.shared.as_ref())),
         metrics: Metrics::new(),
-        tracer,
+        tracer: start_tracer(options, clock)?,
         acme: options.acme.clone(),
         acme_status: Arc::default(),
         release: options.release,
@@ -399,6 +405,7 @@ fn spawn_tasks(shared: &Arc<Shared>, data: PathBuf) -> Vec<JoinHandle<()>> {
     let never_matching = records.never_matching.clone();
     vec![
         background::spawn(beat(shared.clone())),
+        background::spawn(super::problem_tasks::run(shared.clone())),
         background::spawn(rollouts::controller::carry_on(
             records.clone(),
             fleet.clone(),

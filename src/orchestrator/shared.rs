@@ -20,6 +20,7 @@ use super::fleet::others::Others;
 use super::fleet::state::FleetState;
 use super::identity::ClusterIdentity;
 use super::metrics::Metrics;
+use super::on_call::state::OnCall;
 use super::purges::Purges;
 use super::records::Records;
 
@@ -29,6 +30,7 @@ pub(crate) struct Shared {
     pub(crate) fleet: Arc<FleetState>,
     pub(crate) cluster: Arc<ClusterIdentity>,
     pub(crate) others: Others,
+    pub(crate) on_call: OnCall,
     pub(crate) purges: Arc<Purges>,
     pub(crate) dependencies: Arc<Dependencies>,
     pub(crate) metrics: Metrics,

@@ -487,6 +487,10 @@ impl Fleet {
     }
 
     pub fn start_orchestrator(&mut self) {
+        self.start_orchestrator_with(&[]);
+    }
+
+    pub fn start_orchestrator_with(&mut self, more: &[&str]) {
         let arguments = [
             "orchestrator",
             "--grpc-listen",
@@ -497,7 +501,8 @@ impl Fleet {
             &self.orchestrator_data().display().to_string(),
         ]
         .map(str::to_string);
-        self.orchestrator = Some(Process::start(&arguments));
+        let arguments = arguments.into_iter().chain(more.iter().map(ToString::to_string));
+        self.orchestrator = Some(Process::start(&Vec::from_iter(arguments)));
         eventually(DEADLINE, "the orchestrator listens", || TcpStream::connect(self.grpc).ok());
     }
 

@@ -256,6 +256,7 @@ const BOTH: &[Endpoint] = &[
 const ORCHESTRATOR: &[Endpoint] = &[
     ("GET", "/v1/rules", Right::Read),
     ("GET", "/v1/nodes", Right::Read),
+    ("GET", "/v1/scrape-targets", Right::Read),
     ("GET", "/v1/propagation", Right::Read),
     ("GET", "/v1/history", Right::Read),
     ("GET", "/v1/changes", Right::Read),
@@ -329,6 +330,10 @@ const GRPC: &[Endpoint] = &[
     ("POST", "/tradewind.v1.IdentityService/RetireKeys", Right::Operate),
     ("POST", "/tradewind.v1.IdentityService/Revoke", Right::Operate),
     ("POST", "/tradewind.v1.IdentityService/RevokeGroup", Right::Operate),
+    ("POST", "/tradewind.v1.ProblemService/ListProblems", Right::Read),
+    ("POST", "/tradewind.v1.ProblemService/ListSilences", Right::Read),
+    ("POST", "/tradewind.v1.ProblemService/SetSilence", Right::OperateOwn),
+    ("POST", "/tradewind.v1.ProblemService/TestNotification", Right::Operate),
     ("POST", "/tradewind.v1.PurgeService/ListPurges", Right::Read),
     ("POST", "/tradewind.v1.PurgeService/Purge", Right::Purge),
     ("POST", "/tradewind.v1.RelayService/Relay", Right::Operate),

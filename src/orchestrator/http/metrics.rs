@@ -45,6 +45,7 @@ pub(super) fn text(shared: &Shared) -> String {
     }
     write_surroundings(shared, &mut text);
     inventory::write_metrics(shared, &mut text);
+    shared.on_call.write_metrics(shared.clock.wall().0, &mut text);
     let Metrics { propagation, commits, frame_bytes, refused_writes, adopted, conflicts } = metrics;
     let bytes = "Bytes of deltas, each counted once for all followers.";
     let conflicting = "Overrides whose base the ledger had moved on from.";

@@ -1,6 +1,7 @@
 //! The HTTP port: health, metrics, `explain` and the dashboard.
 
 mod dashboard_actions;
+mod discovery;
 mod explain;
 mod incident;
 mod metrics;

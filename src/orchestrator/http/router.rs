@@ -26,7 +26,7 @@ use tradewind_rules::wire::rollout_proto::{rollout_json, rollout_of};
 use tradewind_rules::wire::secrets::hide_json;
 
 use super::explain::{Explainer, explain};
-use super::{dashboard_actions, metrics, purges};
+use super::{dashboard_actions, discovery, metrics, purges};
 use crate::fleet::document_cache::Reader;
 use crate::fleet_document;
 use crate::service::fleet;
@@ -52,6 +52,7 @@ pub(crate) fn router(shared: Arc<Shared>, access: Access) -> Router {
         .route("/metrics", get(scrape))
         .route("/v1/rules", get(rules))
         .route("/v1/nodes", get(nodes))
+        .route("/v1/scrape-targets", get(discovery::scrape_targets).with_state(site.shared.clone()))
         .route("/v1/propagation", get(propagation))
         .route("/v1/explain", get(explain).with_state(explainer))
         .route("/v1/purge", post(purges::purge).with_state(site.shared.clone()))

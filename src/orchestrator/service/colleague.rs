@@ -15,6 +15,7 @@ use tonic::{Code, Request, Status};
 use tower::service_fn;
 use tradewind_control::port::background;
 use tradewind_control::wire::node_reports_proto::{NodeReport, read_node_report};
+use tradewind_control::wire::paging::Paging;
 use tradewind_control::wire::sync_source::read_heartbeat;
 use tradewind_engine::fleet::followers::StreamId;
 use tradewind_model::ids::NodeId;
@@ -112,7 +113,8 @@ impl RemoteNodes {
                 purges: Some(self.shared.purges.logs().positions().to_wire()),
             },
         );
-        let mut client = RelayServiceClient::new(channel);
+        let mut client =
+            RelayServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         let answer = timeout(RESPONSE_TIMEOUT, client.relay(request)).await;
         let mut reports = answer.map_err(|_| Status::deadline_exceeded("no answer"))??.into_inner();
         self.shared.others.colleagues().heard(&self.url, "");
@@ -125,6 +127,11 @@ impl RemoteNodes {
                 // The next stream begins at this orchestrator's positions, so nothing is skipped.
                 let update = PurgeUpdate::from_wire(update, "purges").map_err(status::malformed)?;
                 self.shared.purges.receive(update.batches);
+                continue;
+            }
+            if let Some(paging) = &message.paging {
+                let paging = Paging::from_wire(paging, "paging").map_err(status::malformed)?;
+                self.shared.on_call.merge(paging, self.shared.clock.wall().0);
                 continue;
             }
             if let Some(heartbeat) = message.heartbeat {
@@ -284,6 +291,8 @@ fn with_credentials<T>(cluster: &ClusterIdentity, others: &Others, message: T) -
 
 /// By how much the shared log may reach one orchestrator later than the nodes of another.
 const MAX_LAG: Duration = Duration::from_millis(300);
+/// More than full lists of silences and notifications with the longest names need.
+const MAX_MESSAGE_BYTES: usize = 32 << 20;
 /// The pause between two attempts to reach another orchestrator.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How long another orchestrator may take to accept a connection, and to answer.

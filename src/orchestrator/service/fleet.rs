@@ -36,7 +36,7 @@ use crate::fleet::groups::forget_all;
 use crate::fleet::state::FleetState;
 use crate::fleet_document;
 use crate::indexes::formats::lowest_format;
-use crate::problems::problems;
+use crate::problems::{all_problems, listed};
 use crate::records::Records;
 use crate::shared::Shared;
 
@@ -190,7 +190,7 @@ fn stream_for_orders(
     }
 }
 
-fn read_node(name: &str) -> Result<NodeId, Status> {
+pub(super) fn read_node(name: &str) -> Result<NodeId, Status> {
     let refused = || Status::invalid_argument(format!("{name:?} is not the name of a node"));
     NodeId::parse(name).ok_or_else(refused)
 }
@@ -203,7 +203,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(crate) fn nodes(shared: &Shared, page: &NodePage, here: Option<IpAddr>) -> ListNodesResponse {
     let view = shared.records.view();
     let fenced = view.fence.as_ref().map_or_else(String::new, ToString::to_string);
-    let found = if page.is_first() { problems(shared) } else { Vec::new() };
+    let problems = if page.is_first() { listed(shared, all_problems(shared)) } else { Vec::new() };
     let followers = shared.fleet.followers();
     let seen = shared.fleet.observe(&followers, view.ledger.position());
     let (mut nodes, next_page_token) = words::node_rows(&followers, page, &seen);
@@ -213,8 +213,6 @@ pub(crate) fn nodes(shared: &Shared, page: &NodePage, here: Option<IpAddr>) -> L
             row.peer_address = address.to_string();
         }
     }
-    let entry = |found| ProblemEntry::of(found, |at| shared.clock.wall_at(at).0);
-    let problems: Vec<ProblemEntry> = found.iter().map(entry).collect();
     let groups = if page.is_first() { groups(&followers, &seen) } else { Vec::new() };
     ListNodesResponse {
         nodes,

@@ -18,6 +18,7 @@ mod authorize;
 mod certificates;
 mod handed_in;
 mod node_reports;
+mod problems;
 mod purges;
 mod revocation;
 mod session;

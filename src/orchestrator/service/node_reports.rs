@@ -30,6 +30,7 @@ use super::{Reply, status};
 use crate::dependencies::Dependencies;
 use crate::fleet::others::Others;
 use crate::fleet::state::FleetState;
+use crate::on_call::state::OnCall;
 use crate::purges::Purges;
 use crate::records::Records;
 use crate::shared::Shared;
@@ -58,6 +59,7 @@ impl RelayService for NodeReportService {
                 () = send_reports(&shared, &out) => {}
                 () = send_heartbeats(&shared.fleet, &out) => {}
                 () = send_purges(&shared.purges, cursor, &out) => {}
+                () = send_paging(&shared.on_call, &out) => {}
                 () = out.closed() => {}
                 () = shared.stopping.cancelled() => {}
             }
@@ -135,6 +137,18 @@ async fn send_purges(purges: &Purges, mut cursor: Cursor, out: &Out) {
             None => logs.changed().await.is_ok(),
         };
         if !is_open {
+            return;
+        }
+    }
+}
+
+/// Sends the silences and notifications, at once and after each change.
+async fn send_paging(on_call: &OnCall, out: &Out) {
+    let mut changes = on_call.paging.subscribe();
+    loop {
+        let paging = Some(changes.borrow_and_update().to_wire());
+        let message = RelayResponse { paging, ..RelayResponse::default() };
+        if out.send(Ok(message)).await.is_err() || changes.changed().await.is_err() {
             return;
         }
     }

@@ -18,6 +18,7 @@ use tradewind_proto::v1::certificate_service_server::CertificateServiceServer;
 use tradewind_proto::v1::control_service_server::ControlServiceServer;
 use tradewind_proto::v1::fleet_service_server::FleetServiceServer;
 use tradewind_proto::v1::identity_service_server::IdentityServiceServer;
+use tradewind_proto::v1::problem_service_server::ProblemServiceServer;
 use tradewind_proto::v1::purge_service_server::PurgeServiceServer;
 use tradewind_proto::v1::relay_service_server::RelayServiceServer;
 use tradewind_proto::v1::rollout_service_server::RolloutServiceServer;
@@ -27,6 +28,7 @@ use tradewind_proto::v1::sync_service_server::SyncServiceServer;
 use super::authorize::Authorized;
 use super::certificates::FleetCertificates;
 use super::identity::Identities;
+use super::problems::Problems;
 use super::purges::PurgeCalls;
 use super::strict::Strict;
 use super::sync::SyncHeartbeats;
@@ -137,6 +139,7 @@ fn own_services(shared: &Arc<Shared>, token: Option<String>) -> Routes {
     };
     // In a forwarded request, each purge repeats its hosts and limits.
     let purges = PurgeServiceServer::new(purges).max_decoding_message_size(8 * MAX_REQUEST_BYTES);
+    let problems = ProblemServiceServer::new(Problems { shared: shared.clone() });
     Routes::default()
         .add_service(Authorized::new(Strict::new(rules), guard.clone()))
         .add_service(Authorized::new(Strict::new(rollouts), guard.clone()))
@@ -147,6 +150,7 @@ fn own_services(shared: &Arc<Shared>, token: Option<String>) -> Routes {
         .add_service(Authorized::new(certificates, guard.clone()))
         .add_service(Authorized::new(SyncServiceServer::new(sync), guard.clone()))
         .add_service(Authorized::new(purges, guard.clone()))
+        .add_service(Authorized::new(problems, guard.clone()))
         .add_service(Authorized::new(reports, guard))
 }
 

@@ -14,7 +14,7 @@ use tradewind_rules::wire::document::{rule_data_from_json, rule_to_proto};
 use tradewind_rules::wire::rollout_proto::rollout_of;
 
 use super::bed::{Node, channel, eventually, rules, start};
-use crate::problems::problems;
+use crate::problems::all_problems;
 use crate::{Orchestrator, OrchestratorOptions};
 
 fn app(host: &str, body: &str) -> Value {
@@ -72,7 +72,7 @@ pub(super) fn rollout(orchestrator: &Orchestrator, id: &str) -> Option<String> {
 }
 
 fn problems_by_kind(orchestrator: &Orchestrator) -> BTreeMap<&'static str, String> {
-    problems(orchestrator.shared()).into_iter().map(|one| (one.kind, one.text)).collect()
+    all_problems(orchestrator.shared()).into_iter().map(|one| (one.kind, one.text)).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]

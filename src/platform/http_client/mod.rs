@@ -5,6 +5,7 @@
 
 pub mod client;
 pub mod dialer;
+pub mod service_url;
 pub mod stream;
 
 #[cfg(test)]

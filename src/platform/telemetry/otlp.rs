@@ -6,10 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use std::{fmt, io};
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http::{Request, Response, Uri};
+use http::{Request, Response};
 use opentelemetry::trace::{self, SpanContext, Status, TraceFlags, TraceState};
 use opentelemetry::{InstrumentationScope, KeyValue};
 use opentelemetry_http::HttpError;
@@ -17,13 +15,13 @@ use opentelemetry_otlp::{Protocol, RetryPolicy, SpanExporter, WithExportConfig, 
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::resource::EnvResourceDetector;
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanExporter as _, SpanLinks};
-use percent_encoding::percent_decode_str;
 use tradewind_model::lock::Locked;
 use tradewind_model::reports::span::{Span, SpanKind, SpanValue};
 
 use super::clock::Clock;
 use crate::http_client::client::{HttpClient, Options};
 use crate::http_client::dialer::Dialer;
+use crate::http_client::service_url::ServiceUrl;
 
 /// For one response of the collector.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -59,21 +57,10 @@ struct Transport {
 impl Collector {
     /// `http://HOST:4318` or `https://HOST:4318`, optionally with credentials or the whole path.
     pub fn parse(url: &str) -> Result<Collector, &'static str> {
-        let uri: Uri = url.trim().parse().unwrap_or_default();
-        let (Some(scheme @ ("http" | "https")), Some(authority)) =
-            (uri.scheme_str(), uri.authority().map(|it| it.as_str()))
-        else {
-            return Err("is not a URL such as http://127.0.0.1:4318");
-        };
-        let (user, host) = authority.rsplit_once('@').unzip();
-        if user.is_none() && url.contains('@') {
-            return Err("has a password with `/`, `?` or `#`: write %2F, %3F or %23");
-        }
-        let basic =
-            |user| format!("Basic {}", STANDARD.encode(Vec::from_iter(percent_decode_str(user))));
-        let path = if uri.path() == "/" { "/v1/traces" } else { uri.path() };
-        let url = format!("{scheme}://{}{path}", host.unwrap_or(authority));
-        Ok(Collector { url, authorization: user.map(basic) })
+        let ServiceUrl { origin, path, authorization } =
+            ServiceUrl::parse(url, "is not a URL such as http://127.0.0.1:4318")?;
+        let path = if path.path() == "/" { "/v1/traces" } else { path.path() };
+        Ok(Collector { url: format!("{origin}{path}"), authorization })
     }
 }
 

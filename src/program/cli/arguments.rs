@@ -9,8 +9,10 @@ use super::access::keys::KeysArguments;
 use super::access::revoke::RevokeArguments;
 use super::completion;
 use super::connection::{ClientArguments, FleetArguments, FleetOnlyArguments};
+use super::fleet::check::CheckArguments;
 use super::fleet::drain_arguments::{DrainArguments, SubjectArguments};
 use super::fleet::nodes::ForgetArguments;
+use super::fleet::paging::{NotifyCommand, SilenceCommand};
 use super::fleet::purge::PurgeArguments;
 use super::fleet::status::StatusArguments;
 use super::fleet::tap::TapArguments;
@@ -111,7 +113,13 @@ pub(crate) enum Command {
         client: ClientArguments,
     },
     /// Check the fleet; exit code 3 if something does not work
-    Check(ClientArguments),
+    Check(CheckArguments),
+    /// Keep a problem, a rule or a node out of alerts and notifications for a time
+    #[command(subcommand)]
+    Silence(SilenceCommand),
+    /// Test the notifications of an orchestrator with --notify
+    #[command(subcommand)]
+    Notify(NotifyCommand),
     /// Show the traffic of the fleet, updated each second
     Top(TopArguments),
     /// List the targets of all rules, with their state and their traffic

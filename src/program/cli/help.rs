@@ -52,7 +52,7 @@ pub(super) const COMMANDS: [(&str, &str); 7] = [
     ("Write rules", "apply diff validate schema get rule rollback rollout maintenance"),
     ("Take rules from other systems", "import sync"),
     ("Observe and diagnose", "status check top targets tap explain latency neighbours propagation"),
-    ("Operate the fleet", "purge certificate drain undrain forget healthcheck"),
+    ("Operate the fleet", "purge certificate drain undrain forget silence notify healthcheck"),
     ("Manage access", "login logout cluster token tokens join-token revoke keys password"),
     ("Other", "bench completion version"),
 ];
@@ -61,7 +61,7 @@ pub(super) const COMMANDS: [(&str, &str); 7] = [
 const SERVERS: [&str; 3] = ["serve", "orchestrator", "node"];
 
 /// Headings with their flags. A command has only some of them.
-const FLAGS: [(&str, &str); 12] = [
+const FLAGS: [(&str, &str); 13] = [
     ("Rules", "from to rules rollout"),
     ("Name and data", "config data keys id region label cluster"),
     ("Clients", "listen listen-tls certificate redirect-https http3 keep-alive"),
@@ -92,6 +92,7 @@ const FLAGS: [(&str, &str); 12] = [
         "access-log access-log-min-status access-log-min-duration metrics-histograms \
          metrics-status-codes otlp otlp-ca trace-ratio",
     ),
+    ("Notifications", "notify notify-ca"),
     ("Shutdown and upgrades", "drain-delay drain-timeout hand-over"),
 ];
 

@@ -28,7 +28,7 @@ use clap::{CommandFactory, FromArgMatches};
 
 use self::access::{certificate, clusters, identity, keys, password, revoke, tokens};
 use self::arguments::{Arguments, Command};
-use self::fleet::{drain, inspect, nodes, purge, status, tap, targets, top};
+use self::fleet::{check, drain, inspect, nodes, paging, purge, status, tap, targets, top};
 use self::rules::{apply, differences, explain, maintenance, rollback, rollout, rule, schema};
 use self::servers::{node, orchestrator, serve};
 use self::sources::{import, sync};
@@ -92,7 +92,9 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Neighbours { name, client } => {
             wait_for(inspect::neighbours(name.as_deref(), &client))
         }
-        Command::Check(client) => wait_for(status::check(&client)),
+        Command::Check(arguments) => wait_for(check::run(&arguments)),
+        Command::Silence(command) => wait_for(paging::silence(&command)),
+        Command::Notify(command) => wait_for(paging::notify(&command)),
         Command::Tap(arguments) => wait_for(tap::run(&arguments)),
         Command::Top(arguments) => wait_for(top::run(&arguments)),
         Command::Targets(arguments) => wait_for(targets::run(arguments)),

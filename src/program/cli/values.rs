@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use clap::Command;
 use tradewind_model::ids::RuleId;
 use tradewind_platform::net::sockets::all_interfaces;
+use tradewind_rules::schema::quantity::parse_duration;
 
 use crate::console::failure::Failure;
 
@@ -71,6 +72,12 @@ pub(super) fn entries(list: &[String]) -> Vec<String> {
 pub(super) fn paths(list: &[PathBuf]) -> Vec<PathBuf> {
     let trimmed = |path: &PathBuf| path.to_str().map_or(path.clone(), |text| text.trim().into());
     list.iter().map(trimmed).filter(|path| !path.as_os_str().is_empty()).collect()
+}
+
+/// A duration on the command line.
+pub(super) fn duration(text: &str) -> Result<std::time::Duration, Failure> {
+    parse_duration(text)
+        .map_err(|_| Failure::usage(format!("{text} is not a duration such as 1h or 90d")))
 }
 
 /// The id of a rule.

@@ -368,7 +368,7 @@ fn prometheus_reads_a_fleet_with_certificates_by_the_documented_configuration() 
     }
     let cluster = Cluster::start();
     let joining = cluster.ok(&["join-token", "--id", "fra1"]);
-    let (_fra1, peer) = cluster.node("fra1", &joining);
+    let _fra1 = cluster.node("fra1", &joining);
     let token = cluster.home.path().join("prometheus.token");
     let token = token.to_str().unwrap();
     let made = ["token", "prometheus", "--role", "reader", "--valid", "365d", "--out", token];
@@ -382,7 +382,7 @@ fn prometheus_reads_a_fleet_with_certificates_by_the_documented_configuration() 
         ("/etc/prometheus/tradewind-ca.pem", ca.to_str().unwrap()),
         ("/etc/prometheus/tradewind.token", token),
         ("- alerts.yml", &format!("- {}", alerts.display())),
-        ("\"fra1.example.com:7500\", \"iad1.example.com:7500\"", &format!("\"{peer}\"")),
+        ("- url: ", "- refresh_interval: 1s\n        url: "),
         ("one.example.com:7401", &cluster.http.to_string()),
         ("scrape_interval: 15s", "scrape_interval: 1s"),
     ] {

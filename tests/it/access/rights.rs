@@ -128,7 +128,8 @@ impl Said {
 
 /// At which port a request is served; the page and health are at two.
 pub fn ports(cluster: &Cluster, peer: SocketAddr, path: &str) -> Vec<SocketAddr> {
-    let of_orchestrator = ["/v1/rules", "/v1/nodes", "/v1/propagation", "/v1/history"];
+    let of_orchestrator =
+        ["/v1/rules", "/v1/nodes", "/v1/scrape-targets", "/v1/propagation", "/v1/history"];
     let of_both = ["/v1/fleet", "/v1/explain", "/v1/purge"];
     let begins = |starts: &[&str]| starts.iter().any(|start| path.starts_with(start));
     if path.starts_with("/tradewind.") || path.starts_with("/grpc.") {

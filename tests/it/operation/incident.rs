@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Problem {
     pub severity: String,
     pub kind: String,
-    pub rule: Option<String>,
+    pub rules: Option<Vec<String>>,
     pub text: String,
     pub next: Option<String>,
 }

@@ -92,15 +92,15 @@ fn blames_target(problems: &[Value]) -> bool {
     problems.iter().any(|problem| !problem["target"].is_null())
 }
 
-/// Sends requests until `check` has a problem of this kind and names relays as the reason why the
-/// rule fails. The target must not be blamed at any time.
+/// Sends requests until `check` has a problem of this kind that includes the failures of the
+/// rule. The target must not be blamed at any time.
 fn until_named(cluster: &Cluster, node: &Node, kind: &str) -> String {
     eventually(TIMEOUT, kind, || {
         node.status();
         let problems = problems(cluster);
         assert!(!blames_target(&problems), "{problems:#?}");
-        of_kind(&problems, "rule_fails").filter(|text| text.contains("over relays"))?;
-        of_kind(&problems, kind)
+        let is_alone = of_kind(&problems, "rule_fails").is_none();
+        of_kind(&problems, kind).filter(|text| is_alone && text.contains("requests fail with"))
     })
 }
 

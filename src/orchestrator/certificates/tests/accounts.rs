@@ -134,7 +134,7 @@ async fn certificates_are_ordered_anew_at_another_ca_and_only_there() {
         state.issued_by == production.directory()
     })
     .await;
-    eventually("no problem", || crate::problems::problems(shared).is_empty()).await;
+    eventually("no problem", || crate::problems::all_problems(shared).is_empty()).await;
     assert_eq!((staging.state().orders.len(), production.state().orders.len()), (1, 1));
     orchestrator.shutdown().await;
 }

@@ -86,7 +86,7 @@ async fn eventually(what: &str, claim: impl Fn() -> bool) {
 /// Waits until `check` reports a problem of this kind, and returns its text.
 async fn problem(shared: &Shared, kind: &str) -> String {
     let find = || {
-        let mut problems = crate::problems::problems(shared).into_iter();
+        let mut problems = crate::problems::all_problems(shared).into_iter();
         problems.find(|problem| problem.kind == kind)
     };
     eventually(kind, || find().is_some()).await;
@@ -153,7 +153,7 @@ async fn a_refusal_is_told_and_its_time_respected() {
     assert_eq!(state.failure, "the certificate authority says: too many certificates");
     let wait = state.retry.0 - shared.clock.wall().0;
     assert!((3_500_000..=3_600_000).contains(&wait), "an hour, as Retry-After says: {wait}");
-    let problem = crate::problems::problems(shared).remove(0);
+    let problem = crate::problems::all_problems(shared).remove(0);
     assert_eq!(problem.kind, "certificate_missing");
     // Who has corrected the cause does not wait.
     renew(&shared.records, NAME, "").await.unwrap();

@@ -12,10 +12,10 @@ use tradewind_model::readiness::DRAIN_PREFIX;
 use tradewind_platform::identity::grant::Grant;
 use tradewind_platform::identity::group_token::JoinToken;
 use tradewind_platform::storage::private_file;
-use tradewind_rules::schema::quantity::parse_duration;
 
 use super::groups;
 use crate::cli::connection::FleetArguments;
+use crate::cli::values::duration;
 use crate::console::client::{GroupTokenRequest, TokenRequest};
 use crate::console::credential::GET_A_TOKEN;
 use crate::console::failure::Failure;
@@ -212,9 +212,4 @@ fn warn_of_loopback(token: &str) {
              machines, restart the orchestrator or `tradewind serve` with --advertise HOST first"
         );
     }
-}
-
-fn duration(text: &str) -> Result<std::time::Duration, Failure> {
-    parse_duration(text)
-        .map_err(|_| Failure::usage(format!("{text} is not a duration such as 1h or 90d")))
 }

@@ -1,21 +1,21 @@
-//! `status`, `propagation` and `check`: the fleet as the orchestrator sees it.
+//! `status` and `propagation`: the fleet as the orchestrator sees it.
 
 use clap::Args;
 use serde_json::{Value, json};
 use tradewind_control::wire::fleet::document::problems::ProblemEntry;
 use tradewind_control::wire::peer::json::status::StatusDocument;
-use tradewind_model::text::plural::plural;
 
 use super::node_status;
-use super::node_table::{self, is_lost, is_summarised};
+use super::node_table::{self, is_summarised};
+use super::problem_text::problem_line;
 use crate::cli::access::groups;
 use crate::cli::completion;
 use crate::cli::connection::{ClientArguments, FleetArguments};
-use crate::console::client::{Fleet, NodeStatus};
+use crate::console::client::Fleet;
 use crate::console::escape::one_line;
 use crate::console::failure::Failure;
 use crate::console::http::read;
-use crate::console::output::{self, Format, say};
+use crate::console::output;
 use crate::console::propagation::{propagation_json, propagation_text};
 
 #[derive(Debug, Args)]
@@ -102,15 +102,6 @@ fn fleet_text(fleet: &Fleet, all: bool) -> String {
     text
 }
 
-/// A problem and the next step; what nodes and rules say in it cannot add lines.
-fn problem_line(problem: &ProblemEntry) -> String {
-    let text = one_line(&problem.text);
-    match &problem.next {
-        None => text.into_owned(),
-        Some(next) => format!("{text}\n  next: {}", one_line(next)),
-    }
-}
-
 /// `tradewind propagation [RULE]`.
 pub(crate) async fn propagation(
     rule: Option<&str>,
@@ -121,58 +112,4 @@ pub(crate) async fn propagation(
         let revision = state.position.unwrap_or_default().revision;
         format!("revision   {revision}\n{}", propagation_text(&state))
     })
-}
-
-/// `tradewind check`.
-pub(crate) async fn check(client: &ClientArguments) -> Result<(), Failure> {
-    let fleet = match client.node().await? {
-        Some(node) => Fleet::of_node(read(&node.get("/v1/fleet").await?)?),
-        None => client.connect_or_name_nodes("check").await?.nodes().await?,
-    };
-    let format = client.fleet.output;
-    let of = |severity: &'static str| {
-        fleet.problems.iter().filter(move |problem| problem.severity == severity)
-    };
-    let wrong: Vec<&ProblemEntry> = of("error").collect();
-    let nodes = fleet.nodes.iter().filter(|node| !is_lost(node)).count();
-    if format != Format::Table {
-        let texts: Vec<&str> = wrong.iter().map(|problem| problem.text.as_str()).collect();
-        let details = Value::from_iter(fleet.problems.iter().map(ProblemEntry::with_nulls));
-        let value = json!({
-            "nodes": nodes, "problems": texts, "notices": fleet.notices, "details": details,
-        });
-        output::print(format, &value, String::new)?;
-    }
-    // The worst problem is the first line, so the errors cannot wait for the end of the command.
-    wrong.iter().for_each(|problem| eprintln!("error: {}", problem_line(problem)));
-    if format == Format::Table {
-        of("warning").for_each(|warning| say!("warning: {}", problem_line(warning)));
-        if wrong.is_empty() {
-            say!("{}", summary(&fleet.nodes, fleet.revision, of("warning").count()));
-        }
-        fleet.notices.iter().for_each(|notice| say!("notice: {}", one_line(notice)));
-    }
-    if wrong.is_empty() {
-        return Ok(());
-    }
-    let count = plural(wrong.len(), "problem");
-    Err(Failure::not_met(format!("the fleet has {count}")).next("tradewind status"))
-}
-
-/// `9 nodes, all well at revision 48 (1 draining, 2 shut down)`.
-fn summary(nodes: &[NodeStatus], revision: u64, warnings: usize) -> String {
-    let apart = [("draining", "draining"), ("shut_down", "shut down")];
-    let counts = apart.map(|(state, shown)| {
-        let count = nodes.iter().filter(|node| node.state == state).count();
-        (count > 0).then(|| format!("{count} {shown}"))
-    });
-    let counts: Vec<String> = counts.into_iter().flatten().collect();
-    let apart = if counts.is_empty() { String::new() } else { format!(" ({})", counts.join(", ")) };
-    let well = match warnings {
-        0 => "all well".to_string(),
-        1 => "no errors, 1 warning,".to_string(),
-        more => format!("no errors, {more} warnings,"),
-    };
-    let nodes = plural(nodes.iter().filter(|node| !is_lost(node)).count(), "node");
-    format!("{nodes}, {well} at revision {revision}{apart}")
 }

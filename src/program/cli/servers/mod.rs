@@ -6,6 +6,7 @@ mod control_certificate;
 pub(super) mod joining;
 pub(super) mod node;
 pub(super) mod node_arguments;
+mod notify;
 pub(super) mod orchestrator;
 pub(super) mod orchestrator_arguments;
 pub(super) mod serve;

@@ -26,6 +26,7 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {
     let store = arguments.store.as_deref().filter(|store| !store.is_empty());
     let store = store.map(|store| arguments.etcd.options(store)).transpose()?;
     let acme = arguments.acme.settings()?;
+    let notify = arguments.notify.webhook()?;
     let mut wrong = Vec::new();
     let traces = arguments.traces.options(&mut |what| wrong.push(what));
     let control_certificates = arguments.control_certificate.read(&mut |what| wrong.push(what));
@@ -60,6 +61,7 @@ pub(crate) fn run(arguments: OrchestratorArguments) -> Result<(), Failure> {
             rollouts: arguments.rollouts,
             acme,
             control_certificates,
+            notify,
             ..local_orchestrator(arguments.data)
         };
         let running = tokio::select! {

@@ -8,6 +8,7 @@ use tradewind_orchestrator::RolloutSetting;
 
 use super::acme::AcmeArguments;
 use super::control_certificate::ControlCertificateArguments;
+use super::notify::NotifyArguments;
 use super::shared_store::{EtcdArguments, MoveArguments};
 use super::token_secrets::setting::TokenSecret;
 use super::traces::TraceArguments;
@@ -89,6 +90,8 @@ pub(crate) struct OrchestratorArguments {
     pub(crate) acme: AcmeArguments,
     #[command(flatten)]
     pub(crate) traces: TraceArguments,
+    #[command(flatten)]
+    pub(crate) notify: NotifyArguments,
 }
 
 #[derive(Debug, Subcommand)]

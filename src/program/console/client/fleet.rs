@@ -224,7 +224,7 @@ fn with_sighting(mut node: NodeStatus) -> NodeStatus {
     node
 }
 
-fn malformed(error: impl Display) -> Failure {
+pub(super) fn malformed(error: impl Display) -> Failure {
     Failure::failed(format!("the answer is malformed: {error}"))
 }
 

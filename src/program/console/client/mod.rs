@@ -7,6 +7,7 @@ mod groups;
 mod heartbeats;
 mod identity;
 mod outage;
+mod problems;
 mod purges;
 mod rollouts;
 mod rules;

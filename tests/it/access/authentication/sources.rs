@@ -96,8 +96,8 @@ fn check_names_a_password_file_that_one_node_lacks_until_it_has_it() {
     assert_eq!(status(fleet.nodes[0].traffic, "/", &anna), Some(200));
     let on_call = on_call(&fleet, 1, "/", &anna);
     let cause = on_call.until_named("auth_unavailable", &["n2: rule ", "(staff: No such file"]);
-    let effect = on_call.until_named("rule_fails", &["demo: ", "n2 cannot use the file staff"]);
-    assert_eq!((effect.next(), effect.rule.as_deref()), (cause.next(), Some("demo")));
+    let merged = on_call.until_named("auth_unavailable", &["; demo: ", "fail with 503"]);
+    assert!(merged.rules.unwrap().contains(&"demo".to_owned()));
     assert!(cause.next().contains("logins/staff in the --data directory of n2"), "{cause:?}");
 
     write_users(1, "logins/staff");
@@ -113,9 +113,9 @@ fn check_names_an_issuer_that_is_down_until_it_is_back() {
     let token = issuer.bearer(&claims());
     let on_call = on_call(&fleet, 0, "/api", &token);
     let cause = on_call.until_named("auth_unavailable", &["n1: rule api: ", &server.url, "502"]);
-    let effect = on_call.until_named("rule_fails", &["api: ", "cannot use the keys of"]);
+    on_call.until_named("auth_unavailable", &["; api: ", "fail with 503"]);
     assert!(cause.next().starts_with("check that the issuer is up"), "{cause:?}");
-    assert_eq!(effect.next(), cause.next());
+    assert_eq!(on_call.problems().len(), 1, "one cause is one problem");
 
     server.publish(&issuer.key_set());
     on_call.until_well();
@@ -135,9 +135,9 @@ fn check_names_an_auth_service_that_is_missing_or_down_until_it_works() {
     apply(&fleet, &sso);
 
     let cause = on_call.until_named("auth_unavailable", &["the auth service is down", &service]);
-    let effect = on_call.until_named("rule_fails", &["wiki: ", "cannot use the auth service sso"]);
+    on_call.until_named("auth_unavailable", &["; wiki: ", "; sso: "]);
     assert!(cause.next().starts_with("start the auth service"), "{cause:?}");
-    assert_eq!(effect.next(), cause.next());
+    assert_eq!(on_call.problems().len(), 1, "one cause is one problem");
     let arguments = ["demo", "target", "--listen", &service, "--region", "fra"];
     let _service = Process::start(&arguments.map(str::to_owned));
     on_call.until_well();

@@ -46,7 +46,7 @@ fn question(method: &str, path: &str) -> Question {
             | "/v1/seed/sealing-keys",
         )
         | ("POST", "/login" | "/v1/configuration" | "/v1/configuration-update" | "/v1/usage")
-        | ("GET", "/v1/purges" | "/v1/changes" | "/openapi.json")
+        | ("GET", "/v1/purges" | "/v1/changes" | "/v1/scrape-targets" | "/openapi.json")
         | ("POST", "/v1/purge" | "/logout")
         | ("POST", "/v1/drain" | "/v1/undrain") => PLAIN,
         ("GET", "/v1/seed/ledger") => Question::Urls(&["?since=0:0"]),
@@ -137,6 +137,10 @@ fn rpc_question(name: &str) -> Question {
         | "ListTokens"
         | "Purge"
         | "ListPurges"
+        | "ListProblems"
+        | "ListSilences"
+        | "SetSilence"
+        | "TestNotification"
         | "ValidateRules"
         | "SendHeartbeat" => EMPTY_MESSAGE,
         _ => panic!("say here how {name} is asked, so that it shows what it has"),

@@ -9,8 +9,11 @@ use tradewind_proto::codecs::AsIs;
 use tradewind_proto::convert::Field;
 use tradewind_proto::{codecs, message, v1 as proto};
 
+/// The rules and the nodes that a problem lists.
+const MAX_LISTED: usize = 1_000;
+
 /// Something that needs attention.
-#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ProblemEntry {
     pub severity: String,
@@ -31,6 +34,34 @@ pub struct ProblemEntry {
     pub revision: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<u64>,
+    /// `KIND:SUBJECT`, which stays the same while it lasts.
+    pub id: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rules: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<String>,
+    /// The requests a second that go wrong because of it.
+    pub affected: f64,
+    /// How often it has come back since `firstSeen`.
+    pub recurrences: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_seen: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ended: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub silence: Option<Silence>,
+}
+
+/// Keeps problems out of alerts and notifications.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Silence {
+    /// `problem`, `rule` or `node`.
+    pub scope: String,
+    pub name: String,
+    pub since: u64,
+    pub until: u64,
+    pub reason: String,
+    pub author: String,
 }
 
 message!(ProblemEntry as proto::Problem {
@@ -45,6 +76,22 @@ message!(ProblemEntry as proto::Problem {
     command = IfGiven,
     revision = IfGiven,
     since: since_ms = IfGiven,
+    id = AsIs,
+    rules = AsIs,
+    nodes = AsIs,
+    affected = AsIs,
+    recurrences = AsIs,
+    first_seen: first_seen_ms = IfGiven,
+    ended: ended_ms = IfGiven,
+    silence,
+});
+message!(Silence {
+    scope = AsIs,
+    name = AsIs,
+    since: since_ms,
+    until: until_ms,
+    reason = AsIs,
+    author = AsIs,
 });
 
 /// Like `EmptyIsNone`, but never refuses a value.
@@ -71,7 +118,21 @@ impl ProblemEntry {
             command: found.command.clone(),
             revision: found.revision.to_wire(),
             since: found.since.map(wall_at),
+            id: problem_id(found.kind, &found.subjects()[0]),
+            rules: found.rules().iter().take(MAX_LISTED).map(ToString::to_string).collect(),
+            nodes: found.nodes().iter().take(MAX_LISTED).map(ToString::to_string).collect(),
+            affected: (found.affected.max(0.0) * 1e3).ceil() / 1e3,
+            ..ProblemEntry::default()
         }
+    }
+
+    pub fn is_error(&self) -> bool {
+        self.severity == "error"
+    }
+
+    /// Whether it is about this rule, alone or among others.
+    pub fn concerns_rule(&self, id: &str) -> bool {
+        self.rules.iter().chain(&self.rule).any(|rule| rule == id)
     }
 
     /// The text and the next step of a notice, on one line.
@@ -90,4 +151,9 @@ impl ProblemEntry {
         }
         entry
     }
+}
+
+/// The identity of a problem.
+pub fn problem_id(kind: &str, subject: &str) -> String {
+    if subject.is_empty() { kind.to_owned() } else { format!("{kind}:{subject}") }
 }

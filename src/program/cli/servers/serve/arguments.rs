@@ -15,6 +15,7 @@ use crate::build_info::local_orchestrator;
 use crate::cli::servers::acme::AcmeArguments;
 use crate::cli::servers::node::{drain_pace, node_options};
 use crate::cli::servers::node_arguments::{CommonArguments, NodeArguments};
+use crate::cli::servers::notify::NotifyArguments;
 use crate::cli::values::{advertised, listener};
 use crate::console::failure::Failure;
 use crate::console::local_data;
@@ -60,6 +61,8 @@ pub(crate) struct ServeArguments {
     node: CommonArguments,
     #[command(flatten)]
     acme: AcmeArguments,
+    #[command(flatten)]
+    notify: NotifyArguments,
     /// The host at which other machines reach this one, so that their nodes can join. Opens the control
     /// ports on all interfaces, with TLS: see `tradewind join-token`
     #[arg(long, env = "TRADEWIND_ADVERTISE", value_name = "HOST[:PORT]", value_parser = advertised)]
@@ -118,6 +121,7 @@ impl ServeArguments {
             traces: node.traffic.traces.clone(),
             acme,
             control_certificates: node.control_certificates.clone(),
+            notify: self.notify.webhook()?,
             ..local_orchestrator(data)
         };
         Ok(Settings { orchestrator, node, is_named, is_advertised, source, drain })

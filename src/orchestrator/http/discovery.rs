@@ -1,0 +1,47 @@
+//! The nodes in the format of Prometheus's `http_sd_configs`.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use http::header::HOST;
+use http::uri::Authority;
+use http::{HeaderMap, Uri};
+use serde_json::{Value, json};
+use tradewind_engine::fleet::node_state::node_state;
+
+use crate::shared::Shared;
+
+/// `GET /v1/scrape-targets`. It leaves out the nodes that nobody expects to run.
+pub(super) async fn scrape_targets(
+    State(shared): State<Arc<Shared>>,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Json<Value> {
+    let asked = uri
+        .authority()
+        .cloned()
+        .or_else(|| Authority::try_from(headers.get(HOST)?.as_bytes()).ok());
+    let (head, followers) = (shared.records.view().ledger.position(), shared.fleet.followers());
+    let seen = shared.fleet.observe(&followers, head);
+    let expected = followers
+        .iter()
+        .filter(|node| !node.shut_down && !seen.has_lost(node, node_state(node, &seen).state));
+    let groups = expected.filter_map(|node| {
+        let (hello, address) = (&node.hello, node.hello.peer_address?.0);
+        // A node on this machine may know only its loopback address.
+        let is_here = hello.beside_orchestrator && node.via.is_none();
+        let target = match &asked {
+            Some(asked) if is_here && address.ip().is_loopback() => {
+                format!("{}:{}", asked.host(), address.port())
+            }
+            _ => address.to_string(),
+        };
+        let labels = json!({
+            "__meta_tradewind_node": hello.node.as_str(),
+            "__meta_tradewind_region": hello.region,
+        });
+        Some(json!({ "targets": [target], "labels": labels }))
+    });
+    Json(groups.collect())
+}

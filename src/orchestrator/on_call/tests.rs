@@ -1,0 +1,277 @@
+//! The journal, silences and notifications of one or several orchestrators, in virtual time.
+
+use rand::RngExt;
+use tempfile::TempDir;
+use tradewind_control::wire::fleet::document::problems::{ProblemEntry, Silence};
+use tradewind_control::wire::paging::Paging;
+use tradewind_engine::fleet::node_state::Severity;
+use tradewind_engine::fleet::problem::Finding;
+use tradewind_model::ids::{NodeId, RuleId};
+use tradewind_test_support::seeded;
+
+use super::journal::MAX_ENTRIES;
+use super::state::{OnCall, SilenceError};
+
+const DAY_MS: u64 = 86_400_000;
+
+/// Orchestrators that evaluate every two seconds, and take turns at one receiver.
+struct Bed {
+    members: Vec<(TempDir, OnCall)>,
+    now: u64,
+    /// So many of them see the problems.
+    witnesses: usize,
+    is_receiver_up: bool,
+    /// What the first one has logged, and what the receiver got: `+ID` or `-ID`.
+    logged: Vec<String>,
+    received: Vec<String>,
+}
+
+impl Bed {
+    fn new(count: usize) -> Bed {
+        let member = |_| {
+            let directory = tempfile::tempdir().unwrap();
+            let on_call = OnCall::open(directory.path(), None);
+            (directory, on_call)
+        };
+        Bed {
+            members: (0..count).map(member).collect(),
+            now: 100 * DAY_MS,
+            witnesses: count,
+            is_receiver_up: true,
+            logged: Vec::new(),
+            received: Vec::new(),
+        }
+    }
+
+    fn run(&mut self, seconds: u64, found: &[Finding]) {
+        let event =
+            |it: &ProblemEntry| format!("{}{}", if it.ended.is_some() { '-' } else { '+' }, it.id);
+        for _ in 0..seconds / 2 {
+            self.now += 2_000;
+            for (at, (_, member)) in self.members.iter().enumerate() {
+                let found = if at < self.witnesses { found } else { &[] };
+                let changes = member.record(found, |it| ProblemEntry::of(it, |_| 0), self.now);
+                if at == 0 {
+                    self.logged.extend(changes.iter().map(event));
+                }
+                if self.now % (10_000 * self.members.len() as u64) == 10_000 * at as u64 {
+                    let notifications = member.due(self.now);
+                    if self.is_receiver_up {
+                        self.received.extend(notifications.iter().map(|it| event(&it.problem)));
+                        member.merge(Paging { notifications, ..Paging::default() }, self.now);
+                    }
+                }
+                let paging = member.paging.borrow().clone();
+                self.members.iter().for_each(|(_, other)| other.merge(paging.clone(), self.now));
+            }
+        }
+    }
+
+    fn restart(&mut self, at: usize) {
+        let (directory, member) = &mut self.members[at];
+        member.save().unwrap();
+        *member = OnCall::open(directory.path(), None);
+    }
+
+    fn silence(&self, scope: &str, name: &str, seconds: u64) -> Result<(), SilenceError> {
+        let [scope, name, reason, author] = [scope, name, "work", "anna"].map(str::to_owned);
+        let until = self.now + seconds * 1_000;
+        self.members[0].1.set_silence(Silence {
+            scope,
+            name,
+            since: self.now,
+            until,
+            reason,
+            author,
+        })
+    }
+
+    fn history(&self) -> Vec<ProblemEntry> {
+        self.members[0].1.history(u64::MAX, self.now)
+    }
+
+    fn metrics(&self) -> String {
+        let mut text = String::new();
+        self.members[0].1.write_metrics(self.now, &mut text);
+        text
+    }
+}
+
+fn of_rules(kind: &'static str, ids: &[&str]) -> Finding {
+    let ids: Vec<RuleId> = ids.iter().map(|id| RuleId::parse(id).unwrap()).collect();
+    let mut found = Finding::new(Severity::Error, kind, "it fails".to_owned(), "");
+    found.affected = 10.0;
+    found.with_rule(ids[0].clone()).with_rules(&ids)
+}
+
+fn shop() -> [Finding; 1] {
+    [of_rules("rule_fails", &["shop"])]
+}
+
+fn gone(names: &[&str]) -> Finding {
+    let nodes: Vec<NodeId> = names.iter().map(|name| NodeId::parse(name).unwrap()).collect();
+    Finding::new(Severity::Error, "node_gone", "gone".to_owned(), "").with_nodes(&nodes)
+}
+
+const ONCE: [&str; 2] = ["+rule_fails:shop", "-rule_fails:shop"];
+
+#[test]
+fn a_backend_that_crashes_every_20_seconds_is_one_problem() {
+    let mut bed = Bed::new(1);
+    for _ in 0..19 {
+        bed.run(6, &shop());
+        bed.run(14, &[]);
+    }
+    assert!(bed.metrics().contains(r#"rule="shop",severity="error""#), "also during a pause");
+    bed.run(50, &[]);
+    assert!(bed.logged == ONCE && bed.received == ONCE, "{:?} {:?}", bed.logged, bed.received);
+    assert_eq!(Vec::from_iter(bed.history().iter().map(|it| it.recurrences)), [18]);
+    assert!(!bed.metrics().contains("shop"));
+}
+
+#[test]
+fn a_short_error_is_recorded_and_wakes_nobody() {
+    let mut bed = Bed::new(1);
+    for _ in 0..2 {
+        bed.run(14, &shop());
+        bed.run(2, &[]);
+        assert!(!bed.metrics().contains("shop"));
+        bed.run(3_600, &[]);
+    }
+    assert_eq!((bed.history().len(), bed.received.len()), (2, 0));
+}
+
+#[test]
+fn an_error_that_becomes_a_warning_is_resolved_and_keeps_its_worst_severity() {
+    let (mut bed, mut found) = (Bed::new(1), shop());
+    bed.run(60, &found);
+    found[0].severity = Severity::Warning;
+    bed.run(60, &found);
+    assert_eq!(bed.received, ONCE);
+    assert!(bed.history()[0].is_error() && bed.history()[0].ended.is_none());
+    assert!(bed.metrics().contains(r#"rule="shop",severity="warning""#));
+}
+
+#[test]
+fn an_incident_that_changes_its_kind_and_spreads_to_more_rules_is_reported_once() {
+    let mut bed = Bed::new(1);
+    bed.run(60, &shop());
+    bed.run(60, &[of_rules("rule_fails", &["blog", "shop"])]);
+    bed.run(120, &[of_rules("rule_hangs", &["blog"])]);
+    assert_eq!(bed.received, ONCE[..1]);
+    bed.run(60, &[]);
+    assert_eq!(bed.received, ONCE);
+}
+
+#[test]
+fn a_dead_target_is_not_resolved_when_its_rule_begins_to_fail() {
+    let (mut bed, mut failing) = (Bed::new(1), shop());
+    failing[0].target = Some("a".to_owned());
+    let mut dead = failing[0].clone().about(["a"]);
+    (dead.kind, dead.affected) = ("target_unreachable", 0.0);
+    bed.run(60, &[dead]);
+    bed.run(120, &failing);
+    assert_eq!(bed.received, ["+target_unreachable:a", "+rule_fails:shop"]);
+}
+
+#[test]
+fn a_further_node_is_news_even_if_check_groups_it_with_silenced_ones() {
+    let mut bed = Bed::new(2);
+    bed.silence("node", "a", 3_600).unwrap();
+    bed.run(60, &[gone(&["a"]), gone(&["b"])]);
+    bed.run(120, &[gone(&["a", "b", "c", "d"])]);
+    bed.run(120, &[gone(&["a"]), gone(&["b"])]);
+    assert_eq!(bed.received, ["+node_gone:b", "+node_gone:c", "-node_gone:c"]);
+}
+
+#[test]
+fn a_silence_applies_at_all_orchestrators_until_it_ends() {
+    for (scope, name) in
+        [("rule", "shop"), ("problem", "rule_fails"), ("problem", "rule_fails:shop")]
+    {
+        let mut bed = Bed::new(3);
+        bed.silence(scope, name, 3_600).unwrap();
+        bed.restart(0);
+        bed.run(100, &shop());
+        assert!(bed.received.is_empty() && bed.metrics().contains(r#"silenced="true""#));
+        bed.silence(scope, name, 0).unwrap();
+        bed.run(10, &shop());
+        assert_eq!(bed.received, ONCE[..1]);
+        assert_eq!(bed.silence(scope, name, 0), Err(SilenceError::NotFound));
+    }
+}
+
+#[test]
+fn silences_are_limited_and_hide_no_other_rule() {
+    let mut bed = Bed::new(1);
+    assert_eq!(bed.silence("rule", "shop", 31 * 86_400), Err(SilenceError::TooLong));
+    assert_eq!(bed.silence("problem", &"a".repeat(513), 60), Err(SilenceError::BadText));
+    (0..500).for_each(|number| bed.silence("rule", &format!("r{number}"), 60).unwrap());
+    assert_eq!(bed.silence("rule", "shop", 60), Err(SilenceError::TooMany));
+    bed.run(40, &[of_rules("rule_fails", &["r1", "shop"]), of_rules("rule_fails", &["r2", "r3"])]);
+    assert_eq!(bed.received, ["+rule_fails:r1"]);
+}
+
+#[test]
+fn an_error_that_has_ended_while_the_receiver_was_down_is_still_reported() {
+    let mut bed = Bed::new(1);
+    bed.is_receiver_up = false;
+    bed.run(60, &shop());
+    bed.run(600, &[]);
+    bed.is_receiver_up = true;
+    bed.run(60, &[]);
+    assert_eq!(bed.received, ONCE[1..]);
+}
+
+#[test]
+fn an_error_is_reported_once_whoever_sees_it_restarts_or_fails_to_deliver() {
+    let mut rng = seeded();
+    for _ in 0..30 {
+        let count = rng.random_range(1..=3);
+        let mut bed = Bed::new(count);
+        bed.witnesses = rng.random_range(1..=count);
+        for _ in 0..6 {
+            bed.is_receiver_up = rng.random();
+            bed.run(rng.random_range(2..60), &shop());
+            bed.restart(rng.random_range(0..count));
+            bed.run(rng.random_range(0..20), &[]);
+        }
+        bed.is_receiver_up = true;
+        bed.run(60, &shop());
+        assert_eq!(bed.received, ONCE[..1]);
+        bed.run(80, &[]);
+        assert!(bed.logged == ONCE && bed.received == ONCE, "{:?} {:?}", bed.logged, bed.received);
+    }
+}
+
+#[test]
+fn notices_displace_no_error_and_the_journal_keeps_a_week() {
+    let mut bed = Bed::new(1);
+    bed.run(40, &shop());
+    for round in 0..3 {
+        let notice = |number| {
+            Finding::new(Severity::Notice, "maintenance", String::new(), "")
+                .about([format!("\"{round}\n{number}")])
+        };
+        bed.run(2, &Vec::from_iter((0..1_100).map(notice)));
+        assert!((1_000..1_010).contains(&bed.metrics().lines().count()));
+        bed.run(32, &[]);
+    }
+    for (days, expected) in [(6, MAX_ENTRIES), (1, 0)] {
+        assert!(bed.history()[0].is_error());
+        bed.now += days * DAY_MS;
+        bed.run(2, &[]);
+        assert_eq!(bed.history().len(), expected);
+    }
+}
+
+#[test]
+fn a_damaged_file_is_set_aside() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("problems.json"), "{\"form").unwrap();
+    OnCall::open(directory.path(), None).save().unwrap();
+    assert_eq!(
+        std::fs::read(directory.path().join("problems.json.unreadable")).unwrap(),
+        b"{\"form"
+    );
+}

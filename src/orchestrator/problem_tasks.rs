@@ -1,0 +1,114 @@
+//! The timers that evaluate problems, save their journal and send notifications.
+//!
+//! They do not wait for each other, so a disk or a receiver that hangs delays nothing else.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, sleep_until};
+use tradewind_control::wire::fleet::document::problems::ProblemEntry;
+
+use super::fleet::others::Others;
+use super::problems::{all_problems, describe};
+use super::shared::Shared;
+
+/// Between these limits, the interval is this many times as long as the last evaluation took.
+const INTERVAL_FACTOR: u32 = 100;
+const MIN_INTERVAL: Duration = Duration::from_secs(2);
+const MAX_INTERVAL: Duration = Duration::from_secs(5);
+/// Orchestrators take turns of this length by the wall clock. It also merges bursts and spaces retries.
+const TURN_MS: u64 = 10_000;
+/// After a start, the other orchestrators first have to report what they have sent.
+const FIRST_TURN_DELAY: Duration = Duration::from_secs(15);
+/// How often the times of open problems are saved.
+const SAVE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Runs until the orchestrator ends.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    let timers = async { tokio::join!(evaluate(&shared), notify(&shared)) };
+    tokio::join!(shared.stopping.run_until_cancelled(timers), save(&shared));
+}
+
+async fn evaluate(shared: &Arc<Shared>) {
+    // Until the nodes have reconnected, all of them seem gone.
+    sleep(MAX_INTERVAL).await;
+    loop {
+        let begun = Instant::now();
+        let shared = shared.clone();
+        let evaluation = move || {
+            let (found, now) = (all_problems(&shared), shared.clock.wall().0);
+            shared
+                .on_call
+                .record(&found, |it| describe(it, shared.clock), now)
+                .iter()
+                .for_each(log);
+        };
+        // A panic has been printed, and the next evaluation may succeed.
+        drop(spawn_blocking(evaluation).await);
+        let took = begun.elapsed();
+        tracing::debug!(?took, "evaluated the problems");
+        sleep_until(begun + (took * INTERVAL_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL)).await;
+    }
+}
+
+fn log(problem: &ProblemEntry) {
+    let ProblemEntry { id, severity, text, next, recurrences, .. } = problem;
+    if problem.ended.is_some() {
+        tracing::info!(problem = id, severity, recurrences, text, "a problem has ended");
+    } else if problem.notice().is_some() {
+        tracing::info!(problem = id, severity, recurrences, text, next, "a problem has begun");
+    } else {
+        tracing::warn!(problem = id, severity, recurrences, text, next, "a problem has begun");
+    }
+}
+
+async fn notify(shared: &Shared) {
+    sleep(FIRST_TURN_DELAY).await;
+    loop {
+        let now = shared.clock.wall().0;
+        let turn = now / TURN_MS + 1;
+        sleep(Duration::from_millis(turn * TURN_MS - now)).await;
+        let now = shared.clock.wall().0;
+        if now.abs_diff(turn * TURN_MS) > TURN_MS / 2 {
+            // The process was frozen or the clock was set, so what it knows is out of date.
+            sleep(FIRST_TURN_DELAY).await;
+        } else if is_own_turn(&shared.others, turn) {
+            shared.on_call.notify(&shared.cluster.name, now).await;
+        }
+    }
+}
+
+fn is_own_turn(others: &Others, turn: u64) -> bool {
+    let Some(own) = others.own_url.get() else { return true };
+    let members = others.members.borrow();
+    let before = members.iter().filter(|url| *url < own).count();
+    let count = members.iter().filter(|url| *url != own).count() + 1;
+    turn % count as u64 == before as u64
+}
+
+async fn save(shared: &Arc<Shared>) {
+    let mut has_failed = false;
+    loop {
+        let has_changed = tokio::select! {
+            biased;
+            () = shared.on_call.unsaved.notified() => true,
+            () = shared.stopping.cancelled() => false,
+            () = sleep(SAVE_INTERVAL) => false,
+        };
+        let is_last = shared.stopping.is_cancelled();
+        if has_changed || has_failed || shared.on_call.has_open_problems() {
+            let shared = shared.clone();
+            let error = spawn_blocking(move || shared.on_call.save().err()).await.ok().flatten();
+            if let Some(error) = &error
+                && !has_failed
+            {
+                tracing::warn!(%error, "the problem journal and the silences cannot be saved");
+            }
+            has_failed = error.is_some();
+        }
+        if is_last {
+            return;
+        }
+    }
+}

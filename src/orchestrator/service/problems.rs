@@ -1,0 +1,112 @@
+//! The service for the problem journal, silences and the test of `--notify`.
+
+use std::sync::Arc;
+
+use tonic::{Request, Response, Status};
+use tradewind_control::port::caller::{Caller, Right};
+use tradewind_control::wire::fleet::document::problems::Silence;
+use tradewind_control::wire::paging::SilenceScope;
+use tradewind_model::ledger::commit_note::CommitNote;
+use tradewind_proto::convert::Field;
+use tradewind_proto::v1::problem_service_server::ProblemService;
+use tradewind_proto::v1::{
+    ListProblemsRequest, ListProblemsResponse, ListSilencesRequest, ListSilencesResponse,
+    SetSilenceRequest, SetSilenceResponse, TestNotificationRequest, TestNotificationResponse,
+};
+
+use super::fleet::read_node;
+use super::rights::Rights;
+use super::rules::read_id;
+use super::{Reply, status};
+use crate::on_call::state::SilenceError;
+use crate::on_call::webhook::Undelivered;
+use crate::shared::Shared;
+
+pub(super) struct Problems {
+    pub(super) shared: Arc<Shared>,
+}
+
+#[tonic::async_trait]
+impl ProblemService for Problems {
+    async fn list_problems(
+        &self,
+        request: Request<ListProblemsRequest>,
+    ) -> Reply<ListProblemsResponse> {
+        let Shared { on_call, clock, .. } = &*self.shared;
+        let problems = on_call.history(request.get_ref().period_ms, clock.wall().0).to_wire();
+        Ok(Response::new(ListProblemsResponse { problems }))
+    }
+
+    async fn set_silence(&self, request: Request<SetSilenceRequest>) -> Reply<SetSilenceResponse> {
+        let caller = request.extensions().get::<Caller>().cloned().unwrap_or(Caller::Trusted);
+        self.check_subject(request.get_ref(), &caller)?;
+        let SetSilenceRequest { scope, name, duration_ms, reason, author } = request.into_inner();
+        let author = caller.sign(CommitNote::new(&author, "")).author().to_owned();
+        let since = self.shared.clock.wall().0;
+        let silence = Silence {
+            scope,
+            name,
+            since,
+            until: since.saturating_add(duration_ms),
+            reason,
+            author,
+        };
+        self.shared.on_call.set_silence(silence.clone()).map_err(|error| match error {
+            SilenceError::NotFound => Status::not_found(error.to_string()),
+            SilenceError::TooMany => Status::resource_exhausted(error.to_string()),
+            SilenceError::TooLong | SilenceError::BadText => {
+                Status::invalid_argument(error.to_string())
+            }
+        })?;
+        let Silence { scope, name, reason, author, .. } = &silence;
+        tracing::info!(scope, name, duration_ms, reason, author, "changed a silence");
+        Ok(Response::new(SetSilenceResponse { silence: Some(silence.to_wire()) }))
+    }
+
+    async fn list_silences(&self, _: Request<ListSilencesRequest>) -> Reply<ListSilencesResponse> {
+        let silences = self.shared.on_call.silences(self.shared.clock.wall().0).to_wire();
+        Ok(Response::new(ListSilencesResponse { silences }))
+    }
+
+    async fn test_notification(
+        &self,
+        _: Request<TestNotificationRequest>,
+    ) -> Reply<TestNotificationResponse> {
+        match self.shared.on_call.send_test(&self.shared.cluster.name).await {
+            Some(Ok(())) => Ok(Response::new(TestNotificationResponse {})),
+            Some(Err(error)) => Err(status::with_next(&error.to_string(), Undelivered::NEXT)),
+            None => Err(status::with_next(
+                "this orchestrator has no receiver",
+                "start it with --notify URL",
+            )),
+        }
+    }
+}
+
+impl Problems {
+    /// A limited operator silences only its own rules. A new silence needs a rule or a node that exists.
+    fn check_subject(&self, request: &SetSilenceRequest, caller: &Caller) -> Result<(), Status> {
+        let is_new = request.duration_ms > 0;
+        match SilenceScope::parse(&request.scope) {
+            None => return Err(Status::invalid_argument("the scope is problem, rule or node")),
+            Some(SilenceScope::Rule) => {
+                let (id, view) = (read_id(&request.name)?, self.shared.records.view());
+                Rights::new(Some(caller.clone())).check_access(&view.ledger, &id)?;
+                if is_new && view.ledger.record(&id).is_none() {
+                    return Err(status::no_rule(&id));
+                }
+            }
+            Some(_) if !caller.has(Right::Operate) => {
+                return Err(Status::permission_denied(caller.refusal(Right::Operate)));
+            }
+            Some(SilenceScope::Node) => {
+                let node = read_node(&request.name)?;
+                if is_new && self.shared.fleet.followers().get(&node).is_none() {
+                    return Err(status::no_node(&node));
+                }
+            }
+            Some(SilenceScope::Problem) => {}
+        }
+        Ok(())
+    }
+}

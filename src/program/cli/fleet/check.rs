@@ -1,0 +1,204 @@
+//! `tradewind check`: the problems that are open now, those of a past period, or their changes.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use serde_json::{Value, json};
+use tradewind_control::wire::fleet::document::problems::ProblemEntry;
+use tradewind_model::text::plural::plural;
+
+use super::node_table::is_lost;
+use super::problem_text::{journal_entry, problem_line};
+use crate::cli::completion;
+use crate::cli::connection::ClientArguments;
+use crate::cli::values::{duration, rule_id};
+use crate::console::client::{Client, Fleet, NodeStatus};
+use crate::console::escape::one_line;
+use crate::console::failure::Failure;
+use crate::console::http::read;
+use crate::console::output::{self, Format, say};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A problem ends some time after it was last seen, but never this much later.
+const WATCHED_PERIOD: Duration = Duration::from_secs(900);
+
+#[derive(Debug, Args)]
+pub(crate) struct CheckArguments {
+    /// List the problems of this period, such as 12h or 7d, including those that have ended
+    #[arg(long, value_name = "DURATION")]
+    since: Option<String>,
+    /// Only the problems of this rule
+    #[arg(long, add = completion::rules())]
+    rule: Option<String>,
+    /// Keep running, and print each problem when it begins and when it ends
+    #[arg(long)]
+    watch: bool,
+    #[command(flatten)]
+    client: ClientArguments,
+}
+
+/// `tradewind check`.
+pub(crate) async fn run(arguments: &CheckArguments) -> Result<(), Failure> {
+    let CheckArguments { since, rule, client, .. } = arguments;
+    let period = since.as_deref().map(duration).transpose()?;
+    let rule = rule.as_deref().map(rule_id).transpose()?;
+    if let Some(node) = client.node().await? {
+        if period.is_some() || arguments.watch {
+            let cause = "--since and --watch read the journal, which only orchestrators keep";
+            return Err(Failure::usage(cause).next("leave out --node and TRADEWIND_NODE"));
+        }
+        return arguments.show_open(Fleet::of_node(read(&node.get("/v1/fleet").await?)?));
+    }
+    let orchestrator = client.connect_or_name_nodes("check").await?;
+    if let Some(id) = &rule {
+        // A misspelt rule would be "all well". A deleted one still has a history.
+        orchestrator
+            .propagation(0, id.as_str())
+            .await
+            .map_err(|failure| failure.or_next("tradewind rule list"))?;
+    }
+    match period {
+        _ if arguments.watch => arguments.watch(orchestrator, period.unwrap_or_default()).await,
+        Some(period) => arguments.show_period(&orchestrator, period).await,
+        None => arguments.show_open(orchestrator.nodes().await?),
+    }
+}
+
+impl CheckArguments {
+    fn includes(&self, problem: &ProblemEntry) -> bool {
+        self.rule.as_deref().is_none_or(|id| problem.concerns_rule(id))
+    }
+
+    fn show_open(&self, mut fleet: Fleet) -> Result<(), Failure> {
+        if self.rule.is_some() {
+            fleet.problems.retain(|it| self.includes(it));
+            fleet.notices = fleet.problems.iter().filter_map(ProblemEntry::notice).collect();
+        }
+        let format = self.client.fleet.output;
+        let of = |severity: &'static str| {
+            fleet.problems.iter().filter(move |problem| problem.severity == severity)
+        };
+        let errors = of("error").count();
+        if format != Format::Table {
+            output::print(format, &document(&fleet), String::new)?;
+        }
+        // The worst problem is the first line, so the errors cannot wait for the end of the command.
+        of("error").for_each(|problem| eprintln!("error: {}", problem_line(problem)));
+        if format == Format::Table {
+            of("warning").for_each(|warning| say!("warning: {}", problem_line(warning)));
+            match &self.rule {
+                _ if errors > 0 => {}
+                Some(id) => say!("rule {id} has no errors"),
+                None => say!("{}", summary(&fleet.nodes, fleet.revision, of("warning").count())),
+            }
+            fleet.notices.iter().for_each(|notice| say!("notice: {}", one_line(notice)));
+        }
+        if errors == 0 {
+            return Ok(());
+        }
+        let subject = self.rule.as_ref().map_or("the fleet".to_owned(), |id| format!("rule {id}"));
+        Err(Failure::not_met(format!("{subject} has {}", plural(errors, "problem")))
+            .next("tradewind status"))
+    }
+
+    async fn show_period(&self, orchestrator: &Client, period: Duration) -> Result<(), Failure> {
+        let mut fleet = orchestrator.nodes().await?;
+        let mut problems = orchestrator.journal(period).await?;
+        // The journal does not have those of the last seconds yet.
+        fleet
+            .problems
+            .retain(|new| !problems.iter().any(|it| it.ended.is_none() && it.id == new.id));
+        problems.append(&mut fleet.problems);
+        problems.retain(|it| self.includes(it));
+        fleet.notices = problems.iter().filter_map(ProblemEntry::notice).collect();
+        fleet.problems = problems;
+        let since = self.since.as_deref().unwrap_or_default();
+        output::print(self.client.fleet.output, &document(&fleet), || {
+            if fleet.problems.is_empty() {
+                return format!("the journal has no problems in the last {since}");
+            }
+            Vec::from_iter(fleet.problems.iter().map(journal_entry)).join("\n")
+        })?;
+        match fleet.problems.iter().filter(|it| it.is_error()).count() {
+            0 => Ok(()),
+            errors => {
+                Err(Failure::not_met(format!("{} in the last {since}", plural(errors, "error"))))
+            }
+        }
+    }
+
+    /// Prints the problems of this period, and then each change until Ctrl-C.
+    async fn watch(&self, mut orchestrator: Client, period: Duration) -> Result<(), Failure> {
+        // By id and not by time, because each orchestrator has times of its own.
+        let latest = |problems: Vec<ProblemEntry>| {
+            BTreeMap::from_iter(problems.into_iter().map(|it| (it.id.clone(), it)))
+        };
+        let mut known = latest(orchestrator.journal(WATCHED_PERIOD).await?);
+        known.retain(|_, problem| problem.ended.is_some());
+        let first = orchestrator.journal(period).await?;
+        first.iter().try_for_each(|problem| self.show_change(problem))?;
+        known.extend(latest(first));
+        let mut lost: Option<Instant> = None;
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let missed = lost.map(|since| since.elapsed()).unwrap_or_default();
+            let problems = match orchestrator.journal(WATCHED_PERIOD + missed).await {
+                Ok(problems) => latest(problems),
+                Err(failure) => {
+                    if lost.is_none() {
+                        eprintln!("{}; trying again", one_line(failure.reason()));
+                        lost = Some(Instant::now());
+                    }
+                    orchestrator = self.client.fleet.connect().await.unwrap_or(orchestrator);
+                    continue;
+                }
+            };
+            if lost.take().is_some() {
+                eprintln!("an orchestrator answers again");
+            }
+            let state = |it: &ProblemEntry| (it.ended.is_some(), it.is_error());
+            let mut changed =
+                problems.values().filter(|it| known.get(&it.id).map(state) != Some(state(it)));
+            changed.try_for_each(|problem| self.show_change(problem))?;
+            known = problems;
+        }
+    }
+
+    fn show_change(&self, problem: &ProblemEntry) -> Result<(), Failure> {
+        if !self.includes(problem) {
+            return Ok(());
+        }
+        output::print_event(self.client.fleet.output, &problem.with_nulls(), || {
+            journal_entry(problem)
+        })
+    }
+}
+
+fn document(fleet: &Fleet) -> Value {
+    let errors = fleet.problems.iter().filter(|problem| problem.is_error());
+    json!({
+        "nodes": fleet.nodes.iter().filter(|node| !is_lost(node)).count(),
+        "problems": Value::from_iter(errors.map(|problem| problem.text.as_str())),
+        "notices": fleet.notices,
+        "details": Value::from_iter(fleet.problems.iter().map(ProblemEntry::with_nulls)),
+    })
+}
+
+/// `9 nodes, all well at revision 48 (1 draining, 2 shut down)`.
+fn summary(nodes: &[NodeStatus], revision: u64, warnings: usize) -> String {
+    let apart = [("draining", "draining"), ("shut_down", "shut down")];
+    let counts = apart.map(|(state, shown)| {
+        let count = nodes.iter().filter(|node| node.state == state).count();
+        (count > 0).then(|| format!("{count} {shown}"))
+    });
+    let counts: Vec<String> = counts.into_iter().flatten().collect();
+    let apart = if counts.is_empty() { String::new() } else { format!(" ({})", counts.join(", ")) };
+    let well = match warnings {
+        0 => "all well".to_string(),
+        1 => "no errors, 1 warning,".to_string(),
+        more => format!("no errors, {more} warnings,"),
+    };
+    let nodes = plural(nodes.iter().filter(|node| !is_lost(node)).count(), "node");
+    format!("{nodes}, {well} at revision {revision}{apart}")
+}

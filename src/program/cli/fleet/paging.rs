@@ -1,0 +1,139 @@
+//! `tradewind silence` and `tradewind notify`.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+use tradewind_control::wire::fleet::document::problems::Silence;
+use tradewind_control::wire::paging::SilenceScope;
+
+use crate::cli::author::login;
+use crate::cli::completion;
+use crate::cli::connection::FleetArguments;
+use crate::cli::values::duration;
+use crate::console::failure::Failure;
+use crate::console::output;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum SilenceCommand {
+    /// Begin a silence, or replace one; `check` still lists its problems
+    Add {
+        #[command(flatten)]
+        subject: Subject,
+        /// How long it lasts, up to 30d
+        #[arg(long = "for", value_name = "DURATION", default_value = "1h")]
+        lasts: String,
+        /// The reason, which `check` shows
+        #[arg(short = 'm', long, alias = "message", value_name = "TEXT")]
+        reason: String,
+        #[command(flatten)]
+        client: FleetArguments,
+    },
+    /// End a silence now
+    Remove {
+        #[command(flatten)]
+        subject: Subject,
+        #[command(flatten)]
+        client: FleetArguments,
+    },
+    /// List the silences
+    List(FleetArguments),
+}
+
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+pub(crate) struct Subject {
+    /// The id of a problem from `check --since 1h`, such as node_gone:fra1, or a whole kind
+    problem: Option<String>,
+    /// All problems of this rule
+    #[arg(long, add = completion::rules())]
+    rule: Option<String>,
+    /// All problems of the node with this name
+    #[arg(long, add = completion::nodes())]
+    node: Option<String>,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum NotifyCommand {
+    /// Let the orchestrator post a test to the URL of its --notify
+    Test(FleetArguments),
+}
+
+/// `tradewind silence`.
+pub(crate) async fn silence(command: &SilenceCommand) -> Result<(), Failure> {
+    match command {
+        SilenceCommand::Add { subject, lasts, reason, client } => {
+            add(subject, duration(lasts)?, reason, client).await
+        }
+        SilenceCommand::Remove { subject, client } => {
+            let ended = client
+                .connect_to_write()
+                .await?
+                .set_silence(subject.silence(""), Duration::ZERO)
+                .await?;
+            let line = format!("{} {} is no longer silenced", ended.scope, ended.name);
+            output::print(client.output, &json!(ended), || output::lines([line]))
+        }
+        SilenceCommand::List(client) => {
+            let silences = client.connect().await?.silences().await?;
+            output::print(client.output, &json!({ "silences": silences }), || {
+                let row = |it: Silence| {
+                    vec![it.scope, it.name, output::time(it.until), it.author, it.reason]
+                };
+                output::table(
+                    &["SCOPE", "NAME", "UNTIL", "AUTHOR", "REASON"],
+                    silences.into_iter().map(row).collect(),
+                )
+            })
+        }
+    }
+}
+
+/// Also shows which open problems it silences, so that a misspelt id is noticed.
+async fn add(
+    subject: &Subject,
+    lasts: Duration,
+    reason: &str,
+    client: &FleetArguments,
+) -> Result<(), Failure> {
+    if lasts.is_zero() {
+        return Err(Failure::usage("--for is 0").next("to end a silence: tradewind silence remove"));
+    }
+    let orchestrator = client.connect_to_write().await?;
+    let silence = orchestrator.set_silence(subject.silence(reason), lasts).await?;
+    let Silence { scope, name, until, .. } = &silence;
+    let mut lines = vec![format!("{scope} {name} is silenced until {}", output::time(*until))];
+    for problem in orchestrator.journal(Duration::ZERO).await? {
+        match &problem.silence {
+            Some(its) if its.name == *name => lines.push(format!("  silenced: {}", problem.id)),
+            None if problem.is_error() => lines.push(format!("  not silenced: {}", problem.id)),
+            _ => {}
+        }
+    }
+    output::print(client.output, &json!(silence), || output::lines(lines))
+}
+
+/// `tradewind notify`.
+pub(crate) async fn notify(NotifyCommand::Test(client): &NotifyCommand) -> Result<(), Failure> {
+    client.connect_to_write().await?.test_notification().await?;
+    output::print(client.output, &json!({ "delivered": true }), || {
+        "the receiver has accepted the test".to_owned()
+    })
+}
+
+impl Subject {
+    fn silence(&self, reason: &str) -> Silence {
+        let (scope, name) = match self {
+            Subject { rule: Some(id), .. } => (SilenceScope::Rule, id.clone()),
+            Subject { node: Some(name), .. } => (SilenceScope::Node, name.clone()),
+            Subject { problem, .. } => (SilenceScope::Problem, problem.clone().unwrap_or_default()),
+        };
+        Silence {
+            scope: scope.as_str().to_owned(),
+            name,
+            reason: reason.to_owned(),
+            author: login(),
+            ..Silence::default()
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! A problem as `check` and `status` print it. What nodes and rules say in it cannot add lines.
+
+use tradewind_control::wire::fleet::document::problems::{ProblemEntry, Silence};
+
+use crate::console::escape::one_line;
+use crate::console::output::time;
+
+/// The text, and on further lines the next step and the silence.
+pub(super) fn problem_line(problem: &ProblemEntry) -> String {
+    let mut text = one_line(&problem.text).into_owned();
+    if let Some(first) = problem.first_seen
+        && problem.recurrences > 0
+    {
+        text.push_str(&format!(
+            " (again: {} times since {})",
+            problem.recurrences + 1,
+            time(first)
+        ));
+    }
+    if let Some(next) = &problem.next
+        && problem.ended.is_none()
+    {
+        text.push_str(&format!("\n  next: {}", one_line(next)));
+    }
+    if let Some(Silence { until, author, reason, .. }) = &problem.silence {
+        let (author, reason) = (one_line(author), one_line(reason));
+        text.push_str(&format!("\n  silenced until {} by {author}: {reason}", time(*until)));
+    }
+    text
+}
+
+/// The same below a line with its times, its severity and its id.
+pub(super) fn journal_entry(problem: &ProblemEntry) -> String {
+    let begun = problem.first_seen.or(problem.since).map_or("just now".to_owned(), time);
+    let end = problem.ended.map_or("open".to_owned(), |at| format!("ended {}", time(at)));
+    format!(
+        "{begun}, {end}: {} {}\n  {}",
+        problem.severity,
+        one_line(&problem.id),
+        problem_line(problem)
+    )
+}

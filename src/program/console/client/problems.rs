@@ -1,0 +1,58 @@
+//! Client of ProblemService.
+
+use std::time::Duration;
+
+use tradewind_control::wire::fleet::document::problems::{ProblemEntry, Silence};
+use tradewind_model::moment::millis;
+use tradewind_proto::convert::Field;
+use tradewind_proto::v1 as proto;
+use tradewind_proto::v1::problem_service_client::ProblemServiceClient;
+
+use super::Client;
+use super::fleet::malformed;
+use crate::console::failure::Failure;
+
+impl Client {
+    fn problems(&self) -> ProblemServiceClient<tonic::transport::Channel> {
+        ProblemServiceClient::new(self.channel()).max_decoding_message_size(64 << 20)
+    }
+
+    /// The problems that are open, or have ended within this period.
+    pub(crate) async fn journal(&self, period: Duration) -> Result<Vec<ProblemEntry>, Failure> {
+        let request = self.request(proto::ListProblemsRequest { period_ms: millis(period) });
+        let answer =
+            self.ask("the journal cannot be read", self.problems().list_problems(request)).await?;
+        Vec::from_wire(&answer.problems, "problems").map_err(malformed)
+    }
+
+    /// Begins a silence now, or ends it if it `lasts` no time.
+    pub(crate) async fn set_silence(
+        &self,
+        silence: Silence,
+        lasts: Duration,
+    ) -> Result<Silence, Failure> {
+        let Silence { scope, name, reason, author, .. } = silence;
+        let what = format!("the silence of {scope} {name} cannot be changed");
+        let duration_ms = millis(lasts);
+        let request =
+            self.request(proto::SetSilenceRequest { scope, name, duration_ms, reason, author });
+        let answer = self.ask(&what, self.problems().set_silence(request)).await?;
+        Silence::from_wire(&answer.silence.unwrap_or_default(), "silence").map_err(malformed)
+    }
+
+    /// The silences that apply now.
+    pub(crate) async fn silences(&self) -> Result<Vec<Silence>, Failure> {
+        let request = self.request(proto::ListSilencesRequest {});
+        let answer =
+            self.ask("the silences cannot be read", self.problems().list_silences(request)).await?;
+        Vec::from_wire(&answer.silences, "silences").map_err(malformed)
+    }
+
+    /// Lets the orchestrator post a test.
+    pub(crate) async fn test_notification(&self) -> Result<(), Failure> {
+        let request = self.request(proto::TestNotificationRequest {});
+        self.ask("the test was not delivered", self.problems().test_notification(request))
+            .await
+            .map(drop)
+    }
+}
