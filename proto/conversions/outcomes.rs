@@ -1,6 +1,7 @@
 //! The field `outcomes` of a traffic summary.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use prost::Message;
 use tradewind_model::ids::RuleId;
@@ -10,6 +11,7 @@ use tradewind_model::reports::hedges::HedgeCounts;
 use tradewind_model::reports::outcome_counts::{
     MAX_LISTED, OutcomeSummary, Outcomes, RuleOutcomes, Symptom, TargetError,
 };
+use tradewind_model::reports::places::{Dimension, Place, ReplicaFault, ReplicaSet, RulePlaces};
 
 use super::values::{parsed, without_last_zeros};
 use crate::codecs::{AsIs, Fitting, OrDefault, SendFirst, SkipInvalid, WriteRead};
@@ -19,6 +21,7 @@ use crate::{field, fields, message, v1 as proto};
 const FIRST_SYMPTOMS: u32 = 6;
 const CHECK_BYTES: usize = 512;
 const MAX_PLANNED: usize = 128;
+const REPLICA_BYTES: usize = 8 << 10;
 const HOST_BYTES: usize = 256;
 const AUTH_FAILURE_BYTES: usize = 256;
 const COOKIE_BYTES: usize = 256;
@@ -33,6 +36,9 @@ message!(
         failing_checks = WriteRead(Fitting(CHECK_BYTES), SkipInvalid),
         target_errors = WriteRead(Fitting(CHECK_BYTES), SkipInvalid),
         planned_downtimes = WriteRead(SendFirst(MAX_PLANNED), AsIs),
+        lists_all_checks,
+        places = SendFirst(MAX_LISTED),
+        replicas = Fitting(REPLICA_BYTES),
         cookies = Fitting(COOKIE_BYTES),
         connections = OrDefault,
         auth_failures = Fitting(AUTH_FAILURE_BYTES),
@@ -53,6 +59,11 @@ message!(
 message!((String, String) as proto::FailingCheck { 0: url = AsIs, 1: reason });
 message!((String, TargetError) as proto::FailingCheck { 0: url = AsIs, 1: reason });
 message!((RuleId, String) as proto::RuleAuthFailure { 0: rule, 1: reason });
+message!(RulePlaces { rule, places = SkipInvalid });
+message!(Place as proto::BadPlace { symptom, dimension, value, is_mostly_bad: mostly_bad });
+message!(ReplicaSet { url = AsIs, replicas = SkipInvalid });
+message!((IpAddr, Option<ReplicaFault>) as proto::ReplicaState { 0: address, 1: fault });
+parsed!(as_str: Symptom, Dimension, ReplicaFault);
 message!(RuleCookies { rule, misses, dropped = SkipInvalid });
 message!(Connections as proto::ConnectionOutcomes {
     usable,

@@ -7,8 +7,9 @@ use tradewind_model::limits;
 use tradewind_model::protocol::follow::{FeedState, Path, RejectedRule, Report};
 use tradewind_model::protocol::peer::NeighbourKind;
 use tradewind_model::protocol::report_details::{
-    BalancerSettings, DetourLink, MAX_LINKS, MAX_SIGHTED_REJECTIONS, MAX_SIGHTINGS, NeighbourLink,
-    NodeLinks, ProcessFigures, ReportDetails, Sighting, TargetLink,
+    BalancerSettings, DetourLink, MAX_LINKS, MAX_SIGHTED_REJECTIONS, MAX_SIGHTED_SUMMARIES,
+    MAX_SIGHTINGS, NeighbourLink, NodeLinks, ProcessFigures, ReportDetails, Sighting,
+    SignedSummary, TargetLink,
 };
 use tradewind_model::protocol::sync_source::SyncFailure;
 use tradewind_model::reports::latency::LatencySource;
@@ -49,7 +50,14 @@ message!(ReportDetails as proto::Report {
 });
 message!(RejectedRule { id, version, why = Reason });
 message!(
-    Sighting { node, age: age_ms = Millis, position = Required, has_alarm, rejected: _ },
+    Sighting {
+        node,
+        age: age_ms = Millis,
+        position = Required,
+        has_alarm,
+        summaries = ReadFirst(MAX_SIGHTED_SUMMARIES),
+        rejected: _
+    },
     written = |sighting, message| {
         message.confirmed = sighting.rejected.is_some();
         message.rejected = EmptyIsNone.write(&sighting.rejected);
@@ -60,6 +68,7 @@ message!(
         Ok(())
     }
 );
+message!(SignedSummary { made: made_ms, encoded = AsIs, signature });
 message!(BalancerSettings { trusted_proxies, proxy_protocol });
 message!(SyncFailure as proto::SyncWarning { cause = Reason, next = Reason });
 

@@ -1,7 +1,7 @@
 //! The usual conversions of values that many messages have.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -60,6 +60,9 @@ fields! {
     String as String: |it| it.clone(), |wire, name| field::word(wire.clone(), name);
     RuleId as String: |it| it.to_string(), |wire, _| field::rule_id(wire);
     NodeId as String: |it| it.to_string(), |wire, _| field::node_id(wire);
+    IpAddr as String:
+        |it| it.to_string(),
+        |wire, name| wire.parse().map_err(|_| WireError::Undecodable(name));
     SocketAddr as String:
         |it| it.to_string(),
         |wire, name| wire.parse().map_err(|_| WireError::Undecodable(name));

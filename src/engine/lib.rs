@@ -14,6 +14,7 @@
 //! | [`rollout`] | Whether a new version of a rule goes on to more nodes. |
 //! | [`purges`], [`relays`] | How cache purges reach every node, and which relays a node uses. |
 //! | [`fleet`], [`traffic`], [`refusals`] | The states of nodes, and the sums of their reports. |
+//! | [`places`] | Where the bad requests of a rule are. |
 //! | [`problems`] | What needs attention, as [findings](fleet::problem::Finding) for `tradewind check`. |
 //!
 //! This crate is internal and may change in any release. The crate `tradewind` has the stable API.
@@ -31,6 +32,7 @@ pub use node::Engine;
 pub mod commits;
 pub mod fleet;
 pub mod merge;
+pub mod places;
 pub mod problems;
 pub mod protection;
 pub mod purges;

@@ -24,6 +24,7 @@ use tradewind_engine::problems::detour_problems::add_detours;
 use tradewind_engine::problems::expiry::{certificate_problems, token_problems};
 use tradewind_engine::problems::groups::{group_problems, groups};
 use tradewind_engine::problems::host_certificates::{Ordering, host_problems};
+use tradewind_engine::problems::lost_visitors::lost_visitors;
 use tradewind_engine::problems::readiness::{
     drain_notices, drain_problems, ignored_rule_problems, not_ready_problems,
     refused_check_problems, unreported_nodes,
@@ -339,7 +340,7 @@ fn without_token(from: Option<IpAddr>, has_authority: bool) -> Finding {
     Finding::new(Severity::Notice, "call_refused", text, next.to_owned())
 }
 
-/// Regions that are drained or not ready, and `ready` rules that do less than they seem to.
+/// Regions that are drained, not ready or deserted, and `ready` rules that do less than they seem to.
 fn readiness(shared: &Shared, overview: &Overview, now: Moment) -> Vec<Finding> {
     let (view, drains) = (shared.records.view(), shared.records.drained_regions());
     let ready = shared.records.readiness.ready_rules(&view.ledger);
@@ -350,6 +351,12 @@ fn readiness(shared: &Shared, overview: &Overview, now: Moment) -> Vec<Finding> 
     let followers = shared.fleet.followers();
     let uncounted = |drained: &_| unreported_nodes(drained, &followers, &traffic, now);
     problems.extend(drain_notices(&drains, overview, uncounted, now, shared.clock.wall()));
+    let is_drained = |node: &NodeId, region: &str| {
+        let is_leaving =
+            |it: &Follower| it.shut_down || it.report.as_ref().is_some_and(|it| it.draining);
+        drains.iter().any(|it| it.is(region)) || followers.get(node).is_some_and(is_leaving)
+    };
+    problems.extend(lost_visitors(&traffic, is_drained, now));
     problems.extend(drain_problems(&drains, &ready, &followers));
     problems.extend(ignored_rule_problems(&ready, required, &followers));
     problems

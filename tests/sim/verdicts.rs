@@ -1,5 +1,8 @@
-//! Random fleets and traffic with one fault: the first problem names it in time, and ends with it.
+//! Random fleets and traffic with one fault: the first problem names its kind and place in time, and
+//! ends with it.
 //! Scanners, long polls, streams, closed tabs, lulls, traffic that moves and harmless commits raise no error.
+
+mod claims;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -10,6 +13,8 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::{Finding, worst_first};
+use tradewind_engine::places::samples::RuleSamples;
+use tradewind_engine::problems::lost_visitors::lost_visitors;
 use tradewind_engine::problems::refusal_problems::refusal_problems;
 use tradewind_engine::problems::traffic_problems::traffic_problems;
 use tradewind_engine::refusals::changes::{PastVersion, Versions};
@@ -20,6 +25,7 @@ use tradewind_model::reports::clients::ClientSet;
 use tradewind_model::reports::connections::{ConnectionFault, Connections};
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes, RuleOutcomes, Symptom};
+use tradewind_model::reports::places::{RequestSample, RulePlaces};
 use tradewind_model::reports::refusal::{
     RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals,
 };
@@ -62,6 +68,22 @@ enum Fault {
     BadCertificate,
     /// A load balancer sends what the nodes cannot read.
     Malformed,
+    /// Visitors get no connection to the first node.
+    ClosedPort,
+}
+
+/// The requests of the shop that a fault hits.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Place {
+    Anywhere,
+    /// The first node, and its region.
+    Node,
+    Region,
+    /// `POST /checkout`, which no other request has.
+    Path,
+    /// The first pod, and the first of its two addresses.
+    Pod,
+    Replica,
 }
 
 /// What happens in an hour without a fault, at a random time.
@@ -96,6 +118,14 @@ struct Counted {
     latencies: [Latencies; PODS],
 }
 
+/// A request that has not ended yet.
+struct Pending {
+    rule: usize,
+    symptom: Option<Symptom>,
+    is_hit: bool,
+    node: Option<usize>,
+}
+
 #[derive(Clone, Copy)]
 struct Scanner {
     rule: usize,
@@ -118,12 +148,16 @@ struct World {
     /// Each with the second in which it begins.
     events: Vec<(u64, Event)>,
     /// The requests that end in a later second.
-    later: BTreeMap<u64, Vec<(usize, Option<Symptom>)>>,
+    later: BTreeMap<u64, Vec<Pending>>,
     scanners: Vec<Scanner>,
     /// With the share of the requests that it hits.
     fault: Option<(Fault, f64)>,
-    /// Requests of the shop since the fault began: all, and those that it has hit.
-    hit: (u64, u64),
+    place: Place,
+    /// Whether the fault has hit the request that is being counted, and the node of its visitor.
+    is_hit: bool,
+    entrance: Option<usize>,
+    /// For each node and rule, with the requests of this second.
+    samples: Vec<[(RuleSamples, Vec<RequestSample>); 4]>,
     /// The seconds of the commits of each rule.
     commits: [Vec<u64>; 4],
     rules: Rules,
@@ -151,6 +185,18 @@ fn refusals(
     Vec::from_iter((requests > 0).then_some(Refusals { reason, requests, clients }))
 }
 
+impl Counted {
+    fn targets(&self) -> Vec<TargetTraffic> {
+        let target = |(place, attempts): (u32, Attempts)| TargetTraffic {
+            place,
+            attempts,
+            latencies: self.latencies[place as usize],
+            state: Default::default(),
+        };
+        (0..).zip(self.attempts).filter(|(_, it)| it.total() > 0).map(target).collect()
+    }
+}
+
 impl World {
     fn new(seed: u64) -> World {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
@@ -171,19 +217,23 @@ impl World {
             ],
             noise: noise.map(|(symptom, most)| (symptom, rng.random_range(0.0..most))),
             phase: rng.random_range(0.0..std::f64::consts::TAU),
-            counted: vec![Default::default(); rng.random_range(1..6)],
+            counted: vec![Default::default(); rng.random_range(3..6)],
             connections: Vec::new(),
             events: Vec::new(),
             later: BTreeMap::new(),
             scanners: Vec::new(),
             fault: None,
-            hit: (0, 0),
+            place: Place::Anywhere,
+            is_hit: false,
+            entrance: None,
+            samples: Vec::new(),
             commits: [vec![0], vec![0], vec![0], Vec::new()],
             rules: RULES.map(|name| (id(name), (Version::FIRST, rule.clone()))).into(),
             traffic: FleetTraffic::default(),
             rng,
         };
         world.connections.resize(world.counted.len(), Connections::default());
+        world.samples.resize(world.counted.len(), Default::default());
         world
     }
 
@@ -228,15 +278,19 @@ impl World {
             } else {
                 (30, Some(Symptom::AbandonedLate))
             };
-            self.later.entry(self.second + wait).or_default().push((CHAT, symptom));
+            self.end_after(wait, CHAT, symptom);
             if self.rng.random_bool(0.2) {
                 let seconds = self.rng.random_range(2..300);
                 self.stream(CHAT, seconds);
             }
         }
-        for (rule, symptom) in self.later.remove(&self.second).unwrap_or_default() {
+        for Pending { rule, symptom, is_hit, node } in
+            self.later.remove(&self.second).unwrap_or_default()
+        {
+            (self.is_hit, self.entrance) = (is_hit, node);
             self.request(rule, symptom);
         }
+        (self.is_hit, self.entrance) = (false, None);
         self.scanners.retain(|scanner| scanner.until > self.second);
         for Scanner { rule, symptom, client, rate, .. } in self.scanners.clone() {
             for _ in 0..arrivals(&mut self.rng, rate) {
@@ -267,13 +321,18 @@ impl World {
     }
 
     fn visit_shop(&mut self) {
-        let fault = self.fault.filter(|(_, share)| self.rng.random_bool(*share));
-        self.hit = (self.hit.0 + 1, self.hit.1 + u64::from(fault.is_some()));
+        let node = self.node();
+        let fault = self.fault.filter(|(_, share)| match self.place {
+            Place::Node => node == 0,
+            Place::Region => node.is_multiple_of(2),
+            _ => self.rng.random_bool(*share),
+        });
+        (self.is_hit, self.entrance) = (fault.is_some(), Some(node));
         match fault.map(|(fault, _)| fault) {
-            None => self.request(SHOP, None),
+            None | Some(Fault::ClosedPort) => self.request(SHOP, None),
             Some(Fault::Hang(patience)) => {
                 let symptom = Symptom::of_leaving(Duration::from_secs(patience));
-                self.later.entry(self.second + patience).or_default().push((SHOP, Some(symptom)));
+                self.end_after(patience, SHOP, Some(symptom));
             }
             Some(Fault::ServerError | Fault::GrpcError) => {
                 self.request(SHOP, Some(Symptom::Failed))
@@ -291,9 +350,7 @@ impl World {
                 (0..followed).for_each(|_| self.request(SHOP, Some(Symptom::Redirected)))
             }
             Some(Fault::EmptyPages) => self.request(SHOP, Some(Symptom::Empty)),
-            Some(Fault::Slowness) => {
-                self.later.entry(self.second + 4).or_default().push((SHOP, Some(Symptom::Slow)))
-            }
+            Some(Fault::Slowness) => self.end_after(4, SHOP, Some(Symptom::Slow)),
             Some(Fault::Malformed) => self.counted[0][SHOP].malformed += 1,
             Some(Fault::NoDescriptors) => self.connections[0].refused += 1,
             Some(Fault::BadCertificate) => {
@@ -301,21 +358,60 @@ impl World {
                 self.connections[0].fault = Some(ConnectionFault::Certificate);
             }
         }
+        (self.is_hit, self.entrance) = (false, None);
+    }
+
+    fn end_after(&mut self, seconds: u64, rule: usize, symptom: Option<Symptom>) {
+        let pending = Pending { rule, symptom, is_hit: self.is_hit, node: self.entrance };
+        self.later.entry(self.second + seconds).or_default().push(pending);
+    }
+
+    fn is_closed(&self, node: usize) -> bool {
+        node == 0 && matches!(self.fault, Some((Fault::ClosedPort, _)))
+    }
+
+    /// Gives a request its path and its replica.
+    fn sample(&mut self, pod: usize, client: u32, symptom: Option<Symptom>) -> RequestSample {
+        let paths =
+            [("GET", "/"), ("GET", "/items/17"), ("GET", "/static/app.js"), ("POST", "/cart")];
+        let (method, path) = match self.place {
+            Place::Path if self.is_hit => ("POST", "/checkout"),
+            _ => paths[self.rng.random_range(0..paths.len())],
+        };
+        let replica = match self.place {
+            Place::Replica if pod == 0 => u8::from(!self.is_hit),
+            _ => self.rng.random_range(0..2),
+        };
+        RequestSample {
+            target: (symptom != Some(Symptom::Refused)).then(|| self.pod_url(pod)),
+            replica: Some([10, 2, pod as u8, replica].into()),
+            status: match symptom {
+                Some(Symptom::Failed) => 500,
+                Some(Symptom::Rejected) => 404,
+                _ => 200,
+            },
+            symptom,
+            ..RequestSample::new(method, path, Ipv4Addr::from_bits(client).into())
+        }
+    }
+
+    fn pod_url(&self, pod: usize) -> String {
+        self.rules.values().next().unwrap().1.targets()[pod].address.to_string()
     }
 
     /// A response that begins now, and that its client ends after these seconds.
     fn stream(&mut self, rule: usize, seconds: u64) {
         let node = self.node();
+        if self.is_closed(node) {
+            return;
+        }
         self.counted[node][rule].outcomes.requests += 1;
         self.counted[node][rule].begun += 1;
-        self.later
-            .entry(self.second + seconds)
-            .or_default()
-            .push((rule, Some(Symptom::Unfinished)));
+        self.end_after(seconds, rule, Some(Symptom::Unfinished));
     }
 
     fn node(&mut self) -> usize {
-        let node = self.rng.random_range(0..self.counted.len());
+        let node = self.entrance.unwrap_or_else(|| self.rng.random_range(0..self.counted.len()));
         let has_moved = self.since(|it| matches!(it, Event::Move)).is_some();
         if has_moved { 1 % self.counted.len() } else { node }
     }
@@ -334,6 +430,12 @@ impl World {
 
     fn count(&mut self, rule: usize, pod: usize, client: u32, symptom: Option<Symptom>) {
         let node = self.node();
+        if self.is_closed(node) {
+            return;
+        }
+        let pod = if self.is_hit && self.place == Place::Replica { 0 } else { pod };
+        let sample = self.sample(pod, client, symptom.filter(|it| *it != Symptom::Slow));
+        self.samples[node][rule].1.push(sample);
         let is_local = rule == BLOG && self.since(|it| matches!(it, Event::Redirect)).is_some();
         let is_rejected = node == 0 && matches!(self.fault, Some((Fault::BadCertificate, _)));
         self.connections[node].usable += u64::from(!is_rejected);
@@ -371,8 +473,21 @@ impl World {
         }
     }
 
+    fn places(&mut self, node: usize) -> Vec<RulePlaces> {
+        let rules = RULES.into_iter().zip(&mut self.samples[node]);
+        rules
+            .filter_map(|(name, (samples, new))| {
+                Some(RulePlaces {
+                    places: samples.update(std::mem::take(new), s(self.second))?,
+                    rule: id(name),
+                })
+            })
+            .collect()
+    }
+
     fn report(&mut self) {
-        for (number, counted) in self.counted.iter_mut().map(std::mem::take).enumerate() {
+        for number in 0..self.counted.len() {
+            let counted = std::mem::take(&mut self.counted[number]);
             let Counted { shed, malformed, .. } = counted[SHOP];
             let own = [(RefusalCause::Overload, shed), (RefusalCause::BadRequest, malformed)];
             let own = own.map(|(cause, count)| refusals(cause, None, count, ClientSet::default()));
@@ -380,6 +495,7 @@ impl World {
             let mut all = OutcomeSummary {
                 total: Outcomes::from_counts(&[shed + malformed, shed, 0, malformed]),
                 connections: std::mem::take(&mut self.connections[number]),
+                places: self.places(number),
                 ..OutcomeSummary::default()
             };
             let mut rules = Vec::new();
@@ -409,14 +525,7 @@ impl World {
                     rejected_at: (0..).zip(one.rejected).collect(),
                     hedges: Default::default(),
                 });
-                let target = |(place, attempts): (u32, Attempts)| TargetTraffic {
-                    place,
-                    attempts,
-                    latencies: one.latencies[place as usize],
-                    state: Default::default(),
-                };
-                let targets =
-                    (0..).zip(one.attempts).filter(|(_, it)| it.total() > 0).map(target).collect();
+                let targets = one.targets();
                 rules.push(RuleTraffic {
                     rule,
                     version: Some(Version::FIRST),
@@ -480,6 +589,7 @@ impl World {
         let overview = Overview::new(&self.traffic, &self.rules, now);
         let mut found = traffic_problems(&overview, &self.traffic, &self.rules, &versions, now);
         found.extend(refusal_problems(&self.traffic, &versions, now));
+        found.extend(lost_visitors(&self.traffic, |_, _| false, now));
         found.retain(|it| it.severity != Severity::Notice);
         worst_first(&mut found);
         found
@@ -491,141 +601,4 @@ impl World {
             self.step();
         }
     }
-}
-
-/// A fault, and the share of the requests that it hits.
-fn draw_fault(seed: u64, patience: u64) -> (Fault, f64) {
-    let faults = [
-        Fault::Hang(patience),
-        Fault::ServerError,
-        Fault::GrpcError,
-        Fault::Lockout,
-        Fault::NotFound,
-        Fault::Shedding,
-        Fault::DeadPod,
-        Fault::RejectingPod,
-        Fault::Stall(patience),
-        Fault::Takeover,
-        Fault::RedirectLoop,
-        Fault::EmptyPages,
-        Fault::Slowness,
-        Fault::NoDescriptors,
-        Fault::BadCertificate,
-        Fault::Malformed,
-    ];
-    let fault = faults[seed as usize % faults.len()];
-    let share = [0.1, 0.15, 0.3, 1.0][seed as usize / faults.len() % 4];
-    (fault, if fault == Fault::RejectingPod { f64::min(share, 0.25) } else { share })
-}
-
-/// The seconds until the fault was the first problem; none if it was masked, or by chance hit less than a tenth.
-fn find_fault(seed: u64) -> Result<Option<u64>, String> {
-    let mut world = World::new(seed);
-    let patience = world.rng.random_range(1..20);
-    let (fault, share) = draw_fault(seed, patience);
-    // The load balancer is in front of all rules.
-    let share = if fault == Fault::Malformed { 1.0 } else { share };
-    if fault == Fault::Malformed {
-        world.rates[BLOG..].fill(0.0);
-    }
-    world.run(240, SHOP..3);
-    let changed = match fault {
-        Fault::Lockout | Fault::NotFound | Fault::RedirectLoop | Fault::EmptyPages => Some(SHOP),
-        Fault::Takeover => Some(PROMO),
-        _ => None,
-    };
-    let commit = changed.map(|_| Revision(world.second));
-    world.commits[changed.unwrap_or(SHOP)].extend(commit.map(|it| it.0));
-    (world.fault, world.hit) = (Some((fault, share)), (0, 0));
-    // Counts cannot show a partial fault beneath a scanner that gets the same responses.
-    let masks = |it: &Scanner| match fault {
-        Fault::NotFound | Fault::RejectingPod => it.symptom == Symptom::Rejected,
-        // Any scanner dilutes the share of these.
-        _ => matches!(fault, Fault::Lockout | Fault::NoDescriptors),
-    };
-    let is_masked = share < 1.0
-        && world
-            .scanners
-            .iter()
-            .any(|it| (it.rule == SHOP || fault == Fault::NoDescriptors) && masks(it));
-    let fail = |what: &str, world: &World| {
-        Err(format!(
-            "seed {seed}: {fault:?} of {share}: {what}: {:?}",
-            world.problems().iter().map(|it| &it.text).collect::<Vec<_>>()
-        ))
-    };
-    let rule = Some(id(RULES[changed.unwrap_or(SHOP)]));
-    let names_it = |it: &Finding| it.rule == rule || it.node == NodeId::parse("n0");
-    let is_found = |_: &u64| {
-        world.run(3, BLOG..3);
-        world
-            .problems()
-            .first()
-            .is_some_and(|it| names_it(it) && (commit.is_none() || it.revision == commit))
-    };
-    let found = (3..=60).step_by(3).find(is_found);
-    if found.is_none() && !is_masked && world.hit.1 * 10 >= world.hit.0 {
-        return fail("not found", &world);
-    }
-    world.run(30, BLOG..3);
-    world.fault = None;
-    world.run(90, BLOG..3);
-    // A scanner that has outlasted the fault continues its incident.
-    let is_scanned = world.scanners.iter().any(|it| it.rule == SHOP);
-    if !is_scanned && world.problems().iter().any(names_it) {
-        return fail("not gone", &world);
-    }
-    Ok(found)
-}
-
-fn faults_are_found(seeds: std::ops::Range<u64>) {
-    let (found, missed): (Vec<_>, Vec<_>) = seeds.map(find_fault).partition(Result::is_ok);
-    let mut seconds: Vec<u64> = found.into_iter().flatten().flatten().collect();
-    seconds.sort_unstable();
-    println!("{} found, half of them within {} s", seconds.len(), seconds[seconds.len() / 2]);
-    assert!(
-        missed.is_empty(),
-        "{}",
-        missed.into_iter().filter_map(Result::err).collect::<Vec<_>>().join("\n")
-    );
-}
-
-/// The hours with an error, as `check` sees them every five seconds.
-fn false_alarms(hours: u64) -> usize {
-    let worst = |seed| {
-        let mut world = World::new(seed);
-        let commit = if seed % 2 == 0 { Event::Redirect } else { Event::Delete };
-        let events = [Event::Lull, Event::Stop, Event::Move, Event::HandshakeScan, commit];
-        world.events = events.map(|event| (world.rng.random_range(300..3_300), event)).into();
-        let problems = (0..720).flat_map(|_| {
-            world.run(5, SHOP..3);
-            world.problems()
-        });
-        let worst = problems.min_by_key(|it| it.severity)?;
-        println!("seed {seed}: {:?} since {:?}: {}", worst.severity, worst.since, worst.text);
-        Some(worst.severity)
-    };
-    (0..hours).filter_map(worst).filter(|severity| *severity == Severity::Error).count()
-}
-
-#[test]
-fn a_fault_is_the_first_problem_within_60_s_and_gone_within_90_s() {
-    faults_are_found(0..64);
-}
-
-#[test]
-fn an_hour_without_a_fault_raises_no_error() {
-    assert_eq!(false_alarms(2), 0);
-}
-
-#[test]
-#[ignore = "slow; run in release"]
-fn of_1280_faults_all_are_found_that_no_scanner_masks() {
-    faults_are_found(0..1_280);
-}
-
-#[test]
-#[ignore = "slow; run in release"]
-fn at_most_one_of_100_hours_without_a_fault_raises_an_error() {
-    assert!(false_alarms(400) <= 4);
 }

@@ -5,7 +5,7 @@
 //! learned only outside of runs, so an incident of hours does not become normal. Scanners and long polls
 //! add bad requests, whereas a fault turns good ones into bad ones: that decides how certain a rise is.
 
-pub(crate) mod traffic_drop;
+mod loss;
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -22,6 +22,8 @@ pub(crate) enum Norm {
     /// The same, but from `share` on it shows how these clients behave, and no rise counts. They may take
     /// `delay` seconds to show that.
     Baseline { share: f64, delay: u64 },
+    /// No share, but the rate of good requests until now, whatever comes in their place.
+    Steady,
 }
 
 /// Watches one kind of bad request of one rule, target or node.
@@ -32,6 +34,8 @@ pub(crate) struct Detector {
     /// The good requests by which the last seconds fall short of half of the usual ones, and those seconds.
     deficit: f64,
     in_deficit: Tally,
+    /// The second in which chance no longer explained the deficit.
+    loss_found: Option<u64>,
     first: u64,
     baseline_until: u64,
     run: Option<Box<Run>>,
@@ -109,6 +113,7 @@ impl Detector {
             usual: none,
             deficit: 0.0,
             in_deficit: none,
+            loss_found: None,
             first: 0,
             baseline_until: 0,
             run: None,
@@ -122,7 +127,9 @@ impl Detector {
         if requests.max(bad) == 0 {
             return;
         }
-        if self.pending.seconds == 0.0 {
+        if let Norm::Steady = self.norm {
+            self.judge_loss_until(second);
+        } else if self.pending.seconds == 0.0 {
             (self.first, self.second, self.pending.seconds) = (second, second, 1.0);
         } else if second > self.second {
             self.judge_pending();
@@ -135,6 +142,9 @@ impl Detector {
 
     /// The incident that is going on in this second.
     pub(crate) fn incident(&self, second: u64) -> Option<Incident> {
+        if let Norm::Steady = self.norm {
+            return self.clone().loss(second);
+        }
         if self.run.is_none() && self.pending.bad == 0.0 {
             return None;
         }
@@ -206,7 +216,7 @@ impl Detector {
     fn weigh(&self, sample: &Tally) -> f64 {
         let (fine, high) = match self.norm {
             Norm::Rare => (RARE, RARE + RISE),
-            Norm::Usual | Norm::Baseline { .. } => {
+            Norm::Usual | Norm::Baseline { .. } | Norm::Steady => {
                 let fine = (self.usual.share() + MARGIN).min(1.0 - RISE - MARGIN);
                 (fine, fine + RISE)
             }
@@ -285,11 +295,16 @@ impl Detector {
         }
     }
 
-    fn learn(&mut self, more: Tally) {
+    /// Returns the seconds of the deficit if these requests have made up for it.
+    fn add_to_deficit(&mut self, more: Tally) -> Option<Tally> {
         self.deficit =
             (self.deficit + self.usual.deficit_terms().0 * more.seconds - more.good).max(0.0);
-        self.in_deficit =
-            if self.deficit > 0.0 { self.in_deficit.plus(more) } else { Tally::default() };
+        self.in_deficit = self.in_deficit.plus(more);
+        (self.deficit == 0.0).then(|| std::mem::take(&mut self.in_deficit))
+    }
+
+    fn learn(&mut self, more: Tally) {
+        self.add_to_deficit(more);
         let all = self.usual.plus(more);
         self.usual = all.as_baseline();
         if matches!(self.norm, Norm::Baseline { share, .. } if all.share() >= share && all.bad >= MIN_BASELINE)
@@ -419,7 +434,12 @@ impl Incident {
     pub(crate) fn together(all: &[Incident]) -> (f64, String) {
         let rate: f64 = all.iter().map(|it| it.rate).sum();
         let percent = 100.0 * rate / all.iter().map(|it| it.rate / it.share).sum::<f64>();
-        (rate, if percent > 99.5 { "all".to_owned() } else { format!("{percent:.0} % of the") })
+        let part = match percent {
+            99.5.. => "all".to_owned(),
+            ..1.0 => "under 1 % of the".to_owned(),
+            _ => format!("{percent:.0} % of the"),
+        };
+        (rate, part)
     }
 
     /// The seconds in which a change may have caused it, if requests go wrong only after `delay`.
@@ -438,6 +458,11 @@ impl Incident {
             && self.lost >= REPLACED_SHARE
             && self.is_lasting(REPLACED_SHARE)
             && is_sudden
+    }
+
+    /// Whether good requests have certainly turned into bad ones, and that has lasted.
+    pub(crate) fn is_lasting_loss(&self) -> bool {
+        self.is_certain && self.last >= self.since + MIN_SILENCE
     }
 
     /// Whether it has lasted longer than the visit of a scanner.

@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 
 use tradewind_model::ids::{NodeId, Revision, RuleId};
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::places::Dimension;
 
 pub use super::next_step::Next;
 use super::node_state::Severity;
+use crate::places::locator::Location;
 
 /// Something that needs attention.
 #[derive(Clone, Debug, PartialEq)]
@@ -40,6 +42,8 @@ pub struct Finding {
     pub(crate) nodes: Vec<NodeId>,
     /// Empty if they follow from the other fields.
     pub(crate) subjects: Vec<String>,
+    /// The region whose relays its requests cannot reach.
+    pub(crate) cut_off: Option<String>,
 }
 
 impl Finding {
@@ -67,6 +71,7 @@ impl Finding {
             rules: Vec::new(),
             nodes: Vec::new(),
             subjects: Vec::new(),
+            cut_off: None,
         }
     }
 
@@ -102,6 +107,12 @@ impl Finding {
         let subjects: BTreeSet<String> = subjects.into_iter().map(|it| it.to_string()).collect();
         self.subjects = subjects.into_iter().collect();
         self
+    }
+
+    /// Sets the node or the region that alone is affected.
+    pub(crate) fn located(self, location: &Location<'_>) -> Finding {
+        self.with_node(location.value(Dimension::Node).and_then(NodeId::parse))
+            .with_region(location.value(Dimension::Region).map(str::to_owned))
     }
 
     /// Adds rules that it is about.

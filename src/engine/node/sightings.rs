@@ -10,14 +10,18 @@ use std::time::Duration;
 
 use tradewind_model::ids::{NodeId, PeerAddr};
 use tradewind_model::ledger::head::SignedHead;
-use tradewind_model::moment::Moment;
+use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::protocol::follow::{FeedState, Path};
 use tradewind_model::protocol::report_details::{
-    MAX_SIGHTED_REJECTIONS, MAX_SIGHTINGS, SIGHTING_TTL, Sighting,
+    MAX_SIGHTED_REJECTIONS, MAX_SIGHTED_SUMMARIES, MAX_SIGHTINGS, SIGHTING_TTL, Sighting,
+    SignedSummary,
 };
 
 use super::super::times::FORWARD_SIGHTINGS;
 use super::Engine;
+
+/// The bytes of all summaries in one message. Sightings beyond that have none.
+const SUMMARY_BYTES: usize = 256 << 10;
 
 /// What this node has heard of others, and how far it has passed that on.
 #[derive(Default)]
@@ -26,6 +30,7 @@ pub(super) struct Sightings {
     /// The numbers of the last sighting that was heard, and of the last one that was reported.
     last: u64,
     reported: u64,
+    own_summaries: Vec<SignedSummary>,
     pub(super) beacon_source: Option<PeerAddr>,
     /// Whether this node or a sighted one has another revision in force than the witnesses know.
     pub(super) has_news: bool,
@@ -61,6 +66,7 @@ impl Engine {
                 position: head.position(),
                 rejected: None,
                 has_alarm: false,
+                summaries: Vec::new(),
             })
         };
         let said = said.unwrap_or_else(|| unconfirmed().into_iter().collect());
@@ -81,6 +87,17 @@ impl Engine {
         }
     }
 
+    /// Takes a traffic summary of this node. It is encoded only if neighbours have to pass it on.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn offer_summary(&mut self, made: WallTime, encode: impl FnOnce() -> Vec<u8>, now: Moment) {
+        if self.feed.state == FeedState::Live || !self.needs_witness(now) {
+            return self.sightings.own_summaries.clear();
+        }
+        let own = &mut self.sightings.own_summaries;
+        own.push(SignedSummary::new(&self.config.node, made, encode().into(), &self.config.key));
+        own.drain(..own.len().saturating_sub(MAX_SIGHTED_SUMMARIES));
+    }
+
     /// The sightings for a report: those that no earlier one had.
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn take_sightings(&mut self, now: Moment) -> Vec<Sighting> {
@@ -99,6 +116,7 @@ impl Engine {
             position,
             rejected: Some(self.rejected.clone()),
             has_alarm: !self.replica.alarm.is_empty(),
+            summaries: self.sightings.own_summaries.clone(),
         });
         let told = std::mem::replace(&mut self.peers.link(peer).last_sighting, self.sightings.last);
         limited(own.into_iter().chain(self.sightings.after(told, now)))
@@ -163,9 +181,14 @@ impl Heard {
 /// As many as one message takes. A list of rejected rules is complete or absent.
 fn limited(all: impl Iterator<Item = Sighting>) -> Vec<Sighting> {
     let mut room = MAX_SIGHTED_REJECTIONS;
+    let mut bytes = 0;
     let fit = |mut sighting: Sighting| {
         sighting.rejected.take_if(|rejected| rejected.len() > room);
         room -= sighting.rejected.as_ref().map_or(0, Vec::len);
+        bytes += sighting.summaries.iter().map(|it| it.encoded.len()).sum::<usize>();
+        if bytes > SUMMARY_BYTES {
+            sighting.summaries.clear();
+        }
         sighting
     };
     all.take(MAX_SIGHTINGS).map(fit).collect()

@@ -44,7 +44,7 @@ fn explains(cause: &Finding, effect: &Finding) -> bool {
     let is_unexplained = effect.target.is_none();
     match (cause.kind, effect.kind) {
         (_, "rule_fails") if cause.kind.starts_with("relay_") => {
-            is_unexplained && effect.region == cause.region
+            is_unexplained && effect.cut_off == cause.region
         }
         ("auth_unavailable", "rule_fails" | "rule_hangs" | "target_unreachable" | "no_targets") => {
             let is_of_service = effect.rules().iter().all(|id| cause.subjects == [id.as_str()]);

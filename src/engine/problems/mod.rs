@@ -13,6 +13,7 @@ pub mod fleet_certificates;
 pub mod groups;
 pub mod host_certificates;
 pub mod level_problems;
+pub mod lost_visitors;
 mod moved_traffic;
 pub mod readiness;
 pub mod refusal_problems;

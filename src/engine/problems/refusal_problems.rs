@@ -12,15 +12,19 @@ use std::time::Duration;
 
 use tradewind_model::ids::{Revision, RuleId};
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::outcome_counts::Symptom;
+use tradewind_model::reports::places::Dimension;
 use tradewind_model::reports::refusal::{CERTIFICATE_EXPIRED, RefusalCause, RefusalReason};
 
 use super::auth_problems::auth_problems;
 use crate::detector::{MIN_ACTIVE_SECONDS, MIN_BASELINE, NEARLY_ALL, RECENT_BAD, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named};
-use crate::refusals::changes::{Versions, relevant_changes};
+use crate::refusals::changes::{BLAME_PERIOD, Versions, relevant_changes};
 use crate::refusals::history::{Ongoing, RuleHistory};
-use crate::refusals::rise::{Rise, are_real_clients, effective_from, find_rise};
+use crate::refusals::rise::{
+    NO_CREDENTIALS_SHARE_MIN, Rise, are_real_clients, effective_from, find_rise,
+};
 use crate::traffic::fleet_traffic::FleetTraffic;
 
 /// Below this share of refused requests, the recent ones are too few to find the reason.
@@ -47,6 +51,7 @@ struct Judged<'a> {
     verdict: Verdict<'a>,
 }
 
+#[derive(Clone, Copy)]
 enum Verdict<'a> {
     /// A commit has locked clients out.
     Rise(Rise<'a>),
@@ -56,6 +61,8 @@ enum Verdict<'a> {
     MostClientsLimited,
     /// A rate limit refuses the only clients, which have private addresses.
     OnlyClientLimited,
+    /// Since this second, refusals have replaced served requests, and no commit is the cause.
+    Loss(u64),
     /// Nearly all requests are refused, and no recent commit is the cause.
     NearlyAll,
 }
@@ -130,9 +137,19 @@ fn judge<'a>(
         all.filter(|all| all.refused >= all.all_refused * MAIN_REASON_SHARE).or(recent)?;
     // A rule may have one partner as its only client, and scanners send no certificates.
     let has_expired = ongoing.auth_failure.as_deref() == Some(CERTIFICATE_EXPIRED);
+    // A ban of a few addresses is probably intended, and so is whatever has lasted for an hour.
+    let is_ban = !are_real_clients(&ongoing)
+        && changes.first().is_some_and(|it| it.after.age < BLAME_PERIOD);
+    let is_sign_in =
+        cause == RefusalCause::NoCredentials && ongoing.share() < NO_CREDENTIALS_SHARE_MIN;
+    let is_reason =
+        !is_ban && !is_sign_in && ongoing.refused >= ongoing.all_refused * MAIN_REASON_SHARE;
+    let loss = incident
+        .filter(|it| is_reason && it.is_lasting_loss() && now.since(it.began()) < BLAME_PERIOD);
+    let loss = loss.map(|it| Verdict::Loss(it.since));
     let without_commit = match cause {
         // A limit that stops a few clients does its job, also if a commit has just added it.
-        RefusalCause::RateLimit => Some(judge_limit(&ongoing)?),
+        RefusalCause::RateLimit => Some(judge_limit(&ongoing, loss)?),
         RefusalCause::NoCredentials => None,
         _ if ongoing.share() < NEARLY_ALL || !(are_real_clients(&ongoing) || has_expired) => None,
         RefusalCause::Authentication => {
@@ -150,16 +167,17 @@ fn judge<'a>(
         {
             Verdict::MostClientsLimited
         }
-        (rise, without_commit) => rise.or(without_commit)?,
+        (None, Some(Verdict::NearlyAll)) => loss.unwrap_or(Verdict::NearlyAll),
+        (rise, without_commit) => rise.or(without_commit).or(loss)?,
     };
     Some(Judged { rule, subject, cause, ongoing, verdict })
 }
 
 /// Counts clients and not requests, because one abusive client can send most of the requests.
-fn judge_limit(ongoing: &Ongoing) -> Option<Verdict<'static>> {
+fn judge_limit<'a>(ongoing: &Ongoing, loss: Option<Verdict<'a>>) -> Option<Verdict<'a>> {
     let (refused, clients) = (ongoing.limited.refused(), ongoing.limited.clients());
-    if refused >= LIMITED_CLIENTS_MIN && refused * 2 > clients {
-        return Some(Verdict::MostClientsLimited);
+    if refused >= LIMITED_CLIENTS_MIN {
+        return if refused * 2 > clients { Some(Verdict::MostClientsLimited) } else { loss };
     }
     (refused == clients && ongoing.clients.has_private()).then_some(Verdict::OnlyClientLimited)
 }
@@ -181,11 +199,11 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
         Verdict::MostClientsLimited | Verdict::OnlyClientLimited => {
             limit_texts(first, &requests, shared_address(subject, cause, traffic, now))
         }
-        Verdict::NearlyAll if cause == RefusalCause::NoRule => (
+        Verdict::NearlyAll | Verdict::Loss(_) if cause == RefusalCause::NoRule => (
             format!("no rule matches {requests} any more"),
             Next::advise("if that is not intended", format!("tradewind rule history {subject}")),
         ),
-        Verdict::NearlyAll => (
+        Verdict::NearlyAll | Verdict::Loss(_) => (
             format!("{subject} refuses {requests}: {}", cause_text(cause)),
             Next::advise("to see which clients", format!("tradewind tap --rule {subject}")),
         ),
@@ -193,17 +211,26 @@ fn problem(group: &[&Judged<'_>], traffic: &FleetTraffic, now: Moment) -> Findin
     if let Some(reason) = &first.ongoing.auth_failure {
         text.push_str(&format!(" (auth_failure {reason})"));
     }
+    let watch = traffic.outcomes.rules.get(first.rule);
+    let location =
+        watch.map(|it| it.locator.locate(Symptom::Refused, second(now))).unwrap_or_default();
+    if let Some((filter, status)) =
+        location.value(Dimension::Filter).zip(location.value(Dimension::Status))
+    {
+        text.push_str(&format!("; {filter} answers {status}"));
+    }
+    text.push_str(&location.text(""));
     let since = match first.verdict {
-        Verdict::Rise(Rise { onset, .. }) | Verdict::CredentialsRefused(onset) => {
-            Some(Moment::START + Duration::from_secs(onset))
-        }
+        Verdict::Rise(Rise { onset, .. })
+        | Verdict::CredentialsRefused(onset)
+        | Verdict::Loss(onset) => Some(Moment::START + Duration::from_secs(onset)),
         _ => None,
     };
-    let mut found = Finding::new(first.severity(), first.kind(), text, next);
+    let mut found = Finding::new(first.severity(), first.kind(), text, next).located(&location);
     (found.rule, found.revision, found.since) = (Some(subject.clone()), first.revision(), since);
     // The others are probably intended.
     if first.severity() == Severity::Error
-        || matches!(first.verdict, Verdict::Rise(it) if !it.is_certain)
+        || matches!(first.verdict, Verdict::Rise(Rise { is_certain: false, .. }) | Verdict::Loss(_))
     {
         found.affected =
             group.iter().map(|it| it.ongoing.refused / it.ongoing.seconds.max(1.0)).sum();
@@ -332,14 +359,14 @@ impl Judged<'_> {
                 Severity::Error
             }
             Verdict::MostClientsLimited | Verdict::CredentialsRefused(_) => Severity::Error,
-            Verdict::Rise(_) | Verdict::OnlyClientLimited => Severity::Warning,
+            Verdict::Rise(_) | Verdict::OnlyClientLimited | Verdict::Loss(_) => Severity::Warning,
             Verdict::NearlyAll => Severity::Notice,
         }
     }
 
     fn kind(&self) -> &'static str {
         match self.verdict {
-            Verdict::Rise(_) => "refusals_rose",
+            Verdict::Rise(_) | Verdict::Loss(_) => "refusals_rose",
             Verdict::CredentialsRefused(_) => "credentials_refused",
             Verdict::MostClientsLimited | Verdict::OnlyClientLimited => "limit_refuses_most",
             Verdict::NearlyAll => "mostly_refused",

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome_counts::{LONG_POLL_SECONDS, Symptom};
+use tradewind_model::reports::places::Dimension;
 use tradewind_model::rule::{Rule, TargetAddress};
 use tradewind_model::text::plural::plural;
 
@@ -17,6 +18,7 @@ use super::{auth_problems, moved_traffic};
 use crate::detector::{Incident, NEARLY_ALL, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named};
+use crate::places::locator::Location;
 use crate::refusals::changes::{Change, Versions, blamed, edits};
 use crate::traffic::fleet_traffic::FleetTraffic;
 use crate::traffic::overview::Rules;
@@ -42,12 +44,16 @@ struct Trouble<'a> {
     /// The rule that served these requests before the change.
     taken_from: Option<&'a RuleId>,
     causes: Causes<'a>,
+    location: Location<'a>,
 }
 
 /// What is known to be wrong with the things that a rule depends on.
 #[derive(Default)]
 struct Causes<'a> {
     targets: Vec<&'a TargetAddress>,
+    /// Targets that fail only at some nodes or addresses, and the text about the first of them.
+    partial: Vec<&'a TargetAddress>,
+    partial_text: String,
     /// A region that nodes cannot reach over relays.
     cut_off: Option<String>,
     /// Each begins with a semicolon.
@@ -83,14 +89,22 @@ impl<'a> Facts<'a> {
             });
             let Some(worst) = taken.into_iter().chain(own).min_by(Trouble::order) else { continue };
             let revision = worst.change.map(|change| change.after.revision);
-            let is_alone = revision.is_none()
-                && worst.causes.targets.is_empty()
-                && worst.causes.text.is_empty();
-            let cause = revision
-                .ok_or_else(|| (worst.causes.targets.first().copied(), worst.causes.text.clone()));
+            let Causes { targets, text, .. } = &worst.causes;
+            let cause = match (targets.first().copied(), worst.location.origin()) {
+                (None, Some(origin)) if text.is_empty() => (None, origin),
+                (None, None) => (worst.causes.partial.first().copied(), text.clone()),
+                (target, _) => (target, text.clone()),
+            };
+            let is_alone = revision.is_none() && cause == (None, String::new());
+            let cause = revision.ok_or(cause);
             groups.entry((worst.kind(), cause, is_alone.then_some(id))).or_default().push(worst);
         }
-        let blamed = groups.values().flatten().flat_map(|it| &it.causes.targets).copied().collect();
+        let blamed = groups
+            .values()
+            .flatten()
+            .flat_map(|it| it.causes.targets.iter().chain(&it.causes.partial))
+            .copied()
+            .collect();
         let explained: Vec<_> = groups.values().flatten().filter_map(|it| it.taken_from).collect();
         let ended = moved_traffic::ended(self, &explained);
         (groups.into_values().map(finding).chain(ended).collect(), blamed)
@@ -123,10 +137,12 @@ impl<'a> Facts<'a> {
         change: Option<Change<'a>>,
     ) -> Option<Trouble<'a>> {
         let rule = self.rules.get(id).map(|(_, rule)| &**rule);
-        let causes = rule.map(|rule| self.causes(id, rule, symptom)).unwrap_or_default();
+        let location = watch.locator.locate(symptom, second(self.now));
+        let causes = rule.map(|rule| self.causes(id, rule, symptom, &location)).unwrap_or_default();
         let is_explained =
             change.is_some_and(|it| it.after.age < ERROR_PERIOD) || !causes.text.is_empty();
         let is_massive = incident.is_certain && incident.share >= MASSIVE_SHARE;
+        let is_loss = is_massive || incident.is_lasting_loss();
         // Clients cause most of these symptoms themselves, and services choose the others.
         let severity = match symptom {
             Symptom::Rejected
@@ -135,31 +151,57 @@ impl<'a> Facts<'a> {
                 Severity::Error
             }
             Symptom::Rejected | Symptom::Refused if !is_explained => {
-                is_massive.then_some(Severity::Warning)?
+                is_loss.then_some(Severity::Warning)?
             }
             Symptom::Redirected | Symptom::Empty if !(is_explained && is_massive) => {
-                (is_massive || is_explained).then_some(Severity::Warning)?
+                (is_loss || is_explained).then_some(Severity::Warning)?
             }
             Symptom::Cancelled if !(is_massive || is_explained && incident.is_certain) => {
-                return None;
+                is_loss.then_some(Severity::Warning)?
             }
             Symptom::Slow if !is_massive || slowest(watch).0 < UNBEARABLE_MS => Severity::Warning,
             _ if incident.is_certain => Severity::Error,
             _ => Severity::Warning,
         };
-        Some(Trouble { id, symptom, watch, incident, severity, change, taken_from: None, causes })
+        Some(Trouble {
+            id,
+            symptom,
+            watch,
+            incident,
+            severity,
+            change,
+            taken_from: None,
+            causes,
+            location,
+        })
     }
 
-    fn causes(&self, id: &RuleId, rule: &'a Rule, symptom: Symptom) -> Causes<'a> {
+    fn causes(
+        &self,
+        id: &RuleId,
+        rule: &'a Rule,
+        symptom: Symptom,
+        location: &Location<'_>,
+    ) -> Causes<'a> {
         let mut causes = Causes::default();
+        let is_of_path = location.value(Dimension::Path).is_some();
         let mut addresses: Vec<_> = rule.targets().iter().map(|target| &target.address).collect();
         // A target that only fails its health check is the less likely cause.
         addresses.sort_by_key(|it| self.faults.get(it).is_some_and(|fault| !fault.fails_requests));
         for address in addresses {
-            let Some(fault) = self.faults.get(address).filter(|fault| fault.explains(id, symptom))
-            else {
+            let Some(fault) = self.faults.get(address) else { continue };
+            let can_be_partial =
+                matches!(symptom, Symptom::Failed | Symptom::Abandoned | Symptom::Slow);
+            if fault.is_partial() && can_be_partial && !is_of_path {
+                if causes.partial.is_empty() {
+                    causes.partial_text = format!("; {address} {}", fault.text);
+                }
+                causes.partial.push(address);
+            }
+            // A target that gets no requests is not the reason why one path fails.
+            if !fault.explains(id, symptom) || is_of_path && !fault.fails_requests {
                 continue;
-            };
+            }
             if causes.targets.len() < NAMED_CAUSES {
                 causes.text.push_str(&format!("; {address} {}", fault.text));
             }
@@ -169,7 +211,10 @@ impl<'a> Facts<'a> {
             causes.text.push_str(&format!("; likewise {}", plural(more, "more target")));
         }
         if symptom != Symptom::Failed {
-            if let [only] = rule.targets() {
+            if let [only] = rule.targets()
+                && location.origin().is_none()
+                && !is_of_path
+            {
                 causes.targets = vec![&only.address];
             }
             return causes;
@@ -210,8 +255,21 @@ fn finding(mut group: Vec<Trouble<'_>>) -> Finding {
     }
     let whats: BTreeSet<String> = group.iter().map(Trouble::what).collect();
     let what = Vec::from_iter(whats).join(" or ");
-    let text =
-        format!("{}: {part} requests {what}{since}{}", named(&ids, "rules"), first.causes.text);
+    let Causes { text: causes, partial_text, .. } = &first.causes;
+    let mut place = first.location.text(causes);
+    let has_one_origin = group.iter().all(|it| it.location.origin() == first.location.origin());
+    if group.iter().any(|it| it.location.text(causes) != place) {
+        place = first
+            .location
+            .origin()
+            .filter(|_| has_one_origin)
+            .map(|it| format!("; only at {it}"))
+            .unwrap_or_default();
+    }
+    let text = format!(
+        "{}: {part} requests {what}{since}{place}{causes}{partial_text}",
+        named(&ids, "rules")
+    );
     let next = match first.change.filter(|it| it.after.sync_source.is_none() && !it.after.is_staged)
     {
         Some(change) if group.iter().flat_map(|it| it.change).any(|it| it.id != change.id) => {
@@ -227,7 +285,10 @@ fn finding(mut group: Vec<Trouble<'_>>) -> Finding {
     found.target = first.causes.targets.first().map(ToString::to_string);
     found.revision = first.change.map(|change| change.after.revision);
     found.since = group.iter().map(|it| it.incident.began()).min();
-    found.region.clone_from(&first.causes.cut_off);
+    found.cut_off.clone_from(&first.causes.cut_off);
+    if has_one_origin {
+        found = found.located(&first.location);
+    }
     found.with_rules(group.iter().map(|it| it.id))
 }
 
@@ -255,7 +316,10 @@ impl Trouble<'_> {
     }
 
     fn what(&self) -> String {
-        let RuleWatch { failed_with, rejected_with, .. } = *self.watch;
+        // Older nodes, and those with few requests, report only the last status.
+        let commonest = self.location.value(Dimension::Status).and_then(|it| it.parse().ok());
+        let failed_with = commonest.unwrap_or(self.watch.failed_with);
+        let rejected_with = commonest.unwrap_or(self.watch.rejected_with);
         match self.symptom {
             Symptom::Failed if failed_with == 0 => {
                 "fail with a response that breaks off, or a gRPC error".into()
@@ -290,15 +354,32 @@ impl Trouble<'_> {
             (None, Some(address), _) => {
                 Next::advise(&format!("check the service at {address}, or"), history)
             }
-            (None, None, None) if self.symptom == Symptom::Failed => Next::advise(
-                "to see their targets and paths",
-                format!("tradewind tap --rule {} --status 5xx", self.id),
-            ),
-            (None, None, None) => Next::advise(
-                "to see their targets and paths",
-                format!("tradewind tap --rule {}", self.id),
-            ),
+            (None, None, None) => self.next_at_place(),
         }
+    }
+
+    fn next_at_place(&self) -> Next {
+        let mut tap = format!("tradewind tap --rule {}", self.id);
+        tap.extend((self.symptom == Symptom::Failed).then_some(" --status 5xx"));
+        tap.extend(self.location.value(Dimension::Node).map(|node| format!(" --node {node}")));
+        let is_answered =
+            matches!(self.symptom, Symptom::Rejected | Symptom::Redirected | Symptom::Empty);
+        let advice = match (
+            self.location.value(Dimension::Path),
+            self.location.origin(),
+            self.location.server(),
+        ) {
+            (Some(path), ..) => format!("check how the application handles {path}"),
+            (_, Some(origin), _) if is_answered => {
+                format!("check whether the targets block or limit {origin}")
+            }
+            (_, Some(origin), _) => {
+                format!("check the network, the firewalls and DNS between {origin} and its targets")
+            }
+            (_, _, Some(server)) => format!("check the {server}"),
+            _ => "to see their targets and paths".to_owned(),
+        };
+        Next::advise(&advice, tap)
     }
 }
 

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tradewind_model::ids::RuleId;
+use tradewind_model::ids::{NodeId, RuleId};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome_counts::{Symptom, TargetError};
+use tradewind_model::reports::places::ReplicaFault;
 use tradewind_model::rule::{Target, TargetAddress};
 
 use super::relay_problems::is_hidden_by_relays;
@@ -12,7 +13,8 @@ use crate::detector::{MIN_SILENCE, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, named};
 use crate::traffic::fleet_traffic::{FleetTraffic, WINDOW};
-use crate::traffic::overview::{Failure, Overview, Rules, TargetState};
+use crate::traffic::overview::{Failure, Overview, Rules, TargetState, avoiding_nodes};
+use crate::traffic::replicas::ReplicaRows;
 
 /// By target.
 pub type TargetFaults<'a> = BTreeMap<&'a TargetAddress, Fault<'a>>;
@@ -37,12 +39,19 @@ enum Kind<'a> {
     /// Its last addresses still serve.
     NameGone,
     Ejected,
+    /// Some of its addresses are out of use.
+    Replicas,
     /// It has taken itself out of service, and others serve its rules.
     Planned,
     Slow,
 }
 
 impl Fault<'_> {
+    /// Whether only some nodes or replicas have it, so that the target as a whole is not to blame.
+    pub(super) fn is_partial(&self) -> bool {
+        matches!(self.kind, Kind::Ejected | Kind::Replicas)
+    }
+
     /// Whether it can be why requests go wrong in this way.
     pub(super) fn explains(&self, rule: &RuleId, symptom: Symptom) -> bool {
         match self.kind {
@@ -54,7 +63,7 @@ impl Fault<'_> {
             }
             Kind::Rejects(id) => id == rule && symptom == Symptom::Rejected,
             Kind::Slow => symptom == Symptom::Slow,
-            Kind::NameGone | Kind::Ejected | Kind::Planned => false,
+            Kind::NameGone | Kind::Ejected | Kind::Replicas | Kind::Planned => false,
         }
     }
 }
@@ -69,6 +78,7 @@ pub fn faults<'a>(
     let (mut faults, checks) =
         (rejecting(traffic, rules, second(now)), traffic.outcomes.failing_checks());
     let indispensable = indispensable(overview, traffic, rules, now);
+    let avoiding = avoiding_nodes(traffic, rules, now);
     for (address, target) in &overview.targets {
         let url = address.to_string();
         let recent = second(now).saturating_sub(WINDOW.as_secs());
@@ -77,6 +87,7 @@ pub fn faults<'a>(
         let announced = traffic.outcomes.planned_downtimes.get(&url);
         let is_planned = announced.is_some_and(|heard| heard + WINDOW.as_secs() >= recent)
             && !indispensable.contains(address);
+        let replicas = unused_replicas(&traffic.replicas(&url, now));
         let kind = match target.state {
             TargetState::Unreachable { .. } | TargetState::Ejected { .. } if is_planned => {
                 Kind::Planned
@@ -84,16 +95,22 @@ pub fn faults<'a>(
             TargetState::Unreachable { .. } => Kind::Unreachable,
             _ if error == Some(TargetError::NameGone) => Kind::NameGone,
             TargetState::Ejected { .. } => Kind::Ejected,
+            _ if matches!(replicas, Some((Kind::Planned, _))) => Kind::Planned,
+            _ if replicas.is_some() => Kind::Replicas,
             TargetState::Slow { .. } => Kind::Slow,
             TargetState::Used | TargetState::Draining => continue,
         };
         let is_checked = target.state == TargetState::Unreachable { how: Failure::Check };
-        let (error, detail) =
-            (error.filter(|_| !is_checked).map(TargetError::as_str), target.state.detail());
-        let text = match (kind, checks.get(url.as_str()), error) {
+        let error = error.filter(|_| !is_checked).map(TargetError::as_str);
+        let detail = match (kind, avoiding.get(address), replicas) {
+            (Kind::Ejected, Some((nodes, _)), _) => format!("is not used at {}", node_names(nodes)),
+            (Kind::Replicas | Kind::Planned, _, Some((_, text))) => text,
             (Kind::Planned, ..) => {
                 "has taken itself out of service by failing its health check".to_owned()
             }
+            _ => target.state.detail(),
+        };
+        let text = match (kind, checks.get(url.as_str()), error) {
             (Kind::NameGone, _, Some(error)) => {
                 format!("{error}; nodes still use its last addresses")
             }
@@ -115,6 +132,33 @@ pub fn faults<'a>(
         }
     }
     faults
+}
+
+/// The kind and the text for a target of which some replicas are out of use.
+fn unused_replicas(rows: &ReplicaRows<'_>) -> Option<(Kind<'static>, String)> {
+    let unused = rows.iter().filter(|(_, nodes)| !nodes.is_empty());
+    let addresses: Vec<String> = unused.map(|(address, _)| address.to_string()).collect();
+    if addresses.is_empty() {
+        return None;
+    }
+    let is_planned = |nodes: &Vec<_>| {
+        nodes.is_empty() || nodes.iter().any(|(_, it)| *it == ReplicaFault::Planned)
+    };
+    let kind = if rows.values().all(is_planned) { Kind::Planned } else { Kind::Replicas };
+    let nodes = node_names(&rows.values().flatten().map(|(node, _)| *node).collect());
+    let listed = named(&Vec::from_iter(addresses.iter().map(String::as_str)), "addresses");
+    Some((
+        kind,
+        format!(
+            "has {} of {} replicas out of use at {nodes}: {listed}",
+            addresses.len(),
+            rows.len()
+        ),
+    ))
+}
+
+fn node_names(nodes: &BTreeSet<&NodeId>) -> String {
+    named(&Vec::from_iter(nodes.iter().map(|node| node.as_str())), "nodes")
 }
 
 /// The targets of the rules that fail, or have no working target. Their downtime is never harmless.
@@ -237,7 +281,18 @@ fn finding(same: &[(&TargetAddress, &Fault<'_>)], rules: &Rules) -> Finding {
             "",
             "nothing during a deployment; after ten minutes it becomes an error".to_owned(),
         ),
-        Kind::Ejected => (Severity::Warning, "target_ejected", ":", check),
+        Kind::Ejected => (
+            Severity::Warning,
+            "target_ejected",
+            "",
+            format!("check the network from those nodes to {address}, and the service there"),
+        ),
+        Kind::Replicas => (
+            Severity::Warning,
+            "replicas_failing",
+            "",
+            "check those servers; `tradewind targets --replicas` lists them".to_owned(),
+        ),
         Kind::Slow => (
             Severity::Warning,
             "target_slow",

@@ -9,7 +9,7 @@ use tradewind_model::reports::connections::ConnectionFault;
 use super::level_problems::level_problems;
 use super::rule_problems::Facts;
 use super::target_problems;
-use crate::detector::{Incident, MIN_BASELINE, MIN_SILENCE, second};
+use crate::detector::{Incident, MIN_BASELINE, second};
 use crate::fleet::node_state::Severity;
 use crate::fleet::problem::{Finding, Next, named, worst_first};
 use crate::refusals::changes::Versions;
@@ -28,9 +28,6 @@ pub fn traffic_problems(
 ) -> Vec<Finding> {
     let faults = target_problems::faults(overview, traffic, rules, now);
     let (mut found, blamed) = Facts { traffic, rules, versions, faults: &faults, now }.findings();
-    if found.iter().all(|it| it.kind != "rule_fails") {
-        found.extend(failing_nodes(traffic, second(now)));
-    }
     found.extend(never_answered(overview, traffic, now));
     found.extend(shedding_nodes(traffic, second(now)));
     found.extend(unrouted_requests(traffic, second(now)));
@@ -49,23 +46,6 @@ fn shedding_nodes(traffic: &FleetTraffic, second: u64) -> Option<Finding> {
     let advice =
         "look for a rule whose requests pile up and give it limits.maxInFlight, or add capacity";
     of_nodes(traffic, |node| node.shed.incident(second), "node_overloaded", what, advice)
-}
-
-/// Nodes with too few requests for their failures to show in a rule's share.
-fn failing_nodes(traffic: &FleetTraffic, second: u64) -> Option<Finding> {
-    let is_grave = |it: &Incident| {
-        it.share >= NODE_SHARE
-            && it.last >= it.since + MIN_SILENCE
-            && second <= it.last + MIN_SILENCE
-    };
-    let incident = |node: &NodeWatch| node.failed.incident(second).filter(is_grave);
-    of_nodes(
-        traffic,
-        incident,
-        "node_fails",
-        "requests fail",
-        "check the network from there to the targets",
-    )
 }
 
 /// Nodes whose requests no longer reach any rule, as after a change in front of them.
@@ -152,5 +132,3 @@ fn never_answered(overview: &Overview, traffic: &FleetTraffic, now: Moment) -> O
 }
 
 const MAX_PROBLEMS: usize = 40;
-/// A node is named once this share of its requests has failed for a while.
-const NODE_SHARE: f64 = 0.25;

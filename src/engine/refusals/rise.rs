@@ -14,7 +14,7 @@ use super::history::{Ongoing, RuleHistory};
 use crate::detector::{Incident, MIN_SILENCE, NEARLY_ALL, second};
 
 /// Each sign-in begins with a 401, so these refusals only matter if few sign-ins follow.
-const NO_CREDENTIALS_SHARE_MIN: f64 = 0.8;
+pub(crate) const NO_CREDENTIALS_SHARE_MIN: f64 = 0.8;
 /// Fewer public addresses may be a scanner, or a client that was banned on purpose.
 const MANY_CLIENTS: u32 = 8;
 /// A new rate limit admits requests until its burst is used up.

@@ -84,9 +84,9 @@ fn on_a_quiet_rule_five_bad_requests_at_the_usual_pace_are_certain_and_a_flood_i
 
 /// The lost part of the traffic after these phases of seconds and requests a second.
 fn lost_after(phases: &[(u64, u64)]) -> Option<f64> {
-    let (mut traffic_drop, mut now) = (traffic_drop::TrafficDrop::default(), 0);
+    let (mut traffic_drop, mut now) = (Detector::new(Norm::Steady), 0);
     for &(seconds, good) in phases {
-        (now..now + seconds).for_each(|second| traffic_drop.count(second, good));
+        (now..now + seconds).for_each(|second| traffic_drop.count(second, good, 0));
         now += seconds;
     }
     traffic_drop.incident(now).map(|incident| (incident.lost * 10.0).round() / 10.0)

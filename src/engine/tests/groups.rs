@@ -247,6 +247,7 @@ fn nodes_that_neighbours_feed_are_not_lost_and_their_expired_token_is_named() {
     let (mut fleet, later) = (Fleet::of(&["a"]).restarted(), 2 * RETENTION);
     fleet.connect("b", member("b", 400), later);
     let sighting = Sighting {
+        summaries: Vec::new(),
         has_alarm: false,
         node: id("a"),
         age: Duration::ZERO,

@@ -148,6 +148,7 @@ impl Bed {
         let b = NodeId::parse("b").unwrap();
         let stream = self.followers.get(&b).unwrap().stream.unwrap();
         let sighting = Sighting {
+            summaries: Vec::new(),
             has_alarm: false,
             node: self.a.clone(),
             age: Duration::ZERO,

@@ -2,6 +2,7 @@
 
 use tradewind_model::protocol::follow::Hello;
 use tradewind_model::reports::outcome_counts::{OutcomeSummary, TargetError};
+use tradewind_model::reports::places::{ReplicaFault, ReplicaSet};
 use tradewind_model::reports::relay_problem::{RelayFault, RelayProblem};
 use tradewind_model::reports::traffic::{RuleTraffic, TargetTraffic, TrafficSummary};
 use tradewind_model::rule::Action;
@@ -68,7 +69,7 @@ fn a_dead_target_is_named_within_three_seconds_and_forgotten_when_it_is_back() {
 }
 
 #[test]
-fn a_target_that_only_some_nodes_reach_is_a_warning() {
+fn a_target_that_only_some_nodes_reach_is_not_blamed() {
     let (rules, mut traffic) = (shop(&[1, 1, 0]), FleetTraffic::default());
     let [fra, iad] = ["fra1", "iad1"].map(|name| NodeId::parse(name).unwrap());
     for now in 0..20 {
@@ -80,9 +81,10 @@ fn a_target_that_only_some_nodes_reach_is_a_warning() {
     assert_eq!(states, ["ejected", "ok", "draining"]);
     let flow = &overview.flows[&("fra".to_owned(), address(8_080))];
     assert_eq!(flow.0.succeeded, 100);
-    assert_eq!(
-        texts(&traffic, &rules, 20)[1],
-        "http://10.1.0.10:8080: 1 node does not use it; it is a target of shop in region fra"
+    let [text] = &texts(&traffic, &rules, 20)[..] else { panic!("not one problem") };
+    assert!(
+        text.ends_with("; only at node iad1; http://10.1.0.10:8080 is not used at iad1"),
+        "{text}"
     );
 }
 
@@ -282,6 +284,49 @@ fn an_announced_downtime_is_no_error_while_another_target_can_serve() {
         let found = traffic_problems(&overview, &traffic, &rules, &Versions::new(), at(109));
         assert_eq!(Vec::from_iter(found.iter().map(|it| it.kind)), [kind]);
     }
+}
+
+#[test]
+fn a_node_that_fails_at_a_healthy_target_is_not_believed_about_an_unused_one() {
+    for (failing, state) in [(&[0, 1][..], "ejected"), (&[1], "unreachable")] {
+        let (rules, mut traffic) = (shop(&[1, 1]), FleetTraffic::default());
+        let mut cut_off = second(1, 10, TargetCondition::Ejected);
+        cut_off.rules[0].targets = failing
+            .iter()
+            .map(|at| second(*at, 10, TargetCondition::Ejected).rules.remove(0).targets.remove(0))
+            .collect();
+        for now in 0..10 {
+            for (node, summary) in [("a", &second(0, 0, TargetCondition::Used)), ("b", &cut_off)] {
+                traffic.add_summary(&NodeId::parse(node).unwrap(), "", summary, None, at(now));
+            }
+        }
+        assert_eq!(
+            Overview::new(&traffic, &rules, at(10)).targets[&address(8_081)].state.as_str(),
+            state
+        );
+    }
+}
+
+#[test]
+fn dead_replicas_are_named_until_they_are_in_use_again() {
+    let (rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
+    let mut report = |fault| {
+        let replicas = vec![([10, 2, 0, 1].into(), fault), ([10, 2, 0, 2].into(), None)];
+        let replicas = vec![ReplicaSet { url: address(8_080).to_string(), replicas }];
+        let outcomes = OutcomeSummary { replicas, ..OutcomeSummary::default() };
+        traffic.add_summary(
+            &NodeId::parse("a").unwrap(),
+            "",
+            &TrafficSummary::default(),
+            Some(&outcomes),
+            at(1),
+        );
+        texts(&traffic, &rules, 2).concat()
+    };
+    assert!(
+        report(Some(ReplicaFault::Down)).contains("has 1 of 2 replicas out of use at a: 10.2.0.1;")
+    );
+    assert_eq!(report(None), "");
 }
 
 /// Adds these seconds of ten requests to the only target, which take this long.

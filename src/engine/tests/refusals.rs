@@ -512,7 +512,11 @@ fn neither_an_unrelated_edit_nor_a_failed_repair_gets_the_blame() {
     }
     bed.commit(access("everybody"));
     bed.run(30, 30, 70, MANY);
-    assert_eq!(bed.problem(), None, "a change that was undone is not blamed again");
+    assert_eq!(
+        bed.problem().unwrap().revision,
+        None,
+        "a change that was undone is not blamed again"
+    );
 }
 
 #[test]
@@ -523,7 +527,11 @@ fn an_unrelated_edit_of_an_old_site_is_not_blamed() {
     bed.run(100, 100, 0, MANY);
     bed.commit(access("office"));
     bed.run(20, 0, 100, MANY);
-    assert_eq!(bed.problem().unwrap().kind, "mostly_refused");
+    let problem = bed.problem().unwrap();
+    assert_eq!(
+        (problem.kind, problem.severity, problem.revision),
+        ("refusals_rose", Severity::Warning, None)
+    );
 }
 
 #[test]

@@ -26,6 +26,7 @@ use tradewind_model::reports::traffic::{
 use super::cache_figures::{CacheFigures, CacheSums};
 use super::cookie_figures::CookieFigures;
 use super::outcomes::{FleetOutcomes, Unanswered};
+use super::replicas::ReplicaRows;
 pub use super::timelines::STEP;
 use super::timelines::Timelines;
 use crate::detector::second as seconds;
@@ -56,11 +57,13 @@ pub struct FleetTraffic {
 }
 
 /// Whether a target answered, as the last summaries say.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Evidence {
     answered: Option<Moment>,
     // Nothing but failures since, and when the last of them was heard.
     refused: Option<(Refused, Moment)>,
+    // The nodes that have had those failures; at most `MAX_WITNESSES`.
+    witnesses: BTreeSet<NodeId>,
 }
 
 /// The median latency of a target from one region, in milliseconds.
@@ -213,7 +216,7 @@ impl FleetTraffic {
             }
         }
         self.outcomes.add((node, region), summary, outcomes, second);
-        self.note_evidence(summary, now);
+        self.note_evidence(node, summary, now);
         let before = self.nodes.get(node);
         let mut troubled = BTreeMap::new();
         for rule in &summary.rules {
@@ -243,23 +246,28 @@ impl FleetTraffic {
         self.nodes.insert(node.clone(), traffic);
     }
 
-    fn note_evidence(&mut self, summary: &TrafficSummary, now: Moment) {
+    fn note_evidence(&mut self, node: &NodeId, summary: &TrafficSummary, now: Moment) {
         for rule in &summary.rules {
             for target in &rule.targets {
                 let target_key = TargetPlace::of(rule, target);
                 if self.evidence.len() >= FLOWS && !self.evidence.contains_key(&target_key) {
                     continue;
                 }
-                let Evidence { answered, refused } = self.evidence.entry(target_key).or_default();
+                let Evidence { answered, refused, witnesses } =
+                    self.evidence.entry(target_key).or_default();
                 // In the second in which it ends, a target answers first: the state is the last word.
                 if target.state == TargetCondition::Used && target.attempts.succeeded > 0 {
                     (*answered, *refused) = (Some(now), None);
+                    witnesses.clear();
                 } else if target.state != TargetCondition::Used || target.attempts.total() > 0 {
                     let (attempts, state) = (Attempts::default(), target.state);
                     let new = Refused { since: now, attempts, state };
                     let (held, last) = refused.get_or_insert((new, now));
                     held.attempts.add(target.attempts);
                     (held.state, *last) = (target.state, now);
+                    if witnesses.len() < MAX_WITNESSES {
+                        witnesses.insert(node.clone());
+                    }
                 }
             }
         }
@@ -302,6 +310,21 @@ impl FleetTraffic {
             let is_answered = of.answered.is_some_and(|at| now.since(at) < ANSWERED);
             (!is_answered && now.since(last) < WINDOW).then_some((target_key, refused))
         })
+    }
+
+    pub(super) fn last_answer(&self, target: &TargetPlace) -> Option<Moment> {
+        self.evidence.get(target)?.answered
+    }
+
+    /// The nodes that have failed at a target since its last answer, if they are few.
+    pub(super) fn witnesses(&self, target: &TargetPlace) -> Option<&BTreeSet<NodeId>> {
+        Some(&self.evidence.get(target)?.witnesses).filter(|all| all.len() < MAX_WITNESSES)
+    }
+
+    /// The replicas of the target with this URL, if it has several.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn replicas(&self, url: &str, now: Moment) -> ReplicaRows<'_> {
+        self.outcomes.replicas.of(url, seconds(now))
     }
 
     /// Drops what is older than the window, the hour, or a node's patience.
@@ -538,6 +561,8 @@ const SLOW_MS: f64 = 20.0;
 const NOTICED_MS: f64 = 300.0;
 /// A target that answered a node within this time is in use.
 const ANSWERED: Duration = Duration::from_millis(1_250);
+/// So many nodes that fail at a target are believed.
+const MAX_WITNESSES: usize = 16;
 /// Points of the last hour.
 const STEPS: u64 = 360;
 /// Entries kept per second: of 20 regions, 500 rules with two targets each.

@@ -2,9 +2,11 @@
 
 pub mod cache_figures;
 mod cookie_figures;
+mod disputes;
 pub mod fleet_traffic;
 pub mod outcomes;
 pub mod overview;
+pub mod replicas;
 pub(crate) mod rule_watch;
 pub mod timelines;
 pub mod usage;

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::time::Duration;
 
 use tradewind_model::ids::{NodeId, RuleId, Version};
 use tradewind_model::reports::connections::{ConnectionFault, Connections, TlsHost};
@@ -11,6 +12,7 @@ use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes, Symptom
 use tradewind_model::reports::refusal::RefusalCause;
 use tradewind_model::reports::traffic::{RuleTraffic, TrafficSummary};
 
+use super::replicas::Replicas;
 use super::rule_watch::RuleWatch;
 use crate::detector::{Detector, Norm};
 use crate::refusals::changes::BLAME_PERIOD;
@@ -19,6 +21,7 @@ use crate::refusals::changes::BLAME_PERIOD;
 pub(crate) struct FleetOutcomes {
     pub(crate) rules: BTreeMap<RuleId, RuleWatch>,
     pub(crate) nodes: BTreeMap<NodeId, NodeWatch>,
+    pub(crate) replicas: Replicas,
     /// The rejections of each target, by its rule's version and its index.
     targets: BTreeMap<(RuleId, Version, u32), Detector>,
     /// Why targets fail, by their URLs, each with the second in which that was last reported.
@@ -33,8 +36,8 @@ pub(crate) struct FleetOutcomes {
 
 #[derive(Clone, Debug)]
 pub(crate) struct NodeWatch {
-    /// Of its requests.
-    pub(crate) failed: Detector,
+    /// The requests that its rules get and accept.
+    pub(crate) visitors: Detector,
     pub(crate) shed: Detector,
     /// Those that are malformed or for hosts that no rule has had, and which of the two most were lately.
     pub(crate) unrouted: Detector,
@@ -48,7 +51,8 @@ pub(crate) struct NodeWatch {
     pub(crate) redirects: bool,
     /// The last summary's second, and its health checks that fail.
     heard: u64,
-    failing_checks: Vec<(String, String)>,
+    pub(super) failing_checks: Vec<(String, String)>,
+    pub(super) lists_all_checks: bool,
 }
 
 /// Requests whose clients left before the response head.
@@ -76,7 +80,7 @@ impl FleetOutcomes {
         let unknown = outcomes.map_or(Symptom::beyond(1), |it| it.unknown_symptoms);
         for rule in outcomes.iter().flat_map(|all| &all.rules) {
             let ended = Outcomes { requests: rule.ended, ..rule.outcomes };
-            if let Some(watch) = self.add_rule(&rule.rule, &ended, unknown, second)
+            if let Some(watch) = self.add_rule(&rule.rule, (node, region), &ended, unknown, second)
                 && ended[Symptom::Rejected] > 0
             {
                 watch.rejected_with = rule.rejected_with;
@@ -90,16 +94,24 @@ impl FleetOutcomes {
         }
         for rule in &summary.rules {
             if outcomes.is_none() {
-                self.add_rule(&rule.rule, &rule.requests.into(), unknown, second);
+                self.add_rule(&rule.rule, (node, region), &rule.requests.into(), unknown, second);
             }
             let Some(watch) = self.rules.get_mut(&rule.rule) else { continue };
-            rule.targets.iter().for_each(|target| watch.time(second, region, &target.latencies));
+            rule.targets
+                .iter()
+                .for_each(|target| watch.time(second, (node, region), &target.latencies));
             if rule.requests.failed > 0 {
                 watch.failed_with = rule.failed_with;
             }
         }
         if let Some(outcomes) = outcomes {
             self.add_unanswered(region, outcomes, second);
+            self.replicas.add((node, region), &outcomes.replicas, summary.window, second);
+            for reported in &outcomes.places {
+                if let Some(watch) = self.rules.get_mut(&reported.rule) {
+                    watch.locator.hear(node, &reported.places, second);
+                }
+            }
             self.planned_downtimes
                 .extend(outcomes.planned_downtimes.iter().map(|url| (url.clone(), second)));
             let errors = outcomes.target_errors.iter();
@@ -125,7 +137,17 @@ impl FleetOutcomes {
         let of_rules: u64 = refusals().flat_map(|it| &it.rules).map(|it| it.unmatched()).sum();
         let unknown = unmatched.saturating_sub(of_rules);
         let watch = self.nodes.entry(node.clone()).or_insert_with(NodeWatch::new);
-        watch.failed.count(second, total.requests, total[Symptom::Failed].saturating_sub(shed));
+        let routed = outcomes.map(|all| {
+            all.rules
+                .iter()
+                .map(|it| {
+                    it.outcomes.requests.saturating_sub(
+                        it.outcomes[Symptom::Refused] + it.outcomes[Symptom::Rejected],
+                    )
+                })
+                .sum()
+        });
+        watch.count_visitors(routed.unwrap_or(total.requests), summary.window, second);
         if malformed != unknown {
             watch.are_malformed = malformed > unknown;
         }
@@ -136,12 +158,14 @@ impl FleetOutcomes {
         watch.unrouted.count(second, wanted + malformed + unknown, malformed + unknown);
         outcomes.iter().for_each(|it| watch.count_connections(&it.connections, second));
         watch.heard = second;
+        watch.lists_all_checks = outcomes.is_some_and(|it| it.lists_all_checks);
         watch.failing_checks = outcomes.map(|it| it.failing_checks.clone()).unwrap_or_default();
     }
 
     fn add_rule(
         &mut self,
         id: &RuleId,
+        origin: (&NodeId, &str),
         outcomes: &Outcomes,
         unknown: &[Symptom],
         second: u64,
@@ -151,7 +175,7 @@ impl FleetOutcomes {
             self.rules.insert(id.clone(), RuleWatch::new(second));
         }
         let watch = self.rules.get_mut(id)?;
-        watch.count(second, outcomes, unknown);
+        watch.count(second, origin, outcomes, unknown);
         Some(watch)
     }
 
@@ -188,6 +212,7 @@ impl FleetOutcomes {
             self.targets.retain(|_, target| target.last_second() + RECENT_SECONDS >= second);
             self.target_errors.retain(|_, (_, heard)| *heard + RECENT_SECONDS >= second);
             self.planned_downtimes.retain(|_, heard| *heard + RECENT_SECONDS >= second);
+            self.replicas.prune(second);
             self.hedges.retain(|(_, at), _| at + RECENT_SECONDS > second);
             self.nodes.retain(|_, watch| watch.heard + RECENT_SECONDS >= second);
         }
@@ -245,7 +270,7 @@ impl FleetOutcomes {
 impl NodeWatch {
     fn new() -> NodeWatch {
         NodeWatch {
-            failed: Detector::new(Norm::Rare),
+            visitors: Detector::new(Norm::Steady),
             shed: Detector::new(Norm::Rare),
             refused_connections: Detector::new(Norm::Rare),
             unrouted: Detector::default(),
@@ -256,7 +281,21 @@ impl NodeWatch {
             redirects: false,
             heard: 0,
             failing_checks: Vec::new(),
+            lists_all_checks: false,
         }
+    }
+
+    /// Whether its last summary, which covered this time, is recent.
+    pub(crate) fn is_reporting(&self, window: Duration, second: u64) -> bool {
+        second <= self.heard + 2 * window.as_secs() + 2
+    }
+
+    fn count_visitors(&mut self, requests: u64, window: Duration, second: u64) {
+        if !self.is_reporting(window, second) {
+            // Summaries that were lost are not visitors who stayed away.
+            self.visitors = Detector::new(Norm::Steady);
+        }
+        self.visitors.count(second, requests, 0);
     }
 
     fn count_connections(&mut self, connections: &Connections, second: u64) {

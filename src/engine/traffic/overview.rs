@@ -14,6 +14,7 @@ use tradewind_model::reports::traffic::{Attempts, Requests, TargetCondition};
 use tradewind_model::rule::{Rule, Target, TargetAddress};
 use tradewind_model::words;
 
+use super::disputes::Disputes;
 use super::fleet_traffic::{FleetTraffic, RuleSums, Sums, TargetPlace, is_slow};
 use crate::refusals::figures::RefusalSums;
 
@@ -218,28 +219,38 @@ impl Overview {
     }
 
     fn find_ejected(&mut self, traffic: &FleetTraffic, rules: &Rules, now: Moment) {
-        let mut by: BTreeMap<&TargetAddress, (BTreeSet<&NodeId>, Moment)> = BTreeMap::new();
-        for (node, heard) in traffic.nodes(now) {
-            for (target_key, (_, since)) in &heard.troubled {
-                let Some(address) = find(rules, target_key) else { continue };
-                let (nodes, first) = by.entry(address).or_insert((BTreeSet::new(), *since));
-                nodes.insert(node);
-                *first = (*first).min(*since);
-            }
-        }
-        for (address, (nodes, since)) in by {
+        for (address, (nodes, since)) in avoiding_nodes(traffic, rules, now) {
             self.worsen(address, TargetState::Ejected { nodes: nodes.len() }, Some(since));
         }
     }
 
     fn find_unreachable(&mut self, traffic: &FleetTraffic, rules: &Rules, now: Moment) {
         let refused: BTreeMap<&TargetPlace, _> = traffic.refused(now).collect();
+        let disputes = Disputes::new(traffic, now);
         for (target_key, refused) in refused {
             let Some(address) = find(rules, target_key) else { continue };
             let how = Failure::of(refused.attempts, refused.state);
             let is_sure = refused.state > TargetCondition::Failing
                 || refused.attempts.unsuccessful() >= FAILED_ATTEMPTS;
-            if is_sure && !self.is_answering(address) {
+            let rule = &rules[&target_key.rule].1;
+            let is_disputed = |target| match how {
+                Failure::Errors
+                    if traffic.outcomes.target_error(&address.to_string(), 0).is_none() =>
+                {
+                    false
+                }
+                _ if refused.state == TargetCondition::Down
+                    && disputes.passes_elsewhere(rule, target) =>
+                {
+                    true
+                }
+                Failure::Check => false,
+                _ => disputes.doubts_witnesses(target_key, target),
+            };
+            if is_sure
+                && !self.is_answering(address)
+                && !rule.target_at(target_key.place).is_some_and(is_disputed)
+            {
                 self.worsen(address, TargetState::Unreachable { how }, Some(refused.since));
             }
         }
@@ -258,6 +269,24 @@ impl Overview {
             (target.state, target.since) = (state, since);
         }
     }
+}
+
+/// For each target, the nodes that do not use it, and since when.
+pub(crate) fn avoiding_nodes<'r, 't>(
+    traffic: &'t FleetTraffic,
+    rules: &'r Rules,
+    now: Moment,
+) -> BTreeMap<&'r TargetAddress, (BTreeSet<&'t NodeId>, Moment)> {
+    let mut by: BTreeMap<&TargetAddress, (BTreeSet<&NodeId>, Moment)> = BTreeMap::new();
+    for (node, heard) in traffic.nodes(now) {
+        for (target_key, (_, since)) in &heard.troubled {
+            let Some(address) = find(rules, target_key) else { continue };
+            let (nodes, first) = by.entry(address).or_insert((BTreeSet::new(), *since));
+            nodes.insert(node);
+            *first = (*first).min(*since);
+        }
+    }
+    by
 }
 
 /// For each target, the rules that get no answers from it, or for which a node does not use it.

@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use tradewind_model::ids::NodeId;
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
 
 use super::fleet_traffic::Median;
-use crate::detector::traffic_drop::TrafficDrop;
 use crate::detector::{Detector, Incident, Norm, RECENT_BAD};
+use crate::places::locator::Locator;
 
 /// A rule with this share of slow requests is slow by its nature, so more of them are no incident.
 const USUALLY_SLOW_SHARE: f64 = 0.5;
@@ -40,7 +41,8 @@ pub(crate) struct RuleWatch {
     /// All symptoms together, whatever is usual, and which they were lately.
     unserved: Detector,
     recent: Outcomes,
-    pub(crate) traffic_drop: TrafficDrop,
+    pub(crate) traffic_drop: Detector,
+    pub(crate) locator: Locator,
     /// The first second with requests, and the last one with a good request.
     pub(crate) first: u64,
     pub(crate) last_served: Option<u64>,
@@ -57,7 +59,8 @@ impl RuleWatch {
             detectors: WATCHED.map(|(_, norm)| Detector::new(norm)),
             unserved: Detector::new(Norm::Rare),
             recent: Outcomes::default(),
-            traffic_drop: TrafficDrop::default(),
+            traffic_drop: Detector::new(Norm::Steady),
+            locator: Locator::default(),
             first: second,
             last_served: None,
             medians: BTreeMap::new(),
@@ -68,7 +71,13 @@ impl RuleWatch {
 
     /// Counts requests that have ended at a node. They say nothing about the symptoms that are `unknown`
     /// there: otherwise a rule that has always had one would seem to fail when its nodes are upgraded.
-    pub(super) fn count(&mut self, second: u64, ended: &Outcomes, unknown: &[Symptom]) {
+    pub(super) fn count(
+        &mut self,
+        second: u64,
+        origin: (&NodeId, &str),
+        ended: &Outcomes,
+        unknown: &[Symptom],
+    ) {
         let all = WATCHED.iter().zip(&mut self.detectors).skip(1);
         for ((symptom, _), detector) in all.filter(|((it, _), _)| !unknown.contains(it)) {
             // A scanner must not dilute a fault. Failures have no baseline, and for some services a 404 is
@@ -80,7 +89,12 @@ impl RuleWatch {
         }
         let good = ended.requests.saturating_sub(ended.symptoms.iter().sum());
         self.unserved.count(second, ended.requests, ended.requests - good);
-        self.traffic_drop.count(second, good);
+        self.traffic_drop.count(second, good, 0);
+        for symptom in
+            Symptom::ALL.into_iter().filter(|it| *it != Symptom::Slow && !unknown.contains(it))
+        {
+            self.locator.count(origin, symptom, good + ended[symptom], ended[symptom], second);
+        }
         self.last_served = self.last_served.max((good > 0).then_some(second));
         if self.recent.requests as f64 > RECENT_BAD {
             self.recent =
@@ -90,9 +104,16 @@ impl RuleWatch {
     }
 
     /// Counts the responses of its targets to the nodes of a region, as timely or slow.
-    pub(super) fn time(&mut self, second: u64, region: &str, latencies: &Latencies) {
+    pub(super) fn time(
+        &mut self,
+        second: u64,
+        (node, region): (&NodeId, &str),
+        latencies: &Latencies,
+    ) {
         let limit = self.medians.get(region).map_or(f64::INFINITY, Median::noticed_from_ms);
-        self.detectors[0].count(second, latencies.count(), latencies.above(limit));
+        let (all, slow) = (latencies.count(), latencies.above(limit));
+        self.detectors[0].count(second, all, slow);
+        self.locator.count((node, region), Symptom::Slow, all, slow, second);
     }
 
     /// Learns what is usual from the median latency of the last seconds.
@@ -109,7 +130,12 @@ impl RuleWatch {
     /// The symptoms that have replaced good requests in this second.
     pub(crate) fn incidents(&self, second: u64) -> impl Iterator<Item = (Symptom, Incident)> {
         let all = WATCHED.iter().zip(&self.detectors);
-        all.filter_map(move |((symptom, _), detector)| Some((*symptom, detector.incident(second)?)))
+        all.filter_map(move |((symptom, _), detector)| {
+            let local = || {
+                if *symptom == Symptom::Failed { self.locator.local_failures(second) } else { None }
+            };
+            Some((*symptom, detector.incident(second).or_else(local)?))
+        })
     }
 
     /// The symptom that most requests have, even if that has never been different.
@@ -130,9 +156,10 @@ mod tests {
         let good = Outcomes::from_counts(&[50]);
         let mut redirects = good;
         redirects[Symptom::Redirected] = 50;
+        let node = NodeId::parse("a").unwrap();
         let mut watch = RuleWatch::new(0);
-        (0..300).for_each(|second| watch.count(second, &good, unknown));
-        (300..420).for_each(|second| watch.count(second, &redirects, &[]));
+        (0..300).for_each(|second| watch.count(second, (&node, ""), &good, unknown));
+        (300..420).for_each(|second| watch.count(second, (&node, ""), &redirects, &[]));
         watch.incidents(420).map(|(symptom, _)| symptom).collect()
     }
 

@@ -85,16 +85,25 @@ impl PrivateKey {
 
     /// Signs a statement of this domain.
     pub fn sign(&self, domain: Domain, statement: &[u8]) -> Signature {
-        Signature(self.0.sign(&tagged(domain, statement)).to_bytes())
+        self.sign_tagged(&tagged(domain, statement))
+    }
+
+    /// Signs bytes that begin with a tag which the released `Domain` does not have.
+    pub(crate) fn sign_tagged(&self, bytes: &[u8]) -> Signature {
+        Signature(self.0.sign(bytes).to_bytes())
     }
 }
 
 impl PublicKey {
     /// Whether `signature` is this key's over this statement of this domain.
     pub fn verifies(&self, domain: Domain, statement: &[u8], signature: &Signature) -> bool {
+        self.verifies_tagged(&tagged(domain, statement), signature)
+    }
+
+    pub(crate) fn verifies_tagged(&self, bytes: &[u8], signature: &Signature) -> bool {
         let Ok(key) = VerifyingKey::from_bytes(&self.0) else { return false };
         let signature = ed25519_dalek::Signature::from_bytes(&signature.0);
-        key.verify_strict(&tagged(domain, statement), &signature).is_ok()
+        key.verify_strict(bytes, &signature).is_ok()
     }
 
     /// The cluster whose first key this is.

@@ -3,9 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::follow::RejectedRule;
 use crate::ids::NodeId;
 use crate::ledger::head::Position;
+use crate::ledger::key::{PrivateKey, PublicKey, Signature};
+use crate::moment::WallTime;
 use crate::reports::outcome_counts::OutcomeSummary;
 
 /// The further fields of a report. All are empty in reports of earlier releases.
@@ -124,7 +128,46 @@ pub struct Sighting {
     pub rejected: Option<Vec<RejectedRule>>,
     /// Whether it has an alarm.
     pub has_alarm: bool,
+    /// Its last traffic summaries, the oldest first.
+    pub summaries: Vec<SignedSummary>,
 }
+
+/// A traffic summary that neighbours pass on, and cannot change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SignedSummary {
+    /// By the node's clock. It tells a new summary from a repeated one.
+    pub made: WallTime,
+    /// The protobuf message.
+    pub encoded: Bytes,
+    /// By the node's own key.
+    pub signature: Signature,
+}
+
+impl SignedSummary {
+    /// Signs the summary of this node.
+    pub fn new(node: &NodeId, made: WallTime, encoded: Bytes, key: &PrivateKey) -> SignedSummary {
+        SignedSummary {
+            signature: key.sign_tagged(&statement(node, made, &encoded)),
+            made,
+            encoded,
+        }
+    }
+
+    /// Whether the node with this key has made it.
+    pub fn is_of(&self, node: &NodeId, key: &PublicKey) -> bool {
+        key.verifies_tagged(&statement(node, self.made, &self.encoded), &self.signature)
+    }
+}
+
+fn statement(node: &NodeId, made: WallTime, encoded: &[u8]) -> Vec<u8> {
+    [b"tradewind/summary/v1\0", node.as_str().as_bytes(), b"\0", &made.0.to_be_bytes(), encoded]
+        .concat()
+}
+
+/// The summaries in one sighting. They overlap with those of the next, because sightings replace each other.
+pub const MAX_SIGHTED_SUMMARIES: usize = 3;
+/// The bytes of one such summary.
+pub const MAX_SUMMARY_BYTES: usize = 16 << 10;
 
 /// The neighbours, and the targets, in the links of one node.
 pub const MAX_LINKS: usize = 32;

@@ -11,6 +11,7 @@ pub mod latencies;
 pub mod latency;
 pub mod outcome;
 pub mod outcome_counts;
+pub mod places;
 pub mod refusal;
 pub mod relay_problem;
 pub mod responses;

@@ -9,6 +9,7 @@ use crate::ids::RuleId;
 use crate::reports::cache_traffic::RuleCookies;
 use crate::reports::connections::Connections;
 use crate::reports::hedges::HedgeCounts;
+use crate::reports::places::{ReplicaSet, RulePlaces};
 use crate::reports::traffic::{Figures, Requests, TrafficSummary};
 use crate::words;
 
@@ -84,6 +85,12 @@ pub struct OutcomeSummary {
     pub failing_checks: Vec<(String, String)>,
     /// The URLs of targets whose health checks say that they are out of service on purpose.
     pub planned_downtimes: Vec<String>,
+    /// Whether `failing_checks` is complete, so that all other health checks of the node pass.
+    pub lists_all_checks: bool,
+    /// The rules whose places have changed, or are due to be repeated.
+    pub places: Vec<RulePlaces>,
+    /// The names that have unused replicas or have changed. The others take turns.
+    pub replicas: Vec<ReplicaSet>,
     /// The URLs of targets whose last attempt got no response, or whose name is gone.
     pub target_errors: Vec<(String, TargetError)>,
     /// The rules whose caches were affected by cookies since the last summary.

@@ -10,13 +10,14 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::sync::{broadcast, mpsc, oneshot};
+use tradewind_control::wire::stream::traffic_proto::encode_within;
 use tradewind_engine::Engine;
 use tradewind_engine::port::{Effect, Event, Input, Ticket, WriteRefused, Written};
 use tradewind_model::ids::PeerAddr;
 use tradewind_model::protocol::digest::Digest;
 use tradewind_model::protocol::exchange::FromNode;
 use tradewind_model::protocol::follow::Report;
-use tradewind_model::protocol::report_details::{NodeLinks, ReportDetails};
+use tradewind_model::protocol::report_details::{MAX_SUMMARY_BYTES, NodeLinks, ReportDetails};
 use tradewind_model::reports::outcome_counts::TrafficReport;
 use tradewind_platform::telemetry::clock::Clock;
 
@@ -292,7 +293,10 @@ impl Driver {
         }
     }
 
-    fn send_traffic(&mut self, TrafficReport { summary, outcomes }: TrafficReport) {
+    fn send_traffic(&mut self, report: TrafficReport) {
+        let encode = || encode_within(&report, MAX_SUMMARY_BYTES);
+        self.engine.offer_summary(report.summary.made, encode, self.clock.now());
+        let TrafficReport { summary, outcomes } = report;
         if !self.summary_interval.is_zero() {
             let details =
                 ReportDetails { outcomes: outcomes.map(Box::new), ..ReportDetails::default() };

@@ -4,6 +4,7 @@
 //! is done less often. Invariant: a request is in one summary only, and never in an earlier one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::outcome_counts::{
     MAX_LISTED, OutcomeSummary, Outcomes, TargetError, TrafficReport,
 };
+use tradewind_model::reports::places::ReplicaFault;
 use tradewind_model::reports::refusal::SiteRequests;
 use tradewind_model::reports::traffic::{
     Attempts, Requests, RolloutFigures, RuleTraffic, TargetCondition, TargetTraffic, TrafficSummary,
@@ -34,9 +36,11 @@ use tradewind_routing::balance::{RuleCells, Standing};
 use super::cache_summary;
 use super::dashboard::FleetPage;
 use super::own_certificates::OwnCertificates;
+use super::place_summary::PlaceSummarizer;
 use super::recent_figures::RecentFigures;
 use super::refusal_summary::RefusalSummarizer;
 use super::relay_problems::RelayProblems;
+use super::replica_summary::{ReplicaSummarizer, Replicas};
 use super::site_figures::{SiteFigures, StageFigures};
 use crate::activation::Activator;
 use crate::message::Message;
@@ -66,6 +70,8 @@ pub(crate) struct Summarizer {
     sites: SiteFigures,
     refusals: RefusalSummarizer,
     pending: PendingOutcomes,
+    places: PlaceSummarizer,
+    replicas: ReplicaSummarizer,
     /// The rule in a rollout with which the next summary begins: they take turns.
     turn: usize,
     last: Moment,
@@ -128,6 +134,8 @@ impl Summarizer {
             sites: SiteFigures::default(),
             refusals: RefusalSummarizer::default(),
             pending: PendingOutcomes::default(),
+            places: PlaceSummarizer::default(),
+            replicas: ReplicaSummarizer::default(),
             turn: 0,
             last,
         }
@@ -183,15 +191,10 @@ impl Summarizer {
         let staged = rollouts.iter().map(|(figures, outcomes)| (figures.rule.clone(), *outcomes));
         let outcomes = OutcomeSummary {
             total,
-            rules: self.pending.take(),
             rollouts: staged.collect(),
-            failing_checks: self.failing_checks(&routes),
-            planned_downtimes: self.planned_downtimes(&routes, now),
             target_errors: errors.into_iter().take(MAX_LISTED).collect(),
             cookies,
-            unknown_symptoms: &[],
-            auth_failures: self.node.requests.take_auth_failures(),
-            connections: self.certificates.connections(&self.node.requests, &routes),
+            ..self.outcomes(&routes, now)
         };
         let summary = TrafficSummary {
             window,
@@ -212,6 +215,52 @@ impl Summarizer {
             cache,
         };
         TrafficReport { summary, outcomes: Some(outcomes) }
+    }
+
+    /// The outcomes of rules and connections, and the health of the targets that were just read.
+    fn outcomes(&mut self, routes: &Routes, now: Moment) -> OutcomeSummary {
+        let rules = self.pending.take();
+        let failing_checks = self.failing_checks(routes);
+        let replicas = self.read_replicas(routes, now);
+        let has_read_all =
+            routes.len() <= SMALL && self.before.values().all(|it| it.len() < TARGETS);
+        OutcomeSummary {
+            places: self.places.summarize(&rules, routes, now),
+            rules,
+            lists_all_checks: has_read_all
+                && !self.before.is_empty()
+                && failing_checks.len() <= FITTING_CHECKS,
+            failing_checks,
+            planned_downtimes: self.planned_downtimes(routes, now),
+            replicas: self.replicas.summarize(replicas),
+            auth_failures: self.node.requests.take_auth_failures(),
+            connections: self.certificates.connections(&self.node.requests, routes),
+            ..OutcomeSummary::default()
+        }
+    }
+
+    /// A replica is out of use if any rule does not use it.
+    fn read_replicas(
+        &self,
+        routes: &Routes,
+        now: Moment,
+    ) -> BTreeMap<Arc<TargetAddress>, Replicas> {
+        let mut names: BTreeMap<_, Replicas> = BTreeMap::new();
+        for (id, readings) in &self.before {
+            let Some(route) = routes.route(id) else { continue };
+            let (upstreams, cells) = (&route.payload.upstreams, route.payload.cells());
+            for Reading { index, target, .. } in
+                readings.iter().filter(|it| it.target.host.parse::<IpAddr>().is_err())
+            {
+                let replicas = names.entry(target.clone()).or_default();
+                for upstream in &upstreams[upstreams.replicas_of(*index)] {
+                    let Some(address) = upstream.replica() else { continue };
+                    let fault = replicas.entry(address).or_default();
+                    *fault = fault.or_else(|| replica_fault(upstream, &cells, now));
+                }
+            }
+        }
+        names
     }
 
     /// The requests since the last summary. Of a small list, the idle rules are `busy` too.
@@ -397,6 +446,15 @@ fn condition(upstream: &Upstream, cells: &RuleCells, now: Moment) -> TargetCondi
     }
 }
 
+fn replica_fault(upstream: &Upstream, cells: &RuleCells, now: Moment) -> Option<ReplicaFault> {
+    match condition(upstream, cells, now) {
+        TargetCondition::Used | TargetCondition::Failing => None,
+        _ if upstream.is_planned_downtime(now) => Some(ReplicaFault::Planned),
+        TargetCondition::Ejected => Some(ReplicaFault::Ejected),
+        TargetCondition::Down => Some(ReplicaFault::Down),
+    }
+}
+
 /// The best first. A name has the condition of its best replica.
 const CONDITIONS: [TargetCondition; 4] = [
     TargetCondition::Used,
@@ -413,5 +471,7 @@ const SMALL: usize = 1_000;
 const SHOWN: usize = 64;
 /// Rules in a rollout that a summary has room for in any case.
 const TURN: usize = 3;
+/// So many failing health checks fit into a message.
+const FITTING_CHECKS: usize = 3;
 /// Targets of one rule that are looked at.
 const TARGETS: usize = 64;

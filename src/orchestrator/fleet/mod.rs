@@ -11,3 +11,4 @@ pub(super) mod refusals;
 pub(super) mod relays;
 pub(super) mod shared_limits;
 pub(super) mod state;
+mod summary_order;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 use tradewind_control::wire::fleet::selection::MAX_LISTED;
+use tradewind_control::wire::stream::traffic_proto;
 use tradewind_engine::fleet::followers::{Followers, Forgetting};
 use tradewind_engine::fleet::node_state::Observation;
 use tradewind_engine::problems::clocks::Clocks;
@@ -18,7 +19,7 @@ use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::head::Position;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::Moment;
-use tradewind_model::protocol::report_details::ReportDetails;
+use tradewind_model::protocol::report_details::{ReportDetails, SignedSummary};
 use tradewind_model::reports::traffic::TrafficSummary;
 use tradewind_model::rule::NodeSelector;
 use tradewind_platform::telemetry::clock::Clock;
@@ -32,6 +33,7 @@ use super::orders::Orders;
 use super::refusals::Refusals;
 use super::relays::FleetRelays;
 use super::shared_limits::SharedLimits;
+use super::summary_order::SummaryOrder;
 use crate::indexes::certificate_records::OlderNodes;
 
 /// The nodes, what they report, and what is sent to them besides the ledger.
@@ -39,6 +41,7 @@ pub(crate) struct FleetState {
     followers: Mutex<Followers>,
     traffic: Mutex<FleetTraffic>,
     clocks: Mutex<Clocks>,
+    summary_order: Mutex<SummaryOrder>,
     pub(crate) fetches: Fetches,
     pub(crate) heartbeats: Heartbeats,
     pub(crate) refusals: Refusals,
@@ -59,6 +62,7 @@ impl FleetState {
             followers: Mutex::new(followers),
             traffic: Mutex::default(),
             clocks: Mutex::default(),
+            summary_order: Mutex::default(),
             fetches: Fetches::default(),
             heartbeats: Heartbeats::new(clock),
             refusals: Refusals::default(),
@@ -90,6 +94,7 @@ impl FleetState {
         let forgetting = self.followers().forget(node);
         if forgetting == Forgetting::Done {
             self.traffic().forget(node);
+            self.summary_order.locked().forget(node);
             self.clocks().forget(node.as_str());
             self.shared_limits.forget(node);
         }
@@ -113,7 +118,26 @@ impl FleetState {
         if summary.made.0 > 0 {
             self.clocks().heard(node.as_str(), summary.made, self.clock.wall(), now);
         }
-        self.traffic().add_summary(node, region, summary, details.outcomes.as_deref(), now);
+        if self.summary_order.locked().admits_streamed(node, summary.made) {
+            self.traffic().add_summary(node, region, summary, details.outcomes.as_deref(), now);
+        }
+    }
+
+    /// Takes a summary that a neighbour of this node has passed on.
+    pub(crate) fn take_passed_on(&self, node: &NodeId, signed: &SignedSummary) {
+        let known = self.followers().get(node).map(|it| (it.hello.key, it.hello.region.clone()));
+        let Some((key, region)) = known else { return };
+        let is_admitted =
+            self.summary_order.locked().admits_passed_on(node, &key, signed, self.clock.wall());
+        if is_admitted && let Ok(report) = traffic_proto::decode(&signed.encoded) {
+            self.traffic().add_summary(
+                node,
+                &region,
+                &report.summary,
+                report.outcomes.as_ref(),
+                self.clock.now(),
+            );
+        }
     }
 
     /// The rules that the dashboard lists now with the targets of their pools, and their traffic.

@@ -195,6 +195,12 @@ impl RuleCounters {
         &self.others().symptoms
     }
 
+    /// Whether a request that begins now is sampled, because the rule has had bad ones.
+    #[inline]
+    pub fn claims_sample(&self) -> bool {
+        self.others.get().is_some_and(|others| others.symptoms.claims_sample())
+    }
+
     /// All requests so far.
     pub fn outcomes(&self) -> Outcomes {
         let wrong = self.others.get().map(|others| others.symptoms.read()).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The requests of one rule that went wrong. A good request writes nothing here.
+//! The requests of one rule that went wrong. A good request writes here only while it is sampled.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -8,6 +8,10 @@ use std::sync::atomic::{AtomicU16, AtomicU64};
 
 use tradewind_model::lock::Locked;
 use tradewind_model::reports::outcome_counts::{Outcomes, Symptom};
+use tradewind_model::reports::places::RequestSample;
+
+/// Long requests may end when nobody collects samples any more.
+const MAX_SAMPLES: usize = 1_000;
 
 /// The counters.
 #[derive(Debug, Default)]
@@ -17,6 +21,9 @@ pub struct SymptomCounters {
     rejected_with: AtomicU16,
     /// By the index of the target, since they were last taken.
     rejected_at: Mutex<BTreeMap<usize, u64>>,
+    /// How many further requests are sampled, and those that have ended.
+    wanted_samples: AtomicU16,
+    samples: Mutex<Vec<RequestSample>>,
 }
 
 impl SymptomCounters {
@@ -36,6 +43,26 @@ impl SymptomCounters {
     /// The status of the last rejection, and the rejections by target since the last call.
     pub fn take_rejections(&self) -> (u16, BTreeMap<usize, u64>) {
         (self.rejected_with.load(Relaxed), std::mem::take(&mut self.rejected_at.locked()))
+    }
+
+    /// Whether a request that begins now is sampled.
+    #[inline]
+    pub(super) fn claims_sample(&self) -> bool {
+        self.wanted_samples.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
+    }
+
+    /// Adds a sampled request that has ended.
+    pub fn add_sample(&self, sample: RequestSample) {
+        let mut samples = self.samples.locked();
+        if samples.len() < MAX_SAMPLES {
+            samples.push(sample);
+        }
+    }
+
+    /// The samples since the last call. So many of the next requests are sampled.
+    pub fn take_samples(&self, wanted: u16) -> Vec<RequestSample> {
+        self.wanted_samples.store(wanted, Relaxed);
+        std::mem::take(&mut self.samples.locked())
     }
 
     /// All so far. `requests` has only those without a response.

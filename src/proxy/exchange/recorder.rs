@@ -7,6 +7,7 @@
 mod ending;
 
 use std::cell::{Cell, OnceCell, RefCell};
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -21,6 +22,7 @@ use tradewind_model::reports::cache_traffic::CacheResult;
 use tradewind_model::reports::hedges::HedgeResult;
 use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_model::reports::outcome_counts::Symptom;
+use tradewind_model::reports::places::RequestSample;
 use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_platform::telemetry::access_line::{LineTexts, Texts};
 use tradewind_platform::telemetry::cache_counters::CacheUse;
@@ -58,6 +60,8 @@ pub(crate) struct RequestRecorder {
     pub(crate) upload: Cell<Option<Rc<Progress>>>,
     /// For the access log: the head is dropped before the request ends.
     texts: Cell<Option<Box<LineTexts>>>,
+    /// Present if the request helps to find the place of its rule's bad requests.
+    sample: Cell<Option<Box<RequestSample>>>,
     /// Where traces are exported.
     trace: OnceCell<Rc<RequestTrace>>,
     /// The relay that got the request last.
@@ -121,6 +125,7 @@ impl RequestRecorder {
             record: RefCell::new(record),
             upload: Cell::new(None),
             texts: Cell::new(None),
+            sample: Cell::new(None),
             trace: OnceCell::new(),
             relay: Cell::new(None),
             from: OnceCell::new(),
@@ -220,6 +225,12 @@ impl RequestRecorder {
             referrer: parts.headers.get(REFERER).map(HeaderValue::as_bytes),
             ..Texts::default()
         })));
+    }
+
+    /// Keeps what a sample needs of the head.
+    #[cold]
+    pub(crate) fn sample(&self, path: &str, client: IpAddr) {
+        self.sample.set(Some(Box::new(RequestSample::new(self.method.as_str(), path, client))));
     }
 
     /// The request goes to its target over this node.

@@ -34,6 +34,9 @@ pub(crate) fn find(exchange: &mut Exchange) -> Result<(), Failure> {
     let input = route.payload.policy.filters.input(&asked, captured);
     exchange.prefix = matched.prefix;
     exchange.input = input;
+    if route.payload.stats.counters.claims_sample() {
+        exchange.recorder.sample(exchange.parts.uri.path(), exchange.client_address());
+    }
     exchange.set_route(route);
     refusal.map_or(Ok(()), Err)
 }

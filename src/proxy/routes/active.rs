@@ -393,7 +393,7 @@ impl ActiveRule {
                 standing => standing,
             };
             Some(AddressLatency {
-                address: upstream.known.endpoint.ip().filter(|_| upstream.has_siblings)?,
+                address: upstream.replica()?,
                 state: standing.as_str(),
                 latency_ms: cell.readings(now).map(|readings| readings.latency_ms),
             })
@@ -464,6 +464,11 @@ impl Upstream {
         *last = last.filter(|_| fails);
         let is_lost = self.known.endpoint.replica.as_ref().is_some_and(|it| it.name.is_lost());
         if is_lost { Some(TargetError::NameGone) } else { *last }
+    }
+
+    /// Its address, if its name has several.
+    pub fn replica(&self) -> Option<std::net::IpAddr> {
+        if self.has_siblings { self.known.endpoint.ip() } else { None }
     }
 
     /// Whether its health check fails.

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use crate::fleet::delivery::Relay;
 use crate::harness::{DEADLINE, Fleet, eventually, http, ok, run};
+use crate::target::{response, serve};
 
 /// A chain of nodes, of which all but the first `direct` ones follow through the relay.
 pub fn chain(count: usize, direct: usize) -> (Fleet, Relay) {
@@ -85,6 +86,25 @@ fn nodes_behind_stalled_streams_confirm_and_reject_rules_through_their_neighbour
     relay.resume();
     eventually(DEADLINE, "the streams are back", || {
         problems(&fleet, "node_fed_by_neighbour").is_empty().then_some(())
+    });
+}
+
+#[test]
+fn a_path_that_fails_two_neighbours_away_from_the_orchestrator_is_named() {
+    let (fleet, relay) = chain(3, 1);
+    let target = serve(|head| {
+        response(if head.starts_with("GET /orders/") { 500 } else { 200 }, &[], "page")
+    });
+    let rule = json!({ "data": { "targets": [{ "url": format!("http://{target}") }] } });
+    command(&fleet, &["apply", &rule_file(&fleet, rule), "--wait=all"]);
+    relay.silence();
+    eventually(DEADLINE, "the path is named", || {
+        for path in ["/", "/cart", "/", "/orders/4711?key=hush"] {
+            http(fleet.nodes[2].traffic, "GET", path, None);
+        }
+        problems(&fleet, "rule_fails").pop()?["text"]
+            .as_str()?
+            .find("fail with 500; only for GET /orders/*")
     });
 }
 

@@ -25,6 +25,7 @@ import threading
 import time
 from pathlib import Path
 
+import drills_diagnosis as diagnosis
 import drills_invariants as invariants
 from drills_clients import PROMPT_TIME, RATE, Clients
 from drills_plan import ENTRIES, JUDGED_TIME, SETTLE_TIME, USERS, Plan
@@ -32,6 +33,8 @@ from drills_world import world
 
 WARM_UP_TIMEOUT, CLEAN_UP_TIMEOUT, DRILL_TIMEOUT = 30, 15, 300
 TIME_BEFORE_FAULT = 4
+CHECK_INTERVAL = 2
+MIN_NAMED_SHARE = 0.95
 # If a thread waits for longer in all, late requests may be the fault of the machine.
 MAX_PROCESSOR_WAIT = 10
 # A drill needs the most processor time at its start.
@@ -54,6 +57,7 @@ class Result:
     trace: list
     unserved: int | None = None
     figures: str = ""
+    is_named: bool | None = None
 
 
 async def eventually(claim, seconds):
@@ -80,6 +84,11 @@ async def exercise(plan, fleet):
         await asyncio.sleep(seconds)
         record.spans[phase] = (start, time.monotonic())
 
+    async def watch():
+        while not (clients.stopping.is_set() or plan.loses_orchestrator):
+            await asyncio.sleep(CHECK_INTERVAL)
+            record.problems += await asyncio.to_thread(fleet.problems)
+
     traffic = asyncio.create_task(clients.run())
     if not await eventually(is_warm, WARM_UP_TIMEOUT):
         raise SystemExit(f"drills: the primaries do not serve even before the fault: {clients.requests[-RATE:]}")
@@ -96,12 +105,13 @@ async def exercise(plan, fleet):
 
     await spend("before", TIME_BEFORE_FAULT)
     await asyncio.to_thread(fleet.inject)
+    watching = asyncio.create_task(watch())
     await spend("during", plan.fault.seconds)
     await asyncio.to_thread(fleet.repair)
     await spend("after", SETTLE_TIME + JUDGED_TIME)
 
     clients.stopping.set()
-    await traffic
+    await asyncio.gather(traffic, watching)
     await asyncio.gather(*(asyncio.wait_for(it, PROMPT_TIME) for it in tunnels), return_exceptions=True)
     await eventually(is_clean, CLEAN_UP_TIMEOUT)
     record.arrivals = fleet.arrivals()
@@ -111,7 +121,11 @@ async def exercise(plan, fleet):
         figures += f", {fleet.dropped_packets} packets dropped"
     if (waited := fleet.processor_wait()) > MAX_PROCESSOR_WAIT:
         figures += f", OVERLOADED: a node waited {waited:.0f} s for a processor, so use fewer --jobs"
-    return Result(invariants.violations(record), list(invariants.trace(record)), unserved, figures)
+    if (is_named := diagnosis.is_named(record)) is False:
+        figures += ", and check did not name the fault"
+    violations = invariants.violations(record) + [("blame", text) for text in diagnosis.blame(record)]
+    said = dict.fromkeys(f"{it['severity']}: {it['text']}" for it in record.problems)
+    return Result(violations, [*invariants.trace(record), *said], unserved, figures, is_named)
 
 
 def run_isolated(binary, seed, logs):
@@ -159,13 +173,15 @@ def drill(arguments, seed):
 def run_all(arguments, plans):
     """Prints each result, and returns whether enough drills have held."""
     broken = collections.defaultdict(set)
+    named = collections.Counter()
     with concurrent.futures.ThreadPoolExecutor(arguments.jobs) as pool:
         for plan, result in zip(plans, pool.map(lambda it: drill(arguments, it.seed), plans), strict=True):
             lines = [f"seed {plan.seed} {'FAILED' if result.violations else 'held'}: {plan}: {result.figures}"]
+            named[result.is_named] += 1
             for invariant, text in result.violations:
                 broken[invariant].add(plan.seed)
                 lines.append(f"  {invariant}: {text}")
-            if result.violations or arguments.trace:
+            if result.violations or result.is_named is False or arguments.trace:
                 lines += [f"    {line}" for line in result.trace]
                 lines.append(f"    repeat it with: {sys.argv[0]} {arguments.binary} {plan.seed} --logs DIRECTORY")
             print("\n".join(lines), flush=True)
@@ -173,7 +189,10 @@ def run_all(arguments, plans):
     print(f"drills: {len(plans) - len(failed)} of {len(plans)} held")
     for invariant, seeds in broken.items():
         print(f"drills: {invariant} failed with the seeds", *sorted(seeds))
-    return len(failed) <= arguments.tolerate and not broken.keys() & {"once", "error"}
+    costly = named[True] + named[False]
+    print(f"drills: check named {named[True]} of the {costly} faults that cost requests")
+    are_named = named[True] + arguments.tolerate >= int(MIN_NAMED_SHARE * costly)
+    return are_named and len(failed) <= arguments.tolerate and not broken.keys() & {"once", "error"}
 
 
 def seed_range(text):

@@ -24,6 +24,8 @@ class Record:
     # When each phase began and ended. Making the fault and repairing it belong to no phase.
     spans: dict = dataclasses.field(default_factory=dict)
     arrivals: list = dataclasses.field(default_factory=list)
+    # What `check` has listed at any time since the fault.
+    problems: list = dataclasses.field(default_factory=list)
     resources_before: dict = dataclasses.field(default_factory=dict)
     resources_after: dict = dataclasses.field(default_factory=dict)
 

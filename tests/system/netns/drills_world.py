@@ -157,6 +157,10 @@ class World:
         for address in self.plan.fault.victims:
             os.kill(self.replicas[address].pid, number)
 
+    def problems(self):
+        output = self.hub.tries("tradewind check -o json || true")
+        return json.loads(output)["details"] if output else []
+
     def resources(self):
         """The descriptors and the MiB of memory of each node."""
         used = {}

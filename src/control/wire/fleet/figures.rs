@@ -17,6 +17,7 @@ pub(super) fn figures(
     let all = requests.answered.saturating_add(abandoned);
     let part = |count| rounded(share(count, all).min(1.0), 1e5);
     Figures {
+        traffic_unknown: false,
         requests_per_second: Some(rate(all, seconds)),
         failed_share: (all > 0).then(|| part(requests.failed)),
         abandoned_share: (abandoned > 0).then(|| part(abandoned)),

@@ -34,7 +34,8 @@ pub(super) fn nodes(facts: &FleetFacts<'_>, regions: &[RegionEntry]) -> (Vec<Nod
         (!row.needs_attention, row.state == "live", is_in_large_region, &row.region, &row.name)
     });
     let entries = rows.iter().map(|row| {
-        let is_there = !matches!(&*row.state, "gone" | "shut_down" | "unknown");
+        let is_there =
+            !matches!(&*row.state, "gone" | "shut_down" | "unknown") || row.fed_by.is_some();
         let heard = traffic.get(&*row.name).filter(|_| is_there);
         let names = || neighbours(row).iter().map(|link| link.name.clone()).collect();
         NodeEntry {
@@ -128,11 +129,15 @@ pub(super) fn regions(
         }
     }
     let known = &facts.overview.regions;
+    let reporting: BTreeSet<&str> =
+        facts.traffic.nodes(facts.now).map(|(_, it)| it.region.as_str()).collect();
     let listed = regions.into_iter().map(|(name, region)| {
         let (requests, latencies) = known.get(name).cloned().unwrap_or_default();
         let mut figures =
             figures(requests, abandoned.get(name).copied().unwrap_or(0), &latencies, seconds);
         refusals::add_share(&mut figures, facts.overview.refusals.regions.get(name));
+        figures.traffic_unknown =
+            !reporting.contains(name) && region.conditions.keys().any(|it| it != "shut_down");
         RegionEntry { name: name.to_owned(), figures, ..region }
     });
     listed.collect()

@@ -12,7 +12,9 @@ use tradewind_model::reports::latency::LatencySource;
 use tradewind_model::reports::traffic::{Attempts, share};
 use tradewind_model::rule::TargetAddress;
 
-use super::document::traffic::{Flow, RegionFlow, RegionTargets, TargetEntry, TargetUser};
+use super::document::traffic::{
+    Flow, RegionFlow, RegionTargets, ReplicaEntry, TargetEntry, TargetUser,
+};
 use super::facts::FleetFacts;
 use super::figures::{quantile_ms, rate, rounded, rounded_ms};
 
@@ -76,7 +78,7 @@ fn reasons<'a>(facts: &FleetFacts<'a>) -> Reasons<'a> {
             && target.rules > 1
             && matches!(target.state, TargetState::Ejected { .. })
         {
-            fault.text = format!("for {rule}, {}", fault.text);
+            fault.text = format!("for {rule}, it {}", fault.text);
         }
         (address, (fault.text, fault.since))
     });
@@ -150,6 +152,12 @@ fn add_details(listed: &mut [(&TargetAddress, TargetEntry)], facts: &FleetFacts<
             failing: troubled.contains(*id).then_some(true),
         };
         entry.used_by = Some(rules.into_iter().map(user).collect());
+        let replicas = facts.traffic.replicas(&entry.url, facts.now).into_iter();
+        entry.replicas.extend(replicas.map(|(address, nodes)| ReplicaEntry {
+            address: address.to_string(),
+            state: nodes.first().map_or("ok", |(_, fault)| fault.as_str()).to_owned(),
+            unused_at: nodes.iter().map(|(node, _)| node.to_string()).collect(),
+        }));
         entry.estimates_ms = is_detailed.then(|| estimates(&entry.url, facts));
     }
 }

@@ -36,7 +36,11 @@ pub fn fleet_document(facts: FleetFacts<'_>) -> FleetDocument {
         at: facts.wall.0,
         position: position.to_wire(),
         window_ms: millis(overview.covered),
-        traffic: totals,
+        traffic: Figures {
+            traffic_unknown: !regions.is_empty()
+                && regions.iter().all(|it| it.figures.traffic_unknown),
+            ..totals
+        },
         healthy: Some(errors.count() == 0),
         problems: problems
             .iter()

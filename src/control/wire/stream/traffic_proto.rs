@@ -8,6 +8,7 @@
 use std::mem::take;
 
 use prost::Message;
+use tradewind_model::protocol::report_details::MAX_SUMMARY_BYTES;
 use tradewind_model::reports::outcome_counts::TrafficReport;
 use tradewind_model::reports::traffic::TrafficSummary;
 use tradewind_proto::convert::Field;
@@ -107,10 +108,15 @@ fn fitting_cache(mut cache: proto::CacheSummary, left: &mut usize) -> Option<pro
 
 /// A report as bytes for a neighbour. Earlier releases limit the size of the whole.
 pub fn encode(report: &TrafficReport) -> Vec<u8> {
+    encode_within(report, SUMMARY_BYTES)
+}
+
+/// A report in at most so many bytes.
+pub fn encode_within(report: &TrafficReport, limit: usize) -> Vec<u8> {
     let outcomes = report.outcomes.to_wire();
     let plain = message(&report.summary);
     let mut whole = proto::TrafficSummary { outcomes, ..plain.clone() };
-    while whole.encoded_len() > SUMMARY_BYTES {
+    while whole.encoded_len() > limit {
         if whole.rules.pop().is_none() {
             return plain.encode_to_vec();
         }
@@ -120,7 +126,7 @@ pub fn encode(report: &TrafficReport) -> Vec<u8> {
 
 /// A report from these bytes.
 pub fn decode(bytes: &[u8]) -> Result<TrafficReport, WireError> {
-    field::at_most(bytes.len(), SUMMARY_BYTES, "traffic")?;
+    field::at_most(bytes.len(), MAX_SUMMARY_BYTES, "traffic")?;
     let message =
         proto::TrafficSummary::decode(bytes).map_err(|_| WireError::Undecodable("traffic"))?;
     let outcomes = Field::from_wire(&message.outcomes, "outcomes")?;

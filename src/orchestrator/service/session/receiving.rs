@@ -194,8 +194,13 @@ pub(in crate::service) fn take_report(
     node: &NodeId,
     stream: StreamId,
     mut report: Report,
-    details: ReportDetails,
+    mut details: ReportDetails,
 ) {
+    for sighting in &mut details.sightings {
+        for summary in std::mem::take(&mut sighting.summaries) {
+            shared.fleet.take_passed_on(&sighting.node, &summary);
+        }
+    }
     shared.fleet.older_nodes.hear(node, &mut report);
     let (head, now) = (shared.records.view().ledger.position(), shared.clock.now());
     shared.fleet.clocks().heard_of_beacon(node.as_str(), details.ahead_of_beacon_ms);

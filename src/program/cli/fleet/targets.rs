@@ -5,6 +5,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use serde_json::json;
 use tradewind_control::wire::fleet::document::traffic::TargetEntry;
 use tradewind_control::wire::fleet::selection::{FleetList, MAX_LIMIT, Selection, TARGET_STATES};
+use tradewind_engine::fleet::problem::named;
 use tradewind_model::text::plural::plural;
 
 use super::document::DocumentSource;
@@ -30,6 +31,9 @@ pub(crate) struct TargetsArguments {
     /// Only the targets in this state; healthy means ok, and down means unreachable
     #[arg(long, value_parser = state_parser())]
     state: Option<String>,
+    /// List each address of the names that have several
+    #[arg(long)]
+    replicas: bool,
     #[command(flatten)]
     client: ClientArguments,
 }
@@ -43,7 +47,7 @@ fn state_parser() -> impl TypedValueParser<Value = String> {
 }
 
 pub(crate) async fn run(arguments: TargetsArguments) -> Result<(), Failure> {
-    let TargetsArguments { rule, region, state, client } = arguments;
+    let TargetsArguments { rule, region, state, replicas, client } = arguments;
     let source = DocumentSource::connect(&client, "targets").await?;
     if let Some(rule) = &rule
         && source.rule(rule).await?.rules.iter().all(|it| it.action == "pool")
@@ -65,19 +69,23 @@ pub(crate) async fn run(arguments: TargetsArguments) -> Result<(), Failure> {
     let list = source.read(&selection).await.and_then(|json| read(&json));
     let list: FleetList = list.map_err(|failure| failure.or_next(upgrade))?;
     let value = json!({ "at": list.at, "total": list.total, "targets": list.targets });
-    output::print(client.fleet.output, &value, || text(&list))
+    output::print(client.fleet.output, &value, || {
+        if replicas { replica_table(&list) } else { text(&list) }
+    })
 }
 
 fn text(list: &FleetList) -> String {
     if list.targets.is_empty() {
         return "no target matches".to_owned();
     }
-    let heading = ["TARGET", "REGION", "STATE", "REQ/S", "FAILED", "P99", "RULES", "REASON"];
+    let heading =
+        ["TARGET", "REGION", "STATE", "REPLICAS", "REQ/S", "FAILED", "P99", "RULES", "REASON"];
     let rows = list.targets.iter().map(|target| {
         vec![
             target.url.clone(),
             target.region.clone(),
             target.state.clone(),
+            replicas_in_use(target),
             number(Some(target.requests_per_second)),
             percent(target.failed_share),
             millis(target.p99_ms),
@@ -91,6 +99,36 @@ fn text(list: &FleetList) -> String {
         text.push_str(&format!("\n\n{listed} of {all}; select others with --rule or --region"));
     }
     text
+}
+
+/// Such as `1/4`.
+fn replicas_in_use(target: &TargetEntry) -> String {
+    let used = target.replicas.iter().filter(|it| it.unused_at.is_empty()).count();
+    if target.replicas.is_empty() {
+        "-".to_owned()
+    } else {
+        format!("{used}/{}", target.replicas.len())
+    }
+}
+
+fn replica_table(list: &FleetList) -> String {
+    let mut rows = Vec::new();
+    for target in &list.targets {
+        for replica in &target.replicas {
+            let nodes: Vec<&str> = replica.unused_at.iter().map(String::as_str).collect();
+            let nodes = if nodes.is_empty() { "-".to_owned() } else { named(&nodes, "nodes") };
+            rows.push(vec![
+                target.url.clone(),
+                replica.address.clone(),
+                replica.state.clone(),
+                nodes,
+            ]);
+        }
+    }
+    if rows.is_empty() {
+        return "no node has reported several addresses for these targets".to_owned();
+    }
+    output::table(&["TARGET", "REPLICA", "STATE", "NOT USED AT"], rows)
 }
 
 /// `shop, wiki and 3 more`.

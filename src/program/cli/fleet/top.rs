@@ -61,7 +61,9 @@ fn of_rule(fleet: FleetDocument, id: &str, list: FleetList) -> FleetDocument {
         by.as_ref().is_some_and(|by| by == id || sites.clone().any(|site| site == by))
     };
     problems.retain(|it| {
-        applies(&it.rule) || targets.iter().any(|target| Some(&target.url) == it.target.as_ref())
+        applies(&it.rule)
+            || it.concerns_rule(id)
+            || targets.iter().any(|target| Some(&target.url) == it.target.as_ref())
     });
     refusals.retain(|refusal| applies(&refusal.rule));
     cache.iter_mut().for_each(|cache| cache.rules.retain(|rule| rule.id == id));
@@ -89,7 +91,9 @@ fn first_lines(text: &str, (columns, rows): (u16, u16)) -> String {
 
 fn text(document: &FleetDocument) -> String {
     let traffic = &document.traffic;
-    let mut text = if traffic.requests_per_second.is_some() {
+    let mut text = if traffic.traffic_unknown {
+        "the traffic is unknown, because no node reports it".to_owned()
+    } else if traffic.requests_per_second.is_some() {
         format!(
             "{} requests/s, {} failed, {} refused, p50 {}, p99 {}{}",
             number(traffic.requests_per_second),
@@ -112,6 +116,9 @@ fn text(document: &FleetDocument) -> String {
         text.push_str(&format!("\n{}: {said}", problem.severity));
     }
     let figures = |of: &Figures| {
+        if of.traffic_unknown {
+            return ["unknown", "-", "-", "-", "-", "-"].map(str::to_owned).into();
+        }
         vec![
             number(of.requests_per_second),
             percent(of.failed_share),

@@ -34,7 +34,7 @@ pub(crate) fn compress(
     encoder: Encoder,
     recorder: &Rc<RequestRecorder>,
 ) {
-    let body = std::mem::replace(response.body_mut(), ProxyBody::empty());
+    let body = std::mem::take(response.body_mut());
     *response.body_mut() = match body {
         ProxyBody::Full(Some(bytes)) => match encoder.whole(&bytes) {
             Ok(compressed) => ProxyBody::full(compressed.into()),

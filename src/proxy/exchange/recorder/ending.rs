@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use tradewind_model::lock::Locked;
 use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_model::reports::outcome_counts::{Symptom, TargetError};
+use tradewind_model::reports::places::RequestSample;
 use tradewind_platform::telemetry::request_record::{Outcome, RequestRecord};
 
 use super::{RequestRecorder, Role};
@@ -40,7 +41,24 @@ impl RequestRecorder {
         self.count_symptom(record);
         if let Some(route) = self.route.get() {
             route.payload.stats.counters.ended();
+            if let Some(sample) = self.sample.take() {
+                self.complete_sample(*sample, route, record);
+            }
         }
+    }
+
+    #[cold]
+    fn complete_sample(&self, sample: RequestSample, route: &ActiveRoute, record: &RequestRecord) {
+        let upstream =
+            if record.attempts > 0 { route.payload.upstreams.get(self.target.get()) } else { None };
+        route.payload.stats.counters.symptoms().add_sample(RequestSample {
+            target: upstream.map(|it| it.known.endpoint.address.to_string()),
+            replica: upstream.and_then(Upstream::replica),
+            filter: record.refusal.and_then(|refusal| refusal.filter),
+            status: record.status,
+            symptom: self.symptom(record),
+            ..sample
+        });
     }
 
     #[inline]

@@ -53,7 +53,7 @@ function traffic(groups, total, view) {
       h("th", { scope: "col", class: "number total" }, "req/s"),
       regions.map((region) => h("th", { scope: "col", class: "from" },
         h("bdi", { title: regionName(region.name) }, regionName(region.name)),
-        h("small", {}, count(region.requestsPerSecond),
+        h("small", {}, region.trafficUnknown ? "unknown" : count(region.requestsPerSecond),
           isWide && region.drained ? ", drained" : ""))))),
     h("tbody", {}, groups.flatMap((group) =>
       (isGrouped ? groupRows(group, view) : singleRows(group, view)))));

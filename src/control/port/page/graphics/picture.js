@@ -150,6 +150,7 @@ function regionSummary(region) {
   if (region.nodes === 0) return ["off", "only targets"];
   if (region.drained) return ["off", "drained"];
   if (isNotReady(region)) return ["warn", "not ready"];
+  if (region.trafficUnknown) return ["warn", "traffic unknown"];
   return ["off", `${count(region.requestsPerSecond)} req/s`];
 }
 

@@ -32,7 +32,8 @@ const columns = (fleet) => [
     (region.drained ? state("off", "drained") : state("warn", "not ready")) },
   { title: "why", kind: "why", cell: (region) =>
     (region.drained ? whoDrained(region.drained) : whyNotReady(region)) },
-  { title: "req/s still arrive", kind: "number", cell: (region) => count(region.requestsPerSecond) },
+  { title: "req/s still arrive", kind: "number",
+    cell: (region) => (region.trafficUnknown ? "unknown" : count(region.requestsPerSecond)) },
   { title: "to bring its clients back", kind: "wide", cell: (region) =>
     region.drained && actionOrCommand("undrainRegion", { region: region.name }, fleet) },
 ];

@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Figures {
+    /// True if none of the nodes reports its traffic, so that a 0 means nothing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub traffic_unknown: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requests_per_second: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -51,6 +54,20 @@ pub struct TargetEntry {
     /// The latency that the nodes of each region expect, if this target alone was asked for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub estimates_ms: Option<BTreeMap<String, f64>>,
+    /// Only in the list of targets, for a name with several addresses.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub replicas: Vec<ReplicaEntry>,
+}
+
+/// One address of a target.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ReplicaEntry {
+    pub address: String,
+    /// `ok`, `down`, `ejected` or `out_of_service`.
+    pub state: String,
+    /// The nodes that do not use it.
+    pub unused_at: Vec<String>,
 }
 
 /// A rule that has a target, and the requests that it sends there.

@@ -270,7 +270,10 @@ fn a_shared_target_names_the_rule_for_which_it_fails_first() {
     }
     let list = selected(json!({ "list": "targets" }), &both, &traffic, 1, at(20));
     let (shared, users) = (&list["targets"][0], &list["targets"][0]["usedBy"]);
-    assert_eq!(shared["fault"], "for wiki, 1 node does not use it");
+    assert!(
+        shared["fault"].as_str().unwrap().starts_with("for wiki, it is not used at "),
+        "{shared}"
+    );
     assert_eq!((&users[0]["rule"], &users[0]["failing"]), (&json!("wiki"), &json!(true)));
     assert_eq!((&users[1]["rule"], &users[1]["failing"]), (&json!("shop"), &Value::Null));
 }

@@ -5,8 +5,11 @@ use serde::{Deserialize, Serialize};
 use tradewind_model::ledger::head::{Beacon, Position, SignedHead};
 use tradewind_model::protocol::digest::DigestDetails;
 use tradewind_model::protocol::follow::RejectedRule;
-use tradewind_model::protocol::report_details::{MAX_SIGHTED_REJECTIONS, MAX_SIGHTINGS, Sighting};
-use tradewind_proto::codecs::{AtMost, Millis, Optional, Reason};
+use tradewind_model::protocol::report_details::{
+    MAX_SIGHTED_REJECTIONS, MAX_SIGHTED_SUMMARIES, MAX_SIGHTINGS, MAX_SUMMARY_BYTES, Sighting,
+    SignedSummary,
+};
+use tradewind_proto::codecs::{AtMost, Millis, Optional, ReadFirst, Reason};
 use tradewind_proto::convert::Field;
 use tradewind_proto::error::WireError;
 use tradewind_proto::{field, message};
@@ -47,6 +50,15 @@ struct SightingJson {
     rejected: Option<Vec<RejectedJson>>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_alarm: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    summaries: Vec<SignedSummaryJson>,
+}
+
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+struct SignedSummaryJson {
+    made: u64,
+    encoded: Binary,
+    signature: Binary,
 }
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
@@ -62,7 +74,12 @@ message!(Sighting as SightingJson {
     position: Position { epoch, revision },
     rejected = Optional(AtMost(MAX_SIGHTED_REJECTIONS)),
     has_alarm,
+    summaries = ReadFirst(MAX_SIGHTED_SUMMARIES),
 });
+message!(
+    SignedSummary as SignedSummaryJson { made, encoded, signature },
+    read = |summary, _| field::at_most(summary.encoded.len(), MAX_SUMMARY_BYTES, "summaries")
+);
 message!(RejectedRule as RejectedJson { id, version, why = Reason });
 message!(DigestDetails as DetailsJson {
     is_live: live,

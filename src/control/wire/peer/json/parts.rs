@@ -113,6 +113,9 @@ fields! {
     PublicKey as Binary: |it| Binary::of(&it.0), |wire, name| wire.exact(name).map(PublicKey);
     Signature as Binary: |it| Binary::of(&it.0), |wire, name| wire.exact(name).map(Signature);
     Fingerprint as Binary: |it| Binary::of(&it.0), |wire, name| wire.exact(name).map(Fingerprint);
+    bytes::Bytes as Binary:
+        |it| Binary::of(it),
+        |wire, name| STANDARD.decode(&wire.0).map(Into::into).map_err(|_| WireError::Invalid(name));
     [u8; 32] as Binary: |it| Binary::of(it), |wire, name| wire.exact(name);
     OverrideBuckets as Binary: |buckets| {
         Binary::of(&buckets.0.iter().flat_map(|hash| hash.to_be_bytes()).collect::<Vec<u8>>())

@@ -14,7 +14,8 @@ use tradewind_model::reports::connections::{ConnectionFault, Connections, TlsHos
 use tradewind_model::reports::expiry::{FileCertificate, FileCertificates};
 use tradewind_model::reports::latencies::{BUCKETS, Latencies};
 use tradewind_model::reports::outcome_counts::TargetError;
-use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes, RuleOutcomes};
+use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes, RuleOutcomes, Symptom};
+use tradewind_model::reports::places::{Dimension, Place, ReplicaFault, ReplicaSet, RulePlaces};
 use tradewind_model::reports::refusal::{
     RefusalCause, RefusalReason, RefusalSummary, Refusals, RuleRefusals, SiteRequests,
     StatusClasses,
@@ -203,6 +204,20 @@ fn outcomes_arrive_beside_a_full_summary_on_a_stream_and_within_its_size_at_neig
             }],
             redirects: true,
         },
+        lists_all_checks: true,
+        places: vec![RulePlaces {
+            rule: RuleId::parse("shop").unwrap(),
+            places: vec![Place {
+                symptom: Symptom::Failed,
+                dimension: Dimension::Path,
+                value: "POST /checkout".to_owned(),
+                is_mostly_bad: true,
+            }],
+        }],
+        replicas: vec![ReplicaSet {
+            url: "http://web".to_owned(),
+            replicas: vec![([10, 0, 0, 1].into(), Some(ReplicaFault::Down))],
+        }],
         planned_downtimes: vec!["http://10.1.0.11:8080".to_owned()],
         failing_checks: vec![("http://10.1.0.10:8080".to_owned(), "status 404".to_owned())],
         cookies: vec![RuleCookies {

@@ -1,0 +1,56 @@
+//! Whether one part of the requests is much worse than the rest.
+
+/// The part of all bad requests that a place must have. Healthy places have some, too.
+const MIN_PART: f64 = 0.7;
+/// Its share of bad requests must be this many times that of its peers.
+const MIN_RATIO: f64 = 4.0;
+/// The log-likelihood ratio of a G-test that chance reaches once in 15,000 times.
+const MIN_EVIDENCE: f64 = 8.0;
+
+/// Requests, of which some are bad.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Counts {
+    pub(crate) requests: f64,
+    pub(crate) bad: f64,
+}
+
+impl Counts {
+    pub(super) fn share(self) -> f64 {
+        if self.bad > 0.0 { (self.bad / self.requests).min(1.0) } else { 0.0 }
+    }
+
+    pub(super) fn plus(self, more: Counts) -> Counts {
+        Counts { requests: self.requests + more.requests, bad: self.bad + more.bad }
+    }
+
+    pub(super) fn minus(self, part: Counts) -> Counts {
+        Counts {
+            requests: (self.requests - part.requests).max(0.0),
+            bad: (self.bad - part.bad).max(0.0),
+        }
+    }
+
+    pub(super) fn times(self, factor: f64) -> Counts {
+        Counts { requests: self.requests * factor, bad: self.bad * factor }
+    }
+
+    /// Whether these have nearly all of the bad requests, while their peers were fine at the same time.
+    pub(super) fn stands_out(self, peers: Counts, all_bad: f64) -> bool {
+        let evidence =
+            || self.log_likelihood() + peers.log_likelihood() - self.plus(peers).log_likelihood();
+        self.bad >= all_bad * MIN_PART
+            && self.share() >= peers.share() * MIN_RATIO
+            && evidence() >= MIN_EVIDENCE
+    }
+
+    /// Whether so many good requests in a row show that these are no longer bad.
+    pub(super) fn has_recovered(self, good: f64) -> bool {
+        let before = Counts { requests: (self.requests - good).max(self.bad), ..self };
+        good * before.share() >= MIN_EVIDENCE
+    }
+
+    fn log_likelihood(self) -> f64 {
+        let counts = [self.bad, self.requests - self.bad].into_iter().filter(|count| *count > 0.0);
+        counts.map(|count| count * (count / self.requests).ln()).sum()
+    }
+}

@@ -1,0 +1,253 @@
+//! Where the bad requests of one rule are in the whole fleet.
+//!
+//! It keeps nothing for a rule without bad requests, and only those nodes and regions that have a
+//! noticeable part of them. So memory does not grow with the number of nodes.
+
+use std::collections::BTreeMap;
+
+use tradewind_model::ids::NodeId;
+use tradewind_model::reports::outcome_counts::Symptom;
+use tradewind_model::reports::places::{Dimension, Place};
+
+use super::contrast::Counts;
+use super::samples::REPEAT_SECONDS;
+use crate::detector::{Incident, MIN_BASELINE, MIN_SILENCE, RECENT_BAD};
+
+/// What remains of the counts after a second, with many bad requests and with few.
+const FAST_DECAY: f64 = 0.8;
+const SLOW_DECAY: f64 = 0.97;
+/// A node or region with a smaller part of the bad requests is forgotten, and so are fewer bad requests.
+const MIN_PART: f64 = 0.02;
+const MIN_BAD: f64 = 0.3;
+/// The nodes whose places are kept.
+const MAX_WITNESSES: usize = 16;
+/// From this share of failures on, a node or region is a problem, however small it is.
+const FAILING_SHARE: f64 = 0.25;
+/// A path that fails is an error from this share of the rule's requests on.
+const ERROR_SHARE: f64 = 0.01;
+/// Failures have ended once so many of them are overdue.
+const MISSED_FAILURES: f64 = 2.0;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Locator {
+    splits: BTreeMap<Symptom, Split>,
+    /// What each node has found, and the second in which it said so.
+    witnesses: BTreeMap<NodeId, (u64, Vec<Place>)>,
+    /// Since when nodes name a path at which most requests fail.
+    path_fails_since: Option<u64>,
+}
+
+/// What is known about the requests with one symptom.
+#[derive(Debug, Default)]
+pub(crate) struct Location<'a>(BTreeMap<Dimension, &'a str>);
+
+/// The recent requests, and those of them with one symptom.
+#[derive(Clone, Debug, Default)]
+struct Split {
+    all: Part,
+    /// By node and by region.
+    parts: [BTreeMap<String, Part>; 2],
+    /// The last second with requests.
+    second: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Part {
+    counts: Counts,
+    /// The requests of the whole rule before this part's first bad one. They are not its peers.
+    before: Counts,
+    /// The time that `counts` covers.
+    seconds: f64,
+    /// The first and the last second with a bad request, and the good requests since then.
+    since: u64,
+    last: u64,
+    good_in_a_row: f64,
+}
+
+impl Locator {
+    /// Counts the requests of a node in this region.
+    pub(crate) fn count(
+        &mut self,
+        origin: (&NodeId, &str),
+        symptom: Symptom,
+        requests: u64,
+        bad: u64,
+        second: u64,
+    ) {
+        if bad > 0 {
+            self.splits.entry(symptom).or_insert_with(|| Split { second, ..Split::default() });
+        }
+        let Some(split) = self.splits.get_mut(&symptom) else { return };
+        split.count(origin, Counts { requests: requests.max(bad) as f64, bad: bad as f64 }, second);
+        if split.all.counts.bad < MIN_BAD {
+            self.splits.remove(&symptom);
+        }
+    }
+
+    /// Takes what a node has found in its own requests.
+    pub(crate) fn hear(&mut self, node: &NodeId, places: &[Place], second: u64) {
+        self.witnesses.retain(|other, (heard, _)| other != node && is_current(*heard, second));
+        if !places.is_empty() && self.witnesses.len() < MAX_WITNESSES {
+            self.witnesses.insert(node.clone(), (second, places.to_vec()));
+        }
+        self.path_fails_since =
+            self.has_failing_path(second).then(|| self.path_fails_since.unwrap_or(second));
+    }
+
+    pub(crate) fn locate(&self, symptom: Symptom, second: u64) -> Location<'_> {
+        let mut votes: BTreeMap<(Dimension, &str), usize> = BTreeMap::new();
+        for place in self.reported(symptom, second) {
+            *votes.entry((place.dimension, &place.value)).or_default() += 1;
+        }
+        let voters =
+            self.reported(symptom, second).filter(|it| it.dimension == Dimension::Status).count();
+        let agreed =
+            votes.into_iter().filter(|(_, count)| count * 2 > voters).map(|(place, _)| place);
+        let origin = self.splits.get(&symptom).and_then(Split::origin);
+        Location(agreed.chain(origin.map(|(dimension, name, _)| (dimension, name))).collect())
+    }
+
+    /// The lasting failures of one node, region or path, even if they are few for the whole rule.
+    pub(crate) fn local_failures(&self, second: u64) -> Option<Incident> {
+        let split = self.splits.get(&Symptom::Failed)?;
+        let share = split.all.counts.share();
+        let origin = split.origin().filter(|(.., part)| part.counts.share() >= FAILING_SHARE);
+        let (part, since) = match origin {
+            Some((.., part)) => (part, part.since),
+            None if self.has_failing_path(second) => (&split.all, self.path_fails_since?),
+            None => return None,
+        };
+        let rate = part.counts.bad / part.seconds;
+        let is_going_on = second <= part.last + MIN_SILENCE + (MISSED_FAILURES / rate) as u64;
+        let has_lasted = part.last >= since + MIN_SILENCE
+            && (origin.is_none() || part.counts.bad >= MIN_BASELINE);
+        (is_going_on && has_lasted).then_some(Incident {
+            since,
+            found: since + MIN_SILENCE,
+            last: part.last,
+            is_certain: origin.is_some() || share >= ERROR_SHARE,
+            share,
+            share_before: 0.0,
+            lost: share,
+            rate,
+        })
+    }
+
+    fn has_failing_path(&self, second: u64) -> bool {
+        self.reported(Symptom::Failed, second)
+            .any(|it| it.dimension == Dimension::Path && it.is_mostly_bad)
+    }
+
+    fn reported(&self, symptom: Symptom, second: u64) -> impl Iterator<Item = &Place> {
+        let current = self.witnesses.values().filter(move |(heard, _)| is_current(*heard, second));
+        current.flat_map(|(_, places)| places).filter(move |place| place.symptom == symptom)
+    }
+}
+
+fn is_current(heard: u64, second: u64) -> bool {
+    second <= heard + REPEAT_SECONDS + MIN_SILENCE
+}
+
+impl<'a> Location<'a> {
+    pub(crate) fn value(&self, dimension: Dimension) -> Option<&'a str> {
+        self.0.get(&dimension).copied()
+    }
+
+    /// Such as `node iad1` or `region iad`.
+    pub(crate) fn origin(&self) -> Option<String> {
+        self.first_of([Dimension::Node, Dimension::Region])
+    }
+
+    /// Such as `target http://web` or `replica 10.0.0.7 of http://web`.
+    pub(crate) fn server(&self) -> Option<String> {
+        self.first_of([Dimension::Replica, Dimension::Target])
+    }
+
+    /// Clauses that each begin with a semicolon. They leave out a server that the text `beside` them names.
+    pub(crate) fn text(&self, beside: &str) -> String {
+        let is_named = self.value(Dimension::Replica).is_none()
+            && self.value(Dimension::Target).is_some_and(|url| beside.contains(url));
+        let places = [
+            self.value(Dimension::Path).map(|path| format!("for {path}")),
+            self.origin().map(|origin| format!("at {origin}")),
+            if is_named { None } else { self.server().map(|server| format!("at {server}")) },
+        ];
+        let places: Vec<String> = places.into_iter().flatten().collect();
+        let mut text =
+            if places.is_empty() { String::new() } else { format!("; only {}", places.join(", ")) };
+        text.extend(self.value(Dimension::Network).map(|it| format!("; most come from {it}")));
+        text
+    }
+
+    fn first_of(&self, dimensions: [Dimension; 2]) -> Option<String> {
+        dimensions.into_iter().find_map(|it| Some(format!("{} {}", it.as_str(), self.value(it)?)))
+    }
+}
+
+impl Split {
+    fn count(&mut self, (node, region): (&NodeId, &str), new: Counts, second: u64) {
+        self.decay_until(second);
+        for (parts, name) in self.parts.iter_mut().zip([node.as_str(), region]) {
+            if new.bad > 0.0 && !name.is_empty() && !parts.contains_key(name) {
+                parts.insert(
+                    name.to_owned(),
+                    Part { before: self.all.counts, since: second, ..Part::default() },
+                );
+            }
+            if let Some(part) = parts.get_mut(name) {
+                part.count(new, second);
+            }
+        }
+        self.all.count(new, second);
+    }
+
+    fn decay_until(&mut self, second: u64) {
+        if second <= self.second {
+            return;
+        }
+        let seconds = (second - std::mem::replace(&mut self.second, second)) as f64;
+        let surplus = (RECENT_BAD / self.all.counts.bad).clamp(FAST_DECAY.powf(seconds), 1.0);
+        let factor = surplus * SLOW_DECAY.powf(seconds);
+        self.all.decay(factor, seconds);
+        let least = (self.all.counts.bad * MIN_PART).max(MIN_BAD);
+        for parts in &mut self.parts {
+            parts.values_mut().for_each(|part| part.decay(factor, seconds));
+            parts.retain(|_, part| {
+                part.counts.bad >= least && !part.counts.has_recovered(part.good_in_a_row)
+            });
+        }
+    }
+
+    /// The node that stands out, or else the region.
+    fn origin(&self) -> Option<(Dimension, &str, &Part)> {
+        let all = self.all.counts;
+        let stands_out = |part: &Part| {
+            part.counts.stands_out(all.minus(part.before).minus(part.counts), all.bad)
+        };
+        [Dimension::Node, Dimension::Region].into_iter().zip(&self.parts).find_map(
+            |(dimension, parts)| {
+                let (name, part) = parts.iter().find(|(_, part)| stands_out(part))?;
+                Some((dimension, name.as_str(), part))
+            },
+        )
+    }
+}
+
+impl Part {
+    fn count(&mut self, new: Counts, second: u64) {
+        self.counts = self.counts.plus(new);
+        self.seconds = self.seconds.max(1.0);
+        self.good_in_a_row += new.requests;
+        if new.bad > 0.0 {
+            self.last = second;
+            self.good_in_a_row = 0.0;
+        }
+    }
+
+    fn decay(&mut self, factor: f64, seconds: f64) {
+        self.counts = self.counts.times(factor);
+        self.before = self.before.times(factor);
+        self.good_in_a_row *= factor;
+        self.seconds = self.seconds * factor + seconds;
+    }
+}

@@ -1,0 +1,188 @@
+//! What the bad requests of one rule have in common at one node, from its last requests.
+//!
+//! The result is reported when it changes, so the usual 404s of a healthy rule cost a few bytes a second.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use tradewind_model::moment::Moment;
+use tradewind_model::reports::outcome_counts::Symptom;
+use tradewind_model::reports::places::{Dimension, Place, RequestSample};
+
+use super::contrast::Counts;
+use crate::detector::second;
+
+const MAX_SAMPLES: usize = 600;
+/// A symptom is examined by its last requests, of which there have to be some.
+const MAX_BAD: usize = 30;
+const MIN_BAD: usize = 3;
+/// A rarer symptom is only reported for a place that fails. Half of this keeps it reported.
+const MIN_SHARE: f64 = 0.06;
+/// A list is repeated after this time, and a symptom has ended after it.
+pub(super) const REPEAT_SECONDS: u64 = 30;
+/// A narrower value is preferred if it has this part of the bad requests of the wider one.
+const SIMILAR_PART: f64 = 0.9;
+/// The part of the bad requests from which a network is named.
+const COMMON_PART: f64 = 0.6;
+
+/// The last sampled requests of one rule.
+#[derive(Clone, Debug, Default)]
+pub struct RuleSamples {
+    /// The oldest first, each with its second.
+    samples: VecDeque<(u64, RequestSample)>,
+    reported: Vec<Place>,
+    reported_at: u64,
+}
+
+/// The requests since the first of the last ones with a symptom.
+struct Window<'a> {
+    symptom: Symptom,
+    samples: Vec<&'a RequestSample>,
+    bad: usize,
+}
+
+impl RuleSamples {
+    /// Adds the requests since the last summary, and returns the places if they have to be reported.
+    pub fn update(&mut self, new: Vec<RequestSample>, now: Moment) -> Option<Vec<Place>> {
+        let second = second(now);
+        let is_unchanged = self.reported.is_empty() && new.iter().all(|it| it.symptom.is_none());
+        self.samples.extend(new.into_iter().map(|sample| (second, sample)));
+        self.samples.drain(..self.samples.len().saturating_sub(MAX_SAMPLES));
+        if is_unchanged {
+            return None;
+        }
+        let windows = Symptom::ALL.into_iter().filter_map(|symptom| self.window(symptom, second));
+        let places: Vec<Place> = windows
+            .flat_map(|window| {
+                window.places(self.reported.iter().any(|it| it.symptom == window.symptom))
+            })
+            .collect();
+        if places == self.reported
+            && (places.is_empty() || second < self.reported_at + REPEAT_SECONDS)
+        {
+            return None;
+        }
+        self.reported.clone_from(&places);
+        self.reported_at = second;
+        Some(places)
+    }
+
+    fn window(&self, symptom: Symptom, second: u64) -> Option<Window<'_>> {
+        let all = self.samples.iter().enumerate().rev();
+        let mut bad: Vec<(usize, u64)> = all
+            .filter(|(_, (_, it))| it.symptom == Some(symptom))
+            .map(|(index, (at, _))| (index, *at))
+            .take(MAX_BAD)
+            .collect();
+        // A quiet rule may have had its earlier ones long before this fault.
+        let recent = bad.iter().filter(|(_, at)| at + REPEAT_SECONDS >= second).count();
+        bad.truncate(recent.max(MIN_BAD + 1));
+        let (first, _) = bad.last().filter(|_| recent > 0 && bad.len() >= MIN_BAD)?;
+        Some(Window {
+            symptom,
+            samples: self.samples.range(first..).map(|(_, it)| it).collect(),
+            bad: bad.len(),
+        })
+    }
+}
+
+impl Window<'_> {
+    fn places(&self, was_reported: bool) -> Vec<Place> {
+        let min_share = if was_reported { MIN_SHARE / 2.0 } else { MIN_SHARE };
+        let is_frequent = self.bad as f64 >= self.samples.len() as f64 * min_share;
+        if !is_frequent && self.symptom != Symptom::Failed {
+            return Vec::new();
+        }
+        let dimensions = [Dimension::Path, Dimension::Replica, Dimension::Target];
+        let mut places: Vec<Place> =
+            dimensions.into_iter().filter_map(|it| self.standing_out(it)).collect();
+        if places.is_empty() && !is_frequent {
+            return places;
+        }
+        let is_of_clients = matches!(self.symptom, Symptom::Refused | Symptom::Rejected);
+        for dimension in [Dimension::Status, Dimension::Filter, Dimension::Network] {
+            let Some((value, count)) = self.commonest(dimension) else { continue };
+            if dimension != Dimension::Network
+                || is_of_clients && count >= self.bad as f64 * COMMON_PART
+            {
+                places.push(Place {
+                    symptom: self.symptom,
+                    dimension,
+                    value,
+                    is_mostly_bad: false,
+                });
+            }
+        }
+        places
+    }
+
+    fn is_bad(&self, sample: &RequestSample) -> bool {
+        sample.symptom == Some(self.symptom)
+    }
+
+    /// The value with the most bad requests, and their number.
+    fn commonest(&self, dimension: Dimension) -> Option<(String, f64)> {
+        let mut counts: BTreeMap<(usize, String), f64> = BTreeMap::new();
+        for sample in self.samples.iter().filter(|it| self.is_bad(it)) {
+            for key in values(sample, dimension).into_iter().enumerate() {
+                *counts.entry(key).or_default() += 1.0;
+            }
+        }
+        let most = counts.values().copied().fold(0.0, f64::max);
+        let ((_, value), count) =
+            counts.into_iter().rfind(|(_, count)| *count >= most * SIMILAR_PART)?;
+        Some((value, count))
+    }
+
+    fn standing_out(&self, dimension: Dimension) -> Option<Place> {
+        let (value, _) = self.commonest(dimension)?;
+        let (mut own, mut peers, mut good_in_a_row) = (Counts::default(), Counts::default(), 0.0);
+        for sample in &self.samples {
+            let one = Counts { requests: 1.0, bad: f64::from(self.is_bad(sample)) };
+            let values = values(sample, dimension);
+            if values.contains(&value) {
+                own = own.plus(one);
+                good_in_a_row = if self.is_bad(sample) { 0.0 } else { good_in_a_row + 1.0 };
+            } else if !values.is_empty() && (self.is_bad(sample) || sample.symptom.is_none()) {
+                peers = peers.plus(one);
+            }
+        }
+        let is_place = own.stands_out(peers, self.bad as f64) && !own.has_recovered(good_in_a_row);
+        is_place.then(|| Place {
+            symptom: self.symptom,
+            dimension,
+            value,
+            is_mostly_bad: own.share() >= 0.5,
+        })
+    }
+}
+
+/// The values that a request has in a dimension, the widest first.
+fn values(sample: &RequestSample, dimension: Dimension) -> Vec<String> {
+    let RequestSample { path, client, target, replica, filter, status, .. } = sample;
+    match dimension {
+        Dimension::Path => {
+            let prefixes = path.match_indices([' ', '/']).map(|(at, _)| &path[..at]);
+            prefixes
+                .chain([path.as_str()])
+                .filter(|it| !it.ends_with(' '))
+                .map(str::to_owned)
+                .collect()
+        }
+        Dimension::Replica => Vec::from_iter(
+            target.as_ref().zip(*replica).map(|(url, address)| format!("{address} of {url}")),
+        ),
+        Dimension::Target => Vec::from_iter(target.clone()),
+        Dimension::Status => vec![if *status >= 300 { *status } else { 0 }.to_string()],
+        Dimension::Filter => Vec::from_iter(filter.map(str::to_owned)),
+        Dimension::Network => match client.to_canonical() {
+            IpAddr::V4(it) => [16, 24]
+                .map(|bits| format!("{}/{bits}", it & Ipv4Addr::from_bits(!0 << (32 - bits))))
+                .into(),
+            IpAddr::V6(it) => [32, 48]
+                .map(|bits| format!("{}/{bits}", it & Ipv6Addr::from_bits(!0 << (128 - bits))))
+                .into(),
+        },
+        Dimension::Node | Dimension::Region => Vec::new(),
+    }
+}

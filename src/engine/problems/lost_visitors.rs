@@ -1,0 +1,136 @@
+//! Nodes and regions whose visitors have vanished while other nodes keep theirs, as behind a closed port.
+
+use std::collections::BTreeMap;
+
+use tradewind_model::ids::NodeId;
+use tradewind_model::moment::Moment;
+
+use crate::detector::{Incident, MIN_SILENCE, second};
+use crate::fleet::node_state::Severity;
+use crate::fleet::problem::{Finding, Next, named};
+use crate::traffic::fleet_traffic::{FleetTraffic, STEP};
+
+/// The part of its requests that a node has lost. Health checks and open connections remain.
+const LOST_SHARE: f64 = 0.75;
+/// The visitors have moved to other nodes if the fleet lacks less than this part of their requests.
+const MISSING_SHARE: f64 = 0.5;
+/// The steps before and after the loss whose requests are compared.
+const COMPARED_STEPS: usize = 6;
+
+/// One problem for each region with such nodes. `is_drained` gets a node and its region.
+pub fn lost_visitors(
+    traffic: &FleetTraffic,
+    is_drained: impl Fn(&NodeId, &str) -> bool,
+    now: Moment,
+) -> Vec<Finding> {
+    let second = second(now);
+    let mut regions: BTreeMap<&str, Vec<(&NodeId, Incident)>> = BTreeMap::new();
+    let mut visited = Vec::new();
+    for (node, summary) in traffic.nodes(now) {
+        let watch =
+            traffic.outcomes.nodes.get(node).filter(|it| it.is_reporting(summary.window, second));
+        let Some(watch) = watch else { continue };
+        let causes = [&watch.shed, &watch.unrouted, &watch.refused_connections, &watch.unusable];
+        let is_explained = || {
+            summary.not_ready.is_some()
+                || is_drained(node, &summary.region)
+                || causes.iter().any(|it| it.incident(second).is_some())
+        };
+        match watch.visitors.incident(second) {
+            // When all nodes lose their visitors, that shows a little later at some.
+            Some(loss)
+                if loss.lost >= LOST_SHARE
+                    && second >= loss.found + MIN_SILENCE / 2
+                    && !is_explained() =>
+            {
+                regions.entry(&summary.region).or_default().push((node, loss));
+            }
+            Some(_) => {}
+            None => visited.push((summary.region.as_str(), watch.visitors.last_second())),
+        }
+    }
+    regions.retain(|_, lost| visited.iter().any(|(_, last)| *last > lost[0].1.found));
+    let missing = regions.values().flatten().map(|(_, loss)| loss.rate).sum::<f64>();
+    let problem = |(region, lost): (&str, Vec<(&NodeId, Incident)>)| {
+        let loss = lost[0].1;
+        let rate: f64 = lost.iter().map(|(_, loss)| loss.rate).sum();
+        let decrease = fleet_decrease(traffic, loss.since, now);
+        let has_moved = decrease.is_some_and(|it| it < missing * MISSING_SHARE);
+        let mut subject =
+            named(&Vec::from_iter(lost.iter().map(|(node, _)| node.as_str())), "nodes");
+        if lost.len() > 1 && !region.is_empty() && visited.iter().all(|(it, _)| *it != region) {
+            subject = format!("region {region}");
+        }
+        let others = if has_moved {
+            "they seem to have moved to other nodes"
+        } else {
+            "other nodes keep theirs"
+        };
+        let text =
+            format!("{subject}: visitors with {rate:.1} requests/s no longer arrive; {others}");
+        let next = Next::advise(
+            "check the firewall before the client ports, the load balancer and DNS",
+            "tradewind top",
+        );
+        let is_certain = loss.is_certain && decrease.is_some() && !has_moved;
+        let severity = if is_certain { Severity::Warning } else { Severity::Notice };
+        let mut found = Finding::new(severity, "visitors_lost", text, next);
+        found.affected = if is_certain { rate } else { 0.0 };
+        found.region = (!region.is_empty()).then(|| region.to_owned());
+        found.with_nodes(lost.iter().map(|(node, _)| *node)).with_since(loss.began())
+    };
+    regions.into_iter().map(problem).collect()
+}
+
+/// By how many requests a second the traffic of the whole fleet fell in this second.
+fn fleet_decrease(traffic: &FleetTraffic, since: u64, now: Moment) -> Option<f64> {
+    let requests: Vec<u64> =
+        traffic.hour(now).iter().map(|step| step.map_or(0, |it| it.requests.answered)).collect();
+    let steps_ago = second(now) / STEP.as_secs() - since / STEP.as_secs();
+    let at = requests.len().checked_sub(steps_ago as usize)?;
+    // The first step of all is incomplete.
+    let before = requests.get(at.saturating_sub(COMPARED_STEPS).max(1)..at)?;
+    let after = requests.get(at + 1..requests.len().min(at + 1 + COMPARED_STEPS))?;
+    let rate = |steps: &[u64]| {
+        Some(steps.iter().sum::<u64>().checked_div(steps.len() as u64)? as f64 / STEP.as_secs_f64())
+    };
+    Some(rate(before)? - rate(after)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tradewind_model::reports::traffic::{Requests, TrafficSummary};
+    use tradewind_model::samples::s;
+
+    use super::*;
+
+    /// After 100 s with 30 requests a second each, two nodes report these numbers.
+    fn severities(after: [Option<u64>; 2], is_drained: bool) -> Vec<Severity> {
+        let mut traffic = FleetTraffic::default();
+        for second in 0..140 {
+            for (name, later) in ["fra", "iad"].into_iter().zip(after) {
+                let Some(answered) = (if second < 100 { Some(30) } else { later }) else {
+                    continue;
+                };
+                let summary = TrafficSummary {
+                    window: Duration::from_secs(1),
+                    total: Requests { answered, failed: 0 },
+                    ..Default::default()
+                };
+                traffic.add_summary(&NodeId::parse(name).unwrap(), name, &summary, None, s(second));
+            }
+        }
+        lost_visitors(&traffic, |_, _| is_drained, s(140)).iter().map(|it| it.severity).collect()
+    }
+
+    #[test]
+    fn only_visitors_who_vanish_at_one_place_without_a_reason_are_a_warning() {
+        assert_eq!(severities([Some(30), Some(1)], false), [Severity::Warning]);
+        assert_eq!(severities([Some(60), Some(0)], false), [Severity::Notice], "they have moved");
+        assert_eq!(severities([Some(30), Some(0)], true), [], "it is drained");
+        assert_eq!(severities([Some(0), Some(0)], false), [], "they have left everywhere");
+        assert_eq!(severities([Some(30), None], false), [], "only its reports are missing");
+    }
+}

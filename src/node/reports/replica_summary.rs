@@ -1,0 +1,86 @@
+//! Chooses the names whose replicas a summary lists: all with news, and the others in turn.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use tradewind_model::reports::places::{ReplicaFault, ReplicaSet};
+use tradewind_model::rule::TargetAddress;
+
+/// The addresses in one summary.
+const MAX_ADDRESSES: usize = 160;
+/// An orchestrator that has just started lacks the unchanged names. Each address of such a name pauses
+/// their turns for this many summaries, which keeps them at about eight bytes a summary.
+const PAUSE_PER_ADDRESS: usize = 3;
+
+/// The replicas of one name.
+pub(super) type Replicas = BTreeMap<IpAddr, Option<ReplicaFault>>;
+
+#[derive(Default)]
+pub(super) struct ReplicaSummarizer {
+    /// What was last sent of each name, and in which summary.
+    sent: BTreeMap<Arc<TargetAddress>, (Replicas, usize)>,
+    number: usize,
+    next_turn: usize,
+}
+
+impl ReplicaSummarizer {
+    /// `current` has all targets that were read. Those with one address have no replicas.
+    pub(super) fn summarize(
+        &mut self,
+        mut current: BTreeMap<Arc<TargetAddress>, Replicas>,
+    ) -> Vec<ReplicaSet> {
+        self.number += 1;
+        self.sent.retain(|name, (replicas, _)| current.contains_key(name) && !replicas.is_empty());
+        current.retain(|name, replicas| !replicas.is_empty() || self.sent.contains_key(name));
+        let mut all = Vec::from_iter(current);
+        all.sort_by_cached_key(|(name, replicas)| {
+            (!self.is_news(name, replicas), self.sent.get(name).map(|(_, number)| *number))
+        });
+        let (mut listed, mut addresses) = (Vec::new(), 0);
+        for (name, replicas) in all {
+            addresses += replicas.len() + 1;
+            let is_news = self.is_news(&name, &replicas);
+            if addresses > MAX_ADDRESSES && !listed.is_empty()
+                || !is_news && self.number < self.next_turn
+            {
+                break;
+            }
+            if !is_news {
+                self.next_turn = self.number + replicas.len() * PAUSE_PER_ADDRESS;
+            }
+            listed.push(ReplicaSet {
+                url: name.to_string(),
+                replicas: replicas.clone().into_iter().collect(),
+            });
+            self.sent.insert(name, (replicas, self.number));
+        }
+        listed
+    }
+
+    fn is_news(&self, name: &TargetAddress, replicas: &Replicas) -> bool {
+        replicas.values().any(Option::is_some)
+            || self.sent.get(name).is_none_or(|(sent, _)| sent != replicas)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tradewind_model::samples::address;
+
+    use super::*;
+
+    #[test]
+    fn faults_and_changes_are_sent_at_once_and_healthy_names_rarely() {
+        let mut summarizer = ReplicaSummarizer::default();
+        let mut sent_in = |summaries, count: u8, fault| -> usize {
+            let replicas: Replicas = (0..count).map(|it| ([10, 0, 0, it].into(), fault)).collect();
+            let current = BTreeMap::from([(Arc::new(address(80)), replicas)]);
+            (0..summaries).map(|_| summarizer.summarize(current.clone()).len()).sum()
+        };
+        assert_eq!(sent_in(60, 4, None), 6);
+        assert_eq!(sent_in(5, 4, Some(ReplicaFault::Down)), 5);
+        assert_eq!(sent_in(1, 4, None), 1);
+        assert_eq!(sent_in(60, 0, None), 1, "the name has only one address left");
+    }
+}

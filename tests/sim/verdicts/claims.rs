@@ -1,0 +1,169 @@
+//! Draws a fault with its place, and compares the first problem with them.
+
+use std::ops::Range;
+
+use rand::RngExt;
+use tradewind_engine::fleet::node_state::Severity;
+use tradewind_engine::fleet::problem::Finding;
+use tradewind_model::ids::{NodeId, Revision};
+use tradewind_model::samples::id;
+
+use super::{BLOG, Event, Fault, PROMO, Place, RULES, SHOP, World};
+
+/// A fault, where it is, and the kind of its problem.
+fn draw_fault(seed: u64, patience: u64) -> (Fault, Place, &'static str) {
+    let faults = [
+        (Fault::Hang(patience), Place::Anywhere, "rule_hangs"),
+        (Fault::Hang(patience), Place::Node, "rule_hangs"),
+        (Fault::Hang(patience), Place::Path, "rule_hangs"),
+        (Fault::ServerError, Place::Anywhere, "rule_fails"),
+        (Fault::ServerError, Place::Node, "rule_fails"),
+        (Fault::ServerError, Place::Region, "rule_fails"),
+        (Fault::ServerError, Place::Path, "rule_fails"),
+        (Fault::ServerError, Place::Replica, "rule_fails"),
+        (Fault::GrpcError, Place::Anywhere, "rule_fails"),
+        (Fault::Lockout, Place::Anywhere, "refusals_rose"),
+        (Fault::Lockout, Place::Region, "refusals_rose"),
+        (Fault::NotFound, Place::Anywhere, "rejections_rose"),
+        (Fault::NotFound, Place::Path, "rejections_rose"),
+        (Fault::Shedding, Place::Anywhere, "node_overloaded"),
+        (Fault::DeadPod, Place::Pod, "rule_fails"),
+        (Fault::RejectingPod, Place::Pod, "rejections_rose"),
+        (Fault::Stall(patience), Place::Anywhere, "rule_hangs"),
+        (Fault::Takeover, Place::Anywhere, "rejections_rose"),
+        (Fault::RedirectLoop, Place::Anywhere, "responses_changed"),
+        (Fault::EmptyPages, Place::Anywhere, "responses_changed"),
+        (Fault::Slowness, Place::Anywhere, "rule_slow"),
+        (Fault::NoDescriptors, Place::Anywhere, "node_full"),
+        (Fault::BadCertificate, Place::Anywhere, "connections_fail"),
+        (Fault::Malformed, Place::Anywhere, "requests_unrouted"),
+        (Fault::ClosedPort, Place::Node, "visitors_lost"),
+    ];
+    faults[seed as usize % faults.len()]
+}
+
+/// Whether a problem names the place of the fault, and none for a fault that is everywhere.
+fn names_place(world: &World, fault: Fault, problem: &Finding) -> bool {
+    let is_of_node = matches!(
+        fault,
+        Fault::Shedding | Fault::NoDescriptors | Fault::BadCertificate | Fault::Malformed
+    );
+    let has = |part: &str| problem.text.contains(part);
+    match world.place {
+        Place::Anywhere if !is_of_node => !has("; only "),
+        Place::Anywhere | Place::Node => problem.node == NodeId::parse("n0"),
+        Place::Region => has("only at region fra"),
+        Place::Path => has("only for POST /checkout"),
+        Place::Pod => has(&world.pod_url(0)),
+        Place::Replica => has("only at replica 10.2.0.0 "),
+    }
+}
+
+/// The seconds until the first problem named the fault.
+fn find_fault(seed: u64) -> Option<u64> {
+    let mut world = World::new(seed);
+    let (fault, place, kind) = draw_fault(seed, world.rng.random_range(1..20));
+    let share: f64 = [0.1, 0.15, 0.3, 1.0][seed as usize % 4];
+    let share = match (fault, place) {
+        (Fault::Malformed, _) => {
+            // The load balancer is in front of all rules.
+            world.rates[BLOG..].fill(0.0);
+            1.0
+        }
+        (Fault::ServerError, Place::Path) if share == 1.0 => 0.03,
+        (_, Place::Path | Place::Pod | Place::Replica) => share.min(0.25),
+        _ => share,
+    };
+    world.run(240, SHOP..3);
+    let changed = match fault {
+        _ if place == Place::Region => None,
+        Fault::Lockout | Fault::NotFound | Fault::RedirectLoop | Fault::EmptyPages => Some(SHOP),
+        Fault::Takeover => Some(PROMO),
+        _ => None,
+    };
+    let commit = changed.map(|_| Revision(world.second));
+    world.commits[changed.unwrap_or(SHOP)].extend(commit.map(|it| it.0));
+    (world.fault, world.place) = (Some((fault, share)), place);
+    let rule = Some(id(RULES[changed.unwrap_or(SHOP)]));
+    let is_about_it =
+        |it: &Finding| it.rule == rule || it.rule.is_none() && it.node == NodeId::parse("n0");
+    let found = (3..=60).step_by(3).find(|_| {
+        world.run(3, BLOG..3);
+        world.problems().first().is_some_and(|it| {
+            let has_kind =
+                it.kind == kind || fault == Fault::RejectingPod && it.kind == "target_rejects";
+            has_kind
+                && is_about_it(it)
+                && names_place(&world, fault, it)
+                && (commit.is_none() || it.revision == commit)
+        })
+    });
+    let texts = |world: &World| Vec::from_iter(world.problems().into_iter().map(|it| it.text));
+    if found.is_none() {
+        println!("seed {seed}: missed {fault:?} of {share} at {place:?}: {:?}", texts(&world));
+    }
+    world.run(30, BLOG..3);
+    world.fault = None;
+    world.run(90, BLOG..3);
+    // A scanner that has outlasted the fault continues its incident.
+    let is_scanned = world.scanners.iter().any(|it| it.rule == SHOP);
+    assert!(
+        is_scanned || !world.problems().iter().any(is_about_it),
+        "seed {seed}: {fault:?} is not gone: {:?}",
+        texts(&world)
+    );
+    found
+}
+
+/// A fault that a scanner masks counts as missed.
+fn nine_of_ten_are_found(seeds: Range<u64>) {
+    let all = seeds.clone().count();
+    let mut seconds: Vec<u64> = seeds.filter_map(find_fault).collect();
+    seconds.sort_unstable();
+    println!(
+        "{} of {all} found, half of them within {} s",
+        seconds.len(),
+        seconds[seconds.len() / 2]
+    );
+    assert!(seconds.len() * 10 >= all * 9);
+}
+
+/// The hours with an error, as `check` sees them every five seconds.
+fn false_alarms(hours: u64) -> usize {
+    let worst = |seed| {
+        let mut world = World::new(seed);
+        let commit = if seed % 2 == 0 { Event::Redirect } else { Event::Delete };
+        let events = [Event::Lull, Event::Stop, Event::Move, Event::HandshakeScan, commit];
+        world.events = events.map(|event| (world.rng.random_range(300..3_300), event)).into();
+        let problems = (0..720).flat_map(|_| {
+            world.run(5, SHOP..3);
+            world.problems()
+        });
+        let worst = problems.min_by_key(|it| it.severity)?;
+        println!("seed {seed}: {:?} since {:?}: {}", worst.severity, worst.since, worst.text);
+        Some(worst.severity)
+    };
+    (0..hours).filter_map(worst).filter(|severity| *severity == Severity::Error).count()
+}
+
+#[test]
+fn a_fault_is_the_first_problem_within_60_s_and_gone_within_90_s() {
+    nine_of_ten_are_found(0..50);
+}
+
+#[test]
+fn an_hour_without_a_fault_raises_no_error() {
+    assert_eq!(false_alarms(2), 0);
+}
+
+#[test]
+#[ignore = "slow; run in release"]
+fn of_1000_other_faults_900_are_named_with_kind_and_place() {
+    nine_of_ten_are_found(1_000..2_000);
+}
+
+#[test]
+#[ignore = "slow; run in release"]
+fn at_most_one_of_100_hours_without_a_fault_raises_an_error() {
+    assert!(false_alarms(400) <= 4);
+}
