@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until};
 use tradewind_control::wire::fleet::document::problems::ProblemEntry;
+use tradewind_model::lock::Locked;
 
 use super::fleet::others::Others;
 use super::problems::{all_problems, describe};
@@ -31,12 +32,15 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 }
 
 async fn evaluate(shared: &Arc<Shared>) {
+    shared.fleet.traffic().resume(&shared.on_call.baselines.locked(), shared.clock.now());
     // Until the nodes have reconnected, all of them seem gone.
     sleep(MAX_INTERVAL).await;
     loop {
         let begun = Instant::now();
         let shared = shared.clone();
         let evaluation = move || {
+            let baselines = shared.fleet.traffic().baselines(shared.clock.now());
+            *shared.on_call.baselines.locked() = baselines;
             let (found, now) = (all_problems(&shared), shared.clock.wall().0);
             shared
                 .on_call

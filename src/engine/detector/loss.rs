@@ -19,6 +19,7 @@ impl Detector {
             share_before: 0.0,
             lost,
             rate: usual * lost,
+            is_resumed: false,
         })
     }
 

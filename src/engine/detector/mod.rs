@@ -36,6 +36,8 @@ pub(crate) struct Detector {
     in_deficit: Tally,
     /// The second in which chance no longer explained the deficit.
     loss_found: Option<u64>,
+    /// Whether an incident from before a restart may still be going on.
+    is_resumed: bool,
     first: u64,
     baseline_until: u64,
     run: Option<Box<Run>>,
@@ -59,6 +61,8 @@ pub(crate) struct Incident {
     pub(crate) lost: f64,
     /// Bad requests a second.
     pub(crate) rate: f64,
+    /// Whether it began before this process did.
+    pub(crate) is_resumed: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -114,6 +118,7 @@ impl Detector {
             deficit: 0.0,
             in_deficit: none,
             loss_found: None,
+            is_resumed: false,
             first: 0,
             baseline_until: 0,
             run: None,
@@ -163,7 +168,21 @@ impl Detector {
             share_before: usual.share(),
             lost: 1.0 - run.recent.good_rate() / usual.good_rate(),
             rate: run.recent.bad / run.recent.seconds,
+            is_resumed: judged.is_resumed,
         })
+    }
+
+    /// What was usual before the incident of this second, for `resume`.
+    pub(crate) fn usual_before_incident(&self, second: u64) -> Option<[f64; 5]> {
+        let Tally { seconds, good, bad, squares } = self.usual;
+        (self.is_resumed || self.incident(second).is_some())
+            .then_some([seconds, good, bad, squares[0], squares[1]])
+    }
+
+    /// Begins with what was usual for an earlier process.
+    pub(crate) fn resume(&mut self, [seconds, good, bad, squares @ ..]: [f64; 5]) {
+        self.usual = Tally { seconds, good, bad, squares };
+        self.is_resumed = true;
     }
 
     /// The share of the last requests that was bad, whether or not that is an incident.
@@ -304,6 +323,7 @@ impl Detector {
     }
 
     fn learn(&mut self, more: Tally) {
+        self.is_resumed = false;
         self.add_to_deficit(more);
         let all = self.usual.plus(more);
         self.usual = all.as_baseline();
@@ -467,7 +487,7 @@ impl Incident {
 
     /// Whether it has lasted longer than the visit of a scanner.
     pub(crate) fn outlasts_scanners(&self) -> bool {
-        self.last > self.since + MAX_SCAN_SECONDS
+        self.is_resumed || self.last > self.since + MAX_SCAN_SECONDS
     }
 
     /// Whether at least this share has been bad for a while, and still is.

@@ -129,6 +129,7 @@ impl Locator {
             share,
             share_before: 0.0,
             lost: share,
+            is_resumed: false,
             rate,
         })
     }

@@ -1,5 +1,6 @@
 //! What is wrong with single targets. Many targets with the same fault are one problem.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tradewind_model::ids::{NodeId, RuleId};
@@ -83,9 +84,7 @@ pub fn faults<'a>(
         let url = address.to_string();
         let recent = second(now).saturating_sub(WINDOW.as_secs());
         let error = traffic.outcomes.target_error(&url, recent);
-        // What nodes have reported about a target outlasts its return by one window.
-        let announced = traffic.outcomes.planned_downtimes.get(&url);
-        let is_planned = announced.is_some_and(|heard| heard + WINDOW.as_secs() >= recent)
+        let is_planned = traffic.outcomes.planned_downtimes.is_planned(&url, second(now))
             && !indispensable.contains(address);
         let replicas = unused_replicas(&traffic.replicas(&url, now));
         let kind = match target.state {
@@ -253,6 +252,8 @@ pub(super) fn findings(
         let detail = (fault.kind != Kind::Slow).then_some(&fault.text);
         alike.entry((fault.kind, detail)).or_default().push((*address, fault));
     }
+    // The text is about the first one, and the latest is the news.
+    alike.values_mut().for_each(|same| same.sort_by_key(|(_, fault)| Reverse(fault.since)));
     let groups =
         alike.values().flat_map(|same| same.chunks(if same.len() < MANY { 1 } else { same.len() }));
     groups.map(|same| finding(same, rules)).collect()

@@ -137,6 +137,14 @@ impl RefusalHistory {
         reasons.find(|reason| reason.cause == RefusalCause::ConcurrencyLimit)?.by.as_ref()
     }
 
+    pub(crate) fn detector(&self, rule: &RuleId) -> Option<&Detector> {
+        Some(&self.rules.get(rule)?.detector)
+    }
+
+    pub(crate) fn detector_mut(&mut self, rule: RuleId) -> &mut Detector {
+        &mut self.rules.entry(rule).or_default().detector
+    }
+
     fn rule_mut(&mut self, rule: &RuleId, rules_max: usize) -> Option<&mut RuleHistory> {
         if self.rules.len() >= rules_max {
             return self.rules.get_mut(rule);

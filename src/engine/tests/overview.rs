@@ -329,6 +329,20 @@ fn dead_replicas_are_named_until_they_are_in_use_again() {
     assert_eq!(report(None), "");
 }
 
+#[test]
+fn a_rule_stays_slow_over_a_restart_unless_it_has_recovered() {
+    let (rules, mut before) = (shop(&[1]), FleetTraffic::default());
+    respond_in(&mut before, 0..100, 20);
+    respond_in(&mut before, 100..130, 3_000);
+    for (ms, is_slow) in [(3_000, true), (20, false)] {
+        let mut after = FleetTraffic::default();
+        after.resume(&before.baselines(at(130)), at(1));
+        respond_in(&mut after, 3..20, ms);
+        assert_eq!(texts(&after, &rules, 20).concat().contains("are slow"), is_slow);
+        assert_eq!(after.baselines(at(20)).len(), usize::from(is_slow));
+    }
+}
+
 /// Adds these seconds of ten requests to the only target, which take this long.
 fn respond_in(traffic: &mut FleetTraffic, seconds: std::ops::Range<u64>, ms: u64) {
     let mut summary = second(0, 0, TargetCondition::Used);

@@ -49,7 +49,7 @@ pub struct FleetTraffic {
     evidence: BTreeMap<TargetPlace, Evidence>,
     medians: BTreeMap<(String, TargetPlace), Median>,
     refusals: RefusalFigures,
-    refusal_history: RefusalHistory,
+    pub(super) refusal_history: RefusalHistory,
     cache: CacheFigures,
     pub(crate) cookies: CookieFigures,
     /// Of rules that are being rolled out.

@@ -1,8 +1,10 @@
 //! The fleet's traffic, added up from the summaries and usage reports of its nodes.
 
+pub mod baselines;
 pub mod cache_figures;
 mod cookie_figures;
 mod disputes;
+mod downtimes;
 pub mod fleet_traffic;
 pub mod outcomes;
 pub mod overview;

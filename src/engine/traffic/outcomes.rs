@@ -12,6 +12,7 @@ use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes, Symptom
 use tradewind_model::reports::refusal::RefusalCause;
 use tradewind_model::reports::traffic::{RuleTraffic, TrafficSummary};
 
+use super::downtimes::Downtimes;
 use super::replicas::Replicas;
 use super::rule_watch::RuleWatch;
 use crate::detector::{Detector, Norm};
@@ -26,8 +27,7 @@ pub(crate) struct FleetOutcomes {
     targets: BTreeMap<(RuleId, Version, u32), Detector>,
     /// Why targets fail, by their URLs, each with the second in which that was last reported.
     target_errors: BTreeMap<String, (TargetError, u64)>,
-    /// When each target was last reported to be out of service on purpose.
-    pub(crate) planned_downtimes: BTreeMap<String, u64>,
+    pub(crate) planned_downtimes: Downtimes,
     /// The late requests of each rule, in the recent seconds that had any.
     hedges: BTreeMap<(RuleId, u64), HedgeCounts>,
     unanswered: VecDeque<(u64, Unanswered)>,
@@ -112,8 +112,6 @@ impl FleetOutcomes {
                     watch.locator.hear(node, &reported.places, second);
                 }
             }
-            self.planned_downtimes
-                .extend(outcomes.planned_downtimes.iter().map(|url| (url.clone(), second)));
             let errors = outcomes.target_errors.iter();
             self.target_errors.extend(errors.map(|(url, error)| (url.clone(), (*error, second))));
         }
@@ -156,7 +154,10 @@ impl FleetOutcomes {
             total.requests.saturating_sub(total[Symptom::Refused] + total[Symptom::Rejected]);
         watch.shed.count(second, wanted, shed);
         watch.unrouted.count(second, wanted + malformed + unknown, malformed + unknown);
-        outcomes.iter().for_each(|it| watch.count_connections(&it.connections, second));
+        if let Some(outcomes) = outcomes {
+            watch.count_connections(&outcomes.connections, second);
+            self.planned_downtimes.add(outcomes, &watch.failing_checks, second);
+        }
         watch.heard = second;
         watch.lists_all_checks = outcomes.is_some_and(|it| it.lists_all_checks);
         watch.failing_checks = outcomes.map(|it| it.failing_checks.clone()).unwrap_or_default();
@@ -211,7 +212,7 @@ impl FleetOutcomes {
             self.rules.retain(|_, watch| watch.last_second() + BLAME_PERIOD.as_secs() >= second);
             self.targets.retain(|_, target| target.last_second() + RECENT_SECONDS >= second);
             self.target_errors.retain(|_, (_, heard)| *heard + RECENT_SECONDS >= second);
-            self.planned_downtimes.retain(|_, heard| *heard + RECENT_SECONDS >= second);
+            self.planned_downtimes.prune(second);
             self.replicas.prune(second);
             self.hedges.retain(|(_, at), _| at + RECENT_SECONDS > second);
             self.nodes.retain(|_, watch| watch.heard + RECENT_SECONDS >= second);

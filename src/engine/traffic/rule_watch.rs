@@ -127,14 +127,21 @@ impl RuleWatch {
         self.unserved.last_second().max(self.detectors[0].last_second()).max(self.first)
     }
 
+    pub(super) fn detectors(&self) -> impl Iterator<Item = (Symptom, &Detector)> {
+        WATCHED.iter().map(|(symptom, _)| *symptom).zip(&self.detectors)
+    }
+
+    pub(super) fn detector_mut(&mut self, symptom: Symptom) -> Option<&mut Detector> {
+        self.detectors.get_mut(WATCHED.iter().position(|(it, _)| *it == symptom)?)
+    }
+
     /// The symptoms that have replaced good requests in this second.
     pub(crate) fn incidents(&self, second: u64) -> impl Iterator<Item = (Symptom, Incident)> {
-        let all = WATCHED.iter().zip(&self.detectors);
-        all.filter_map(move |((symptom, _), detector)| {
+        self.detectors().filter_map(move |(symptom, detector)| {
             let local = || {
-                if *symptom == Symptom::Failed { self.locator.local_failures(second) } else { None }
+                if symptom == Symptom::Failed { self.locator.local_failures(second) } else { None }
             };
-            Some((*symptom, detector.incident(second).or_else(local)?))
+            Some((symptom, detector.incident(second).or_else(local)?))
         })
     }
 

@@ -63,6 +63,9 @@ words! {
     }
 }
 
+/// A server that is out of service for longer than this is no longer being deployed.
+pub const MAX_PLANNED_DOWNTIME: Duration = Duration::from_secs(600);
+
 /// Requests, and how many of them had each symptom.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Outcomes {

@@ -75,8 +75,10 @@ impl Journal {
         let mut changes = Vec::new();
         for finding in found.iter().filter(|it| it.kind != "more") {
             let problem = describe(finding);
-            for at in self.assign(finding, &mut index, now) {
-                if present.insert(at) && self.entries[at].see(&problem, elapsed, now) {
+            let assigned = self.assign(finding, &mut index, now);
+            let is_shared = assigned.len() > 1;
+            for at in assigned {
+                if present.insert(at) && self.entries[at].see(&problem, is_shared, elapsed, now) {
                     changes.push(self.entries[at].problem.clone());
                 }
             }
@@ -108,12 +110,10 @@ impl Journal {
         let subjects = finding.subjects();
         let known = subjects.iter().filter_map(|it| index.get(&problem_id(finding.kind, it)));
         let mut entries: BTreeSet<usize> = known.copied().collect();
-        // Rules are grouped by their cause. A further node or target that fails later is news.
-        let has_one_cause =
-            finding.rule.as_ref().is_some_and(|id| subjects.contains(&id.to_string()));
+        // A further rule, node or target that fails later is news.
         let mut growing = entries.iter().copied().find(|at| {
             let entry = &self.entries[*at];
-            has_one_cause || !entry.is_open() || now < entry.opened + LASTING_MS
+            !entry.is_open() || now < entry.opened + LASTING_MS
         });
         for subject in subjects {
             let id = problem_id(finding.kind, &subject);
@@ -172,6 +172,11 @@ impl Entry {
         self.error_ms >= LASTING_MS
     }
 
+    /// Whether it is only open because this process was not running. It may have ended long ago.
+    pub(super) fn is_unconfirmed(&self, now: u64) -> bool {
+        now > self.last_seen + self.hold_ms
+    }
+
     /// What alerts see. They do not see the pauses of a problem that has lasted.
     pub(super) fn alert_severity(&self) -> Option<&str> {
         if self.is_lasting_error() {
@@ -193,8 +198,9 @@ impl Entry {
         ProblemEntry { id: self.problem.id.clone(), first_seen, recurrences, ..problem }
     }
 
-    /// Returns whether it has begun, or has a worse severity than before.
-    fn see(&mut self, problem: &ProblemEntry, elapsed: u64, now: u64) -> bool {
+    /// Returns whether it has begun, or has a worse severity than before. A text that `is_shared` with other
+    /// entries may be mainly about those.
+    fn see(&mut self, problem: &ProblemEntry, is_shared: bool, elapsed: u64, now: u64) -> bool {
         let is_first = self.last_seen == 0;
         if !self.is_present && !is_first {
             self.problem.recurrences += 1;
@@ -208,10 +214,10 @@ impl Entry {
             self.opened = now;
             self.subjects.retain(|_, seen| *seen == now);
         }
-        if is_news || is_as_bad(problem, &self.problem) {
+        if is_news || !is_shared && is_as_bad(problem, &self.problem) {
             self.problem = self.with_history(problem.clone());
         }
-        if is_first || is_as_bad(problem, &self.worst) {
+        if is_first || (is_news || !is_shared) && is_as_bad(problem, &self.worst) {
             self.worst = problem.clone();
         }
         if problem.is_error() {

@@ -28,27 +28,35 @@ pub(super) fn merge(all: &mut Vec<Silence>, more: Vec<Silence>, now: u64) {
     all.sort_by_key(|it| it.since);
 }
 
-/// The silence for a problem with these subjects. If it concerns several rules or nodes, all of them
-/// have to be silenced.
+/// The silence for a problem with these subjects, which was `opened` at that time. If it concerns
+/// several rules or nodes, all of them have to be silenced.
 pub(super) fn find<'a>(
     all: &'a [Silence],
     problem: &ProblemEntry,
     subjects: &[&String],
+    opened: u64,
     now: u64,
 ) -> Option<&'a Silence> {
     let named = |scope: SilenceScope, name: &str| {
         all.iter().find(|it| now < it.until && it.name == name && it.scope == scope.as_str())
     };
+    let kind = problem.kind.as_deref().unwrap_or_default();
     let for_each = |scope, names: &[String]| {
-        // A text may name further nodes, which belong to another entry.
-        let is_subject = subjects.first().is_some_and(|it| names.contains(it));
+        // A text may name further nodes, which belong to another entry. An auth service is a rule
+        // too, but its problem is also that of the rules behind it.
+        let is_subject =
+            subjects.first().is_some_and(|it| names.contains(it)) && kind != "auth_unavailable";
         let names = if is_subject { subjects.to_vec() } else { names.iter().collect() };
         names.iter().map(|name| named(scope, name)).collect::<Option<Vec<_>>>()?.pop()
     };
-    let kind = problem.kind.as_deref().unwrap_or_default();
     let ids = subjects.iter().map(|subject| problem_id(kind, subject));
-    let mut ids = ids.chain([problem.id.clone(), kind.to_owned()]);
-    ids.find_map(|id| named(SilenceScope::Problem, &id))
+    // An id stands for the other subjects of its problem only if the operator could see them.
+    let by_id = ids.chain([problem.id.clone()]).find_map(|id| named(SilenceScope::Problem, &id));
+    let is_exact =
+        |it: &Silence| subjects.iter().all(|subject| problem_id(kind, subject) == it.name);
+    by_id
+        .filter(|it| opened <= it.since || is_exact(it))
+        .or_else(|| named(SilenceScope::Problem, kind))
         .or_else(|| for_each(SilenceScope::Rule, &problem.rules))
         .or_else(|| for_each(SilenceScope::Node, &problem.nodes))
 }

@@ -2,6 +2,7 @@
 //!
 //! The journal is locked before the paging state, and neither is locked during IO.
 
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -12,6 +13,7 @@ use tradewind_control::wire::fleet::document::problems::{ProblemEntry, Silence, 
 use tradewind_control::wire::paging::{Notification, Paging};
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::{Finding, Next};
+use tradewind_engine::traffic::baselines::Baseline;
 use tradewind_model::lock::Locked;
 use tradewind_platform::storage::private_file;
 
@@ -33,6 +35,8 @@ pub(crate) struct OnCall {
     pub(crate) unsaved: Notify,
     webhook: Option<Webhook>,
     undelivered: Mutex<Option<Undelivered>>,
+    /// What was usual before the open incidents. Without it, a restart would take them for normal.
+    pub(crate) baselines: Mutex<Vec<Baseline>>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -40,6 +44,8 @@ struct Stored<J, P> {
     format: u32,
     journal: J,
     paging: P,
+    #[serde(default)]
+    baselines: Vec<Baseline>,
 }
 
 /// Why a silence was not changed.
@@ -59,7 +65,7 @@ impl OnCall {
     /// Reads the file in this directory. One that is unusable is set aside.
     pub(crate) fn open(directory: &Path, webhook: Option<Webhook>) -> OnCall {
         let path = directory.join(FILE_NAME);
-        let Stored { journal, paging, .. } = read(&path).unwrap_or_else(|error| {
+        let Stored { journal, paging, baselines, .. } = read(&path).unwrap_or_else(|error| {
             if error.kind() != ErrorKind::NotFound {
                 let kept = path.with_extension("json.unreadable");
                 let _ = std::fs::rename(&path, &kept);
@@ -74,6 +80,7 @@ impl OnCall {
             unsaved: Notify::new(),
             webhook,
             undelivered: Mutex::default(),
+            baselines: Mutex::new(baselines),
         }
     }
 
@@ -84,6 +91,7 @@ impl OnCall {
                 format: FILE_FORMAT,
                 journal: &*journal,
                 paging: &*self.paging.borrow(),
+                baselines: self.baselines.locked().clone(),
             })?
         };
         private_file::replace(&self.path, &bytes)
@@ -119,16 +127,24 @@ impl OnCall {
         for (problem, finding) in problems.iter_mut().zip(found) {
             let subjects = finding.subjects();
             let entries = subjects.iter().filter_map(|it| index.get(&problem_id(finding.kind, it)));
-            if let Some(newest) = entries.max() {
-                *problem = journal.entries[*newest].with_history(std::mem::take(problem));
+            let entries = Vec::from_iter(
+                BTreeSet::from_iter(entries).into_iter().map(|at| &journal.entries[*at]),
+            );
+            if let Some(newest) = entries.last() {
+                *problem = newest.with_history(std::mem::take(problem));
             }
-            problem.silence = silences::find(
-                &self.paging.borrow().silences,
-                problem,
-                &Vec::from_iter(&subjects),
-                now,
-            )
-            .cloned();
+            let of_entries: Option<Vec<_>> =
+                entries.iter().map(|it| self.silence_of(it, now)).collect();
+            problem.silence = of_entries.and_then(|mut all| all.pop()).or_else(|| {
+                silences::find(
+                    &self.paging.borrow().silences,
+                    problem,
+                    &Vec::from_iter(&subjects),
+                    now,
+                    now,
+                )
+                .cloned()
+            });
         }
     }
 
@@ -147,7 +163,10 @@ impl OnCall {
 
     pub(crate) fn write_metrics(&self, now: u64, text: &mut String) {
         let journal = self.journal.locked();
-        let open = journal.open().map(|entry| (entry, self.silence_of(entry, now).is_some()));
+        let open = journal
+            .open()
+            .filter(|it| !it.is_unconfirmed(now))
+            .map(|entry| (entry, self.silence_of(entry, now).is_some()));
         metric::write(&Vec::from_iter(open), now, text);
     }
 
@@ -156,7 +175,8 @@ impl OnCall {
             return None;
         }
         let subjects = Vec::from_iter(entry.subjects.keys());
-        silences::find(&self.paging.borrow().silences, &entry.problem, &subjects, now).cloned()
+        silences::find(&self.paging.borrow().silences, &entry.problem, &subjects, entry.opened, now)
+            .cloned()
     }
 
     /// Those that apply now.
@@ -225,8 +245,11 @@ impl OnCall {
 
     pub(super) fn due(&self, now: u64) -> Vec<Notification> {
         let journal = self.journal.locked();
-        let unsilenced =
-            Vec::from_iter(journal.open().filter(|it| self.silence_of(it, now).is_none()));
+        let unsilenced = Vec::from_iter(
+            journal
+                .open()
+                .filter(|it| !it.is_unconfirmed(now) && self.silence_of(it, now).is_none()),
+        );
         self.paging.send_if_modified(|paging| {
             let before = paging.notifications.len();
             notifications::add(&mut paging.notifications, &unsilenced, now);

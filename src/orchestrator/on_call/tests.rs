@@ -153,9 +153,9 @@ fn an_error_that_becomes_a_warning_is_resolved_and_keeps_its_worst_severity() {
 }
 
 #[test]
-fn an_incident_that_changes_its_kind_and_spreads_to_more_rules_is_reported_once() {
+fn an_incident_that_changes_its_kind_is_reported_once() {
     let mut bed = Bed::new(1);
-    bed.run(60, &shop());
+    bed.run(10, &shop());
     bed.run(60, &[of_rules("rule_fails", &["blog", "shop"])]);
     bed.run(120, &[of_rules("rule_hangs", &["blog"])]);
     assert_eq!(bed.received, ONCE[..1]);
@@ -274,4 +274,28 @@ fn a_damaged_file_is_set_aside() {
         std::fs::read(directory.path().join("problems.json.unreadable")).unwrap(),
         b"{\"form"
     );
+}
+
+#[test]
+fn a_second_rule_that_fails_is_not_hidden_by_the_silence_of_the_first() {
+    for (seconds_alone, expected) in [(60, "+rule_fails:shop"), (0, "+rule_fails:blog")] {
+        let mut bed = Bed::new(1);
+        bed.silence("problem", "rule_fails:blog", 3_600).unwrap();
+        bed.run(seconds_alone, &[of_rules("rule_fails", &["blog"])]);
+        bed.run(60, &[of_rules("rule_fails", &["blog", "shop"])]);
+        assert_eq!(bed.received, [expected]);
+    }
+}
+
+#[test]
+fn an_orchestrator_that_returns_does_not_report_what_has_ended_meanwhile() {
+    let mut bed = Bed::new(2);
+    bed.run(60, &shop());
+    let away = bed.members.remove(0);
+    bed.run(100, &[]);
+    bed.members.insert(0, away);
+    bed.restart(0);
+    assert!(!bed.metrics().contains("shop"));
+    bed.run(100, &[]);
+    assert_eq!(bed.received, ONCE);
 }

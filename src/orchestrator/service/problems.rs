@@ -97,7 +97,9 @@ impl Problems {
                 }
             }
             Some(_) if !caller.has(Right::Operate) => {
-                return Err(Status::permission_denied(caller.refusal(Right::Operate)));
+                return Err(Status::permission_denied(format!(
+                    "{caller} may only silence its own rules, with --rule"
+                )));
             }
             Some(SilenceScope::Node) => {
                 let node = read_node(&request.name)?;

@@ -114,6 +114,16 @@ fn the_metrics_of_nodes_raise_alerts_only_without_an_orchestrator() {
     run_alert_tests(&tests);
 }
 
+#[test]
+fn an_alert_outlasts_a_restart_of_the_orchestrator_but_not_its_death() {
+    let mut input = fleet(2, "rule_hangs", "error", false);
+    input.iter_mut().for_each(|(_, values)| *values = "60x4 stale".to_owned());
+    run_alert_tests(
+        &(alert_test("restart", &input, 5, "TradewindRuleHanging")
+            + &alert_test("death", &input, 7, "")),
+    );
+}
+
 /// A test for `promtool`: after so many minutes of these series, only the `expected` alert fires.
 fn alert_test(name: &str, input: &[(String, String)], minutes: u32, expected: &str) -> String {
     let mut test = format!("  - name: {name}\n    interval: 1m\n    input_series:\n");

@@ -54,7 +54,7 @@ pub(crate) async fn run(arguments: &CheckArguments) -> Result<(), Failure> {
     if let Some(id) = &rule {
         // A misspelt rule would be "all well". A deleted one still has a history.
         orchestrator
-            .propagation(0, id.as_str())
+            .require_rule(id.as_str())
             .await
             .map_err(|failure| failure.or_next("tradewind rule list"))?;
     }

@@ -103,7 +103,11 @@ async fn add(
     let silence = orchestrator.set_silence(subject.silence(reason), lasts).await?;
     let Silence { scope, name, until, .. } = &silence;
     let mut lines = vec![format!("{scope} {name} is silenced until {}", output::time(*until))];
-    for problem in orchestrator.journal(Duration::ZERO).await? {
+    let open = orchestrator.journal(Duration::ZERO).await?;
+    if open.iter().flat_map(|it| &it.silence).all(|it| it.name != *name) {
+        lines.push("  it applies to no problem that is open now".to_owned());
+    }
+    for problem in open {
         match &problem.silence {
             Some(its) if its.name == *name => lines.push(format!("  silenced: {}", problem.id)),
             None if problem.is_error() => lines.push(format!("  not silenced: {}", problem.id)),

@@ -122,6 +122,13 @@ impl Client {
         self.ask(&format!("{node} cannot be {verb}"), answer).await.map(|response| response.kept)
     }
 
+    /// Fails unless the rule exists, or was deleted lately.
+    pub(crate) async fn require_rule(&self, id: &str) -> Result<(), Failure> {
+        let request =
+            self.request(proto::GetPropagationRequest { revision: 0, rule: id.to_owned() });
+        self.ask("the rule cannot be read", self.fleet().get_propagation(request)).await.map(drop)
+    }
+
     /// How far a revision (0: the newest), or a rule's newest version, has come.
     pub(crate) async fn propagation(
         &self,

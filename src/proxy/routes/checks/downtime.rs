@@ -1,14 +1,10 @@
 //! Tells a planned deployment from a failure, by how a health check began to fail.
 
-use std::time::Duration;
-
 use http::StatusCode;
 use tradewind_model::moment::Moment;
+use tradewind_model::reports::outcome_counts::MAX_PLANNED_DOWNTIME;
 
 use crate::routes::probe_failure::ProbeFailure;
-
-/// A server that is out of service for longer than this is no longer being deployed.
-const MAX_PLANNED: Duration = Duration::from_secs(600);
 
 /// The failed probes since a target was last healthy.
 #[derive(Clone, Copy, Debug)]
@@ -29,13 +25,15 @@ impl Downtime {
     pub(super) fn is_planned(&self, now: Moment) -> bool {
         let announcements =
             [ProbeFailure::Status(StatusCode::SERVICE_UNAVAILABLE), ProbeFailure::NotServing];
-        now.since(self.since) < MAX_PLANNED
+        now.since(self.since) < MAX_PLANNED_DOWNTIME
             && (announcements.contains(&self.first) || announcements.contains(&self.last))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::transport::failure::Failure;
 

@@ -1,0 +1,53 @@
+//! Carries what was usual before an incident over a restart, after which the incident would seem usual.
+
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::Moment;
+use tradewind_model::reports::outcome_counts::Symptom;
+
+use super::fleet_traffic::FleetTraffic;
+use super::rule_watch::RuleWatch;
+use crate::detector::second;
+
+const MAX_BASELINES: usize = 1_000;
+
+/// Plain values for a file: a rule, a symptom, the usual counts, and the usual latency from each region.
+pub type Baseline = (String, String, [f64; 5], Vec<(String, f64)>);
+
+impl FleetTraffic {
+    /// Those of the incidents that are going on. Failures need none.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn baselines(&self, now: Moment) -> Vec<Baseline> {
+        let all = self.outcomes.rules.iter().flat_map(|(id, watch)| {
+            let refusals = self.refusal_history.detector(id).map(|it| (Symptom::Refused, it));
+            let detectors =
+                watch.detectors().chain(refusals).filter(|(it, _)| *it != Symptom::Failed);
+            detectors.filter_map(move |(symptom, detector)| {
+                let usual = detector.usual_before_incident(second(now))?;
+                let latencies =
+                    watch.medians.iter().map(|(region, it)| (region.clone(), it.usual_ms));
+                Some((id.to_string(), symptom.as_str().to_owned(), usual, latencies.collect()))
+            })
+        });
+        all.take(MAX_BASELINES).collect()
+    }
+
+    /// Takes those of an earlier process.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn resume(&mut self, baselines: &[Baseline], now: Moment) {
+        for (rule, symptom, usual, latencies) in baselines {
+            let Some((id, symptom)) = RuleId::parse(rule).zip(Symptom::parse(symptom)) else {
+                continue;
+            };
+            let watch = self
+                .outcomes
+                .rules
+                .entry(id.clone())
+                .or_insert_with(|| RuleWatch::new(second(now)));
+            latencies.iter().for_each(|(region, ms)| watch.follow(region, *ms, now));
+            match watch.detector_mut(symptom) {
+                Some(detector) => detector.resume(*usual),
+                None => self.refusal_history.detector_mut(id).resume(*usual),
+            }
+        }
+    }
+}
