@@ -36,6 +36,7 @@ message!(
         failing_checks = WriteRead(Fitting(CHECK_BYTES), SkipInvalid),
         target_errors = WriteRead(Fitting(CHECK_BYTES), SkipInvalid),
         planned_downtimes = WriteRead(SendFirst(MAX_PLANNED), AsIs),
+        fallbacks = WriteRead(SendFirst(MAX_LISTED), AsIs),
         lists_all_checks,
         places = SendFirst(MAX_LISTED),
         replicas = Fitting(REPLICA_BYTES),

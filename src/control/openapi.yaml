@@ -1895,6 +1895,9 @@ components:
           type:
           - number
           - "null"
+        trafficUnknown:
+          description: True if none of the nodes reports its traffic, so that a 0 means nothing.
+          type: boolean
       type: object
     FilterEntry:
       description: A filter, and the rule or site that has it.
@@ -3278,6 +3281,9 @@ components:
           type:
           - number
           - "null"
+        trafficUnknown:
+          description: True if none of the nodes reports its traffic, so that a 0 means nothing.
+          type: boolean
       required:
       - name
       - nodes
@@ -3401,6 +3407,24 @@ components:
       - region
       - text
       - next
+      type: object
+    ReplicaEntry:
+      description: One address of a target.
+      properties:
+        address:
+          type: string
+        state:
+          description: "`ok`, `down`, `ejected` or `out_of_service`."
+          type: string
+        unusedAt:
+          description: The nodes that do not use it.
+          items:
+            type: string
+          type: array
+      required:
+      - address
+      - state
+      - unusedAt
       type: object
     RolloutEntry:
       description: A rollout under way.
@@ -4079,6 +4103,9 @@ components:
           anyOf:
           - $ref: "#/components/schemas/Tls"
           - type: "null"
+        trafficUnknown:
+          description: True if none of the nodes reports its traffic, so that a 0 means nothing.
+          type: boolean
         version:
           minimum: 0
           type: integer
@@ -5301,6 +5328,10 @@ components:
         revision:
           minimum: 0
           type: integer
+        summaries:
+          items:
+            $ref: "#/components/schemas/SignedSummary"
+          type: array
       required:
       - node
       - ageMs
@@ -5337,6 +5368,20 @@ components:
       - top
       - fingerprint
       - key
+      - signature
+      type: object
+    SignedSummary:
+      properties:
+        encoded:
+          $ref: "#/components/schemas/Binary"
+        made:
+          minimum: 0
+          type: integer
+        signature:
+          $ref: "#/components/schemas/Binary"
+      required:
+      - made
+      - encoded
       - signature
       type: object
     Silence:
@@ -5495,6 +5540,11 @@ components:
           - "null"
         region:
           type: string
+        replicas:
+          description: Only in the list of targets, for a name with several addresses.
+          items:
+            $ref: "#/components/schemas/ReplicaEntry"
+          type: array
         requestsPerSecond:
           type: number
         rules:

@@ -377,6 +377,9 @@ impl Trouble<'_> {
                 format!("check the network, the firewalls and DNS between {origin} and its targets")
             }
             (_, _, Some(server)) => format!("check the {server}"),
+            _ if !self.causes.partial.is_empty() => {
+                format!("check the servers of {}", self.causes.partial[0])
+            }
             _ => "to see their targets and paths".to_owned(),
         };
         Next::advise(&advice, tap)

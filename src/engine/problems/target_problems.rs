@@ -44,13 +44,52 @@ enum Kind<'a> {
     Replicas,
     /// It has taken itself out of service, and others serve its rules.
     Planned,
+    /// Some nodes reach it only through relays.
+    Fallback,
     Slow,
+}
+
+impl Kind<'_> {
+    /// The severity, the kind and the next step of its problem.
+    fn problem(self, address: &TargetAddress) -> (Severity, &'static str, String) {
+        let (kind, next) = match self {
+            Kind::Unreachable => (
+                "target_unreachable",
+                format!("check the service at {address}, and the network to it"),
+            ),
+            Kind::Rejects(_) => (
+                "target_rejects",
+                format!("compare the version and the settings of {address} with theirs"),
+            ),
+            Kind::NameGone => (
+                "target_name_gone",
+                format!("restore the DNS record of {}, or correct the target", address.host),
+            ),
+            Kind::Ejected => (
+                "target_ejected",
+                format!("check the network from those nodes to {address}, and the service there"),
+            ),
+            Kind::Replicas => (
+                "replicas_failing",
+                "check those servers; `tradewind targets --replicas` lists them".to_owned(),
+            ),
+            Kind::Planned => (
+                "target_out_of_service",
+                "nothing during a deployment, which may take ten minutes".to_owned(),
+            ),
+            Kind::Fallback => {
+                ("fallback_in_use", format!("check the network from there to {address}"))
+            }
+            Kind::Slow => ("target_slow", format!("check the load of the service at {address}")),
+        };
+        (if self == Kind::Unreachable { Severity::Error } else { Severity::Warning }, kind, next)
+    }
 }
 
 impl Fault<'_> {
     /// Whether only some nodes or replicas have it, so that the target as a whole is not to blame.
     pub(super) fn is_partial(&self) -> bool {
-        matches!(self.kind, Kind::Ejected | Kind::Replicas)
+        matches!(self.kind, Kind::Ejected | Kind::Replicas | Kind::Fallback)
     }
 
     /// Whether it can be why requests go wrong in this way.
@@ -64,7 +103,9 @@ impl Fault<'_> {
             }
             Kind::Rejects(id) => id == rule && symptom == Symptom::Rejected,
             Kind::Slow => symptom == Symptom::Slow,
-            Kind::NameGone | Kind::Ejected | Kind::Replicas | Kind::Planned => false,
+            Kind::NameGone | Kind::Ejected | Kind::Replicas | Kind::Planned | Kind::Fallback => {
+                false
+            }
         }
     }
 }
@@ -80,6 +121,7 @@ pub fn faults<'a>(
         (rejecting(traffic, rules, second(now)), traffic.outcomes.failing_checks());
     let indispensable = indispensable(overview, traffic, rules, now);
     let avoiding = avoiding_nodes(traffic, rules, now);
+    let fallbacks = traffic.outcomes.fallbacks();
     for (address, target) in &overview.targets {
         let url = address.to_string();
         let recent = second(now).saturating_sub(WINDOW.as_secs());
@@ -96,6 +138,7 @@ pub fn faults<'a>(
             TargetState::Ejected { .. } => Kind::Ejected,
             _ if matches!(replicas, Some((Kind::Planned, _))) => Kind::Planned,
             _ if replicas.is_some() => Kind::Replicas,
+            _ if fallbacks.contains_key(url.as_str()) => Kind::Fallback,
             TargetState::Slow { .. } => Kind::Slow,
             TargetState::Used | TargetState::Draining => continue,
         };
@@ -107,6 +150,10 @@ pub fn faults<'a>(
             (Kind::Planned, ..) => {
                 "has taken itself out of service by failing its health check".to_owned()
             }
+            (Kind::Fallback, ..) => format!(
+                "is reached only through relays from {}",
+                node_names(&fallbacks[url.as_str()])
+            ),
             _ => target.state.detail(),
         };
         let text = match (kind, checks.get(url.as_str()), error) {
@@ -261,46 +308,8 @@ pub(super) fn findings(
 
 fn finding(same: &[(&TargetAddress, &Fault<'_>)], rules: &Rules) -> Finding {
     let (address, fault) = same[0];
-    let check = format!("check the service at {address}, and the network to it");
-    let (severity, kind, colon, next) = match fault.kind {
-        Kind::Unreachable => (Severity::Error, "target_unreachable", "", check),
-        Kind::Rejects(_) => (
-            Severity::Warning,
-            "target_rejects",
-            "",
-            format!("compare the version and the settings of {address} with theirs"),
-        ),
-        Kind::NameGone => (
-            Severity::Warning,
-            "target_name_gone",
-            "",
-            format!("restore the DNS record of {}, or correct the target", address.host),
-        ),
-        Kind::Planned => (
-            Severity::Warning,
-            "target_out_of_service",
-            "",
-            "nothing during a deployment; after ten minutes it becomes an error".to_owned(),
-        ),
-        Kind::Ejected => (
-            Severity::Warning,
-            "target_ejected",
-            "",
-            format!("check the network from those nodes to {address}, and the service there"),
-        ),
-        Kind::Replicas => (
-            Severity::Warning,
-            "replicas_failing",
-            "",
-            "check those servers; `tradewind targets --replicas` lists them".to_owned(),
-        ),
-        Kind::Slow => (
-            Severity::Warning,
-            "target_slow",
-            ":",
-            format!("check the load of the service at {address}"),
-        ),
-    };
+    let (severity, kind, next) = fault.kind.problem(address);
+    let colon = if fault.kind == Kind::Slow { ":" } else { "" };
     let mut text = format!("{address}{colon} {}", fault.text);
     if same.len() > 1 {
         let others: Vec<String> =

@@ -343,6 +343,26 @@ fn a_rule_stays_slow_over_a_restart_unless_it_has_recovered() {
     }
 }
 
+#[test]
+fn a_node_that_needs_the_fallback_is_named_until_it_does_not() {
+    let (rules, mut traffic) = (shop(&[1]), FleetTraffic::default());
+    for is_taken in [true, false] {
+        let fallbacks = Vec::from_iter(is_taken.then(|| address(8_080).to_string()));
+        let outcomes = OutcomeSummary { fallbacks, ..OutcomeSummary::default() };
+        traffic.add_summary(
+            &NodeId::parse("a").unwrap(),
+            "",
+            &TrafficSummary::default(),
+            Some(&outcomes),
+            at(1),
+        );
+        assert_eq!(
+            texts(&traffic, &rules, 2).concat().contains("only through relays from a;"),
+            is_taken
+        );
+    }
+}
+
 /// Adds these seconds of ten requests to the only target, which take this long.
 fn respond_in(traffic: &mut FleetTraffic, seconds: std::ops::Range<u64>, ms: u64) {
     let mut summary = second(0, 0, TargetCondition::Used);

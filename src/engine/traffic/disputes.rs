@@ -12,6 +12,8 @@ use super::fleet_traffic::{FleetTraffic, NodeTraffic, TargetPlace};
 
 /// Reports of different nodes may cross by this much.
 const REPORT_SKEW: Duration = Duration::from_secs(2);
+/// The time that the other nodes of its region get to reach a silent target.
+const CONTRADICTION_TIME: Duration = Duration::from_secs(10);
 
 /// What speaks for the targets that get no request through.
 pub(super) struct Disputes<'a> {
@@ -34,19 +36,25 @@ impl<'a> Disputes<'a> {
     }
 
     /// Whether the fault is more probably on the way from the nodes that report it.
-    pub(super) fn doubts_witnesses(&self, key: &TargetPlace, target: &Target) -> bool {
+    pub(super) fn doubts_witnesses(
+        &self,
+        key: &TargetPlace,
+        target: &Target,
+        since: Moment,
+    ) -> bool {
         let Some(witnesses) = self.traffic.witnesses(key) else { return false };
         if witnesses.iter().all(|node| self.cut_off.contains(node)) {
             return true;
         }
         // Silence from another region may be that of the link, unless a node there confirms it.
         let error = self.traffic.outcomes.target_error(&target.address.to_string(), 0);
-        let mut local =
-            self.traffic.nodes(self.now).filter(|(_, it)| it.region == target.region).peekable();
-        matches!(error, None | Some(TargetError::ConnectTimeout))
-            && !target.region.is_empty()
-            && local.peek().is_some()
-            && local.all(|(node, _)| !witnesses.contains(node))
+        if target.region.is_empty() || !matches!(error, None | Some(TargetError::ConnectTimeout)) {
+            return false;
+        }
+        let local = self.traffic.nodes(self.now).filter(|(_, it)| it.region == target.region);
+        let confirms: Vec<bool> = local.map(|(node, _)| witnesses.contains(node)).collect();
+        confirms.contains(&false)
+            && (!confirms.contains(&true) || self.now.since(since) < CONTRADICTION_TIME)
     }
 
     /// Whether the target passes the rule's health check at some node.

@@ -1,7 +1,7 @@
 //! What the clients of the fleet experience: at each rule, node and target, and the requests of the last
 //! seconds that got no response.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -53,6 +53,7 @@ pub(crate) struct NodeWatch {
     heard: u64,
     pub(super) failing_checks: Vec<(String, String)>,
     pub(super) lists_all_checks: bool,
+    fallbacks: Vec<String>,
 }
 
 /// Requests whose clients left before the response head.
@@ -156,6 +157,7 @@ impl FleetOutcomes {
         watch.unrouted.count(second, wanted + malformed + unknown, malformed + unknown);
         if let Some(outcomes) = outcomes {
             watch.count_connections(&outcomes.connections, second);
+            watch.fallbacks.clone_from(&outcomes.fallbacks);
             self.planned_downtimes.add(outcomes, &watch.failing_checks, second);
         }
         watch.heard = second;
@@ -253,6 +255,17 @@ impl FleetOutcomes {
         all.map(|(url, reason)| (url.as_str(), reason.as_str())).collect()
     }
 
+    /// The nodes that reach each target only through its fallback, by its URL.
+    pub(crate) fn fallbacks(&self) -> BTreeMap<&str, BTreeSet<&NodeId>> {
+        let mut all: BTreeMap<&str, BTreeSet<_>> = BTreeMap::new();
+        for (node, watch) in &self.nodes {
+            for url in &watch.fallbacks {
+                all.entry(url).or_default().insert(node);
+            }
+        }
+        all
+    }
+
     /// What nodes have reported about the target with this URL, since this second.
     pub(crate) fn target_error(&self, url: &str, since: u64) -> Option<TargetError> {
         self.target_errors.get(url).filter(|(_, heard)| *heard >= since).map(|(error, _)| *error)
@@ -283,6 +296,7 @@ impl NodeWatch {
             heard: 0,
             failing_checks: Vec::new(),
             lists_all_checks: false,
+            fallbacks: Vec::new(),
         }
     }
 

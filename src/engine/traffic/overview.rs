@@ -245,7 +245,7 @@ impl Overview {
                     true
                 }
                 Failure::Check => false,
-                _ => disputes.doubts_witnesses(target_key, target),
+                _ => disputes.doubts_witnesses(target_key, target, refused.since),
             };
             if is_sure
                 && !self.is_answering(address)

@@ -88,6 +88,8 @@ pub struct OutcomeSummary {
     pub failing_checks: Vec<(String, String)>,
     /// The URLs of targets whose health checks say that they are out of service on purpose.
     pub planned_downtimes: Vec<String>,
+    /// The URLs of targets with `via: fallback` that the node reaches only through relays.
+    pub fallbacks: Vec<String>,
     /// Whether `failing_checks` is complete, so that all other health checks of the node pass.
     pub lists_all_checks: bool,
     /// The rules whose places have changed, or are due to be repeated.

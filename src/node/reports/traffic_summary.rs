@@ -231,7 +231,11 @@ impl Summarizer {
                 && !self.before.is_empty()
                 && failing_checks.len() <= FITTING_CHECKS,
             failing_checks,
-            planned_downtimes: self.planned_downtimes(routes, now),
+            planned_downtimes: self
+                .urls_where(routes, |all| all.iter().all(|it| it.is_planned_downtime(now))),
+            fallbacks: self.urls_where(routes, |all| {
+                all.iter().any(|it| it.takes_fallback() && !it.is_down())
+            }),
             replicas: self.replicas.summarize(replicas),
             auth_failures: self.node.requests.take_auth_failures(),
             connections: self.certificates.connections(&self.node.requests, routes),
@@ -311,13 +315,11 @@ impl Summarizer {
             .collect()
     }
 
-    /// The targets whose servers are all out of service on purpose.
-    fn planned_downtimes(&self, routes: &Routes, now: Moment) -> Vec<String> {
-        let planned = self
-            .read_targets(routes)
-            .filter(|(_, replicas)| replicas.iter().all(|it| it.is_planned_downtime(now)));
-        let planned: BTreeSet<_> = planned.map(|(target, _)| target).collect();
-        planned.into_iter().map(ToString::to_string).collect()
+    /// The URLs of the targets with such replicas.
+    fn urls_where(&self, routes: &Routes, is_meant: impl Fn(&[Upstream]) -> bool) -> Vec<String> {
+        let meant = self.read_targets(routes).filter(|(_, replicas)| is_meant(replicas));
+        let meant: BTreeSet<_> = meant.map(|(target, _)| target).collect();
+        meant.into_iter().map(ToString::to_string).collect()
     }
 
     /// The figures of all rules in a rollout, those with requests first. A summary may have no room for

@@ -453,7 +453,7 @@ impl Upstream {
 
     /// Whether it has `via: fallback`, and this node does not reach it directly.
     #[inline]
-    pub(crate) fn takes_fallback(&self) -> bool {
+    pub fn takes_fallback(&self) -> bool {
         let Some(fallback) = &self.known.endpoint.fallback else { return false };
         fallback.is_taken.load(Relaxed) || self.check.as_ref().is_some_and(|it| it.is_down_here())
     }

@@ -129,7 +129,7 @@ fn a_site_on_the_wrong_hosts_is_named_also_after_another_commit_and_a_restart() 
         text.starts_with("site office refuses all requests for shop since revision 2"),
         "{text}"
     );
-    assert!(text.ends_with("it applies to every host"), "{text}");
+    assert!(text.contains("it applies to every host"), "{text}");
 
     shop.fleet.orchestrator.take().unwrap().kill();
     shop.fleet.start_orchestrator();

@@ -204,6 +204,7 @@ fn outcomes_arrive_beside_a_full_summary_on_a_stream_and_within_its_size_at_neig
             }],
             redirects: true,
         },
+        fallbacks: vec!["http://web".to_owned()],
         lists_all_checks: true,
         places: vec![RulePlaces {
             rule: RuleId::parse("shop").unwrap(),
