@@ -25,7 +25,7 @@ use tradewind_platform::telemetry::clock::Clock;
 
 use super::fleet::document_cache::Reader;
 use super::inventory;
-use super::problems::{listed, problems_with};
+use super::problems::{all_problems, listed};
 use super::shared::Shared;
 use super::store::recent_changes::RecentChange;
 
@@ -71,11 +71,7 @@ fn with_targets(shared: &Shared, ledger: &Ledger, rule: &str, now: Moment) -> (O
 pub(crate) fn make(shared: &Shared, selection: &Selection, now: Moment) -> FleetDocument {
     let view = shared.records.view();
     let ((overview, rules), rules_total) = selected_rules(shared, &view.ledger, selection, now);
-    let problems = if selection.is_whole() {
-        problems_with(shared, &overview, &rules, now)
-    } else {
-        Vec::new()
-    };
+    let problems = if selection.is_whole() { all_problems(shared) } else { Vec::new() };
     let (nodes, groups, changes) = {
         let followers = shared.fleet.followers();
         let position = view.ledger.position();

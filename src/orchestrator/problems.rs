@@ -56,7 +56,10 @@ use crate::store::conflicts::Conflict;
 /// Everything that needs attention now, the worst first.
 pub(crate) fn all_problems(shared: &Shared) -> Vec<Finding> {
     let now = shared.clock.now();
-    let (overview, rules) = shared.overview(&shared.records.view().ledger, now);
+    let view = shared.records.view();
+    let rules =
+        shared.fleet.listed_rules(&view.ledger, &shared.records.pools.of(&view.ledger), now);
+    let overview = Overview::for_problems(&shared.fleet.traffic(), &rules, now);
     problems_with(shared, &overview, &rules, now)
 }
 
@@ -72,13 +75,7 @@ pub(crate) fn describe(found: &Finding, clock: Clock) -> ProblemEntry {
     ProblemEntry::of(found, |at| clock.wall_at(at).0)
 }
 
-/// Everything that needs attention, from an overview that was made already.
-pub(crate) fn problems_with(
-    shared: &Shared,
-    overview: &Overview,
-    rules: &Rules,
-    now: Moment,
-) -> Vec<Finding> {
+fn problems_with(shared: &Shared, overview: &Overview, rules: &Rules, now: Moment) -> Vec<Finding> {
     let view = shared.records.view();
     let trouble = shared.records.trouble();
     // The trouble says why they were not read.

@@ -586,7 +586,7 @@ impl World {
     /// The errors and warnings, in the order of `check`.
     fn problems(&self) -> Vec<Finding> {
         let (now, versions) = (s(self.second), self.versions());
-        let overview = Overview::new(&self.traffic, &self.rules, now);
+        let overview = Overview::for_problems(&self.traffic, &self.rules, now);
         let mut found = traffic_problems(&overview, &self.traffic, &self.rules, &versions, now);
         found.extend(refusal_problems(&self.traffic, &versions, now));
         found.extend(lost_visitors(&self.traffic, |_, _| false, now));

@@ -40,6 +40,8 @@ fn at(seconds: u64) -> Moment {
 fn texts(traffic: &FleetTraffic, rules: &Rules, now: u64) -> Vec<String> {
     let overview = Overview::new(traffic, rules, at(now));
     let problems = traffic_problems(&overview, traffic, rules, &Versions::new(), at(now));
+    let reduced = Overview::for_problems(traffic, rules, at(now));
+    assert_eq!(problems, traffic_problems(&reduced, traffic, rules, &Versions::new(), at(now)));
     problems.into_iter().map(|Finding { text, .. }| text).collect()
 }
 

@@ -312,6 +312,12 @@ impl FleetTraffic {
         })
     }
 
+    /// The indexes of the targets at which a rule has had attempts lately.
+    pub(super) fn tried_targets(&self, id: &RuleId) -> impl Iterator<Item = u32> {
+        let from = self.evidence.range(TargetPlace { rule: id.clone(), version: None, place: 0 }..);
+        from.take_while(move |(key, _)| key.rule == *id).map(|(key, _)| key.place)
+    }
+
     pub(super) fn last_answer(&self, target: &TargetPlace) -> Option<Moment> {
         self.evidence.get(target)?.answered
     }
@@ -361,13 +367,22 @@ impl FleetTraffic {
 
     /// The sums over the last whole seconds, at most `WINDOW`, and the time that they cover.
     pub fn recent(&self, now: Moment) -> (Sums, Duration) {
+        self.recent_of(|_| true, now)
+    }
+
+    /// The same with the details of only some rules.
+    pub(super) fn recent_of(
+        &self,
+        is_wanted: impl Fn(&RuleId) -> bool,
+        now: Moment,
+    ) -> (Sums, Duration) {
         let second = seconds(now);
         let from = second.saturating_sub(WINDOW.as_secs());
         let mut sums = Sums::default();
         // The current second is not over.
         let covered = self.seconds.iter().filter(|(at, _)| (from..second).contains(at));
         let first = covered.clone().next().map_or(second, |(at, _)| *at);
-        covered.for_each(|(_, of)| sums.add(of));
+        covered.for_each(|(_, of)| sums.add(of, &is_wanted));
         (sums, Duration::from_secs((second - first).max(1)))
     }
 
@@ -525,7 +540,7 @@ impl Sums {
         }
     }
 
-    fn add(&mut self, more: &Sums) {
+    fn add(&mut self, more: &Sums, is_wanted: impl Fn(&RuleId) -> bool) {
         self.requests.add(more.requests);
         self.latencies += &more.latencies;
         for (region, (requests, latencies)) in &more.regions {
@@ -533,7 +548,7 @@ impl Sums {
             sums.0.add(*requests);
             sums.1 += latencies;
         }
-        for (rule, more) in &more.rules {
+        for (rule, more) in more.rules.iter().filter(|(rule, _)| is_wanted(rule)) {
             let sums = self.rules.entry(rule.clone()).or_default();
             sums.requests.add(more.requests);
             sums.latencies += &more.latencies;
@@ -541,7 +556,9 @@ impl Sums {
                 sums.failed_with = more.failed_with;
             }
         }
-        for (flow, (attempts, latencies)) in &more.flows {
+        for (flow, (attempts, latencies)) in
+            more.flows.iter().filter(|((_, key), _)| is_wanted(&key.rule))
+        {
             let sums = self.flows.entry(flow.clone()).or_default();
             sums.0.add(*attempts);
             sums.1 += latencies;

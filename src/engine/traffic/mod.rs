@@ -10,6 +10,7 @@ pub mod outcomes;
 pub mod overview;
 pub mod replicas;
 pub(crate) mod rule_watch;
+mod suspects;
 pub mod timelines;
 pub mod usage;
 pub mod usage_delay;

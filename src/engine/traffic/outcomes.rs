@@ -255,6 +255,12 @@ impl FleetOutcomes {
         all.map(|(url, reason)| (url.as_str(), reason.as_str())).collect()
     }
 
+    /// The URLs of the targets with an error, a fallback in use, or unused replicas.
+    pub(super) fn reported_urls(&self) -> BTreeSet<&str> {
+        let named = self.target_errors.keys().chain(self.replicas.with_unused());
+        named.map(String::as_str).chain(self.fallbacks().into_keys()).collect()
+    }
+
     /// The nodes that reach each target only through its fallback, by its URL.
     pub(crate) fn fallbacks(&self) -> BTreeMap<&str, BTreeSet<&NodeId>> {
         let mut all: BTreeMap<&str, BTreeSet<_>> = BTreeMap::new();

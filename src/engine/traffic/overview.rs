@@ -16,6 +16,7 @@ use tradewind_model::words;
 
 use super::disputes::Disputes;
 use super::fleet_traffic::{FleetTraffic, RuleSums, Sums, TargetPlace, is_slow};
+use super::suspects::suspects;
 use crate::refusals::figures::RefusalSums;
 
 /// The rules that an overview is about, as they are in force.
@@ -145,7 +146,27 @@ impl Failure {
 impl Overview {
     /// The traffic of these rules, and of all together.
     pub fn new(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Overview {
-        let (sums, covered) = traffic.recent(now);
+        Overview::with_sums(traffic.recent(now), traffic, rules, now)
+    }
+
+    /// Only as much of it as finding the problems needs.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn for_problems(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Overview {
+        let rules = suspects(traffic, rules, now);
+        Overview::with_sums(
+            traffic.recent_of(|id| rules.contains_key(id), now),
+            traffic,
+            &rules,
+            now,
+        )
+    }
+
+    fn with_sums(
+        (sums, covered): (Sums, Duration),
+        traffic: &FleetTraffic,
+        rules: &Rules,
+        now: Moment,
+    ) -> Overview {
         let Sums { requests, latencies, regions, rules: by_rule, flows } = sums;
         let mut overview = Overview {
             covered,

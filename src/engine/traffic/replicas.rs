@@ -66,6 +66,10 @@ impl Replicas {
         });
     }
 
+    pub(super) fn with_unused(&self) -> impl Iterator<Item = &String> {
+        self.0.iter().filter(|(_, name)| !name.unused.is_empty()).map(|(url, _)| url)
+    }
+
     pub(super) fn of(&self, url: &str, second: u64) -> ReplicaRows<'_> {
         let Some(name) = self.0.get(url) else { return ReplicaRows::new() };
         let addresses = name.addresses.values().flat_map(|(addresses, _)| addresses);

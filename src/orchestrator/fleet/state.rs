@@ -147,6 +147,11 @@ impl FleetState {
         pools: &Pools,
         now: Moment,
     ) -> (Overview, Rules) {
+        self.with_traffic(self.listed_rules(ledger, pools, now), now)
+    }
+
+    /// Those rules alone.
+    pub(crate) fn listed_rules(&self, ledger: &Ledger, pools: &Pools, now: Moment) -> Rules {
         let mut kept = self.document.rules();
         let live = ledger.records().filter(|record| record.is_live_rule());
         let first = live.take(MAX_LISTED).map(|record| &record.id);
@@ -155,7 +160,7 @@ impl FleetState {
         *kept = decode_rules(ledger, &chosen, &kept);
         let rules = kept.clone();
         drop(kept);
-        self.join(rules, pools, now)
+        join(rules, pools)
     }
 
     /// The same for these rules alone.
@@ -167,15 +172,10 @@ impl FleetState {
         now: Moment,
     ) -> (Overview, Rules) {
         let rules = decode_rules(ledger, chosen, &self.document.rules());
-        self.join(rules, pools, now)
+        self.with_traffic(join(rules, pools), now)
     }
 
-    fn join(&self, mut rules: Rules, pools: &Pools, now: Moment) -> (Overview, Rules) {
-        for (_, rule) in rules.values_mut() {
-            if let Some(joined) = pools.join(rule, "") {
-                *rule = Arc::new(joined);
-            }
-        }
+    fn with_traffic(&self, rules: Rules, now: Moment) -> (Overview, Rules) {
         let overview = Overview::new(&self.traffic(), &rules, now);
         (overview, rules)
     }
@@ -203,4 +203,14 @@ impl FleetState {
 /// The regions of these nodes, with the same suggestions for misspelt names as in rules.
 pub(crate) fn relay_regions(followers: &Followers) -> RelayRegions<'_> {
     RelayRegions { followers, closest }
+}
+
+/// Gives rules the targets of their pools.
+fn join(mut rules: Rules, pools: &Pools) -> Rules {
+    for (_, rule) in rules.values_mut() {
+        if let Some(joined) = pools.join(rule, "") {
+            *rule = Arc::new(joined);
+        }
+    }
+    rules
 }

@@ -1,0 +1,40 @@
+//! The rules whose figures a list of problems needs. Adding up those of all 10,000 rules takes a second.
+
+use std::collections::BTreeSet;
+
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::Moment;
+use tradewind_model::rule::{Rule, Target};
+
+use super::fleet_traffic::{FleetTraffic, is_slow};
+use super::overview::Rules;
+use crate::detector::MIN_BASELINE;
+
+/// The rules with any sign of trouble, and those that share a target with them.
+pub(super) fn suspects(traffic: &FleetTraffic, rules: &Rules, now: Moment) -> Rules {
+    let unused = traffic.nodes(now).flat_map(|(_, node)| node.troubled.keys());
+    let slow = traffic.medians().filter(|(_, it)| is_slow(it.last_ms, it.usual_ms));
+    let targets =
+        unused.chain(traffic.refused(now).map(|(key, _)| key)).chain(slow.map(|((_, key), _)| key));
+    let mut unanswered = traffic.recent_unanswered(now).rules;
+    unanswered.retain(|_, count| *count as f64 >= MIN_BASELINE);
+    let ids: BTreeSet<&RuleId> = targets.map(|key| &key.rule).chain(unanswered.keys()).collect();
+    let urls = traffic.outcomes.reported_urls();
+    let is_reported =
+        |target: &Target| !urls.is_empty() && urls.contains(&*target.address.to_string());
+    let is_suspect = |id: &RuleId, rule: &Rule| {
+        let is_standby = |index| rule.target_at(index).is_some_and(|it| it.priority > 0);
+        ids.contains(id)
+            || !rule.region_preferences().is_empty()
+            || rule.targets().iter().any(is_reported)
+            || rule.targets().iter().any(|it| it.priority > 0)
+                && traffic.tried_targets(id).any(is_standby)
+    };
+    let suspects = rules.iter().filter(|(id, (_, rule))| is_suspect(id, rule));
+    let addresses: BTreeSet<_> =
+        suspects.flat_map(|(_, (_, rule))| rule.targets()).map(|it| &it.address).collect();
+    let needed = rules.iter().filter(|(id, (_, rule))| {
+        ids.contains(id) || rule.targets().iter().any(|it| addresses.contains(&it.address))
+    });
+    needed.map(|(id, rule)| (id.clone(), rule.clone())).collect()
+}
