@@ -342,7 +342,7 @@ fn readiness(shared: &Shared, overview: &Overview, now: Moment) -> Vec<Finding> 
     let (view, drains) = (shared.records.view(), shared.records.drained_regions());
     let ready = shared.records.readiness.ready_rules(&view.ledger);
     let required = |id: &RuleId| view.ledger.record(id)?.body.data().map(required_rule);
-    let traffic = shared.fleet.traffic();
+    let mut traffic = shared.fleet.traffic();
     let mut problems = not_ready_problems(&traffic, now);
     problems.extend(refused_check_problems(&ready, &traffic, now));
     let followers = shared.fleet.followers();
@@ -353,7 +353,7 @@ fn readiness(shared: &Shared, overview: &Overview, now: Moment) -> Vec<Finding> 
             |it: &Follower| it.shut_down || it.report.as_ref().is_some_and(|it| it.draining);
         drains.iter().any(|it| it.is(region)) || followers.get(node).is_some_and(is_leaving)
     };
-    problems.extend(lost_visitors(&traffic, is_drained, now));
+    problems.extend(lost_visitors(&mut traffic, is_drained, now));
     problems.extend(drain_problems(&drains, &ready, &followers));
     problems.extend(ignored_rule_problems(&ready, required, &followers));
     problems

@@ -584,12 +584,12 @@ impl World {
     }
 
     /// The errors and warnings, in the order of `check`.
-    fn problems(&self) -> Vec<Finding> {
+    fn problems(&mut self) -> Vec<Finding> {
         let (now, versions) = (s(self.second), self.versions());
         let overview = Overview::for_problems(&self.traffic, &self.rules, now);
         let mut found = traffic_problems(&overview, &self.traffic, &self.rules, &versions, now);
         found.extend(refusal_problems(&self.traffic, &versions, now));
-        found.extend(lost_visitors(&self.traffic, |_, _| false, now));
+        found.extend(lost_visitors(&mut self.traffic, |_, _| false, now));
         found.retain(|it| it.severity != Severity::Notice);
         worst_first(&mut found);
         found

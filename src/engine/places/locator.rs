@@ -103,8 +103,13 @@ impl Locator {
             self.reported(symptom, second).filter(|it| it.dimension == Dimension::Status).count();
         let agreed =
             votes.into_iter().filter(|(_, count)| count * 2 > voters).map(|(place, _)| place);
-        let origin = self.splits.get(&symptom).and_then(Split::origin);
-        Location(agreed.chain(origin.map(|(dimension, name, _)| (dimension, name))).collect())
+        let mut location = BTreeMap::from_iter(agreed);
+        // A path may only be requested at one node, which is not to blame then.
+        if !location.contains_key(&Dimension::Path) {
+            let origin = self.splits.get(&symptom).and_then(Split::origin);
+            location.extend(origin.map(|(dimension, name, _)| (dimension, name)));
+        }
+        Location(location)
     }
 
     /// The lasting failures of one node, region or path, even if they are few for the whole rule.
@@ -118,6 +123,8 @@ impl Locator {
             None => return None,
         };
         let rate = part.counts.bad / part.seconds;
+        let is_of_one_client =
+            self.locate(Symptom::Failed, second).value(Dimension::Network).is_some();
         let is_going_on = second <= part.last + MIN_SILENCE + (MISSED_FAILURES / rate) as u64;
         let has_lasted = part.last >= since + MIN_SILENCE
             && (origin.is_none() || part.counts.bad >= MIN_BASELINE);
@@ -125,7 +132,7 @@ impl Locator {
             since,
             found: since + MIN_SILENCE,
             last: part.last,
-            is_certain: origin.is_some() || share >= ERROR_SHARE,
+            is_certain: !is_of_one_client && (origin.is_some() || share >= ERROR_SHARE),
             share,
             share_before: 0.0,
             lost: share,

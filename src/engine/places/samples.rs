@@ -45,10 +45,11 @@ impl RuleSamples {
     /// Adds the requests since the last summary, and returns the places if they have to be reported.
     pub fn update(&mut self, new: Vec<RequestSample>, now: Moment) -> Option<Vec<Place>> {
         let second = second(now);
-        let is_unchanged = self.reported.is_empty() && new.iter().all(|it| it.symptom.is_none());
+        let is_due = !self.reported.is_empty() && second >= self.reported_at + REPEAT_SECONDS;
+        let has_news = new.iter().any(|it| it.symptom.is_some() || !self.reported.is_empty());
         self.samples.extend(new.into_iter().map(|sample| (second, sample)));
         self.samples.drain(..self.samples.len().saturating_sub(MAX_SAMPLES));
-        if is_unchanged {
+        if !has_news && !is_due {
             return None;
         }
         let windows = Symptom::ALL.into_iter().filter_map(|symptom| self.window(symptom, second));
@@ -57,9 +58,7 @@ impl RuleSamples {
                 window.places(self.reported.iter().any(|it| it.symptom == window.symptom))
             })
             .collect();
-        if places == self.reported
-            && (places.is_empty() || second < self.reported_at + REPEAT_SECONDS)
-        {
+        if places == self.reported && !is_due {
             return None;
         }
         self.reported.clone_from(&places);
@@ -99,7 +98,8 @@ impl Window<'_> {
         if places.is_empty() && !is_frequent {
             return places;
         }
-        let is_of_clients = matches!(self.symptom, Symptom::Refused | Symptom::Rejected);
+        let is_of_clients =
+            matches!(self.symptom, Symptom::Refused | Symptom::Rejected) || self.has_one_client();
         for dimension in [Dimension::Status, Dimension::Filter, Dimension::Network] {
             let Some((value, count)) = self.commonest(dimension) else { continue };
             if dimension != Dimension::Network
@@ -114,6 +114,13 @@ impl Window<'_> {
             }
         }
         places
+    }
+
+    /// Whether one client among others has all bad requests, as a bot does.
+    fn has_one_client(&self) -> bool {
+        let first = self.samples[0].client;
+        let others = self.samples.iter().filter(|it| it.client != first);
+        others.clone().count() * 2 > self.samples.len() && others.clone().all(|it| !self.is_bad(it))
     }
 
     fn is_bad(&self, sample: &RequestSample) -> bool {

@@ -28,6 +28,8 @@ impl Fleet {
             self.second += 1;
             for (node, samples) in self.nodes.iter_mut().enumerate() {
                 let sample = |number: u8| {
+                    // At the second node, one client makes all checkouts.
+                    let client = if node == 1 { number / 3 } else { number };
                     let path = if number < 3 { "checkout" } else { "cart" };
                     RequestSample {
                         target: Some("http://web".to_owned()),
@@ -36,7 +38,7 @@ impl Fleet {
                         ..RequestSample::new(
                             "POST",
                             &format!("/api/{path}/{number}"),
-                            [1; 4].into(),
+                            [1, 1, 1, client].into(),
                         )
                     }
                 };
@@ -89,4 +91,16 @@ fn an_unchanged_place_is_reported_twice_a_minute() {
     let mut fleet = Fleet::of(1);
     let (text, _) = fleet.run(120, |_, number| number % 4 == 2);
     assert_eq!((text.as_str(), fleet.reports), ("; only at replica 10.0.0.2 of http://web", 4));
+}
+
+#[test]
+fn a_path_that_fails_for_one_client_is_no_error_and_its_node_is_not_named() {
+    let is_error = |fails| {
+        let mut fleet = Fleet::of(2);
+        let (text, _) = fleet.run(20, fails);
+        assert!(text.contains("/checkout") && !text.contains("node"), "{text}");
+        fleet.locator.local_failures(fleet.second).unwrap().is_certain
+    };
+    assert!(is_error(|node, number| node == 0 && number < 3));
+    assert!(!is_error(|node, number| node == 1 && number < 3));
 }

@@ -14,16 +14,25 @@ use crate::traffic::fleet_traffic::{FleetTraffic, STEP};
 const LOST_SHARE: f64 = 0.75;
 /// The visitors have moved to other nodes if the fleet lacks less than this part of their requests.
 const MISSING_SHARE: f64 = 0.5;
+/// The fleet's traffic may have grown by this part meanwhile, which would hide the loss of a small node.
+const DRIFT: f64 = 0.1;
 /// The steps before and after the loss whose requests are compared.
 const COMPARED_STEPS: usize = 6;
 
-/// One problem for each region with such nodes. `is_drained` gets a node and its region.
+/// One problem for each region with such nodes. A node that `is_drained`, which also gets its region,
+/// loses its usual traffic: it takes a while to get visitors again.
 pub fn lost_visitors(
-    traffic: &FleetTraffic,
+    traffic: &mut FleetTraffic,
     is_drained: impl Fn(&NodeId, &str) -> bool,
     now: Moment,
 ) -> Vec<Finding> {
     let second = second(now);
+    let drained = traffic
+        .nodes(now)
+        .filter(|(node, it)| it.not_ready.is_some() || is_drained(node, &it.region));
+    for node in Vec::from_iter(drained.map(|(node, _)| node.clone())) {
+        traffic.outcomes.forget_visitors(&node);
+    }
     let mut regions: BTreeMap<&str, Vec<(&NodeId, Incident)>> = BTreeMap::new();
     let mut visited = Vec::new();
     for (node, summary) in traffic.nodes(now) {
@@ -31,11 +40,7 @@ pub fn lost_visitors(
             traffic.outcomes.nodes.get(node).filter(|it| it.is_reporting(summary.window, second));
         let Some(watch) = watch else { continue };
         let causes = [&watch.shed, &watch.unrouted, &watch.refused_connections, &watch.unusable];
-        let is_explained = || {
-            summary.not_ready.is_some()
-                || is_drained(node, &summary.region)
-                || causes.iter().any(|it| it.incident(second).is_some())
-        };
+        let is_explained = || causes.iter().any(|it| it.incident(second).is_some());
         match watch.visitors.incident(second) {
             // When all nodes lose their visitors, that shows a little later at some.
             Some(loss)
@@ -82,7 +87,7 @@ pub fn lost_visitors(
     regions.into_iter().map(problem).collect()
 }
 
-/// By how many requests a second the traffic of the whole fleet fell in this second.
+/// By how many requests a second the traffic of the whole fleet may have fallen in this second.
 fn fleet_decrease(traffic: &FleetTraffic, since: u64, now: Moment) -> Option<f64> {
     let requests: Vec<u64> =
         traffic.hour(now).iter().map(|step| step.map_or(0, |it| it.requests.answered)).collect();
@@ -94,7 +99,7 @@ fn fleet_decrease(traffic: &FleetTraffic, since: u64, now: Moment) -> Option<f64
     let rate = |steps: &[u64]| {
         Some(steps.iter().sum::<u64>().checked_div(steps.len() as u64)? as f64 / STEP.as_secs_f64())
     };
-    Some(rate(before)? - rate(after)?)
+    Some(rate(before)? * (1.0 + DRIFT) - rate(after)?)
 }
 
 #[cfg(test)]
@@ -122,12 +127,20 @@ mod tests {
                 traffic.add_summary(&NodeId::parse(name).unwrap(), name, &summary, None, s(second));
             }
         }
-        lost_visitors(&traffic, |_, _| is_drained, s(140)).iter().map(|it| it.severity).collect()
+        lost_visitors(&mut traffic, |_, _| is_drained, s(140))
+            .iter()
+            .map(|it| it.severity)
+            .collect()
     }
 
     #[test]
     fn only_visitors_who_vanish_at_one_place_without_a_reason_are_a_warning() {
         assert_eq!(severities([Some(30), Some(1)], false), [Severity::Warning]);
+        assert_eq!(
+            severities([Some(48), Some(0)], false),
+            [Severity::Warning],
+            "the others have grown"
+        );
         assert_eq!(severities([Some(60), Some(0)], false), [Severity::Notice], "they have moved");
         assert_eq!(severities([Some(30), Some(0)], true), [], "it is drained");
         assert_eq!(severities([Some(0), Some(0)], false), [], "they have left everywhere");

@@ -156,9 +156,9 @@ impl<'a> Facts<'a> {
             Symptom::Redirected | Symptom::Empty if !(is_explained && is_massive) => {
                 (is_loss || is_explained).then_some(Severity::Warning)?
             }
-            Symptom::Cancelled if !(is_massive || is_explained && incident.is_certain) => {
-                is_loss.then_some(Severity::Warning)?
-            }
+            Symptom::Cancelled if !(is_massive || is_explained && incident.is_certain) => (is_loss
+                && incident.share >= UNUSUAL_CANCELLED_SHARE)
+                .then_some(Severity::Warning)?,
             Symptom::Slow if !is_massive || slowest(watch).0 < UNBEARABLE_MS => Severity::Warning,
             _ if incident.is_certain => Severity::Error,
             _ => Severity::Warning,
@@ -388,6 +388,8 @@ impl Trouble<'_> {
 
 /// From this share of bad requests on, a few odd clients no longer explain a symptom.
 const MASSIVE_SHARE: f64 = 0.5;
+/// Browsers cancel fewer requests than this by themselves.
+const UNUSUAL_CANCELLED_SHARE: f64 = 0.15;
 /// Targets and regions that are named as the cause.
 const NAMED_CAUSES: usize = 2;
 /// The default time for a response head.

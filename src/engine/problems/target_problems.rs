@@ -67,7 +67,7 @@ impl Kind<'_> {
             ),
             Kind::Ejected => (
                 "target_ejected",
-                format!("check the network from those nodes to {address}, and the service there"),
+                format!("check the service at {address}, and the network from those nodes"),
             ),
             Kind::Replicas => (
                 "replicas_failing",

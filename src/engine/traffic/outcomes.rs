@@ -255,6 +255,12 @@ impl FleetOutcomes {
         all.map(|(url, reason)| (url.as_str(), reason.as_str())).collect()
     }
 
+    pub(crate) fn forget_visitors(&mut self, node: &NodeId) {
+        if let Some(watch) = self.nodes.get_mut(node) {
+            watch.visitors = Detector::new(Norm::Steady);
+        }
+    }
+
     /// The URLs of the targets with an error, a fallback in use, or unused replicas.
     pub(super) fn reported_urls(&self) -> BTreeSet<&str> {
         let named = self.target_errors.keys().chain(self.replicas.with_unused());

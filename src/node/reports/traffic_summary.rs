@@ -452,6 +452,8 @@ fn replica_fault(upstream: &Upstream, cells: &RuleCells, now: Moment) -> Option<
     match condition(upstream, cells, now) {
         TargetCondition::Used | TargetCondition::Failing => None,
         _ if upstream.is_planned_downtime(now) => Some(ReplicaFault::Planned),
+        // Its ejection is over, and no request has tried it since.
+        _ if upstream.standing(cells, now) == Standing::HalfOpen => None,
         TargetCondition::Ejected => Some(ReplicaFault::Ejected),
         TargetCondition::Down => Some(ReplicaFault::Down),
     }

@@ -20,7 +20,9 @@ const COLUMNS: &[Column] = &[
     ("BEHIND", |node, _| behind(node)),
     ("REJECTED", |_, report| unless_zero(report.rejected.len() as u64)),
     ("OVERRIDES", |_, report| unless_zero(report.overrides)),
-    ("REQUESTS", |_, report| unless_zero(report.requests)),
+    ("REQUESTS", |node, report| {
+        if node.fed_by.is_empty() { unless_zero(report.requests) } else { "unknown".to_owned() }
+    }),
     ("SEEN", |node, _| match node.last_seen_ms_ago {
         ms if node.connected && ms < JUST_NOW_MS => "now".to_owned(),
         ms => ago(ms),
