@@ -39,6 +39,8 @@ struct Window<'a> {
     symptom: Symptom,
     samples: Vec<&'a RequestSample>,
     bad: usize,
+    /// How many of the bad ones are from the last seconds.
+    recent: usize,
 }
 
 impl RuleSamples {
@@ -81,6 +83,7 @@ impl RuleSamples {
             symptom,
             samples: self.samples.range(first..).map(|(_, it)| it).collect(),
             bad: bad.len(),
+            recent,
         })
     }
 }
@@ -154,7 +157,10 @@ impl Window<'_> {
                 peers = peers.plus(one);
             }
         }
-        let is_place = own.stands_out(peers, self.bad as f64) && !own.has_recovered(good_in_a_row);
+        let mut recent = self.samples.iter().rev().filter(|it| self.is_bad(it)).take(self.recent);
+        let is_place = recent.any(|it| values(it, dimension).contains(&value))
+            && own.stands_out(peers, self.bad as f64)
+            && !own.has_recovered(good_in_a_row);
         is_place.then(|| Place {
             symptom: self.symptom,
             dimension,

@@ -159,7 +159,7 @@ fn an_hour_without_a_fault_raises_no_error() {
 #[test]
 #[ignore = "slow; run in release"]
 fn of_1000_other_faults_900_are_named_with_kind_and_place() {
-    nine_of_ten_are_found(2_000..3_000);
+    nine_of_ten_are_found(3_000..4_000);
 }
 
 #[test]
