@@ -12,7 +12,7 @@ use super::fleet_traffic::{FleetTraffic, NodeTraffic, TargetPlace};
 
 /// Reports of different nodes may cross by this much.
 const REPORT_SKEW: Duration = Duration::from_secs(2);
-/// The time that the other nodes of its region get to reach a silent target.
+/// A silent target has to fail for this long, in which other nodes of its region may reach it.
 const CONTRADICTION_TIME: Duration = Duration::from_secs(10);
 
 /// What speaks for the targets that get no request through.
@@ -54,7 +54,8 @@ impl<'a> Disputes<'a> {
         let local = self.traffic.nodes(self.now).filter(|(_, it)| it.region == target.region);
         let confirms: Vec<bool> = local.map(|(node, _)| witnesses.contains(node)).collect();
         confirms.contains(&false)
-            && (!confirms.contains(&true) || self.now.since(since) < CONTRADICTION_TIME)
+            && (!confirms.contains(&true)
+                || self.traffic.last_failure(key) < Some(since + CONTRADICTION_TIME))
     }
 
     /// Whether the target passes the rule's health check at some node.

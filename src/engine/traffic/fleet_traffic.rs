@@ -64,6 +64,8 @@ struct Evidence {
     refused: Option<(Refused, Moment)>,
     // The nodes that have had those failures; at most `MAX_WITNESSES`.
     witnesses: BTreeSet<NodeId>,
+    // When a request or a health check last failed. An ejection alone outlasts its cause.
+    confirmed: Option<Moment>,
 }
 
 /// The median latency of a target from one region, in milliseconds.
@@ -253,7 +255,7 @@ impl FleetTraffic {
                 if self.evidence.len() >= FLOWS && !self.evidence.contains_key(&target_key) {
                     continue;
                 }
-                let Evidence { answered, refused, witnesses } =
+                let Evidence { answered, refused, witnesses, confirmed } =
                     self.evidence.entry(target_key).or_default();
                 // In the second in which it ends, a target answers first: the state is the last word.
                 if target.state == TargetCondition::Used && target.attempts.succeeded > 0 {
@@ -265,6 +267,9 @@ impl FleetTraffic {
                     let (held, last) = refused.get_or_insert((new, now));
                     held.attempts.add(target.attempts);
                     (held.state, *last) = (target.state, now);
+                    if target.attempts.total() > 0 || target.state == TargetCondition::Down {
+                        *confirmed = Some(now);
+                    }
                     if witnesses.len() < MAX_WITNESSES {
                         witnesses.insert(node.clone());
                     }
@@ -316,6 +321,10 @@ impl FleetTraffic {
     pub(super) fn tried_targets(&self, id: &RuleId) -> impl Iterator<Item = u32> {
         let from = self.evidence.range(TargetPlace { rule: id.clone(), version: None, place: 0 }..);
         from.take_while(move |(key, _)| key.rule == *id).map(|(key, _)| key.place)
+    }
+
+    pub(super) fn last_failure(&self, target: &TargetPlace) -> Option<Moment> {
+        self.evidence.get(target)?.confirmed
     }
 
     pub(super) fn last_answer(&self, target: &TargetPlace) -> Option<Moment> {
