@@ -46,6 +46,9 @@ pub(super) struct Entry {
     severity: String,
     /// When it began, or returned after an end.
     pub(super) opened: u64,
+    /// When it last got a further subject.
+    #[serde(default)]
+    pub(super) grown: u64,
     last_seen: u64,
     last_error: u64,
     /// For how long it has been an error since `opened`.
@@ -123,7 +126,9 @@ impl Journal {
                     self.entries.len() - 1
                 })
             });
-            self.entries[at].subjects.insert(subject, now);
+            if self.entries[at].subjects.insert(subject, now).is_none() {
+                self.entries[at].grown = now;
+            }
             entries.insert(at);
         }
         entries

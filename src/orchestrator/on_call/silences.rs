@@ -28,13 +28,13 @@ pub(super) fn merge(all: &mut Vec<Silence>, more: Vec<Silence>, now: u64) {
     all.sort_by_key(|it| it.since);
 }
 
-/// The silence for a problem with these subjects, which was `opened` at that time. If it concerns
+/// The silence for a problem with these subjects, which has last `grown` at that time. If it concerns
 /// several rules or nodes, all of them have to be silenced.
 pub(super) fn find<'a>(
     all: &'a [Silence],
     problem: &ProblemEntry,
     subjects: &[&String],
-    opened: u64,
+    grown: u64,
     now: u64,
 ) -> Option<&'a Silence> {
     let named = |scope: SilenceScope, name: &str| {
@@ -55,7 +55,7 @@ pub(super) fn find<'a>(
     let is_exact =
         |it: &Silence| subjects.iter().all(|subject| problem_id(kind, subject) == it.name);
     by_id
-        .filter(|it| opened <= it.since || is_exact(it))
+        .filter(|it| grown <= it.since || is_exact(it))
         .or_else(|| named(SilenceScope::Problem, kind))
         .or_else(|| for_each(SilenceScope::Rule, &problem.rules))
         .or_else(|| for_each(SilenceScope::Node, &problem.nodes))

@@ -175,7 +175,7 @@ impl OnCall {
             return None;
         }
         let subjects = Vec::from_iter(entry.subjects.keys());
-        silences::find(&self.paging.borrow().silences, &entry.problem, &subjects, entry.opened, now)
+        silences::find(&self.paging.borrow().silences, &entry.problem, &subjects, entry.grown, now)
             .cloned()
     }
 

@@ -278,10 +278,13 @@ fn a_damaged_file_is_set_aside() {
 
 #[test]
 fn a_second_rule_that_fails_is_not_hidden_by_the_silence_of_the_first() {
-    for (seconds_alone, expected) in [(60, "+rule_fails:shop"), (0, "+rule_fails:blog")] {
+    for (seconds_alone, expected) in
+        [(60, "+rule_fails:shop"), (4, "+rule_fails:blog"), (0, "+rule_fails:blog")]
+    {
         let mut bed = Bed::new(1);
-        bed.silence("problem", "rule_fails:blog", 3_600).unwrap();
         bed.run(seconds_alone, &[of_rules("rule_fails", &["blog"])]);
+        bed.silence("problem", "rule_fails:blog", 3_600).unwrap();
+
         bed.run(60, &[of_rules("rule_fails", &["blog", "shop"])]);
         assert_eq!(bed.received, [expected]);
     }
