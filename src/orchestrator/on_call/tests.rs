@@ -283,6 +283,7 @@ fn a_second_rule_that_fails_is_not_hidden_by_the_silence_of_the_first() {
     {
         let mut bed = Bed::new(1);
         bed.run(seconds_alone, &[of_rules("rule_fails", &["blog"])]);
+        bed.received.clear();
         bed.silence("problem", "rule_fails:blog", 3_600).unwrap();
 
         bed.run(60, &[of_rules("rule_fails", &["blog", "shop"])]);
