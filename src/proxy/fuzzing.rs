@@ -6,6 +6,7 @@
 //! What comes out is judged by `judge`, which shares no parser with either.
 
 pub mod control_stream;
+pub mod hello;
 pub mod jwt;
 pub mod proxy_header;
 pub mod response;

@@ -4,21 +4,17 @@
 use std::io;
 use std::sync::Arc;
 
-use rustls::server::Acceptor;
 use tokio::net::TcpStream;
+use tokio_rustls::StartHandshake;
 use tokio_rustls::server::TlsStream;
-use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
 use tradewind_model::reports::connections::ConnectionFault;
 use tradewind_platform::tls::store::{Certificates, Identity, refusal};
 
 use crate::downstream::stall_guard::StallGuard;
 use crate::exchange::client_chain::ClientChain;
 use crate::exchange::worker::Worker;
-use crate::listener::passthrough::Keeping;
+use crate::listener::hello::{Hello, server_name};
 use crate::transport::node_identity::{NodePeer, OwnCertificate, RELAY_PROTOCOLS, server_config};
-
-/// The first byte of a handshake (RFC 8446, section 5.1).
-pub(super) const HANDSHAKE_RECORD: u8 = 22;
 
 type Stream = StallGuard<TcpStream>;
 
@@ -46,7 +42,7 @@ pub(super) enum Handshake {
 }
 
 pub(super) async fn handshake(
-    stream: Stream,
+    mut stream: Stream,
     port: &Port,
     is_only_for_nodes: bool,
     worker: &Worker,
@@ -56,16 +52,16 @@ pub(super) async fn handshake(
     if stream.inner.peek(&mut first).await? == 1 && first[0].is_ascii_uppercase() {
         return Ok(Handshake::PlainHttp(stream));
     }
-    let mut kept = worker.routes.load().has_passthrough().then(Vec::new);
-    let read = LazyConfigAcceptor::new(Acceptor::default(), Keeping(stream, kept.as_mut())).await?;
-    let hello = StartHandshake::from_parts(read.accepted, read.io.0);
+    let hello = Hello::read(&mut stream).await?;
     let is_for_nodes = |alpn: &[u8]| RELAY_PROTOCOLS.contains(&alpn);
     if let Some(nodes) = worker.relaying.identity.as_ref().filter(|_| port.serves_nodes)
-        && hello.client_hello().alpn().is_some_and(|mut offered| offered.any(is_for_nodes))
+        && let Ok(accepted) = &hello.accepted
+        && accepted.client_hello().alpn().is_some_and(|mut offered| offered.any(is_for_nodes))
     {
         let own = OwnCertificate::current(nodes);
         let config = server_config(&**nodes).ok_or(io::ErrorKind::NotFound)?;
-        let stream = hello.into_stream(config).await?;
+        let accepted = hello.accept(&mut stream).await?;
+        let stream = StartHandshake::from_parts(accepted, stream).into_stream(config).await?;
         let node = nodes.peer(stream.get_ref().1.peer_certificates().unwrap_or_default());
         let node = node.ok_or(io::ErrorKind::PermissionDenied)?;
         return Ok(Handshake::Node(Box::new(stream), node, own));
@@ -73,13 +69,14 @@ pub(super) async fn handshake(
     if is_only_for_nodes {
         return Ok(Handshake::MissingProxyHeader);
     }
-    if let Some(bytes) = kept.filter(|_| port.certificates.is_some())
-        && let Some(name) =
-            hello.client_hello().server_name().map(|it| it.trim_end_matches('.').to_owned())
+    if port.certificates.is_some()
+        && worker.routes.load().has_passthrough()
+        && let Some(name) = server_name(&hello.bytes)
         && worker.routes.load().passes(&name)
     {
-        return Ok(Handshake::Passed(hello.io, (name, bytes)));
+        return Ok(Handshake::Passed(stream, (name, hello.bytes)));
     }
+    let hello = StartHandshake::from_parts(hello.accept(&mut stream).await?, stream);
     with_client(hello, port.certificates.as_deref(), worker).await
 }
 

@@ -4,6 +4,7 @@
 mod connection;
 mod detours;
 mod handshake;
+pub(crate) mod hello;
 mod passthrough;
 pub(crate) mod proxy_protocol;
 pub mod quic;

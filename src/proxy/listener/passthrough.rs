@@ -1,29 +1,17 @@
-//! The socket of a client whose server name is passed through: its hello is kept while it is read, and
-//! the target gets exactly those bytes.
+//! The socket of a client whose server name is passed through. The target gets exactly its bytes.
 
-use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll, ready};
 
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tradewind_model::rule::passthrough::Passthrough;
 
 use crate::downstream::stall_guard::StallGuard;
 use crate::exchange::client::{Client, Gateway};
-use crate::listener::handshake::HANDSHAKE_RECORD;
+use crate::listener::hello::{HELLO_MAX, handshake_length};
 use crate::pipeline::Pipeline;
 use crate::transport::proxy_header;
-
-/// The most bytes that are kept. A hello with post-quantum keys has about 2 KiB.
-const HELLO_MAX: usize = 64 << 10;
-/// The content type, the version and the length (RFC 8446, section 5.1).
-const RECORD_HEADER_BYTES: usize = 5;
-
-/// A stream that copies what is read from it into `kept`, if there is one.
-pub(super) struct Keeping<'k, S>(pub(super) S, pub(super) Option<&'k mut Vec<u8>>);
 
 /// Carries the connection to a target until either side ends it, or closes it at once.
 pub(super) async fn serve(
@@ -60,15 +48,6 @@ pub(super) async fn serve(
     }
 }
 
-/// The length of the handshake records with which these bytes begin.
-fn handshake_length(bytes: &[u8]) -> usize {
-    let mut length = 0;
-    while let Some(&[HANDSHAKE_RECORD, _, _, high, low, ..]) = bytes.get(length..) {
-        length += RECORD_HEADER_BYTES + usize::from(u16::from_be_bytes([high, low]));
-    }
-    length.min(bytes.len())
-}
-
 /// Keeps what the client sends behind its hello. Returns once the client has closed its sending direction,
 /// after which it cannot complete a handshake.
 async fn read_until_gone(stream: &mut StallGuard<TcpStream>, early: &mut Vec<u8>) {
@@ -78,44 +57,4 @@ async fn read_until_gone(stream: &mut StallGuard<TcpStream>, early: &mut Vec<u8>
         }
     }
     std::future::pending().await
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for Keeping<'_, S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.0).poll_read(cx, buffer))?;
-        if let Some(kept) = &mut self.1 {
-            kept.extend_from_slice(&buffer.filled()[before..]);
-            if kept.len() > HELLO_MAX {
-                return Poll::Ready(Err(io::Error::new(
-                    ErrorKind::InvalidData,
-                    "the hello exceeds 64 KiB",
-                )));
-            }
-        }
-        Poll::Ready(Ok(()))
-    }
-}
-
-/// For the alert about a malformed hello.
-impl<S: AsyncWrite + Unpin> AsyncWrite for Keeping<'_, S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
-    }
 }

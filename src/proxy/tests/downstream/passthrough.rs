@@ -11,6 +11,7 @@ use tradewind_model::network::Network;
 use tradewind_model::rule::Rule;
 use tradewind_platform::telemetry::request_record::{Outcome, PASSED_TLS, RequestRecord};
 use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_test_support::repository_path;
 
 use super::tls::Wardrobe;
 use super::{http2, http3};
@@ -428,4 +429,16 @@ fn a_slow_target_is_not_given_up_for_a_standby_that_has_failed() {
         data["timeouts"] = json!({ "connect": "1s", "request": "5s" });
     });
     assert_eq!([(); 2].map(|()| shop.refused().attempts), [2, 1]);
+}
+
+#[test]
+fn a_hello_of_tls_1_0_is_passed_through_and_gets_an_alert_at_any_other_host() {
+    let hello = std::fs::read(repository_path("fuzz/seeds/hello/tls-1.0.bin")).unwrap();
+    let shop = Shop::start(|_, _| ());
+    shop.establish(&hello);
+    shop.establish(&split(&hello, 7));
+    let other = Shop::start(|data, _| data["match"]["hosts"] = json!([WWW]));
+    let mut client = other.bed.client();
+    client.write_all(&hello).unwrap();
+    assert!(read_all(&mut client).starts_with('\x15'));
 }
