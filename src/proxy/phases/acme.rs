@@ -14,7 +14,9 @@ use tradewind_model::protocol::acme::{PATH, REHEARSAL};
 
 use crate::exchange::body::response::ProxyBody;
 use crate::exchange::reply::Reply;
+use crate::exchange::url::RequestUrl;
 use crate::exchange::{Exchange, url};
+use crate::routes::sites::Routes;
 
 /// Answers an ACME challenge for a name whose certificates the fleet orders.
 pub(crate) fn answer_challenge(
@@ -33,6 +35,12 @@ pub(crate) fn answer_challenge(
         return Err(response.into());
     }
     Ok(())
+}
+
+/// Whether this is a challenge for a host that is passed through. Its server orders its own certificate,
+/// and answers challenges only over plain HTTP.
+pub(super) fn is_for_passed_host(routes: &Routes, url: &RequestUrl<'_>) -> bool {
+    url.uri.path().strip_prefix(PATH).is_some_and(is_token) && routes.passes(&url.authority.host)
 }
 
 /// The names whose certificates the fleet orders.

@@ -20,6 +20,7 @@ use crate::exchange::body::response::ProxyBody;
 use crate::exchange::reply::Reply;
 use crate::exchange::url::RequestUrl;
 use crate::exchange::{Exchange, url};
+use crate::phases::acme;
 use crate::phases::url_template::Filler;
 use crate::routes::active::ActiveRule;
 
@@ -92,10 +93,16 @@ pub(crate) fn respond_elsewhere(
 /// request of HTTP/1.0 without a host has no such URL.
 pub(crate) fn require_https(port: Option<u16>, exchange: &Exchange) -> Result<(), Reply> {
     let Some(port) = port else { return Ok(()) };
-    to_https(port, &exchange.url()).map_or(Ok(()), |response| Err(response.into()))
+    let url = exchange.url();
+    match to_https(port, &url) {
+        Some(response) if !acme::is_for_passed_host(&exchange.worker.routes.load(), &url) => {
+            Err(response.into())
+        }
+        _ => Ok(()),
+    }
 }
 
-/// The response of `require_https`, if this URL gets one.
+/// The redirect of a URL with plain HTTP.
 pub(super) fn to_https(port: u16, url: &RequestUrl<'_>) -> Option<Response<ProxyBody>> {
     if url.scheme == "https" || url.authority.host.is_empty() {
         return None;

@@ -57,6 +57,8 @@ pub(super) struct Setup {
     pub(super) tracer: Option<Arc<Tracer>>,
     /// Makes it a bed behind TLS.
     pub(super) certificates: Option<Arc<Certificates>>,
+    /// Makes it a bed in clear text again, with `--redirect-https`.
+    pub(super) redirect_port: Option<u16>,
     /// Serves HTTP/3 beside TLS.
     pub(super) http3: Option<Http3Setup>,
     pub(super) target_tls: Arc<TargetTls>,
@@ -109,6 +111,7 @@ impl Default for Setup {
             access_log: None,
             tracer: None,
             certificates: None,
+            redirect_port: None,
             http3: None,
             target_tls: Arc::new(TargetTls::new(&[], None).unwrap()),
             proxy_protocol_peers: Vec::new(),
@@ -171,9 +174,9 @@ impl Bed {
             proxy_protocol_peers: setup.proxy_protocol_peers,
             trusted_proxies: setup.trusted_proxies,
             tls: setup.certificates.map(|certificates| Tls {
-                addresses,
+                addresses: if setup.redirect_port.is_some() { Vec::new() } else { addresses },
                 certificates,
-                redirect_port: None,
+                redirect_port: setup.redirect_port,
             }),
             policy: Arc::new(AddressPolicy {
                 loopback: Network::everywhere(),

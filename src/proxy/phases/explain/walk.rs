@@ -22,6 +22,7 @@ use super::routed::{NodeState, Routed};
 use super::targets::{self, ExplainedTarget};
 use super::{cache, forwarding, protection, response};
 use crate::exchange::url::RequestUrl;
+use crate::phases::acme::is_for_passed_host;
 use crate::phases::{admission, local, purge, redirect, route};
 use crate::routes::active::ActiveRoute;
 use crate::routes::sites::Routes;
@@ -116,7 +117,9 @@ fn before_routing(
         return Ok(());
     }
     // Phase: redirect::require_https
-    if let Some(response) = node.and_then(|node| redirect::to_https(node.https_port?, url)) {
+    if let Some(response) = node.and_then(|node| redirect::to_https(node.https_port?, url))
+        && !is_for_passed_host(routes, url)
+    {
         let step = Step::new("--redirect-https", None, "the node redirects plain HTTP to");
         return Err(step.redirects(&response).with_next("explain the URL with https:// instead"));
     }

@@ -274,6 +274,17 @@ fn the_most_specific_host_decides_and_open_connections_survive_edits() {
 }
 
 #[test]
+fn only_the_acme_challenge_of_a_passed_host_is_not_redirected_to_https() {
+    let shop = Shop::start(|_, setup| setup.redirect_port = Some(443));
+    for (host, token, expected) in [(DB, "a-1", 200), (WWW, "a-1", 308), (DB, "..;/admin", 308)] {
+        let line = format!("GET /.well-known/acme-challenge/{token} HTTP/1.1");
+        let response =
+            shop.bed.raw(&format!("{line}\r\nhost: {host}\r\nconnection: close\r\n\r\n"));
+        assert_eq!(status(&response), expected, "{host} {token}");
+    }
+}
+
+#[test]
 fn there_is_no_way_around_a_site_or_maintenance() {
     let mut shop = Shop::start(|_, _| ());
     let site =
