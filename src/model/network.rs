@@ -56,6 +56,16 @@ impl Network {
         Network { party, ..self }
     }
 
+    /// Its first address, and the one after its last.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn bounds(self) -> [IpAddr; 2] {
+        let next = match self.range.broadcast() {
+            IpAddr::V4(last) => IpAddr::V4(last.to_bits().wrapping_add(1).into()),
+            IpAddr::V6(last) => IpAddr::V6(last.to_bits().wrapping_add(1).into()),
+        };
+        [self.range.network(), next]
+    }
+
     /// All addresses, of both kinds.
     pub fn everywhere() -> Vec<Network> {
         let all = |range| Network { range, party: Party::Client };

@@ -45,7 +45,8 @@ impl Scope {
     }
 
     /// Whether a node can exist that both are for.
-    fn shares_nodes_with(&self, other: &Scope) -> bool {
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn shares_nodes_with(&self, other: &Scope) -> bool {
         let (own, other) = (&self.nodes, &other.nodes);
         let is_other_region =
             |region: &String| other.regions.iter().any(|it| it.eq_ignore_ascii_case(region));

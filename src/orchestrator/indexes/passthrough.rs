@@ -1,6 +1,7 @@
-//! The rules with `passthrough`, and the sites that close their hosts by protecting requests.
+//! The rules with `passthrough`, the sites that close their hosts, and the protection that they bypass.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
@@ -8,43 +9,76 @@ use tradewind_engine::commits::write::Intent;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::protection::host_index::HostIndex;
+use tradewind_engine::protection::scope::Scope;
 use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::lock::Locked;
+use tradewind_model::network::Network;
 use tradewind_model::record_kind::RecordKind;
-use tradewind_model::rule::outline::{Outline, OutlineReader};
-use tradewind_rules::filters::connections::closing_filter;
+use tradewind_model::rule::outline::{Outline, OutlineReader, host_text};
+use tradewind_model::rule::{ClientScheme, HostPattern, NodeSelector, Rule};
+use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_rules::filters::connections::ConnectionCheck;
 use tradewind_rules::wire::document::decode_rule_data;
-use tradewind_rules::wire::protection::{StoredRules, has_passthrough, is_site, newest};
+use tradewind_rules::wire::protection::{StoredRules, has_passthrough, newest};
 
 use super::ledger_index::LedgerIndex;
 
-const REMEDY: &str = "leave the host out of the site's match.hosts, or protect it by address only";
-/// How many closed rules are reported.
+const CLOSED_REMEDY: &str = "exempt the host in the filter's `when`, or protect it by address only";
+const BYPASS_REMEDY: &str = "give the passthrough rule the same `access`; if its target checks clients \
+                             itself, limit the other rule to `scheme: http`";
+/// How many conflicts are reported.
 const NAMED: usize = 20;
 
 #[derive(Default)]
 pub(crate) struct PassthroughIndex(Mutex<LedgerIndex<Arc<Entry>>>);
 
-/// The newest version of a rule with `passthrough`, or of a site that protects.
+/// The newest version of a rule with `passthrough`, or of a rule or site that protects.
 struct Entry {
+    id: RuleId,
     outline: Outline,
+    passes: bool,
     data: Bytes,
-    /// Of a site. Finding it compiles expressions, so it waits until a passed host needs it.
-    closing: OnceLock<Option<&'static str>>,
+    /// This compiles expressions, so it waits until a passed host needs it.
+    decoded: OnceLock<Option<Box<Decoded>>>,
+}
+
+struct Decoded {
+    rule: Rule,
+    checks: Vec<ConnectionCheck>,
+}
+
+/// A passed host that a site closes, or at which the protection of another rule does not apply.
+struct Conflict<'e> {
+    passing: &'e Entry,
+    other: &'e Entry,
+    text: String,
+    /// Whether the other rule has a wider host pattern. Any more specific rule takes hosts from that, so
+    /// only the write that begins it gets a warning.
+    is_exception: bool,
 }
 
 type Entries = BTreeMap<RuleId, Arc<Entry>>;
 
 impl PassthroughIndex {
-    /// An error for each rule whose connections a site closes.
+    /// An error for each rule whose connections a site closes, and a warning for each that bypasses a lock.
     pub(crate) fn problems(&self, ledger: &Ledger) -> Vec<Finding> {
-        let problem = |(rule, _, text): (&RuleId, _, String)| {
-            Finding::new(Severity::Error, "passthrough_closed", text, REMEDY)
-                .with_rule(rule.clone())
+        let problem = |Conflict { passing, other, text, .. }| {
+            let finding = if other.outline.is_site {
+                Finding::new(Severity::Error, "passthrough_closed", text, CLOSED_REMEDY)
+            } else {
+                Finding::new(Severity::Warning, "protection_bypassed", text, BYPASS_REMEDY)
+            };
+            finding.with_rule(passing.id.clone())
         };
-        closed(&self.entries(ledger)).into_iter().take(NAMED).map(problem).collect()
+        let entries = self.entries(ledger);
+        conflicts(&entries)
+            .into_iter()
+            .filter(|it| !it.is_exception)
+            .take(NAMED)
+            .map(problem)
+            .collect()
     }
 
     /// The same for the rules and sites of a write.
@@ -56,18 +90,22 @@ impl PassthroughIndex {
             return Vec::new();
         }
         let mut entries = self.entries(ledger);
+        let exceptions = conflicts(&entries).into_iter().filter(|it| it.is_exception);
+        let known: BTreeSet<String> = exceptions.map(|it| it.text).collect();
         intents.iter().for_each(|intent| _ = entries.remove(&intent.id));
         entries.extend(written.clone());
-        let warning = |(rule, site, text): (&RuleId, &RuleId, String)| {
-            let cause = [rule, site].into_iter().find(|id| written.contains_key(id))?;
-            Some((cause.clone(), format!("{text}; {REMEDY}")))
+        let warning = |Conflict { passing, other, text, is_exception }| {
+            let cause = [passing, other].into_iter().find(|it| written.contains_key(&it.id))?;
+            let remedy = if other.outline.is_site { CLOSED_REMEDY } else { BYPASS_REMEDY };
+            (!is_exception || !known.contains(&text))
+                .then(|| (cause.id.clone(), format!("{text}; {remedy}")))
         };
-        closed(&entries).into_iter().filter_map(warning).collect()
+        conflicts(&entries).into_iter().filter_map(warning).collect()
     }
 
     /// The hosts that rules with `passthrough` name, as they are written.
     pub(crate) fn hosts(&self, ledger: &Ledger) -> BTreeSet<String> {
-        let passing = self.entries(ledger).into_values().filter(|it| !it.outline.is_site);
+        let passing = self.entries(ledger).into_values().filter(|it| it.passes);
         passing
             .flat_map(|it| Vec::from_iter(it.outline.hosts.iter().map(|host| host.text())))
             .collect()
@@ -83,35 +121,112 @@ impl PassthroughIndex {
 impl Entry {
     fn of(id: &RuleId, data: &Bytes) -> Option<Arc<Entry>> {
         let data = (id.kind() == RecordKind::Rule).then(|| newest(data))?;
-        let counts = has_passthrough(&data) || is_site(&data) && StoredRules.protects(&data);
-        let outline = counts.then(|| StoredRules.outline(&data))??;
-        Some(Arc::new(Entry { outline, data, closing: OnceLock::new() }))
+        let passes = has_passthrough(&data);
+        let outline =
+            (passes || StoredRules.protects(&data)).then(|| StoredRules.outline(&data))??;
+        Some(Arc::new(Entry { id: id.clone(), outline, passes, data, decoded: OnceLock::new() }))
     }
 
-    fn closing(&self) -> Option<&'static str> {
-        *self.closing.get_or_init(|| closing_filter(&decode_rule_data(&self.data).ok()?))
+    fn decoded(&self) -> Option<&Decoded> {
+        let decode = || {
+            let rule = decode_rule_data(&self.data).ok()?;
+            let checks = rule.filters.iter().filter_map(ConnectionCheck::of).collect();
+            Some(Box::new(Decoded { rule, checks }))
+        };
+        self.decoded.get_or_init(decode).as_deref()
+    }
+
+    /// Whether both can apply to one client.
+    fn meets(&self, other: &Entry) -> bool {
+        let both = self.decoded().zip(other.decoded());
+        both.is_some_and(|(own, other)| {
+            Scope::of(&own.rule).shares_nodes_with(&Scope::of(&other.rule))
+        })
     }
 }
 
-/// Each closed rule, the site that closes it, and a sentence about them.
-fn closed(entries: &Entries) -> Vec<(&RuleId, &RuleId, String)> {
-    let (sites, rules): (Vec<_>, Vec<_>) = entries.iter().partition(|(_, it)| it.outline.is_site);
-    let mut by_host = HostIndex::default();
-    for site in sites.into_iter().filter(|_| !rules.is_empty()) {
-        by_host.insert_rule(&site.1.outline, site);
+impl Decoded {
+    /// The first filter that may keep this client out.
+    fn lock(&self, connection: &MatchInput<'_>) -> Option<&ConnectionCheck> {
+        self.checks.iter().find(|check| check.is_lock && check.may_refuse(connection))
     }
+
+    fn networks(&self) -> impl Iterator<Item = Network> {
+        let further = self.rule.conditions().flat_map(|condition| &condition.further);
+        let all = further.flat_map(|it| it.not.iter().flat_map(|not| &not.further).chain([it]));
+        all.flat_map(|it| &it.client_addresses).copied()
+    }
+}
+
+/// The most serious conflict of each rule with `passthrough`.
+fn conflicts(entries: &Entries) -> Vec<Conflict<'_>> {
+    let (rules, others): (Vec<&Entry>, Vec<&Entry>) =
+        entries.values().map(Arc::as_ref).partition(|it| it.passes);
+    if rules.is_empty() {
+        return Vec::new();
+    }
+    let mut by_host = HostIndex::default();
+    others.into_iter().for_each(|other| by_host.insert_rule(&other.outline, other));
     let mut found = Vec::new();
-    for (rule, entry) in rules {
-        // A site for one host below a wildcard closes only that host, which may well be served.
-        let mut sites = entry.outline.patterns().flat_map(|pattern| by_host.including(pattern));
-        found.extend(sites.find_map(|(site, entry)| {
-            let text = format!(
-                "nodes close the connections for {rule}, because the {} of site {site} needs a \
-                 request, and with passthrough they see none",
-                entry.closing()?
-            );
-            Some((rule, site, text))
-        }));
+    for passing in rules {
+        let mut own = Vec::new();
+        for host in passing.outline.patterns() {
+            // A site for one host below a wildcard closes only that host, which may well be served.
+            let others = by_host.including(host).into_iter().filter(|other| other.meets(passing));
+            let (sites, rules): (Vec<_>, Vec<_>) = others.partition(|it| it.outline.is_site);
+            own.extend(sites.iter().find_map(|site| closed(passing, site, host)));
+            own.extend(rules.iter().rev().find_map(|rule| bypassed(passing, rule, &sites, host)));
+        }
+        found.extend(own.into_iter().min_by_key(|it| (!it.other.outline.is_site, it.is_exception)));
     }
     found
+}
+
+fn closed<'e>(
+    passing: &'e Entry,
+    site: &'e Entry,
+    host: Option<&HostPattern>,
+) -> Option<Conflict<'e>> {
+    let name = host_text(host);
+    let closing = site.decoded()?.checks.iter().find(|it| it.closes(&connection(&name, None)))?;
+    let text = format!(
+        "nodes close the connections for {}, because the {} of site {} needs a request, and with \
+         passthrough they see none",
+        passing.id, closing.name, site.id
+    );
+    Some(Conflict { passing, other: site, text, is_exception: false })
+}
+
+/// Looks for a client that `other` may refuse, and that gets in through `passing` and its sites.
+fn bypassed<'e>(
+    passing: &'e Entry,
+    other: &'e Entry,
+    sites: &[&Entry],
+    host: Option<&HostPattern>,
+) -> Option<Conflict<'e>> {
+    let protected = other.decoded()?;
+    if protected.rule.alternatives.iter().all(|it| it.scheme == Some(ClientScheme::Http)) {
+        return None;
+    }
+    let everywhere = sites.iter().filter(|site| site.outline.nodes == NodeSelector::default());
+    let levels: Vec<&Decoded> =
+        everywhere.chain([&passing]).filter_map(|it| it.decoded()).collect();
+    // The decisions of filters change only where one of their networks begins or ends.
+    let networks = levels.iter().chain([&protected]).flat_map(|level| level.networks());
+    let clients = Network::everywhere().into_iter().chain(networks).flat_map(Network::bounds);
+    let name = host_text(host);
+    let lock = clients
+        .map(|client| connection(&name, Some(client)))
+        .filter(|connection| levels.iter().all(|level| level.lock(connection).is_none()))
+        .find_map(|connection| protected.lock(&connection))?;
+    let text = format!(
+        "rule {} takes HTTPS for {name} from rule {}, and lets in clients that its {} refuses",
+        passing.id, other.id, lock.name
+    );
+    let is_exception = other.outline.patterns().all(|pattern| pattern != host);
+    Some(Conflict { passing, other, text, is_exception })
+}
+
+fn connection(host: &str, client: Option<IpAddr>) -> MatchInput<'_> {
+    MatchInput { scheme: "https", host, path: "/", client, peer: client, ..MatchInput::default() }
 }

@@ -189,6 +189,52 @@ async fn a_site_that_closes_a_passed_host_is_warned_of_whichever_comes_first() {
             .contains("passthrough")
     );
     assert_eq!(problems_by_kind(&orchestrator).get("passthrough_closed"), None);
+    let staging =
+        json!({ "basicAuth": { "usersFile": "staff" }, "when": [{ "hostRegex": "staging.*" }] });
+    apply(&orchestrator, json!({ "staff": site(staging) })).await.unwrap();
+    assert_eq!(problems_by_kind(&orchestrator).get("passthrough_closed"), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn passthrough_that_lets_in_more_clients_than_a_protected_rule_is_warned_of() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let access =
+        |list: &str, network: &str| json!({ "access": { list: [{ "clientAddress": [network] }] } });
+    let rule = |host: &str, filters: Value| json!({ "match": { "hosts": [host] }, "filters": filters, "targets": [{ "url": "https://a" }] });
+    let passing = |filter: Value| rule("a.example", json!([{ "passthrough": {} }, filter]));
+    let is_warned = async |write: Value| {
+        let warnings = apply(&orchestrator, write).await.unwrap();
+        let is_problem = problems_by_kind(&orchestrator).contains_key("protection_bypassed");
+        (warnings.contains("rule tls takes HTTPS for a.example from rule admin"), is_problem)
+    };
+    let office = json!([access("allow", "10.0.0.0/16")]);
+    assert_eq!(
+        is_warned(json!({ "admin": rule("a.example", office.clone()) })).await,
+        (false, false)
+    );
+    for (filter, lets_in) in [
+        (access("allow", "10.0.0.0/16"), false),
+        (access("allow", "10.0.0.0/15"), true),
+        (access("allow", "10.0.1.0/24"), false),
+        (access("deny", "192.0.2.0/24"), true),
+        (json!({ "rateLimit": { "rate": "1/s" } }), true),
+    ] {
+        let write = json!({ "tls": passing(filter) });
+        assert_eq!(is_warned(write.clone()).await, (lets_in, lets_in), "{write}");
+    }
+    let mut plain = rule("a.example", office.clone());
+    plain["match"]["any"] = json!([{ "scheme": "http" }]);
+    let wildcard = json!({ "admin": rule("*.example", office.clone()) });
+    for (write, expected) in [
+        (json!({ "admin": plain }), (false, false)),
+        (wildcard.clone(), (true, false)),
+        (wildcard, (false, false)),
+        (json!({ "admin": rule("a.example", office.clone()) }), (true, true)),
+        (json!({ "all": { "site": {}, "filters": office } }), (false, false)),
+    ] {
+        assert_eq!(is_warned(write.clone()).await, expected, "{write}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

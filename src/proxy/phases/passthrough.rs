@@ -46,10 +46,12 @@ pub(crate) fn check(exchange: &Exchange) -> Result<(), Failure> {
         // The rules have changed since the hello.
         (false, true) if route.forwards() => Err(Failure::Misdirected),
         (false, _) => Ok(()),
-        (true, true) => policy.closed_by.as_deref().map_or(Ok(()), |(site, filter)| {
+        (true, true) => {
+            let closing = policy.closed_by(&exchange.match_input(&exchange.url()));
+            let Some((site, filter)) = closing else { return Ok(()) };
             let refusal = Refusal { cause: RefusalCause::Access, filter: Some(filter) };
             refusal::record(exchange, refusal, Some(site));
             Err(Failure::Closed)
-        }),
+        }
     }
 }

@@ -5,16 +5,17 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::given::Given;
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::{Balance, Buffering, Filter, Limits, Outlier, Retry, Rule, Timeouts};
+use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_rules::filters;
 use tradewind_rules::filters::ActiveFilters;
-use tradewind_rules::filters::connections::closing_filter;
+use tradewind_rules::filters::connections::ConnectionCheck;
 
 use crate::routes::active::{ActiveRoute, RuleStats};
 use crate::routes::auth_sources::{AuthSources, RuleSources};
@@ -37,8 +38,8 @@ pub struct RulePolicy {
     pub(crate) buffering: Buffering,
     pub(crate) filters: ActiveFilters,
     pub(crate) passthrough: Option<Passthrough>,
-    /// With `passthrough`: a site and its filter that no connection can pass.
-    pub(crate) closed_by: Option<Box<(RuleId, &'static str)>>,
+    /// Of a site: its protection, once a connection that is passed through has needed it.
+    connection_checks: OnceLock<Vec<ConnectionCheck>>,
     /// The password files and keys of the filters.
     pub(crate) auth_sources: RuleSources,
     /// What the sites of the host allow all of their rules together, with the requests in progress.
@@ -92,7 +93,7 @@ impl RulePolicy {
             auth_sources: sources.of_filters(&filters),
             filters,
             passthrough: Passthrough::of(rule),
-            closed_by: None,
+            connection_checks: OnceLock::new(),
             site_limits: Vec::new(),
             levels: Vec::new(),
             given: rule.given.clone(),
@@ -125,11 +126,6 @@ impl RulePolicy {
         let of_sites = sites.iter().map(|site| &*site.payload.policy);
         let levels: Vec<&RulePolicy> = own.into_iter().chain(of_sites).collect();
         let first = levels[0];
-        let closing = |site: &&Arc<ActiveRoute>| {
-            Some(Box::new((site.id.clone(), closing_filter(&site.rule)?)))
-        };
-        let closed_by =
-            first.passthrough.and_then(|_| sites.iter().chain(protecting).find_map(closing));
         // A site's timeouts and retries are meant for requests.
         let settings = if first.passthrough.is_some() { &levels[..1] } else { &levels[..] };
         let given = settings.iter().filter_map(|level| level.given.as_deref());
@@ -174,13 +170,24 @@ impl RulePolicy {
             buffering: first.buffering.clone(),
             filters,
             passthrough: first.passthrough,
-            closed_by,
+            connection_checks: OnceLock::new(),
             auth_sources,
             site_limits: site_limits.collect(),
             levels: routes.map(PolicyLevel::of).collect(),
             given: None,
             filter_settings: Vec::new(),
         }
+    }
+
+    /// The site and the filter that close a connection, because they would have to see its requests.
+    pub(crate) fn closed_by(&self, connection: &MatchInput<'_>) -> Option<(&RuleId, &'static str)> {
+        self.passthrough?;
+        self.levels.iter().filter(|level| level.is_site).find_map(|site| {
+            let compile =
+                || site.policy.filter_settings.iter().filter_map(ConnectionCheck::of).collect();
+            let mut checks = site.policy.connection_checks.get_or_init(compile).iter();
+            Some((&site.id, checks.find(|check| check.closes(connection))?.name))
+        })
     }
 
     /// The size limit of request bodies, where `node_limit` is that of the node.

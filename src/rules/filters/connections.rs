@@ -2,16 +2,96 @@
 //!
 //! A node sees only the address of the client and the server name of such a connection.
 
-use tradewind_model::rule::{Alternative, Filter, PathMatch, Rule};
+use tradewind_model::rule::condition::FurtherConditions;
+use tradewind_model::rule::{Alternative, Filter, PathMatch};
+use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_routing::matching::protection::conditions::{
+    Expressions, ProtectingConditions, Sense,
+};
 
-use super::describe;
 use super::kinds::{access, rate_limit};
+use super::{CertificateAuth, describe};
 
-/// The name of the first filter of a site that protects by something that only a request shows. A
-/// connection cannot pass it, so it closes the hosts of the site for passthrough.
-pub fn closing_filter(site: &Rule) -> Option<&'static str> {
-    let mut protecting = site.filters.iter().filter(|filter| filter.parts().0.protects());
-    protecting.find(|filter| !decides_on_connections(filter)).map(|filter| describe(filter).0)
+/// What can be said of a protecting filter without a request.
+#[derive(Debug)]
+pub struct ConnectionCheck {
+    /// The name of the filter.
+    pub name: &'static str,
+    /// Whether the filter needs a request. A site's filter then closes the connections that it may refuse.
+    pub needs_request: bool,
+    /// Whether it keeps clients out, unlike a rate limit or an optional certificate.
+    pub is_lock: bool,
+    when: ProtectingConditions,
+    /// None if all connections are allowed. Only `access` allows any.
+    allowed: Option<ProtectingConditions>,
+    denied: ProtectingConditions,
+}
+
+impl ConnectionCheck {
+    /// None for a filter that refuses nothing. This compiles its expressions for hosts.
+    pub fn of(filter: &Filter) -> Option<ConnectionCheck> {
+        let (settings, when) = filter.parts();
+        if !settings.protects() {
+            return None;
+        }
+        let (allowed, denied) = match access::lists(settings) {
+            Some(([], deny)) => (None, possibly(deny)),
+            Some((allow, deny)) => (Some(certainly(allow)), possibly(deny)),
+            None => (Some(certainly(&[])), possibly(&[])),
+        };
+        let name = describe(filter).0;
+        let is_optional = settings.settings::<CertificateAuth>().is_some_and(|it| it.is_optional);
+        Some(ConnectionCheck {
+            name,
+            is_lock: name != rate_limit::KIND.name && !is_optional,
+            needs_request: !decides_on_connections(filter),
+            when: possibly(when),
+            allowed,
+            denied,
+        })
+    }
+
+    /// Whether the filter may refuse some request of a connection with this host and these addresses.
+    pub fn may_refuse(&self, connection: &MatchInput<'_>) -> bool {
+        let is_allowed = self.allowed.as_ref().is_none_or(|allowed| allowed.hold(connection));
+        (self.when.is_empty() || self.when.hold(connection))
+            && (!is_allowed || self.denied.hold(connection))
+    }
+
+    /// Whether a site with this filter closes the connection.
+    pub fn closes(&self, connection: &MatchInput<'_>) -> bool {
+        self.needs_request && self.may_refuse(connection)
+    }
+}
+
+/// The connections of which some request may meet one of the conditions.
+fn possibly(conditions: &[Alternative]) -> ProtectingConditions {
+    let widened = |condition: &Alternative| {
+        let further = condition.further.as_ref().map(|it| {
+            Box::new(FurtherConditions {
+                client_addresses: it.client_addresses.clone(),
+                host: it.host.clone(),
+                not: about_connections(&it.not),
+                ..FurtherConditions::default()
+            })
+        });
+        Alternative { scheme: condition.scheme, further, ..Alternative::default() }
+    };
+    let widened: Vec<Alternative> = conditions.iter().map(widened).collect();
+    ProtectingConditions::new(&widened, Sense::Possibly, Expressions::Compiled)
+}
+
+/// The connections of which every request meets one of the conditions.
+fn certainly(conditions: &[Alternative]) -> ProtectingConditions {
+    ProtectingConditions::new(
+        &about_connections(conditions),
+        Sense::Certainly,
+        Expressions::Compiled,
+    )
+}
+
+fn about_connections(conditions: &[Alternative]) -> Vec<Alternative> {
+    conditions.iter().filter(|it| is_about_connections(it)).cloned().collect()
 }
 
 /// Whether it is `access` or `rateLimit`, and needs only the client's address and the server name.

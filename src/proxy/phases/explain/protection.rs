@@ -22,7 +22,7 @@ const AUTHENTICATION: &str = "authentication";
 pub(super) fn check_passthrough(request: &Routed<'_>, trace: &mut Trace) -> Flow {
     let policy = &request.route.payload.policy;
     let step = |text: String| Step::new("passthrough", Some(request.route), text);
-    if let Some((site, filter)) = policy.closed_by.as_deref() {
+    if let Some((site, filter)) = policy.closed_by(request.asked) {
         let text =
             format!("closes the connection, because the {filter} of site `{site}` needs a request");
         return Err(step(text).refuses("access", Failure::Closed).with_next("tradewind check"));

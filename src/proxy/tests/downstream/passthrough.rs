@@ -453,3 +453,28 @@ fn a_hello_of_tls_1_0_is_passed_through_and_gets_an_alert_at_any_other_host() {
     client.write_all(&hello).unwrap();
     assert!(read_all(&mut client).starts_with('\x15'));
 }
+
+#[test]
+fn a_site_closes_a_connection_only_if_its_filter_may_apply_to_it() {
+    let (local, admin) = (json!({ "clientAddress": ["127.0.0.1"] }), json!({ "prefix": "/admin" }));
+    let password = |when: Value| json!({ "basicAuth": { "usersFile": "staff" }, "when": [when] });
+    for (filter, closes) in [
+        (password(json!({ "hostRegex": "staging[.].*" })), false),
+        (password(json!({ "hostRegex": "db[.].*", "path": admin })), true),
+        (password(json!({ "not": [{ "hostRegex": "db[.].*" }] })), false),
+        (password(json!({ "not": [{ "hostRegex": "db[.].*", "methods": ["GET"] }] })), true),
+        (password(json!({ "not": [local] })), false),
+        (password(json!({ "scheme": "http" })), false),
+        (json!({ "access": { "deny": [{ "hostRegex": "www.*", "path": admin }] } }), false),
+        (json!({ "access": { "allow": [local, { "path": admin }] } }), false),
+        (json!({ "access": { "allow": [{ "methods": ["GET"] }] } }), true),
+    ] {
+        let mut shop = Shop::start(|_, _| ());
+        shop.bed.put("site", rule(&json!({ "site": {}, "filters": [filter] })));
+        if closes {
+            assert_eq!(shop.refused().status, 403, "{filter}");
+        } else {
+            shop.establish(&shop.hello(DB));
+        }
+    }
+}

@@ -100,6 +100,11 @@ fn describe(filter: &Filter) -> Option<String> {
     Some(denied.into_iter().chain(allowed).collect::<Vec<_>>().join("; "))
 }
 
+/// `allow` and `deny` of an access filter.
+pub(crate) fn lists(filter: &Filter) -> Option<(&[Alternative], &[Alternative])> {
+    filter.settings::<Access>().map(|access| (&access.allow[..], &access.deny[..]))
+}
+
 /// The requests that an access filter denies, if it lets all others pass.
 pub fn only_denied(filter: &Filter) -> Option<&[Alternative]> {
     let access = filter.settings::<Access>()?;

@@ -60,7 +60,7 @@ mod tests {
 
     use serde_json::{Value, json};
 
-    use crate::filters::connections::closing_filter;
+    use crate::filters::connections::ConnectionCheck;
     use crate::wire::document::rule_data_from_json;
 
     /// The idle timeout of a rule with these further fields and filters, or its problems.
@@ -133,7 +133,9 @@ mod tests {
             let problems = read(&json!({}), std::slice::from_ref(&filter)).unwrap_err();
             assert!(problems.contains("needs a request"), "{problems}");
             let site = rule_data_from_json("site", &json!({ "site": {}, "filters": [filter] }));
-            assert_eq!(closing_filter(&site.unwrap().rule), closing);
+            let check = ConnectionCheck::of(&site.unwrap().rule.filters[0]);
+            let closes = |check: &ConnectionCheck| check.closes(&Default::default());
+            assert_eq!(check.filter(closes).map(|it| it.name), closing);
         }
     }
 }
