@@ -173,7 +173,9 @@ fn of_clients(shared: &Shared, overview: &Overview, rules: &Rules, now: Moment) 
 /// What is wrong with clocks, authentication and releases, and which clients and nodes are refused.
 fn of_setup(shared: &Shared, ledger: &Ledger, now: Moment) -> Vec<Finding> {
     let mut found = Vec::from_iter(shared.fleet.clocks().finding(now));
-    found.extend(shared.records.protection.of(ledger).protected_auth_services(ledger));
+    let protection = shared.records.protection.of(ledger);
+    found.extend(protection.protected_auth_services(ledger));
+    found.extend(protection.opened_locks(shared.fleet.clock.wall()));
     found.extend(shared.records.passthrough.problems(ledger));
     found.extend(peer_auth_problem(&shared.fleet.followers()));
     found.extend(mixed_releases(shared.release, &shared.fleet.followers()));

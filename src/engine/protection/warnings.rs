@@ -1,7 +1,7 @@
 //! Warnings about a write that leaves a host with less protection than its author may expect.
 //!
-//! They compare which kinds of protection apply to which requests. Whether new settings of a filter
-//! let more clients in is not judged.
+//! They compare which kinds of protection apply to which requests, and whether strangers get in. A longer
+//! list of users or addresses is no loss.
 
 use std::collections::BTreeSet;
 
@@ -99,12 +99,7 @@ pub fn lost_protection<'a>(
 
 /// The kinds of protection that a rule has in vain if `taker` takes all of its requests.
 pub fn unenforced_protection(rule: &Outline, taker: &Outline) -> Option<String> {
-    let is_missing = |own: &&Protection| {
-        let is_like = |other: &Protection| {
-            other.kind == own.kind && includes_requests(&other.when, &own.when)
-        };
-        !taker.protections.iter().any(is_like)
-    };
+    let is_missing = |own: &&Protection| !taker.protections.iter().any(|other| covers(other, own));
     let kinds = ProtectionKind::list(rule.protections.iter().filter(is_missing).map(|it| it.kind));
     (!kinds.is_empty()).then_some(kinds)
 }
@@ -132,15 +127,21 @@ fn replaces(
     compared: Compared,
 ) -> bool {
     let is_like = |own: &Protection| {
-        own.kind == protection.kind
+        covers(own, protection)
             && (compared == Compared::Kinds || own.settings == protection.settings)
-            && includes_requests(&own.when, &protection.when)
     };
     let has_requests = other.is_site
         || !before.is_site && includes_requests(&other.alternatives, &before.alternatives);
     has_requests
         && includes_nodes(&other.nodes, &before.nodes)
         && other.protections.iter().any(is_like)
+}
+
+/// Whether one filter can take the place of another.
+fn covers(new: &Protection, old: &Protection) -> bool {
+    new.kind == old.kind
+        && (old.admits_strangers() || !new.admits_strangers())
+        && includes_requests(&new.when, &old.when)
 }
 
 fn includes_requests(wide: &[Bytes], narrow: &[Bytes]) -> bool {

@@ -11,6 +11,9 @@ use crate::ids::RuleId;
 use crate::rule::{HostPattern, NodeSelector};
 use crate::words;
 
+/// No encoded message begins with this. The types here are released, so it marks what they have no field for.
+const MARK: [u8; 1] = [0];
+
 /// What the control plane knows of one version of a rule or a site.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outline {
@@ -109,6 +112,21 @@ impl Outline {
             && self.alternatives == other.alternatives
             && self.nodes == other.nodes
             && self.is_site == other.is_site
+    }
+}
+
+impl Protection {
+    /// The same for a filter that lets in clients of which it knows nothing: an optional certificate, or
+    /// a list of blocked addresses.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn open_to_strangers(self) -> Protection {
+        Protection { settings: [&MARK[..], &self.settings].concat().into(), ..self }
+    }
+
+    /// Whether it is such a filter.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn admits_strangers(&self) -> bool {
+        self.settings.starts_with(&MARK)
     }
 }
 

@@ -24,6 +24,15 @@ impl<T> Default for LedgerIndex<T> {
 impl<T> LedgerIndex<T> {
     /// Reads what has changed.
     pub(crate) fn follow(&mut self, ledger: &Ledger, read: impl Fn(&Record) -> Option<T>) {
+        self.follow_versions(ledger, |record, _| read(record));
+    }
+
+    /// The same where `read` also gets what was last read of the rule.
+    pub(crate) fn follow_versions(
+        &mut self,
+        ledger: &Ledger,
+        read: impl Fn(&Record, Option<&T>) -> Option<T>,
+    ) {
         let position = ledger.position();
         let changed = match self.seen {
             // A reader may come with an older view than the last one.
@@ -35,7 +44,7 @@ impl<T> LedgerIndex<T> {
             }
         };
         for record in changed {
-            match read(&record) {
+            match read(&record, self.rules.get(&record.id)) {
                 Some(found) => self.rules.insert(record.id.clone(), found),
                 None => self.rules.remove(&record.id),
             };

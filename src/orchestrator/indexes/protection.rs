@@ -19,14 +19,16 @@ use tradewind_engine::protection::host_index::HostIndex;
 use tradewind_engine::protection::older_jwt::refused_tokens;
 use tradewind_engine::protection::older_nodes::{Held, NodesTooOld, check_sites, open_hosts};
 use tradewind_engine::protection::scope::ServedHosts;
-use tradewind_engine::protection::warnings::{Warning, applies_nowhere, removed_protection};
+use tradewind_engine::protection::warnings::{
+    Compared, Loss, Warning, applies_nowhere, lost_protection, removed_protection,
+};
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
 use tradewind_model::ledger::record::Record;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_model::record_kind::RecordKind;
-use tradewind_model::rule::outline::{Outline, OutlineReader, RuleChange};
+use tradewind_model::rule::outline::{Outline, OutlineReader, RuleChange, host_text};
 use tradewind_platform::tls::x509::X509;
 use tradewind_rules::wire::protection::{
     StoredRules, client_authorities, is_site, newest, remembers_by_url,
@@ -56,6 +58,8 @@ struct Entry {
     remembers_by_url: bool,
     /// Those of each `clientCertificate` filter of its newest version.
     authorities: Vec<Authorities>,
+    /// The change by which one of its filters has begun to admit strangers, and the time of that.
+    opened: Option<Box<(RuleChange, WallTime)>>,
 }
 
 /// The changes of a write that involve protection or sites.
@@ -67,7 +71,9 @@ impl ProtectionIndex {
     /// What this ledger has, or a newer one.
     pub(crate) fn of(&self, ledger: &Ledger) -> Protection {
         let mut index = self.0.locked();
-        index.follow(ledger, |record| Entry::of(record).map(Arc::new));
+        index.follow_versions(ledger, |record, last| {
+            Entry::of(record, last.map(Arc::as_ref)).map(Arc::new)
+        });
         Protection(index.rules.values().cloned().collect())
     }
 
@@ -120,6 +126,27 @@ impl Protection {
         });
         problems.extend(unused.take(NAMED));
         problems
+    }
+
+    /// The locks that have lately become optional. Such a rule still looks protected.
+    pub(crate) fn opened_locks(&self, now: WallTime) -> Vec<Finding> {
+        let opened = self.0.iter().filter_map(|entry| entry.opened.as_deref());
+        let recent = opened.filter(|(_, since)| now.0 < since.0 + OPENED_WARNING_MS);
+        let changes: Vec<RuleChange> = recent.map(|(change, _)| change.clone()).collect();
+        let others = self.0.iter().filter_map(|it| it.newest()).map(|it| (&it.id, &it.outline));
+        let mut losses = lost_protection(&changes, others, Compared::Kinds);
+        losses.dedup_by_key(|loss| loss.rule);
+        let problem = |Loss { rule, host, .. }| {
+            let text =
+                format!("since its recent change, {rule} lets strangers in at {}", host_text(host));
+            let next = Next::advise(
+                "unless that is intended, find the change with",
+                format!("tradewind rule history {rule}"),
+            );
+            Finding::new(Severity::Warning, "protection_optional", text, next)
+                .with_rule(rule.clone())
+        };
+        losses.into_iter().take(NAMED).map(problem).collect()
     }
 
     /// The CAs for client certificates that expire.
@@ -263,7 +290,23 @@ impl Entry {
         self.next.as_ref().or(self.settled.as_ref())
     }
 
-    fn of(record: &Record) -> Option<Entry> {
+    /// The field `opened` of the next version.
+    fn opened_by(&self, record: &Record, next: &Outline) -> Option<Box<(RuleChange, WallTime)>> {
+        let open_filters =
+            |it: &Outline| it.protections.iter().filter(|one| one.admits_strangers()).count();
+        let last = &self.newest()?.outline;
+        let (before, since) = if open_filters(next) > open_filters(last) {
+            (Some(last.clone()), record.changed)
+        } else {
+            self.opened.as_deref().map(|(change, since)| (change.before.clone(), *since))?
+        };
+        Some(Box::new((
+            RuleChange { id: record.id.clone(), before, after: Some(next.clone()) },
+            since,
+        )))
+    }
+
+    fn of(record: &Record, last: Option<&Entry>) -> Option<Entry> {
         let data = record.body.data().filter(|_| record.is_live_rule())?;
         let (settled, next) = match staged_data(data) {
             Some(StagedData { old, rollout }) => (old, Some(rollout.next)),
@@ -276,6 +319,9 @@ impl Entry {
         let change = RuleChange { id: record.id.clone(), before, after };
         let held = |outline| Held { id: record.id.clone(), created: record.created, outline };
         Some(Entry {
+            opened: last.and_then(|last| {
+                last.opened_by(record, change.after.as_ref().or(change.before.as_ref())?)
+            }),
             is_tightened: change.tightened().is_some(),
             remembers_by_url: remembers_by_url(&newest(data)),
             authorities: client_authorities(&newest(data)).iter().map(|it| ends_of(it)).collect(),
@@ -322,3 +368,5 @@ fn staged_data(data: &Bytes) -> Option<StagedData> {
 
 /// How many rules with the same kind of problem are reported one by one.
 const NAMED: usize = 20;
+/// For how long `check` warns of a lock that has become optional: an hour.
+const OPENED_WARNING_MS: u64 = 3_600_000;

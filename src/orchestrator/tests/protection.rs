@@ -238,6 +238,31 @@ async fn passthrough_that_lets_in_more_clients_than_a_protected_rule_is_warned_o
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_lock_that_begins_to_admit_strangers_is_warned_of_until_it_is_restored() {
+    let ca = "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----";
+    let certificate =
+        |optional: bool| json!({ "clientCertificate": { "ca": ca, "optional": optional } });
+    let access = |list: &str| json!({ "access": { list: [{ "clientAddress": ["10.0.0.0/8"] }] } });
+    for (lock, open) in [(certificate(false), certificate(true)), (access("allow"), access("deny"))]
+    {
+        let home = tempfile::tempdir().unwrap();
+        let orchestrator = start(home.path()).await;
+        for (filter, warns) in [(&open, false), (&lock, false), (&open, true), (&lock, false)] {
+            let mut rule = app("a.example", "");
+            rule["filters"] = json!([filter]);
+            let warnings = apply(&orchestrator, json!({ "app": rule })).await.unwrap();
+            assert_eq!(warnings.contains("this change removes"), warns, "{filter}: {warnings}");
+            assert_eq!(problems_by_kind(&orchestrator).contains_key("protection_optional"), warns);
+            let records = &orchestrator.shared().records;
+            let much_later = tradewind_model::moment::WallTime(u64::MAX);
+            assert!(
+                records.protection.of(&records.view().ledger).opened_locks(much_later).is_empty()
+            );
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_site_that_protects_its_own_auth_service_is_warned_of() {
     let home = tempfile::tempdir().unwrap();
     let orchestrator = start(home.path()).await;

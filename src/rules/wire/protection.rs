@@ -46,7 +46,9 @@ impl OutlineReader for StoredRules {
         let protection = |filter: Encoded<'_>| {
             let (kind, settings) = protecting(filter)?;
             let when = filter.all("when").map(Encoded::copy).collect();
-            Some(Protection { kind, when, settings: settings.copy() })
+            let protection = Protection { kind, when, settings: settings.copy() };
+            let is_open = settings.has("optional") || only_denies_some(filter);
+            Some(if is_open { protection.open_to_strangers() } else { protection })
         };
         let alternatives = rule.all("match").flat_map(|matching| matching.all("any"));
         let mut claims =
@@ -124,6 +126,16 @@ fn applies_to_all_urls(filter: &proto::Filter) -> bool {
 fn protecting(filter: Encoded<'_>) -> Option<(ProtectionKind, Encoded<'_>)> {
     filter.messages().find_map(|(field, settings)| {
         Some((filters::named(&field.name)?.protection(settings.has("dryRun"))?, settings))
+    })
+}
+
+/// Whether it is `access` that only blocks some addresses, so that anybody else gets in.
+fn only_denies_some(filter: Encoded<'_>) -> bool {
+    let is_some =
+        |networks: &[String]| !networks.is_empty() && !networks.iter().any(|it| it.ends_with("/0"));
+    let access = proto::Filter::decode(filter.bytes).unwrap_or_default().access;
+    access.is_some_and(|it| {
+        it.allow.is_empty() && it.deny.iter().all(|one| is_some(&one.client_address))
     })
 }
 
