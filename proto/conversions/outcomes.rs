@@ -12,6 +12,7 @@ use tradewind_model::reports::outcome_counts::{
     MAX_LISTED, OutcomeSummary, Outcomes, RuleOutcomes, Symptom, TargetError,
 };
 use tradewind_model::reports::places::{Dimension, Place, ReplicaFault, ReplicaSet, RulePlaces};
+use tradewind_model::reports::tunnels::Tunnels;
 
 use super::values::{parsed, without_last_zeros};
 use crate::codecs::{AsIs, Fitting, OrDefault, SendFirst, SkipInvalid, WriteRead};
@@ -22,6 +23,7 @@ const FIRST_SYMPTOMS: u32 = 6;
 const CHECK_BYTES: usize = 512;
 const MAX_PLANNED: usize = 128;
 const REPLICA_BYTES: usize = 8 << 10;
+const TUNNEL_BYTES: usize = 8 << 10;
 const HOST_BYTES: usize = 256;
 const AUTH_FAILURE_BYTES: usize = 256;
 const COOKIE_BYTES: usize = 256;
@@ -37,6 +39,7 @@ message!(
         target_errors = WriteRead(Fitting(CHECK_BYTES), SkipInvalid),
         planned_downtimes = WriteRead(SendFirst(MAX_PLANNED), AsIs),
         fallbacks = WriteRead(SendFirst(MAX_LISTED), AsIs),
+        tunnels = Fitting(TUNNEL_BYTES),
         lists_all_checks,
         places = SendFirst(MAX_LISTED),
         replicas = Fitting(REPLICA_BYTES),
@@ -60,6 +63,7 @@ message!(
 message!((String, String) as proto::FailingCheck { 0: url = AsIs, 1: reason });
 message!((String, TargetError) as proto::FailingCheck { 0: url = AsIs, 1: reason });
 message!((RuleId, String) as proto::RuleAuthFailure { 0: rule, 1: reason });
+message!(Tunnels { rule, url = AsIs, open, received = AsIs, sent = AsIs });
 message!(RulePlaces { rule, places = SkipInvalid });
 message!(Place as proto::BadPlace { symptom, dimension, value, is_mostly_bad: mostly_bad });
 message!(ReplicaSet { url = AsIs, replicas = SkipInvalid });

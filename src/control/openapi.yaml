@@ -2857,6 +2857,23 @@ components:
       - rule
       - why
       type: object
+    PassedConnections:
+      description: >-
+        Open connections that are passed through, and the bytes from and to their
+        clients.
+      properties:
+        open:
+          minimum: 0
+          type: integer
+        receivedBytesPerSecond:
+          type: number
+        sentBytesPerSecond:
+          type: number
+      required:
+      - open
+      - receivedBytesPerSecond
+      - sentBytesPerSecond
+      type: object
     PlaceEntry:
       description: A place as one node sees it, for a rule that chooses by latency.
       properties:
@@ -4008,6 +4025,11 @@ components:
           - "null"
         action:
           type: string
+        connections:
+          anyOf:
+          - $ref: "#/components/schemas/PassedConnections"
+          - type: "null"
+          description: Only while connections are passed through.
         failedShare:
           type:
           - number
@@ -5514,6 +5536,11 @@ components:
     TargetEntry:
       description: One target. Flows and rules name it by its index in `targets`.
       properties:
+        connections:
+          anyOf:
+          - $ref: "#/components/schemas/PassedConnections"
+          - type: "null"
+          description: Only while connections are passed through.
         detail:
           type: string
         estimatesMs:

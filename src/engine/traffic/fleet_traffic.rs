@@ -22,6 +22,7 @@ use tradewind_model::reports::traffic::{
     Attempts, Figures, RefusedClient, Requests, RuleTraffic, TargetCondition, TargetTraffic,
     TrafficSummary,
 };
+use tradewind_model::reports::tunnels::Tunnels;
 
 use super::cache_figures::{CacheFigures, CacheSums};
 use super::cookie_figures::CookieFigures;
@@ -374,6 +375,15 @@ impl FleetTraffic {
             .filter(move |(_, node)| now.since(node.heard) < WINDOW.max(node.window * 3))
     }
 
+    /// The connections that nodes pass through, each with the time that its bytes cover.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn tunnels(&self, now: Moment) -> impl Iterator<Item = (&Tunnels, Duration)> {
+        self.nodes(now).flat_map(|(id, node)| {
+            let tunnels = self.outcomes.nodes.get(id).into_iter().flat_map(|watch| &watch.tunnels);
+            tunnels.map(|tunnels| (tunnels, node.window))
+        })
+    }
+
     /// The sums over the last whole seconds, at most `WINDOW`, and the time that they cover.
     pub fn recent(&self, now: Moment) -> (Sums, Duration) {
         self.recent_of(|_| true, now)
@@ -404,6 +414,7 @@ impl FleetTraffic {
             .chain(self.unserved_rules(now))
             .chain(self.outcomes.unanswered_rules())
             .chain(self.refusals.sites())
+            .chain(self.tunnels(now).map(|(tunnels, _)| &tunnels.rule))
             .collect()
     }
 

@@ -11,6 +11,7 @@ use tradewind_model::reports::hedges::HedgeCounts;
 use tradewind_model::reports::outcome_counts::{OutcomeSummary, Outcomes, Symptom, TargetError};
 use tradewind_model::reports::refusal::RefusalCause;
 use tradewind_model::reports::traffic::{RuleTraffic, TrafficSummary};
+use tradewind_model::reports::tunnels::Tunnels;
 
 use super::downtimes::Downtimes;
 use super::replicas::Replicas;
@@ -54,6 +55,7 @@ pub(crate) struct NodeWatch {
     pub(super) failing_checks: Vec<(String, String)>,
     pub(super) lists_all_checks: bool,
     fallbacks: Vec<String>,
+    pub(super) tunnels: Vec<Tunnels>,
 }
 
 /// Requests whose clients left before the response head.
@@ -158,6 +160,7 @@ impl FleetOutcomes {
         if let Some(outcomes) = outcomes {
             watch.count_connections(&outcomes.connections, second);
             watch.fallbacks.clone_from(&outcomes.fallbacks);
+            watch.tunnels.clone_from(&outcomes.tunnels);
             self.planned_downtimes.add(outcomes, &watch.failing_checks, second);
         }
         watch.heard = second;
@@ -309,6 +312,7 @@ impl NodeWatch {
             failing_checks: Vec::new(),
             lists_all_checks: false,
             fallbacks: Vec::new(),
+            tunnels: Vec::new(),
         }
     }
 

@@ -17,3 +17,4 @@ pub mod relay_problem;
 pub mod responses;
 pub mod span;
 pub mod traffic;
+pub mod tunnels;

@@ -11,6 +11,7 @@ use crate::reports::connections::Connections;
 use crate::reports::hedges::HedgeCounts;
 use crate::reports::places::{ReplicaSet, RulePlaces};
 use crate::reports::traffic::{Figures, Requests, TrafficSummary};
+use crate::reports::tunnels::Tunnels;
 use crate::words;
 
 words! {
@@ -90,6 +91,8 @@ pub struct OutcomeSummary {
     pub planned_downtimes: Vec<String>,
     /// The URLs of targets with `via: fallback` that the node reaches only through relays.
     pub fallbacks: Vec<String>,
+    /// The connections that are passed through, the most numerous first.
+    pub tunnels: Vec<Tunnels>,
     /// Whether `failing_checks` is complete, so that all other health checks of the node pass.
     pub lists_all_checks: bool,
     /// The rules whose places have changed, or are due to be repeated.

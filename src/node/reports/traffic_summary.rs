@@ -237,6 +237,7 @@ impl Summarizer {
                 all.iter().any(|it| it.takes_fallback() && !it.is_down())
             }),
             replicas: self.replicas.summarize(replicas),
+            tunnels: self.node.requests.tunnels.take(),
             auth_failures: self.node.requests.take_auth_failures(),
             connections: self.certificates.connections(&self.node.requests, routes),
             ..OutcomeSummary::default()

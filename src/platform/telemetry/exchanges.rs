@@ -46,7 +46,7 @@ impl Exchanges {
         self.micros.fetch_add(u64::try_from(latency.as_micros()).unwrap_or(0), Relaxed);
     }
 
-    /// A request ended; so many bytes of bodies were received from the client and sent to it.
+    /// So many bytes of bodies or of a tunnel were received from the client and sent to it.
     pub fn exchanged(&self, received: u64, sent: u64) {
         if received > 0 {
             self.received.fetch_add(received, Relaxed);

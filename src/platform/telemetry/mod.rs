@@ -27,3 +27,4 @@ pub mod symptom_counters;
 pub mod tap;
 mod timestamps;
 pub mod tracer;
+pub mod tunnel_counters;

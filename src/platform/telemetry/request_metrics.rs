@@ -13,6 +13,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::lock::Locked;
 use tradewind_model::reports::refusal::{Refusals, StatusClasses};
 
+use super::tunnel_counters::TunnelCounters;
 use crate::telemetry::cache_counters::{self, ReasonCounts};
 use crate::telemetry::cuts::Cuts;
 use crate::telemetry::exchanges::Exchanges;
@@ -64,6 +65,7 @@ pub struct RequestMetrics {
     /// Responses that the cache did not store.
     pub unstored: ReasonCounts,
     pub cuts: Cuts,
+    pub tunnels: TunnelCounters,
     options: MetricOptions,
     tallies: Mutex<Vec<Arc<Tally>>>,
     /// Requests that no rule matched, and those refused before routing.
@@ -296,6 +298,7 @@ impl RequestMetrics {
         cache_counters::write_results(name, "_other", &other.cache, out);
         self.unstored.write(out);
         self.cuts.write(out);
+        self.tunnels.write(out);
         self.collected_refusals().write(out);
         let together = self.together();
         write_target_connections(&together, out);

@@ -75,6 +75,8 @@ pub(crate) struct RequestRecorder {
     /// The rule or site that refused the request.
     refused_by: Cell<Option<RuleId>>,
     role: Cell<Role>,
+    /// The received and the sent bytes that the metrics have already.
+    counted_bytes: Cell<(u64, u64)>,
 }
 
 /// Which sides of a request a recorder counts.
@@ -133,6 +135,7 @@ impl RequestRecorder {
             is_omitted: Cell::new(false),
             refused_by: Cell::new(None),
             role: Cell::new(Role::Whole),
+            counted_bytes: Cell::new((0, 0)),
         })
     }
 

@@ -1,11 +1,14 @@
 //! How the fleet document writes its numbers.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tradewind_model::reports::latencies::Latencies;
 use tradewind_model::reports::traffic::{Requests, share};
+use tradewind_model::reports::tunnels::Tunnels;
 
-use super::document::traffic::Figures;
+use super::document::traffic::{Figures, PassedConnections};
+use super::facts::FleetFacts;
 
 /// The figures of the answered and the abandoned requests of `seconds`, without their refusals.
 pub(super) fn figures(
@@ -26,6 +29,22 @@ pub(super) fn figures(
         p50_ms: quantile_ms(latencies, 0.5),
         p99_ms: quantile_ms(latencies, 0.99),
     }
+}
+
+/// The connections that the listed rules pass through, added up by their rule or by their target.
+pub(super) fn connections<'a, K: Ord>(
+    facts: &FleetFacts<'a>,
+    key: impl Fn(&'a Tunnels) -> K,
+) -> BTreeMap<K, PassedConnections> {
+    let mut sums: BTreeMap<K, PassedConnections> = BTreeMap::new();
+    let all = facts.traffic.tunnels(facts.now);
+    for (tunnels, window) in all.filter(|(it, _)| facts.rules.contains_key(&it.rule)) {
+        let sum = sums.entry(key(tunnels)).or_default();
+        sum.open += tunnels.open;
+        sum.received_bytes_per_second += rate(tunnels.received, window.as_secs_f64()).round();
+        sum.sent_bytes_per_second += rate(tunnels.sent, window.as_secs_f64()).round();
+    }
+    sums
 }
 
 pub(super) fn quantile_ms(latencies: &Latencies, quantile: f64) -> Option<f64> {

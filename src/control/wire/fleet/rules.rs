@@ -19,7 +19,7 @@ use tradewind_rules::filters;
 use super::document::rules::{Hedges, Label, RedirectEntry, RuleEntry};
 use super::document::traffic::Figures;
 use super::facts::FleetFacts;
-use super::figures::{figures, rounded};
+use super::figures::{connections, figures, rounded};
 use super::targets::Targets;
 use super::{balance, cache, pools, refusals};
 
@@ -37,6 +37,7 @@ pub(super) fn rules(
     let sums = &facts.overview.rules;
     let refusals = &facts.overview.refusals;
     let none = Default::default();
+    let connections = connections(facts, |tunnels| &tunnels.rule);
     let never: BTreeMap<&RuleId, &RuleId> =
         facts.never_matching.iter().map(|(rule, by)| (rule, by)).collect();
     let failing: BTreeSet<&RuleId> =
@@ -74,6 +75,7 @@ pub(super) fn rules(
             && is_complete
             && !may_apply
             && left.is_none()
+            && !connections.contains_key(id)
             && own.is_none_or(|own| own.requests.answered == 0)
         {
             labels.push(Label::new("no_traffic"));
@@ -93,6 +95,7 @@ pub(super) fn rules(
             labels,
             figures,
             hedges: hedges(id, rule, facts),
+            connections: connections.get(id).copied(),
             ..RuleEntry::default()
         };
         pools::add_to_row(&mut row, rule);

@@ -16,7 +16,7 @@ use super::document::traffic::{
     Flow, RegionFlow, RegionTargets, ReplicaEntry, TargetEntry, TargetUser,
 };
 use super::facts::FleetFacts;
-use super::figures::{quantile_ms, rate, rounded, rounded_ms};
+use super::figures::{connections, quantile_ms, rate, rounded, rounded_ms};
 
 /// The targets that the whole document lists.
 const TARGETS: usize = 300;
@@ -98,12 +98,15 @@ fn entries<'a>(
             all.push(latencies);
         }
     }
+    let connections = connections(facts, |tunnels| &tunnels.url);
     let entry = |&(address, of): &Known<'a>| {
         let mut latencies = Latencies::default();
         from_regions[address].iter().for_each(|more| latencies += more);
         let (attempts, fault) = (of.attempts.total(), faults.get(address));
+        let url = address.to_string();
         let entry = TargetEntry {
-            url: address.to_string(),
+            connections: connections.get(&url).copied(),
+            url,
             region: of.region.clone(),
             rules: of.rules,
             requests_per_second: rate(attempts, seconds),

@@ -1,5 +1,9 @@
 //! Rates, shares and latencies in tables. What is unknown is a dash.
 
+use tradewind_control::wire::fleet::document::traffic::PassedConnections;
+
+use crate::console::output;
+
 pub(super) fn number(value: Option<f64>) -> String {
     let digits = |number: f64| if number < 10.0 { 1 } else { 0 };
     value.map_or("-".to_owned(), |number| format!("{number:.*}", digits(number)))
@@ -11,4 +15,26 @@ pub(super) fn percent(share: Option<f64>) -> String {
 
 pub(super) fn millis(value: Option<f64>) -> String {
     value.map_or("-".to_owned(), |ms| format!("{ms:.0} ms"))
+}
+
+/// A paragraph with the most numerous connections that are passed through; empty without any.
+pub(super) fn connection_table<'a>(
+    subject: &str,
+    entries: impl Iterator<Item = (&'a String, Option<PassedConnections>)>,
+    limit: usize,
+) -> String {
+    let mut all: Vec<_> = entries.filter_map(|(name, it)| Some((name, it?))).collect();
+    if all.is_empty() {
+        return String::new();
+    }
+    all.sort_by_key(|(_, connections)| std::cmp::Reverse(connections.open));
+    let rate = |bytes: f64| format!("{} kB/s", number(Some(bytes / 1e3)));
+    let rows = all.into_iter().take(limit).map(|(name, it)| {
+        let open = it.open.to_string();
+        vec![name.clone(), open, rate(it.received_bytes_per_second), rate(it.sent_bytes_per_second)]
+    });
+    format!(
+        "\n\n{}",
+        output::table(&[subject, "OPEN", "FROM CLIENTS", "TO CLIENTS"], rows.collect())
+    )
 }

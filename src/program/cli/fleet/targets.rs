@@ -9,7 +9,7 @@ use tradewind_engine::fleet::problem::named;
 use tradewind_model::text::plural::plural;
 
 use super::document::DocumentSource;
-use super::figures::{millis, number, percent};
+use super::figures::{connection_table, millis, number, percent};
 use crate::cli::completion;
 use crate::cli::connection::ClientArguments;
 use crate::console::failure::Failure;
@@ -94,6 +94,8 @@ fn text(list: &FleetList) -> String {
         ]
     });
     let mut text = output::table(&heading, rows.collect());
+    let connections = list.targets.iter().map(|target| (&target.url, target.connections));
+    text.push_str(&connection_table("CONNECTIONS TO", connections, usize::MAX));
     if list.total > list.targets.len() {
         let (listed, all) = (list.targets.len(), plural(list.total, "target"));
         text.push_str(&format!("\n\n{listed} of {all}; select others with --rule or --region"));
@@ -145,7 +147,12 @@ fn reason(target: &TargetEntry, now: u64) -> String {
     match target.since {
         Some(since) => format!("{reason}, for {}", span(now.saturating_sub(since))),
         // Without requests, `ok` says little.
-        None if reason.is_empty() && target.failed_share.is_none() => "no requests".to_owned(),
+        None if reason.is_empty()
+            && target.failed_share.is_none()
+            && target.connections.is_none() =>
+        {
+            "no requests".to_owned()
+        }
         None => reason.clone(),
     }
 }

@@ -10,7 +10,7 @@ use tradewind_control::wire::fleet::selection::{FleetList, Selection};
 use tradewind_model::reports::cache_traffic::CacheResult;
 
 use super::document::DocumentSource;
-use super::figures::{millis, number, percent};
+use super::figures::{connection_table, millis, number, percent};
 use crate::cli::completion;
 use crate::cli::connection::ClientArguments;
 use crate::console::escape::one_line;
@@ -150,6 +150,8 @@ fn text(document: &FleetDocument) -> String {
         vec![format!("{} v{}", rule.id, rule.version), rate, failed, refused, p99, abandoned]
     });
     append(&mut text, &["RULE", "REQ/S", "FAILED", "REFUSED", "P99", "ABANDONED"], rows.collect());
+    let connections = document.rules.iter().map(|rule| (&rule.id, rule.connections));
+    text.push_str(&connection_table("CONNECTIONS OF", connections, ROWS));
     append(&mut text, &["REFUSED FOR", "BY", "REQ/S"], refusal_rows(document));
     let heading = ["CACHE OF", "REQ/S", "FROM CACHE", "STALE", "NOT STORED"];
     append(&mut text, &heading, cache_rows(document));

@@ -93,9 +93,11 @@ impl Tunnel {
         let (mut from_target, mut to_target) = tokio::io::split(target);
         let (is_uploading, stall) = (Cell::new(false), UploadStall::default());
         let expects_hello = is_passthrough && behind_head.is_empty();
+        let counted = if is_passthrough { recorder.open_tunnel() } else { None };
         let received = |bytes| {
             stall.clear();
             recorder.received(bytes);
+            recorder.count_bytes(counted.as_deref());
             if expects_hello && bytes > 0 {
                 open.borrow_mut().expect_answer();
             }
@@ -113,7 +115,10 @@ impl Tunnel {
             }
             Ok(())
         };
-        let sent = |bytes| recorder.sent(bytes);
+        let sent = |bytes| {
+            recorder.sent(bytes);
+            recorder.count_bytes(counted.as_deref());
+        };
         let down = async {
             let copied = async {
                 let mut first = Ok(behind_head);

@@ -1,6 +1,7 @@
 //! The end of a request: its outcome is counted, and its record goes to the metrics, the log and the trace.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use http::StatusCode;
 use tokio::time::Instant;
@@ -9,6 +10,7 @@ use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_model::reports::outcome_counts::{Symptom, TargetError};
 use tradewind_model::reports::places::RequestSample;
 use tradewind_platform::telemetry::request_record::{Outcome, RequestRecord};
+use tradewind_platform::telemetry::tunnel_counters::TunnelBytes;
 
 use super::{RequestRecorder, Role};
 use crate::exchange::outcome;
@@ -31,6 +33,34 @@ impl RequestRecorder {
         if self.from.get().is_none() {
             self.judge(record);
         }
+    }
+
+    /// Counts a connection that is passed through as open, unless another node does.
+    pub(crate) fn open_tunnel(&self) -> Option<Arc<TunnelBytes>> {
+        let route = self.route.get()?;
+        let target = target(Some(route), self.attempts(), self.target.get())?;
+        self.from.get().is_none().then(|| self.worker.metrics.tunnels.open(&route.id, &target.text))
+    }
+
+    /// Gives the metrics what a tunnel has carried so far, since its end may be hours away.
+    pub(crate) fn count_bytes(&self, tunnel: Option<&TunnelBytes>) {
+        let record = &*self.record.borrow();
+        let (received, sent) = self.new_bytes(record);
+        if record.responded.is_some()
+            && let Some((counters, counted_at)) = self.counted()
+        {
+            counters.exchanges(counted_at).exchanged(received, sent);
+        }
+        if let Some(tunnel) = tunnel {
+            tunnel.received.fetch_add(received, Relaxed);
+            tunnel.sent.fetch_add(sent, Relaxed);
+        }
+    }
+
+    /// The bytes that were received and sent since the last call.
+    fn new_bytes(&self, record: &RequestRecord) -> (u64, u64) {
+        let (received, sent) = self.counted_bytes.replace((record.received, record.sent));
+        (record.received - received, record.sent - sent)
     }
 
     #[inline]
@@ -120,7 +150,8 @@ impl RequestRecorder {
             && let Some((counters, counted_at)) = self.counted()
         {
             let exchanges = counters.exchanges(counted_at);
-            exchanges.exchanged(record.received, record.sent);
+            let (received, sent) = self.new_bytes(record);
+            exchanges.exchanged(received, sent);
             if let Some(response_class) = record.response_class() {
                 exchanges.ended(response_class);
             }

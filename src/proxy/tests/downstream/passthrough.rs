@@ -478,3 +478,22 @@ fn a_site_closes_a_connection_only_if_its_filter_may_apply_to_it() {
         }
     }
 }
+
+#[test]
+fn a_connection_and_its_bytes_are_counted_while_it_is_open_and_not_again_at_its_end() {
+    let shop = Shop::start(|_, _| ());
+    let labels =
+        format!("{{rule=\"db\",target=\"https://{}\"}}", shop.target.local_addr().unwrap());
+    let shows = |name: &str, value| shop.bed.shown().contains(&format!("{name}{labels} {value}\n"));
+    let reported = || Vec::from_iter(shop.bed.metrics.tunnels.take().iter().map(|it| it.open));
+    let hello = shop.hello(DB);
+    let open = shop.establish(&hello);
+    eventually("the answer is counted", || shows("response_body_bytes_total", 1));
+    assert!(shows("passed_connections", 1) && shows("request_body_bytes_total", hello.len()));
+    assert_eq!(shop.bed.metrics.tunnels.take()[0].received, hello.len() as u64);
+    assert_eq!(reported(), [1]);
+    drop(open);
+    shop.record();
+    assert!(shows("passed_connections", 0) && shows("request_body_bytes_total", hello.len()));
+    assert_eq!([reported(), reported()], [vec![0], vec![]]);
+}

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::traffic::Figures;
+use super::traffic::{Figures, PassedConnections};
 
 /// One rule or site.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
@@ -40,6 +40,9 @@ pub struct RuleEntry {
     pub pools: Option<Vec<PoolEntry>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hedges: Option<Hedges>,
+    /// Only while connections are passed through.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub connections: Option<PassedConnections>,
 }
 
 /// The late requests of the last minute, by what became of their copy.

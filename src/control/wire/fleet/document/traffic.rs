@@ -57,6 +57,18 @@ pub struct TargetEntry {
     /// Only in the list of targets, for a name with several addresses.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replicas: Vec<ReplicaEntry>,
+    /// Only while connections are passed through.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub connections: Option<PassedConnections>,
+}
+
+/// Open connections that are passed through, and the bytes from and to their clients.
+#[derive(Clone, Copy, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PassedConnections {
+    pub open: u64,
+    pub received_bytes_per_second: f64,
+    pub sent_bytes_per_second: f64,
 }
 
 /// One address of a target.

@@ -26,6 +26,7 @@ use tradewind_model::reports::traffic::{
     Attempts, Figures, RefusedClient, Requests, RolloutFigures, RuleTraffic, TargetCondition,
     TargetTraffic,
 };
+use tradewind_model::reports::tunnels::Tunnels;
 use tradewind_model::samples;
 
 use super::*;
@@ -205,6 +206,13 @@ fn outcomes_arrive_beside_a_full_summary_on_a_stream_and_within_its_size_at_neig
             redirects: true,
         },
         fallbacks: vec!["http://web".to_owned()],
+        tunnels: vec![Tunnels {
+            rule: samples::id("db"),
+            url: "https://db:443".to_owned(),
+            open: 2,
+            received: 3,
+            sent: 4,
+        }],
         lists_all_checks: true,
         places: vec![RulePlaces {
             rule: RuleId::parse("shop").unwrap(),
