@@ -3827,6 +3827,14 @@ components:
             The certificates of up to 64 CAs in PEM form, one of which must have issued the
             client's.
           type: string
+        commonNames:
+          description: >-
+            The common name in the certificate's subject must be one of these; none means
+            any.
+          items:
+            type: string
+          minItems: 1
+          type: array
         copyFields:
           additionalProperties:
             type: string
@@ -3845,6 +3853,20 @@ components:
             Whether a client without a certificate passes. One with a bad certificate never
             does.
           type: boolean
+        revokedFingerprints:
+          description: Client certificates with these SHA-256 fingerprints are refused.
+          items:
+            pattern: ^:*([0-9A-Fa-f]:*){64}$
+            type: string
+          type: array
+        revokedSerials:
+          description: >-
+            Client certificates with these hexadecimal serial numbers are refused,
+            whichever CA has issued them.
+          items:
+            pattern: ^[0-9A-Fa-f:]+$
+            type: string
+          type: array
       required:
       - ca
       type: object
@@ -4380,6 +4402,13 @@ components:
         rule:
           description: The id of the rule whose targets are the auth service.
           pattern: ^[a-z0-9]([-a-z0-9._]{0,126}[a-z0-9])?$
+          type: string
+        signInUrl:
+          description: >-
+            The page to which a client is redirected if the auth service answers 401. It
+            can contain {scheme} and {host}, and in its query {url} for the requested URL and
+            {uri} for its path and query.
+          pattern: ^(/|(https?|\{scheme\})://)
           type: string
       required:
       - rule

@@ -132,7 +132,7 @@ pub const CLIENT_ADDRESSES: usize = 1_024;
 /// CAs of one `clientCertificate` filter: the first request of a connection parses all of them.
 pub const CLIENT_AUTHORITIES: usize = 64;
 
-/// Names of one `clientCertificate` filter.
+/// Entries in each list of names or revoked certificates of one `clientCertificate` filter.
 pub const CLIENT_NAMES: usize = 1_024;
 
 /// Pages of one `errors` filter.

@@ -35,7 +35,7 @@ use crate::words;
 
 /// The rule format of this release, which nodes report. It rises with each release that adds fields to
 /// rules; `rules/wire/format.rs` has the format of each field.
-pub const RULE_FORMAT: u32 = 15;
+pub const RULE_FORMAT: u32 = 16;
 
 /// What a rule decides: which requests it takes, what it changes about them, and what answers them.
 #[derive(Clone, Debug, PartialEq)]

@@ -46,7 +46,7 @@ pub enum AuthFailure {
     /// The certificate, an intermediate one or the CA has expired.
     CertificateExpired,
     CertificateNotYetValid,
-    /// The certificate is of X.509 version 1, which has no extensions.
+    /// An intermediate certificate is of X.509 version 1, which cannot mark it as a CA.
     CertificateVersion1,
     /// The certificate is only for servers, or is that of a CA.
     NotAClientCertificate,
@@ -54,6 +54,8 @@ pub enum AuthFailure {
     BadCertificate,
     /// The certificate has none of the rule's names.
     WrongName,
+    /// The rule lists the serial number or the fingerprint of the certificate.
+    CertificateRevoked,
 }
 
 impl AuthFailure {
@@ -91,6 +93,7 @@ impl AuthFailure {
             AuthFailure::NotAClientCertificate => "not_a_client_certificate",
             AuthFailure::BadCertificate => "bad_certificate",
             AuthFailure::WrongName => "wrong_name",
+            AuthFailure::CertificateRevoked => "certificate_revoked",
         }
     }
 }

@@ -5,6 +5,7 @@
 //! server reads the bytes, the proxy's own code decides, writes anew and sends.
 //! What comes out is judged by `judge`, which shares no parser with either.
 
+pub mod client_certificate;
 pub mod control_stream;
 pub mod hello;
 pub mod jwt;

@@ -137,12 +137,12 @@ def check_openssl(node):
 
 
 def check_version_1(node):
-    """Older releases of OpenSSL write these. The handshake passes, so that the log can say why."""
-    output("openssl", "req", "-new", "-key", "good.key", "-subj", "/CN=old", "-out", "old.csr")
+    """Older releases of OpenSSL write these."""
+    output("openssl", "req", "-new", "-key", "good.key", "-subj", "/CN=good", "-out", "old.csr")
     output("openssl", "x509", "-req", "-in", "old.csr", "-CA", "ca.pem", "-CAkey", "ca.key", "-out", "old.pem")
     if "Version: 1" in output("openssl", "x509", "-in", "old.pem", "-text"):
-        found = curl(f"https://{API}/old", "--connect-to", f"::{node}", "--cert", "old.pem", "--key", "good.key")
-        expect("curl with a certificate of version 1", found, "403")
+        found = curl(f"https://{API}/good", "--connect-to", f"::{node}", "--cert", "old.pem", "--key", "good.key")
+        expect("curl with a certificate of version 1", found, "200")
 
 
 def check_grpc(node):

@@ -191,7 +191,9 @@ def running(folder, *command):
 def node_command(binary, folder, ports, application, settings):
     tls_port, plain_port, peer_port, service_port = ports
     copied = ["x-auth-request-email", "x-auth-request-access-token"]
-    forward_auth = {"rule": "login", "path": "/", "copyHeaders": copied, **settings}
+    forward_auth = {
+        "rule": "login", "path": "/oauth2/auth", "signInUrl": "/oauth2/start?rd={uri}",
+        "copyHeaders": copied, **settings}
     (folder / "rules.json").write_text(json.dumps([
         {"id": "login", "data": {
             "match": {"hosts": [HOST], "any": [{"path": {"prefix": "/oauth2"}}]},
@@ -215,7 +217,7 @@ def node_command(binary, folder, ports, application, settings):
 def service_command(port, issuer):
     return [
         "oauth2-proxy", f"--http-address=127.0.0.1:{port}", "--reverse-proxy",
-        "--upstream=static://202", "--set-xauthrequest", "--pass-access-token", "--cookie-refresh=3s",
+        "--set-xauthrequest", "--pass-access-token", "--cookie-refresh=3s",
         "--provider=oidc", f"--oidc-issuer-url={issuer.url}", "--skip-provider-button",
         "--client-id=app", "--client-secret=secret", "--email-domain=*",
         f"--cookie-secret={secrets.token_hex(16)}",

@@ -46,6 +46,14 @@ const EXAMPLES: &[(u32, &str)] = &[
     (14, "TARGETS, filters: [{ accessLog: { off: true } }]"),
     (15, "targets: [{ URL, region: a, via: fallback }]"),
     (15, "pool: { name: a }, targets: [{ URL, region: a, via: fallback }]"),
+    (16, "HOSTS, TARGETS, filters: [{ clientCertificate: { ca: PEM, commonNames: [a] } }]"),
+    (16, "HOSTS, TARGETS, filters: [{ clientCertificate: { ca: PEM, revokedSerials: [a] } }]"),
+    (
+        16,
+        "HOSTS, TARGETS, filters: [{ clientCertificate: { ca: PEM, revokedFingerprints: \
+         [9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08] } }]",
+    ),
+    (16, "TARGETS, filters: [{ forwardAuth: { rule: a, path: /, signInUrl: /start } }]"),
 ];
 
 fn parsed(data: &str) -> ParsedRule {

@@ -51,7 +51,7 @@ impl Cut {
             }
             Cut::IdleTimeout => "ended a body or tunnel whose sender was silent for timeouts.idle",
             Cut::TotalTimeout => "ended a body or tunnel at timeouts.total",
-            Cut::Revoked => "closed the connection of a node whose certificate is no longer valid",
+            Cut::Revoked => "ended a connection or stream whose certificate is no longer accepted",
             Cut::MaxConnections => {
                 "refused a connection at --max-connections or the limit of open files"
             }

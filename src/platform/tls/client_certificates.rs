@@ -3,19 +3,12 @@
 //! The handshake only asks for one, and verifies that the client has its key. Whether it is trusted
 //! is decided for each request, with `verify`, so that another host or a resumed session changes nothing.
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerifier};
-use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
 use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
-use super::unverified::AnyCertificate;
+use super::version1::Version1;
 use super::x509::X509;
 use crate::auth_failure::AuthFailure;
-
-/// The longest chain. A connection and its session ticket hold all of it.
-const CHAIN_MAX: usize = 8;
 
 /// A client's certificate that is trusted.
 pub struct Verified<'c> {
@@ -24,60 +17,6 @@ pub struct Verified<'c> {
     pub other_names: Vec<String>,
     /// The last second for which the result holds.
     pub until: u64,
-}
-
-/// Accepts a client with any certificate whose key it has, or with none.
-#[derive(Debug)]
-pub(super) struct AnyClient(AnyCertificate);
-
-impl AnyClient {
-    pub(super) fn new() -> AnyClient {
-        AnyClient(AnyCertificate(aws_lc_rs::default_provider().signature_verification_algorithms))
-    }
-}
-
-impl ClientCertVerifier for AnyClient {
-    fn client_auth_mandatory(&self) -> bool {
-        false
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &[]
-    }
-
-    fn verify_client_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        _: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        if intermediates.len() >= CHAIN_MAX {
-            return Err(CertificateError::ApplicationVerificationFailure.into());
-        }
-        Ok(ClientCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
-    }
 }
 
 /// Verifies a client's chain against these CAs. A certificate that is itself among the CAs, such as a
@@ -98,7 +37,7 @@ pub fn verify<'c>(
         authorities.iter().map(|der| der.as_slice().into()).collect();
     let anchor = |der| Some((webpki::anchor_from_trusted_cert(der).ok()?, X509::parse(der).ok()?));
     let (anchors, authorities): (Vec<TrustAnchor<'_>>, Vec<X509<'_>>) =
-        authorities.iter().filter_map(anchor).unzip();
+        authorities.iter().filter_map(anchor).filter(|(_, it)| it.may_issue()).unzip();
     // webpki ignores the dates of a CA. One that was renewed with its key may be listed twice.
     let authority_until = |path: &VerifiedPath<'_>| {
         let same = anchors.iter().zip(&authorities).filter(|(it, _)| *it == path.anchor());
@@ -108,8 +47,16 @@ pub fn verify<'c>(
         Some(_) => Ok(()),
         None => Err(webpki::Error::CertExpired { time: now, not_after: now }),
     };
-    let own = EndEntityCert::try_from(own).map_err(reason)?;
-    let (algorithms, usage) = (webpki::ALL_VERIFICATION_ALGS, KeyUsage::client_auth());
+    let version1 = Version1::parse(own);
+    let for_version1 = version1.as_ref().map(Version1::algorithms).unwrap_or_default();
+    let for_version1: Vec<&dyn SignatureVerificationAlgorithm> =
+        for_version1.iter().map(|it| it as _).collect();
+    let (own, algorithms) = match &version1 {
+        Some(version1) => (&version1.as_version_3, &for_version1[..]),
+        None => (own, webpki::ALL_VERIFICATION_ALGS),
+    };
+    let own = EndEntityCert::try_from(own).map_err(|_| AuthFailure::BadCertificate)?;
+    let usage = KeyUsage::client_auth();
     let check: &dyn Fn(&VerifiedPath<'_>) -> _ = &has_valid_authority;
     let path =
         own.verify_for_usage(algorithms, &anchors, intermediates, now, usage, None, Some(check));

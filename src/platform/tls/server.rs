@@ -8,14 +8,14 @@ use rustls::server::{NoClientAuth, NoServerSessionStorage, ResolvesServerCert};
 use rustls::version::TLS13;
 use rustls::{DEFAULT_VERSIONS, ServerConfig};
 
-use super::client_certificates::AnyClient;
+use super::certificate_request::CertificateRequest;
 
 /// The kind of port, which determines the TLS versions, the protocols and who may connect.
 pub enum Port {
     /// A traffic port over TCP.
     Tcp,
     /// The same for a host that asks clients for a certificate.
-    TcpAsking,
+    TcpAsking(Arc<CertificateRequest>),
     /// A traffic port over QUIC.
     Quic,
     /// A control port, with the verifier for client certificates.
@@ -29,13 +29,13 @@ pub fn config(
 ) -> Result<ServerConfig, rustls::Error> {
     let only_tls13 = [&TLS13];
     let (versions, protocols): (&[_], &[&str]) = match port {
-        Port::Tcp | Port::TcpAsking => (DEFAULT_VERSIONS, &["h2", "http/1.1", "http/1.0"]),
+        Port::Tcp | Port::TcpAsking(_) => (DEFAULT_VERSIONS, &["h2", "http/1.1", "http/1.0"]),
         Port::Quic => (&only_tls13, &["h3"]),
         Port::Control(_) => (&only_tls13, &["h2", "http/1.1"]),
     };
     let clients: Arc<dyn ClientCertVerifier> = match &port {
         Port::Control(verifier) => verifier.clone(),
-        Port::TcpAsking => Arc::new(AnyClient::new()),
+        Port::TcpAsking(request) => request.clone(),
         Port::Tcp | Port::Quic => Arc::new(NoClientAuth),
     };
     let mut config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
@@ -45,7 +45,10 @@ pub fn config(
     config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
     if !matches!(port, Port::Control(_)) {
         // Tickets can be resumed on every traffic thread, without a session cache.
-        config.ticketer = aws_lc_rs::Ticketer::new()?;
+        config.ticketer = match port {
+            Port::TcpAsking(request) => request,
+            _ => aws_lc_rs::Ticketer::new()?,
+        };
         config.session_storage = Arc::new(NoServerSessionStorage {});
     }
     Ok(config)

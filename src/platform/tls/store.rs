@@ -16,12 +16,14 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use rustls::ServerConfig;
+use rustls::crypto::aws_lc_rs::Ticketer;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::server::{ClientHello, ProducesTickets, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tradewind_model::ledger::certificate::{DEFAULT_SOURCE, Upload};
 use tradewind_model::lock::Locked;
 
+use crate::tls::certificate_request::CertificateRequest;
 use crate::tls::certified_key::{self, CertificateError, CertificateFiles};
 use crate::tls::file_watch::FileWatch;
 use crate::tls::files::{certificate_files, certificate_inputs};
@@ -81,9 +83,8 @@ pub struct Certificate {
     expires: u64,
     key: Arc<CertifiedKey>,
     config: Arc<ServerConfig>,
-    /// For hosts that ask for a client certificate. It has a ticket key of its own, or a client with an
-    /// earlier ticket would never be asked.
-    asking_config: OnceLock<Result<Arc<ServerConfig>, rustls::Error>>,
+    /// The ticket keys for hosts that ask for a client certificate.
+    asking_tickets: OnceLock<Result<Arc<dyn ProducesTickets>, rustls::Error>>,
 }
 
 /// The certificate of one connection.
@@ -276,11 +277,12 @@ impl Identity {
         self.certificate.config.clone()
     }
 
-    /// The same if the client is asked for a certificate.
-    pub fn asking_config(&self) -> Result<Arc<ServerConfig>, rustls::Error> {
-        let Certificate { key, asking_config, .. } = &*self.certificate;
-        let make = || server::config(Port::TcpAsking, SingleCertAndKey::from(key.clone()));
-        asking_config.get_or_init(|| make().map(Arc::new)).clone()
+    /// The same if the client is asked for a certificate of the CAs with these names.
+    pub fn asking_config(&self, names: &[Arc<[u8]>]) -> Result<Arc<ServerConfig>, rustls::Error> {
+        let Certificate { key, asking_tickets, .. } = &*self.certificate;
+        let tickets = asking_tickets.get_or_init(Ticketer::new).clone()?;
+        let port = Port::TcpAsking(Arc::new(CertificateRequest::new(names, tickets)));
+        server::config(port, SingleCertAndKey::from(key.clone())).map(Arc::new)
     }
 
     /// The name that the client has requested, in lower case.
@@ -476,7 +478,7 @@ fn parse(
         expires,
         key,
         config,
-        asking_config: OnceLock::new(),
+        asking_tickets: OnceLock::new(),
     })
 }
 

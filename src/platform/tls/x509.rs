@@ -48,7 +48,24 @@ impl<'a> X509<'a> {
             GeneralName::URI(uri) => Some(*uri),
             _ => None,
         });
-        uris.chain(self.0.subject().iter_common_name().filter_map(|it| it.as_str().ok())).collect()
+        uris.chain(self.common_names()).collect()
+    }
+
+    /// The common names in its subject.
+    pub fn common_names(&self) -> Vec<&str> {
+        self.0.subject().iter_common_name().filter_map(|it| it.as_str().ok()).collect()
+    }
+
+    /// Whether a trusted certificate is a CA, and not that of one client. A root of X.509 version 1
+    /// cannot say so, and is recognised by being its own issuer.
+    pub(super) fn may_issue(&self) -> bool {
+        self.0.is_ca() || self.is_self_issued()
+    }
+
+    /// The name, in DER, by which a client finds what this trusted certificate admits: the subject of
+    /// a CA, or the issuer of a client's own certificate.
+    pub fn authority_name(&self) -> &[u8] {
+        if self.may_issue() { self.0.subject().as_raw() } else { self.0.issuer().as_raw() }
     }
 
     /// Whether the name constraints of this CA allow one of the `other_names` of a certificate below it.

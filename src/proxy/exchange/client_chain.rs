@@ -17,7 +17,7 @@ pub(crate) type Decision = Result<Vec<(HeaderName, HeaderValue)>, AuthFailure>;
 /// The answer of a client that was asked for a certificate.
 pub(crate) struct ClientChain {
     /// Its own comes first. Empty if it has sent none.
-    certificates: Vec<CertificateDer<'static>>,
+    pub(crate) certificates: Vec<CertificateDer<'static>>,
     /// The settings, the decision, and the last second for which it holds. The oldest comes first.
     decisions: RefCell<Vec<(Weak<CertificateAuth>, Decision, u64)>>,
 }
@@ -56,14 +56,7 @@ mod tests {
 
     #[test]
     fn a_decision_holds_for_its_own_settings_and_until_its_end() {
-        let settings = || {
-            Arc::new(CertificateAuth {
-                authorities: Default::default(),
-                names: Default::default(),
-                is_optional: false,
-                copied: Default::default(),
-            })
-        };
+        let settings = Arc::<CertificateAuth>::default;
         let (chain, one, other) = (ClientChain::new(&[]), settings(), settings());
         let refuse = |_: &[_]| (Err(AuthFailure::CertificateExpired), u64::MAX);
         assert!(chain.decision(&one, 10, |_| (Ok(Vec::new()), 20)).is_ok());

@@ -6,6 +6,7 @@
 
 mod ending;
 
+use std::any::Any;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -77,6 +78,8 @@ pub(crate) struct RequestRecorder {
     role: Cell<Role>,
     /// The received and the sent bytes that the metrics have already.
     counted_bytes: Cell<(u64, u64)>,
+    /// What a phase keeps alive until the request ends.
+    pub(crate) kept: Cell<Option<Rc<dyn Any>>>,
 }
 
 /// Which sides of a request a recorder counts.
@@ -130,6 +133,7 @@ impl RequestRecorder {
             sample: Cell::new(None),
             trace: OnceCell::new(),
             relay: Cell::new(None),
+            kept: Cell::new(None),
             from: OnceCell::new(),
             is_judged: Cell::new(false),
             is_omitted: Cell::new(false),

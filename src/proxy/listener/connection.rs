@@ -25,6 +25,7 @@ use crate::exchange::client::{Client, Gateway};
 use crate::listener::handshake::{Handshake, Port, fault, handshake};
 use crate::listener::hello::HANDSHAKE_RECORD;
 use crate::listener::{detours, passthrough, proxy_protocol, relay_probes};
+use crate::phases::auth::CertificateWatch;
 use crate::pipeline::Pipeline;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::failure::Failure;
@@ -230,6 +231,9 @@ async fn serve_http(
         let drain = pin!(DrainSignal::new(phase));
         let stream = ClientStream::new(stream, service.client.activity.clone());
         http2::serve(stream, service, drain).await;
+    } else if service.client.chain().is_some() {
+        let watch = CertificateWatch::new(&service.pipeline.worker, &service.client);
+        watch.guard(http1::serve(stream, service, phase)).await;
     } else {
         http1::serve(stream, service, phase).await;
     }

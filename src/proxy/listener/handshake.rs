@@ -108,7 +108,12 @@ async fn with_client(
         return Err(io::ErrorKind::NotFound.into());
     };
     let asks = worker.routes.load().asks_for_certificate(identity.requested_name());
-    let config = if asks { identity.asking_config() } else { Ok(identity.config()) };
+    let config = if asks {
+        identity
+            .asking_config(&worker.routes.load().client_authority_names(identity.requested_name()))
+    } else {
+        Ok(identity.config())
+    };
     let stream = hello.into_stream(config.map_err(io::Error::other)?).await;
     if let Some(name) = name.as_ref().filter(|_| has_certificate) {
         match (&stream, identity.suits(Some(name))) {

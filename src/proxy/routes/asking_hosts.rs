@@ -1,43 +1,97 @@
 //! The hosts for which a handshake asks the client for a certificate: those of the active rules and
-//! sites that have the filter `clientCertificate`.
+//! sites that have the filter `clientCertificate`, with the names of their CAs.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use imbl::OrdMap;
 use tradewind_model::ids::RuleId;
 use tradewind_model::network::without_brackets;
 use tradewind_model::rule::{HostPattern, Rule};
+use tradewind_platform::tls::x509::X509;
 use tradewind_rules::filters::CertificateAuth;
+
+/// The most bytes of names in a handshake, so that its request for a certificate stays below 16 KiB.
+/// Clients limit the size of handshake messages: Java, for example, to 32 KiB.
+const MAX_NAMES_BYTES: usize = 16_000;
+/// Each name is sent with its length.
+const LENGTH_BYTES: usize = 2;
 
 /// A copy is a few pointers.
 #[derive(Clone, Default)]
 pub(crate) struct AskingHosts {
-    /// How many rules have each key: a name, `.example.com` for `*.example.com`, or nothing for an IP
-    /// address, because its clients request no name (RFC 6066, section 3).
-    counts: OrdMap<String, usize>,
-    keys: OrdMap<RuleId, Vec<String>>,
+    /// For each key, how often its rules have the name of each CA. A key is a host, `.example.com` for
+    /// `*.example.com`, or empty for an IP address, whose clients request no name (RFC 6066, section 3).
+    counts: OrdMap<String, OrdMap<Arc<[u8]>, usize>>,
+    rules: OrdMap<RuleId, Arc<AskingRule>>,
+}
+
+/// What one rule adds to the counts.
+struct AskingRule {
+    keys: Vec<String>,
+    /// A CA that cannot be parsed has an empty name.
+    names: Vec<Arc<[u8]>>,
 }
 
 impl AskingHosts {
     /// Records the active version of a rule, or that it has none.
     pub(super) fn set(&mut self, id: &RuleId, rule: Option<&Rule>) {
-        for key in self.keys.remove(id).into_iter().flatten() {
-            if let Some(count @ 2..) = self.counts.remove(&key) {
-                self.counts.insert(key, count - 1);
+        self.remove(id);
+        let Some(rule) = rule.filter(|it| CertificateAuth::of(it).next().is_some()) else { return };
+        let name =
+            |der| X509::parse(der).map(|it| Arc::from(it.authority_name())).unwrap_or_default();
+        let authorities = CertificateAuth::of(rule).flat_map(|it| &it.authorities);
+        let names: Vec<Arc<[u8]>> = authorities.map(Vec::as_slice).map(name).collect();
+        let keys: Vec<String> = rule.hosts.iter().map(key).collect();
+        for key in &keys {
+            let counts = self.counts.entry(key.clone()).or_default();
+            names.iter().for_each(|name| *counts.entry(name.clone()).or_default() += 1);
+        }
+        self.rules.insert(id.clone(), Arc::new(AskingRule { keys, names }));
+    }
+
+    fn remove(&mut self, id: &RuleId) {
+        let Some(rule) = self.rules.remove(id) else { return };
+        for key in &rule.keys {
+            let mut counts = self.counts.remove(key).unwrap_or_default();
+            for name in &rule.names {
+                if let Some(count @ 2..) = counts.remove(name) {
+                    counts.insert(name.clone(), count - 1);
+                }
+            }
+            if !counts.is_empty() {
+                self.counts.insert(key.clone(), counts);
             }
         }
-        let Some(rule) = rule.filter(|it| CertificateAuth::of(it).next().is_some()) else { return };
-        let keys: Vec<String> = rule.hosts.iter().map(key).collect();
-        keys.iter().for_each(|key| *self.counts.entry(key.clone()).or_default() += 1);
-        self.keys.insert(id.clone(), keys);
     }
 
     /// Whether a client that requests this name, which is in lower case, is asked.
     pub(crate) fn asks(&self, name: Option<&str>) -> bool {
-        let name = name.unwrap_or_default();
-        let suffixes = name.match_indices('.').map(|(at, _)| &name[at..]);
-        !self.counts.is_empty() && suffixes.chain([name]).any(|key| self.counts.contains_key(key))
+        !self.counts.is_empty() && keys_for(name).any(|key| self.counts.contains_key(key))
     }
+
+    /// The names of the CAs for that client, in DER. If they are too many it gets none, because a part
+    /// of them would keep the clients of the other CAs from sending their certificates.
+    pub(crate) fn authority_names(&self, name: Option<&str>) -> Vec<Arc<[u8]>> {
+        let mut names = BTreeSet::new();
+        let mut bytes = 0;
+        for name in keys_for(name).filter_map(|key| self.counts.get(key)).flat_map(OrdMap::keys) {
+            if !name.is_empty() && names.insert(name.clone()) {
+                bytes += LENGTH_BYTES + name.len();
+            }
+            if bytes > MAX_NAMES_BYTES {
+                return Vec::new();
+            }
+        }
+        Vec::from_iter(names)
+    }
+}
+
+/// The keys of the hosts that cover a requested name.
+fn keys_for(name: Option<&str>) -> impl Iterator<Item = &str> {
+    let name = name.unwrap_or_default();
+    name.match_indices('.').map(|(at, _)| &name[at..]).chain([name])
 }
 
 fn key(host: &HostPattern) -> String {

@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use imbl::OrdMap;
+use tokio_util::sync::CancellationToken;
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_routing::matching::table::{Matched, Table};
 
@@ -33,6 +34,8 @@ pub struct Routes {
     pub readiness: Arc<Readiness>,
     /// When the rules of this node last changed.
     pub(crate) published: Instant,
+    /// Cancelled when the next snapshot is published.
+    pub(crate) replaced: CancellationToken,
 }
 
 /// The addresses in memory of the sites, the further protecting routes and the rule, which this snapshot
@@ -56,6 +59,7 @@ impl Routes {
             relay_routes,
             readiness,
             published,
+            replaced: CancellationToken::new(),
         }
     }
 
@@ -73,6 +77,11 @@ impl Routes {
     /// Whether the handshake for this name asks the client for a certificate.
     pub(crate) fn asks_for_certificate(&self, name: Option<&str>) -> bool {
         self.protection.asking.asks(name)
+    }
+
+    /// The CAs that this handshake names.
+    pub(crate) fn client_authority_names(&self, name: Option<&str>) -> Vec<Arc<[u8]>> {
+        self.protection.asking.authority_names(name)
     }
 
     /// What takes a request whose host has these sites: the rule that matches, with what they say, or they

@@ -253,7 +253,7 @@ impl RoutesState {
     /// Publishes the snapshot to the traffic threads: one swap.
     pub fn publish(&self) {
         self.is_changing.store(false, Relaxed);
-        self.published.store(Arc::new(self.snapshot()));
+        self.published.swap(Arc::new(self.snapshot())).replaced.cancel();
     }
 
     fn snapshot(&self) -> Routes {

@@ -9,6 +9,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::login::{KeySource, User};
 use tradewind_model::rule::Rule;
 
+use super::sign_in::SignInUrl;
 use crate::schema::problems::{Flaw, quoted};
 use crate::schema::text;
 
@@ -23,12 +24,18 @@ pub enum AuthMethod {
 }
 
 /// What `clientCertificate` says.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct CertificateAuth {
     /// The certificates of the CAs, in DER.
     pub authorities: Vec<Vec<u8>>,
     /// The certificate must have one of these; none means any.
     pub names: Vec<String>,
+    /// Its subject must have one of these; none means any.
+    pub common_names: Vec<String>,
+    /// The serial numbers of refused certificates, in lower-case hexadecimal digits.
+    pub revoked_serials: Vec<String>,
+    /// The SHA-256 fingerprints of refused certificates, in lower-case hexadecimal digits.
+    pub revoked_fingerprints: Vec<String>,
     /// Whether a client without a certificate passes.
     pub is_optional: bool,
     /// Fields that the target gets as headers.
@@ -79,6 +86,8 @@ pub struct ForwardAuth {
     pub remembered: Duration,
     /// Without this, an approval is reused only for an equal request.
     pub remembered_by: Option<RememberBy>,
+    /// Where a client is redirected after a 401 of the service.
+    pub sign_in: Option<SignInUrl>,
 }
 
 /// What `forwardAuth.rememberBy` says: the credentials by which the auth service decides.

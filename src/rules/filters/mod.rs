@@ -26,6 +26,7 @@ mod vary;
 
 mod auth;
 pub mod kinds;
+mod sign_in;
 mod template;
 
 use tradewind_model::ids::RuleId;
@@ -49,6 +50,7 @@ pub(crate) use self::kinds::header_edits::fixed_headers;
 pub(crate) use self::kinds::redirect::read_redirect;
 pub(crate) use self::origin::is_app_origin;
 pub use self::received_request::{ReceivedRequest, TemplateHeaders, cookie, cookie_pairs, cookies};
+pub use self::sign_in::SignInUrl;
 pub use self::source::{FilterSource, SourcedStep};
 pub(crate) use self::template::has_named_value;
 pub use self::template::show as shown;

@@ -117,7 +117,7 @@ impl MessageType {
     }
 
     /// The field with this name.
-    pub(crate) fn field(&self, name: &str) -> Option<&Field> {
+    pub fn field(&self, name: &str) -> Option<&Field> {
         self.declared().find(|field| field.name == name)
     }
 
@@ -135,7 +135,7 @@ impl MessageType {
     }
 
     /// The names of its fields in the order of their declaration.
-    pub(crate) fn keys(&self) -> Vec<&str> {
+    pub fn keys(&self) -> Vec<&str> {
         self.in_order().into_iter().map(|field| field.name.as_str()).collect()
     }
 
@@ -178,7 +178,7 @@ impl<'m, 'b> Iterator for Fields<'m, 'b> {
 
 impl Field {
     /// The message that it holds, or of which it holds a list.
-    pub(crate) fn message(&self) -> Option<&'static MessageType> {
+    pub fn message(&self) -> Option<&'static MessageType> {
         match self.kind {
             Kind::Message(inner) => Some(MESSAGES.at(inner)),
             _ => None,

@@ -50,6 +50,8 @@ const OF_FILTERS: &[(u32, &str, &str)] = &[
     (3, "filters[].jwt.", "tokenHeader tokenCookie"),
     (7, "filters[].cache.", "sessionCookies purgeFrom staleWhileRevalidate errorTtl"),
     (14, "filters[].jwt.", "issuers"),
+    (16, "filters[].clientCertificate.", "commonNames revokedSerials revokedFingerprints"),
+    (16, "filters[].forwardAuth.", "signInUrl"),
 ];
 
 /// A field, or a kind of value, that a rule format has introduced.

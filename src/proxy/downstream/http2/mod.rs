@@ -33,6 +33,7 @@ use crate::downstream::lingering::linger_http2;
 use crate::downstream::service::ConnectionService;
 use crate::downstream::streams::{CANCEL_FLOOD, OpenStream, Streams};
 use crate::exchange::client::Client;
+use crate::phases::auth::CertificateWatch;
 use crate::transport::cuts::{self, Cut};
 use crate::transport::flow_control::io::FlowControlled;
 use crate::transport::flow_control::streams::{
@@ -237,7 +238,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Serving<T> {
                 continue;
             }
             let serving = stream::serve(&self.service, request, respond, &self.flow_control, open);
-            tokio::task::spawn_local(serving);
+            if client.chain().is_some() {
+                tokio::task::spawn_local(
+                    CertificateWatch::new(&pipeline.worker, client).guard(serving),
+                );
+            } else {
+                tokio::task::spawn_local(serving);
+            }
         }
     }
 }

@@ -9,6 +9,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_platform::tls::client_certificates::{self, Verified};
+use tradewind_platform::tls::fingerprints;
 use tradewind_rules::filters::{CertificateAuth, CertificateField};
 
 use super::identity::Identity;
@@ -30,7 +31,16 @@ pub(super) fn check(
 ) -> Result<Identity, Failure> {
     let (client, now) = (&exchange.client, UnixTime::now());
     let decision = match client.chain() {
-        Some(chain) => chain.decision(settings, now.as_secs(), |it| decide(settings, it, now)),
+        Some(chain) => {
+            let decision = chain.decision(settings, now.as_secs(), |it| decide(settings, it, now));
+            let may_have_another =
+                chain.certificates.is_empty() || decision == Err(AuthFailure::UnknownCa);
+            if may_have_another && was_asked_for_other_authorities(exchange) {
+                Err(AuthFailure::CertificateNotRequested)
+            } else {
+                decision
+            }
+        }
         // Another connection would not help a client that requests no name.
         None if !client.is_secured() || settings.is_optional && client.server_name().is_none() => {
             decide(settings, &[], now).0
@@ -46,8 +56,15 @@ pub(super) fn check(
     })
 }
 
+/// Whether the client reuses a connection whose handshake has named the CAs of another host.
+fn was_asked_for_other_authorities(exchange: &Exchange) -> bool {
+    let host = exchange.url().authority.host;
+    let names = |host| exchange.worker.routes.load().client_authority_names(Some(host));
+    exchange.client.server_name().is_some_and(|name| name != host && names(name) != names(&host))
+}
+
 /// The decision, and the last second for which it holds.
-fn decide(
+pub(super) fn decide(
     settings: &CertificateAuth,
     chain: &[CertificateDer<'_>],
     now: UnixTime,
@@ -63,15 +80,25 @@ fn decide(
     }
 }
 
-/// Checks the names of a verified certificate.
+/// Checks that a verified certificate is not revoked, and has the required names.
 fn identify(settings: &CertificateAuth, verified: &Verified<'_>, der: &[u8]) -> Decision {
     let Verified { certificate, other_names, .. } = verified;
+    if is_revoked(settings, certificate.serial(), der) {
+        return Err(AuthFailure::CertificateRevoked);
+    }
+    let stated = certificate.common_names();
+    let is_common_name =
+        |name: &&String| stated.contains(&name.as_str()) && other_names.contains(name);
+    let common_name = match &settings.common_names[..] {
+        [] => None,
+        names => Some(names.iter().find(is_common_name).ok_or(AuthFailure::WrongName)?),
+    };
     let dns = certificate.dns_names();
     let has = |name: &&String| {
         dns.iter().any(|own| own.eq_ignore_ascii_case(name)) || other_names.contains(name)
     };
     let name = match &settings.names[..] {
-        [] => dns.first().or(other_names.first()).map(String::as_str),
+        [] => common_name.or(dns.first()).or(other_names.first()).map(String::as_str),
         names => Some(names.iter().find(has).ok_or(AuthFailure::WrongName)?.as_str()),
     };
     Ok(headers(settings, |field| match field {
@@ -81,6 +108,14 @@ fn identify(settings: &CertificateAuth, verified: &Verified<'_>, der: &[u8]) -> 
         CertificateField::Pem => Some(utf8_percent_encode(&pem(der), ENCODED).collect()),
         CertificateField::Verified => Some("SUCCESS".to_owned()),
     }))
+}
+
+fn is_revoked(settings: &CertificateAuth, serial: &[u8], der: &[u8]) -> bool {
+    let serial = fingerprints::hex(serial);
+    let is_own = |listed: &String| listed.trim_start_matches('0') == serial.trim_start_matches('0');
+    let listed = &settings.revoked_fingerprints;
+    settings.revoked_serials.iter().any(is_own)
+        || !listed.is_empty() && fingerprints::of(der).iter().any(|own| listed.contains(own))
 }
 
 fn headers(

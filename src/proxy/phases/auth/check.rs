@@ -7,7 +7,8 @@ use tradewind_rules::filters::AuthMethod;
 
 use super::state::AuthState;
 use super::{
-    basic, certificate, forward, identity, jwt, service_cookies, shared_caches, token_source,
+    basic, certificate, certificate_watch, forward, identity, jwt, service_cookies, shared_caches,
+    token_source,
 };
 use crate::exchange::Exchange;
 use crate::exchange::body::response::ProxyBody;
@@ -16,6 +17,9 @@ use crate::phases::refusal;
 
 /// Ends the request unless every authentication method of its rule and its sites succeeds.
 pub(crate) async fn authenticate(state: &AuthState, exchange: &mut Exchange) -> Result<(), Reply> {
+    if exchange.client.chain().is_some() {
+        certificate_watch::register(exchange);
+    }
     if exchange.filters().is_none_or(|filters| filters.auth.is_empty()) {
         return Ok(());
     }

@@ -3,11 +3,11 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use http::header::{HeaderValue, WWW_AUTHENTICATE};
+use http::header::{CACHE_CONTROL, HeaderValue, LOCATION, SET_COOKIE, WWW_AUTHENTICATE};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, Method, Response, StatusCode};
 use tradewind_platform::auth_failure::AuthFailure;
-use tradewind_rules::filters::ForwardAuth;
+use tradewind_rules::filters::{ForwardAuth, SignInUrl};
 
 use super::approval::ApprovalKeys;
 use super::identity::Identity;
@@ -25,7 +25,7 @@ use crate::transport::failure::Failure;
 use crate::transport::unused_body;
 
 /// Asks the auth service, unless its approval is remembered. The client gets any response of the
-/// service that is no success.
+/// service that is no success, or is sent to the sign-in page.
 pub(super) async fn check(
     state: &AuthState,
     sources: &RuleSources,
@@ -42,7 +42,7 @@ pub(super) async fn check(
     }
     let response = ask_service(sources, settings, service, request, exchange).await?;
     if !response.status().is_success() {
-        return Err(refusal(response, exchange).await);
+        return Err(refusal(settings, response, exchange).await);
     }
     let (head, body) = response.into_parts();
     let identity = copied_headers(settings, &head.headers);
@@ -102,7 +102,11 @@ fn unavailable(exchange: &Exchange) -> Failure {
 }
 
 /// The service's refusal, in a form that the client can read: the service has answered a GET.
-async fn refusal(response: Response<ProxyBody>, exchange: &mut Exchange) -> Reply {
+async fn refusal(
+    settings: &ForwardAuth,
+    response: Response<ProxyBody>,
+    exchange: &mut Exchange,
+) -> Reply {
     let reason = if response.status().is_server_error() {
         AuthFailure::ServiceUnavailable
     } else {
@@ -115,11 +119,35 @@ async fn refusal(response: Response<ProxyBody>, exchange: &mut Exchange) -> Repl
         exchange.challenge = head.headers.get(WWW_AUTHENTICATE).cloned();
         return grpc_failure(head.status).into();
     }
+    if let Some(page) = &settings.sign_in
+        && head.status == StatusCode::UNAUTHORIZED
+        && exchange.call.is_none()
+    {
+        discard(body).await;
+        return sign_in(page, &head.headers, exchange);
+    }
     if exchange.parts.method == Method::HEAD {
         discard(body).await;
         return Response::from_parts(head, ProxyBody::empty()).into();
     }
     Response::from_parts(head, body).into()
+}
+
+/// The redirect to the sign-in page. It keeps the cookies of the refusal, which may end a session.
+fn sign_in(page: &SignInUrl, refusal: &HeaderMap, exchange: &Exchange) -> Reply {
+    let url = exchange.url();
+    let uri = url.uri.path_and_query().map_or("/", PathAndQuery::as_str);
+    let Ok(location) = HeaderValue::try_from(page.fill(url.scheme, url.authority.whole, uri))
+    else {
+        return Failure::Internal.into();
+    };
+    let mut response = Response::new(ProxyBody::empty());
+    *response.status_mut() = StatusCode::FOUND;
+    let headers = response.headers_mut();
+    headers.insert(LOCATION, location);
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.extend(refusal.get_all(SET_COOKIE).iter().map(|cookie| (SET_COOKIE, cookie.clone())));
+    response.into()
 }
 
 /// What a refusal means to a gRPC caller, which can neither follow a redirect nor show a page.

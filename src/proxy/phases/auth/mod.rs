@@ -1,7 +1,8 @@
 //! Authentication: `check` runs the methods of a rule, and `identity` guards the headers that they
 //! set. `state` holds the remembered `results` that all traffic threads share.
 //!
-//! - `certificate` verifies the client certificate of the connection.
+//! - `certificate` verifies the client certificate of the connection, and `certificate_watch` does so
+//!   again for open requests when the rules change.
 //! - `basic` reads the credentials, and `password` checks them.
 //! - `jwt` finds the token with `token_source`, and verifies it with `proxy/jwt/`.
 //! - `forward` sends a `service_request`, remembers the `approval`, and passes on `service_cookies`.
@@ -11,6 +12,7 @@
 mod approval;
 mod basic;
 mod certificate;
+mod certificate_watch;
 mod check;
 mod forward;
 mod identity;
@@ -25,5 +27,6 @@ pub(crate) mod state;
 mod token_source;
 pub mod users_file;
 
+pub(crate) use certificate_watch::CertificateWatch;
 pub(crate) use check::{add_response_headers, authenticate};
 pub(super) use shared_caches::make_private;

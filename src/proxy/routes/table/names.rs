@@ -132,7 +132,7 @@ impl RoutesState {
         if !active.is_empty() && !self.is_changing.load(Relaxed) {
             let mut routes = self.snapshot();
             routes.published = self.published.load().published;
-            self.published.store(Arc::new(routes));
+            self.published.swap(Arc::new(routes)).replaced.cancel();
         }
     }
 }

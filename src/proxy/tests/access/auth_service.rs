@@ -24,7 +24,7 @@ fn service(head: &str, stream: &mut TcpStream) -> bool {
         "/redirect" => {
             (format!("302 Found\r\nlocation: http://{host}/sign-in\r\n{cookies}"), "page")
         }
-        "/401" => ("401 Unauthorized".to_owned(), "page"),
+        "/401" | "/?a=1&b=2" => (format!("401 Unauthorized\r\n{cookies}"), "page"),
         "/403" => ("403 Forbidden".to_owned(), "page"),
         "/500" => ("500 Internal Server Error".to_owned(), "page"),
         "/frozen" => return true,
@@ -74,6 +74,21 @@ fn the_cookies_of_an_approval_reach_the_client_before_those_of_the_target() {
 
     let bed = start(json!({ "copyCookies": ["session", "intern"] }), &[]);
     assert_eq!(variable(&bed.bed.raw(&head("/")), "set-cookie"), [SESSION, "cart=7"]);
+}
+
+#[test]
+fn only_a_401_leads_to_the_sign_in_page_and_never_for_grpc() {
+    let bed = start(json!({ "signInUrl": "https://id.example/start?rd={url}" }), &[]);
+    let response = bed.bed.raw(&head("/?a=1&b=2"));
+    let location = "https://id.example/start?rd=http%3A%2F%2Fshop%2F%3Fa%3D1%26b%3D2";
+    assert_eq!((status(&response), field(&response, "location")), (302, Some(location)));
+    assert_eq!(variable(&response, "set-cookie"), [SESSION, "internal=1"]);
+    assert_eq!(field(&response, "cache-control"), Some("no-store"));
+    assert_eq!(bed.grpc_status("/401"), "16");
+    assert!(bed.target.is_left_alone());
+    for (request, expected) in [("GET /403", 403), ("GET /500", 500), ("GET /", 200)] {
+        assert_eq!(bed.status(request, ""), expected);
+    }
 }
 
 #[test]

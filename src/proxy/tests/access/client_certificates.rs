@@ -1,9 +1,14 @@
 //! Client certificates: the handshake only asks, and each request is decided by its own rule.
 
+mod authority_names;
+mod revocation;
+mod version1;
+
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose,
     GeneralSubtree, IsCa, KeyPair, KeyUsagePurpose, NameConstraints, SanType, date_time_ymd,
@@ -60,6 +65,13 @@ fn issue(by: &Authority, change: impl FnOnce(&mut CertificateParams)) -> Holder 
     change(&mut params);
     let key = KeyPair::generate().unwrap();
     Holder(vec![params.signed_by(&key, by).unwrap().into()], key)
+}
+
+fn pem(der: &[u8]) -> String {
+    format!(
+        "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
+        BASE64_STANDARD.encode(der)
+    )
 }
 
 fn site(filters: &Value) -> Rule {
@@ -184,6 +196,22 @@ fn the_name_constraints_of_a_ca_bind_every_name_that_a_rule_compares() {
             holder.0.push(partner.der().clone());
             assert_eq!(shop.outcome(Some(&holder)), (refusal.map_or(200, |_| 403), refusal));
         }
+    }
+}
+
+#[test]
+fn common_names_admit_only_the_subject_and_names_also_the_alternatives() {
+    let company = authority("company");
+    let holder =
+        issue(&company, |it| it.subject_alt_names.push(SanType::URI("a:b".try_into().unwrap())));
+    for (key, name, expected) in [
+        ("commonNames", "Billing", 200),
+        ("commonNames", NAME, 403),
+        ("commonNames", "a:b", 403),
+        ("names", NAME, 200),
+    ] {
+        let shop = Shop::requiring(&json!({ "ca": company.pem(), key: [name] }));
+        assert_eq!(shop.outcome(Some(&holder)).0, expected, "{key}: {name}");
     }
 }
 

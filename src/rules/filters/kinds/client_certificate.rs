@@ -28,6 +28,10 @@ pub const KIND: Kind = Kind {
     describe,
 };
 
+/// 20 bytes (RFC 5280, section 4.1.2.2), and a leading zero byte.
+const MAX_SERIAL_DIGITS: usize = 42;
+const FINGERPRINT_DIGITS: usize = 64;
+
 const FIELDS: [(&str, CertificateField); 5] = [
     ("name", CertificateField::Name),
     ("subject", CertificateField::Subject),
@@ -57,21 +61,57 @@ fn read(
         Ok(pem.to_owned())
     };
     let ca = settings.read("ca", keep, findings);
-    let names = settings.read_list("names", CLIENT_NAMES, client_name, findings);
-    if settings.has_empty_list("names") {
-        let flaw = Flaw::new("has no name, so that every certificate of the CAs would pass");
-        findings.add(
-            &settings.pointer_to("names"),
-            flaw.hint("list the names, or leave it out for all"),
-        );
-    }
+    let names = read_names(settings, "names", findings);
+    let common_names = read_names(settings, "commonNames", findings);
+    let revoked_serials = settings.read_list("revokedSerials", CLIENT_NAMES, serial, findings);
+    let revoked_fingerprints =
+        settings.read_list("revokedFingerprints", CLIENT_NAMES, fingerprint, findings);
     let is_optional = settings.flag("optional", findings).unwrap_or_default();
     let readers = (field_name as fn(&str) -> _, header as fn(&str) -> _);
     let copied = settings.read_pairs("copyFields", CONDITIONS, "field", readers, findings);
     let copied =
         FIELDS.iter().filter_map(|(name, it)| Some((*it, copied.get(*name)?.parse().ok()?)));
     let copied = copied.collect();
-    ca.map(|_| Filter::Other(Arc::new(CertificateAuth { authorities, names, is_optional, copied })))
+    let auth = CertificateAuth {
+        authorities,
+        names,
+        common_names,
+        revoked_serials,
+        revoked_fingerprints,
+        is_optional,
+        copied,
+    };
+    ca.map(|_| Filter::Other(Arc::new(auth)))
+}
+
+fn read_names(settings: &mut Section<'_>, key: &str, findings: &mut Findings) -> Vec<String> {
+    let names = settings.read_list(key, CLIENT_NAMES, client_name, findings);
+    if settings.has_empty_list(key) {
+        let flaw = Flaw::new("has no name, so that every certificate of the CAs would pass");
+        findings
+            .add(&settings.pointer_to(key), flaw.hint("list the names, or leave it out for all"));
+    }
+    names
+}
+
+fn serial(text: &str) -> Result<String, Flaw> {
+    hex_digits(text).filter(|it| (1..=MAX_SERIAL_DIGITS).contains(&it.len())).ok_or_else(|| {
+        Flaw::new(format!("{} is not a hexadecimal serial number", quoted(text)))
+            .hint("copy the digits from: openssl x509 -noout -serial -in FILE")
+    })
+}
+
+fn fingerprint(text: &str) -> Result<String, Flaw> {
+    hex_digits(text).filter(|it| it.len() == FINGERPRINT_DIGITS).ok_or_else(|| {
+        Flaw::new(format!("{} is not a SHA-256 fingerprint", quoted(text)))
+            .hint("copy the digits from: openssl x509 -noout -fingerprint -sha256 -in FILE")
+    })
+}
+
+/// The digits in lower case, without the colons that tools print between them.
+fn hex_digits(text: &str) -> Option<String> {
+    let digits = text.replace(':', "").to_ascii_lowercase();
+    digits.bytes().all(|digit| digit.is_ascii_hexdigit()).then_some(digits)
 }
 
 fn read_authorities(pem: &str) -> Result<Vec<Vec<u8>>, Flaw> {
@@ -158,6 +198,10 @@ mod tests {
             (json!({ "ca": ca.clone() + &pem("MIIBszCC") }), "certificate 2 is damaged"),
             (json!({ "ca": ca.repeat(65) }), "the limit is 64"),
             (json!({ "ca": ca, "names": [] }), "every certificate"),
+            (json!({ "ca": ca, "commonNames": [] }), "every certificate"),
+            (json!({ "ca": ca, "revokedSerials": ["serial=1A"] }), "-serial"),
+            (json!({ "ca": ca, "revokedSerials": ["ab".repeat(32)] }), "-serial"),
+            (json!({ "ca": ca, "revokedFingerprints": ["ab".repeat(20)] }), "-sha256"),
             (json!({ "ca": ca, "copyFields": { "cn": "x-client" } }), "name, subject"),
             (json!({ "ca": ca, "copyFields": { "name": "host" } }), "set by the proxy"),
         ] {

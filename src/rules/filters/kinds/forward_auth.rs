@@ -12,7 +12,9 @@ use tradewind_model::rule::{Filter, FilterSettings, same};
 
 use crate::filters::active::Activation;
 use crate::filters::auth::{AuthMethod, ForwardAuth, RememberBy, header};
-use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
+use crate::filters::{
+    AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, SignInUrl, WithPassthrough,
+};
 use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
 use crate::schema::quantity::parse_duration_for;
 use crate::schema::section::Section;
@@ -58,6 +60,7 @@ fn read(
         findings
             .add(&settings.pointer_to("rememberBy"), flaw.hint("add a time such as remember: 30s"));
     }
+    let sign_in = settings.read("signInUrl", SignInUrl::parse, findings);
     Some(Filter::Other(Arc::new(ForwardAuth {
         rule: RuleId::parse(&rule?)?,
         path: path?,
@@ -65,6 +68,7 @@ fn read(
         copied_cookies,
         remembered,
         remembered_by,
+        sign_in,
     })))
 }
 

@@ -99,6 +99,7 @@ const ALIASES: &[(&str, &str, &str)] = &[
     ("ForwardAuth", "authResponseHeaders", "copyHeaders"),
     ("ForwardAuth", "addAuthCookiesToResponse", "copyCookies"),
     ("ForwardAuth", "uri", "path"),
+    ("ForwardAuth", "authSigninURL auth-signin", "signInUrl"),
     ("Jwt", "jwks jwks_uri jwksUrl url", "keysUrl"),
     ("Jwt", "jwksFile file", "keysFile"),
     ("Jwt", "iss", "issuer"),

@@ -86,6 +86,9 @@ pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
         ("PathMatch", "prefix" | "exact")
         | ("Rewrite" | "Redirect", "path" | "prefix")
         | ("ForwardAuth" | "ActiveHealth" | "Sticky", "path") => pattern("^/"),
+        ("ClientCertificate", "revokedSerials") => pattern("^[0-9A-Fa-f:]+$"),
+        ("ClientCertificate", "revokedFingerprints") => pattern("^:*([0-9A-Fa-f]:*){64}$"),
+        ("ForwardAuth", "signInUrl") => pattern(r"^(/|(https?|\{scheme\})://)"),
         ("RateLimit", "rate") => pattern(RATE),
         ("Pool", "name") | ("Target", "pool") => pattern(POOL_NAME),
         ("Target", "url") => pattern(TARGET_URL),
@@ -130,7 +133,7 @@ pub(super) fn needs_items(message: &MessageType, field: &Field) -> bool {
         (message.name.as_str(), field.name.as_str()),
         ("Filter", "when")
             | ("Alternative" | "Condition", "clientAddress" | "peerAddress")
-            | ("ClientCertificate", "names")
+            | ("ClientCertificate", "names" | "commonNames")
             | ("Cache", "sessionCookies")
             | ("ForwardAuth", "copyCookies")
             | ("Cors", "origins")

@@ -1,0 +1,151 @@
+//! Ends the open requests and tunnels of a client whose certificate the changed rules refuse.
+//!
+//! A task serves one request at a time: it is a connection of HTTP/1.1, or a stream of HTTP/2. So the
+//! watch ends only that task, and other streams of the connection go on. It exists only for clients that
+//! were asked for a certificate. It sleeps until the rules change, and verifies only changed filters.
+
+use std::cell::RefCell;
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::request;
+use rustls::pki_types::UnixTime;
+use tradewind_routing::matching::matcher::MatchInput;
+use tradewind_rules::filters::{ActiveFilters, AuthMethod, CertificateAuth, FilterInput};
+
+use super::certificate;
+use crate::exchange::Exchange;
+use crate::exchange::client::Client;
+use crate::exchange::url::StoredUrl;
+use crate::exchange::worker::Worker;
+use crate::phases::route;
+use crate::routes::sites::Routes;
+use crate::transport::cuts::{self, Cut};
+
+/// The shortest time between two checks of a request, however often the rules change.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+tokio::task_local! {
+    /// The request that a guarded task serves. Its recorder keeps it alive.
+    static REQUEST: RefCell<Weak<OpenRequest>>;
+}
+
+/// Watches the requests of one task.
+pub(crate) struct CertificateWatch {
+    worker: Rc<Worker>,
+    client: Rc<Client>,
+}
+
+/// What is needed to find the filters of a request again.
+struct OpenRequest {
+    parts: request::Parts,
+    url: StoredUrl,
+    scheme: &'static str,
+    client_address: IpAddr,
+    begun: UnixTime,
+    /// The filters that applied at the last check.
+    checked: RefCell<Vec<Arc<CertificateAuth>>>,
+}
+
+impl CertificateWatch {
+    pub(crate) fn new(worker: &Rc<Worker>, client: &Rc<Client>) -> CertificateWatch {
+        CertificateWatch { worker: worker.clone(), client: client.clone() }
+    }
+
+    /// Runs `serving`, and drops it once the request that it has last sent through the phases is
+    /// refused. The future is boxed, so that it does not enlarge those of other clients.
+    pub(crate) fn guard(
+        self,
+        serving: impl Future<Output = ()>,
+    ) -> Pin<Box<impl Future<Output = ()>>> {
+        let serving = Box::pin(serving);
+        Box::pin(REQUEST.scope(RefCell::default(), async move {
+            tokio::select! {
+                biased;
+                () = self.refused() => {
+                    // A tunnel that has not begun yet would keep the client alive.
+                    drop(self.client.take_tunnel());
+                    cuts::note_client(Cut::Revoked, self.client.address(), "clientCertificate");
+                }
+                () = serving => {}
+            }
+        }))
+    }
+
+    async fn refused(&self) {
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let routes = self.worker.routes.load_full();
+            if self.is_refused_by(&routes) {
+                return;
+            }
+            // Each poll locks the token, and a child is not shared with other threads.
+            routes.replaced.child_token().cancelled().await;
+        }
+    }
+
+    fn is_refused_by(&self, routes: &Routes) -> bool {
+        let Some(request) = REQUEST.with(|it| it.borrow().upgrade()) else { return false };
+        let Some(chain) = self.client.chain() else { return false };
+        let filters = request.filters(routes, self.client.address());
+        let checked = request.checked.replace(filters.clone());
+        filters.iter().filter(|it| !checked.contains(it)).any(|settings| {
+            let refuses_at =
+                |time| certificate::decide(settings, &chain.certificates, time).0.is_err();
+            // A stream may outlive its certificate, so an edit for another client must not end it.
+            refuses_at(UnixTime::now()) && refuses_at(request.begun)
+        })
+    }
+}
+
+impl OpenRequest {
+    /// The filters that would apply if the request arrived now, as `route::find` chooses them.
+    fn filters(&self, routes: &Routes, peer: IpAddr) -> Vec<Arc<CertificateAuth>> {
+        let url = self.url.view(self.scheme, &self.parts.uri);
+        let asked = MatchInput {
+            client: Some(self.client_address),
+            peer: Some(peer),
+            headers: Some(&self.parts.headers),
+            ..url.match_input(&self.parts.method)
+        };
+        let matched = route::rule_for(routes, &url, &self.parts.method, &asked);
+        let sites = routes.sites(&url.authority.host);
+        let further = routes.further_protection(&asked, matched.as_ref(), &sites);
+        let mut held = None;
+        let Some(matched) = routes.with_sites(&sites, &further.routes, matched, &mut held) else {
+            return Vec::new();
+        };
+        let filters = &matched.route.payload.policy.filters;
+        applying(
+            filters,
+            &filters.input(&asked, matched.route.capture(matched.alternative, &asked)),
+        )
+    }
+}
+
+/// Makes this the request that the watch of the current task checks.
+pub(super) fn register(exchange: &Exchange) {
+    let Some(filters) = exchange.filters() else { return };
+    let request = Rc::new(OpenRequest {
+        parts: exchange.parts.clone(),
+        url: exchange.stored_url.clone(),
+        scheme: exchange.scheme(),
+        client_address: exchange.client_address(),
+        begun: UnixTime::now(),
+        checked: applying(filters, &exchange.input).into(),
+    });
+    let registered = REQUEST.try_with(|current| current.replace(Rc::downgrade(&request)));
+    debug_assert!(registered.is_ok(), "a client with a chain is served within `guard`");
+    exchange.recorder.kept.set(Some(request));
+}
+
+fn applying(filters: &ActiveFilters, input: &FilterInput) -> Vec<Arc<CertificateAuth>> {
+    let settings = filters.auth.applying(input).filter_map(|method| match method {
+        AuthMethod::Certificate(settings) => Some(settings.clone()),
+        _ => None,
+    });
+    settings.collect()
+}

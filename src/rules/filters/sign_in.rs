@@ -1,0 +1,102 @@
+//! `forwardAuth.signInUrl`: the template for the URL of a sign-in page.
+//!
+//! Invariant: the path and the query of a request appear only in the query of that URL, and
+//! percent-encoded, so they choose neither the page nor its other parameters.
+
+use std::borrow::Cow;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+use crate::schema::problems::{Flaw, quoted};
+use crate::schema::section::Normal;
+use crate::schema::text;
+
+/// All but the unreserved characters of RFC 3986.
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// A valid template.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct SignInUrl(String);
+
+impl SignInUrl {
+    /// Reads a template for an absolute URL, or for a path of the requested host.
+    pub fn parse(template: &str) -> Result<SignInUrl, Flaw> {
+        let url = SignInUrl(text::header_value(template)?);
+        let example = url.fill("https", "a.example", "/");
+        if example.contains(['{', '}', '$']) {
+            let flaw =
+                Flaw::new(format!("{} has a value that cannot be filled in", quoted(template)));
+            return Err(
+                flaw.hint("it can contain {scheme} and {host}, and in its query {url} and {uri}")
+            );
+        }
+        let has_start = match example.strip_prefix("https://").or(example.strip_prefix("http://")) {
+            Some(rest) => {
+                rest.split(['/', '?', '#']).next().is_some_and(|it| text::authority(it).is_ok())
+            }
+            None => example.starts_with('/') && !example.starts_with("//"),
+        };
+        if !has_start || !example.bytes().all(|byte| byte.is_ascii_graphic()) {
+            let flaw = Flaw::new(format!("{} is neither a URL nor a path", quoted(template)));
+            return Err(flaw.hint("write it like https://login.example.com/oauth2/start?rd={url}"));
+        }
+        Ok(url)
+    }
+
+    /// The URL for a request. `uri` is its path with its query, as the client has sent them.
+    pub fn fill(&self, scheme: &str, authority: &str, uri: &str) -> String {
+        let host = text::split_port(authority).map_or(authority, |(host, _)| host);
+        // A port in the template replaces that of the request.
+        let with_origin = |part: &str, host: &str, authority: &str| {
+            let part = part.replace("{scheme}", scheme).replace("{host}:", &format!("{host}:"));
+            part.replace("{host}", authority)
+        };
+        let encoded = |value: &str| utf8_percent_encode(value, ENCODED).to_string();
+        let (page, query) = self.0.split_at(self.0.find('?').unwrap_or(self.0.len()));
+        let query = with_origin(query, &encoded(host), &encoded(authority))
+            .replace("{url}", &encoded(&format!("{scheme}://{authority}{uri}")))
+            .replace("{uri}", &encoded(uri));
+        with_origin(page, host, authority) + &query
+    }
+}
+
+impl Normal for SignInUrl {
+    fn normal(&self) -> Cow<'_, str> {
+        Cow::Borrowed(&self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_requested_url_stays_within_one_parameter() {
+        let uri = "%2Fa%2520b%3Fc%3D%7Buri%7D%26rd%3Dx";
+        for (template, start) in [
+            ("/start?rd={uri}", "/start?rd="),
+            ("https://id/?a=b&rd={url}", "https://id/?a=b&rd=http%3A%2F%2Fshop%3A81"),
+            ("{scheme}://{host}/?rd={host}{uri}", "http://shop:81/?rd=shop%3A81"),
+            ("https://{host}:4180/?rd={uri}", "https://shop:4180/?rd="),
+        ] {
+            let url = SignInUrl::parse(template).unwrap();
+            assert_eq!(url.fill("http", "shop:81", "/a%20b?c={uri}&rd=x"), format!("{start}{uri}"));
+        }
+    }
+
+    #[test]
+    fn a_template_that_gives_no_url_is_refused_with_its_cause() {
+        for template in ["{url}", "https://id{uri}", "/?rd={path}", "/?rd=$request_uri", "/{host"] {
+            assert!(
+                SignInUrl::parse(template).unwrap_err().detail.contains("filled in"),
+                "{template}"
+            );
+        }
+        for template in ["start", "//id/start", "ftp://id/", "https:///start", "/a b"] {
+            assert!(
+                SignInUrl::parse(template).unwrap_err().detail.contains("neither"),
+                "{template}"
+            );
+        }
+    }
+}
