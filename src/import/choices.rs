@@ -24,6 +24,8 @@ pub struct Choices {
     pub mixed_gateways: BTreeSet<String>,
     /// The namespace and name of the ConfigMap with the settings of ingress-nginx.
     pub nginx_config_map: Option<(String, String)>,
+    /// Whether ingress-nginx runs without `--enable-ssl-passthrough`.
+    pub ignores_ssl_passthrough: bool,
     /// How the targets behind these entrances are written.
     pub placement: Placement,
 }

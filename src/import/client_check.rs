@@ -11,7 +11,7 @@ const END: &str = "-----END CERTIFICATE-----";
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ClientCheck {
     ca: String,
-    pub(crate) names: Vec<String>,
+    pub(crate) common_names: Vec<String>,
     pub(crate) is_optional: bool,
     /// Fields of the certificate, and the headers for them.
     pub(crate) copied: Vec<(&'static str, &'static str)>,
@@ -34,8 +34,8 @@ impl ClientCheck {
     /// Adds the filter. With `spares_http`, requests over plain HTTP need no certificate.
     pub(crate) fn apply(&self, draft: &mut Draft, spares_http: bool) {
         let mut filter = json!({ "ca": self.ca });
-        if !self.names.is_empty() {
-            filter["names"] = json!(self.names);
+        if !self.common_names.is_empty() {
+            filter["commonNames"] = json!(self.common_names);
         }
         if self.is_optional {
             filter["optional"] = json!(true);

@@ -35,6 +35,8 @@ pub(crate) struct Draft {
     pub(super) order: Option<Order>,
     /// None if it keeps no host from TLS passthrough, as a rule that only accompanies a route.
     pub(super) claim: Option<HostClaim>,
+    /// The path at which its auth service redirects by itself, for releases without `signInUrl`.
+    pub(super) redirecting_auth_path: Option<&'static str>,
 }
 
 impl Draft {
@@ -88,6 +90,13 @@ impl Draft {
     /// Turns the verification of the targets' certificates off.
     pub(super) fn accept_any_certificate(&mut self) {
         self.filters.set("targetTls", json!({ "insecureSkipVerify": true }));
+    }
+
+    /// Keeps its requests out of the access log, unless it has that filter already.
+    pub(super) fn disable_access_log(&mut self) {
+        if !self.filters.0.iter().any(|filter| filter.contains_key("accessLog")) {
+            self.filters.add("accessLog", json!({ "off": true }));
+        }
     }
 
     pub(super) fn note(&mut self, note: Note) {

@@ -33,6 +33,7 @@ mod filters;
 mod host_patterns;
 mod ids;
 mod labels;
+mod left_out;
 pub mod missing;
 mod older_releases;
 mod order;

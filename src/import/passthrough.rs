@@ -100,11 +100,13 @@ fn websites(drafts: &[Draft]) -> BTreeMap<&str, (&HostClaim, &str)> {
 
 fn reduce(draft: &mut Draft) {
     draft.order = None;
-    let is_kept = |key: &String| key == "passthrough" || named(key).is_some_and(Kind::protects);
+    let is_kept = |key: &String| {
+        key == "passthrough" || key == "accessLog" || named(key).is_some_and(Kind::protects)
+    };
     draft.filters.0.retain(|filter| filter.keys().any(is_kept));
     // The other timeouts of the source are for requests, and would end connections.
     let connect = draft.data.get("timeouts").and_then(|it| it.get("connect")).cloned();
-    draft.data.retain(|key, _| ["targets", "respond", "home"].contains(&key.as_str()));
+    draft.data.retain(|key, _| ["targets", "respond", "home", "health"].contains(&key.as_str()));
     if let Some(time) = connect {
         draft.set_in("timeouts", "connect", time);
     }

@@ -43,11 +43,13 @@ pub struct Imported {
     pub notes: Vec<Note>,
     /// What `sync` writes in its place while the fleet has earlier releases.
     pub substitute: Option<Substitute>,
+    /// The path at which its auth service redirects by itself, for releases without `signInUrl`.
+    pub redirecting_auth_path: Option<&'static str>,
 }
 
 impl Imported {
     pub fn new(rule: ParsedRule, source: String, notes: Vec<Note>) -> Imported {
-        Imported { rule, source, notes, substitute: None }
+        Imported { rule, source, notes, substitute: None, redirecting_auth_path: None }
     }
 
     pub fn is_pool(&self) -> bool {
@@ -151,8 +153,8 @@ impl Translation {
                 // Earlier releases have no pools at all.
                 let has_pools = self.choices.placement.has_pools();
                 let substitute = if has_pools { None } else { substitute(&draft, id) };
-                let Draft { source, notes, .. } = draft;
-                return Some(Imported { rule, source, notes, substitute });
+                let Draft { source, notes, redirecting_auth_path, .. } = draft;
+                return Some(Imported { rule, source, notes, substitute, redirecting_auth_path });
             }
             Err(problems) => problems,
         };

@@ -61,6 +61,7 @@ ARGUMENTS = {
     "nodes.gossip.service.type=NodePort,nodes.gossip.service.nodePort=30500": "targetPort: peer, nodePort: 30500",
     "nodes.service.ipFamilyPolicy=PreferDualStack": 'ipFamilyPolicy: "PreferDualStack"',
     "nodes.service.httpsPort=8443": "--listener-port=8443",
+    "sync.ignoreSslPassthrough=true": "--ignore-ssl-passthrough",
     "sync.externalNames=true": "--external-names",
     "sync.secrets=true,sync.defaultCertificate=a/b": "--default-certificate=a/b",
     "sync.nginxConfigMap=a/b": "--nginx-config-map=a/b",

@@ -136,6 +136,8 @@ sync:
   defaultCertificate: ""
   # NAMESPACE/NAME of the ConfigMap of ingress-nginx, if it has none of the usual names.
   nginxConfigMap: ""
+  # Ignore the annotation ssl-passthrough, as ingress-nginx does without --enable-ssl-passthrough.
+  ignoreSslPassthrough: false
   # Serve Services of the type ExternalName.
   externalNames: false
   # The flags --pools and --node, which keep the addresses of pods current without an orchestrator. If the

@@ -57,8 +57,8 @@ fn the_annotations_of_one_ingress_protect_or_close_its_whole_host() {
     for (data, annotations, expected) in [
         (&usable, &[][..], "{}"),
         (&usable, &[(mode, "optional")], r#"{"optional":true}"#),
-        (&usable, &[(mode, "optional"), (pattern, "CN=a")], r#"{"names":["a"]}"#),
-        (&usable, &[(pattern, r"CN=(a\.example|b)$")], r#"{"names":["a.example","b"]}"#),
+        (&usable, &[(mode, "optional"), (pattern, "CN=a")], r#"{"commonNames":["a"]}"#),
+        (&usable, &[(pattern, r"CN=(a\.example|b)$")], r#"{"commonNames":["a.example","b"]}"#),
         (&usable, &[(mode, "off")], "open"),
         (&usable, &[(mode, "optional_no_ca")], "closed"),
         (&usable, &[(pattern, "CN=a.*")], "closed"),

@@ -258,7 +258,7 @@ fn the_longest_path_comes_first_and_then_the_oldest_ingress() {
 fn an_auth_url_becomes_forward_authentication() {
     let service = "http://oauth.default.svc.cluster.local:80";
     for (url, rule, path) in [
-        ("https://$host/oauth2/auth", service, "/"),
+        ("https://$host/oauth2/auth", service, "/oauth2/auth"),
         ("https://$host/oauth2/auth?allowed_groups=a", service, "/oauth2/auth?allowed_groups=a"),
         ("https://id.example/oauth2/auth", "https://id.example", "/oauth2/auth"),
         (
@@ -271,11 +271,72 @@ fn an_auth_url_becomes_forward_authentication() {
         let web =
             ingress("web", "/", &[("auth-url", url), signin, ("auth-response-headers", "x-a")]);
         let all = drafts(&[web, ingress("oauth", "/oauth2", &[])]);
-        let expected = json!({ "rule": rule, "path": path, "copyHeaders": ["x-a"] });
+        let mut expected = json!({ "rule": rule, "path": path, "copyHeaders": ["x-a"] });
+        if path.starts_with("/oauth2") {
+            expected["signInUrl"] = json!("https://{host}/oauth2/start?rd={uri}");
+        }
         assert_eq!(filter(named(&all, "web"), "forwardAuth"), expected, "{url}");
         assert!(!is_closed(named(&all, "web")), "{url}");
     }
     assert!(is_closed(&one("/", &[("auth-url", "https://$host/oauth2/auth")])));
+}
+
+#[test]
+fn auth_signin_gets_the_url_to_return_to_and_never_closes_a_route() {
+    for (url, parameter, expected) in [
+        ("https://id/start", "", Some("https://id/start?rd={url}")),
+        ("https://id/?word=a", "", Some("https://id/?word=a&rd={url}")),
+        ("https://id/?rd=a", "next", Some("https://id/?rd=a&next={url}")),
+        ("/?rd=$scheme://${http_host}$request_uri", "", Some("/?rd={scheme}://{host}{uri}")),
+        ("https://$hostname/start", "", None),
+    ] {
+        let draft = one(
+            "/",
+            &[
+                ("auth-url", "http://id/oauth2/auth"),
+                ("auth-signin", url),
+                ("auth-signin-redirect-param", parameter),
+            ],
+        );
+        assert_eq!(filter(&draft, "forwardAuth")["signInUrl"].as_str(), expected);
+        assert_eq!(
+            draft.notes.iter().any(|it| it.what.contains("auth-signin")),
+            expected.is_none()
+        );
+        assert!(!is_closed(&draft), "{url}");
+    }
+}
+
+#[test]
+fn an_annotation_or_the_config_map_turns_the_access_log_off() {
+    for (disabled, enabled, is_off) in [
+        ("false", "", false),
+        ("false", "false", true),
+        ("true", "", true),
+        ("true", "true", false),
+    ] {
+        let web = ingress("web", "/", &[("enable-access-log", enabled)]);
+        let web = with(web, "spec", "ingressClassName", json!("nginx"));
+        let all = drafts(&[config_map(&json!({ "disable-access-log": disabled })), web]);
+        assert_eq!(filter(named(&all, "web"), "accessLog")["off"] == true, is_off);
+    }
+}
+
+#[test]
+fn ssl_passthrough_can_be_ignored_and_is_a_fault_for_pods_without_tls() {
+    for (ignores_ssl_passthrough, protocol, is_fault) in
+        [(true, "HTTP", false), (false, "HTTP", true), (false, "HTTPS", false), (false, "", false)]
+    {
+        let web =
+            ingress("web", "/", &[("ssl-passthrough", "true"), ("backend-protocol", protocol)]);
+        let mut all = Translation::new(Choices { ignores_ssl_passthrough, ..Choices::default() });
+        translate(&cluster(None, &[web]), &mut all);
+        assert_eq!(all.drafts.iter().any(Draft::passes), !ignores_ssl_passthrough);
+        let serves_https = !named(&all.drafts, "web").alternatives[0].contains_key("scheme");
+        assert_eq!(serves_https, ignores_ssl_passthrough);
+        let mut notes = all.drafts.iter().flat_map(|draft| &draft.notes);
+        assert_eq!(notes.any(|it| it.is_fault && it.what.contains("ssl-passthrough")), is_fault);
+    }
 }
 
 #[test]

@@ -14,4 +14,5 @@ mod passthrough;
 mod pools;
 mod sticky;
 mod traefik;
+mod traefik_options;
 mod unusual_inputs;

@@ -10,7 +10,7 @@ use crate::host::MemoryHost;
 const PASS: (&str, &str) = ("ssl-passthrough", "true");
 
 /// The data of the rules, without sites, and the notes.
-fn import(documents: &[Value]) -> (Vec<Value>, String) {
+pub(super) fn import(documents: &[Value]) -> (Vec<Value>, String) {
     let mut all = Documents::default();
     for (index, document) in documents.iter().enumerate() {
         all.read(&format!("{index}.yaml"), &document.to_string(), &|_| None).unwrap();
@@ -41,7 +41,7 @@ fn is_passed(documents: &[Value]) -> bool {
     is_passed
 }
 
-fn has(data: &Value, filter: &str) -> bool {
+pub(super) fn has(data: &Value, filter: &str) -> bool {
     data["filters"].as_array().into_iter().flatten().any(|it| it.get(filter).is_some())
 }
 

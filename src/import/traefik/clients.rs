@@ -1,6 +1,7 @@
 //! Middlewares that limit clients, or ask who they are, as filters.
 
 use serde_json::{Value, json};
+use tradewind_rules::filters::SignInUrl;
 use tradewind_rules::filters::kinds::passwords;
 use tradewind_rules::schema::quantity::parse_duration;
 
@@ -8,6 +9,7 @@ use super::rules::Route;
 use super::services::{duration, split_url};
 use super::settings::Settings;
 use crate::fields::text_of;
+use crate::left_out;
 use crate::missing::{Missing, Note};
 
 /// `rateLimit`: so many requests per `period`, of each client.
@@ -121,7 +123,14 @@ pub(super) fn forward_auth(mut settings: Settings, location: &str, route: &mut R
         let what = format!("{location}, preserveRequestMethod: the auth service always gets a GET");
         route.draft.note(Note::new(what, "let the service read X-Forwarded-Method"));
     }
-    route.note_untranslated(&mut settings, &["tls", "headerField", "authSigninURL"], location);
+    match settings.text("authSigninURL") {
+        Some(url) if SignInUrl::parse(&url).is_ok() => login["signInUrl"] = json!(url),
+        Some(_) => {
+            route.draft.note(left_out::note(&format!("{location}, authSigninURL"), "authSigninURL"))
+        }
+        None => {}
+    }
+    route.note_untranslated(&mut settings, &["tls", "headerField"], location);
     if settings.is_set("authResponseHeadersRegex") {
         let what =
             format!("{location}, authResponseHeadersRegex: clients could send these headers");

@@ -241,6 +241,14 @@ impl EntryPoints {
         self.served().any(|(_, entry_point)| entry_point.trusts_proxies)
     }
 
+    /// Whether the requests of a router that names these entry points are logged by default.
+    pub(super) fn log(&self, names: &[String]) -> bool {
+        let names = if names.is_empty() { &self.defaults } else { names };
+        let served = Vec::from_iter(names.iter().filter(|name| self.served.contains(*name)));
+        let logs = |name| self.all.get(name).is_none_or(|it| !it.disables_access_log);
+        served.is_empty() || served.into_iter().any(logs)
+    }
+
     fn served(&self) -> impl Iterator<Item = (&String, &EntryPoint)> {
         self.served.iter().filter_map(|name| self.all.get_key_value(name))
     }

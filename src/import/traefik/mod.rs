@@ -16,6 +16,7 @@ mod tls;
 
 mod clients;
 mod headers;
+mod health_checks;
 mod middlewares;
 mod redirects;
 mod services;

@@ -32,6 +32,8 @@ struct Router {
     middlewares: Vec<String>,
     service: Option<String>,
     tls: Option<Tls>,
+    /// None if its entry points decide.
+    access_logs: Option<bool>,
     notes: Vec<Note>,
 }
 
@@ -73,6 +75,9 @@ pub(crate) fn translate(configuration: &Configuration, all: &mut Translation) {
         let listeners = router.complete(listeners, &https_hosts, configuration);
         for listener in &listeners {
             let mut route = router.route(listener, configuration);
+            if !router.access_logs.unwrap_or_else(|| entry_points.log(&router.entry_points)) {
+                route.draft.disable_access_log();
+            }
             route.draft.claim = has_tls.then(HostClaim::default);
             if listeners.len() > 1 && listener.scheme == Some(Scheme::Http) {
                 route.draft.name.push_str("-http");
@@ -166,6 +171,7 @@ impl Router {
             entry_points: settings.texts("entryPoints"),
             middlewares: settings.texts("middlewares"),
             service: settings.text("service"),
+            access_logs: settings.access_logs(),
             tls: settings.section("tls").map(|tls| Tls::read(tls, "tls", &mut notes)),
             notes,
         };
@@ -179,7 +185,6 @@ impl Router {
                 "if you run Traefik 3, check that this route should be served",
             ));
         }
-        settings.ignore(&["observability"]);
         router.notes.extend(settings.unknown("router"));
         router
     }

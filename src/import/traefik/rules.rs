@@ -1,6 +1,6 @@
 //! Turns a router into rules: one for each redirect, and one for each way in which the path changes.
 
-use serde_json::{Map, json};
+use serde_json::{Map, Value, json};
 
 use super::conditions::Conditions;
 use super::entry_points::Scheme;
@@ -8,6 +8,7 @@ use super::paths::{PathEdit, variants};
 use super::redirects::{UrlRedirect, exclude};
 use super::settings::Settings;
 use crate::draft::Draft;
+use crate::left_out;
 use crate::missing::Note;
 use crate::order::Order;
 
@@ -25,6 +26,8 @@ pub(super) struct Route {
     pub(super) redirects: Vec<UrlRedirect>,
     /// The `Host` that targets receive.
     pub(super) host: Option<String>,
+    /// `health.active` for each of its services; null for a service without a check.
+    pub(super) checks: Vec<Value>,
     references: usize,
 }
 
@@ -51,9 +54,7 @@ impl Route {
         location: &str,
     ) {
         for key in keys.iter().filter(|key| settings.is_set(key)) {
-            let what = format!("{location}, {key}: rules have no such setting");
-            let instead = "docs/guides/migrating.md#terms-of-other-proxies has what comes closest";
-            self.draft.note(Note::new(what, instead));
+            self.draft.note(left_out::note(&format!("{location}, {key}"), key));
         }
     }
 

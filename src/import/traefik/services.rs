@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 use tradewind_model::limits::MAX_PRIORITY;
 
 use super::configuration::{Configuration, FILE_PROVIDER, Part};
-use super::middlewares;
 use super::rules::Route;
 use super::settings::Settings;
+use super::{health_checks, middlewares};
 use crate::missing::{Missing, Note};
 use crate::pools::segment;
 use crate::sticky::{Cookie, cookie_name};
@@ -43,6 +43,7 @@ pub(super) fn answer(name: &str, provider: &str, configuration: &Configuration, 
     let mut sets = Vec::new();
     let reference = Reference { name, provider, weight: 1, priority: 0, depth: 0 };
     collect(reference, configuration, route, &mut sets);
+    health_checks::apply(name, &sets, route);
     if route.always_redirects() {
         return;
     }
@@ -214,15 +215,7 @@ fn servers(
             }
         }
     }
-    if let Some(check) = balancer.section("healthCheck") {
-        health_check(check, name, route);
-    } else if reference.priority > 0
-        && route.draft.data.get("health").is_some_and(|health| !health["active"].is_null())
-    {
-        let what =
-            format!("service {name}: the fallback gets the health check of the main service");
-        route.draft.note(Note::new(what, "let it pass that check, or it is never used"));
-    }
+    health_checks::add(balancer.section("healthCheck"), name, reference.priority > 0, route);
     proxy_protocol(&mut balancer, &format!("service {name}"), route);
     let transport_name = balancer.text("serversTransport");
     match find_transport(transport_name.as_deref(), &part.provider, configuration) {
@@ -248,32 +241,6 @@ pub(super) fn split_url(url: &str) -> (&str, &str) {
     let start = url.find("://").map_or(0, |at| at + 3);
     let end = url[start..].find('/').map_or(url.len(), |at| start + at);
     url.split_at(end)
-}
-
-fn health_check(mut check: Settings, name: &str, route: &mut Route) {
-    let mut active = json!({});
-    let path = check.text("path").unwrap_or_else(|| "/".to_owned());
-    match check.text("mode").as_deref() {
-        Some("grpc") => active["grpc"] = json!({}),
-        _ => active["path"] = json!(path),
-    }
-    for key in ["interval", "timeout"] {
-        if let Some(time) = check.text(key) {
-            active[key] = json!(duration(&time));
-        }
-    }
-    if let Some(host) = check.text("hostname") {
-        active["host"] = json!(host);
-    }
-    route.draft.set_in("health", "active", active);
-    let location = format!("service {name}, healthCheck");
-    check.ignore(&["unhealthyInterval", "followRedirects"]);
-    route.note_untranslated(
-        &mut check,
-        &["scheme", "method", "status", "port", "headers"],
-        &location,
-    );
-    route.close_for_unknown(check, &location);
 }
 
 /// The cookie that Traefik sets. One cookie names the target at all levels, so that of the outermost

@@ -132,6 +132,11 @@ impl Settings {
         self.take(name).is_some_and(|value| has_effect(&value))
     }
 
+    /// Takes `observability` of a router or an entry point, and returns its `accessLogs`.
+    pub(super) fn access_logs(&mut self) -> Option<bool> {
+        self.section("observability")?.optional_flag("accessLogs")
+    }
+
     /// Takes keys that affect neither routing nor protection.
     pub(super) fn ignore(&mut self, names: &[&str]) {
         for name in names {

@@ -29,9 +29,9 @@ const HARMLESS: [&str; 14] = [
     "tcpServersTransport",
 ];
 
-/// Settings of an entry point that concern only its connections and its logs.
-const HARMLESS_IN_ENTRY_POINT: [&str; 7] =
-    ["allowACMEByPass", "reusePort", "transport", "http2", "http3", "udp", "observability"];
+/// Settings of an entry point that concern only its connections.
+const HARMLESS_IN_ENTRY_POINT: [&str; 6] =
+    ["allowACMEByPass", "reusePort", "transport", "http2", "http3", "udp"];
 
 /// The static configuration of all sources together.
 #[derive(Debug, Default)]
@@ -52,6 +52,7 @@ pub(super) struct EntryPoint {
     pub(super) port: Option<u16>,
     pub(super) is_udp: bool,
     pub(super) is_default: bool,
+    pub(super) disables_access_log: bool,
     /// Whether it believes the `X-Forwarded-Proto` of a proxy in front.
     pub(super) trusts_proxies: bool,
     /// The TLS settings of those routers that have none of their own.
@@ -123,6 +124,7 @@ impl EntryPoint {
             self.port = address.rsplit(':').next().and_then(|port| port.parse().ok());
             self.is_udp = protocol.eq_ignore_ascii_case("udp");
         }
+        self.disables_access_log |= settings.access_logs() == Some(false);
         self.is_default |= settings.flag("asDefault");
         for key in ["forwardedHeaders", "proxyProtocol"] {
             let Some(mut proxies) = settings.section(key) else { continue };

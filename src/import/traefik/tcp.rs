@@ -91,8 +91,7 @@ fn service(settings: Value) -> Value {
             ("name" | "serverstransport", Some(name)) if name != "default@internal" => {
                 Some((key, json!(format!("{PREFIX}{name}"))))
             }
-            // Servers that refuse connections are always ejected.
-            ("terminationdelay" | "healthcheck", _) => None,
+            ("terminationdelay", _) => None,
             _ => Some((key, service(value))),
         };
     Value::Object(entries.into_iter().filter_map(rewritten).collect())

@@ -14,13 +14,14 @@ use tradewind_import::deny_all;
 use tradewind_import::translation::{Import, Imported};
 use tradewind_model::network::Party;
 use tradewind_model::protocol::sync_source::{MARKER, SourceKind, SyncFailure};
+use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::pool::POOLS_FORMAT;
 use tradewind_model::rule::target_trust::TargetTrust;
 use tradewind_model::rule::{Alternative, FilterSettings, Rule};
 use tradewind_rules::filters::kinds::access_log::AccessLog;
 use tradewind_rules::filters::kinds::client_headers::ClientHeaders;
-use tradewind_rules::filters::{CertificateAuth, kinds};
+use tradewind_rules::filters::{CertificateAuth, ForwardAuth, kinds};
 
 use super::fallbacks::{closed, edited};
 use super::health::Activity;
@@ -38,6 +39,10 @@ const CLIENT_HEADERS: u32 = kinds::client_headers::KIND.format;
 const PEERS: u32 = kinds::client_certificate::KIND.format;
 const PASSTHROUGH: u32 = kinds::passthrough::KIND.format;
 const ACCESS_LOG: u32 = kinds::access_log::KIND.format;
+/// The `port`, `scheme` and `statuses` of health checks came in the same release as that filter.
+const CHECK_OPTIONS: u32 = CLIENT_HEADERS;
+/// The format of `forwardAuth.signInUrl` and `clientCertificate.commonNames`.
+const AUTH_FIELDS: u32 = 16;
 
 /// What is known about the releases in the fleet.
 #[derive(Default)]
@@ -148,10 +153,17 @@ impl Releases {
         let older = if self.obstacle(&rule.rule).is_some() {
             let wider = edited(&rule.id, &rule.data, match_all_peers);
             closed(&rule.id, wider.as_ref().map_or(&rule.data, |it| &it.data))
-        } else if lacks_tls || lacks_log || lacks_headers && has_filter::<ClientHeaders>(one) {
+        } else if needed_formats(one).any(|format| self.lacks(format)) {
             let edit = |data: &mut Value| {
                 if let Some(filters) = data["filters"].as_array_mut() {
                     *filters = filters.drain(..).flat_map(in_older_form).collect();
+                    if self.lacks(AUTH_FIELDS) {
+                        filters.iter_mut().for_each(|filter| replace_auth_fields(filter, one));
+                    }
+                }
+                // Without its options, a check could fail at healthy targets.
+                if self.lacks(CHECK_OPTIONS) && has_check_options(&rule.rule) {
+                    take(&mut data["health"], "active");
                 }
             };
             edited(&rule.id, &rule.data, edit).map(|it| it.data)
@@ -188,8 +200,40 @@ fn needed_formats(one: &Imported) -> impl Iterator<Item = u32> {
         (PEERS, checks_peers(rule)),
         (PASSTHROUGH, Passthrough::of(rule).is_some()),
         (ACCESS_LOG, has_filter::<AccessLog>(one)),
+        (CHECK_OPTIONS, has_check_options(rule)),
+        (AUTH_FIELDS, has_auth_fields(rule)),
     ];
     needs.into_iter().filter_map(|(format, is_needed)| is_needed.then_some(format))
+}
+
+fn has_check_options(rule: &Rule) -> bool {
+    let options = &RuleExtensions::of(rule).check;
+    options.port.is_some() || options.scheme.is_some() || !options.statuses.is_empty()
+}
+
+fn has_auth_fields(rule: &Rule) -> bool {
+    let mut services = rule.filters.iter().filter_map(|it| it.parts().0.settings::<ForwardAuth>());
+    services.any(|it| it.sign_in.is_some())
+        || CertificateAuth::of(rule).any(|it| !it.common_names.is_empty())
+}
+
+/// Gives a filter the form that `sync` wrote before there were `commonNames` and `signInUrl`.
+fn replace_auth_fields(filter: &mut Value, one: &Imported) {
+    if let Some(settings) = filter.get_mut("clientCertificate")
+        && let Some(names) = take(settings, "commonNames")
+    {
+        settings["names"] = names;
+    }
+    if let Some(settings) = filter.get_mut("forwardAuth")
+        && take(settings, "signInUrl").is_some()
+        && let Some(path) = one.redirecting_auth_path
+    {
+        settings["path"] = json!(path);
+    }
+}
+
+fn take(settings: &mut Value, key: &str) -> Option<Value> {
+    settings.as_object_mut()?.remove(key)
 }
 
 fn checks_peers(rule: &Rule) -> bool {
@@ -271,6 +315,73 @@ mod tests {
     use super::*;
     use crate::sync::disk::Disk;
     use tradewind_model::rule::outline::OutlineReader;
+
+    /// The rule with this id as it is written for the current release, and without these formats.
+    fn forms(text: &str, id: &str, lacking: &[u32]) -> [Value; 2] {
+        let mut documents = Documents::default();
+        documents.read("all.yaml", text, &|_| None).unwrap();
+        let import = documents.translate_on(&Disk).unwrap().translation.finish("");
+        let one = import.rules.iter().find(|it| it.rule.id.as_str().contains(id)).unwrap();
+        let unknown = |format| (format, Answer { is_known: false, asked_at: Instant::now() });
+        let answers = needed_formats(one).filter(|it| lacking.contains(it)).map(unknown).collect();
+        [Releases::default(), Releases { answers }]
+            .map(|fleet| rule_data_to_json(&fleet.data_of(one, SourceKind::Kubernetes)).unwrap())
+    }
+
+    #[test]
+    fn earlier_releases_keep_the_authentication_that_they_had() {
+        let text = r#"
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: web
+  annotations:
+    nginx.ingress.kubernetes.io/auth-url: http://oauth.default.svcPATH
+    nginx.ingress.kubernetes.io/auth-signin: https://id.example/start
+    nginx.ingress.kubernetes.io/auth-tls-secret: ca
+    nginx.ingress.kubernetes.io/auth-tls-match-cn: CN=a
+spec:
+  rules:
+    - host: a.example
+      http: { paths: [{ path: /, pathType: Prefix, backend: { service: { name: web, port: { number: 80 } } } }] }
+---
+apiVersion: v1
+kind: Secret
+metadata: { name: ca }
+stringData: { ca.crt: "-----BEGIN CERTIFICATE----- MAA= -----END CERTIFICATE-----" }
+"#;
+        let field = |data: &Value, pointer: &str| {
+            data["filters"].as_array().unwrap().iter().find_map(|it| it.pointer(pointer)).cloned()
+        };
+        let with_groups = "/oauth2/auth?allowed_groups=a";
+        for (path, older_path) in [("/oauth2/auth", "/"), (with_groups, with_groups)] {
+            let [current, older] = forms(&text.replace("PATH", path), ".ingress.", &[AUTH_FIELDS]);
+            for pointer in ["/forwardAuth/signInUrl", "/clientCertificate/commonNames"] {
+                assert!(field(&current, pointer).is_some(), "{current}");
+                assert_eq!(field(&older, pointer), None);
+            }
+            assert_eq!(field(&current, "/forwardAuth/path"), Some(json!(path)));
+            assert_eq!(field(&older, "/forwardAuth/path"), Some(json!(older_path)));
+            assert_eq!(field(&older, "/clientCertificate/names"), Some(json!(["a"])));
+            assert_eq!(field(&older, "/access"), None);
+        }
+    }
+
+    #[test]
+    fn earlier_releases_get_no_health_check_that_would_ask_the_wrong_port() {
+        let text = r#"
+http:
+  routers: { web: { rule: "Host(`a.example`)", service: web } }
+  services:
+    web: { loadBalancer: { servers: [{ url: "http://web" }], healthCheck: { path: /up, port: 81 } } }
+"#;
+        let [current, older] = forms(text, "web", &[CHECK_OPTIONS]);
+        assert_eq!(current["health"]["active"]["port"], 81);
+        assert_eq!(older["health"]["active"], Value::Null);
+        assert_eq!(older["targets"], current["targets"]);
+        let [_, older] = forms(&text.replace(", port: 81", ""), "web", &[CHECK_OPTIONS]);
+        assert_eq!(older["health"]["active"]["path"], "/up");
+    }
 
     #[test]
     fn earlier_releases_get_closed_rules_in_place_of_those_that_check_peers() {

@@ -49,6 +49,9 @@ spec:
             {{- if $values.secrets }}
             - --secrets
             {{- end }}
+            {{- if $values.ignoreSslPassthrough }}
+            - --ignore-ssl-passthrough
+            {{- end }}
             {{- if $values.externalNames }}
             - --external-names
             {{- end }}

@@ -62,7 +62,8 @@ pub(crate) fn translate(cluster: &Cluster, all: &mut Translation) {
         };
         let class = classes.of(object);
         let global = config_maps.of_class(class, classes.object(class), all);
-        let annotations = Annotations::read(object, global, cluster);
+        let mut annotations = Annotations::read(object, global, cluster);
+        annotations.passes_tls &= !all.choices.ignores_ssl_passthrough;
         if annotations.template.filters.reads_client_address() {
             all.input.balancer.add(global.balancer);
         }
@@ -286,6 +287,7 @@ impl<'a> Context<'a> {
         draft.alternatives.clear();
         draft.data.clear();
         draft.notes.retain(|note| note.closes);
+        draft.notes.extend(ingress.annotations.plain_pods_note());
         draft.pass_through();
         draft.claim = Some(ingress.object.claim());
         let mut backends = Backends::default();

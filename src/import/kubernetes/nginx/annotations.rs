@@ -7,6 +7,7 @@ use super::settings::{Settings, is_off};
 use super::{access, backend_protocol, client_certificates, proxying, redirects, untranslated};
 use crate::client_check::ClientCheck;
 use crate::draft::Draft;
+use crate::fields::boolean;
 use crate::kubernetes::api::object::{Ingress, Key};
 use crate::kubernetes::cluster::Cluster;
 use crate::kubernetes::other_controllers::{Effect, effect};
@@ -36,6 +37,8 @@ pub(crate) struct Annotations {
     pub(crate) force_ssl_redirect: bool,
     /// The scheme of its targets.
     pub(crate) scheme: &'static str,
+    /// Whether `backend-protocol` states that scheme.
+    names_protocol: bool,
     pub(crate) server_name: Option<String>,
     pub(crate) aliases: Vec<String>,
     pub(crate) app_root: Option<String>,
@@ -86,14 +89,13 @@ impl Annotations {
         proxying::balance(&mut settings, &mut template);
         proxying::headers(&mut settings, &mut template);
         redirects::fixed(&mut settings, &mut template);
+        let names_protocol = settings.values.contains_key("backend-protocol");
         let scheme = backend_protocol::scheme(&mut settings, &mut template);
         let server_name = match scheme {
             "https" => backend_protocol::tls(&mut settings, ingress, cluster, &mut template),
             _ => None,
         };
-        let own_filters = OwnFilters::of(ingress);
-        template.notes.extend(snippet_note(&mut settings, &own_filters));
-        own_filters.apply(&mut template);
+        let own_filters = apply_own_filters(ingress, &mut settings, &mut template);
         let mut read = Annotations {
             passes_tls: settings.text("ssl-passthrough").is_some_and(|value| !is_off(&value)),
             client_check: client_certificates::read(&mut settings, ingress, global, cluster),
@@ -107,6 +109,7 @@ impl Annotations {
             ssl_redirect: settings.flag("ssl-redirect") != Some(false),
             force_ssl_redirect: settings.flag("force-ssl-redirect") == Some(true) || requires_https,
             scheme,
+            names_protocol,
             server_name,
             aliases: redirects::aliases(&mut settings, &mut template),
             app_root: settings.text("app-root"),
@@ -119,12 +122,37 @@ impl Annotations {
         untranslated::rest(settings, &mut read.template);
         read
     }
+
+    /// The note for `ssl-passthrough` unless the pods are known to speak TLS. By default ingress-nginx
+    /// ignores the annotation, so it may stand on an Ingress whose pods do not.
+    pub(crate) fn plain_pods_note(&self) -> Option<Note> {
+        let what = "ssl-passthrough: every handshake fails if the pods speak plain HTTP";
+        let instead = "set backend-protocol: HTTPS if they speak TLS; if ingress-nginx runs without \
+                       --enable-ssl-passthrough, use --ignore-ssl-passthrough \
+                       (sync.ignoreSslPassthrough in the chart)";
+        match self.scheme {
+            "https" => None,
+            _ if self.names_protocol => Some(Note::fault(what, instead)),
+            _ => Some(Note::advice(what, instead)),
+        }
+    }
 }
 
 fn asks_for_passthrough(ingress: &Ingress) -> bool {
     ingress.annotations().any(|(key, value)| {
         key.strip_prefix(PREFIX) == Some("ssl-passthrough") && (value == "true" || value == true)
     })
+}
+
+/// Adds the filters that the Ingress lists itself, which take precedence over `enable-access-log`.
+fn apply_own_filters(ingress: &Ingress, settings: &mut Settings, draft: &mut Draft) -> OwnFilters {
+    let own_filters = OwnFilters::of(ingress);
+    draft.notes.extend(snippet_note(settings, &own_filters));
+    own_filters.apply(draft);
+    if settings.text("enable-access-log").is_some_and(|it| boolean(&it) == Some(false)) {
+        draft.disable_access_log();
+    }
+    own_filters
 }
 
 fn snippet_note(settings: &mut Settings, own_filters: &OwnFilters) -> Option<Note> {

@@ -46,7 +46,7 @@ pub(super) fn read(
                 Some(_) => return Err(Missing::ClientCertificate.note(&location("verify-client"))),
             };
             if let Some(pattern) = &pattern {
-                check.names = names(pattern).ok_or_else(|| {
+                check.common_names = names(pattern).ok_or_else(|| {
                     let what = format!("{}: it is more than a list of names", location("match-cn"));
                     Note::closing(what, "write CN=NAME or CN=(NAME|NAME), with whole names")
                 })?;

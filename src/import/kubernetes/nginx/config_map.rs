@@ -8,13 +8,14 @@ use tradewind_model::protocol::report_details::BalancerSettings;
 use super::default_headers::DefaultHeaders;
 use super::external_auth::is_implied;
 use super::settings::{Settings, is_listed, is_off};
-use super::untranslated::{ignored, no_such_setting};
+use super::untranslated::ignored;
 use crate::draft::Draft;
 use crate::fields::boolean;
 use crate::kubernetes::api::object::{ConfigMap, Ingress, Object};
 use crate::kubernetes::cluster::Cluster;
 use crate::kubernetes::own_filters::{self, OwnFilters};
 use crate::kubernetes::secrets;
+use crate::left_out;
 use crate::missing::{Missing, Note};
 use crate::translation::Translation;
 
@@ -32,8 +33,8 @@ const OF_NODES: &str = "use-forwarded-headers use-proxy-protocol enable-real-ip 
     forwarded-for-header forwarded-for-proxy-protocol-header compute-full-forwarded-for";
 
 /// The other keys that affect rules.
-const OF_RULES: &str =
-    "global-auth-* block-* hsts hsts-* plugins bind-address allow-cross-namespace-resources";
+const OF_RULES: &str = "global-auth-* block-* hsts hsts-* plugins bind-address \
+    allow-cross-namespace-resources disable-access-log disable-http-access-log";
 
 /// Keys that change requests or responses, but protect nothing.
 const NOT_PROTECTING: &str = "add-headers hide-headers proxy-set-headers use-gzip \
@@ -44,7 +45,7 @@ const NOT_PROTECTING: &str = "add-headers hide-headers proxy-set-headers use-gzi
 const HARMLESS: &str = "allow-backend-server-header \
     allow-snippet-annotations annotations-risk-level annotation-value-word-blocklist access-log-* \
     http-access-log-path stream-access-log-path enable-access-log-for-default-backend error-log-* \
-    enable-auth-access-log disable-access-log disable-http-access-log disable-stream-access-log \
+    enable-auth-access-log disable-stream-access-log \
     skip-access-log-urls log-format-* enable-syslog syslog-* client-header-* client-body-* \
     large-client-header-buffers disable-ipv6 disable-ipv6-dns enable-underscores-in-headers \
     ignore-invalid-headers enable-ocsp http2-* use-http2 keep-alive keep-alive-requests \
@@ -142,6 +143,10 @@ impl Global {
                 global
                     .closing_notes
                     .extend(global.own_filters.snippet_note(&location, "that ConfigMap"));
+            } else if key == "disable-access-log" || key == "disable-http-access-log" {
+                if boolean(&value) == Some(true) {
+                    global.defaults.insert("enable-access-log".to_owned(), "false".to_owned());
+                }
             } else if key == "plugins" {
                 global.closing_notes.push(Missing::Plugin.note(&location));
             } else if key == "bind-address" {
@@ -158,7 +163,7 @@ impl Global {
                 }
             } else if is_listed(&key, NOT_PROTECTING) {
                 if !is_off(&value) {
-                    all.note(&source, no_such_setting(&key));
+                    all.note(&source, left_out::note(&key, &key));
                 }
             } else if !is_listed(&key, HARMLESS) {
                 all.note(&source, ignored(&key));

@@ -1,9 +1,10 @@
 //! `auth-url` and the annotations that refine it, as the filter `forwardAuth`.
 //!
-//! nginx turns a 401 of the auth service into a redirect to `auth-signin`, whereas `forwardAuth`
-//! passes the response on. Well-known services are therefore asked at the path where they redirect.
+//! Authelia and authentik need `X-Original-URL` at their paths for nginx. They are therefore asked at
+//! their paths for forward authentication, where they redirect to the sign-in page themselves.
 
-use serde_json::json;
+use serde_json::{Value, json};
+use tradewind_rules::filters::SignInUrl;
 
 use super::settings::Settings;
 use crate::draft::Draft;
@@ -27,15 +28,13 @@ const IMPLIED_LINES: [&str; 3] = [
     "proxy_set_header X-Forwarded-Method $request_method",
 ];
 
-const GUIDE: &str = "docs/guides/authentication.md";
-
 /// The auth service of an Ingress.
 pub(crate) struct ExternalAuth {
     scheme: String,
     authority: String,
     /// With the query.
     path: String,
-    has_signin: bool,
+    signin: Option<String>,
     response_headers: Vec<String>,
 }
 
@@ -48,11 +47,13 @@ impl ExternalAuth {
                 scheme: scheme.to_owned(),
                 authority: authority.to_ascii_lowercase(),
                 path: format!("/{}", path.strip_prefix('/').unwrap_or(path)),
-                has_signin: false,
+                signin: None,
                 response_headers: Vec::new(),
             })
         })?;
-        auth.has_signin = settings.text("auth-signin").is_some();
+        let parameter = settings.text("auth-signin-redirect-param");
+        let parameter = parameter.as_deref().unwrap_or("rd");
+        auth.signin = settings.text("auth-signin").map(|url| signin_template(&url, parameter));
         auth.response_headers = settings.texts("auth-response-headers");
         // The cookies of an approval always reach the client.
         auth.response_headers.retain(|name| !name.eq_ignore_ascii_case("set-cookie"));
@@ -92,35 +93,62 @@ impl ExternalAuth {
         let is_service =
             routed.is_some() || name.ends_with(".svc") || name.ends_with(".svc.cluster.local");
         let url = routed.unwrap_or_else(|| format!("{}://{authority}", self.scheme));
-        let mut filter = json!({ "rule": url, "path": self.path_to_request(is_service, draft) });
+        let mut filter = self.path_and_signin(is_service, draft);
+        filter["rule"] = json!(url);
         if !self.response_headers.is_empty() {
             filter["copyHeaders"] = json!(self.response_headers);
         }
         draft.filters.add("forwardAuth", filter);
     }
 
-    fn path_to_request(&self, is_service: bool, draft: &mut Draft) -> &str {
+    /// The fields `path` and `signInUrl` of the filter.
+    fn path_and_signin(&self, is_service: bool, draft: &mut Draft) -> Value {
         if let Some((_, path)) = EQUIVALENT_PATHS.iter().find(|(path, _)| *path == self.path) {
-            return path;
-        }
-        // Behind a public name, `/` may lead to an application that approves every request. A query
-        // such as `?allowed_groups=` is checked only at the original path.
-        if self.has_signin && self.path == OAUTH2_PROXY_PATH && is_service {
-            let what = "auth-signin: oauth2-proxy is now asked at /, where it starts the sign-in";
-            let instead = format!("start it with --reverse-proxy --upstream=static://202: {GUIDE}");
-            draft.note(Note::new(what, instead));
-            return "/";
-        }
-        if self.has_signin {
-            let what = "auth-signin: clients get the 401 of the auth service, and no redirect";
-            let instead = format!("set forwardAuth.path to a path where it redirects: {GUIDE}");
-            draft.note(Note::new(what, instead));
+            return json!({ "path": path });
         }
         if !self.path.starts_with(OAUTH2_PROXY_PATH) {
             let what = "auth-url: the auth service receives no X-Original-URL or X-Original-Method";
             draft.note(Note::new(what, "let it read X-Forwarded-Uri and X-Forwarded-Method"));
         }
-        &self.path
+        let Some(signin) = &self.signin else { return json!({ "path": self.path }) };
+        // Behind a public name, `/` may lead to an application that approves every request. A query
+        // such as `?allowed_groups=` is checked only at the original path.
+        draft.redirecting_auth_path = (self.path == OAUTH2_PROXY_PATH && is_service).then_some("/");
+        if SignInUrl::parse(signin).is_ok() {
+            return json!({ "path": self.path, "signInUrl": signin });
+        }
+        let what = "auth-signin: it is left out, so the auth service has to redirect by itself";
+        let instead = "write a URL with no variables but $scheme, $host and $escaped_request_uri";
+        draft.note(Note::new(what, instead));
+        json!({ "path": draft.redirecting_auth_path.unwrap_or(&self.path) })
+    }
+}
+
+/// `auth-signin` as a template, in which unknown variables remain. Like ingress-nginx, it adds the
+/// parameter with the URL to return to if that is missing.
+fn signin_template(url: &str, parameter: &str) -> String {
+    let mut template = String::new();
+    let mut rest = url;
+    while let Some((before, after)) = rest.split_once('$') {
+        let end = after.find(|it: char| !it.is_ascii_alphanumeric() && it != '_');
+        let braced = after.strip_prefix('{').and_then(|it| it.split_once('}'));
+        let (name, next) = braced.unwrap_or(after.split_at(end.unwrap_or(after.len())));
+        let variable = format!("${name}");
+        template += before;
+        template += match variable.as_str() {
+            "$scheme" | "$pass_access_scheme" => "{scheme}",
+            "$escaped_request_uri" | "$request_uri" => "{uri}",
+            host if OWN_HOST.contains(&host) => "{host}",
+            unknown => unknown,
+        };
+        rest = next;
+    }
+    template += rest;
+    let start = format!("{parameter}=");
+    match url.split_once('?') {
+        Some((_, query)) if query.split('&').any(|it| it.starts_with(&start)) => template,
+        Some(_) => format!("{template}&{start}{{url}}"),
+        None => format!("{template}?{start}{{url}}"),
     }
 }
 

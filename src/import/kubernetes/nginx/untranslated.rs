@@ -2,6 +2,7 @@
 
 use super::settings::{Settings, is_listed, is_off};
 use crate::draft::Draft;
+use crate::left_out;
 use crate::missing::{Missing, Note};
 
 /// Annotations that need a feature that rules lack.
@@ -36,7 +37,7 @@ const HARMLESS: &str = "auth-realm auth-secret-type auth-signin auth-signin-redi
     proxy-buffering proxy-buffers* proxy-buffer-size proxy-busy-buffers-size \
     proxy-max-temp-file-size proxy-request-buffering proxy-http-version \
     proxy-next-upstream-timeout client-body-buffer-size connection-proxy-header service-upstream \
-    websocket-services enable-access-log enable-rewrite-log preserve-trailing-slash \
+    websocket-services enable-rewrite-log preserve-trailing-slash \
     relative-redirects http2-push-preload proxy-ssl-* ssl-prefer-server-ciphers mirror-request-body \
     mirror-host load-balance disable-proxy-intercept-errors fastcgi-index fastcgi-params-configmap \
     opentelemetry-operation-name opentelemetry-trust-incoming-span opentracing-trust-incoming-span";
@@ -52,7 +53,7 @@ pub(super) fn rest(settings: Settings, draft: &mut Draft) {
         }
         draft.note(match missing {
             Some((_, missing)) => missing.note(name),
-            None if is_listed(name, NOT_PROTECTING) => no_such_setting(name),
+            None if is_listed(name, NOT_PROTECTING) => left_out::note(name, name),
             None if is_listed(name, INCOMPLETE) => Note::closing(
                 format!("{name}: it asks for authentication, but has no effect by itself"),
                 "add auth-type or auth-tls-secret, or remove the annotation",
@@ -63,12 +64,6 @@ pub(super) fn rest(settings: Settings, draft: &mut Draft) {
     for note in settings.invalid {
         draft.note(note);
     }
-}
-
-/// The note for a setting that protects nothing.
-pub(super) fn no_such_setting(name: &str) -> Note {
-    let instead = "docs/guides/migrating.md#terms-of-other-proxies has what comes closest";
-    Note::new(format!("{name}: rules have no such setting"), instead)
 }
 
 /// The note for a setting that had no effect in ingress-nginx.

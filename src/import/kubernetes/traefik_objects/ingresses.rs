@@ -76,6 +76,9 @@ fn read_annotations(ingress: &Object, all: &mut Translation) -> Shared {
                 path_matcher.clone_from(&text);
             }
             ("router.tls.certresolver", _) => router["tls"]["certResolver"] = json!(text),
+            ("router.observability.accesslogs", _) => {
+                router["observability"]["accessLogs"] = json!(text)
+            }
             ("router.tls.options", _) => router["tls"]["options"] = json!(text),
             (name, text)
                 if name.starts_with("router.tls.domains")

@@ -27,6 +27,9 @@ pub(crate) struct KubernetesEntrances {
     /// nginx classes, the one with a usual name]
     #[arg(long, env = "TRADEWIND_NGINX_CONFIG_MAP", value_name = "NAMESPACE/NAME", value_parser = object_name)]
     nginx_config_map: Option<(String, String)>,
+    /// Ignore the annotation ssl-passthrough, as ingress-nginx does unless it is enabled there
+    #[arg(long, env = "TRADEWIND_IGNORE_SSL_PASSTHROUGH")]
+    ignore_ssl_passthrough: bool,
 }
 
 impl TraefikEntrances {
@@ -43,6 +46,7 @@ impl KubernetesEntrances {
             gateways: self.gateway.clone(),
             listener_ports: self.listener_port.clone(),
             nginx_config_map: self.nginx_config_map.clone(),
+            ignores_ssl_passthrough: self.ignore_ssl_passthrough,
             ..choices
         }
     }

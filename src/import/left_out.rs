@@ -1,0 +1,95 @@
+//! The notes about settings of other proxies that protect nothing and are not translated.
+//!
+//! Invariant: a note says that rules lack a setting only if `LACKING` lists it, and a test compares that
+//! list with the fields of rules.
+
+use crate::missing::Note;
+
+/// The place in a rule where settings would belong, and the settings that rules lack there.
+const LACKING: [(&str, &str); 7] = [
+    ("health.active", "method headers send expect"),
+    ("limits", "maxResponseBodyBytes limit-rate"),
+    ("filters.rateLimit.key", "ipv6Subnet"),
+    ("filters.forwardAuth", "headerField"),
+    ("filters.clientCertificate", "auth-tls-error-page auth-tls-verify-depth"),
+    ("filters.targetTls", "cipherSuites minVersion maxVersion"),
+    ("filters.targetTls", "peerCertURI peerCertSANs spiffe"),
+];
+
+/// Fields of rules, and the settings that a user can express with them.
+const BY_HAND: [(&str, &str); 10] = [
+    ("filters.compression.types", "excludedContentTypes"),
+    ("retry.on", "status disableRetryOnNetworkError retryExpression errors"),
+    ("retry.methods", "retryNonIdempotentMethod retry-non-idempotent"),
+    ("buffering", "disableRequestBuffer disableResponseBuffer"),
+    ("filters.compression", "use-gzip enable-brotli"),
+    ("filters.redirect", "sslHost http-redirect-code use-port-in-redirects"),
+    ("filters.requestHeaders", "proxy-set-headers proxy-add-original-uri-header"),
+    ("filters.responseHeaders", "custom-headers add-headers hide-headers publicKey"),
+    ("filters.rewrite.mapPaths", "proxy-redirect-from proxy-redirect-to proxy-cookie-path"),
+    ("filters.forwardAuth.signInUrl", "authSigninURL"),
+];
+
+/// The note about the setting `key`, which messages call `location`.
+pub(crate) fn note(location: &str, key: &str) -> Note {
+    let instead = match find(&BY_HAND, key) {
+        Some(field) => format!("write it with {}", field.replace("filters.", "the filter ")),
+        None => "docs/guides/migrating.md#terms-of-other-proxies has what comes closest".to_owned(),
+    };
+    Note::new(format!("{location}: {}", reason(key)), instead)
+}
+
+/// Why a setting is left out.
+pub(crate) fn reason(key: &str) -> &'static str {
+    if find(&LACKING, key).is_some() {
+        "rules have no such setting"
+    } else {
+        "it is not translated"
+    }
+}
+
+fn find(table: &[(&'static str, &str)], key: &str) -> Option<&'static str> {
+    table.iter().find(|(_, keys)| keys.split(' ').any(|it| it == key)).map(|(field, _)| *field)
+}
+
+#[cfg(test)]
+mod tests {
+    use tradewind_rules::schema::descriptor::{MessageType, rule_data};
+
+    use super::*;
+
+    fn message(place: &str) -> &'static MessageType {
+        let mut keys = place.split_terminator('.');
+        keys.try_fold(rule_data(), |message, key| message.field(key)?.message()).expect(place)
+    }
+
+    /// The field at this place whose name begins with that of the setting, or with which that ends.
+    fn similar_field(place: &str, setting: &str) -> Option<&'static str> {
+        let setting = setting.replace('-', "").to_lowercase();
+        message(place).keys().into_iter().find(|field| {
+            let field = field.to_lowercase();
+            field.starts_with(&setting) || setting.ends_with(&field)
+        })
+    }
+
+    #[test]
+    fn no_note_says_that_rules_lack_a_setting_which_they_have() {
+        assert_eq!(similar_field("health.active", "port"), Some("port"));
+        assert_eq!(similar_field("health.active", "status"), Some("statuses"));
+        assert_eq!(similar_field("filters.forwardAuth", "authSigninURL"), Some("signInUrl"));
+        for (place, settings) in LACKING {
+            for setting in settings.split(' ') {
+                assert_eq!(similar_field(place, setting), None, "translate {setting}");
+                assert_eq!(find(&BY_HAND, setting), None);
+            }
+        }
+    }
+
+    #[test]
+    fn the_fields_that_notes_recommend_exist() {
+        for (path, _) in BY_HAND {
+            let (place, field) = path.rsplit_once('.').unwrap_or(("", path));
+            assert!(message(place).field(field).is_some(), "{path}");
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Traefik's health checks, access logs and sign-in pages.
+
+use serde_json::{Value, json};
+
+use super::passthrough::{has, import};
+
+fn service(check: &Value) -> Value {
+    json!({ "loadBalancer": { "servers": [{ "url": "h2c://web" }], "healthCheck": check } })
+}
+
+/// A file with the router and the service `web`.
+fn file(service: &Value) -> Value {
+    let router = json!({ "rule": "Host(`a.example`)", "service": "web" });
+    json!({ "http": { "routers": { "web": router }, "services": { "web": service } } })
+}
+
+/// The check of the only rule, which must be open, and have a note exactly if it has no check.
+fn check_of(file: Value) -> Value {
+    let (rules, notes) = import(&[file]);
+    let active = rules[0]["health"]["active"].clone();
+    assert!(!has(&rules[0], "access") && rules[0]["targets"].is_array(), "{notes}");
+    assert_eq!(notes.contains("the check is left out"), active.is_null(), "{notes}");
+    active
+}
+
+#[test]
+fn a_check_keeps_its_port_scheme_and_status_or_is_left_out() {
+    for (check, expected) in [
+        (
+            json!({ "port": "81", "scheme": "https" }),
+            json!({ "path": "/", "port": 81, "scheme": "https" }),
+        ),
+        (json!({ "status": 401 }), json!({ "path": "/", "statuses": ["401", "3xx"] })),
+        (
+            json!({ "status": 204, "followRedirects": false }),
+            json!({ "path": "/", "statuses": ["204"] }),
+        ),
+        (
+            json!({ "mode": "grpc", "status": 200, "scheme": "h2c" }),
+            json!({ "grpc": {}, "scheme": "http" }),
+        ),
+        (json!({ "method": "HEAD", "port": 0 }), json!({ "path": "/" })),
+        (json!({ "method": "POST" }), Value::Null),
+        (json!({ "headers": { "x-key": "a" } }), Value::Null),
+        (json!({ "port": "admin" }), Value::Null),
+    ] {
+        assert_eq!(check_of(file(&service(&check))), expected, "{check}");
+    }
+    let mut without_http2 = service(&json!({ "mode": "grpc" }));
+    without_http2["loadBalancer"]["servers"][0]["url"] = json!("http://web");
+    assert_eq!(check_of(file(&without_http2)), Value::Null);
+}
+
+#[test]
+fn the_port_of_one_service_is_not_checked_at_another() {
+    let own = json!({ "port": 81 });
+    for other in [own.clone(), json!({ "port": 82 }), Value::Null] {
+        let mut file =
+            file(&json!({ "weighted": { "services": [{ "name": "a" }, { "name": "b" }] } }));
+        let services = &mut file["http"]["services"];
+        services["a"] = service(&own);
+        services["b"] = service(&other);
+        services["b"]["loadBalancer"]["servers"][0]["url"] = json!("http://other");
+        assert_eq!(check_of(file).is_null(), other != own);
+    }
+}
+
+#[test]
+fn a_tcp_service_is_checked_by_connecting() {
+    for (check, expected) in [
+        (json!({ "port": 81 }), json!({ "tcp": true, "port": 81 })),
+        (json!({ "send": "PING", "expect": "PONG" }), Value::Null),
+    ] {
+        let router = json!({ "rule": "HostSNI(`a.example`)", "tls": { "passthrough": true }, "service": "db" });
+        let tcp = json!({ "routers": { "db": router }, "services": { "db": service(&check) } });
+        assert_eq!(check_of(json!({ "tcp": tcp })), expected);
+    }
+}
+
+#[test]
+fn a_router_or_else_its_entry_point_turns_the_access_log_off() {
+    for (of_entry_point, of_router, is_off) in [
+        (true, None, false),
+        (true, Some(false), true),
+        (false, None, true),
+        (false, Some(true), false),
+    ] {
+        let mut file = file(&service(&Value::Null));
+        file["http"]["routers"]["web"]["observability"] = json!({ "accessLogs": of_router });
+        file["entryPoints"]["web"] =
+            json!({ "address": ":80", "observability": { "accessLogs": of_entry_point } });
+        assert_eq!(has(&import(&[file]).0[0], "accessLog"), is_off);
+    }
+}
+
+#[test]
+fn forward_authentication_keeps_its_sign_in_page() {
+    let mut file = file(&service(&Value::Null));
+    file["http"]["routers"]["web"]["middlewares"] = json!(["sso"]);
+    file["http"]["middlewares"]["sso"]["forwardAuth"] =
+        json!({ "address": "http://id/auth", "authSigninURL": "https://id/start" });
+    let (rules, notes) = import(&[file]);
+    assert!(json!(rules).to_string().contains(r#""signInUrl":"https://id/start""#), "{notes}");
+}
