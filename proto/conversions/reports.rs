@@ -13,6 +13,7 @@ use tradewind_model::protocol::report_details::{
 };
 use tradewind_model::protocol::sync_source::SyncFailure;
 use tradewind_model::reports::latency::LatencySource;
+use tradewind_model::rule::ports::NamedPort;
 
 use super::values::parsed;
 use crate::codecs::{
@@ -42,6 +43,7 @@ message!(ReportDetails as proto::Report {
     sightings = AtMost(MAX_SIGHTINGS),
     keeps_drain,
     balancer,
+    ports = SkipInvalid,
     ahead_of_beacon_ms = AsIs,
     // They are part of the traffic summary.
     outcomes: _,
@@ -102,6 +104,7 @@ message!(ProcessFigures {
 });
 
 parsed!(as_str: Path, FeedState, NeighbourKind);
+parsed!(to_string: NamedPort);
 
 fields! {
     // JSON has only finite numbers.

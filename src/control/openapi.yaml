@@ -318,11 +318,12 @@ paths:
           `reducedBy`, `leftOut` and `checkFailure` say why a target gets fewer requests or none. An orchestrator
           adds where recent requests went (`regions`).
       parameters:
-        - { name: url, in: query, required: true, schema: { type: string } }
+        - { name: url, in: query, schema: { type: string }, description: "Required without port." }
         - { name: method, in: query, schema: { type: string }, description: "GET by default." }
         - { name: header, in: query, schema: { type: array, items: { type: string } }, description: "NAME:VALUE" }
         - { name: client, in: query, schema: { type: string }, description: "The IP address of the client." }
         - { name: peer, in: query, schema: { type: string }, description: "The IP address of the connection, if it is not the client's." }
+        - { name: port, in: query, schema: { type: string }, description: "The name of the port, if it is no ordinary one. A TCP rule needs no url." }
       responses:
         "200":
           description: The explanation.
@@ -1179,6 +1180,11 @@ components:
           type:
           - string
           - "null"
+        ports:
+          description: Its named ports, as `--port` has them.
+          items:
+            type: string
+          type: array
         traffic:
           items:
             type: string
@@ -4107,6 +4113,10 @@ components:
           type:
           - array
           - "null"
+        ports:
+          items:
+            type: string
+          type: array
         protection:
           items:
             $ref: "#/components/schemas/FilterEntry"
@@ -4251,6 +4261,8 @@ components:
       - required:
         - passthrough
       - required:
+        - tcp
+      - required:
         - responseHeaders
       - required:
         - errors
@@ -4339,6 +4351,10 @@ components:
           allOf:
           - $ref: "#/components/schemas/RuleTargetTls"
           description: Which certificates the https:// targets of this rule may have.
+        tcp:
+          allOf:
+          - $ref: "#/components/schemas/RuleTcp"
+          description: Forwards TCP connections to the targets, whatever protocol they speak.
         when:
           description: >-
             The filter applies to requests that match one of these alternatives; absent
@@ -4588,6 +4604,15 @@ components:
         hosts:
           description: "\"shop.example.com\" or \"*.shop.example.com\" (one or more labels); none means any host."
           items:
+            type: string
+          type: array
+        ports:
+          description: >-
+            The names of ports that nodes open with --port; "default" stands for --listen
+            and --listen-tls. Without it, a rule applies at "default", and a site or
+            maintenance at every port.
+          items:
+            pattern: ^[a-z][-a-z0-9]{0,62}$
             type: string
           type: array
       type: object
@@ -5181,7 +5206,7 @@ components:
       description: An upstream address.
       if:
         type: object
-      pattern: ^([Hh][Tt][Tt][Pp][Ss]?|[Hh]2[Cc])://[^/]+/?$
+      pattern: ^([Hh][Tt][Tt][Pp][Ss]?|[Hh]2[Cc]|[Tt][Cc][Pp])://[^/]+/?$
       properties:
         group:
           description: >-
@@ -5232,8 +5257,8 @@ components:
             the target gets.
           type: string
         url:
-          description: http://, https:// or h2c:// with a host and a port, and without a path.
-          pattern: ^([Hh][Tt][Tt][Pp][Ss]?|[Hh]2[Cc])://[^/]+/?$
+          description: http://, https://, h2c:// or tcp:// with a host and a port, and without a path.
+          pattern: ^([Hh][Tt][Tt][Pp][Ss]?|[Hh]2[Cc]|[Tt][Cc][Pp])://[^/]+/?$
           type: string
         via:
           description: |-
@@ -5277,6 +5302,28 @@ components:
           description: >-
             Accepts every certificate. Connections are encrypted, but the target is not
             authenticated.
+          type: boolean
+      type: object
+    RuleTcp:
+      additionalProperties: false
+      description: >-
+        TCP forwarding. The rule needs tcp:// targets. Without match.hosts, it takes
+        all of match.ports.
+      properties:
+        alpn:
+          description: The protocols that the node offers in that handshake (ALPN).
+          items:
+            type: string
+          type: array
+        proxyProtocol:
+          description: >-
+            Begins each connection to a target with a header of the PROXY protocol, version
+            2.
+          type: boolean
+        terminateTls:
+          description: >-
+            Clients use TLS, which the node terminates. The server name (SNI) is compared
+            with match.hosts.
           type: boolean
       type: object
     RuleTextMatch:

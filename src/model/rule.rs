@@ -10,6 +10,7 @@ pub mod given;
 pub mod outline;
 pub mod passthrough;
 pub mod pool;
+pub mod ports;
 pub mod rate_limit;
 pub mod rollout;
 pub mod target;
@@ -35,7 +36,7 @@ use crate::words;
 
 /// The rule format of this release, which nodes report. It rises with each release that adds fields to
 /// rules; `rules/wire/format.rs` has the format of each field.
-pub const RULE_FORMAT: u32 = 16;
+pub const RULE_FORMAT: u32 = 17;
 
 /// What a rule decides: which requests it takes, what it changes about them, and what answers them.
 #[derive(Clone, Debug, PartialEq)]
@@ -512,6 +513,21 @@ impl NodeSelector {
         };
         (self.regions.is_empty() || self.regions.iter().any(|it| it.eq_ignore_ascii_case(region)))
             && self.labels.iter().all(has)
+    }
+
+    /// Whether a node can exist that both select.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn overlaps(&self, other: &NodeSelector) -> bool {
+        let is_other_region =
+            |region: &String| other.regions.iter().any(|it| it.eq_ignore_ascii_case(region));
+        let contradicts = |(name, value): (&String, &String)| {
+            let mut labels = other.labels.iter();
+            labels.any(|it| it.0.eq_ignore_ascii_case(name) && !it.1.eq_ignore_ascii_case(value))
+        };
+        (self.regions.is_empty()
+            || other.regions.is_empty()
+            || self.regions.iter().any(is_other_region))
+            && !self.labels.iter().any(contradicts)
     }
 }
 

@@ -76,6 +76,12 @@ impl Node {
         self.proxy.addresses()
     }
 
+    /// Its named ports as `--port` has them, if there are any.
+    pub fn named_ports(&self) -> Option<String> {
+        let ports: Vec<String> = self.proxy.named_ports().iter().map(ToString::to_string).collect();
+        (!ports.is_empty()).then(|| ports.join(","))
+    }
+
     /// A function that sets or clears an alarm, which the node reports to its orchestrator.
     pub fn alarm(&self) -> impl AsyncFn(Option<String>) + use<> {
         let messages = self.messages.clone();

@@ -99,6 +99,7 @@ impl NodeOptions {
             wrong.push("--listen: at least one address is needed".to_string());
         }
         self.traffic.check(self.joined.is_some() || self.simulated_identity.is_some(), &mut wrong);
+        wrong.extend(self.traffic.check_ports(&self.listen).err());
         if !self.relays.is_empty() && self.joined.is_none() {
             wrong.push(format!("--relay {NEEDS_CERTIFICATE}"));
         }
@@ -148,7 +149,9 @@ impl NodeOptions {
     /// node is on the loopback itself, else those that the operator configured.
     pub(crate) fn loopback_targets(&self) -> Vec<Network> {
         let own = self.listen.iter().chain(&self.traffic.listen_tls).chain([&self.peer_listen]);
-        let mut own = own.chain(&self.traffic.listen_relay);
+        let mut own = own
+            .chain(&self.traffic.listen_relay)
+            .chain(self.traffic.ports.iter().map(|it| &it.address));
         if own.all(|at| at.ip().is_loopback()) {
             Network::everywhere()
         } else {

@@ -15,6 +15,7 @@ use tradewind_model::protocol::follow::{Hello, Settled};
 use super::etcd::log::News;
 use super::expressions::TooLarge;
 use crate::indexes::formats::UnknownField;
+use crate::indexes::ports::PortError;
 
 /// What the driver is asked for.
 pub(crate) enum Command {
@@ -100,6 +101,9 @@ pub(crate) enum DriverError {
     /// A `ready` rule would name a rule without health checks; nothing was touched.
     #[error("{0}")]
     NoHealthCheck(NoHealthCheck),
+    /// A rule names a port that it cannot have; nothing was touched.
+    #[error("{0}")]
+    Port(PortError),
     /// Too many writes wait already; nothing was touched.
     #[error("too many writes wait for the fleet to report")]
     Busy,

@@ -150,6 +150,12 @@ fn node_rows(followers: &Followers, seen: &Observation, clock: &Clock) -> Vec<No
             relay_address: relay_address(follower).map(|address| address.to_string()),
             addresses: Some(Addresses {
                 traffic: follower.hello.traffic_addresses.clone(),
+                ports: follower
+                    .ports()
+                    .unwrap_or_default()
+                    .iter()
+                    .map(ToString::to_string)
+                    .collect(),
                 peer: follower.hello.peer_address.map(|address| address.to_string()),
             }),
             group: follower.hello.group().map(|group| group.name.as_str().to_owned()),

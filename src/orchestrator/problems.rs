@@ -177,6 +177,7 @@ fn of_setup(shared: &Shared, ledger: &Ledger, now: Moment) -> Vec<Finding> {
     found.extend(protection.protected_auth_services(ledger));
     found.extend(protection.opened_locks(shared.fleet.clock.wall()));
     found.extend(shared.records.passthrough.problems(ledger));
+    found.extend(shared.records.ports.problems(ledger, &shared.fleet.followers()));
     found.extend(peer_auth_problem(&shared.fleet.followers()));
     found.extend(mixed_releases(shared.release, &shared.fleet.followers()));
     found.extend(auth_problems(&shared.fleet.traffic(), now));

@@ -31,6 +31,7 @@ use super::store::Store;
 use super::store::error::StoreError;
 use super::store::recent_changes::{Period, RecentChange, RecentChanges};
 use super::view::{Published, View};
+use crate::indexes::ports::PortIndex;
 
 /// Reads and writes the records of the ledger.
 pub(crate) struct Records {
@@ -45,6 +46,7 @@ pub(crate) struct Records {
     pub(crate) pools: PoolIndex,
     pub(crate) protection: ProtectionIndex,
     pub(crate) passthrough: PassthroughIndex,
+    pub(crate) ports: PortIndex,
     pub(crate) readiness: ReadinessIndex,
     pub(crate) sites: SitesIndex,
     pub(crate) search: SearchIndex,
@@ -57,6 +59,38 @@ pub(crate) struct Records {
 }
 
 impl Records {
+    /// With empty indexes, which read the ledger when they are first used.
+    pub(crate) fn new(
+        published: Arc<Published>,
+        store: Store,
+        commands: mpsc::Sender<Command>,
+        changes: RecentChanges,
+        rollouts: Rollouts,
+        clock: Clock,
+    ) -> Records {
+        Records {
+            published,
+            store: Arc::new(store),
+            awaits_nodes: watch::Sender::new(true),
+            commands,
+            changes,
+            rollouts,
+            maintenance: Maintenance::default(),
+            certificate_records: CertificateRecords::default(),
+            never_matching: Arc::default(),
+            protection: ProtectionIndex::default(),
+            passthrough: PassthroughIndex::default(),
+            ports: PortIndex::default(),
+            readiness: ReadinessIndex::default(),
+            pools: PoolIndex::default(),
+            sites: SitesIndex::default(),
+            search: SearchIndex::default(),
+            targets: TargetIndex::default(),
+            trouble: Mutex::default(),
+            clock,
+        }
+    }
+
     /// The newest commit.
     pub(crate) fn view(&self) -> Arc<View> {
         self.published.load()

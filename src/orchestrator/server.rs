@@ -5,7 +5,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpSocket};
@@ -45,17 +45,8 @@ use super::fleet::state::FleetState;
 use super::fleet::{relays, shared_limits};
 use super::http::router;
 use super::identity::{self, ClusterIdentity, OwnIdentity, Verifier};
-use super::indexes::certificate_records::CertificateRecords;
-use super::indexes::maintenance::Maintenance;
-use super::indexes::passthrough::PassthroughIndex;
-use super::indexes::pools::PoolIndex;
-use super::indexes::protection::ProtectionIndex;
-use super::indexes::readiness::ReadinessIndex;
 use super::indexes::rollout_settings::RolloutSetting;
-use super::indexes::search::SearchIndex;
-use super::indexes::sites::SitesIndex;
 use super::indexes::staged_rules::Rollouts;
-use super::indexes::targets::TargetIndex;
 use super::metrics::Metrics;
 use super::on_call::state::OnCall;
 use super::on_call::webhook::Webhook;
@@ -358,26 +349,8 @@ fn share(
         clock,
     });
     let (purges, purge_writer) = Purges::open(&storage.data, cluster.clone());
-    let records = Records {
-        published,
-        store: Arc::new(store),
-        awaits_nodes: watch::Sender::new(true),
-        commands,
-        changes,
-        rollouts: Rollouts::new(options.rollouts.clone()),
-        maintenance: Maintenance::default(),
-        certificate_records: CertificateRecords::default(),
-        never_matching: Arc::default(),
-        protection: ProtectionIndex::default(),
-        passthrough: PassthroughIndex::default(),
-        readiness: ReadinessIndex::default(),
-        pools: PoolIndex::default(),
-        sites: SitesIndex::default(),
-        search: SearchIndex::default(),
-        targets: TargetIndex::default(),
-        trouble: Mutex::default(),
-        clock,
-    };
+    let rollouts = Rollouts::new(options.rollouts.clone());
+    let records = Records::new(published, store, commands, changes, rollouts, clock);
     let shared = Shared {
         records: Arc::new(records),
         fleet: Arc::new(FleetState::new(followers, options.beacon_interval, clock)),

@@ -117,7 +117,7 @@ impl Bench {
             records: std::sync::mpsc::channel().0,
             http3: None,
             node: "edge".to_string(),
-            sockets: Sockets { addresses: Vec::new(), rows: Vec::new() },
+            sockets: Sockets { addresses: Vec::new(), named: Vec::new(), rows: Vec::new() },
             policy: Arc::new(AddressPolicy {
                 loopback: Network::everywhere(),
                 ..AddressPolicy::default()

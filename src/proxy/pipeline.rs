@@ -11,7 +11,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use http::{Response, Version, request};
-use tradewind_model::rule::passthrough::Passthrough;
+use tradewind_model::rule::passthrough::{Carried, Passthrough};
 
 use crate::cache;
 use crate::cache::Cache;
@@ -92,18 +92,21 @@ impl Pipeline {
         response
     }
 
-    /// Connects a client whose server name is passed through to a target; none if it is refused, or no
+    /// Connects a client whose connection is passed through to a target; none if it is refused, or no
     /// target answers the bytes that `hello` returns. The connection is logged when the tunnel ends.
     pub(crate) async fn pass(
         &self,
         client: Rc<Client>,
-        name: &str,
-        hello: impl FnOnce(Passthrough) -> Bytes,
+        name: Option<&str>,
+        carried: Carried,
+        hello: impl FnOnce(&Passthrough) -> Bytes,
     ) -> Option<Tunnel> {
-        let exchange = &mut passthrough::begin(self.worker.clone(), client, name)?;
+        let exchange = &mut passthrough::begin(self.worker.clone(), client, name, carried)?;
         let result = match self.before_target(exchange).await {
             Ok(()) => {
-                let settings = exchange.route.as_ref()?.payload.policy.passthrough?;
+                let settings = exchange.route.as_ref()?.payload.policy.passthrough.as_ref();
+                // The rules may have changed since the connection began.
+                let settings = settings.filter(|it| it.carried == carried)?;
                 exchange.upgrade = UpgradeRequest::Bytes(hello(settings));
                 attempts::forward(exchange).await
             }

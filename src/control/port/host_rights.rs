@@ -6,7 +6,7 @@
 //! all rules: call them where blocking is allowed.
 //!
 //! A rule that adds to a pool gets its traffic, and one that uses a pool reaches its targets. So a token
-//! with any limit needs the pool for both.
+//! with any limit needs the pool for both. It also needs each named port of its rules.
 
 use std::collections::BTreeSet;
 
@@ -38,6 +38,15 @@ pub fn refuse_changes(
              allows that"
         ));
     }
+    let mut ports = written
+        .clone()
+        .flat_map(|data| NamedHosts::of_versions(data).pop())
+        .flat_map(|named| named.ports);
+    if let Some(port) = ports.find(|port| !identity.has_port(port)) {
+        return Some(format!(
+            "{identity} may not write rules for the port {port}: a token with --port {port} allows that"
+        ));
+    }
     if identity.has_all_hosts() {
         return None;
     }
@@ -52,7 +61,7 @@ pub fn refuse_changes(
         }
         // The old version of a rollout is in force already.
         let newest = NamedHosts::of_versions(data).pop().unwrap_or_default();
-        if newest.patterns.is_empty() || newest.takes_precedence {
+        if newest.patterns.is_empty() && !newest.takes_whole_ports || newest.takes_precedence {
             return Some(format!(
                 "{identity} may write no maintenance or ready rule, and no rule without hosts: a \
                  token with --host '*' allows that"
@@ -67,7 +76,7 @@ pub fn refuse_changes(
         if let Some((id, _)) = foreign {
             let own = scope(identity);
             return Some(format!(
-                "{identity} may not change rule {id}, which is for another pool or other hosts: the \
+                "{identity} may not change rule {id}, which is for another pool, port or host: the \
                  token is for {own}; use another id, or a token with its hosts"
             ));
         }
@@ -110,9 +119,13 @@ pub(super) fn has_hosts_of(identity: &Identity, data: &Bytes) -> bool {
     if versions(data).iter().all(|version| is_pool(version)) {
         return named_pools(&newest(data)).iter().all(|pool| identity.has_pool(pool));
     }
-    NamedHosts::of_versions(data).iter().all(|NamedHosts { patterns, .. }| {
-        !patterns.is_empty() && patterns.iter().all(|host| identity.lists_host(host))
-    })
+    NamedHosts::of_versions(data).iter().all(
+        |NamedHosts { patterns, ports, takes_whole_ports, .. }| {
+            (!patterns.is_empty() || *takes_whole_ports)
+                && ports.iter().all(|port| identity.has_port(port))
+                && patterns.iter().all(|host| identity.lists_host(host))
+        },
+    )
 }
 
 /// Whether a rule names one of these hosts in `hosts`, or one of the `new` ones by `hostRegex`. An
@@ -278,6 +291,30 @@ mod tests {
             assert_eq!(is_refused(hosts, id, Some(&own)), expected, "{hosts:?} replaces {id}");
             assert_eq!(is_refused(hosts, id, None), expected, "{hosts:?} deletes {id}");
         }
+    }
+
+    #[test]
+    fn a_limited_token_needs_each_named_port() {
+        let at = |port: &str| {
+            format!("match: {{ hosts: [shop.example], ports: [{port}] }}, respond: {{}}")
+        };
+        let tcp = "match: { ports: [ssh] }, filters: [{ tcp: {} }], targets: ['tcp://10.0.0.1:22']";
+        for hosts in ["*", UNCLAIMED, "shop.example"] {
+            assert!(!is_refused(&[hosts], "shop-a", Some(&at("default"))));
+            for (port, expected) in
+                [("port:ssh", false), ("port:s*", false), ("port:s", true), ("pool:ssh", true)]
+            {
+                for rule in [&at("ssh"), tcp] {
+                    assert_eq!(
+                        is_refused(&[hosts, port], "shop-a", Some(rule)),
+                        expected,
+                        "{hosts} {port}: {rule}"
+                    );
+                }
+            }
+        }
+        let for_all_teams = "match: { ports: [ssh] }, site: {}";
+        assert!(is_refused(&["shop.example", "port:ssh"], "shop-a", Some(for_all_teams)));
     }
 
     #[test]

@@ -55,6 +55,7 @@ pub fn token_message(record: &TokenRecord, state: TokenState) -> proto::IssuedTo
         prefixes: prefixes.map(str::to_owned).collect(),
         hosts,
         pools: identity.pools().map(str::to_owned).collect(),
+        ports: identity.ports().map(str::to_owned).collect(),
         networks: record.networks.clone(),
         issuer: record.issuer.clone(),
         expires_ms: record.expires.0,

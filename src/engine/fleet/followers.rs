@@ -18,6 +18,7 @@ use tradewind_model::limits;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::{FeedState, Hello, RejectedRule, Report};
 use tradewind_model::protocol::report_details::{BalancerSettings, NodeLinks};
+use tradewind_model::rule::ports::NamedPort;
 
 use super::propagation::Propagation;
 use crate::times::TIMES;
@@ -66,6 +67,7 @@ pub struct Follower {
     takeovers: u32,
     sighted: Option<Fed>,
     keeps_drain: Option<bool>,
+    ports: Option<Vec<NamedPort>>,
     pub(crate) balancer: Option<BalancerSettings>,
     links: Option<(Moment, Arc<NodeLinks>)>,
     /// Since when its reports say that its stream is not live.
@@ -378,6 +380,7 @@ impl Follower {
             sighted: None,
             keeps_drain: None,
             balancer: None,
+            ports: None,
             links: None,
             lags_since: None,
         }

@@ -63,7 +63,7 @@ impl Kind<'_> {
             ),
             Kind::NameGone => (
                 "target_name_gone",
-                format!("restore the DNS record of {}, or correct the target", address.host),
+                format!("restore the DNS record of {}, or correct the target", address.host()),
             ),
             Kind::Ejected => (
                 "target_ejected",

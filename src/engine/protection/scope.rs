@@ -43,22 +43,6 @@ impl Scope {
     pub fn patterns(&self) -> impl Iterator<Item = Option<&HostPattern>> {
         self.hosts.iter().map(Some).chain(self.hosts.is_empty().then_some(None))
     }
-
-    /// Whether a node can exist that both are for.
-    #[cfg_attr(not(doc), doc(hidden))]
-    pub fn shares_nodes_with(&self, other: &Scope) -> bool {
-        let (own, other) = (&self.nodes, &other.nodes);
-        let is_other_region =
-            |region: &String| other.regions.iter().any(|it| it.eq_ignore_ascii_case(region));
-        let contradicts = |(name, value): (&String, &String)| {
-            let mut labels = other.labels.iter();
-            labels.any(|it| it.0.eq_ignore_ascii_case(name) && !it.1.eq_ignore_ascii_case(value))
-        };
-        (own.regions.is_empty()
-            || other.regions.is_empty()
-            || own.regions.iter().any(is_other_region))
-            && !own.labels.iter().any(contradicts)
-    }
 }
 
 impl SiteIndex {
@@ -81,7 +65,7 @@ impl SiteIndex {
         found.dedup_by_key(|(index, _)| *index);
         found.sort_by_key(|(_, specificity)| Reverse(*specificity));
         let sites = found.into_iter().map(|(index, _)| &self.sites[index]);
-        sites.filter(|(_, site)| site.shares_nodes_with(rule)).collect()
+        sites.filter(|(_, site)| site.nodes.overlaps(&rule.nodes)).collect()
     }
 
     /// Whether a site applies to all hosts of a rule, and not only to some.

@@ -82,8 +82,16 @@ pub fn lost_protection<'a>(
     let mut losses = Vec::new();
     for change in changes {
         let Some(before) = change.loosened() else { continue };
+        // A rule that moves to other ports needs its protection there.
+        let ports = change
+            .after
+            .as_ref()
+            .filter(|after| !after.is_site && !before.is_site)
+            .unwrap_or(before)
+            .ports();
         for host in before.patterns() {
-            let candidates = remaining.including(host);
+            let mut candidates = remaining.including(host);
+            candidates.retain(|other| other.ports().includes(&ports));
             let is_lost = |one: &&Protection| {
                 !candidates.iter().any(|other| replaces(other, before, one, compared))
             };
@@ -131,7 +139,7 @@ fn replaces(
             && (compared == Compared::Kinds || own.settings == protection.settings)
     };
     let has_requests = other.is_site
-        || !before.is_site && includes_requests(&other.alternatives, &before.alternatives);
+        || !before.is_site && includes_requests(other.conditions(), before.conditions());
     has_requests
         && includes_nodes(&other.nodes, &before.nodes)
         && other.protections.iter().any(is_like)

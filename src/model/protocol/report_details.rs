@@ -11,6 +11,7 @@ use crate::ledger::head::Position;
 use crate::ledger::key::{PrivateKey, PublicKey, Signature};
 use crate::moment::WallTime;
 use crate::reports::outcome_counts::OutcomeSummary;
+use crate::rule::ports::NamedPort;
 
 /// The further fields of a report. All are empty in reports of earlier releases.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,6 +28,8 @@ pub struct ReportDetails {
     pub links: Option<Arc<NodeLinks>>,
     /// Which flags for a load balancer the node has.
     pub balancer: Option<BalancerSettings>,
+    /// Its named ports.
+    pub ports: Vec<NamedPort>,
 }
 
 /// The ways in which a proxy learns the client's address from a load balancer.

@@ -25,6 +25,8 @@ pub struct RuleExtensions {
     pub check: CheckOptions,
     /// The targets that have `via: fallback`.
     pub fallbacks: BTreeSet<TargetAddress>,
+    /// `match.ports`, whose meaning `Ports::of` knows.
+    pub ports: Vec<String>,
 }
 
 /// Where an active health check is sent, and what passes it.
@@ -56,6 +58,7 @@ impl RuleExtensions {
         grpc_statuses: Vec::new(),
         check: CheckOptions { port: None, scheme: None, statuses: Vec::new(), announces: false },
         fallbacks: BTreeSet::new(),
+        ports: Vec::new(),
     };
 
     /// Those of this rule.

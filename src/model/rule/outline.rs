@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use crate::ids::RuleId;
+use crate::rule::ports::Ports;
 use crate::rule::{HostPattern, NodeSelector};
 use crate::words;
 
@@ -19,7 +20,8 @@ const MARK: [u8; 1] = [0];
 pub struct Outline {
     /// Empty means every host.
     pub hosts: Vec<HostPattern>,
-    /// The encoded alternatives of its match; empty means every request of its hosts.
+    /// The encoded alternatives of its match; without any, it takes every request of its hosts. Entries
+    /// for its named ports follow them.
     pub alternatives: Vec<Bytes>,
     /// The nodes that it is for.
     pub nodes: NodeSelector,
@@ -85,6 +87,26 @@ pub trait OutlineReader {
 }
 
 impl Outline {
+    /// The same with this `match.ports`.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn with_ports(mut self, names: &[String]) -> Outline {
+        self.alternatives.extend(names.iter().map(|name| [&MARK, name.as_bytes()].concat().into()));
+        self
+    }
+
+    /// `alternatives` without the ports.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn conditions(&self) -> &[Bytes] {
+        &self.alternatives[..self.alternatives.partition_point(|it| !it.starts_with(&MARK))]
+    }
+
+    /// The ports at which its protection applies.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn ports(&self) -> Ports {
+        let names = self.alternatives.iter().filter_map(|it| it.strip_prefix(&MARK));
+        Ports::new(names.map(|name| String::from_utf8_lossy(name).into()).collect(), self.is_site)
+    }
+
     /// Whether it has a filter that refuses requests.
     pub fn protects(&self) -> bool {
         !self.protections.is_empty()

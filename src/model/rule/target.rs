@@ -9,6 +9,9 @@ use crate::words;
 /// The `server_name` that stands for the name in the `Host` that the target gets.
 pub const NAME_OF_HOST: &str = "{host}";
 
+/// Begins the URL of a target for TCP. `Scheme` is released, so `TargetAddress::host` begins with it too.
+pub const TCP_PREFIX: &str = "tcp://";
+
 /// An upstream address that a rule forwards to.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Target {
@@ -42,7 +45,8 @@ pub struct Target {
 pub struct TargetAddress {
     /// The protocol spoken to it.
     pub scheme: Scheme,
-    /// Lower-case name or literal address (IPv6 without brackets).
+    /// Lower-case name or literal address (IPv6 without brackets). For a TCP target, whose `scheme` is
+    /// `Http`, it follows `tcp://`.
     pub host: String,
     /// Always explicit; the scheme's default is filled in by `wire`.
     pub port: u16,
@@ -64,9 +68,21 @@ words! {
 }
 
 impl TargetAddress {
+    /// The name or the literal address.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn host(&self) -> &str {
+        self.host.strip_prefix(TCP_PREFIX).unwrap_or(&self.host)
+    }
+
+    /// Whether its URL begins with `tcp://`.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn is_tcp(&self) -> bool {
+        self.host.starts_with(TCP_PREFIX)
+    }
+
     /// The address, when the host is a literal.
     pub fn literal(&self) -> Option<IpAddr> {
-        self.host.parse().ok()
+        self.host().parse().ok()
     }
 
     /// Whether nodes of this region connect to it themselves.
@@ -76,17 +92,18 @@ impl TargetAddress {
 
     /// Host and port as they stand in a URL or a Host header.
     pub fn authority(&self) -> String {
-        if self.host.contains(':') {
-            format!("[{}]:{}", self.host, self.port)
+        if self.host().contains(':') {
+            format!("[{}]:{}", self.host(), self.port)
         } else {
-            format!("{}:{}", self.host, self.port)
+            format!("{}:{}", self.host(), self.port)
         }
     }
 }
 
 impl std::fmt::Display for TargetAddress {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}://{}", self.scheme.as_str(), self.authority())?;
+        let scheme = if self.is_tcp() { "tcp" } else { self.scheme.as_str() };
+        write!(f, "{scheme}://{}", self.authority())?;
         match &self.via {
             Some(region) => write!(f, " via {region}"),
             None => Ok(()),

@@ -7,6 +7,7 @@ use tonic::metadata::MetadataValue;
 use tradewind_control::port::own_address::OwnAddress;
 use tradewind_control::port::signature::Signer;
 use tradewind_model::protocol::report_details::BalancerSettings;
+use tradewind_model::rule::ports::NamedPort;
 use tradewind_platform::telemetry::clock::Clock;
 use tradewind_proxy::listener::threads::ProxyConfig;
 
@@ -32,6 +33,8 @@ pub(crate) struct ControlClients {
     pub(crate) caches: bool,
     /// Which flags for a load balancer it has, for the orchestrator.
     pub(crate) balancer: BalancerSettings,
+    /// Its named ports, likewise.
+    pub(crate) ports: Vec<NamedPort>,
     /// How peers are convinced, for the orchestrator: see `Hello`.
     pub(crate) peer_auth: &'static str,
 }
@@ -86,6 +89,7 @@ impl ControlClients {
             ),
             relay_address: own_relay.map_or("none".to_owned(), |address| address.to_string()),
             caches: proxy.cache_store.is_enabled(),
+            ports: proxy.sockets.named.clone(),
             balancer: BalancerSettings {
                 trusted_proxies: !proxy.trusted_proxies.is_empty(),
                 proxy_protocol: !proxy.proxy_protocol_peers.is_empty(),

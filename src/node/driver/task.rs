@@ -313,6 +313,7 @@ impl Driver {
             sightings: self.engine.take_sightings(now),
             keeps_drain: Some(self.kept_drain.is_set()),
             balancer: Some(self.clients.balancer),
+            ports: self.clients.ports.clone(),
             outcomes: None,
             links: self.links.take(),
             ahead_of_beacon_ms: self.view.load().ahead_of_beacon_ms(now, self.clock.wall()),

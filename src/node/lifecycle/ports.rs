@@ -44,8 +44,13 @@ impl Ports {
         let peer_socket = socket.try_clone().map_err(fail)?;
         let listener = TcpListener::from_std(socket).map_err(fail)?;
         let listen = [&options.listen[..], &options.traffic.listeners()].concat();
-        let sockets = Sockets::open(&listen, options.traffic_threads, &mut passed)
-            .map_err(NodeError::Traffic)?;
+        let sockets = Sockets::open_with_ports(
+            &listen,
+            &options.traffic.ports,
+            options.traffic_threads,
+            &mut passed,
+        )
+        .map_err(NodeError::Traffic)?;
         let http3 = options.traffic.http3(&sockets.addresses, options.traffic_threads, &mut passed);
         let http3 = http3.map_err(NodeError::Traffic)?;
         for address in passed.left() {

@@ -92,7 +92,8 @@ impl Node {
         let config = engine_config(&options, own, opened.key, (seeds, fixed), &sockets);
         let (mut proxy, _served) = serving.proxy(&options, (sockets, http3), clock)?;
         let (limits, requests) = (&options.traffic.ceilings, serving.requests.clone());
-        let process = OwnProcess::new(&config, limits, requests, clock.now());
+        let process =
+            OwnProcess::new(&config, limits, &options.traffic.ports, requests, clock.now());
         let engine = new_engine(&options, config, opened.state, clock);
         let view = Arc::new(ArcSwap::from_pointee(View::of(&engine, clock.now())));
         let clients = ControlClients::new(&options, (own, clock), &metrics, &mut proxy, &view);

@@ -171,7 +171,7 @@ pub(super) fn start_tasks(
     let own = options.joined.as_ref().map(|joined| joined.tls.clone());
     let tls = server.traffic.tls(&server.traffic.listeners());
     let redirects = tls.is_some_and(|tls| tls.redirect_port.is_some());
-    let certificates = OwnCertificates::new(options.traffic.certificates.clone(), redirects, own);
+    let certificates = OwnCertificates::new(&options.traffic, redirects, own);
     background::spawn(traffic_summary::run(
         summarizer(server, certificates),
         server.page.clone(),

@@ -11,11 +11,13 @@ use tradewind_control::port::problem;
 use tradewind_model::ids::RuleId;
 use tradewind_model::reports::latency::AddressLatency;
 use tradewind_model::reports::relay_problem::{RelayProblem, RelayStatus};
+use tradewind_model::rule::ports::Ports;
 use tradewind_proxy::phases::explain;
 use tradewind_proxy::phases::explain::NodeState;
 use tradewind_proxy::phases::explain::described_request::described_request;
 use tradewind_proxy::phases::explain::json::explanation_document;
 use tradewind_proxy::phases::explain::places::{self, round};
+use tradewind_proxy::phases::explain::request::port_of;
 use tradewind_proxy::phases::explain::targets::ExplainedTarget;
 use tradewind_routing::balance::explain::Explained;
 use tradewind_rules::wire::combined_settings::Level;
@@ -33,14 +35,45 @@ pub(super) async fn explain(
 ) -> Response {
     match described_request(query.as_deref().unwrap_or_default()) {
         Ok(request) => {
-            problem::json(StatusCode::OK, &server.make(|| json!(answer(&server, &request))).await)
+            let explained = server.make(|| {
+                let note = missing_port(&server, &request)?;
+                let mut document = answer(&server, &request);
+                document.notes.extend(note);
+                Ok::<_, String>(json!(document))
+            });
+            match explained.await {
+                Ok(document) => problem::json(StatusCode::OK, &document),
+                Err(detail) => problem::bad_query(&detail),
+            }
         }
         Err(detail) => problem::bad_query(&detail),
     }
 }
 
+/// A note if this node lacks the request's port. Fails if no rule names that port either.
+fn missing_port(server: &PeerState, request: &Request<()>) -> Result<Option<String>, String> {
+    let is_missing = |name: &&str| !server.traffic.ports.iter().any(|own| own.has_name(name));
+    let Some(port) = port_of(request.extensions()).filter(is_missing) else {
+        return Ok(None);
+    };
+    if server
+        .published
+        .load()
+        .routes()
+        .any(|it| Ports::of(&it.rule).names().any(|name| name == port))
+    {
+        return Ok(Some(format!(
+            "this node has no port {port}; this is what it would do with one"
+        )));
+    }
+    Err(format!(
+        "neither this node nor a rule has a port {port}; `tradewind status` lists the ports"
+    ))
+}
+
 fn answer(server: &PeerState, request: &Request<()>) -> ExplanationDocument {
     let tls = server.traffic.tls(&server.traffic.listeners());
+    let is_named = port_of(request.extensions()).is_some();
     let parents = server.relays.parents.table.load_full();
     let node = NodeState {
         limiter: &server.shared_limits.limiter,
@@ -50,7 +83,10 @@ fn answer(server: &PeerState, request: &Request<()>) -> ExplanationDocument {
         is_provisional: server.view.load().is_provisional,
         clock: server.clock,
         https_port: tls.as_ref().and_then(|tls| tls.redirect_port),
-        certificates: tls.as_ref().map(|tls| &*tls.certificates),
+        certificates: tls
+            .as_ref()
+            .filter(|tls| is_named || !tls.addresses.is_empty())
+            .map(|tls| &*tls.certificates),
     };
     let routes = server.published.load_full();
     let mut found = explain::explain(&routes, request, Some(node));

@@ -1,4 +1,4 @@
-//! What a node checks about protection and readiness when it writes rules itself, without an orchestrator.
+//! What a node checks about protection, readiness and ports when it writes rules itself, without an orchestrator.
 
 use bytes::Bytes;
 use tradewind_control::wire::rules::readiness::{NoHealthCheck, check_health_checks, ready_rule};
@@ -11,6 +11,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::rule_set::RuleSet;
 use tradewind_model::rule::outline::{Outline, OutlineReader, RuleChange};
 use tradewind_proxy::routes::sites::Routes;
+use tradewind_rules::wire::port_claims::{PortClaim, PortConflict};
 use tradewind_rules::wire::protection::{StoredRules, is_site, newest};
 
 use crate::blocking::run_blocking;
@@ -45,6 +46,15 @@ pub(super) fn check_ready_rules(
     let held: Vec<_> = held.filter_map(|it| ready_rule(&it.id, &data(set, &it.id)?)).collect();
     let written = writes.iter().map(|write| (&write.id, write.body.data())).collect();
     check_health_checks(&written, &held, |id| data(set, id))
+}
+
+/// The conflict that the writes would cause at a port with a TCP rule.
+pub(super) fn port_conflict(writes: &[OverrideWrite], set: &RuleSet) -> Option<PortConflict> {
+    let written = writes.iter().map(|write| (&write.id, write.body.data())).collect();
+    let claim = |id: RuleId| PortClaim::of(&id, &data(set, &id)?);
+    PortConflict::of_write(&written, || {
+        run_blocking(|| set.ids().into_iter().filter_map(claim).collect())
+    })
 }
 
 /// `writes` are those of `all` that change protection.

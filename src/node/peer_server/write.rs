@@ -36,6 +36,7 @@ use tradewind_rules::schema::quantity::parse_duration;
 use tradewind_rules::schema::read_state::ReadState;
 use tradewind_rules::wire::by_id::{ReadError, read_rule, read_rules};
 use tradewind_rules::wire::document::ParsedRule;
+use tradewind_rules::wire::port_claims::PortConflict;
 use tradewind_rules::wire::rollout_proto::{rollout_of, versions};
 
 use super::super::activation::RuleState;
@@ -44,7 +45,7 @@ use super::super::message::Message;
 use super::super::subscriber::writes::{Forwarded, RefusalKind};
 use super::answers::{self, Lookup};
 use super::preconditions::Condition;
-use super::protection::{check_ready_rules, prepare_overrides};
+use super::protection::{check_ready_rules, port_conflict, prepare_overrides};
 use super::refusals::{not_allowed_here, not_json, refuse, refused_by_orchestrator, unreadable};
 use super::state::PeerState;
 
@@ -385,6 +386,14 @@ async fn write(
                     let (status, detail) = (StatusCode::UNPROCESSABLE_ENTITY, why.to_string());
                     NotMade::Refused(problem::response(status, "no_health_check", &detail))
                 })?;
+            }
+            if let Some(conflict) = port_conflict(&writes, &set) {
+                let detail = format!("{conflict}; {}", PortConflict::REMEDY);
+                return Err(NotMade::Refused(problem::response(
+                    StatusCode::UNPROCESSABLE_ENTITY,
+                    "port_conflict",
+                    &detail,
+                )));
             }
             let warnings = prepare_overrides(&mut writes, &set).map_err(|why| refusal(&why))?;
             let written = write_overrides(server, writes, options.writer()).await;

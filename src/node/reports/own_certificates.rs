@@ -10,6 +10,8 @@ use tradewind_model::moment::{Moment, WallTime};
 use tradewind_model::reports::connections::{Connections, TlsHost};
 use tradewind_model::reports::expiry::{Expiry, FileCertificate, FileCertificates, is_ending};
 use tradewind_model::rule::HostPattern;
+use tradewind_model::rule::passthrough::Carried;
+use tradewind_model::rule::ports::{DEFAULT_PORT, NamedPort, PortProtocol, Ports};
 use tradewind_platform::identity::tls::ControlTls;
 use tradewind_platform::telemetry::connection_counters::Handshakes;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
@@ -17,10 +19,15 @@ use tradewind_platform::tls::store::Certificates;
 use tradewind_proxy::routes::sites::Routes;
 use tradewind_routing::matching::rejected::is_for_host;
 
+use crate::traffic::options::TrafficOptions;
+
 /// Where they are, and what the last look at them has found.
 pub(crate) struct OwnCertificates {
     /// Those for clients.
     for_clients: Option<Arc<Certificates>>,
+    /// Whether the node has `--listen-tls`, and its named ports.
+    has_tls_port: bool,
+    ports: Vec<NamedPort>,
     /// Whether plain HTTP is redirected to HTTPS.
     redirects: bool,
     /// The one that the orchestrator issued.
@@ -31,12 +38,14 @@ pub(crate) struct OwnCertificates {
 
 impl OwnCertificates {
     pub(crate) fn new(
-        for_clients: Option<Arc<Certificates>>,
+        traffic: &TrafficOptions,
         redirects: bool,
         own: Option<Arc<ControlTls>>,
     ) -> OwnCertificates {
         OwnCertificates {
-            for_clients,
+            for_clients: traffic.certificates.clone(),
+            has_tls_port: !traffic.listen_tls.is_empty(),
+            ports: traffic.ports.clone(),
             redirects,
             own,
             found: None,
@@ -85,7 +94,9 @@ impl OwnCertificates {
                 if let HostPattern::Exact(name) = pattern
                     && uncovered.len() < MAX_NAMES
                     && needs_certificate(name)
-                    && !routes.passes(name)
+                    && Ports::of(&route.rule)
+                        .names()
+                        .any(|port| self.expects_tls(routes, port, name))
                     && !certificates.covers(name)
                 {
                     uncovered.push(host(name, &route.id, Handshakes::default()));
@@ -98,6 +109,19 @@ impl OwnCertificates {
         hosts.retain(|host| host.has_certificate || !certificates.are_on_demand());
         let redirects = self.redirects && !hosts.is_empty();
         Connections { hosts, redirects, ..connections }
+    }
+
+    /// Whether this node needs a certificate for a host at a port. A named port for both protocols may get
+    /// only plain HTTP.
+    fn expects_tls(&self, routes: &Routes, port: &str, host: &str) -> bool {
+        let named = self.ports.iter().find(|own| own.has_name(port));
+        let is_for_tls = named.map_or(port == DEFAULT_PORT && self.has_tls_port, |it| {
+            it.only == Some(PortProtocol::Tls)
+        });
+        match routes.passthrough(Some(port), Some(host)) {
+            Some(it) => it.carried == Carried::TerminatedTls && (is_for_tls || named.is_some()),
+            None => is_for_tls,
+        }
     }
 
     fn look_at_files(&self, now: WallTime) -> FileCertificates {

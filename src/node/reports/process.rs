@@ -6,6 +6,7 @@ use tradewind_control::wire::fleet::document::nodes::Addresses;
 use tradewind_engine::config::EngineConfig;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::report_details::ProcessFigures;
+use tradewind_model::rule::ports::NamedPort;
 use tradewind_platform::telemetry::request_metrics::RequestMetrics;
 
 use crate::traffic::limits::{self, NodeLimits};
@@ -21,11 +22,13 @@ impl OwnProcess {
     pub(crate) fn new(
         config: &EngineConfig,
         limits: &NodeLimits,
+        ports: &[NamedPort],
         requests: Arc<RequestMetrics>,
         now: Moment,
     ) -> OwnProcess {
         let peer = Some(config.peer_address.to_string());
-        let addresses = Addresses { traffic: config.traffic_addresses.clone(), peer };
+        let ports = ports.iter().map(ToString::to_string).collect();
+        let addresses = Addresses { traffic: config.traffic_addresses.clone(), ports, peer };
         OwnProcess { addresses, memory_limit: limits.memory_limit(), requests, started: now }
     }
 

@@ -16,6 +16,7 @@ use tradewind_model::ledger::record::Record;
 use tradewind_model::reports::outcome_counts::{Observed, Outcomes};
 use tradewind_model::reports::traffic::RolloutFigures;
 use tradewind_model::rule::outline::{Outline, OutlineReader};
+use tradewind_model::rule::ports::Ports;
 use tradewind_model::rule::{HostPattern, Rule};
 use tradewind_proxy::routes::active::{ActiveRoute, RouteTraffic};
 use tradewind_proxy::routes::sites::Routes;
@@ -127,12 +128,14 @@ impl StagedSite {
     fn rules<'r>(&self, index: &HostIndex<(Option<&HostPattern>, &'r ActiveRoute)>) -> Rules<'r> {
         let is_auth_service =
             |id: &RuleId| self.outlines.iter().any(|outline| outline.auth_rules.contains(id));
+        let shares_port =
+            |rule: &Rule| self.outlines.iter().any(|it| it.ports().overlaps(&Ports::of(rule)));
         let mut rules = Rules::new();
         for pattern in self.outlines.iter().flat_map(Outline::patterns) {
             let including = index.including(pattern).into_iter().map(|(own, _)| own);
             let wider: BTreeSet<_> = including.filter(|own| *own != pattern).collect();
             let mut found = index.overlapping(pattern);
-            found.retain(|(_, route)| !is_auth_service(&route.id));
+            found.retain(|(_, route)| !is_auth_service(&route.id) && shares_port(&route.rule));
             if found.iter().any(|(own, _)| !wider.contains(own)) {
                 found.retain(|(own, _)| !wider.contains(own));
             }

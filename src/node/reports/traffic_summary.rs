@@ -4,7 +4,6 @@
 //! is done less often. Invariant: a request is in one summary only, and never in an earlier one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -255,7 +254,7 @@ impl Summarizer {
             let Some(route) = routes.route(id) else { continue };
             let (upstreams, cells) = (&route.payload.upstreams, route.payload.cells());
             for Reading { index, target, .. } in
-                readings.iter().filter(|it| it.target.host.parse::<IpAddr>().is_err())
+                readings.iter().filter(|it| it.target.literal().is_none())
             {
                 let replicas = names.entry(target.clone()).or_default();
                 for upstream in &upstreams[upstreams.replicas_of(*index)] {

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tradewind_control::port::background;
 use tradewind_control::port::tls_files::{reload_on_change, watch_certificates};
 use tradewind_model::network::Network;
+use tradewind_model::rule::ports::{NamedPort, PORTS_PER_NODE};
 use tradewind_platform::net::sockets::Inherited;
 use tradewind_platform::telemetry::request_metrics::MetricOptions;
 use tradewind_platform::telemetry::tracer::TraceOptions;
@@ -27,6 +28,8 @@ use crate::error::NodeError;
 pub struct TrafficOptions {
     /// Addresses for TLS.
     pub listen_tls: Vec<SocketAddr>,
+    /// Ports that serve only the rules that name them.
+    pub ports: Vec<NamedPort>,
     /// Addresses for other nodes, which send requests for targets of this region. Some of those for TLS
     /// may be among them.
     pub listen_relay: Vec<SocketAddr>,
@@ -71,7 +74,7 @@ pub enum HttpsRedirect {
 impl TrafficOptions {
     /// Adds a message for each conflict between options.
     pub(crate) fn check(&self, has_joined: bool, wrong: &mut Vec<String>) {
-        if self.listen_tls.is_empty() && self.certificates.is_some() {
+        if self.listen_tls.is_empty() && self.ports.is_empty() && self.certificates.is_some() {
             wrong.push("--certificate needs --listen-tls, a port for HTTPS".to_string());
         }
         if self.listen_tls.is_empty() && self.http3 {
@@ -86,13 +89,43 @@ impl TrafficOptions {
         if !self.listen_relay.is_empty() && !has_joined {
             wrong.push(format!("--relay-listen {NEEDS_CERTIFICATE}"));
         }
-        if self.certificates.as_ref().is_some_and(|all| all.are_of_fleet()) && !has_joined {
+        let lacks_files = self.certificates.as_ref().is_some_and(|all| all.are_of_fleet());
+        if !self.listen_tls.is_empty() && lacks_files && !has_joined {
             wrong.push(
                 "--listen-tls needs --certificate: only a node that has joined its cluster (--join TOKEN) \
                  gets certificates from the orchestrator"
                     .to_string(),
             );
         }
+    }
+
+    /// Checks that no named port has the address of another port, such as one of `listen`. The kernel would
+    /// distribute the clients over both.
+    pub(crate) fn check_ports(&self, listen: &[SocketAddr]) -> Result<(), String> {
+        let named: Vec<NamedPort> = self.ports.iter().flat_map(NamedPort::singles).collect();
+        if named.len() > PORTS_PER_NODE {
+            return Err(format!(
+                "--port opens {} ports, and the limit is {PORTS_PER_NODE}",
+                named.len()
+            ));
+        }
+        let ordinary = [listen, &self.listeners()].concat();
+        for (index, port) in named.iter().enumerate().filter(|(_, it)| it.address.port() != 0) {
+            let ip = port.address.ip().to_canonical();
+            let is_same = |other: &SocketAddr| {
+                let both_take_all = ip.is_unspecified() && other.ip().is_unspecified();
+                other.port() == port.address.port()
+                    && (both_take_all || other.ip().to_canonical() == ip)
+            };
+            let others =
+                named[..index].iter().filter(|it| (&it.name, it.only) != (&port.name, port.only));
+            if others.map(|it| &it.address).chain(&ordinary).any(is_same) {
+                return Err(format!(
+                    "--port {port}: another flag of this node has that address; choose another"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// The TLS settings for connections to targets.
@@ -176,3 +209,29 @@ pub(crate) fn watch_files(
 
 pub(crate) const NEEDS_CERTIFICATE: &str = "needs a certificate of the cluster: let the node join, --join TOKEN with a token of \
      `tradewind join-token`";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_two_ports_share_an_address() {
+        for (ports, is_valid) in [
+            ("a=10.0.0.5:80 b=10.0.0.6:80", true),
+            ("a=0.0.0.0:22 a=[::]:22", true),
+            ("a=[::]:0 b=[::]:0", true),
+            ("a=0.0.0.0:80", false),
+            ("a=[::1]:20-29 b=[::1]:22", false),
+            ("a=[::]:1000-2023", true),
+            ("a=[::]:1000-2024", false),
+        ] {
+            let parsed = ports.split(' ').map(|it| NamedPort::parse(it).unwrap()).collect();
+            let options = TrafficOptions { ports: parsed, ..TrafficOptions::default() };
+            assert_eq!(
+                options.check_ports(&["[::]:80".parse().unwrap()]).is_ok(),
+                is_valid,
+                "{ports}"
+            );
+        }
+    }
+}

@@ -9,7 +9,9 @@ use tokio::task::JoinSet;
 use tradewind_model::ledger::certificate::NameOrigin;
 use tradewind_model::moment::{WallTime, millis};
 use tradewind_model::rule::HostPattern;
+use tradewind_model::rule::ports::Ports;
 use tradewind_rules::wire::document::hosts_of;
+use tradewind_rules::wire::protection::ports_of;
 
 use super::keeper::Keeper;
 use super::names::{add, forget_unneeded, read_name};
@@ -26,7 +28,7 @@ pub(super) async fn follow_rules(keeper: &Keeper) {
     if !keeper.authority.settings.from_rules {
         return std::future::pending().await;
     }
-    let mut index: LedgerIndex<Vec<String>> = LedgerIndex::default();
+    let mut index: LedgerIndex<(Vec<String>, Ports)> = LedgerIndex::default();
     loop {
         if keeper.records.view().fence.is_none() {
             index.follow(&keeper.records.view().ledger, |record| {
@@ -35,12 +37,20 @@ pub(super) async fn follow_rules(keeper: &Keeper) {
                     HostPattern::Exact(host) => read_name(&host).ok(),
                     HostPattern::Suffix(_) => None,
                 });
-                Some(exact.collect::<Vec<String>>()).filter(|hosts| !hosts.is_empty())
+                Some((exact.collect::<Vec<String>>(), ports_of(record.body.data()?)))
+                    .filter(|(hosts, _)| !hosts.is_empty())
             });
-            let mut hosts: BTreeSet<String> = index.rules.values().flatten().cloned().collect();
             // Their targets have the certificates.
             let passed = keeper.records.passthrough.hosts(&keeper.records.view().ledger);
-            hosts.retain(|host| !passed.contains(host));
+            let is_passed = |host: &String, ports: &Ports| {
+                passed.get(host).is_some_and(|at| {
+                    ports.names().all(|name| at.iter().any(|it| it.has(Some(name))))
+                })
+            };
+            let mut hosts = BTreeSet::new();
+            for (named, ports) in index.rules.values() {
+                hosts.extend(named.iter().filter(|host| !is_passed(host, ports)).cloned());
+            }
             remove_uploaded(keeper, &mut hosts);
             add_new(keeper, &hosts).await;
             forget_unused(keeper, &hosts).await;

@@ -24,6 +24,7 @@ use tradewind_model::limits;
 use crate::command::{Command, DriverError, Outcome, Reply, Request};
 use crate::expressions::Expressions;
 use crate::indexes::formats::check_formats;
+use crate::indexes::ports::check_names;
 use crate::indexes::protection::ProtectionChanges;
 use crate::records::Records;
 use crate::shared::Shared;
@@ -215,6 +216,8 @@ impl State {
         if !write.note.is_forced() {
             let checked = check_formats(before, &write.intents, &shared.fleet.followers());
             checked.map_err(DriverError::UnknownField)?;
+            check_names(before, &write.intents, &shared.fleet.followers())
+                .map_err(DriverError::Port)?;
             let changes = ProtectionChanges::of(before, &write.intents);
             if changes.has_sites() && has_older_nodes(&shared.fleet.followers()) {
                 // The index follows the published ledger; `before` may have writes that are not stored.
@@ -223,6 +226,12 @@ impl State {
                 checked.map_err(DriverError::NodesTooOld)?;
             }
         }
+        let published = &shared.records.view().ledger;
+        shared
+            .records
+            .ports
+            .check_conflicts(published, before, &write.intents)
+            .map_err(DriverError::Port)?;
         self.expressions.after(&write.intents).map_err(DriverError::Expressions)
     }
 

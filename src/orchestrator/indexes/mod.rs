@@ -10,6 +10,7 @@ pub(super) mod maintenance;
 pub(super) mod never_matching;
 pub(super) mod passthrough;
 pub(super) mod pools;
+pub(super) mod ports;
 pub(super) mod protection;
 pub(super) mod readiness;
 pub(super) mod rollout_settings;

@@ -1,4 +1,4 @@
-//! The rules with `passthrough`, the sites that close their hosts, and the protection that they bypass.
+//! The rules with `passthrough` or `tcp`, the sites that close their hosts, and the protection that they bypass.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,7 +9,6 @@ use tradewind_engine::commits::write::Intent;
 use tradewind_engine::fleet::node_state::Severity;
 use tradewind_engine::fleet::problem::Finding;
 use tradewind_engine::protection::host_index::HostIndex;
-use tradewind_engine::protection::scope::Scope;
 use tradewind_engine::protection::warnings::Warning;
 use tradewind_model::ids::RuleId;
 use tradewind_model::ledger::Ledger;
@@ -17,15 +16,17 @@ use tradewind_model::lock::Locked;
 use tradewind_model::network::Network;
 use tradewind_model::record_kind::RecordKind;
 use tradewind_model::rule::outline::{Outline, OutlineReader, host_text};
+use tradewind_model::rule::passthrough::Passthrough;
+use tradewind_model::rule::ports::Ports;
 use tradewind_model::rule::{ClientScheme, HostPattern, NodeSelector, Rule};
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_rules::filters::connections::ConnectionCheck;
 use tradewind_rules::wire::document::decode_rule_data;
-use tradewind_rules::wire::protection::{StoredRules, has_passthrough, newest};
+use tradewind_rules::wire::protection::{StoredRules, has_passthrough, has_tcp, newest};
 
 use super::ledger_index::LedgerIndex;
 
-const CLOSED_REMEDY: &str = "exempt the host in the filter's `when`, or protect it by address only";
+const CLOSED_REMEDY: &str = "exempt the rule by the filter's `when` or the site's match.ports, or protect it by address only";
 const BYPASS_REMEDY: &str = "give the passthrough rule the same `access`; if its target checks clients \
                              itself, limit the other rule to `scheme: http`";
 /// How many conflicts are reported.
@@ -103,12 +104,17 @@ impl PassthroughIndex {
         conflicts(&entries).into_iter().filter_map(warning).collect()
     }
 
-    /// The hosts that rules with `passthrough` name, as they are written.
-    pub(crate) fn hosts(&self, ledger: &Ledger) -> BTreeSet<String> {
-        let passing = self.entries(ledger).into_values().filter(|it| it.passes);
-        passing
-            .flat_map(|it| Vec::from_iter(it.outline.hosts.iter().map(|host| host.text())))
-            .collect()
+    /// The hosts that rules with `passthrough` name, as they are written, with the ports of these rules.
+    pub(crate) fn hosts(&self, ledger: &Ledger) -> BTreeMap<String, Vec<Ports>> {
+        let mut hosts: BTreeMap<String, Vec<Ports>> = BTreeMap::new();
+        for entry in
+            self.entries(ledger).values().filter(|it| it.passes && has_passthrough(&it.data))
+        {
+            for host in &entry.outline.hosts {
+                hosts.entry(host.text()).or_default().push(entry.outline.ports());
+            }
+        }
+        hosts
     }
 
     fn entries(&self, ledger: &Ledger) -> Entries {
@@ -121,7 +127,7 @@ impl PassthroughIndex {
 impl Entry {
     fn of(id: &RuleId, data: &Bytes) -> Option<Arc<Entry>> {
         let data = (id.kind() == RecordKind::Rule).then(|| newest(data))?;
-        let passes = has_passthrough(&data);
+        let passes = has_passthrough(&data) || has_tcp(&data);
         let outline =
             (passes || StoredRules.protects(&data)).then(|| StoredRules.outline(&data))??;
         Some(Arc::new(Entry { id: id.clone(), outline, passes, data, decoded: OnceLock::new() }))
@@ -138,10 +144,8 @@ impl Entry {
 
     /// Whether both can apply to one client.
     fn meets(&self, other: &Entry) -> bool {
-        let both = self.decoded().zip(other.decoded());
-        both.is_some_and(|(own, other)| {
-            Scope::of(&own.rule).shares_nodes_with(&Scope::of(&other.rule))
-        })
+        self.outline.nodes.overlaps(&other.outline.nodes)
+            && self.outline.ports().overlaps(&other.outline.ports())
     }
 }
 
@@ -187,12 +191,17 @@ fn closed<'e>(
     site: &'e Entry,
     host: Option<&HostPattern>,
 ) -> Option<Conflict<'e>> {
-    let name = host_text(host);
-    let closing = site.decoded()?.checks.iter().find(|it| it.closes(&connection(&name, None)))?;
+    let name = host.map(HostPattern::text).unwrap_or_default();
+    let carried = Passthrough::of(&passing.decoded()?.rule)?.carried;
+    let closing =
+        site.decoded()?.checks.iter().find(|it| it.closes(&connection(&name, None), carried))?;
     let text = format!(
         "nodes close the connections for {}, because the {} of site {} needs a request, and with \
-         passthrough they see none",
-        passing.id, closing.name, site.id
+         {} they see none",
+        passing.id,
+        closing.name,
+        site.id,
+        carried.filter()
     );
     Some(Conflict { passing, other: site, text, is_exception: false })
 }
@@ -208,7 +217,10 @@ fn bypassed<'e>(
     if protected.rule.alternatives.iter().all(|it| it.scheme == Some(ClientScheme::Http)) {
         return None;
     }
-    let everywhere = sites.iter().filter(|site| site.outline.nodes == NodeSelector::default());
+    let everywhere = sites.iter().filter(|site| {
+        site.outline.nodes == NodeSelector::default()
+            && site.outline.ports().includes(&passing.outline.ports())
+    });
     let levels: Vec<&Decoded> =
         everywhere.chain([&passing]).filter_map(|it| it.decoded()).collect();
     // The decisions of filters change only where one of their networks begins or ends.

@@ -14,8 +14,9 @@ use tradewind_model::ledger::record::Record;
 use tradewind_model::lock::Locked;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::Rule;
+use tradewind_model::rule::ports::Ports;
 use tradewind_rules::wire::document::decode_rule_data;
-use tradewind_rules::wire::protection::is_site;
+use tradewind_rules::wire::protection::{is_site, ports_of};
 
 use super::ledger_index::LedgerIndex;
 
@@ -26,7 +27,7 @@ pub(crate) struct SitesIndex(Mutex<State>);
 #[derive(Default)]
 struct State {
     sites: LedgerIndex<(WallTime, Rule)>,
-    scopes: LedgerIndex<Scope>,
+    scopes: LedgerIndex<(Scope, Ports)>,
     summarized: Option<Position>,
     summary: Arc<SiteSummary>,
 }
@@ -46,7 +47,9 @@ impl SitesIndex {
             if state.sites.rules.is_empty() {
                 state.scopes = LedgerIndex::default();
             } else {
-                state.scopes.follow(ledger, |record| rule_scope(data(record)?));
+                state.scopes.follow(ledger, |record| {
+                    data(record).and_then(|data| Some((rule_scope(data)?, ports_of(data))))
+                });
             }
             let sites = state.sites.rules.iter().map(|(id, (created, site))| (*created, id, site));
             let summary = SiteSummary::new(sites, state.scopes.rules.values());

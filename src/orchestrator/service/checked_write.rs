@@ -11,6 +11,7 @@ use tradewind_model::record_kind::RecordKind;
 use crate::command::DriverError;
 use crate::fleet::state::{FleetState, relay_regions};
 use crate::indexes::balance::shared_cookies;
+use crate::indexes::ports::published_rules;
 use crate::indexes::protection::ProtectionChanges;
 use crate::records::Records;
 
@@ -48,6 +49,7 @@ fn warnings(records: &Records, fleet: &FleetState, write: &Write) -> Vec<Warning
     let has_rollouts = !records.rollouts_under_way().is_empty();
     let mut warnings = records.protection.warnings(&view.ledger, intents, &changes, has_rollouts);
     warnings.extend(records.passthrough.warnings(&view.ledger, intents));
+    warnings.extend(published_rules(&view.ledger, intents));
     warnings.extend(changes.unused(&fleet.followers()));
     warnings.extend(shared_cookies(&view.ledger, intents));
     warnings.extend(records.pools.warnings(&view.ledger, intents));

@@ -13,6 +13,7 @@ use tradewind_proto::error::WireError;
 use tradewind_rules::schema::problems::Problems;
 
 use crate::command::DriverError;
+use crate::indexes::ports::PortError;
 
 /// The request that a write came in: its method determines where its rules stand.
 #[derive(Clone, Copy)]
@@ -106,6 +107,8 @@ pub(super) fn failed(error: &DriverError) -> Status {
         DriverError::NodesTooOld(_) | DriverError::UnknownField(_) => {
             (Code::InvalidArgument, "NODES_TOO_OLD")
         }
+        DriverError::Port(PortError::Unknown(..)) => (Code::InvalidArgument, "PORT_UNKNOWN"),
+        DriverError::Port(PortError::Conflict(_)) => (Code::InvalidArgument, "PORT_CONFLICT"),
         DriverError::NoHealthCheck(_) => (Code::InvalidArgument, "NO_HEALTH_CHECK"),
         DriverError::Unavailable(_) => (Code::Unavailable, "STORE_UNAVAILABLE"),
         DriverError::Busy => (Code::ResourceExhausted, "BUSY"),

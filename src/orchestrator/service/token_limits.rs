@@ -12,7 +12,9 @@ use tradewind_model::protocol::group::GROUP_PREFIX;
 use tradewind_model::rule::HostPattern;
 use tradewind_platform::identity::hosts::{UNCLAIMED, covers};
 use tradewind_platform::identity::name::{Identity, Issuer, Role};
-use tradewind_platform::identity::pools::{is_pool_pattern, only_pools, with_pools};
+use tradewind_platform::identity::pools::{
+    is_pool_pattern, is_port_pattern, only_pools, with_pools, with_ports,
+};
 use tradewind_proto::v1::CreateTokenRequest;
 use tradewind_rules::schema::problems::quoted;
 use tradewind_rules::schema::section::Normal;
@@ -38,7 +40,7 @@ pub(super) fn holder(
     }
     check_lengths(&request.region, &request.write)?;
     check_prefixes(caller, &request.write)?;
-    let hosts = hosts_and_pools(caller, request)?;
+    let hosts = with_ports(hosts_and_pools(caller, request)?, &ports(caller, request)?);
     check_holder(caller, request)?;
     let role = Role::parse(&request.role).filter(|role| *role != Role::Orchestrator);
     let role = role.ok_or_else(|| {
@@ -190,6 +192,33 @@ fn hosts(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<St
     } else {
         Vec::new()
     })
+}
+
+/// The ports of a new token: those that are asked for if the caller has them, or else the caller's own.
+fn ports(caller: Option<&Caller>, request: &CreateTokenRequest) -> Result<Vec<String>, Status> {
+    let CreateTokenRequest { ports: wanted, hosts, write, role, .. } = request;
+    let issuer = caller.and_then(Caller::limited_to_hosts);
+    if wanted.is_empty() {
+        return Ok(issuer.iter().flat_map(|it| it.ports()).map(str::to_owned).collect());
+    }
+    if wanted.len() > limits::WRITE_PREFIXES || !wanted.iter().all(|it| is_port_pattern(it)) {
+        return Err(Status::invalid_argument(format!(
+            "a token has up to {} ports, each a name such as ssh or a pattern such as 'spare-*'",
+            limits::WRITE_PREFIXES
+        )));
+    }
+    if role == Role::Node.as_str() || hosts.is_empty() && write.is_empty() {
+        return Err(Status::invalid_argument(
+            "--port needs --prefix or --host: a token without limits has all ports",
+        ));
+    }
+    if let Some(Caller::Known(identity)) = caller
+        && let Some(foreign) = wanted.iter().find(|pattern| !identity.has_port(pattern))
+    {
+        let detail = format!("{identity} cannot grant the port {foreign}, which it does not have");
+        return Err(Status::permission_denied(detail));
+    }
+    Ok(wanted.clone())
 }
 
 /// The pools of a new token: those that are asked for if the caller has them, or else the caller's own.

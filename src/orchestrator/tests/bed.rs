@@ -229,6 +229,17 @@ impl Node {
         say(&self.out, said).await;
     }
 
+    /// Reports nothing but this named port.
+    pub(super) async fn report_port(&self, port: &str) {
+        let report = Report { accepted: None, active: None, ..tradewind_model::samples::report(1) };
+        for mut message in follow_requests(&FromNode::Report(Box::new(report))) {
+            if let Some(proto::follow_request::Kind::Report(report)) = &mut message.kind {
+                report.ports.push(port.to_owned());
+            }
+            self.out.send(message).await.unwrap();
+        }
+    }
+
     /// Says that what it holds is active.
     pub(super) async fn report(&self) {
         self.report_rejecting(Vec::new()).await;

@@ -10,6 +10,7 @@ mod formats;
 mod groups;
 mod keeping;
 mod mending;
+mod named_ports;
 mod pools;
 mod ports;
 mod protection;

@@ -71,7 +71,7 @@ pub(super) fn rollout(orchestrator: &Orchestrator, id: &str) -> Option<String> {
     Some(rollout_of(view.ledger.record(&RuleId::parse(id)?)?.body.data()?)?.id)
 }
 
-fn problems_by_kind(orchestrator: &Orchestrator) -> BTreeMap<&'static str, String> {
+pub(super) fn problems_by_kind(orchestrator: &Orchestrator) -> BTreeMap<&'static str, String> {
     all_problems(orchestrator.shared()).into_iter().map(|one| (one.kind, one.text)).collect()
 }
 

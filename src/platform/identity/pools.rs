@@ -1,15 +1,18 @@
-//! The pools that a token may add to and use.
+//! The pools that a token may add to and use, and the named ports that its rules may have.
 //!
 //! They are stored among the token's hosts, in a form that no host has. An earlier release therefore
 //! reads them as hosts that match nothing, and cannot issue them, because it validates hosts. So the
 //! token never has more rights there, and the signatures on what it writes at nodes stay valid.
 
 use tradewind_model::rule::pool::PoolName;
+use tradewind_model::rule::ports::is_port_name;
 
 use super::name::Identity;
 
 /// Begins a pattern of pools in `Identity::hosts`.
 const POOL_MARK: &str = "pool:";
+/// The same for ports.
+const PORT_MARK: &str = "port:";
 /// Stands for all hosts in a token with pools, whose list of hosts is never empty. Without it and
 /// without hosts, the token has only its pools.
 const ANY_HOST: &str = "*";
@@ -20,9 +23,10 @@ impl Identity {
         self.hosts.iter().filter_map(|entry| entry.strip_prefix(POOL_MARK))
     }
 
-    /// Its hosts without its pools; none means any host, unless it `has_only_pools`.
+    /// Its hosts without its pools and ports; none means any host, unless it `has_only_pools`.
     pub fn own_hosts(&self) -> Vec<String> {
-        let hosts = self.hosts.iter().filter(|it| !it.starts_with(POOL_MARK) && *it != ANY_HOST);
+        let is_marked = |entry: &str| entry.starts_with(POOL_MARK) || entry.starts_with(PORT_MARK);
+        let hosts = self.hosts.iter().filter(|it| !is_marked(it) && *it != ANY_HOST);
         hosts.cloned().collect()
     }
 
@@ -38,12 +42,36 @@ impl Identity {
 
     /// Whether it may add to and use a pool, or all pools of a pattern.
     pub fn has_pool(&self, name: &str) -> bool {
-        let covers = |pattern: &str| match pattern.strip_suffix('*') {
-            Some(start) => name.starts_with(start),
-            None => pattern == name,
-        };
-        !self.is_limited() || self.pools().any(covers)
+        !self.is_limited() || self.pools().any(|pattern| covers(pattern, name))
     }
+
+    /// Its patterns of ports, in the same form as those of pools.
+    pub fn ports(&self) -> impl Iterator<Item = &str> {
+        self.hosts.iter().filter_map(|entry| entry.strip_prefix(PORT_MARK))
+    }
+
+    /// Whether its rules may name a port, or all ports of a pattern.
+    pub fn has_port(&self, name: &str) -> bool {
+        !self.is_limited() || self.ports().any(|pattern| covers(pattern, name))
+    }
+}
+
+fn covers(pattern: &str, name: &str) -> bool {
+    pattern.strip_suffix('*').map_or(pattern == name, |start| name.starts_with(start))
+}
+
+/// Whether a text is the name of a port, or the beginning of names followed by `*`.
+pub fn is_port_pattern(text: &str) -> bool {
+    text == "*" || is_port_name(text.strip_suffix('*').unwrap_or(text))
+}
+
+/// `Identity::hosts` with these patterns of ports added.
+pub fn with_ports(mut entries: Vec<String>, ports: &[String]) -> Vec<String> {
+    if entries.is_empty() && !ports.is_empty() {
+        entries.push(ANY_HOST.to_owned());
+    }
+    entries.extend(ports.iter().map(|pattern| format!("{PORT_MARK}{pattern}")));
+    entries
 }
 
 /// Whether a text is the name of a pool, or the beginning of names followed by `*`.

@@ -10,6 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::OwnedFd;
 
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
+use tradewind_model::rule::ports::NamedPort;
 
 use crate::net::tcp::{enable_keep_alive, limit_unacknowledged, limit_unsent};
 
@@ -36,6 +37,8 @@ pub const BRIDGE_STATE: usize = 33;
 pub struct Sockets {
     /// The addresses, in the configured order.
     pub addresses: Vec<SocketAddr>,
+    /// The named ports, whose addresses are not among those.
+    pub named: Vec<NamedPort>,
     /// The sockets of each thread.
     pub rows: Vec<Vec<TcpListener>>,
 }
@@ -127,7 +130,26 @@ impl Sockets {
             limit_unacknowledged(socket);
             limit_unsent(socket);
         }
-        Ok(Sockets { addresses, rows })
+        Ok(Sockets { addresses, named: Vec::new(), rows })
+    }
+
+    /// The same with named ports besides.
+    pub fn open_with_ports(
+        listen: &[SocketAddr],
+        ports: &[NamedPort],
+        threads: usize,
+        inherited: &mut Inherited,
+    ) -> Result<Sockets, ListenError> {
+        let mut all = listen.to_vec();
+        all.extend(ports.iter().flat_map(NamedPort::singles).map(|port| port.address));
+        let mut sockets = Sockets::open(&all, threads, inherited)?;
+        let mut first = listen.len();
+        for port in ports {
+            sockets.named.push(NamedPort { address: sockets.addresses[first], ..port.clone() });
+            first += port.singles().count();
+        }
+        sockets.addresses.truncate(listen.len());
+        Ok(sockets)
     }
 
     /// Duplicates the handles of all sockets.
@@ -184,8 +206,8 @@ impl std::fmt::Display for ListenError {
         write!(f, "cannot listen on {}: {}", self.address, self.reason)?;
         if self.reason.kind() == io::ErrorKind::AddrInUse {
             f.write_str(
-                ". Another process serves clients there: choose another --listen, or give both \
-                 processes --hand-over for an upgrade",
+                ". Another process serves clients there: choose another --listen or --port, or give \
+                 both processes --hand-over for an upgrade",
             )?;
         }
         Ok(())

@@ -139,6 +139,7 @@ pub(super) fn write(
         Version::HTTP_10 => b",\"protocol\":\"HTTP/1.0\",\"method\":",
         Version::HTTP_2 => b",\"protocol\":\"HTTP/2\",\"method\":",
         Version::HTTP_3 => b",\"protocol\":\"HTTP/3\",\"method\":",
+        PASSED_TLS if record.is_tcp => b",\"protocol\":\"TCP\",\"method\":",
         PASSED_TLS => b",\"protocol\":\"TLS\",\"method\":",
         _ => b",\"protocol\":\"HTTP/1.1\",\"method\":".as_slice(),
     });
@@ -195,6 +196,10 @@ pub(super) fn write(
 /// The fields that only some requests have.
 #[inline]
 fn write_results(record: &RequestRecord, line: &mut Vec<u8>) {
+    if let Some(port) = record.port {
+        line.extend_from_slice(b",\"port\":");
+        string(Some(port.as_bytes()), line);
+    }
     if let Some(error) = record.error {
         line.extend_from_slice(b",\"error\":");
         string(Some(error.as_bytes()), line);

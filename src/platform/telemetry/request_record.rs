@@ -15,7 +15,7 @@ use super::cache_counters::CacheUse;
 use super::refusals::Refusal;
 use crate::auth_failure::AuthFailure;
 
-/// The `protocol` of a TLS connection that is passed through. No client is served in this version.
+/// The `protocol` of a connection that is passed through. No client is served in this version.
 pub const PASSED_TLS: Version = Version::HTTP_09;
 
 /// One request, from the end of its head to the last byte of its response.
@@ -24,6 +24,10 @@ pub struct RequestRecord {
     /// When its head was complete.
     pub begun: Moment,
     pub protocol: Version,
+    /// Whether it is a connection of a TCP rule.
+    pub is_tcp: bool,
+    /// The named port at which it has arrived.
+    pub port: Option<&'static str>,
     /// None: no rule matched, or the rule has no version.
     pub rule_version: Option<ids::Version>,
     /// Attempts at targets.
@@ -114,6 +118,8 @@ impl RequestRecord {
         RequestRecord {
             begun,
             protocol,
+            is_tcp: false,
+            port: None,
             rule_version: None,
             attempts: 0,
             status: 0,

@@ -56,8 +56,8 @@ pub struct RuleCounters {
 #[derive(Debug, Default)]
 struct Others {
     requests: [[Classes; METHODS.len()]; 2],
-    /// Those over HTTP/3, and connections that are passed through.
-    rare: [OnceLock<Box<[Classes; METHODS.len()]>>; 2],
+    /// Those over HTTP/3, and the connections of `passthrough` and of `tcp`.
+    rare: [OnceLock<Box<[Classes; METHODS.len()]>>; 3],
     /// Attempts at former targets of the rule.
     attempts: [AtomicU64; OUTCOMES.len()],
     /// Of the targets without their own histogram.
@@ -138,17 +138,14 @@ const SERVED: usize = 1;
 const FAILED: usize = 4;
 const METHODS: [&str; 8] = ["GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS", "other"];
 /// The protocols of clients; HTTP/1.0 counts as HTTP/1.1.
-const PROTOCOLS: [&str; 4] = ["http/1.1", "http/2", "http/3", "tls"];
+const PROTOCOLS: [&str; 5] = ["http/1.1", "http/2", "http/3", "tls", "tcp"];
 const OUTCOMES: [&str; 5] = ["failure", "connect_error", "timeout", "aborted", "success"];
 
 impl RuleCounters {
     /// Counts a request whose response has begun.
     pub fn request(&self, protocol: Version, method: &str, status: u16) {
         let row = METHODS.iter().position(|known| *known == method).unwrap_or(METHODS.len() - 1);
-        let class = usize::from((status / 100).saturating_sub(1)).min(FAILED);
-        if class == FAILED {
-            self.failed_with.store(status, Relaxed);
-        }
+        let class = self.class_of(status);
         let count = match (protocol, row, class) {
             (Version::HTTP_3, ..) => &self.others().rare[0].get_or_init(Box::default)[row][class],
             (PASSED_TLS, ..) => &self.others().rare[1].get_or_init(Box::default)[row][class],
@@ -158,6 +155,22 @@ impl RuleCounters {
             _ => &self.others().requests[0][row][class],
         };
         count.fetch_add(1, Relaxed);
+    }
+
+    /// The same for a connection of a TCP rule.
+    pub fn tcp_connection(&self, status: u16) {
+        let [.., without_method] = &**self.others().rare[2].get_or_init(Box::default);
+        without_method[self.class_of(status)].fetch_add(1, Relaxed);
+    }
+
+    /// Also keeps the status if it is a failure.
+    #[inline]
+    fn class_of(&self, status: u16) -> usize {
+        let class = usize::from((status / 100).saturating_sub(1)).min(FAILED);
+        if class == FAILED {
+            self.failed_with.store(status, Relaxed);
+        }
+        class
     }
 
     /// Counts an attempt at a target.
@@ -393,7 +406,7 @@ impl RuleCounters {
         if let Some(others) = self.others.get() {
             let load = |counts: &Classes| counts.each_ref().map(|count| count.load(Relaxed));
             let load = |rows: &[Classes; METHODS.len()]| rows.each_ref().map(load);
-            let [http3, tls] = others
+            let [http3, tls, tcp] = others
                 .rare
                 .each_ref()
                 .map(|it| it.get().map(|rows| load(rows)).unwrap_or_default());
@@ -401,7 +414,7 @@ impl RuleCounters {
             sums.symptoms = others.symptoms.read().symptoms;
             sums.statuses = others.statuses.read();
             sums.hedges = others.hedges.each_ref().map(|count| count.load(Relaxed));
-            sums.requests = [http1, http2, http3, tls];
+            sums.requests = [http1, http2, http3, tls, tcp];
             sums.attempts = others.attempts.each_ref().map(|count| count.load(Relaxed));
         }
         if let Some(cache) = self.used_cache() {

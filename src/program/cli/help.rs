@@ -64,7 +64,7 @@ const SERVERS: [&str; 3] = ["serve", "orchestrator", "node"];
 const FLAGS: [(&str, &str); 13] = [
     ("Rules", "from to rules rollout"),
     ("Name and data", "config data keys id region label cluster"),
-    ("Clients", "listen listen-tls certificate redirect-https http3 keep-alive"),
+    ("Clients", "listen listen-tls port certificate redirect-https http3 keep-alive"),
     (
         "Automatic certificates (ACME)",
         "acme acme-contact acme-rules acme-ask acme-ask-ca acme-dns-hook acme-profile \

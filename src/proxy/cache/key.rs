@@ -24,6 +24,7 @@ pub(crate) struct KeySource<'r> {
     pub(crate) route: &'r ActiveRoute,
     pub(crate) settings: &'r CacheSettings,
     pub(crate) received: ReceivedRequest<'r>,
+    pub(crate) port: Option<&'r str>,
     /// The authority as the client sent it.
     pub(crate) authority: &'r [u8],
     /// The URL for the target, without the ignored parameters.
@@ -39,6 +40,8 @@ pub(crate) struct KeySource<'r> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum KeyPart<'p> {
     Rule,
+    /// The named port, whose sites may differ from those of the rule's other ports.
+    Port,
     Scheme,
     Authority,
     /// The host that the target receives.
@@ -69,6 +72,7 @@ impl<'r> KeySource<'r> {
             route,
             settings,
             received: exchange.received(),
+            port: exchange.client.port,
             authority: exchange.stored_url.authority.as_ref().map_or(&[], HeaderValue::as_bytes),
             outgoing: &exchange.outgoing,
             fields,
@@ -97,6 +101,9 @@ impl<'r> KeySource<'r> {
         let filters = &self.route.payload.policy.filters;
         let input = self.received.input;
         visit(KeyPart::Rule, self.route.id.as_str().as_bytes());
+        if let Some(port) = self.port {
+            visit(KeyPart::Port, port.as_bytes());
+        }
         visit(KeyPart::Scheme, self.received.scheme.as_bytes());
         visit(KeyPart::Authority, self.authority);
         if let Some(host) = self.outgoing.host.as_ref().filter(|it| it.as_bytes() != self.authority)
@@ -181,6 +188,7 @@ impl KeyPart<'_> {
             KeyPart::Field(_) => 9,
             KeyPart::Ignored => 20,
             KeyPart::HashedField(_) => 10,
+            KeyPart::Port => 21,
         }
     }
 }

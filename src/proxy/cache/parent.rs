@@ -12,6 +12,7 @@ use http::uri::PathAndQuery;
 use tokio::time::timeout;
 use tradewind_model::protocol::required_purges::RequiredPurges;
 use tradewind_model::reports::cache_traffic::CacheResult;
+use tradewind_model::rule::ports::Ports;
 use tradewind_routing::cache::credentials::Credentials;
 use tradewind_routing::cache::settings::CacheSettings;
 use tradewind_routing::cache::unstored::Unstored;
@@ -60,13 +61,16 @@ impl ChildRequest {
         let query = ParentQuery::parse(query, &rule.id)?;
 
         let routes = exchange.worker.routes.load();
-        let matched = Some(Matched { route: &rule, alternative: 0, prefix: None });
-        let mut held = None;
-        let sites = routes.sites(&query.resource.host);
-        let route = routes.with_sites(&sites, &[], matched, &mut held)?.route.clone();
-        let has_cache = route.payload.policy.filters.cache.all().any(|settings| !settings.off);
-        let is_served = has_cache && Bypass::of(exchange).is_none();
-        is_served.then_some(ChildRequest { route, target, query, required })
+        // The client's port is a part of the other node's key.
+        let route = Ports::of(&rule.rule).names().find_map(|port| {
+            let matched = Some(Matched { route: &rule, alternative: 0, prefix: None });
+            let mut held = None;
+            let sites = routes.sites_at(Some(port), &query.resource.host);
+            let route = routes.with_sites(&sites, &[], matched, &mut held)?.route;
+            let has_cache = route.payload.policy.filters.cache.all().any(|settings| !settings.off);
+            has_cache.then(|| route.clone())
+        })?;
+        Bypass::of(exchange).is_none().then_some(ChildRequest { route, target, query, required })
     }
 
     /// Whether this node has applied all purges that the other one has, if necessary after a short wait.

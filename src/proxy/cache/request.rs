@@ -87,7 +87,7 @@ pub(crate) fn member(
 pub(super) fn source(route: &ActiveRoute, index: usize, head: &HeaderMap) -> Option<Source> {
     let address = (*route.payload.upstreams.get(index)?.known.endpoint.address).clone();
     let names_itself =
-        || head.values().any(|it| it.to_str().is_ok_and(|it| it.contains(&address.host)));
+        || head.values().any(|it| it.to_str().is_ok_and(|it| it.contains(address.host())));
     let pool = route.added_by(index).filter(|_| !names_itself()).cloned();
     Some(Source { address, pool })
 }

@@ -34,6 +34,8 @@ pub(crate) struct Gateway {
 /// The client of a connection; shared by all requests on it.
 pub(crate) struct Client {
     address: IpAddr,
+    /// The named port to which it has connected.
+    pub(crate) port: Option<&'static str>,
     /// The address as text.
     text: HeaderValue,
     /// The certificate that it was shown; none in clear text.
@@ -69,6 +71,7 @@ impl Client {
         let is_known = gateway.announces || gateway.is_trusted;
         Client {
             address,
+            port: None,
             text: address_text(address),
             gateway,
             may_be_gateway: is_known || network::is_private(address),
@@ -90,6 +93,12 @@ impl Client {
     pub(crate) fn of_node(address: IpAddr, node: NodePeer) -> Client {
         let gateway = Gateway { is_trusted: true, ended_tls: true, ..Gateway::default() };
         Client { node: Some(Box::new(node)), ..Client::new(address, None, gateway) }
+    }
+
+    /// The same client on the connection that began as that of `plain`. The guard of its socket knows the
+    /// activity already.
+    pub(crate) fn succeeding(self, plain: &Client) -> Rc<Client> {
+        Rc::new(Client { port: plain.port, activity: plain.activity.clone(), ..self })
     }
 
     /// The same client with its answer to the request for a certificate, if there was one.
@@ -128,9 +137,13 @@ impl Client {
         self.identity.is_some() || self.node.is_some()
     }
 
-    /// Whether the client may also reach this node over HTTP/3. A gateway may not pass on datagrams.
+    /// Whether the client may also reach this node over HTTP/3. A gateway may not pass on datagrams,
+    /// and named ports take none.
     pub(crate) fn may_use_http3(&self) -> bool {
-        self.is_secured() && !self.gateway.announces && !self.gateway.is_trusted
+        self.is_secured()
+            && self.port.is_none()
+            && !self.gateway.announces
+            && !self.gateway.is_trusted
     }
 
     /// The scheme of a request for this URI: a gateway may have terminated TLS.

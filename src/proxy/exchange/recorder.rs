@@ -24,6 +24,7 @@ use tradewind_model::reports::hedges::HedgeResult;
 use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_model::reports::outcome_counts::Symptom;
 use tradewind_model::reports::places::RequestSample;
+use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_platform::telemetry::access_line::{LineTexts, Texts};
 use tradewind_platform::telemetry::cache_counters::CacheUse;
@@ -234,6 +235,16 @@ impl RequestRecorder {
         })));
     }
 
+    /// The request has arrived at this named port.
+    pub(crate) fn port(&self, name: &'static str) {
+        self.record.borrow_mut().port = Some(name);
+    }
+
+    /// The request stands for a connection that carries this.
+    pub(crate) fn carries(&self, carried: Carried) {
+        self.record.borrow_mut().is_tcp = carried.is_tcp();
+    }
+
     /// Keeps what a sample needs of the head.
     #[cold]
     pub(crate) fn sample(&self, path: &str, client: IpAddr) {
@@ -369,7 +380,11 @@ impl RequestRecorder {
         }
         let rule = self.route.get().map(|route| &route.payload.stats.counters);
         let counters = rule.unwrap_or(&self.worker.metrics.unrouted);
-        counters.request(record.protocol, self.method.as_str(), record.status);
+        if record.is_tcp {
+            counters.tcp_connection(record.status);
+        } else {
+            counters.request(record.protocol, self.method.as_str(), record.status);
+        }
         self.worker.metrics.count_status(counters, record.status);
         self.worker.tally.answered(record.status);
         let Some(rule) = self.route.get() else { return };

@@ -298,6 +298,7 @@ impl Exchange {
         MatchInput {
             client: Some(self.client_address()),
             peer: Some(self.client.address()),
+            port: self.client.port,
             headers: Some(&self.parts.headers),
             ..url.match_input(&self.parts.method)
         }

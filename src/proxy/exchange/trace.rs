@@ -159,7 +159,7 @@ impl RequestTrace {
         let mut attributes = method_attributes(method);
         if let Some(upstream) = upstream {
             let address = &upstream.known.endpoint.address;
-            attributes.push(("server.address", SpanValue::Text(address.host.clone())));
+            attributes.push(("server.address", SpanValue::Text(address.host().to_owned())));
             attributes.push(("server.port", SpanValue::Number(address.port.into())));
         }
         if number > 1 {

@@ -65,6 +65,7 @@ impl RequestUrl<'_> {
             query: self.uri.query(),
             client: None,
             peer: None,
+            port: None,
             headers: None,
         }
     }

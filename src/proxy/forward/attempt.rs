@@ -14,6 +14,7 @@ use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::{Fault, RequestOutcome};
 use tradewind_model::reports::outcome_counts::TargetError;
 use tradewind_model::rule::Scheme;
+use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::telemetry::request_metrics::AttemptEnd;
 
 use crate::exchange::body::open::{OpenBody, Undecided};
@@ -238,7 +239,7 @@ impl<'r> TargetAttempt<'r> {
             Failure::Overloaded | Failure::NoUpgrade | Failure::NoRelay | Failure::NoTarget => {
                 (AttemptEnd::ConnectError, outcome)
             }
-            Failure::BadResponse if self.route.payload.policy.passthrough.is_some() => {
+            Failure::BadResponse if self.route.payload.policy.carried() == Some(Carried::Tls) => {
                 *self.upstream().known.last_error.locked() = Some(TargetError::Handshake);
                 (label(outcome), outcome)
             }

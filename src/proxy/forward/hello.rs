@@ -31,9 +31,11 @@ impl TargetAttempt<'_> {
         waited: &mut Duration,
     ) -> Result<TargetResponse, FailedAttempt> {
         let head = of_relay.unwrap_or_else(|| switching_protocols(exchange));
+        let awaits_answer =
+            !matches!(self.path, TargetPath::Relayed) && !self.route.payload.policy.is_tcp();
         let hello = match &exchange.upgrade {
-            UpgradeRequest::Bytes(hello) if !matches!(self.path, TargetPath::Relayed) => hello,
-            // The other node sends the hello once it has this response.
+            UpgradeRequest::Bytes(hello) if awaits_answer => hello,
+            // TCP has no hello, and another node sends its own once it has this response.
             _ => return Ok(TargetResponse { head, lease, at: self.worker.clock.now() }),
         };
         let begun = Instant::now();

@@ -6,6 +6,7 @@ use http::{Response, StatusCode, Version, response};
 use tradewind_model::moment::Moment;
 use tradewind_model::reports::outcome::RequestOutcome;
 use tradewind_model::rule::TargetAddress;
+use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::telemetry::request_record;
 
 use crate::exchange::body::response::{Ahead, ProxyBody, ResponseBody};
@@ -133,10 +134,16 @@ fn switch_protocols(
         attempt.fail(Failure::BadResponse);
         return Err(Failure::BadResponse);
     };
-    if exchange.upgrade.is_bytes() && matches!(attempt.path, TargetPath::Relayed) {
+    let is_relayed = matches!(attempt.path, TargetPath::Relayed);
+    let carried = match attempt.route.payload.policy.carried() {
+        // The other node has terminated it.
+        Some(Carried::TerminatedTls) if is_relayed => Some(Carried::Tcp),
+        carried => carried,
+    };
+    if carried == Some(Carried::Tls) && is_relayed {
         // The hello has yet to come through the tunnel.
         attempt.wait_for_node();
-    } else if exchange.upgrade.is_bytes() {
+    } else if carried == Some(Carried::Tls) {
         // The tunnel decides the outcome by the content of the answer.
         attempt.accept_head(at);
     } else {
@@ -148,7 +155,7 @@ fn switch_protocols(
     let open = attempt.open_body(exchange);
     let mut tunnel =
         Tunnel::new(target, timeouts(&attempt, exchange), open, exchange.recorder.clone());
-    tunnel.is_passthrough = exchange.upgrade.is_bytes();
+    tunnel.carried = carried;
     if exchange.upgrade.is_stream() {
         parts.status = StatusCode::OK;
         parts.headers.remove(SEC_WEBSOCKET_ACCEPT);

@@ -1,4 +1,4 @@
-//! One client's connection: the PROXY protocol, TLS, and the choice between HTTP/1.1 and HTTP/2.
+//! One client's connection: the PROXY protocol, TLS, and the choice between TCP, HTTP/1.1 and HTTP/2.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -11,6 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
 use tradewind_model::reports::connections::ConnectionFault;
+use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::net::tcp;
 
 use crate::downstream::client_stream::ClientStream;
@@ -22,7 +23,7 @@ use crate::downstream::splicing_stream::SplicingStream;
 use crate::downstream::stall_guard::StallGuard;
 use crate::downstream::{http1, http2};
 use crate::exchange::client::{Client, Gateway};
-use crate::listener::handshake::{Handshake, Port, fault, handshake};
+use crate::listener::handshake::{Handshake, Port, Secured, fault, handshake};
 use crate::listener::hello::HANDSHAKE_RECORD;
 use crate::listener::{detours, passthrough, proxy_protocol, relay_probes};
 use crate::phases::auth::CertificateWatch;
@@ -39,7 +40,7 @@ pub(crate) async fn serve(
     _permit: OwnedSemaphorePermit,
     mut stream: TcpStream,
     peer: SocketAddr,
-    port: Port,
+    port: Rc<Port>,
     pipeline: Rc<Pipeline>,
     phase: watch::Receiver<Phase>,
 ) {
@@ -76,8 +77,21 @@ pub(crate) async fn serve(
             }
         }
     }
-    let client = Rc::new(Client::new(address, None, gateway));
-    if port.certificates.is_none() && !port.serves_nodes {
+    let mut client = Client::new(address, None, gateway);
+    client.port = port.name;
+    let client = Rc::new(client);
+    let of_whole_port = port.name.and_then(|_| {
+        pipeline.worker.routes.load().passthrough(port.name, None).map(|it| it.carried)
+    });
+    if of_whole_port == Some(Carried::Tcp) {
+        pipeline.worker.metrics.connection_outcomes.usable();
+        let stream = StallGuard::new(stream, client.activity.clone());
+        return Box::pin(passthrough::serve_tcp(stream, &client, &pipeline)).await;
+    }
+    let uses_tls = of_whole_port.is_some()
+        || !port.serves_http
+        || port.serves_tls && Box::pin(begins_with_handshake(&stream, &pipeline)).await;
+    if !uses_tls {
         pipeline.worker.metrics.connection_outcomes.usable();
         let stream =
             StallGuard::new(SplicingStream::new(stream, client.clone()), client.activity.clone());
@@ -113,31 +127,26 @@ async fn serve_tls(
     phase: watch::Receiver<Phase>,
 ) {
     let (address, gateway) = (plain.address(), plain.gateway());
-    // The guard of the socket knows the activity already.
-    let secured = |plain: Rc<Client>, mut client: Client| {
-        client.activity = plain.activity.clone();
-        Rc::new(client)
-    };
     let metrics = pipeline.worker.metrics.clone();
     let outcomes = &metrics.connection_outcomes;
     let handshake = handshake(stream, port, is_only_for_nodes, &pipeline.worker);
-    let (stream, identity, chain) = match timeout(pipeline.worker.bounds.handshake, handshake)
+    let secured = match timeout(pipeline.worker.bounds.handshake, handshake)
         .await
         .unwrap_or_else(|late| Err(late.into()))
     {
-        Ok(Handshake::Secured(stream, identity, chain)) => (stream, identity, chain),
+        Ok(Handshake::Secured(secured)) => secured,
         Ok(Handshake::MissingProxyHeader) => return note_missing_header(&pipeline, address, false),
         Ok(Handshake::Node(mut stream, node, own)) => {
             stream.get_mut().0.is_shared = true;
             // The reset of a node that has given up may have been lost with its link.
             tcp::enable_quick_keep_alive(&stream.get_ref().0.inner);
-            let client = secured(plain, Client::of_node(address, node));
+            let client = Client::of_node(address, node).succeeding(&plain);
             let service = ConnectionService { pipeline, client };
             return Box::pin(serve_node(stream, service, own, phase)).await;
         }
-        Ok(Handshake::Passed(stream, hello)) => {
+        Ok(Handshake::Passed(stream, name, hello)) => {
             outcomes.usable();
-            return Box::pin(passthrough::serve(stream, &plain, hello, &pipeline)).await;
+            return Box::pin(passthrough::serve_tls(stream, &plain, &name, hello, &pipeline)).await;
         }
         Ok(Handshake::PlainHttp(mut stream)) => {
             metrics.failed_handshakes.fetch_add(1, Relaxed);
@@ -151,7 +160,7 @@ async fn serve_tls(
             metrics.failed_handshakes.fetch_add(1, Relaxed);
             if !is_hang_up(&error) {
                 // Other nodes report their own problems with relays.
-                if port.certificates.is_some() {
+                if port.serves_tls {
                     outcomes.failed(fault(&error));
                 }
                 cuts::note_client(Cut::Handshake, address, error);
@@ -160,16 +169,19 @@ async fn serve_tls(
         }
     };
     outcomes.usable();
+    let Secured { stream, identity, chain, is_tcp } = secured;
     // Some clients compare the names in a certificate only after the handshake, and then leave.
     let name = stream.get_ref().1.server_name();
     let doubtful =
         name.filter(|_| !identity.suits(name) && !identity.is_fallback()).map(str::to_owned);
     let activity = plain.activity.clone();
-    let service = ConnectionService {
-        pipeline,
-        client: secured(plain, Client::new(address, Some(identity), gateway).with_chain(chain)),
-    };
-    serve_http(stream, service, phase).await;
+    let client = Client::new(address, Some(identity), gateway).with_chain(chain).succeeding(&plain);
+    drop(plain);
+    if is_tcp {
+        Box::pin(passthrough::serve_terminated(stream, client, &pipeline)).await;
+    } else {
+        serve_http(stream, ConnectionService { pipeline, client }, phase).await;
+    }
     if let Some(name) = doubtful {
         outcomes.handshake(&name, activity.was_used());
     }

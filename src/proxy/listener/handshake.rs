@@ -4,23 +4,31 @@
 use std::io;
 use std::sync::Arc;
 
+use rustls::ServerConfig;
 use tokio::net::TcpStream;
 use tokio_rustls::StartHandshake;
 use tokio_rustls::server::TlsStream;
 use tradewind_model::reports::connections::ConnectionFault;
+use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::tls::store::{Certificates, Identity, refusal};
 
 use crate::downstream::stall_guard::StallGuard;
 use crate::exchange::client_chain::ClientChain;
 use crate::exchange::worker::Worker;
 use crate::listener::hello::{Hello, server_name};
+use crate::routes::sites::Routes;
 use crate::transport::node_identity::{NodePeer, OwnCertificate, RELAY_PROTOCOLS, server_config};
 
 type Stream = StallGuard<TcpStream>;
 
-/// What a listening socket serves: clear text, unless it has one of these.
-#[derive(Clone, Default)]
+/// What a listening socket serves.
+#[derive(Clone)]
 pub(crate) struct Port {
+    /// None for an ordinary port.
+    pub(crate) name: Option<&'static str>,
+    /// Whether clients may use clear text, and whether they may use TLS.
+    pub(crate) serves_http: bool,
+    pub(crate) serves_tls: bool,
     /// For clients over TLS.
     pub(crate) certificates: Option<Arc<Certificates>>,
     /// Whether other nodes send requests here for targets of this region.
@@ -29,16 +37,25 @@ pub(crate) struct Port {
 
 /// How a connection to a port for HTTPS has begun.
 pub(super) enum Handshake {
-    /// The stream is boxed: it has a kilobyte, and the callers move it more than once.
-    Secured(Box<TlsStream<Stream>>, Identity, Option<ClientChain>),
+    Secured(Secured),
     /// By another node.
     Node(Box<TlsStream<Stream>>, NodePeer, OwnCertificate),
     /// With a server name that is passed through, and these bytes.
-    Passed(Stream, (String, Vec<u8>)),
+    Passed(Stream, String, Vec<u8>),
     /// With a request instead of a handshake.
     PlainHttp(Stream),
     /// By a client that lacks the PROXY header, which only nodes may omit.
     MissingProxyHeader,
+}
+
+/// A client with which this node has completed the handshake.
+pub(super) struct Secured {
+    /// Boxed: it has a kilobyte, and the callers move it more than once.
+    pub(super) stream: Box<TlsStream<Stream>>,
+    pub(super) identity: Identity,
+    pub(super) chain: Option<ClientChain>,
+    /// Whether a TCP rule takes the connection.
+    pub(super) is_tcp: bool,
 }
 
 pub(super) async fn handshake(
@@ -69,22 +86,23 @@ pub(super) async fn handshake(
     if is_only_for_nodes {
         return Ok(Handshake::MissingProxyHeader);
     }
-    if port.certificates.is_some()
-        && worker.routes.load().has_passthrough()
+    if port.serves_tls
+        && worker.routes.load().takes_connections(port.name)
         && let Some(name) = server_name(&hello.bytes)
-        && worker.routes.load().passes(&name)
+        && worker.routes.load().passes(port.name, &name)
     {
-        return Ok(Handshake::Passed(stream, (name, hello.bytes)));
+        return Ok(Handshake::Passed(stream, name, hello.bytes));
     }
     let hello = StartHandshake::from_parts(hello.accept(&mut stream).await?, stream);
-    with_client(hello, port.certificates.as_deref(), worker).await
+    with_client(hello, port, worker).await
 }
 
 async fn with_client(
     hello: StartHandshake<Stream>,
-    certificates: Option<&Certificates>,
+    port: &Port,
     worker: &Worker,
 ) -> io::Result<Handshake> {
+    let certificates = port.certificates.as_deref();
     let outcomes = &worker.metrics.connection_outcomes;
     let name = hello.client_hello().server_name().map(str::to_owned);
     if let Some(certificates) = certificates {
@@ -107,14 +125,9 @@ async fn with_client(
         hello.into_stream(refusal().map_err(io::Error::other)?).await?;
         return Err(io::ErrorKind::NotFound.into());
     };
-    let asks = worker.routes.load().asks_for_certificate(identity.requested_name());
-    let config = if asks {
-        identity
-            .asking_config(&worker.routes.load().client_authority_names(identity.requested_name()))
-    } else {
-        Ok(identity.config())
-    };
-    let stream = hello.into_stream(config.map_err(io::Error::other)?).await;
+    let Terms { config, asks, is_tcp } =
+        terms(&worker.routes.load(), port.name, &identity).map_err(io::Error::other)?;
+    let stream = hello.into_stream(config).await;
     if let Some(name) = name.as_ref().filter(|_| has_certificate) {
         match (&stream, identity.suits(Some(name))) {
             (Ok(_), true) => outcomes.handshake(name, true),
@@ -127,7 +140,31 @@ async fn with_client(
     let stream = Box::new(stream?);
     let chain =
         asks.then(|| ClientChain::new(stream.get_ref().1.peer_certificates().unwrap_or_default()));
-    Ok(Handshake::Secured(stream, identity, chain))
+    Ok(Handshake::Secured(Secured { stream, identity, chain, is_tcp }))
+}
+
+/// What the rules of a port demand of a handshake.
+struct Terms {
+    config: Arc<ServerConfig>,
+    /// Whether the client is asked for a certificate.
+    asks: bool,
+    is_tcp: bool,
+}
+
+fn terms(routes: &Routes, port: Option<&str>, identity: &Identity) -> Result<Terms, rustls::Error> {
+    let name = identity.requested_name();
+    let asks = routes.asks_for_certificate(port, name);
+    let mut config = if asks {
+        identity.asking_config(&routes.client_authority_names(port, name))?
+    } else {
+        identity.config()
+    };
+    let tcp = routes.passthrough(port, name).filter(|it| it.carried == Carried::TerminatedTls);
+    if let Some(settings) = tcp {
+        let protocols = settings.alpn.iter().map(|name| name.as_bytes().to_vec());
+        Arc::make_mut(&mut config).alpn_protocols = protocols.collect();
+    }
+    Ok(Terms { config, asks, is_tcp: tcp.is_some() })
 }
 
 /// Why a handshake has failed.

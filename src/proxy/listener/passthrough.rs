@@ -1,56 +1,125 @@
-//! The socket of a client whose server name is passed through. The target gets exactly its bytes.
+//! The socket of a client whose rule has `passthrough` or `tcp`. The target gets exactly its bytes.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use tokio::io::AsyncReadExt;
+use bytes::Bytes;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::TcpStream;
-use tradewind_model::rule::passthrough::Passthrough;
+use tokio_rustls::server::TlsStream;
+use tradewind_model::rule::passthrough::{Carried, Passthrough};
 
 use crate::downstream::stall_guard::StallGuard;
 use crate::exchange::client::{Client, Gateway};
 use crate::listener::hello::{HELLO_MAX, handshake_length};
+use crate::phases::auth::CertificateWatch;
 use crate::pipeline::Pipeline;
 use crate::transport::proxy_header;
 
-/// Carries the connection to a target until either side ends it, or closes it at once.
-pub(super) async fn serve(
-    mut stream: StallGuard<TcpStream>,
+type Socket = StallGuard<TcpStream>;
+
+/// Carries TLS to a target until either side ends it, or closes the connection at once.
+pub(super) async fn serve_tls(
+    mut stream: Socket,
     plain: &Client,
-    (name, mut hello): (String, Vec<u8>),
+    name: &str,
+    mut hello: Vec<u8>,
     pipeline: &Pipeline,
 ) {
-    let (Ok(peer), Ok(local)) = (stream.inner.peer_addr(), stream.inner.local_addr()) else {
-        return;
-    };
-    let gateway = Gateway { ended_tls: true, ..plain.gateway() };
-    let mut client = Client::new(plain.address(), None, gateway);
-    // The guard of the socket knows the activity already.
-    client.activity = plain.activity.clone();
+    let Some(header) = proxy_header(&stream.inner, plain) else { return };
     // Several targets may get the hello, but early data (RFC 8446, section 2.3) must reach only one.
     let mut early = hello.split_off(handshake_length(&hello));
-    let announced = move |settings: Passthrough| {
-        if settings.proxy_protocol {
-            let source = SocketAddr::new(plain.address(), gateway.port.unwrap_or(peer.port()));
-            hello.splice(..0, proxy_header::of_client(source, local));
-        }
-        hello.into()
-    };
+    let announced = move |settings: &Passthrough| [header(settings), hello].concat().into();
     let tunnel = tokio::select! {
         biased;
-        tunnel = pipeline.pass(Rc::new(client), &name, announced) => tunnel,
+        tunnel = pipeline.pass(passed(plain), Some(name), Carried::Tls, announced) => tunnel,
         () = read_until_gone(&mut stream, &mut early) => None,
     };
-    let Some(tunnel) = tunnel else { return };
-    if !tunnel.carry(&mut stream, early).await {
-        // If this fails the connection is closed as usual.
-        let _ = stream.inner.set_zero_linger();
+    if let Some(tunnel) = tunnel
+        && !tunnel.carry(&mut stream, early).await
+    {
+        reset_on_drop(&stream.inner);
     }
+}
+
+/// The same for plain TCP.
+pub(super) async fn serve_tcp(stream: Socket, plain: &Client, pipeline: &Pipeline) {
+    forward(stream, |it| &it.inner, passed(plain), Carried::Tcp, pipeline).await;
+}
+
+/// The same for TCP behind TLS that this node has terminated.
+pub(super) async fn serve_terminated(
+    stream: Box<TlsStream<Socket>>,
+    client: Rc<Client>,
+    pipeline: &Pipeline,
+) {
+    let watch = client.chain().map(|_| CertificateWatch::new(&pipeline.worker, &client));
+    let forwarding =
+        forward(stream, |it| &it.get_ref().0.inner, client, Carried::TerminatedTls, pipeline);
+    match watch {
+        Some(watch) => watch.guard(forwarding).await,
+        None => forwarding.await,
+    }
+}
+
+/// Connects at once, because many servers speak first. Nothing is read from the client until a target has
+/// accepted the connection, so no byte is ever repeated.
+async fn forward<S: AsyncRead + AsyncWrite + Unpin>(
+    mut stream: S,
+    socket: fn(&S) -> &TcpStream,
+    client: Rc<Client>,
+    carried: Carried,
+    pipeline: &Pipeline,
+) {
+    let Some(header) = proxy_header(socket(&stream), &client) else { return };
+    let mut first = Vec::new();
+    let without_hello = |settings: &Passthrough| {
+        first = header(settings);
+        Bytes::new()
+    };
+    // Boxed, so that an open connection does not keep the memory of its exchange.
+    let tunnel =
+        Box::pin(pipeline.pass(client.clone(), client.server_name(), carried, without_hello)).await;
+    if let Some(tunnel) = tunnel
+        && !tunnel.carry(&mut stream, first).await
+    {
+        reset_on_drop(socket(&stream));
+    }
+}
+
+/// The client as rules see it. What sites say about plain HTTP does not concern it.
+fn passed(plain: &Client) -> Rc<Client> {
+    let gateway = Gateway { ended_tls: true, ..plain.gateway() };
+    Client::new(plain.address(), None, gateway).succeeding(plain)
+}
+
+/// Makes the PROXY header, which is empty unless the rule asks for it. None if the client has left.
+fn proxy_header(
+    socket: &TcpStream,
+    client: &Client,
+) -> Option<impl Fn(&Passthrough) -> Vec<u8> + use<>> {
+    let port = client.gateway().port.unwrap_or(socket.peer_addr().ok()?.port());
+    let source = SocketAddr::new(client.address(), port);
+    let local = socket.local_addr().ok()?;
+    Some(
+        move |settings: &Passthrough| {
+            if settings.proxy_protocol {
+                proxy_header::of_client(source, local)
+            } else {
+                Vec::new()
+            }
+        },
+    )
+}
+
+fn reset_on_drop(socket: &TcpStream) {
+    // If this fails the connection is closed as usual.
+    let _ = socket.set_zero_linger();
 }
 
 /// Keeps what the client sends behind its hello. Returns once the client has closed its sending direction,
 /// after which it cannot complete a handshake.
-async fn read_until_gone(stream: &mut StallGuard<TcpStream>, early: &mut Vec<u8>) {
+async fn read_until_gone(stream: &mut Socket, early: &mut Vec<u8>) {
     while early.len() < HELLO_MAX {
         if !matches!(stream.read_buf(early).await, Ok(1..)) {
             return;

@@ -4,6 +4,7 @@
 //! thread. The control side starts, drains and ends the threads.
 
 use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::rc::Rc;
@@ -20,6 +21,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tradewind_model::network::Network;
+use tradewind_model::rule::ports::{NamedPort, PortProtocol};
 pub use tradewind_platform::net::sockets::ListenError;
 use tradewind_platform::net::sockets::Sockets;
 use tradewind_platform::telemetry::access_log::AccessLog;
@@ -104,15 +106,33 @@ pub struct Tls {
 }
 
 impl ProxyConfig {
-    fn port_of(&self, listener: &TcpListener) -> Port {
-        let is_among = |addresses: &[SocketAddr]| {
-            listener.local_addr().is_ok_and(|at| addresses.contains(&at))
-        };
-        let tls = self.tls.as_ref().filter(|tls| is_among(&tls.addresses));
-        Port {
-            certificates: tls.map(|tls| tls.certificates.clone()),
-            serves_nodes: is_among(&self.relaying.listen),
+    /// What is served at each listening address.
+    fn ports(&self) -> HashMap<SocketAddr, Port> {
+        let mut ports = HashMap::new();
+        for address in &self.sockets.addresses {
+            let tls = self.tls.as_ref().filter(|tls| tls.addresses.contains(address));
+            let serves_nodes = self.relaying.listen.contains(address);
+            let port = Port {
+                name: None,
+                serves_http: tls.is_none() && !serves_nodes,
+                serves_tls: tls.is_some(),
+                serves_nodes,
+                certificates: tls.map(|tls| tls.certificates.clone()),
+            };
+            ports.insert(*address, port);
         }
+        for named in self.sockets.named.iter().flat_map(NamedPort::singles) {
+            let port = Port {
+                // A port is open as long as the process runs, and records copy its name without counting.
+                name: Some(named.name.leak()),
+                serves_http: named.only != Some(PortProtocol::Tls),
+                serves_tls: named.only != Some(PortProtocol::Http),
+                serves_nodes: false,
+                certificates: self.tls.as_ref().map(|tls| tls.certificates.clone()),
+            };
+            ports.insert(named.address, port);
+        }
+        ports
     }
 
     /// What the endpoints of HTTP/3 have in common, if it is served.
@@ -128,6 +148,7 @@ impl ProxyConfig {
 /// The running traffic threads; they end at once when it is dropped.
 pub struct ProxyHandle {
     addresses: Vec<SocketAddr>,
+    named: Vec<NamedPort>,
     /// For a process that takes over. A socket is closed with its last handle.
     sockets: Vec<std::net::TcpListener>,
     http3: Option<RunningSockets>,
@@ -153,18 +174,21 @@ impl ProxyHandle {
         let cache = Arc::new(Cache::new(config.cache_store.clone()));
         let config = Arc::new(config);
         let endpoints = config.endpoints().map_err(fail)?;
+        let ports = Arc::new(config.ports());
         let mut prepared = Vec::new();
         for sockets in rows {
             let (config, cache, watched) = (config.clone(), cache.clone(), watched.clone());
             let row = datagrams.as_mut().and_then(Vec::pop);
             let http3 = endpoints.clone().zip(row).map(ThreadSockets::new);
-            let serve = move |reactor| run(&config, cache, reactor, http3, watched);
+            let ports = ports.clone();
+            let serve = move |reactor| run(&config, &ports, cache, reactor, http3, watched);
             prepared.push(PreparedThread::new(sockets, serve).map_err(fail)?);
         }
         // No thread serves before all can: a socket from which no thread accepts would still get its
         // share of the connections.
         let threads = prepared.into_iter().map(PreparedThread::start).collect();
         Ok(ProxyHandle {
+            named: config.sockets.named.clone(),
             addresses,
             sockets,
             http3,
@@ -178,6 +202,11 @@ impl ProxyHandle {
     /// The listening addresses.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
+    }
+
+    /// The named ports, which are not among them.
+    pub fn named_ports(&self) -> &[NamedPort] {
+        &self.named
     }
 
     /// The listening sockets, for a process that takes over.
@@ -228,6 +257,7 @@ impl Drop for ProxyHandle {
 
 fn run(
     config: &ProxyConfig,
+    ports: &HashMap<SocketAddr, Port>,
     cache: Arc<Cache>,
     Reactor { runtime, listeners }: Reactor,
     http3: Option<ThreadSockets>,
@@ -246,7 +276,10 @@ fn run(
         }
         let mut tasks = Vec::new();
         for listener in listeners {
-            let acceptor = Acceptor { port: config.port_of(&listener), listener };
+            let Some(port) = listener.local_addr().ok().and_then(|at| ports.get(&at)) else {
+                continue;
+            };
+            let acceptor = Acceptor { port: Rc::new(port.clone()), listener };
             let accept = accept(acceptor, pipeline.clone(), connections.clone(), phase.clone());
             tasks.push(tokio::task::spawn_local(accept));
         }
@@ -337,9 +370,10 @@ pub(crate) fn pipeline(
 }
 
 fn pool(config: &ProxyConfig, tally: Arc<Tally>) -> Rc<Pool> {
-    let own_tls = config.tls.as_ref().map(|tls| tls.addresses.clone()).unwrap_or_default();
+    let mut own = config.sockets.addresses.clone();
+    own.extend(config.sockets.named.iter().flat_map(NamedPort::singles).map(|port| port.address));
     let dialer = Dialer {
-        resolver: Resolver::new(config.policy.clone()).with_own_tls(own_tls),
+        resolver: Resolver::new(config.policy.clone()).with_traffic_ports(own),
         distance: config.distance.clone(),
         tls: config.target_tls.clone(),
         descriptors: config.bounds.descriptors,
@@ -352,7 +386,7 @@ fn pool(config: &ProxyConfig, tally: Arc<Tally>) -> Rc<Pool> {
 /// A listening socket, and what it serves.
 struct Acceptor {
     listener: TcpListener,
-    port: Port,
+    port: Rc<Port>,
 }
 
 async fn accept(

@@ -40,7 +40,8 @@ pub(crate) fn answer_challenge(
 /// Whether this is a challenge for a host that is passed through. Its server orders its own certificate,
 /// and answers challenges only over plain HTTP.
 pub(super) fn is_for_passed_host(routes: &Routes, url: &RequestUrl<'_>) -> bool {
-    url.uri.path().strip_prefix(PATH).is_some_and(is_token) && routes.passes(&url.authority.host)
+    url.uri.path().strip_prefix(PATH).is_some_and(is_token)
+        && routes.passes(None, &url.authority.host)
 }
 
 /// The names whose certificates the fleet orders.

@@ -16,6 +16,9 @@ pub(crate) fn begin(exchange: &mut Exchange) {
         let id: [u32; 4] = exchange.worker.rng.borrow_mut().random();
         exchange.generated_id = HeaderValue::from_bytes(id.map(hexadecimal).as_flattened()).ok();
     }
+    if let Some(port) = exchange.client.port {
+        exchange.recorder.port(port);
+    }
     let generated_id = exchange.generated_id.as_ref();
     exchange.recorder.describe(&exchange.parts, exchange.client_text(), generated_id);
     begin_trace(exchange);

@@ -1,12 +1,13 @@
-//! TLS passthrough. A connection for a passed host goes through the phases as one request for a tunnel,
+//! TLS passthrough and TCP. Such a connection goes through the phases as one request for a tunnel,
 //! so that sites, limits, target selection and relays apply unchanged.
 
 use std::rc::Rc;
 
 use bytes::Bytes;
 use http::header::{HOST, HeaderValue};
-use http::{Method, Request, Uri, Version};
+use http::{Method, Request, Uri, Version, uri};
 use tradewind_model::reports::refusal::RefusalCause;
+use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::telemetry::refusals::Refusal;
 use tradewind_platform::telemetry::request_record::PASSED_TLS;
 
@@ -23,20 +24,33 @@ use crate::transport::failure::Failure;
 const PATH: &str = "/.tradewind/passthrough";
 
 /// Begins the exchange for a connection with this server name.
-pub(crate) fn begin(worker: Rc<Worker>, client: Rc<Client>, name: &str) -> Option<Exchange> {
-    let logged = Request::connect(name).version(PASSED_TLS).body(()).ok()?.into_parts().0;
+pub(crate) fn begin(
+    worker: Rc<Worker>,
+    client: Rc<Client>,
+    name: Option<&str>,
+    carried: Carried,
+) -> Option<Exchange> {
+    let mut uri = uri::Parts::default();
+    uri.authority = name.map(str::parse).transpose().ok()?;
+    let logged = Request::connect(uri).version(PASSED_TLS).body(()).ok()?.into_parts().0;
     let mut exchange = Exchange::begin(worker, client, logged, ClientBody::Empty);
+    exchange.recorder.carries(carried);
     observe::begin(&mut exchange);
     // A relay gets it as an ordinary upgrade.
     let parts = &mut exchange.parts;
-    (parts.method, parts.version) = (Method::GET, Version::HTTP_11);
+    parts.method = Method::GET;
     parts.uri = Uri::from_static(PATH);
-    parts.headers.insert(HOST, HeaderValue::from_str(name).ok()?);
+    // The one version that allows requests without a host.
+    parts.version = Version::HTTP_10;
+    if let Some(name) = name {
+        parts.version = Version::HTTP_11;
+        parts.headers.insert(HOST, HeaderValue::from_str(name).ok()?);
+    }
     exchange.upgrade = UpgradeRequest::Bytes(Bytes::new());
     Some(exchange)
 }
 
-/// Gives only connections to a rule with `passthrough`, and only requests to any other rule. Closes a
+/// Gives only connections to a rule with `passthrough` or `tcp`, and only requests to any other rule. Closes a
 /// connection that a site would protect by its requests.
 pub(crate) fn check(exchange: &Exchange) -> Result<(), Failure> {
     let Some(route) = &exchange.route else { return Ok(()) };

@@ -39,7 +39,7 @@ pub(super) fn rule_for(
     url: &RequestUrl<'_>,
     asked: &MatchInput<'_>,
 ) -> Option<Arc<ActiveRoute>> {
-    let sites = routes.sites(&url.authority.host);
+    let sites = routes.sites_at(asked.port, asked.host);
     ["https", "http"].into_iter().find_map(|scheme| {
         let url = RequestUrl { scheme, ..url.clone() };
         let method = Method::GET;

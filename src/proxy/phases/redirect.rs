@@ -90,9 +90,9 @@ pub(crate) fn respond_elsewhere(
 }
 
 /// Redirects a request over plain HTTP to the same URL with HTTPS at `port`, if one is given. A
-/// request of HTTP/1.0 without a host has no such URL.
+/// request of HTTP/1.0 without a host has no such URL, and neither has one at a named port.
 pub(crate) fn require_https(port: Option<u16>, exchange: &Exchange) -> Result<(), Reply> {
-    let Some(port) = port else { return Ok(()) };
+    let (Some(port), None) = (port, exchange.client.port) else { return Ok(()) };
     let url = exchange.url();
     match to_https(port, &url) {
         Some(response) if !acme::is_for_passed_host(&exchange.worker.routes.load(), &url) => {

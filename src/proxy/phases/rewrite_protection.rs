@@ -70,7 +70,7 @@ fn obstacles(routes: &Routes, request: &Filler<'_>, method: &Method, uri: &Uri) 
     let url = RequestUrl { scheme: request.url.scheme, authority, path, uri };
     let asked = MatchInput { path: &url.path, query: uri.query(), ..*request.asked };
     let matched = route::rule_for(routes, &url, method, &asked);
-    let sites = routes.sites(&url.authority.host);
+    let sites = routes.sites_at(asked.port, asked.host);
     let further = routes.further_protection(&asked, matched.as_ref(), &sites);
     let mut found = Vec::from_iter(further.rejected.map(|_| Obstacle::RejectedRule));
     let mut held = None;

@@ -22,7 +22,7 @@ pub(crate) fn find(exchange: &mut Exchange) -> Result<(), Failure> {
     let url = exchange.url();
     let asked = exchange.match_input(&url);
     let matched = rule_for(&routes, &url, &exchange.parts.method, &asked);
-    let sites = routes.sites(&url.authority.host);
+    let sites = routes.sites_at(asked.port, asked.host);
     let further = routes.further_protection(&asked, matched.as_ref(), &sites);
     let refusal = further.rejected.is_some().then_some(Failure::ProtectionRejected);
     let mut held = None;

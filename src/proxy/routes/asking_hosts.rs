@@ -8,6 +8,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use tradewind_model::ids::RuleId;
 use tradewind_model::network::without_brackets;
+use tradewind_model::rule::ports::Ports;
 use tradewind_model::rule::{HostPattern, Rule};
 use tradewind_platform::tls::x509::X509;
 use tradewind_rules::filters::CertificateAuth;
@@ -23,7 +24,7 @@ const LENGTH_BYTES: usize = 2;
 pub(crate) struct AskingHosts {
     /// For each key, how often its rules have the name of each CA. A key is a host, `.example.com` for
     /// `*.example.com`, or empty for an IP address, whose clients request no name (RFC 6066, section 3).
-    counts: OrdMap<String, OrdMap<Arc<[u8]>, usize>>,
+    counts: OrdMap<String, OrdMap<Authority, usize>>,
     rules: OrdMap<RuleId, Arc<AskingRule>>,
 }
 
@@ -31,8 +32,11 @@ pub(crate) struct AskingHosts {
 struct AskingRule {
     keys: Vec<String>,
     /// A CA that cannot be parsed has an empty name.
-    names: Vec<Arc<[u8]>>,
+    names: Vec<Authority>,
 }
+
+/// The name of a CA, with the ports of a rule that has it.
+type Authority = (Arc<[u8]>, Ports);
 
 impl AskingHosts {
     /// Records the active version of a rule, or that it has none.
@@ -42,7 +46,7 @@ impl AskingHosts {
         let name =
             |der| X509::parse(der).map(|it| Arc::from(it.authority_name())).unwrap_or_default();
         let authorities = CertificateAuth::of(rule).flat_map(|it| &it.authorities);
-        let names: Vec<Arc<[u8]>> = authorities.map(Vec::as_slice).map(name).collect();
+        let names: Vec<Authority> = authorities.map(|der| (name(der), Ports::of(rule))).collect();
         let keys: Vec<String> = rule.hosts.iter().map(key).collect();
         for key in &keys {
             let counts = self.counts.entry(key.clone()).or_default();
@@ -67,16 +71,16 @@ impl AskingHosts {
     }
 
     /// Whether a client that requests this name, which is in lower case, is asked.
-    pub(crate) fn asks(&self, name: Option<&str>) -> bool {
-        !self.counts.is_empty() && keys_for(name).any(|key| self.counts.contains_key(key))
+    pub(crate) fn asks(&self, port: Option<&str>, name: Option<&str>) -> bool {
+        !self.counts.is_empty() && self.authorities(port, name).next().is_some()
     }
 
     /// The names of the CAs for that client, in DER. If they are too many it gets none, because a part
     /// of them would keep the clients of the other CAs from sending their certificates.
-    pub(crate) fn authority_names(&self, name: Option<&str>) -> Vec<Arc<[u8]>> {
+    pub(crate) fn authority_names(&self, port: Option<&str>, name: Option<&str>) -> Vec<Arc<[u8]>> {
         let mut names = BTreeSet::new();
         let mut bytes = 0;
-        for name in keys_for(name).filter_map(|key| self.counts.get(key)).flat_map(OrdMap::keys) {
+        for name in self.authorities(port, name) {
             if !name.is_empty() && names.insert(name.clone()) {
                 bytes += LENGTH_BYTES + name.len();
             }
@@ -85,6 +89,15 @@ impl AskingHosts {
             }
         }
         Vec::from_iter(names)
+    }
+
+    fn authorities(
+        &self,
+        port: Option<&str>,
+        name: Option<&str>,
+    ) -> impl Iterator<Item = &Arc<[u8]>> {
+        let all = keys_for(name).filter_map(|key| self.counts.get(key)).flat_map(OrdMap::keys);
+        all.filter(move |(_, ports)| ports.has(port)).map(|(name, _)| name)
     }
 }
 
@@ -122,7 +135,7 @@ mod tests {
             let rule = rule_data_from_json(id, &data).ok();
             hosts.set(&RuleId::parse(id).unwrap(), rule.as_ref().map(|it| &it.rule));
             [Some("a.example"), Some("x.y.a.example"), Some("ba.example"), None]
-                .map(|it| hosts.asks(it))
+                .map(|it| hosts.asks(None, it))
         };
         assert_eq!(set("one", &["a.example"]), [true, false, false, false]);
         assert_eq!(set("two", &["a.example", "*.a.example"]), [true, true, false, false]);

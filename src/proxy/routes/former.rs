@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::Rule;
+use tradewind_model::rule::ports::Ports;
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_routing::matching::table::{Route, Table};
 
@@ -71,7 +72,9 @@ impl FormerRulesState {
         next: Option<&Rule>,
     ) {
         let is_same = next.is_some_and(|next| {
-            next.hosts == former.rule.hosts && next.alternatives == former.rule.alternatives
+            Ports::of(next) == Ports::of(&former.rule)
+                && next.hosts == former.rule.hosts
+                && next.alternatives == former.rule.alternatives
         });
         if is_same || former.is_site() || former.is_maintenance() {
             return;

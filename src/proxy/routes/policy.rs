@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use tradewind_model::ids::RuleId;
 use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::given::Given;
-use tradewind_model::rule::passthrough::Passthrough;
+use tradewind_model::rule::passthrough::{Carried, Passthrough};
 use tradewind_model::rule::{Balance, Buffering, Filter, Limits, Outlier, Retry, Rule, Timeouts};
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_rules::filters;
@@ -92,7 +92,7 @@ impl RulePolicy {
             buffering: rule.buffering.clone(),
             auth_sources: sources.of_filters(&filters),
             filters,
-            passthrough: Passthrough::of(rule),
+            passthrough: Passthrough::of(rule).cloned(),
             connection_checks: OnceLock::new(),
             site_limits: Vec::new(),
             levels: Vec::new(),
@@ -169,7 +169,7 @@ impl RulePolicy {
             },
             buffering: first.buffering.clone(),
             filters,
-            passthrough: first.passthrough,
+            passthrough: first.passthrough.clone(),
             connection_checks: OnceLock::new(),
             auth_sources,
             site_limits: site_limits.collect(),
@@ -179,14 +179,24 @@ impl RulePolicy {
         }
     }
 
+    /// What its connections are; none if it serves HTTP.
+    pub(crate) fn carried(&self) -> Option<Carried> {
+        self.passthrough.as_ref().map(|settings| settings.carried)
+    }
+
+    /// Whether it has the filter `tcp`.
+    pub(crate) fn is_tcp(&self) -> bool {
+        self.carried().is_some_and(Carried::is_tcp)
+    }
+
     /// The site and the filter that close a connection, because they would have to see its requests.
     pub(crate) fn closed_by(&self, connection: &MatchInput<'_>) -> Option<(&RuleId, &'static str)> {
-        self.passthrough?;
+        let carried = self.carried()?;
         self.levels.iter().filter(|level| level.is_site).find_map(|site| {
             let compile =
                 || site.policy.filter_settings.iter().filter_map(ConnectionCheck::of).collect();
             let mut checks = site.policy.connection_checks.get_or_init(compile).iter();
-            Some((&site.id, checks.find(|check| check.closes(connection))?.name))
+            Some((&site.id, checks.find(|check| check.closes(connection, carried))?.name))
         })
     }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use imbl::OrdSet;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
+use tradewind_model::rule::ports::Ports;
 use tradewind_model::rule::{Action, Alternative, Filter, Rule};
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_routing::matching::protection::conditions::{
@@ -118,7 +119,11 @@ impl Protection {
             if !readable.as_ref().is_some_and(|readable| readable.matches_as(active)) {
                 self.outdated.insert(id.clone());
             }
-            if is_exposed {
+            // A rule that has moved to a private port must not stay at the public one.
+            let has_left_port = readable
+                .as_ref()
+                .is_some_and(|it| !Ports::of(&it.rule).includes(&Ports::of(active)));
+            if is_exposed || has_left_port {
                 self.withdrawn.insert(id.clone());
             }
         }

@@ -75,13 +75,17 @@ impl Routes {
     }
 
     /// Whether the handshake for this name asks the client for a certificate.
-    pub(crate) fn asks_for_certificate(&self, name: Option<&str>) -> bool {
-        self.protection.asking.asks(name)
+    pub(crate) fn asks_for_certificate(&self, port: Option<&str>, name: Option<&str>) -> bool {
+        self.protection.asking.asks(port, name)
     }
 
     /// The CAs that this handshake names.
-    pub(crate) fn client_authority_names(&self, name: Option<&str>) -> Vec<Arc<[u8]>> {
-        self.protection.asking.authority_names(name)
+    pub(crate) fn client_authority_names(
+        &self,
+        port: Option<&str>,
+        name: Option<&str>,
+    ) -> Vec<Arc<[u8]>> {
+        self.protection.asking.authority_names(port, name)
     }
 
     /// What takes a request whose host has these sites: the rule that matches, with what they say, or they

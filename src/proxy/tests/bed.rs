@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tradewind_model::ids::{RuleId, Version};
 use tradewind_model::moment::WallTime;
 use tradewind_model::network::Network;
+use tradewind_model::rule::ports::{DEFAULT_PORT, NamedPort};
 use tradewind_model::rule::{Action, Alternative, Redirect, Rule, Scheme, Target, TargetAddress};
 use tradewind_model::samples;
 use tradewind_platform::net::sockets::{Inherited, Sockets};
@@ -51,6 +52,8 @@ pub(super) struct Bed {
 pub(super) struct Setup {
     /// Traffic threads, unless `http3` says how many.
     pub(super) threads: usize,
+    /// Named ports, as `--port` has them.
+    pub(super) ports: &'static [&'static str],
     pub(super) bounds: Bounds,
     pub(super) distance: Option<Distance>,
     pub(super) access_log: Option<Arc<AccessLog>>,
@@ -101,10 +104,19 @@ fn any_port(threads: usize) -> Sockets {
     Sockets::open(&[any], threads, &mut Inherited::default()).unwrap()
 }
 
+fn add_ports(sockets: &mut Sockets, ports: &[&str]) {
+    let ports = Vec::from_iter(ports.iter().map(|text| NamedPort::parse(text).unwrap()));
+    let more = Sockets::open_with_ports(&[], &ports, sockets.rows.len(), &mut Inherited::default())
+        .unwrap();
+    sockets.named = more.named;
+    sockets.rows.iter_mut().zip(more.rows).for_each(|(row, more)| row.extend(more));
+}
+
 impl Default for Setup {
     fn default() -> Self {
         Setup {
             threads: 1,
+            ports: &[],
             // Most tests decide themselves what each request to a target gets.
             bounds: Bounds { stale_after_failure: Duration::ZERO, ..Bounds::default() },
             distance: None,
@@ -154,10 +166,11 @@ impl Bed {
             state.serve_as_relay();
         }
         let clock = Clock::new();
-        let (sockets, http3) = match setup.http3 {
+        let (mut sockets, http3) = match setup.http3 {
             Some(http3) => http3.open(),
             None => (any_port(setup.threads), None),
         };
+        add_ports(&mut sockets, setup.ports);
         let addresses = sockets.addresses.clone();
         let mut relaying = setup.relaying;
         if !relaying.listen.is_empty() {
@@ -230,7 +243,13 @@ impl Bed {
     }
 
     pub(super) fn client(&self) -> TcpStream {
-        let stream = TcpStream::connect(self.proxy.addresses()[0]).unwrap();
+        self.client_at(DEFAULT_PORT)
+    }
+
+    pub(super) fn client_at(&self, port: &str) -> TcpStream {
+        let named = self.proxy.named_ports().iter().find(|it| it.name == port);
+        let stream =
+            TcpStream::connect(named.map_or(self.proxy.addresses()[0], |it| it.address)).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         stream
     }

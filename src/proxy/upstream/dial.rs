@@ -193,6 +193,9 @@ impl Dialer {
             // Another machine may have the address in this region.
             return Err(Failure::AddressRefused);
         }
+        if endpoint.is_passed && self.resolver.is_traffic_port(address) {
+            return Err(Failure::AddressRefused);
+        }
         let (ip, begun) = (address.ip(), Instant::now());
         let mut attempt = Attempt { replica: endpoint.replica.as_deref(), ip, begun };
         if let Some(delay) = distance {

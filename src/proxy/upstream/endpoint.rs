@@ -44,7 +44,7 @@ pub struct Endpoint {
     pub(crate) is_relay: bool,
     /// Whether connections begin with a PROXY header. Only for health checks, which share none.
     pub(crate) announces: bool,
-    /// Whether its connections carry a client's own TLS.
+    /// Whether its connections carry a client's own bytes.
     pub(crate) is_passed: bool,
     /// No part of the identity.
     pub learned: Arc<Learned>,
@@ -280,7 +280,7 @@ impl Endpoint {
 
     /// The name that the target's certificate must cover.
     pub(crate) fn name(&self) -> &str {
-        self.fixed_name().unwrap_or(&self.address.host)
+        self.fixed_name().unwrap_or(self.address.host())
     }
 
     fn fixed_name(&self) -> Option<&str> {

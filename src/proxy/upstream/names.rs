@@ -82,7 +82,7 @@ impl NameChanges {
 
 impl Name {
     pub(crate) fn key_of(address: &TargetAddress) -> NameKey {
-        (address.host.as_str().into(), address.port)
+        (address.host().into(), address.port)
     }
 
     pub(crate) fn new(key: NameKey, changes: Arc<NameChanges>) -> Arc<Name> {

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,8 +45,8 @@ pub type LocalTargets = Arc<ArcSwap<BTreeSet<SocketAddr>>>;
 pub(crate) struct Resolver {
     policy: Arc<AddressPolicy>,
     query: Query,
-    /// Where this node listens for TLS.
-    own_tls: Vec<SocketAddr>,
+    /// Where this node listens for clients and for other nodes.
+    traffic_ports: Vec<SocketAddr>,
 }
 
 /// A function that resolves a name.
@@ -85,6 +85,18 @@ fn leads_to(listeners: &[SocketAddr], stream: &TcpStream, port: u16) -> bool {
     })
 }
 
+/// Asks the routing table, and sends nothing: the source for an address of this machine is that address.
+fn is_this_machine(address: SocketAddr) -> bool {
+    let any: IpAddr =
+        if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let source = || {
+        let socket = UdpSocket::bind((any, 0))?;
+        socket.connect(address)?;
+        socket.local_addr()
+    };
+    address.ip().is_loopback() || source().is_ok_and(|source| source.ip() == address.ip())
+}
+
 /// Keys are fetched only from addresses that a target may have, also after a redirect.
 impl AddressFilter for AddressPolicy {
     fn allows(&self, address: SocketAddr) -> bool {
@@ -94,12 +106,12 @@ impl AddressFilter for AddressPolicy {
 
 impl Resolver {
     pub(crate) fn new(policy: Arc<AddressPolicy>) -> Resolver {
-        Resolver { policy, query: |name| Box::pin(system_query(name)), own_tls: Vec::new() }
+        Resolver { policy, query: |name| Box::pin(system_query(name)), traffic_ports: Vec::new() }
     }
 
-    /// The resolver of a node that listens for TLS at these addresses.
-    pub(crate) fn with_own_tls(self, own_tls: Vec<SocketAddr>) -> Resolver {
-        Resolver { own_tls, ..self }
+    /// The resolver of a node that takes traffic at these addresses.
+    pub(crate) fn with_traffic_ports(self, traffic_ports: Vec<SocketAddr>) -> Resolver {
+        Resolver { traffic_ports, ..self }
     }
 
     /// A resolver that uses `query` instead of the system's one.
@@ -108,12 +120,19 @@ impl Resolver {
         Resolver { query, ..self }
     }
 
-    /// Whether a new connection leads back to a control port of this node. One that is passed through must
-    /// not lead to the node's TLS port either, because it has no `Via` header that would end the loop.
+    /// Whether a new connection leads back to a control port of this node.
     pub(crate) fn refuses(&self, stream: &TcpStream, to: &Endpoint) -> bool {
-        let port = to.address.port;
-        leads_to(&self.policy.own, stream, port)
-            || to.is_passed && leads_to(&self.own_tls, stream, port)
+        leads_to(&self.policy.own, stream, to.address.port)
+    }
+
+    /// Whether this is a traffic port of this node. A connection that is passed through has no `Via` header
+    /// that would end such a loop, and a TCP port continues the loop as soon as it accepts.
+    pub(crate) fn is_traffic_port(&self, address: SocketAddr) -> bool {
+        let ip = address.ip().to_canonical();
+        self.traffic_ports.iter().filter(|own| own.port() == address.port()).any(|own| {
+            own.ip().to_canonical() == ip
+                || own.ip().is_unspecified() && is_this_machine(SocketAddr::new(ip, own.port()))
+        })
     }
 
     /// The allowed addresses of an endpoint, in the order in which to try them.

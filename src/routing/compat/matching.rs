@@ -38,7 +38,17 @@ pub type Asked<'a> = MatchInput<'a>;
 impl<'a> MatchInput<'a> {
     fn current(&self) -> matcher::MatchInput<'a> {
         let MatchInput { scheme, host, method, path, query, client, headers } = *self;
-        matcher::MatchInput { scheme, host, method, path, query, client, peer: None, headers }
+        matcher::MatchInput {
+            scheme,
+            host,
+            method,
+            path,
+            query,
+            client,
+            peer: None,
+            headers,
+            port: None,
+        }
     }
 }
 
@@ -64,6 +74,11 @@ pub fn rejected<'t, 'h, T: 't>(
 }
 
 impl<T> Table<T> {
+    /// The sites of a host at the ordinary ports, the most specific one first.
+    pub fn sites(&self, host: &str) -> Vec<&Arc<Route<T>>> {
+        self.sites_at(None, host)
+    }
+
     /// The rule that takes a request.
     pub fn find<'t, 'h>(
         &'t self,

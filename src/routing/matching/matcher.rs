@@ -33,6 +33,8 @@ pub struct MatchInput<'a> {
     pub peer: Option<IpAddr>,
     /// All headers, for conditions on parts of their texts.
     pub headers: Option<&'a HeaderMap>,
+    /// The named port at which it has arrived.
+    pub port: Option<&'a str>,
 }
 
 impl<'a> MatchInput<'a> {

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use tradewind_model::ids::RuleId;
 use tradewind_model::network::Party;
+use tradewind_model::rule::passthrough::Passthrough;
+use tradewind_model::rule::ports::Ports;
 use tradewind_model::rule::{Action, Alternative, HostPattern, PathMatch, Rule};
 
 use super::condition::{FurtherMatcher, Unmet};
@@ -58,6 +60,18 @@ pub fn rejected<'t, 'h, T: 't>(
     });
     let mut rejected: Vec<Rejected> = others
         .filter_map(|route| {
+            let ports = Ports::of(&route.rule);
+            if !ports.has(request.port) {
+                let why = format!(
+                    "it applies only at other ports: {}",
+                    Vec::from_iter(ports.names()).join(", ")
+                );
+                // A TCP rule without hosts would be named for every request.
+                let is_near =
+                    !Passthrough::takes_whole_ports(&route.rule) && !request.host.is_empty();
+                return is_near
+                    .then(|| Rejected { rule: route.id.clone(), why: Mismatch::Further(why) });
+            }
             let alternatives = route.rule.alternatives.iter().enumerate();
             let why = alternatives.map(|(index, alternative)| {
                 let is_path = takes_path(route, index, alternative, request.path);

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
 use tradewind_model::rule::passthrough::Passthrough;
+use tradewind_model::rule::ports::Ports;
 use tradewind_model::rule::{Action, Alternative, HostPattern, NodeSelector, PathMatch, Rule};
 
 /// The conditions of all rules, kept up to date with them.
@@ -40,7 +41,7 @@ struct Holder {
     home: Option<Arc<str>>,
 }
 
-/// One host pattern and one alternative of a rule.
+/// One port, one host pattern and one alternative of a rule.
 #[derive(Clone, Debug)]
 struct Condition {
     hash: ConditionHash,
@@ -48,7 +49,7 @@ struct Condition {
     before: Vec<ConditionHash>,
 }
 
-/// A hash of a host pattern, a path and further conditions.
+/// A hash of a port, a host pattern, a path and further conditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct ConditionHash([u8; 16]);
 
@@ -72,9 +73,12 @@ impl Shadowing {
             [] => vec![None],
             hosts => hosts.iter().map(Some).collect(),
         };
-        let each_host =
-            |alternative| hosts.iter().map(move |host| Condition::of(*host, alternative));
-        let conditions: Vec<Condition> = rule.alternatives.iter().flat_map(each_host).collect();
+        let mut conditions = Vec::new();
+        for port in Ports::of(rule).names() {
+            for alternative in &rule.alternatives {
+                conditions.extend(hosts.iter().map(|host| Condition::of(port, *host, alternative)));
+            }
+        }
         let partial = rule.nodes != NodeSelector::default();
         let home = rule.home.as_ref().map(|home| home.region.clone());
         let holder = Holder { partial, created, id: id.clone(), home };
@@ -141,24 +145,25 @@ impl Shadowing {
 }
 
 impl Condition {
-    fn of(host: Option<&HostPattern>, alternative: &Alternative) -> Condition {
+    fn of(port: &str, host: Option<&HostPattern>, alternative: &Alternative) -> Condition {
         let path = alternative.path.as_ref();
         let before = match path {
             Some(PathMatch::Regex(pattern)) => {
                 let covering = covering(pattern);
                 covering
                     .iter()
-                    .map(|path| ConditionHash::of(host, Some(path), &Alternative::default()))
+                    .map(|path| ConditionHash::of(port, host, Some(path), &Alternative::default()))
                     .collect()
             }
             _ => Vec::new(),
         };
-        Condition { hash: ConditionHash::of(host, path, alternative), before }
+        Condition { hash: ConditionHash::of(port, host, path, alternative), before }
     }
 }
 
 impl ConditionHash {
     fn of(
+        port: &str,
         host: Option<&HostPattern>,
         path: Option<&PathMatch>,
         further: &Alternative,
@@ -169,6 +174,7 @@ impl ConditionHash {
             hash.update(&(text.len() as u64).to_le_bytes());
             hash.update(text.as_bytes());
         };
+        part(0, port);
         match host {
             None => {}
             Some(HostPattern::Exact(name)) => part(1, name),

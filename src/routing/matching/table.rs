@@ -33,9 +33,11 @@ mod bucket;
 mod expressions;
 pub mod guards;
 mod hosts;
+mod port_rules;
 mod readiness;
 mod trie;
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -43,10 +45,12 @@ use regex_automata::meta::Regex;
 use tradewind_model::ids::RuleId;
 use tradewind_model::limits::REGEX_NODE_BYTES;
 use tradewind_model::moment::WallTime;
-use tradewind_model::rule::passthrough::Passthrough;
+use tradewind_model::rule::passthrough::{Carried, Passthrough};
+use tradewind_model::rule::ports::{DEFAULT_PORT, Ports};
 use tradewind_model::rule::{Action, PathMatch, Rule};
 
 use self::hosts::Hosts;
+use self::port_rules::PortRules;
 use self::readiness::ReadinessRules;
 use self::trie::Seed;
 use super::captures::{Captured, Capturing};
@@ -60,20 +64,13 @@ use super::required_text::{self, Requirement};
 #[derive(Debug)]
 pub struct Table<T> {
     routes: OrdMap<RuleId, Arc<Route<T>>>,
-    hosts: Hosts<T>,
+    ordinary: PortRules<T>,
+    // Behind pointers, so that a change copies only the rules of its own ports.
+    named: OrdMap<String, Arc<PortRules<T>>>,
+    // The sites and the maintenance that name no port.
+    everywhere: PortRules<T>,
     seed: Seed,
-    // Rules that take precedence over all others.
     readiness: ReadinessRules<T>,
-    // How many rules `maintenance` has: as a rule none, and then it costs no look-up.
-    maintained: usize,
-    // Rules that take precedence over all in `hosts`.
-    maintenance: Hosts<T>,
-    // The same for sites, which take no request.
-    sited: usize,
-    sites: Hosts<T>,
-    // The same for rules with `passthrough`, which take everything over TLS for their hosts.
-    passed: usize,
-    passing: Hosts<T>,
     regex_sizes: RegexSizes,
 }
 
@@ -218,15 +215,11 @@ impl<T> Table<T> {
     pub fn new(seed: u64) -> Table<T> {
         Table {
             routes: OrdMap::new(),
-            hosts: Hosts::default(),
+            ordinary: PortRules::default(),
+            named: OrdMap::new(),
+            everywhere: PortRules::default(),
             seed: Seed::new(seed),
             readiness: ReadinessRules::default(),
-            maintained: 0,
-            maintenance: Hosts::default(),
-            sited: 0,
-            sites: Hosts::default(),
-            passed: 0,
-            passing: Hosts::default(),
             regex_sizes: RegexSizes::new(REGEX_NODE_BYTES),
         }
     }
@@ -254,9 +247,6 @@ impl<T> Table<T> {
         self.regex_sizes.set(&route.id, route.regex_bytes());
         self.change_hosts(&route, Hosts::insert);
         self.readiness.insert(&route);
-        self.maintained += usize::from(route.is_maintenance());
-        self.sited += usize::from(route.is_site());
-        self.passed += usize::from(Passthrough::of(&route.rule).is_some());
         self.routes.insert(route.id.clone(), route);
     }
 
@@ -266,9 +256,6 @@ impl<T> Table<T> {
         self.regex_sizes.set(id, 0);
         self.change_hosts(&route, Hosts::remove);
         self.readiness.remove(id);
-        self.maintained -= usize::from(route.is_maintenance());
-        self.sited -= usize::from(route.is_site());
-        self.passed -= usize::from(Passthrough::of(&route.rule).is_some());
         Some(route)
     }
 
@@ -332,51 +319,81 @@ impl<T> Table<T> {
         meets: &impl Fn(&Route<T>, usize) -> bool,
         wanted: &impl Fn(&Matched<'t, T>) -> bool,
     ) -> Option<Matched<'t, T>> {
-        if self.readiness.may_match(request.path) {
-            let found = self.readiness.hosts.find(self.seed, request, meets, wanted);
-            if found.is_some() {
+        let find = |rules: &'t Hosts<T>| {
+            if rules.is_empty() { None } else { rules.find(self.seed, request, meets, wanted) }
+        };
+        let Some(rules) = self.at(request.port) else { return find(&self.everywhere.maintenance) };
+        if self.readiness.may_match(request.path)
+            && let found @ Some(_) = find(&rules.ready)
+        {
+            return found;
+        }
+        for maintenance in [&rules.maintenance, &self.everywhere.maintenance] {
+            if let found @ Some(_) = find(maintenance) {
                 return found;
             }
         }
-        if self.maintained > 0 {
-            let found = self.maintenance.find(self.seed, request, meets, wanted);
-            if found.is_some() {
-                return found;
+        if rules.takes_connections() {
+            let server_name = (request.scheme == "https").then_some(request.host);
+            if let Some(route) = rules.for_connection(self.seed, server_name) {
+                return Some(Matched { route, alternative: 0, prefix: None }).filter(wanted);
             }
         }
-        if self.passes(request.host) && request.scheme == "https" {
-            return self.passing.find(self.seed, request, meets, wanted);
-        }
-        self.hosts.find(self.seed, request, meets, wanted)
+        rules.hosts.find(self.seed, request, meets, wanted)
     }
 
-    /// Whether any rule has `passthrough`.
+    /// Whether any rule of this port has `passthrough` or `tcp`.
     #[cfg_attr(not(doc), doc(hidden))]
-    pub fn has_passthrough(&self) -> bool {
-        self.passed > 0
+    pub fn takes_connections(&self, port: Option<&str>) -> bool {
+        self.at(port).is_some_and(PortRules::takes_connections)
     }
 
-    /// Whether TLS for this host is passed through: no rule for HTTPS has a more specific pattern for it.
+    /// The settings of the rule that takes a whole connection; none if that carries HTTP.
     #[cfg_attr(not(doc), doc(hidden))]
-    pub fn passes(&self, host: &str) -> bool {
-        let passing = if self.passed > 0 { self.passing.specificity(self.seed, host) } else { 0 };
-        passing > 0 && passing >= self.hosts.specificity(self.seed, host)
+    pub fn passthrough(
+        &self,
+        port: Option<&str>,
+        server_name: Option<&str>,
+    ) -> Option<&Passthrough> {
+        let rules = self.at(port).filter(|rules| rules.takes_connections())?;
+        Passthrough::of(&rules.for_connection(self.seed, server_name)?.rule)
+    }
+
+    /// Whether a node leaves TLS for this host to a target.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn passes(&self, port: Option<&str>, host: &str) -> bool {
+        self.passthrough(port, Some(host)).is_some_and(|it| it.carried != Carried::TerminatedTls)
     }
 
     /// The sites of a host, the most specific one first. Of several for one pattern it returns the
-    /// oldest; of the others only the protection applies.
-    pub fn sites(&self, host: &str) -> Vec<&Arc<Route<T>>> {
-        if self.sited == 0 { Vec::new() } else { self.sites.levels(self.seed, host) }
+    /// oldest; of the others only the protection applies. A site that names the port is more specific than
+    /// one with the same pattern for every port.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn sites_at(&self, port: Option<&str>, host: &str) -> Vec<&Arc<Route<T>>> {
+        let common = &self.everywhere.sites;
+        let mut sites = if common.is_empty() { Vec::new() } else { common.levels(self.seed, host) };
+        if let Some(rules) = self.at(port).filter(|rules| !rules.sites.is_empty()) {
+            sites.splice(..0, rules.sites.levels(self.seed, host));
+            sites.sort_by_key(|site| Reverse(guards::host_order(&site.rule, host)));
+        }
+        sites
     }
 
     /// Pairs of rules that only age and id tell apart where both match.
     pub fn conflicts(&self) -> Vec<(RuleId, RuleId)> {
-        let ties = self.maintenance.ties().chain(self.sites.ties()).chain(self.hosts.ties());
-        let mut pairs: Vec<_> =
-            ties.chain(self.passing.ties()).chain(self.readiness.hosts.ties()).collect();
+        let ports = self.named.values().map(Arc::as_ref).chain([&self.ordinary, &self.everywhere]);
+        let mut pairs: Vec<_> = ports.flat_map(PortRules::ties).collect();
         pairs.sort();
         pairs.dedup();
         pairs
+    }
+
+    #[inline]
+    fn at(&self, port: Option<&str>) -> Option<&PortRules<T>> {
+        match port {
+            None | Some(DEFAULT_PORT) => Some(&self.ordinary),
+            Some(name) => self.named.get(name).map(Arc::as_ref),
+        }
     }
 
     fn change_hosts(
@@ -384,31 +401,30 @@ impl<T> Table<T> {
         route: &Arc<Route<T>>,
         change: impl Fn(&mut Hosts<T>, Seed, &Arc<Route<T>>),
     ) {
-        let hosts = match route.rule.action {
-            Action::Maintenance(_) => &mut self.maintenance,
-            Action::Site => &mut self.sites,
-            Action::Ready(_) => &mut self.readiness.hosts,
-            Action::Drain(_) | Action::Pool(_) => return,
-            _ if Passthrough::of(&route.rule).is_some() => &mut self.passing,
-            _ => &mut self.hosts,
+        let change_port = |rules: &mut PortRules<T>| {
+            if let Some(hosts) = rules.part_for(&route.rule) {
+                change(hosts, self.seed, route);
+            }
         };
-        change(hosts, self.seed, route);
+        let ports = Ports::of(&route.rule);
+        if ports == Ports::Every {
+            change_port(&mut self.everywhere);
+        }
+        for name in ports.names() {
+            if name == DEFAULT_PORT {
+                change_port(&mut self.ordinary);
+                continue;
+            }
+            let mut rules = self.named.remove(name).unwrap_or_default();
+            change_port(Arc::make_mut(&mut rules));
+            if !rules.is_empty() {
+                self.named.insert(name.to_owned(), rules);
+            }
+        }
     }
 }
 
-impl_clone!(Table {
-    routes,
-    hosts,
-    seed,
-    readiness,
-    maintained,
-    maintenance,
-    sited,
-    sites,
-    passed,
-    passing,
-    regex_sizes
-});
+impl_clone!(Table { routes, ordinary, named, everywhere, seed, readiness, regex_sizes });
 
 #[cfg(test)]
 mod tests;

@@ -3,6 +3,7 @@
 //! A node sees only the address of the client and the server name of such a connection.
 
 use tradewind_model::rule::condition::FurtherConditions;
+use tradewind_model::rule::passthrough::Carried;
 use tradewind_model::rule::{Alternative, Filter, PathMatch};
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_routing::matching::protection::conditions::{
@@ -18,7 +19,9 @@ pub struct ConnectionCheck {
     /// The name of the filter.
     pub name: &'static str,
     /// Whether the filter needs a request. A site's filter then closes the connections that it may refuse.
-    pub needs_request: bool,
+    needs_request: bool,
+    /// Whether a handshake with the node is enough in place of a request.
+    decides_on_handshakes: bool,
     /// Whether it keeps clients out, unlike a rate limit or an optional certificate.
     pub is_lock: bool,
     when: ProtectingConditions,
@@ -45,6 +48,7 @@ impl ConnectionCheck {
             name,
             is_lock: name != rate_limit::KIND.name && !is_optional,
             needs_request: !decides_on_connections(filter),
+            decides_on_handshakes: decides_on_handshakes(filter),
             when: possibly(when),
             allowed,
             denied,
@@ -59,8 +63,9 @@ impl ConnectionCheck {
     }
 
     /// Whether a site with this filter closes the connection.
-    pub fn closes(&self, connection: &MatchInput<'_>) -> bool {
-        self.needs_request && self.may_refuse(connection)
+    pub fn closes(&self, connection: &MatchInput<'_>, carried: Carried) -> bool {
+        let is_applied = self.decides_on_handshakes && carried == Carried::TerminatedTls;
+        self.needs_request && !is_applied && self.may_refuse(connection)
     }
 }
 
@@ -100,6 +105,12 @@ pub(crate) fn decides_on_connections(filter: &Filter) -> bool {
     let Filter::Other(other) = settings else { return false };
     (describe(settings).0 == access::KIND.name || rate_limit::is_by_address(settings))
         && when.iter().chain(other.conditions()).all(is_about_connections)
+}
+
+/// Whether it is `clientCertificate`, and its conditions need no request.
+pub(crate) fn decides_on_handshakes(filter: &Filter) -> bool {
+    let (settings, when) = filter.parts();
+    settings.settings::<CertificateAuth>().is_some() && when.iter().all(is_about_connections)
 }
 
 fn is_about_connections(condition: &Alternative) -> bool {

@@ -69,12 +69,14 @@ pub(crate) enum AllowedIn {
     RulesWithTargets,
 }
 
-/// What a filter or a field does in a rule with `passthrough`, where nodes see no request.
+/// What a filter or a field does in a rule with `passthrough` or `tcp`, where nodes see no request.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum WithPassthrough {
     Applies,
     /// It applies if it needs only the client's address and the server name.
     ByAddress,
+    /// It applies where the node terminates TLS.
+    Handshake,
     /// It applies only to the rule's health checks.
     HealthChecks,
     Refused,

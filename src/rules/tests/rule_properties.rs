@@ -3,6 +3,8 @@
 //!
 //! proptest prints the seed of a failure and the smallest document that shows it.
 
+use std::collections::BTreeSet;
+
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;

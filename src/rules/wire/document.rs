@@ -4,7 +4,7 @@
 //! canonical (equal rules have equal bytes, whichever form they came in), and `decode_rule_data`
 //! of it gives `rule` again. No input makes this code panic.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message;
@@ -23,6 +23,7 @@ use crate::schema::section::{Section, pointer_to};
 use crate::schema::tree::Tree;
 use crate::schema::{hints, message, text};
 use crate::wire::included_files::{FileReader, include};
+use crate::wire::port_claims::{PortClaim, PortConflict};
 use crate::wire::rollout_proto;
 use crate::wire::rollout_proto::shown;
 use crate::wire::schema::{check_drain_id, read_data};
@@ -88,7 +89,7 @@ fn read_entries(
 ) -> Result<Vec<ParsedRule>, Problems> {
     let mut findings = Findings::default();
     let mut rules = Vec::new();
-    let mut ids = BTreeSet::new();
+    let mut pointers = BTreeMap::new();
     for mut entry in entries {
         let at = entry.id_pointer();
         let mut found = Findings::default();
@@ -98,11 +99,16 @@ fn read_entries(
             findings.absorb(if is_listed { explained(&entry, problems, state) } else { problems });
         }
         let Some(parsed) = parsed else { continue };
-        if !ids.insert(parsed.id.clone()) {
+        if pointers.insert(parsed.id.clone(), at.clone()).is_some() {
             let detail = format!("there is a rule {} in this text already", parsed.id);
             findings.note(&at, ProblemCode::Duplicate, detail);
         }
         rules.push(parsed);
+    }
+    let claims: Vec<_> = rules.iter().filter_map(|it| PortClaim::of(&it.id, &it.data)).collect();
+    for conflict in PortConflict::among(claims.iter()) {
+        let detail = format!("{conflict}; {}", PortConflict::REMEDY);
+        findings.note(&pointers[&conflict.other], ProblemCode::Conflict, detail);
     }
     findings.finish(Some(rules))
 }

@@ -15,6 +15,7 @@ use crate::schema::descriptor::rule_data;
 /// message that has several paths is listed under one. Settings are shown in this order.
 const TABLE: &[(u32, &str, &str, Inheritance, WithPassthrough)] = &[
     (0, "match.", "any", Never, Refused),
+    (17, "match.", "ports", Never, Applies),
     (1, "match.any[].", "clientAddress hostRegex headerText queryText not", Never, Refused),
     (12, "match.any[].", "peerAddress", Never, Refused),
     (12, "match.any[].not[].", "peerAddress", Never, Refused),

@@ -5,6 +5,7 @@
 
 use tradewind_model::limits::DOCUMENT_DEPTH;
 use tradewind_model::rule::extensions::VIA_FALLBACK;
+use tradewind_model::rule::target::TCP_PREFIX;
 use tradewind_model::rule::{NAME_OF_HOST, RULE_FORMAT};
 
 use super::document::decode_rule_data;
@@ -52,6 +53,7 @@ fn of_value(message: &str, field: &str, text: &str) -> Option<Feature> {
         ("RateLimit", "rate") if text.trim_end().ends_with("day") => feature(4, "a rate per day"),
         ("Target", "serverName") if text == NAME_OF_HOST => feature(10, "serverName: {host}"),
         ("Target", "via") if text == VIA_FALLBACK => feature(15, "via: fallback"),
+        ("Target", "url") if text.starts_with(TCP_PREFIX) => feature(17, "a target with tcp://"),
         _ => return None,
     })
 }

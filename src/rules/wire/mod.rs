@@ -14,6 +14,7 @@ pub mod lines;
 pub mod named_hosts;
 pub mod other_proxies;
 pub mod pools;
+pub mod port_claims;
 pub mod protection;
 pub mod readable_part;
 pub mod rollout_proto;

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use prost::Message;
 use tradewind_model::rule::HostPattern;
+use tradewind_model::rule::ports::DEFAULT_PORT;
 use tradewind_proto::v1 as proto;
 
 use super::rollout_proto;
@@ -22,6 +23,10 @@ pub struct NamedHosts {
     pub takes_precedence: bool,
     /// Whether it is a site, which takes no requests itself.
     pub is_site: bool,
+    /// Its `ports`, other than the ordinary ones.
+    pub ports: Vec<String>,
+    /// Whether it is a TCP rule without hosts, which shares its ports with no other rule.
+    pub takes_whole_ports: bool,
 }
 
 impl NamedHosts {
@@ -32,7 +37,9 @@ impl NamedHosts {
 
     fn of(version: &Bytes) -> NamedHosts {
         let Ok(data) = proto::RuleData::decode(&version[..]) else { return NamedHosts::default() };
-        let proto::Match { hosts, any } = data.r#match.unwrap_or_default();
+        let proto::Match { hosts, any, mut ports } = data.r#match.unwrap_or_default();
+        ports.retain(|name| name != DEFAULT_PORT);
+        let takes_whole_ports = hosts.is_empty() && data.filters.iter().any(|it| it.tcp.is_some());
         let patterns = hosts.iter().filter_map(|host| text::host_pattern(host).ok()).collect();
         let mut expressions = Vec::new();
         if hosts.is_empty() {
@@ -40,6 +47,13 @@ impl NamedHosts {
             expressions.extend(all.filter(|expression| !expression.is_empty()));
         }
         let takes_precedence = data.maintenance.is_some() || data.ready.is_some();
-        NamedHosts { patterns, expressions, takes_precedence, is_site: data.site.is_some() }
+        NamedHosts {
+            patterns,
+            expressions,
+            takes_precedence,
+            is_site: data.site.is_some(),
+            ports,
+            takes_whole_ports,
+        }
     }
 }

@@ -7,6 +7,7 @@ use tradewind_model::rule::NodeSelector;
 use tradewind_model::rule::outline::{
     Outline, OutlineReader, Protection, ProtectionKind, is_compared_differently,
 };
+use tradewind_model::rule::ports::Ports;
 use tradewind_proto::v1 as proto;
 
 use super::format::newest_feature;
@@ -39,7 +40,7 @@ impl OutlineReader for StoredRules {
         if decoded.pool.is_some() {
             return None;
         }
-        let hosts = decoded.r#match.unwrap_or_default().hosts;
+        let proto::Match { hosts, ports, .. } = decoded.r#match.unwrap_or_default();
         let nodes = decoded.nodes.unwrap_or_default();
         let auth_rule = |one: &proto::Filter| RuleId::parse(&one.forward_auth.as_ref()?.rule);
         let of_all_urls = decoded.filters.iter().filter(|one| applies_to_all_urls(one));
@@ -53,7 +54,7 @@ impl OutlineReader for StoredRules {
         let alternatives = rule.all("match").flat_map(|matching| matching.all("any"));
         let mut claims =
             decoded.filters.iter().flat_map(|one| &one.jwt).flat_map(|it| it.claims.keys());
-        Some(Outline {
+        let outline = Outline {
             hosts: hosts.iter().filter_map(|host| text::host_pattern(host).ok()).collect(),
             alternatives: alternatives.map(Encoded::copy).collect(),
             nodes: NodeSelector {
@@ -68,7 +69,8 @@ impl OutlineReader for StoredRules {
             auth_rules_of_all_urls: of_all_urls.filter_map(auth_rule).collect(),
             format: newest_feature(&data).format,
             newer_claim: claims.find(|claim| is_compared_differently(claim)).cloned(),
-        })
+        };
+        Some(outline.with_ports(&ports))
     }
 }
 
@@ -85,6 +87,21 @@ pub fn has_cache(data: &[u8]) -> bool {
 /// Whether one version of a rule has the filter `passthrough`.
 pub fn has_passthrough(data: &[u8]) -> bool {
     Encoded::rule(&shown(data)).all("filters").any(|filter| filter.has("passthrough"))
+}
+
+/// Whether one version of a rule has the filter `tcp`.
+pub fn has_tcp(data: &[u8]) -> bool {
+    Encoded::rule(&shown(data)).all("filters").any(|filter| filter.has("tcp"))
+}
+
+/// The ports at which one version of a rule applies.
+pub fn ports_of(data: &[u8]) -> Ports {
+    let data = shown(data);
+    let rule = Encoded::rule(&data);
+    let matching = rule.all("match").find(|matching| matching.has("ports"));
+    let names =
+        matching.and_then(|it| proto::Match::decode(it.bytes).ok()).unwrap_or_default().ports;
+    Ports::new(names, rule.has("site") || rule.has("maintenance"))
 }
 
 /// Whether one version of a rule has a condition `peerAddress`.
@@ -182,21 +199,22 @@ mod tests {
     use crate::wire::document::{rule_data_from_json, rules_from_yaml_or_json};
 
     proptest! {
-        /// Fails when a filter's `Effect` and its `FilterSettings::protects` disagree.
-        #[test]
-        fn an_outline_agrees_with_its_rule(document in any_rule()) {
-            let parsed = rule_data_from_json("a", &document).unwrap();
-            let (rule, outline) = (parsed.rule, StoredRules.outline(&parsed.data));
-            prop_assert_eq!(outline.is_none(), matches!(rule.action, Action::Pool(_)));
-            let outline = outline.unwrap_or_default();
-            let protecting = rule.filters.iter().filter(|one| one.parts().0.protects());
-            prop_assert_eq!(outline.protections.len(), protecting.count());
-            prop_assert_eq!(StoredRules.protects(&parsed.data), rule.protects());
-            prop_assert_eq!(outline.is_site, rule.action == Action::Site);
-            prop_assert_eq!(is_site(&parsed.data), outline.is_site);
-            prop_assert_eq!(outline.hosts, rule.hosts);
+            /// Fails when a filter's `Effect` and its `FilterSettings::protects` disagree.
+            #[test]
+            fn an_outline_agrees_with_its_rule(document in any_rule()) {
+                let parsed = rule_data_from_json("a", &document).unwrap();
+                let (rule, outline) = (parsed.rule, StoredRules.outline(&parsed.data));
+                prop_assert_eq!(outline.is_none(), matches!(rule.action, Action::Pool(_)));
+                let outline = outline.unwrap_or_default();
+                let protecting = rule.filters.iter().filter(|one| one.parts().0.protects());
+                prop_assert_eq!(outline.protections.len(), protecting.count());
+                prop_assert_eq!(StoredRules.protects(&parsed.data), rule.protects());
+                prop_assert_eq!(outline.is_site, rule.action == Action::Site);
+                prop_assert_eq!(is_site(&parsed.data), outline.is_site);
+                prop_assert_eq!(ports_of(&parsed.data), Ports::of(&rule));
+    prop_assert_eq!(outline.hosts, rule.hosts);
+            }
         }
-    }
 
     #[test]
     fn a_rate_limit_protects_unless_it_is_a_dry_run() {

@@ -7,8 +7,11 @@
 
 use std::collections::BTreeSet;
 
+use tradewind_model::rule::extensions::RuleExtensions;
+use tradewind_model::rule::ports::Ports;
 use tradewind_model::rule::{Action, Alternative, Filter, HostPattern, NodeSelector, Rule};
 
+use super::protection::ports_of;
 use super::schema::read_data;
 use super::unknown_fields::later_fields;
 use crate::filters::{KINDS, Kind};
@@ -24,7 +27,7 @@ const UNPROTECTING_FILTERS: std::ops::Range<u64> = 200..300;
 /// The readable part of a rule.
 #[derive(Debug)]
 pub struct ReadablePart {
-    /// A rule with its hosts, alternatives and nodes. It is a site or a maintenance rule if the real
+    /// A rule with its ports, hosts, alternatives and nodes. It is a site or a maintenance rule if the real
     /// one is, and has a fixed response otherwise.
     pub rule: Rule,
     /// Whether all of `match` was read.
@@ -55,6 +58,9 @@ impl ReadablePart {
             Some(exact) => (exact.hosts, exact.alternatives),
             None => (stored.hosts(), stored.alternatives("/match/any")),
         };
+        if let Ports::Named(ports) = ports_of(bytes) {
+            rule.filters.extend(RuleExtensions { ports, ..RuleExtensions::NONE }.into_entry());
+        }
         let nodes = stored.part(&["nodes"]).and_then(read_part);
         rule.nodes = nodes.map_or_else(NodeSelector::default, |read| read.nodes);
         rule.home = stored.part(&["home"]).and_then(read_part).and_then(|read| read.home);
@@ -72,6 +78,7 @@ impl ReadablePart {
             _ => 2,
         };
         self.is_exact
+            && Ports::of(&self.rule) == Ports::of(other)
             && self.rule.hosts == other.hosts
             && self.rule.alternatives == other.alternatives
             && kind(&self.rule) == kind(other)
@@ -152,7 +159,7 @@ impl Stored {
         // The key of a rate limit may use what `match` captures.
         let matching = self.tree.get("match").map(|matching| ("match", matching.clone()));
         let part = matching.into_iter().chain([("filters", Tree::List(entries))]);
-        read_part(part.collect()).map(|rule| rule.filters)
+        read_part(part.collect()).map(|rule| rule.listed_filters().cloned().collect())
     }
 
     fn list(&self, at: &str) -> &[Tree] {

@@ -63,6 +63,8 @@ fn node_status(follower: &Follower, seen: &Observation) -> proto::NodeStatus {
         report: follower.report.as_ref().map(|report| {
             let mut message = report.to_wire();
             message.keeps_drain = follower.keeps_drain();
+            message.ports =
+                follower.ports().unwrap_or_default().iter().map(ToString::to_string).collect();
             if follower.is_contested(now) {
                 let own = std::mem::take(&mut message.alarm);
                 let between = if own.is_empty() { "" } else { "; " };

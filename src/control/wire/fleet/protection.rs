@@ -10,6 +10,7 @@ use tradewind_engine::protection::scope::{Scope, SiteIndex};
 use tradewind_engine::traffic::overview::Rules;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
+use tradewind_model::rule::ports::Ports;
 use tradewind_model::rule::{
     Action, Alternative, Filter, HostPattern, NodeSelector, PathMatch, Rule,
 };
@@ -38,6 +39,7 @@ pub struct SiteSummary {
 
 struct Site {
     rule: Rule,
+    ports: Ports,
     rules_affected: usize,
 }
 
@@ -46,22 +48,24 @@ impl SiteSummary {
     /// are read only if there is a site.
     pub fn new<'r>(
         sites: impl Iterator<Item = (WallTime, &'r RuleId, &'r Rule)>,
-        rules: impl Iterator<Item = impl Borrow<Scope>>,
+        rules: impl Iterator<Item = impl Borrow<(Scope, Ports)>>,
     ) -> SiteSummary {
         let mut listed: Vec<_> = sites.collect();
         if listed.is_empty() {
             return SiteSummary::default();
         }
-        listed.sort_by_key(|(created, id, _)| (*created, *id));
+        listed.sort_by_key(|(created, id, site)| (Ports::of(site) == Ports::Every, *created, *id));
         let scopes = || listed.iter().map(|(_, id, site)| ((*id).clone(), Scope::of(site)));
         let index = SiteIndex::new(scopes());
-        let oldest = oldest_sites(scopes());
-        let site = |rule: &Rule| Site { rule: rule.clone(), rules_affected: 0 };
+        let oldest = oldest_sites(scopes().zip(listed.iter().map(|(.., site)| Ports::of(site))));
+        let site =
+            |rule: &Rule| Site { rule: rule.clone(), ports: Ports::of(rule), rules_affected: 0 };
         let mut sites: BTreeMap<RuleId, Site> =
             listed.into_iter().map(|(_, id, rule)| (id.clone(), site(rule))).collect();
         for rule in rules {
-            for (id, _) in index.sites_of(rule.borrow()) {
-                if let Some(site) = sites.get_mut(id) {
+            let (scope, ports) = rule.borrow();
+            for (id, _) in index.sites_of(scope) {
+                if let Some(site) = sites.get_mut(id).filter(|site| site.ports.overlaps(ports)) {
                     site.rules_affected += 1;
                 }
             }
@@ -70,19 +74,27 @@ impl SiteSummary {
     }
 
     /// The sites that apply to some requests of a scope, the most specific and then the oldest one first.
-    pub fn sites_of(&self, scope: &Scope) -> Vec<(&RuleId, Extent)> {
+    pub fn sites_of(&self, scope: &Scope, ports: &Ports) -> Vec<(&RuleId, Extent)> {
         let oldest: BTreeSet<&RuleId> =
             self.oldest.sites_of(scope).into_iter().map(|(id, _)| id).collect();
         let extent = |id: &RuleId, site: &Scope| {
             if !oldest.contains(id) {
                 Extent::Protection
-            } else if self.oldest.covers(id, scope) && includes(&site.nodes, &scope.nodes) {
+            } else if self.oldest.covers(id, scope)
+                && includes(&site.nodes, &scope.nodes)
+                && self.sites[id].ports.includes(ports)
+            {
                 Extent::Whole
             } else {
                 Extent::Partial
             }
         };
-        self.index.sites_of(scope).into_iter().map(|(id, site)| (id, extent(id, site))).collect()
+        let sites = self
+            .index
+            .sites_of(scope)
+            .into_iter()
+            .filter(|(id, _)| self.sites[id].ports.overlaps(ports));
+        sites.map(|(id, site)| (id, extent(id, site))).collect()
     }
 
     /// Whether a site is for all hosts of a scope.
@@ -104,7 +116,7 @@ impl SiteSummary {
             let sites = match rule.action {
                 // These take no requests.
                 Action::Drain(_) | Action::Pool(_) | Action::Site => Vec::new(),
-                _ => self.sites_of(&scope),
+                _ => self.sites_of(&scope, &Ports::of(rule)),
             };
             // Maintenance responds before the protection of any site.
             if !matches!(rule.action, Action::Maintenance(_)) {
@@ -115,7 +127,13 @@ impl SiteSummary {
             let entry = |it: Applied<'_>| match it.level.checked_sub(1).map(|index| sites[index].0)
             {
                 None => entry(&it, id, true),
-                Some(site) => entry(&it, site, self.has_all_hosts(site, &scope)),
+                Some(site) => {
+                    let mut entry = entry(&it, site, self.has_all_hosts(site, &scope));
+                    if !self.sites[site].ports.includes(&Ports::of(rule)) {
+                        entry.text.push_str(", at some of its ports");
+                    }
+                    entry
+                }
             };
             let applied = || applied_filters(&levels).filter(|it| can_match(it.filter, rule));
             let protecting = applied().filter(|it| it.filter.parts().0.protects());
@@ -130,13 +148,13 @@ impl SiteSummary {
 }
 
 /// Indexes sites, which come in the order of their age, without the host patterns that an older one has at
-/// all of their nodes.
-fn oldest_sites(sites: impl Iterator<Item = (RuleId, Scope)>) -> SiteIndex {
-    let mut taken: BTreeMap<Option<HostPattern>, Vec<NodeSelector>> = BTreeMap::new();
-    SiteIndex::new(sites.filter_map(|(id, site)| {
+/// all of their nodes and at the same ports.
+fn oldest_sites(sites: impl Iterator<Item = ((RuleId, Scope), Ports)>) -> SiteIndex {
+    let mut taken: BTreeMap<(Option<HostPattern>, Ports), Vec<NodeSelector>> = BTreeMap::new();
+    SiteIndex::new(sites.filter_map(|((id, site), ports)| {
         let mut own = Vec::new();
         for pattern in site.patterns() {
-            let older = taken.entry(pattern.cloned()).or_default();
+            let older = taken.entry((pattern.cloned(), ports.clone())).or_default();
             if !older.iter().any(|nodes| includes(nodes, &site.nodes)) {
                 older.push(site.nodes.clone());
                 own.push(pattern.cloned());
@@ -241,13 +259,16 @@ mod tests {
 ";
         let parsed = rules_from_yaml_or_json(text).unwrap();
         let sites = (0..).zip(&parsed).map(|(created, it)| (WallTime(created), &it.id, &it.rule));
-        let summary = SiteSummary::new(sites, std::iter::empty::<Scope>());
+        let summary = SiteSummary::new(sites, std::iter::empty::<(Scope, Ports)>());
         let extents = |hosts: &[&str], region: Option<&str>| {
             let hosts = hosts.iter().map(|host| HostPattern::Exact(host.to_string())).collect();
             let regions = Vec::from_iter(region.map(str::to_owned));
             let scope = Scope { hosts, nodes: NodeSelector { regions, ..NodeSelector::default() } };
             Vec::from_iter(
-                summary.sites_of(&scope).iter().map(|(id, extent)| format!("{id} {extent:?}")),
+                summary
+                    .sites_of(&scope, &Ports::Ordinary)
+                    .iter()
+                    .map(|(id, extent)| format!("{id} {extent:?}")),
             )
         };
         assert_eq!(extents(&["a"], None), ["regional Partial", "older Whole", "newer Protection"]);
@@ -262,7 +283,10 @@ mod tests {
         let parsed = rules_from_yaml_or_json(RULES).unwrap();
         let sites = parsed.iter().filter(|it| it.rule.action == Action::Site);
         let scopes = parsed.iter().filter_map(|it| rule_scope(&it.data));
-        let summary = SiteSummary::new(sites.map(|it| (WallTime(1), &it.id, &it.rule)), scopes);
+        let summary = SiteSummary::new(
+            sites.map(|it| (WallTime(1), &it.id, &it.rule)),
+            scopes.map(|it| (it, Ports::Ordinary)),
+        );
         let rules: Rules = parsed
             .iter()
             .map(|it| (it.id.clone(), (Version::FIRST, Arc::new(it.rule.clone()))))

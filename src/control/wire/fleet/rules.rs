@@ -89,20 +89,18 @@ pub(super) fn rules(
             id: id.to_string(),
             version: version.get(),
             hosts: rule.hosts.iter().take(NAMES).map(HostPattern::text).collect(),
+            ports: RuleExtensions::of(rule).ports.clone(),
             paths: rule.alternatives.iter().filter_map(path).take(NAMES).collect(),
             action: action(rule).to_owned(),
             targets: used.take(NAMES).collect(),
             labels,
             figures,
+            redirect: redirect(rule),
             hedges: hedges(id, rule, facts),
             connections: connections.get(id).copied(),
             ..RuleEntry::default()
         };
         pools::add_to_row(&mut row, rule);
-        if let Action::Redirect(redirect) = &rule.action {
-            row.redirect =
-                Some(RedirectEntry { status: redirect.status, to: destination(redirect) });
-        }
         row
     });
     facts.selection.first_rules(listed)
@@ -111,6 +109,7 @@ pub(super) fn rules(
 /// What a search finds a rule by, in lower case. It has nothing that a reader may not see.
 pub fn search_text(id: &RuleId, rule: &Rule) -> String {
     let mut parts = vec![id.to_string(), action(rule).to_owned()];
+    parts.extend_from_slice(&RuleExtensions::of(rule).ports);
     parts.extend(rule.hosts.iter().map(HostPattern::text));
     parts.extend(rule.alternatives.iter().filter_map(path));
     parts.extend(rule.targets().iter().map(|target| target.address.to_string()));
@@ -196,6 +195,11 @@ fn action(rule: &Rule) -> &'static str {
         Action::Drain(_) => "drain",
         Action::Pool(_) => "pool",
     }
+}
+
+fn redirect(rule: &Rule) -> Option<RedirectEntry> {
+    let Action::Redirect(redirect) = &rule.action else { return None };
+    Some(RedirectEntry { status: redirect.status, to: destination(redirect) })
 }
 
 /// Where a redirect leads, with what it keeps of the request as in a `template`:

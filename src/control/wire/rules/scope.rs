@@ -1,6 +1,6 @@
 //! Reads the hosts and nodes of rules from their bytes, without validating them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use prost::Message;
@@ -9,7 +9,7 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::rule::NodeSelector;
 use tradewind_proto::v1 as proto;
 use tradewind_rules::schema::text;
-use tradewind_rules::wire::protection::newest;
+use tradewind_rules::wire::protection::{newest, ports_of};
 use tradewind_rules::wire::rollout_proto::{shown, versions};
 
 /// The scope of a site; `None` for other rules.
@@ -32,11 +32,15 @@ pub fn served_hosts(
 ) -> ServedHosts {
     let (mut replaced, mut remaining) = (Vec::new(), Vec::new());
     for (id, data) in held {
-        let scopes = if written.contains_key(&id) { &mut replaced } else { &mut remaining };
-        scopes.extend(versions(&data).iter().filter_map(|version| rule_scope(version)));
+        let rules = if written.contains_key(&id) { &mut replaced } else { &mut remaining };
+        rules.extend(versions(&data));
     }
-    remaining.extend(written.values().flatten().filter_map(|data| rule_scope(&newest(data))));
-    ServedHosts::new(replaced, remaining)
+    remaining.extend(written.values().flatten().map(|data| newest(data)));
+    // The rules of other ports get none of the requests that are left behind.
+    let changed: BTreeSet<_> = replaced.iter().map(|data| ports_of(data)).collect();
+    remaining.retain(|data| changed.iter().any(|ports| ports.overlaps(&ports_of(data))));
+    let scopes = |rules: Vec<Bytes>| rules.into_iter().filter_map(|data| rule_scope(&data));
+    ServedHosts::new(scopes(replaced), scopes(remaining))
 }
 
 fn decode(data: &[u8]) -> Option<proto::RuleData> {

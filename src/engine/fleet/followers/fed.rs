@@ -10,6 +10,7 @@ use tradewind_model::ledger::head::Position;
 use tradewind_model::moment::Moment;
 use tradewind_model::protocol::follow::{Path, RejectedRule};
 use tradewind_model::protocol::report_details::{NodeLinks, ReportDetails, SIGHTING_TTL, Sighting};
+use tradewind_model::rule::ports::NamedPort;
 
 use super::{Follower, Followers, StreamId};
 use crate::times::TIMES;
@@ -53,6 +54,7 @@ impl Followers {
         let Some(reporter) = self.on_stream(node, stream) else { return };
         reporter.keeps_drain = details.keeps_drain;
         reporter.balancer = details.balancer;
+        reporter.ports = Some(details.ports);
         if let Some(links) = details.links {
             reporter.links = Some((now, links));
         }
@@ -106,6 +108,12 @@ impl Follower {
     #[cfg_attr(not(doc), doc(hidden))]
     pub fn keeps_drain(&self) -> Option<bool> {
         self.keeps_drain
+    }
+
+    /// Its named ports; unknown before its first report.
+    #[cfg_attr(not(doc), doc(hidden))]
+    pub fn ports(&self) -> Option<&[NamedPort]> {
+        self.ports.as_deref()
     }
 
     /// The neighbours and targets that it reported last, and when that was.

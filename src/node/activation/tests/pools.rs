@@ -364,7 +364,7 @@ fn a_site_of_this_region_replaces_only_those_of_other_regions() {
     let mut node = Node::new("fra");
     node.write("a-iad", &format!("{site}, home: iad"));
     node.write("c-fra", &format!("{site}, home: fra"));
-    assert_eq!(node.routes().sites("shop.test")[0].id, id("c-fra"));
+    assert_eq!(node.routes().sites_at(None, "shop.test")[0].id, id("c-fra"));
     node.write("b-plain", site);
-    assert_eq!(node.routes().sites("shop.test")[0].id, id("b-plain"));
+    assert_eq!(node.routes().sites_at(None, "shop.test")[0].id, id("b-plain"));
 }

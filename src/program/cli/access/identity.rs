@@ -72,6 +72,10 @@ pub(crate) struct TokenArguments {
     /// without this flag, the token has no pools
     #[arg(long, value_name = "POOL")]
     pool: Vec<String>,
+    /// With --prefix or --host, the token's rules can name only these ports, such as ssh or 'spare-*'
+    /// (repeatable) [default: only the ordinary ports]
+    #[arg(long, value_name = "NAME")]
+    port: Vec<String>,
     /// How long the token is valid, up to a year
     #[arg(long, default_value = "90d")]
     valid: String,
@@ -80,7 +84,7 @@ pub(crate) struct TokenArguments {
     #[arg(long)]
     out: Option<PathBuf>,
     /// Print the token that commands use here, for curl, grpcurl or the dashboard
-    #[arg(long, conflicts_with_all = ["name", "out", "role", "prefix", "host", "pool", "valid"])]
+    #[arg(long, conflicts_with_all = ["name", "out", "role", "prefix", "host", "pool", "port", "valid"])]
     show: bool,
     #[command(flatten)]
     client: FleetArguments,
@@ -113,14 +117,23 @@ pub(crate) async fn join_token(arguments: JoinTokenArguments) -> Result<(), Fail
     }
     let valid_ms = millis(duration(valid.as_deref().unwrap_or("1h"))?);
     let (name, role, hosts) = (id.unwrap_or_default(), "node".into(), Vec::new());
-    let request =
-        TokenRequest { name, role, region, write, hosts, pools: Vec::new(), valid_ms, replace };
+    let request = TokenRequest {
+        name,
+        role,
+        region,
+        write,
+        hosts,
+        valid_ms,
+        replace,
+        ..TokenRequest::default()
+    };
     create(request, &client, None).await
 }
 
 /// `tradewind token`.
 pub(crate) async fn token(arguments: TokenArguments) -> Result<(), Failure> {
-    let TokenArguments { name, role, prefix, host, pool, valid, out, show, client } = arguments;
+    let TokenArguments { name, role, prefix, host, pool, port, valid, out, show, client } =
+        arguments;
     if show {
         let missing = || Failure::failed("commands use no token here").next(GET_A_TOKEN);
         let token = client.token()?.ok_or_else(missing)?;
@@ -153,6 +166,7 @@ pub(crate) async fn token(arguments: TokenArguments) -> Result<(), Failure> {
                 write: prefix,
                 hosts: host,
                 pools: pool,
+                ports: port,
                 valid_ms: millis(duration(&valid)?),
                 ..TokenRequest::default()
             };

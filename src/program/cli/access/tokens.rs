@@ -36,7 +36,8 @@ pub(super) fn json(tokens: &[TokenRow]) -> Value {
         json!({
             "serial": token.serial, "holder": token.holder, "role": token.role,
             "region": token.region, "prefixes": token.prefixes, "hosts": token.hosts,
-            "pools": token.pools, "networks": token.networks, "issuer": token.issuer,
+            "pools": token.pools, "ports": token.ports,
+            "networks": token.networks, "issuer": token.issuer,
             "expires": output::time(token.expires_ms), "state": token.state,
         })
     };
@@ -50,6 +51,7 @@ fn limits(token: &TokenRow) -> String {
         ("prefix", token.prefixes.join(", ")),
         ("host", token.hosts.join(", ")),
         ("pool", token.pools.join(", ")),
+        ("port", token.ports.join(", ")),
         ("from", token.networks.join(", ")),
     ];
     let given = limits.iter().filter(|(_, values)| !values.is_empty());

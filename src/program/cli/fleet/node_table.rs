@@ -29,6 +29,7 @@ const COLUMNS: &[Column] = &[
     }),
     ("VERSION", |node, _| node.program_version.clone()),
     ("RELAY", |node, _| node.relay_address.clone()),
+    ("PORTS", |_, report| report.ports.join(", ")),
 ];
 
 pub(super) fn table(nodes: &[&NodeStatus]) -> String {
@@ -66,6 +67,9 @@ pub(super) fn row_json(node: &NodeStatus) -> Value {
         "ruleFormat": node.rule_format,
         "relayAddress": node.relay_address,
     });
+    if !report.ports.is_empty() {
+        row["ports"] = json!(report.ports);
+    }
     if !node.group.is_empty() {
         row["group"] = json!(node.group);
     }

@@ -106,8 +106,9 @@ fn line(request: &Value) -> String {
     let cause = refusal(request).or_else(|| failure(request)).unwrap_or_default();
     let target = target(request).unwrap_or_default();
     let cache = request["cache"].as_str().map(|it| format!("[cache {it}] ")).unwrap_or_default();
+    let port = request["port"].as_str().map(|it| format!("[port {it}] ")).unwrap_or_default();
     let text = format!(
-        "{time} {node} {status} {ms:.0} ms {rule} {target}{cause}{cache}{method} {host}{path}"
+        "{time} {node} {status} {ms:.0} ms {rule} {port}{target}{cause}{cache}{method} {host}{path}"
     );
     one_line(&text).into_owned()
 }

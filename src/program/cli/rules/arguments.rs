@@ -160,8 +160,12 @@ pub(crate) enum RuleCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct ExplainArguments {
-    /// The request's URL
-    pub(crate) url: String,
+    /// The request's URL; a TCP connection has only --port
+    #[arg(required_unless_present = "port")]
+    pub(crate) url: Option<String>,
+    /// The name of the port at which it arrives [default: the ordinary ports]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) port: Option<String>,
     /// Its method
     #[arg(short = 'X', long, default_value = "GET")]
     pub(crate) method: String,

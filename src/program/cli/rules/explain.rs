@@ -27,14 +27,17 @@ const MAX_NAMED: usize = 5;
 /// `tradewind explain URL`.
 pub(crate) async fn run(arguments: &ExplainArguments) -> Result<(), Failure> {
     let node = arguments.client.any_node().await?;
-    let scheme = if arguments.url.contains("://") { "" } else { "http://" };
-    let url = encode(&format!("{scheme}{}", arguments.url));
-    let mut path = format!("/v1/explain?method={}&url={url}", encode(&arguments.method));
+    let url = arguments
+        .url
+        .clone()
+        .map(|url| if url.contains("://") { url } else { format!("http://{url}") });
+    let mut path = format!("/v1/explain?method={}", encode(&arguments.method));
     for header in &arguments.header {
         path.push_str(&format!("&header={}", encode(header)));
     }
-    for (name, address) in [("client", &arguments.from), ("peer", &arguments.peer)] {
-        path.extend(address.iter().map(|address| format!("&{name}={}", encode(address))));
+    let ExplainArguments { port, from, peer, .. } = arguments;
+    for (name, value) in [("url", &url), ("port", port), ("client", from), ("peer", peer)] {
+        path.extend(value.iter().map(|value| format!("&{name}={}", encode(value))));
     }
     let json = node.get(&path).await?;
     let format = arguments.client.fleet.output;

@@ -169,11 +169,15 @@ fn summary(data: &Value) -> (String, String) {
     let own = ["redirect", "respond", "maintenance", "site", "ready", "drain"]
         .into_iter()
         .find(|it| !data[it].is_null());
-    let requests = match (data["pool"]["name"].as_str(), data["home"].as_str()) {
+    let mut requests = match (data["pool"]["name"].as_str(), data["home"].as_str()) {
         (Some(pool), _) => format!("pool {pool}"),
         (None, Some(home)) => format!("{}{} (home {home})", first(hosts), path.unwrap_or_default()),
         (None, None) => format!("{}{}", first(hosts), path.unwrap_or_default()),
     };
+    let ports: Vec<&str> = list(&data["match"]["ports"]).iter().filter_map(Value::as_str).collect();
+    if !ports.is_empty() {
+        requests = format!("{requests} at port {}", first(ports)).trim_start().to_owned();
+    }
     (requests, own.map_or_else(|| first(targets.collect()), status))
 }
 

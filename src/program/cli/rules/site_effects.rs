@@ -8,7 +8,7 @@ use tradewind_control::wire::rules::scope::{rule_scope, site_scope};
 use tradewind_engine::protection::scope::{Scope, SiteIndex};
 use tradewind_model::ids::RuleId;
 use tradewind_model::text::plural::plural;
-use tradewind_rules::wire::protection::is_site;
+use tradewind_rules::wire::protection::{is_site, ports_of};
 
 use crate::console::output::{Format, say};
 
@@ -138,7 +138,9 @@ fn effects(ids: &[&RuleId], rules: &BTreeMap<&RuleId, &Bytes>) -> BTreeMap<RuleI
     let index = SiteIndex::new(sites);
     for (rule, scope) in &scopes {
         for (site, _) in index.sites_of(scope) {
-            if let Some(effect) = effects.get_mut(site) {
+            if let Some(effect) = effects.get_mut(site)
+                && ports_of(rules[site]).overlaps(&ports_of(rules[*rule]))
+            {
                 effect.rules.push(rule.to_string());
             }
         }

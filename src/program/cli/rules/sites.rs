@@ -7,6 +7,7 @@ use tradewind_control::wire::fleet::protection::SiteSummary;
 use tradewind_engine::protection::scope::Scope;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
+use tradewind_model::rule::ports::Ports;
 use tradewind_model::rule::{Action, HostPattern};
 use tradewind_rules::filters::applied::Extent;
 use tradewind_rules::wire::combined_settings::{Level, Setting, combined};
@@ -28,7 +29,7 @@ pub(super) async fn show_effective(
     let all = client.list("").await?;
     let sites = sites(&all);
     let listed = sites.iter().map(|(id, (created, site))| (*created, id, &*site.rule));
-    let summary = SiteSummary::new(listed, std::iter::empty::<Scope>());
+    let summary = SiteSummary::new(listed, std::iter::empty::<(Scope, Ports)>());
     let own = level(&rule).ok_or_else(|| Failure::failed(format!("{id} cannot be read")))?;
     let decoded = own.rule.clone();
     let targets = pools::effective_targets(&decoded, &all);
@@ -40,7 +41,7 @@ pub(super) async fn show_effective(
     for pattern in Scope::of(&decoded).patterns() {
         let name = pattern.map_or_else(|| "any host".to_owned(), HostPattern::text);
         let scope = Scope { hosts: Vec::from_iter(pattern.cloned()), nodes: decoded.nodes.clone() };
-        let mut of_host = summary.sites_of(&scope);
+        let mut of_host = summary.sites_of(&scope, &Ports::of(&decoded));
         of_host.retain(|(id, _)| summary.has_all_hosts(id, &scope));
         of_host.sort_by_key(|(_, extent)| *extent == Extent::Protection);
         let of_host =

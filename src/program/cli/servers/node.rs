@@ -62,7 +62,8 @@ pub(crate) fn run(arguments: NodeArguments) -> Result<(), Failure> {
             started = start(options, admission, passed, arguments.hand_over) => started?,
         };
         tracing::info!(
-            traffic = ?running.traffic_addrs(), peer = %running.peer_addr(), "the node is up"
+            traffic = ?running.traffic_addrs(), peer = %running.peer_addr(),
+            ports = running.named_ports(), "the node is up"
         );
         if let Some(before) = before
             && let Err(error) = before.replaced()

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use tradewind_model::network::Network;
+use tradewind_model::rule::ports::NamedPort;
 use tradewind_node::{HttpsRedirect, NodeLimits, TrafficOptions};
 use tradewind_platform::telemetry::request_metrics::MetricOptions;
 use tradewind_platform::tls::client::KeyExchange;
@@ -29,6 +30,12 @@ pub(crate) struct TrafficArguments {
         value_parser = listener
     )]
     listen_tls: Vec<SocketAddr>,
+    /// A port that serves only the rules with its name in match.ports, such as ssh=:2222 (repeatable).
+    /// It takes HTTP and TLS, unless /http or /tls follows. spare=:20000-20063 opens spare-0 to spare-63
+    // Kubernetes sets TRADEWIND_PORT in every pod beside a Service that is called tradewind.
+    #[arg(long = "port", env = "TRADEWIND_PORTS", value_name = "NAME=ADDRESS")]
+    #[arg(value_delimiter = ',', value_parser = |text: &str| NamedPort::read(text, listener))]
+    ports: Vec<NamedPort>,
     /// Also serve HTTP/3 at the addresses of --listen-tls, over UDP
     #[arg(long, env = "TRADEWIND_HTTP3")]
     http3: bool,
@@ -177,17 +184,19 @@ impl TrafficArguments {
         self.redirect_https.get_or_insert(HttpsRedirect::On);
     }
 
+    /// The certificates of the files. Without files, the orchestrator orders them.
+    fn read_certificates(&self, note: &mut impl FnMut(String)) -> Option<Certificates> {
+        if self.certificates.is_empty() {
+            let may_use_tls = !self.listen_tls.is_empty() || !self.ports.is_empty();
+            return may_use_tls.then(Certificates::of_fleet);
+        }
+        let read = Certificates::read(paths(&self.certificates));
+        read.map_err(|why| note(format!("--certificate {why}"))).ok()
+    }
+
     /// Typed settings; `note` gets every problem.
     pub(crate) fn options(&self, note: &mut impl FnMut(String)) -> TrafficOptions {
-        // Without files, the orchestrator orders them.
-        let of_fleet = !self.listen_tls.is_empty() && self.certificates.is_empty();
-        let mut certificates = of_fleet.then(|| Arc::new(Certificates::of_fleet()));
-        if !self.certificates.is_empty() {
-            match Certificates::read(paths(&self.certificates)) {
-                Ok(read) => certificates = Some(Arc::new(read)),
-                Err(why) => note(format!("--certificate {why}")),
-            }
-        }
+        let certificates = self.read_certificates(note).map(Arc::new);
         let announcers = networks("--proxy-protocol", &self.proxy_protocol, note);
         let believed = networks("--trusted-proxies", &self.trusted_proxies, note);
         let mut read_size = |flag: &str, size: Option<&String>| {
@@ -232,6 +241,7 @@ impl TrafficArguments {
             announcers,
             believed,
             listen_tls: self.listen_tls.clone(),
+            ports: self.ports.clone(),
             http3: self.http3,
             redirect_https: self.redirect_https.unwrap_or_default(),
             listen_relay: self.listen_relay.clone(),

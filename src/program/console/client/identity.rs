@@ -21,6 +21,7 @@ impl Client {
         &self,
         request: TokenRequest,
     ) -> Result<(String, u64), Failure> {
+        let has_ports = !request.ports.is_empty();
         let has_pools = !request.pools.is_empty();
         let has_only_pools = has_pools && request.write.is_empty() && request.hosts.is_empty();
         let mut client = IdentityServiceClient::new(self.channel());
@@ -32,6 +33,14 @@ impl Client {
             let cause = "no token was made: the orchestrator's release does not know pools";
             return Err(
                 Failure::failed(cause).next("update the orchestrators, or leave out --pool")
+            );
+        }
+        if has_ports
+            && Grant::parse(&answer.token).is_none_or(|it| it.identity.ports().next().is_none())
+        {
+            let cause = "no token was made: the orchestrator's release does not know named ports";
+            return Err(
+                Failure::failed(cause).next("update the orchestrators, or leave out --port")
             );
         }
         if has_only_pools

@@ -6,13 +6,18 @@ use std::future::{Future, pending, poll_fn};
 use std::io::{self, ErrorKind};
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::task::yield_now;
 use tokio::time::Instant;
+use tradewind_model::reports::outcome::RequestOutcome;
+use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::telemetry::request_record::Outcome;
+use tradewind_platform::telemetry::tunnel_counters::TunnelBytes;
 
 use crate::exchange::body::open::OpenBody;
 use crate::exchange::outcome;
@@ -28,11 +33,32 @@ pub(crate) struct Tunnel {
     /// The connection to the target, and what was read of it behind the head of the response.
     target: (Box<dyn Stream>, Bytes),
     timeouts: BodyTimeouts,
-    /// Whether it carries a connection that is passed through, whose resets are passed on, and whose
-    /// target is judged by its first bytes.
-    pub(crate) is_passthrough: bool,
+    /// Present for a connection that is passed through, whose resets are passed on.
+    pub(crate) carried: Option<Carried>,
     open: OpenBody,
     recorder: Rc<RequestRecorder>,
+}
+
+/// What the two directions of a running tunnel share.
+struct Running<'t> {
+    carried: Option<Carried>,
+    open: RefCell<&'t mut OpenBody>,
+    recorder: &'t RequestRecorder,
+    counted: Option<Arc<TunnelBytes>>,
+    /// Whether the hello has yet to come through the tunnel, as it does at a relay.
+    expects_hello: bool,
+    moved: Cell<Instant>,
+    stall: UploadStall,
+    up: Direction,
+    down: Direction,
+    /// Whether writing to the target has failed.
+    is_broken: Cell<bool>,
+}
+
+#[derive(Default)]
+struct Direction {
+    is_writing: Cell<bool>,
+    has_ended: Cell<bool>,
 }
 
 impl Tunnel {
@@ -44,7 +70,7 @@ impl Tunnel {
     ) -> Tunnel {
         recorder.ends(Outcome::Tunnelled);
         recorder.activity.allow_pause(timeouts.idle);
-        Tunnel { target, timeouts, is_passthrough: false, open, recorder }
+        Tunnel { target, timeouts, carried: None, open, recorder }
     }
 
     /// That of the client's connection.
@@ -59,7 +85,7 @@ impl Tunnel {
         C: AsyncRead + AsyncWrite,
     {
         let is_in_order = self.run(client, early.into(), pending()).await;
-        if !is_in_order && self.is_passthrough {
+        if !is_in_order && self.carried.is_some() {
             self.open.give_up_on_answer();
             self.reset_on_drop();
         }
@@ -83,78 +109,43 @@ impl Tunnel {
     where
         C: AsyncRead + AsyncWrite,
     {
-        let (target, behind_head) = (&mut self.target.0, std::mem::take(&mut self.target.1));
-        let is_passthrough = self.is_passthrough;
-        let (open, recorder) = (RefCell::new(&mut self.open), &self.recorder);
-        let (moved, ended, broken) =
-            (Cell::new(Instant::now()), Cell::new(false), Cell::new(false));
-        let (is_writing, has_client_ended) = (Cell::new(false), Cell::new(false));
-        let (mut from_client, mut to_client) = tokio::io::split(client);
-        let (mut from_target, mut to_target) = tokio::io::split(target);
-        let (is_uploading, stall) = (Cell::new(false), UploadStall::default());
-        let expects_hello = is_passthrough && behind_head.is_empty();
-        let counted = if is_passthrough { recorder.open_tunnel() } else { None };
-        let received = |bytes| {
-            stall.clear();
-            recorder.received(bytes);
-            recorder.count_bytes(counted.as_deref());
-            if expects_hello && bytes > 0 {
-                open.borrow_mut().expect_answer();
-            }
+        let behind_head = std::mem::take(&mut self.target.1);
+        let running = Running {
+            carried: self.carried,
+            open: RefCell::new(&mut self.open),
+            recorder: &self.recorder,
+            counted: self.carried.and_then(|_| self.recorder.open_tunnel()),
+            expects_hello: self.carried == Some(Carried::Tls) && behind_head.is_empty(),
+            moved: Cell::new(Instant::now()),
+            stall: UploadStall::default(),
+            up: Direction::default(),
+            down: Direction::default(),
+            is_broken: Cell::new(false),
         };
-        let up = async {
-            let progress = (&moved, &is_uploading);
-            match copy(early, &mut from_client, &mut to_target, progress, received).await {
-                Ok(()) => {
-                    has_client_ended.set(true);
-                    broken.set(to_target.shutdown().await.is_err());
-                }
-                // What the target has sent before may still arrive.
-                Err(Failed::Writing) => broken.set(true),
-                Err(Failed::Reading(_)) => return Err(()),
-            }
-            Ok(())
+        let (from_client, to_client) = tokio::io::split(client);
+        let (from_target, to_target) = tokio::io::split(&mut self.target.0);
+        let both = async {
+            tokio::try_join!(
+                running.upload(early, from_client, to_target),
+                running.download(behind_head, from_target, to_client)
+            )
         };
-        let sent = |bytes| {
-            recorder.sent(bytes);
-            recorder.count_bytes(counted.as_deref());
-        };
-        let down = async {
-            let copied = async {
-                let mut first = Ok(behind_head);
-                if is_passthrough {
-                    if expects_hello {
-                        first = read(&mut from_target, MIN_READ_BYTES).await.map(Bytes::from);
-                    }
-                    let byte = first.as_ref().ok().and_then(|bytes| bytes.first().copied());
-                    let outcome = outcome::of_answer_to_hello(byte, has_client_ended.get());
-                    open.borrow_mut().decide(outcome);
-                    recorder.hello_answered(outcome);
-                }
-                let first = first.map_err(Failed::Reading)?;
-                copy(first, &mut from_target, &mut to_client, (&moved, &is_writing), sent).await
-            };
-            if !is_orderly_end(copied.await, is_passthrough) || broken.get() {
-                // Over HTTP/2 the connection's task sends what was written; a reset discards it.
-                yield_now().await;
-                return Err(());
-            }
-            ended.set(true);
-            to_client.shutdown().await.map_err(|_| ())
-        };
-        let both = async { tokio::try_join!(up, down) };
+        let Running { up, down, stall, moved, .. } = &running;
         let given_up = async {
             reset.await;
-            if ended.get() {
+            if down.has_ended.get() {
                 pending().await
             }
         };
+        // The later branches need no waker for what the first one changes, because they are polled after it.
         tokio::select! {
             biased;
-            both = both => both.is_ok() && !broken.get(),
+            both = both => both.is_ok() && !running.is_broken.get(),
             () = given_up => false,
-            () = poll_fn(|cx| if is_uploading.get() { stall.poll(cx) } else { Poll::Pending }) => false,
-            () = silence(&moved, &is_writing, &self.timeouts) => false,
+            () = poll_fn(|cx| if up.is_writing.get() { stall.poll(cx) } else { Poll::Pending }) => false,
+            () = silence(moved, &down.is_writing, &self.timeouts) => false,
+            // A reset would discard what the client has not read of a complete answer.
+            () = running.half_closed_silence() => down.has_ended.get(),
         }
     }
 
@@ -164,17 +155,100 @@ impl Tunnel {
     }
 }
 
+impl Running<'_> {
+    async fn upload(
+        &self,
+        early: Bytes,
+        client: impl AsyncRead + Unpin,
+        mut target: impl AsyncWrite + Unpin,
+    ) -> Result<(), ()> {
+        let received = |bytes| {
+            self.stall.clear();
+            self.recorder.received(bytes);
+            self.recorder.count_bytes(self.counted.as_deref());
+            if self.expects_hello && bytes > 0 {
+                self.open.borrow_mut().expect_answer();
+            }
+        };
+        let copied =
+            copy(early, client, &mut target, (&self.moved, &self.up.is_writing), received).await;
+        if let Err(Failed::Writing) = copied {
+            // What the target has sent before may still arrive.
+            self.is_broken.set(true);
+        } else if is_orderly_end(copied, self.carried == Some(Carried::TerminatedTls)) {
+            self.up.has_ended.set(true);
+            self.is_broken.set(target.shutdown().await.is_err());
+        } else {
+            return Err(());
+        }
+        Ok(())
+    }
+
+    async fn download(
+        &self,
+        behind_head: Bytes,
+        mut target: impl AsyncRead + Unpin,
+        mut client: impl AsyncWrite + Unpin,
+    ) -> Result<(), ()> {
+        let mut first = Ok(behind_head);
+        if self.expects_hello {
+            first = read(&mut target, MIN_READ_BYTES).await.map(Bytes::from);
+        }
+        self.judge(first.as_ref().ok().and_then(|bytes| bytes.first().copied()));
+        let sent = |bytes| {
+            self.recorder.sent(bytes);
+            self.recorder.count_bytes(self.counted.as_deref());
+        };
+        let copied = match first {
+            Ok(first) => {
+                copy(first, target, &mut client, (&self.moved, &self.down.is_writing), sent).await
+            }
+            Err(error) => Err(Failed::Reading(error)),
+        };
+        if !is_orderly_end(copied, self.carried.is_none()) || self.is_broken.get() {
+            // Over HTTP/2 the connection's task sends what was written; a reset discards it.
+            yield_now().await;
+            return Err(());
+        }
+        self.down.has_ended.set(true);
+        client.shutdown().await.map_err(|_| ())
+    }
+
+    /// A TLS target is judged by its first byte. For a TCP target, it is enough to accept the connection.
+    fn judge(&self, first_byte: Option<u8>) {
+        let outcome = match self.carried {
+            None => return,
+            Some(Carried::Tls) => outcome::of_answer_to_hello(first_byte, self.up.has_ended.get()),
+            Some(Carried::Tcp | Carried::TerminatedTls) => RequestOutcome::Good,
+        };
+        self.open.borrow_mut().decide(outcome);
+        self.recorder.connection_decided(outcome);
+    }
+
+    /// Returns when one side of a TCP connection has ended, and the other has long been silent.
+    async fn half_closed_silence(&self) {
+        let is_tcp = self.carried.is_some_and(Carried::is_tcp);
+        let has_ended = || self.up.has_ended.get() || self.down.has_ended.get();
+        poll_fn(|_| if is_tcp && has_ended() { Poll::Ready(()) } else { Poll::Pending }).await;
+        self.moved.set(Instant::now());
+        let timeouts = BodyTimeouts { idle: HALF_CLOSED_TIMEOUT, until: None };
+        silence(&self.moved, &self.down.is_writing, &timeouts).await;
+    }
+}
+
 /// Why one direction ended early.
 pub(crate) enum Failed {
     Reading(io::Error),
     Writing,
 }
 
-/// Whether the direction from the target has ended in order.
-fn is_orderly_end(copied: Result<(), Failed>, is_passthrough: bool) -> bool {
+/// Whether a direction has ended in order.
+fn is_orderly_end(copied: Result<(), Failed>, may_omit_close_notify: bool) -> bool {
     match copied {
-        // Many servers close TLS without close_notify. A relay does so after a reset.
-        Err(Failed::Reading(error)) => error.kind() == ErrorKind::UnexpectedEof && !is_passthrough,
+        // Many programs close TLS without close_notify. A relay does so after a reset.
+        Err(Failed::Reading(error)) => {
+            error.kind() == ErrorKind::UnexpectedEof && may_omit_close_notify
+        }
         Err(Failed::Writing) => false,
         Ok(()) => true,
     }
@@ -238,6 +312,8 @@ async fn silence(moved: &Cell<Instant>, waits_for_client: &Cell<bool>, timeouts:
     timeouts.expire();
 }
 
+/// A peer that has closed its socket looks like one that has only stopped sending.
+const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(60);
 /// The room for a read is twice the length of the last one, within these bounds.
 const MIN_READ_BYTES: usize = 8 << 10;
 const MAX_READ_BYTES: usize = 64 << 10;

@@ -19,9 +19,9 @@ use crate::routes::active::{ActiveRoute, RouteTraffic, TargetState, Upstream};
 use crate::transport::failure::Failure;
 
 impl RequestRecorder {
-    /// The target of a connection that is passed through has answered the hello, or failed to. The outcome
+    /// The target of a connection that is passed through has accepted it, or failed to. The outcome
     /// is counted now: otherwise only the failures would be known, while the good connections last for hours.
-    pub(crate) fn hello_answered(&self, outcome: RequestOutcome) {
+    pub(crate) fn connection_decided(&self, outcome: RequestOutcome) {
         self.decided(outcome);
         let record = &mut *self.record.borrow_mut();
         if let RequestOutcome::Failed(_) = outcome {

@@ -59,7 +59,9 @@ pub(super) fn check(
 /// Whether the client reuses a connection whose handshake has named the CAs of another host.
 fn was_asked_for_other_authorities(exchange: &Exchange) -> bool {
     let host = exchange.url().authority.host;
-    let names = |host| exchange.worker.routes.load().client_authority_names(Some(host));
+    let names = |host| {
+        exchange.worker.routes.load().client_authority_names(exchange.client.port, Some(host))
+    };
     exchange.client.server_name().is_some_and(|name| name != host && names(name) != names(&host))
 }
 

@@ -90,7 +90,7 @@ impl CertificateWatch {
     fn is_refused_by(&self, routes: &Routes) -> bool {
         let Some(request) = REQUEST.with(|it| it.borrow().upgrade()) else { return false };
         let Some(chain) = self.client.chain() else { return false };
-        let filters = request.filters(routes, self.client.address());
+        let filters = request.filters(routes, &self.client);
         let checked = request.checked.replace(filters.clone());
         filters.iter().filter(|it| !checked.contains(it)).any(|settings| {
             let refuses_at =
@@ -103,16 +103,17 @@ impl CertificateWatch {
 
 impl OpenRequest {
     /// The filters that would apply if the request arrived now, as `route::find` chooses them.
-    fn filters(&self, routes: &Routes, peer: IpAddr) -> Vec<Arc<CertificateAuth>> {
+    fn filters(&self, routes: &Routes, client: &Client) -> Vec<Arc<CertificateAuth>> {
         let url = self.url.view(self.scheme, &self.parts.uri);
         let asked = MatchInput {
             client: Some(self.client_address),
-            peer: Some(peer),
+            peer: Some(client.address()),
+            port: client.port,
             headers: Some(&self.parts.headers),
             ..url.match_input(&self.parts.method)
         };
         let matched = route::rule_for(routes, &url, &self.parts.method, &asked);
-        let sites = routes.sites(&url.authority.host);
+        let sites = routes.sites_at(asked.port, asked.host);
         let further = routes.further_protection(&asked, matched.as_ref(), &sites);
         let mut held = None;
         let Some(matched) = routes.with_sites(&sites, &further.routes, matched, &mut held) else {

@@ -61,7 +61,9 @@ pub(super) fn service<'r>(
     routes: &'r Routes,
     settings: &ForwardAuth,
 ) -> Option<&'r Arc<ActiveRoute>> {
-    routes.route(&settings.rule).filter(|route| !route.payload.upstreams.is_empty())
+    let route = routes.route(&settings.rule).filter(|route| !route.payload.upstreams.is_empty());
+    // A database would take the lines of the request for commands.
+    route.filter(|route| !route.payload.policy.is_tcp())
 }
 
 /// Sends the request to the service. If that fails, nobody is let in.

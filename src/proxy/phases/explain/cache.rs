@@ -78,6 +78,7 @@ pub(super) fn look_up(
     let added = methods.iter().flat_map(|method| method.headers());
     let identity: Vec<_> = added.map(|name| (name.clone(), HeaderValue::from_static(""))).collect();
     let key_source = KeySource {
+        port: request.asked.port,
         route: request.route,
         settings,
         received,
@@ -113,6 +114,7 @@ fn describe_key(source: &KeySource<'_>, credentials: Credentials) -> String {
         let text = match part {
             KeyPart::Rule => format!("rule {value}"),
             KeyPart::Scheme => format!("scheme {value}"),
+            KeyPart::Port => format!("port {value}"),
             KeyPart::Authority => format!("authority {value}"),
             KeyPart::Host => format!("target's host {value}"),
             KeyPart::Path => format!("path {value}"),

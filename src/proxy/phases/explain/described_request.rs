@@ -4,8 +4,9 @@ use http::header::{HOST, HeaderName, HeaderValue};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Method, Request, Uri, Version};
 use percent_encoding::percent_decode_str;
+use tradewind_model::rule::ports::{DEFAULT_PORT, is_port_name};
 
-use crate::phases::explain::request::{ClientAddress, PeerAddress};
+use crate::phases::explain::request::{ClientAddress, PeerAddress, PortName};
 
 /// The request that a query describes:
 /// `?method=GET&url=http://shop.example/api&header=x-beta:%201&client=203.0.113.9`.
@@ -32,9 +33,18 @@ pub fn described_request(query: &str) -> Result<Request<()>, String> {
             }
             "client" => _ = request.extensions_mut().insert(ClientAddress(address()?)),
             "peer" => _ = request.extensions_mut().insert(PeerAddress(address()?)),
+            "port" if value == DEFAULT_PORT => {}
+            "port" if is_port_name(&value) => {
+                _ = request.extensions_mut().insert(PortName(value.into()))
+            }
+            "port" => {
+                return Err(format!("{value:?} is not the NAME in a node's --port NAME=ADDRESS"));
+            }
             other => return Err(format!("the parameter {other:?} is not known")),
         }
     }
+    // A TCP connection has only a port.
+    let url = url.or_else(|| request.extensions().get::<PortName>().map(|_| Uri::default()));
     let url = url.ok_or("the parameter url is missing")?;
     // Of a request to a server, as `curl -H host:… URL` sends it, the host is the header's.
     let url = match request.headers_mut().remove(HOST) {

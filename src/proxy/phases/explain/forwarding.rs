@@ -114,7 +114,7 @@ fn report_readiness(request: &Routed<'_>, trace: &mut Trace) -> Box<Verdict> {
 /// `limits.maxRequestBody`, `limits.maxInFlight`, and the edits of the request's headers.
 pub(super) fn prepare_attempts(request: &Routed<'_>, trace: &mut Trace) -> Flow {
     // Further protection adds no limits.
-    let sites = request.routes.sites(&request.url.authority.host).len();
+    let sites = request.routes.sites_at(request.asked.port, request.asked.host).len();
     let levels = || request.levels.iter().take(1 + sites);
     let body = levels().find_map(|level| Some((level, level.rule.limits.max_request_body?)));
     if let Some((level, room)) = body {

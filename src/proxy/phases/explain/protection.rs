@@ -2,6 +2,7 @@
 
 use http::StatusCode;
 use http::header::{AUTHORIZATION, HeaderValue, LOCATION};
+use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::auth_failure::AuthFailure;
 use tradewind_rules::filters::{
     AuthMethod, FilterSource, ReceivedRequest, TokenSource, access_reason,
@@ -18,17 +19,22 @@ use crate::transport::failure::Failure;
 /// The action of a request that authentication ends.
 const AUTHENTICATION: &str = "authentication";
 
-/// What a rule with `passthrough` does with a connection for the host.
+/// What a rule with `passthrough` or `tcp` does with a connection.
 pub(super) fn check_passthrough(request: &Routed<'_>, trace: &mut Trace) -> Flow {
     let policy = &request.route.payload.policy;
-    let step = |text: String| Step::new("passthrough", Some(request.route), text);
+    let Some(carried) = policy.carried() else { return Ok(()) };
+    let step = |text: String| Step::new(carried.filter(), Some(request.route), text);
     if let Some((site, filter)) = policy.closed_by(request.asked) {
         let text =
             format!("closes the connection, because the {filter} of site `{site}` needs a request");
         return Err(step(text).refuses("access", Failure::Closed).with_next("tradewind check"));
     }
-    let text = "passes the whole TLS connection through, whatever its requests are";
-    trace.steps.extend(policy.passthrough.map(|_| step(text.to_owned())));
+    let text = match carried {
+        Carried::Tls => "passes the whole TLS connection through, whatever its requests are",
+        Carried::Tcp => "forwards every connection of the port, whatever its protocol is",
+        Carried::TerminatedTls => "terminates TLS, and forwards the whole connection",
+    };
+    trace.steps.push(step(text.to_owned()));
     Ok(())
 }
 

@@ -20,6 +20,10 @@ pub(crate) struct ClientAddress(pub(crate) IpAddr);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PeerAddress(pub(super) IpAddr);
 
+/// The named port at which it arrives, likewise.
+#[derive(Clone, Debug)]
+pub(super) struct PortName(pub(super) String);
+
 /// The headers of a described request for templates. Values that only a real request has are replaced
 /// by the name of their header in upper case.
 pub(super) struct DescribedHeaders<'r> {
@@ -33,6 +37,11 @@ pub(super) struct DescribedHeaders<'r> {
 pub fn host_of(request: &Request<()>) -> Option<String> {
     let authority = url::authority(request.uri(), request.headers(), request.version());
     authority.ok().map(|authority| authority.host.into_owned())
+}
+
+/// The named port of a described request.
+pub fn port_of(extensions: &http::Extensions) -> Option<&str> {
+    extensions.get().map(|PortName(name)| name.as_str())
 }
 
 /// The URL as admission parses it.
@@ -53,6 +62,7 @@ pub(super) fn match_input<'r>(
         client,
         peer: parts.extensions.get().map(|PeerAddress(address)| *address).or(client),
         headers: Some(&parts.headers),
+        port: port_of(&parts.extensions),
         ..url.match_input(&parts.method)
     }
 }

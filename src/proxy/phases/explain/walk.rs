@@ -9,6 +9,7 @@ use http::{Request, StatusCode, request};
 use tradewind_model::ids::RuleId;
 use tradewind_model::protocol::acme;
 use tradewind_model::rule::Alternative;
+use tradewind_model::rule::passthrough::Carried;
 use tradewind_platform::tls::store::Certificates;
 use tradewind_routing::matching::matcher::MatchInput;
 use tradewind_routing::matching::protection::evidence;
@@ -17,7 +18,7 @@ use tradewind_routing::matching::rejected::{is_for_host, rejected};
 use tradewind_rules::filters::condition_text;
 
 use super::explanation::{Explanation, Flow, Step, StepResult, TARGETS, Trace, Verdict};
-use super::request::{match_input, url_of};
+use super::request::{match_input, port_of, url_of};
 use super::routed::{NodeState, Routed};
 use super::targets::{self, ExplainedTarget};
 use super::{cache, forwarding, protection, response};
@@ -34,7 +35,7 @@ const MAX_OTHER_RULES: usize = 20;
 /// What a node with these rules does with a request. This looks at every rule, so it takes a while.
 pub fn explain(routes: &Routes, request: &Request<()>, node: Option<NodeState<'_>>) -> Explanation {
     let (parts, ()) = request.clone().into_parts();
-    let url = match url_of(&parts) {
+    let mut url = match url_of(&parts) {
         Ok(url) => url,
         Err(why) => {
             // Admission looks at the method first.
@@ -43,13 +44,20 @@ pub fn explain(routes: &Routes, request: &Request<()>, node: Option<NodeState<'_
             return ending_with(*check_method(&parts).err().unwrap_or(malformed), Trace::default());
         }
     };
+    if let Some(whole_port) = routes.passthrough(port_of(&parts.extensions), None) {
+        // This is how `listener/passthrough.rs` presents its connections.
+        url.scheme = "https";
+        if whole_port.carried == Carried::Tcp {
+            url.authority.host = "".into();
+        }
+    }
     let mut trace = Trace::default();
     let asked = match_input(&parts, &url);
     let taken = route::rule_for(routes, &url, &parts.method, &asked).map(|it| it.route);
     let is_readiness_check = taken.is_some_and(|route| route.is_ready_rule());
     if let Some(certificates) = node
         .and_then(|it| it.certificates)
-        .filter(|_| url.scheme == "https" && !routes.passes(&url.authority.host))
+        .filter(|_| url.scheme == "https" && !routes.passes(asked.port, asked.host))
     {
         handshake(certificates, &url.authority.host, &mut trace);
     }
@@ -72,7 +80,8 @@ pub fn explain(routes: &Routes, request: &Request<()>, node: Option<NodeState<'_
 
 /// Which certificate a client gets for the host.
 fn handshake(certificates: &Certificates, host: &str, trace: &mut Trace) {
-    let is_address = host.starts_with('[') || host.parse::<std::net::IpAddr>().is_ok();
+    let is_address =
+        host.is_empty() || host.starts_with('[') || host.parse::<std::net::IpAddr>().is_ok();
     let name = Some(host).filter(|_| !is_address);
     let step = match certificates.choose(name).filter(|identity| identity.suits(name)) {
         Some(_) => Step::new("tls", None, format!("the node has a certificate for {host}")),
@@ -118,6 +127,7 @@ fn before_routing(
     }
     // Phase: redirect::require_https
     if let Some(response) = node.and_then(|node| redirect::to_https(node.https_port?, url))
+        && port_of(&parts.extensions).is_none()
         && !is_for_passed_host(routes, url)
     {
         let step = Step::new("--redirect-https", None, "the node redirects plain HTTP to");
@@ -160,7 +170,7 @@ fn routed<'r>(
 ) -> Explanation {
     // Phase: route::find
     let matched = route::rule_for(routes, url, &parts.method, asked);
-    let sites = routes.sites(&url.authority.host);
+    let sites = routes.sites_at(asked.port, asked.host);
     let further = routes.further_protection(asked, matched.as_ref(), &sites);
     if let Some(rule) = further.rejected {
         return of_rejected(rule, trace);

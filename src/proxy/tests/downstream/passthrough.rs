@@ -36,7 +36,7 @@ struct Shop {
     wardrobe: Wardrobe,
 }
 
-fn rule(data: &Value) -> Rule {
+pub(super) fn rule(data: &Value) -> Rule {
     rule_data_from_json("rule", data).unwrap().rule
 }
 
@@ -132,7 +132,7 @@ fn answer(client: &mut TcpStream, server: &mut TcpStream) {
     assert_eq!(read_until(client, "\x16").unwrap(), "\x16");
 }
 
-fn reset(stream: TcpStream) {
+pub(super) fn reset(stream: TcpStream) {
     rustix::net::sockopt::set_socket_linger(&stream, Some(Duration::ZERO)).unwrap();
 }
 

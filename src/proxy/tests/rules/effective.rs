@@ -104,6 +104,7 @@ fn random_levels(rng: &mut ChaCha8Rng) -> Vec<Level> {
         forwarding(),
         forwarding(),
         with_field(forwarding(), "filters", json!([{ "passthrough": {} }])),
+        json!({ "filters": [{ "tcp": { "terminateTls": true } }], "targets": ["tcp://a:22"] }),
         json!({ "respond": {} }),
         json!({ "maintenance": {} }),
         json!({ "ready": {}, "match": { "any": [{ "path": { "exact": "/ready" } }] } }),
@@ -212,7 +213,7 @@ fn a_filter_is_shown_exactly_if_nodes_run_it_for_some_request() {
         let mut shown = shown_effects(&levels);
         unseen.retain(|name| shown.iter().all(|(_, kind, ..)| kind != name));
         // These have no stage.
-        shown.retain(|(_, kind, ..)| !matches!(*kind, "targetTls" | "passthrough"));
+        shown.retain(|(_, kind, ..)| !matches!(*kind, "targetTls" | "passthrough" | "tcp"));
         assert_eq!(shown, run, "seed {seed}: {}", levels[0].data);
     }
     assert!(unseen.is_empty(), "these filters need a valid example: {unseen:?}");
@@ -227,8 +228,10 @@ fn a_rule_with_only_the_shown_fields_has_the_same_policy() {
         for setting in combined(&levels) {
             match setting.name.as_str() {
                 // It changes the default timeouts.
-                "filters" if setting.value["passthrough"].is_object() => {
-                    flat["filters"] = json!([setting.value])
+                "filters"
+                    if ["passthrough", "tcp"].iter().any(|it| setting.value[it].is_object()) =>
+                {
+                    flat["filters"] = json!([{ "passthrough": {} }])
                 }
                 "filters" => {}
                 "limits.maxInFlight" => shown_limits.push(setting.value),

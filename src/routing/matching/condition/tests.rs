@@ -9,6 +9,7 @@ use super::*;
 /// A GET of `http://shop.example/a/b?…` by 203.0.113.9.
 fn request<'r>(headers: &'r HeaderMap, query: Option<&'r str>) -> MatchInput<'r> {
     MatchInput {
+        port: None,
         scheme: "http",
         host: "shop.example",
         method: "GET",

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use tradewind_model::ids::RuleId;
 use tradewind_model::moment::WallTime;
+use tradewind_model::rule::ports::Ports;
 use tradewind_model::rule::{Action, HostPattern, PathMatch, Rule};
 
 use super::branch::prefixes;
@@ -41,6 +42,7 @@ pub struct Guard<T> {
     /// The protection, as the caller has compiled it.
     pub payload: T,
     rule: Arc<Rule>,
+    ports: Ports,
     /// The age of a rule. `None` for a guard over which no rule has precedence.
     created: Option<WallTime>,
     /// One for each alternative of the rule.
@@ -87,7 +89,7 @@ impl<T> Guard<T> {
     ) -> Guard<T> {
         let compile = |it| ProtectingCondition::new(it, Sense::Possibly, expressions);
         let conditions = rule.alternatives.iter().map(compile).collect();
-        Guard { id, payload, rule, created, conditions }
+        Guard { id, payload, ports: Ports::of(&rule), rule, created, conditions }
     }
 
     /// Whether a rule that matches has precedence over this alternative, in the order of `Table::find`.
@@ -160,6 +162,7 @@ impl<T> Guards<T> {
     ) -> Vec<&'g Guard<T>> {
         let mut found: Vec<&Guard<T>> = Vec::new();
         let mut readings = None;
+        let wanted = &|guard: &Guard<T>| wanted(guard) && guard.ports.has(routed.request.port);
         self.visit_host(routed.request.host, |paths| {
             // Usually the only guards are the request's own rule and sites, and the path need not be read.
             if paths.literal.is_empty() && !paths.others.iter().any(|(guard, _)| wanted(guard)) {
@@ -296,7 +299,7 @@ fn literal(path: Option<&PathMatch>) -> Option<&str> {
 }
 
 /// How specific the best pattern of a rule is for a host; a greater number has precedence.
-fn host_order(rule: &Rule, host: &str) -> usize {
+pub(super) fn host_order(rule: &Rule, host: &str) -> usize {
     let order = |pattern: &HostPattern| match pattern {
         HostPattern::Exact(name) => (name == host).then_some(usize::MAX),
         HostPattern::Suffix(suffix) => {

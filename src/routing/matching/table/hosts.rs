@@ -21,9 +21,15 @@ pub(super) struct Hosts<T> {
     pub(super) any: Branch<T>,
     /// How many rules have this node's region as their `home`. Without any, `home` costs nothing.
     at_home: usize,
+    /// How many rules there are.
+    count: usize,
 }
 
 impl<T> Hosts<T> {
+    pub(super) fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
     /// The first rule for the host that matches and is `wanted`.
     pub(super) fn find<'t>(
         &'t self,
@@ -95,12 +101,14 @@ impl<T> Hosts<T> {
     /// Adds a rule that is not there yet.
     pub(super) fn insert(&mut self, seed: Seed, route: &Arc<Route<T>>) {
         self.change(seed, route, Branch::insert);
+        self.count += 1;
         self.at_home += usize::from(route.rule.is_at_home());
     }
 
     /// Removes a rule that was added.
     pub(super) fn remove(&mut self, seed: Seed, route: &Arc<Route<T>>) {
         self.change(seed, route, Branch::remove);
+        self.count -= 1;
         self.at_home -= usize::from(route.rule.is_at_home());
     }
 
@@ -141,5 +149,5 @@ fn find_at_home<'t, T>(
     (first.route.rule.is_at_home() || first_that(Rule::is_at_home).is_some()).then_some(first)
 }
 
-impl_default!(Hosts { exact, suffix, any, at_home });
-impl_clone!(Hosts { exact, suffix, any, at_home });
+impl_default!(Hosts { exact, suffix, any, at_home, count });
+impl_clone!(Hosts { exact, suffix, any, at_home, count });

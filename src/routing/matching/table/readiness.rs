@@ -10,15 +10,12 @@ use tradewind_model::ids::RuleId;
 use tradewind_model::rule::{Action, PathMatch};
 
 use super::Route;
-use super::hosts::Hosts;
 
 /// The `ready` rules and the drains of a table.
 #[derive(Debug)]
 pub(super) struct ReadinessRules<T> {
     /// One bit for the length of each path of a `ready` rule; 0 without such rules.
     path_lengths: u64,
-    /// The `ready` rules by what they match. Drains match no request.
-    pub(super) hosts: Hosts<T>,
     pub(super) routes: OrdMap<RuleId, Arc<Route<T>>>,
 }
 
@@ -46,8 +43,8 @@ impl<T> ReadinessRules<T> {
     }
 }
 
-impl_clone!(ReadinessRules { path_lengths, hosts, routes });
-impl_default!(ReadinessRules { path_lengths, hosts, routes });
+impl_clone!(ReadinessRules { path_lengths, routes });
+impl_default!(ReadinessRules { path_lengths, routes });
 
 fn length_bits<T>(route: &Route<T>) -> u64 {
     let bits = route.rule.alternatives.iter().map(|alternative| match &alternative.path {

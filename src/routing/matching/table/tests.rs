@@ -253,7 +253,7 @@ fn very_many_alternatives_of_one_path_come_and_go_in_their_order() {
     assert_eq!(found(&table, "999"), Some("r999".to_string()));
     table.remove(&RuleId::parse("r999").unwrap());
     assert_eq!(found(&table, "999"), None);
-    assert!(table.hosts.any.is_empty());
+    assert!(table.ordinary.hosts.any.is_empty());
 }
 
 #[test]
@@ -309,7 +309,7 @@ fn lengths_of_prefixes_follow_what_is_in_force() {
         let path = Some(PathMatch::Prefix(path.to_string()));
         rule(vec![], vec![Alternative { path, ..Alternative::default() }; 2])
     };
-    let longest = |table: &Table<()>| table.hosts.any.longest();
+    let longest = |table: &Table<()>| table.ordinary.hosts.any.longest();
     table.insert(route(0, 1, with("/a/b")));
     table.insert(route(1, 1, with("/c/d")));
     table.insert(route(2, 1, with("/")));

@@ -19,7 +19,7 @@ pub const KIND: Kind = Kind {
     effect: Effect::Protects(ProtectionKind::Authentication, "client certificate"),
     inheritance: Inheritance::All,
     allowed_in: AllowedIn::AllButReady,
-    with_passthrough: WithPassthrough::Refused,
+    with_passthrough: WithPassthrough::Handshake,
     in_annotation: false,
     kept_by_sync: KeptBySync::InPlaceOfSecret,
     repeats: false,

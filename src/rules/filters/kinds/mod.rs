@@ -18,6 +18,7 @@ pub(super) mod request_headers;
 pub(super) mod response_headers;
 pub mod rewrite;
 pub mod target_tls;
+pub mod tcp;
 
 pub(crate) mod authorities;
 pub mod hash_cost;
@@ -43,6 +44,7 @@ pub static KINDS: &[Kind] = &[
     cache::KIND,
     target_tls::KIND,
     passthrough::KIND,
+    tcp::KIND,
     response_headers::KIND,
     errors::KIND,
     compression::KIND,

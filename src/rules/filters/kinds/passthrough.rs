@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tradewind_model::rule::Filter;
-use tradewind_model::rule::passthrough::Passthrough;
+use tradewind_model::rule::passthrough::{Carried, Passthrough};
 
 use crate::filters::{AllowedIn, Effect, Inheritance, KeptBySync, Kind, Reading, WithPassthrough};
 use crate::schema::problems::Findings;
@@ -21,7 +21,7 @@ pub const KIND: Kind = Kind {
     repeats: false,
     read,
     activate: |_, _| {},
-    describe,
+    describe: |filter| describe(filter, "passthrough"),
 };
 
 fn read(
@@ -30,14 +30,21 @@ fn read(
     findings: &mut Findings,
 ) -> Option<Filter> {
     let proxy_protocol = settings.flag("proxyProtocol", findings).unwrap_or_default();
-    Some(Filter::Other(Arc::new(Passthrough { proxy_protocol })))
+    Some(Filter::Other(Arc::new(Passthrough {
+        carried: Carried::Tls,
+        alpn: Vec::new(),
+        proxy_protocol,
+    })))
 }
 
-fn describe(filter: &Filter) -> Option<String> {
-    let with = if filter.settings::<Passthrough>()?.proxy_protocol {
-        ", after a PROXY header"
-    } else {
-        ""
+/// `tcp` has the same type of settings, so the caller says which filter it means.
+pub(super) fn describe(filter: &Filter, name: &str) -> Option<String> {
+    let settings = filter.settings::<Passthrough>().filter(|it| it.carried.filter() == name)?;
+    let does = match settings.carried {
+        Carried::Tls => "passes TLS through",
+        Carried::Tcp => "forwards TCP",
+        Carried::TerminatedTls => "terminates TLS and forwards TCP",
     };
-    Some(format!("passes TLS through{with}"))
+    let with = if settings.proxy_protocol { ", after a PROXY header" } else { "" };
+    Some(format!("{does}{with}"))
 }

@@ -59,6 +59,7 @@ const SHORTHANDS: &[(&str, &str, Shape)] = &[
 const ALIASES: &[(&str, &str, &str)] = &[
     ("Rule", "name", "id"),
     ("Rule", "spec", "data"),
+    ("RuleData", "entrypoint entrypoints listener listeners", "match.ports"),
     ("RuleData", "host domain domains hostnames server_name", "match.hosts"),
     ("RuleData", "path location", "match.any.path"),
     ("RuleData", "middlewares middleware", "filters"),

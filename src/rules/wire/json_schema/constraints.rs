@@ -18,7 +18,7 @@ const PERCENTAGE: &str = r"^[0-9]{1,3}(\.[0-9]{1,2})?%$";
 const RATE: &str = r"^\s*\+?[0-9]+\s*/\s*(s|min|h|day)\s*$";
 const RULE_ID: &str = "^[a-z0-9]([-a-z0-9._]{0,126}[a-z0-9])?$";
 const POOL_NAME: &str = "^[a-z0-9]([-a-z0-9._/]{0,251}[a-z0-9])?$";
-const TARGET_URL: &str = "^([Hh][Tt][Tt][Pp][Ss]?|[Hh]2[Cc])://[^/]+/?$";
+const TARGET_URL: &str = "^([Hh][Tt][Tt][Pp][Ss]?|[Hh]2[Cc]|[Tt][Cc][Pp])://[^/]+/?$";
 const ERROR_STATUS: &str = "^[45][0-9][0-9]$";
 
 /// The keywords for the keys that a message needs.
@@ -89,6 +89,7 @@ pub(super) fn of_value(message: &MessageType, field: &Field) -> Option<Value> {
         ("ClientCertificate", "revokedSerials") => pattern("^[0-9A-Fa-f:]+$"),
         ("ClientCertificate", "revokedFingerprints") => pattern("^:*([0-9A-Fa-f]:*){64}$"),
         ("ForwardAuth", "signInUrl") => pattern(r"^(/|(https?|\{scheme\})://)"),
+        ("Match", "ports") => pattern("^[a-z][-a-z0-9]{0,62}$"),
         ("RateLimit", "rate") => pattern(RATE),
         ("Pool", "name") | ("Target", "pool") => pattern(POOL_NAME),
         ("Target", "url") => pattern(TARGET_URL),

@@ -4,18 +4,21 @@
 //! alternative.
 
 use tradewind_model::limits::{ALTERNATIVES_PER_RULE, HOSTS_PER_RULE};
+use tradewind_model::rule::ports::{PORT_NAME_FORM, PORTS_PER_RULE, is_port_name};
 use tradewind_model::rule::{Alternative, HostPattern};
 use tradewind_routing::matching::captures;
 
 use crate::filters::RuleMatch;
-use crate::schema::problems::Findings;
+use crate::schema::problems::{Findings, Flaw, quoted};
 use crate::schema::read_state::ReadState;
 use crate::schema::section::Section;
 use crate::schema::tree::Tree;
 use crate::schema::{conditions, never_matches, text};
 
 /// What `match` says.
+#[derive(Default)]
 pub(super) struct Matching {
+    pub(super) ports: Vec<String>,
     pub(super) hosts: Vec<HostPattern>,
     pub(super) alternatives: Vec<Alternative>,
     pub(super) for_filters: RuleMatch,
@@ -28,8 +31,7 @@ pub(super) fn read(
     findings: &mut Findings,
 ) -> Matching {
     let known_problems = findings.count();
-    let mut matching =
-        Matching { hosts: Vec::new(), alternatives: Vec::new(), for_filters: RuleMatch::default() };
+    let mut matching = Matching::default();
     if let Some(mut section) = data.section("match", findings) {
         let is_new = state.is_new();
         let host = |text: &str| {
@@ -39,6 +41,12 @@ pub(super) fn read(
             text::host_pattern(text)
         };
         matching.hosts = section.read_list("hosts", HOSTS_PER_RULE, host, findings);
+        matching.ports = section.read_words("ports", PORTS_PER_RULE, port_name, findings);
+        if section.has_empty_list("ports") {
+            let flaw = Flaw::new("names no port, so the rule would apply at the ordinary ports");
+            findings
+                .add(&section.pointer_to("ports"), flaw.hint("name its ports, or leave it out"));
+        }
         for element in section.elements("any", ALTERNATIVES_PER_RULE, findings) {
             let Some(mut section) = element.open(findings) else { continue };
             let alternative = conditions::alternative(&mut section, state, findings);
@@ -53,6 +61,14 @@ pub(super) fn read(
         matching.alternatives.push(Alternative::default());
     }
     matching
+}
+
+fn port_name(text: &str) -> Result<String, Flaw> {
+    if is_port_name(text) {
+        return Ok(text.to_owned());
+    }
+    let flaw = Flaw::new(format!("{} is not a name of {PORT_NAME_FORM}", quoted(text)));
+    Err(flaw.hint("start nodes with --port NAME=ADDRESS, and write that name here"))
 }
 
 /// The names of what a request has captured, whichever host and alternative it matches.

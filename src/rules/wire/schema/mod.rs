@@ -63,7 +63,8 @@ pub(crate) fn read_data(
         readiness::check_ready(&data, &matching.alternatives, findings);
     }
     let (balance, balance_options) = balance::read(&mut data, findings);
-    let mut extensions = RuleExtensions { fallbacks, ..RuleExtensions::NONE };
+    let mut extensions =
+        RuleExtensions { fallbacks, ports: matching.ports, ..RuleExtensions::NONE };
     let mut given = Given {
         timeouts: policies::timeouts(&mut data, findings),
         retry: policies::retry(&mut data, &mut extensions, findings),
@@ -103,7 +104,7 @@ pub(crate) fn read_data(
             .then(|| Box::new(UsedPools { entries, ..UsedPools::default() })),
         given: (given != Given::default()).then(|| Box::new(given)),
     };
-    if passes && findings.count() == known_problems {
+    if findings.count() == known_problems {
         passthrough::check(&data, &rule, findings);
     }
     Some(rule)

@@ -1,9 +1,11 @@
-//! What a rule with the filter `passthrough` may have: nothing that needs the content of a request.
+//! What a rule with the filter `passthrough` or `tcp` may have: nothing that needs the content of a request.
 
+use tradewind_model::rule::passthrough::{Carried, Passthrough};
+use tradewind_model::rule::ports::Ports;
 use tradewind_model::rule::{Filter, Rule, Scheme};
 
-use crate::filters::connections::decides_on_connections;
-use crate::filters::{WithPassthrough, describe, kind_of};
+use crate::filters::connections::{decides_on_connections, decides_on_handshakes};
+use crate::filters::{CertificateAuth, WithPassthrough, describe, kind_of};
 use crate::schema::problems::{Findings, Flaw, ProblemCode};
 use crate::schema::section::Section;
 use crate::wire::fields::rule_fields;
@@ -14,43 +16,97 @@ pub(super) fn check(data: &Section<'_>, rule: &Rule, findings: &mut Findings) {
         let flaw = Flaw::new(detail).code(ProblemCode::Conflict).hint(hint);
         findings.add(&format!("{}/{at}", data.at), flaw);
     };
-    if rule.hosts.is_empty() {
-        let detail = "passthrough needs match.hosts, which the server name (SNI) is compared with";
-        refuse("match", detail, "name the hosts that keep their own keys");
+    let carried = Passthrough::of(rule).map(|it| it.carried);
+    if let Some((detail, hint)) = unfit_target(rule, carried) {
+        refuse("targets", &detail, hint);
+    }
+    let Some(carried) = carried else { return };
+    if let Some((detail, hint)) = unfit_match(rule, carried) {
+        refuse("match", detail, hint);
     }
     for field in rule_fields().filter(|it| it.with_passthrough == WithPassthrough::Refused) {
         let at = &field.path.replace('.', "/");
         let (key, rest) = at.split_at(at.find('/').unwrap_or(at.len()));
         if data.tree(key).is_some_and(|tree| rest.is_empty() || tree.at(rest).is_some()) {
-            refuse(at, "has no effect with passthrough, because nodes see no request", "remove it");
+            let detail =
+                format!("has no effect with {}, because nodes see no request", carried.filter());
+            refuse(at, &detail, "remove it");
         }
     }
     for (index, filter) in rule.listed_filters().enumerate() {
-        if let Some((detail, hint)) = unfit(filter, rule) {
-            refuse(&format!("filters/{index}/{}", describe(filter).0), detail, hint);
+        if let Some((detail, hint)) = unfit_filter(filter, rule, carried) {
+            refuse(&format!("filters/{index}/{}", describe(filter).0), &detail, hint);
         }
-    }
-    if let Some(plain) =
-        rule.targets().iter().find(|it| it.address.scheme != Scheme::Https && it.weight > 0)
-    {
-        let detail = format!("{} does not speak TLS, which passthrough sends it", plain.address);
-        refuse("targets", &detail, "write https://, whatever protocol is inside TLS");
     }
 }
 
-/// Why a filter cannot stand beside `passthrough`, and what to do.
-fn unfit(filter: &Filter, rule: &Rule) -> Option<(&'static str, &'static str)> {
+/// Why no connection could select the rule, and what to do.
+fn unfit_match(rule: &Rule, carried: Carried) -> Option<(&'static str, &'static str)> {
+    Some(match (carried, rule.hosts.is_empty()) {
+        (Carried::Tls, true) => (
+            "passthrough needs match.hosts, which the server name (SNI) is compared with",
+            "name the hosts that keep their own keys",
+        ),
+        (Carried::Tcp, false) => (
+            "a plain tcp connection names no host",
+            "replace match.hosts with match.ports; for TLS, use terminateTls or passthrough",
+        ),
+        (_, true) if Ports::of(rule).has(None) => (
+            "tcp without match.hosts takes a whole port, which cannot be an ordinary one",
+            "start nodes with --port NAME=ADDRESS, and write match: { ports: [NAME] }",
+        ),
+        _ => return None,
+    })
+}
+
+/// The same for a target whose scheme does not fit what it would get.
+fn unfit_target(rule: &Rule, carried: Option<Carried>) -> Option<(String, &'static str)> {
+    rule.targets().iter().filter(|target| target.weight > 0).find_map(|target| {
+        let address = &target.address;
+        let (why, hint) = match carried {
+            None if address.is_tcp() => {
+                ("takes no requests", "add the filter tcp, or write http://")
+            }
+            Some(Carried::Tls) if address.scheme != Scheme::Https => (
+                "does not speak TLS, which passthrough sends it",
+                "write https://, whatever protocol is inside TLS",
+            ),
+            Some(Carried::Tcp | Carried::TerminatedTls) if !address.is_tcp() => {
+                ("would get the bytes of clients as they are", "write tcp://")
+            }
+            _ => return None,
+        };
+        Some((format!("{address} {why}"), hint))
+    })
+}
+
+/// The same for a filter that cannot stand beside `passthrough` or `tcp`.
+fn unfit_filter(filter: &Filter, rule: &Rule, carried: Carried) -> Option<(String, &'static str)> {
+    let name = carried.filter();
+    if filter.settings::<Passthrough>().is_some_and(|other| other.carried != carried) {
+        return Some((format!("cannot be combined with {name}"), "remove one of them"));
+    }
     match kind_of(filter)?.with_passthrough {
         WithPassthrough::Applies => None,
         WithPassthrough::ByAddress if decides_on_connections(filter) => None,
+        WithPassthrough::Handshake
+            if carried == Carried::TerminatedTls && decides_on_handshakes(filter) =>
+        {
+            let copies = !filter.parts().0.settings::<CertificateAuth>()?.copied.is_empty();
+            copies.then(|| ("a tcp connection has no headers".to_owned(), "remove copyFields"))
+        }
         WithPassthrough::HealthChecks => {
-            let detail = "has no effect with passthrough, where clients verify the target";
+            let detail = format!("has no effect with {name}, where nodes do not verify the target");
             rule.health.active.is_none().then_some((detail, "keep it only for health.active"))
         }
-        WithPassthrough::ByAddress | WithPassthrough::Refused => Some((
-            "needs a request, and with passthrough nodes see only the address and the server name",
-            "only access and rateLimit by address apply; leave the rest to the target",
-        )),
+        WithPassthrough::ByAddress | WithPassthrough::Handshake | WithPassthrough::Refused => {
+            Some((
+                format!(
+                    "needs a request, and with {name} nodes see only the address and the server name"
+                ),
+                "only access and rateLimit by address apply; leave the rest to the target",
+            ))
+        }
     }
 }
 
@@ -95,6 +151,38 @@ mod tests {
     }
 
     #[test]
+    fn a_tcp_rule_needs_a_named_port_or_a_server_name_and_targets_for_tcp() {
+        let (port, host) = (json!({ "ports": ["ssh"] }), json!({ "hosts": ["a.example"] }));
+        let (plain, secured) = (json!({ "tcp": {} }), json!({ "tcp": { "terminateTls": true } }));
+        let ca = "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----";
+        for (matching, filters, scheme, expected) in [
+            (&port, json!([plain]), "tcp", "valid"),
+            (&port, json!([secured]), "tcp", "valid"),
+            (&host, json!([secured, { "clientCertificate": { "ca": ca } }]), "tcp", "valid"),
+            (&host, json!([plain]), "tcp", "names no host"),
+            (&json!({}), json!([secured]), "tcp", "takes a whole port"),
+            (&json!({ "ports": ["ssh", "default"] }), json!([plain]), "tcp", "takes a whole port"),
+            (&json!({ "ports": [22] }), json!([plain]), "tcp", "--port NAME=ADDRESS"),
+            (&json!({ "ports": [] }), json!([]), "http", "names no port"),
+            (&port, json!([plain]), "https", "write tcp://"),
+            (&port, json!([]), "tcp", "add the filter tcp"),
+            (&port, json!([{ "tcp": { "alpn": ["mqtt"] } }]), "tcp", "add terminateTls"),
+            (&port, json!([plain, { "compression": {} }]), "tcp", "needs a request"),
+            (&host, json!([secured, { "passthrough": {} }]), "tcp", "cannot be combined"),
+        ] {
+            let targets = json!([{ "url": format!("{scheme}://10.0.0.1:22") }]);
+            let data = json!({ "match": matching, "filters": filters, "targets": targets });
+            match rule_data_from_json("a", &data) {
+                Ok(_) => assert_eq!(expected, "valid", "{data}"),
+                Err(problems) => assert!(
+                    expected != "valid" && problems.to_string().contains(expected),
+                    "{data}: {problems}"
+                ),
+            }
+        }
+    }
+
+    #[test]
     fn what_needs_a_request_is_refused_at_its_place() {
         let any = json!({ "hosts": ["db.example"], "any": [{ "path": { "prefix": "/a" } }] });
         for (fields, pointer) in [
@@ -134,7 +222,8 @@ mod tests {
             assert!(problems.contains("needs a request"), "{problems}");
             let site = rule_data_from_json("site", &json!({ "site": {}, "filters": [filter] }));
             let check = ConnectionCheck::of(&site.unwrap().rule.filters[0]);
-            let closes = |check: &ConnectionCheck| check.closes(&Default::default());
+            let closes =
+                |check: &ConnectionCheck| check.closes(&Default::default(), super::Carried::Tls);
             assert_eq!(check.filter(closes).map(|it| it.name), closing);
         }
     }

@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use tradewind_model::rule::target::TCP_PREFIX;
 use tradewind_model::rule::{Scheme, TargetAddress};
 
 use crate::schema::problems::{Flaw, did_you_mean, quoted};
@@ -22,7 +23,7 @@ impl Normal for TargetAddress {
 pub(in crate::wire) fn target_address(text: &str) -> Result<TargetAddress, Flaw> {
     let wrong = |why: &str| Flaw::new(format!("{}: {why}", quoted(text)));
     let Some((scheme, rest)) = text.split_once("://") else {
-        let flaw = wrong("a target begins with http://, https:// or h2c://");
+        let flaw = wrong("a target begins with http://, https://, h2c:// or tcp://");
         let meant = format!("http://{text}");
         return Err(if text.starts_with("unix:") || text.starts_with('/') {
             flaw.hint("let the application listen at a port; a Unix socket can't be a target")
@@ -32,13 +33,14 @@ pub(in crate::wire) fn target_address(text: &str) -> Result<TargetAddress, Flaw>
             flaw
         });
     };
+    let is_tcp = scheme.eq_ignore_ascii_case("tcp");
     let scheme = match scheme.to_ascii_lowercase().as_str() {
-        "http" => Scheme::Http,
+        "http" | "tcp" => Scheme::Http,
         "https" => Scheme::Https,
         "h2c" => Scheme::H2c,
         other => {
-            let mut flaw = wrong("the scheme is neither http nor https nor h2c");
-            flaw.hint = did_you_mean(other, &["http", "https", "h2c"]);
+            let mut flaw = wrong("the scheme is not http, https, h2c or tcp");
+            flaw.hint = did_you_mean(other, &["http", "https", "h2c", "tcp"]);
             return Err(flaw);
         }
     };
@@ -58,12 +60,14 @@ pub(in crate::wire) fn target_address(text: &str) -> Result<TargetAddress, Flaw>
     }
     let (host, port) = match split_port(authority) {
         Some((host, port)) => (Host::parse(host)?, parse_port(port)?),
+        None if is_tcp => return Err(wrong("TCP has no default port").hint("add one, such as :22")),
         None => (Host::parse(authority)?, default_port(scheme)),
     };
     if let Some(why) = refusal(&host) {
         return Err(wrong(why));
     }
-    Ok(TargetAddress { scheme, host: host.plain(), port, via: None })
+    let host = if is_tcp { format!("{TCP_PREFIX}{}", host.plain()) } else { host.plain() };
+    Ok(TargetAddress { scheme, host, port, via: None })
 }
 
 /// Why no target may have this address, wherever it was resolved from.
@@ -153,6 +157,7 @@ mod tests {
         for (text, shown) in [
             ("http://A.example", "http://a.example:80"),
             ("https://a.example/", "https://a.example:443"),
+            ("TCP://[::1]:22", "tcp://[::1]:22"),
             ("h2c://10.0.0.1:9000", "h2c://10.0.0.1:9000"),
             ("HTTP://[2001:db8::1]:81", "http://[2001:db8::1]:81"),
             ("http://127.0.0.1:9001", "http://127.0.0.1:9001"),
@@ -166,6 +171,8 @@ mod tests {
             "",
             "a.example",
             "ftp://a",
+            "tcp://a",
+            "tcp://169.254.169.254:80",
             "http://",
             "http://a/b",
             "http://a?b",

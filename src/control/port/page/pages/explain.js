@@ -24,8 +24,10 @@ export async function explain(form) {
   for (const line of data.get("headers").split("\n")) {
     if (line.trim()) query.append("header", line.trim());
   }
-  const client = data.get("client")?.trim();
-  if (client) query.set("client", client);
+  for (const key of ["client", "port"]) {
+    const value = data.get(key)?.trim();
+    if (value) query.set(key, value);
+  }
   show(place, h("p", { class: "note" }, "Looking it up …"));
   try {
     show(place, answer(await get(`v1/explain?${query}`)));

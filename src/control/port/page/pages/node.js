@@ -59,6 +59,7 @@ function processFacts(node, now) {
     (!isAbsent(conditionOf(node)) && node.links?.process) || {};
   return facts([
     ["Clients connect to", visible(node.addresses?.traffic.join(", "))],
+    ["Named ports", node.addresses?.ports && visible(node.addresses.ports.join(", "))],
     ["Peer address", visible(node.addresses?.peer)],
     ["Relay", visible(node.relayAddress)],
     ["Version", visible(node.programVersion)],

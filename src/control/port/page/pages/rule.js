@@ -99,15 +99,17 @@ function users({ id, pool, rulesAffected }, fleet) {
 }
 
 function outcomes(rule, fleet) {
-  const counted = rule.filters?.some(({ kind }) => kind === "passthrough") ? "New connections" : "Requests";
+  const counted = rule.filters?.some(({ kind }) => ["passthrough", "tcp"].includes(kind)) ? "New connections" : "Requests";
+  const open = ["Open connections", rule.connections && count(rule.connections.open)];
   if (!(rule.requestsPerSecond > 0)) {
-    return note(`No ${counted.toLowerCase()} in the last ${duration(fleet.windowMs)}.`);
+    return rule.connections ? facts([open]) : note(`No ${counted.toLowerCase()} in the last ${duration(fleet.windowMs)}.`);
   }
   const { failedShare, rejectedShare, refusedShare, abandonedShare } = rule;
   const served = 1 - sumOf([failedShare, rejectedShare, refusedShare, abandonedShare], (share) => share);
   const cached = fleet.cache?.rules.find((one) => one.id === rule.id);
   return facts([
     [`${counted}/s`, count(rule.requestsPerSecond)],
+    open,
     ["Served", percent(served)],
     ["Failed", failures(failedShare)],
     ["Rejected by a target", rule.action === "forward" && percent(rejectedShare ?? 0)],

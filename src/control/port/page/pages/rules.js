@@ -70,8 +70,10 @@ export function ruleLabels(rule, fleet) {
       labelText(label, fleet)));
 }
 
-export function ruleMatch({ hosts, paths, home }, most) {
-  const lines = [hosts?.length ? someOf(hosts, most) : "any host"];
+export function ruleMatch({ hosts, ports, paths, home }, most) {
+  const lines = hosts?.length ? [someOf(hosts, most)] : [];
+  if (ports) lines.push(`at port ${someOf(ports, most)}`);
+  if (lines.length === 0) lines.push("any host");
   if (paths?.length) lines.push(someOf(paths, most));
   if (home) lines.push(`preferred in ${home}`);
   return lines.map((line, at) => h("span", { class: at ? "path" : "host" },

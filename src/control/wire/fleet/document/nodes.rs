@@ -66,6 +66,9 @@ pub struct NodeEntry {
 #[serde(default, rename_all = "camelCase")]
 pub struct Addresses {
     pub traffic: Vec<String>,
+    /// Its named ports, as `--port` has them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<String>,
     pub peer: Option<String>,
 }
 

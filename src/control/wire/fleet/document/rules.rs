@@ -12,6 +12,8 @@ pub struct RuleEntry {
     pub id: String,
     pub version: u64,
     pub hosts: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<String>,
     pub paths: Vec<String>,
     pub action: String,
     pub targets: Vec<usize>,

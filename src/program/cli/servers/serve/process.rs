@@ -167,7 +167,7 @@ fn announce(node: &Node, orchestrator: &Orchestrator, data: &Path) {
     }
     let http = orchestrator.http_addr();
     tracing::info!(
-        traffic = ?node.traffic_addrs(), data = %data.display(),
+        traffic = ?node.traffic_addrs(), data = %data.display(), ports = node.named_ports(),
         "ready; the dashboard is at http://{}:{}/, and `tradewind token --show` prints its token",
         own_host(http.ip()), http.port()
     );

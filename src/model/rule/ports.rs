@@ -1,0 +1,208 @@
+//! Named ports: those that a node opens, and those at which a rule applies.
+//!
+//! Where code takes the port of a request as an `Option`, `None` stands for the ordinary ports.
+
+use std::fmt;
+use std::net::SocketAddr;
+
+use crate::rule::extensions::RuleExtensions;
+use crate::rule::{Action, Rule};
+use crate::words;
+
+/// The name by which rules mean the ordinary ports, `--listen` and `--listen-tls`.
+pub const DEFAULT_PORT: &str = "default";
+/// The names in one `match.ports`.
+pub const PORTS_PER_RULE: usize = 64;
+/// The named ports of a node, with all ports of its ranges. Each takes two descriptors per thread.
+pub const PORTS_PER_NODE: usize = 1_024;
+/// What `is_port_name` accepts, for messages.
+pub const PORT_NAME_FORM: &str =
+    "up to 63 lower-case letters, digits and hyphens, beginning with a letter";
+const NAME_BYTES: usize = 63;
+
+/// The ports at which a rule or site applies.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Ports {
+    /// A rule without `match.ports`.
+    Ordinary,
+    /// Invariant: never empty.
+    Named(Vec<String>),
+    /// A site or maintenance without `match.ports`: protection never depends on remembering a port.
+    Every,
+}
+
+/// One `--port` of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NamedPort {
+    /// The ports of a range have this name with `-0`, `-1` and so on.
+    pub name: String,
+    /// With the first port of a range.
+    pub address: SocketAddr,
+    /// The last port of a range.
+    pub last: Option<u16>,
+    /// None if it serves both.
+    pub only: Option<PortProtocol>,
+}
+
+words! {
+    /// What the clients of a named port speak, unless a TCP rule takes it.
+    pub enum PortProtocol {
+        /// HTTP in clear text.
+        Http = "http",
+        /// HTTPS, and whatever else begins with TLS.
+        Tls = "tls",
+    }
+}
+
+impl Ports {
+    /// Those of a rule with this `match.ports`.
+    pub fn new(names: Vec<String>, is_site_or_maintenance: bool) -> Ports {
+        if !names.is_empty() {
+            Ports::Named(names)
+        } else if is_site_or_maintenance {
+            Ports::Every
+        } else {
+            Ports::Ordinary
+        }
+    }
+
+    /// Those of this rule.
+    pub fn of(rule: &Rule) -> Ports {
+        let names = RuleExtensions::of(rule).ports.clone();
+        Ports::new(names, matches!(rule.action, Action::Site | Action::Maintenance(_)))
+    }
+
+    /// Their names; none for every port.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        let named = if let Ports::Named(names) = self { &names[..] } else { &[] };
+        named.iter().map(String::as_str).chain((*self == Ports::Ordinary).then_some(DEFAULT_PORT))
+    }
+
+    /// Whether this port is among them.
+    pub fn has(&self, port: Option<&str>) -> bool {
+        *self == Ports::Every || self.names().any(|name| name == port.unwrap_or(DEFAULT_PORT))
+    }
+
+    /// Whether all of the other ports are among them.
+    pub fn includes(&self, other: &Ports) -> bool {
+        match other {
+            Ports::Every => *self == Ports::Every,
+            _ => other.names().all(|name| self.has(Some(name))),
+        }
+    }
+
+    /// Whether both have a port in common.
+    pub fn overlaps(&self, other: &Ports) -> bool {
+        *other == Ports::Every || other.names().any(|name| self.has(Some(name)))
+    }
+}
+
+impl NamedPort {
+    /// Reads `NAME=ADDRESS:PORT[-LAST][/http|/tls]`, where `read_address` reads `ADDRESS:PORT`.
+    pub fn read(
+        text: &str,
+        read_address: impl Fn(&str) -> Result<SocketAddr, String>,
+    ) -> Result<NamedPort, String> {
+        let form = "write NAME=ADDRESS, such as ssh=:2222 or internal=10.0.0.5:8443";
+        let (name, rest) = text.trim().split_once('=').ok_or(form)?;
+        let (rest, only) = match rest.split_once('/') {
+            Some((rest, word)) => {
+                let unknown = "only /http or /tls can follow the address; a TCP rule needs neither";
+                (rest, Some(PortProtocol::parse(word).ok_or(unknown)?))
+            }
+            None => (rest, None),
+        };
+        let range =
+            rest.rsplit_once('-').and_then(|(first, last)| Some((first, last.parse().ok()?)));
+        let address = read_address(range.map_or(rest, |(first, _)| first))?;
+        let port = NamedPort { name: name.to_owned(), address, last: range.map(|it| it.1), only };
+        if port.last.is_some_and(|last| address.port() == 0 || last < address.port()) {
+            return Err(
+                "write a range from its first port to its last, such as :20000-20063".to_owned()
+            );
+        }
+        if name == DEFAULT_PORT {
+            return Err(format!(
+                "{name} stands for --listen and --listen-tls: choose another name"
+            ));
+        }
+        if !is_port_name(name)
+            || port.singles().next_back().is_some_and(|it| !is_port_name(&it.name))
+        {
+            return Err(format!("the name of a port has {PORT_NAME_FORM}"));
+        }
+        Ok(port)
+    }
+
+    /// Reads what `Display` writes.
+    pub fn parse(text: &str) -> Option<NamedPort> {
+        NamedPort::read(text, |address| address.parse().map_err(|_| String::new())).ok()
+    }
+
+    /// Each port of a range under its own name, or else this port.
+    pub fn singles(&self) -> impl DoubleEndedIterator<Item = NamedPort> {
+        let first = self.address.port();
+        (first..=self.last.unwrap_or(first)).map(move |number| {
+            let mut single = NamedPort { last: None, ..self.clone() };
+            single.address.set_port(number);
+            if self.last.is_some() {
+                single.name = format!("{}-{}", self.name, number - first);
+            }
+            single
+        })
+    }
+
+    /// Whether one of its `singles` has this name.
+    pub fn has_name(&self, name: &str) -> bool {
+        let Some(last) = self.last else { return self.name == name };
+        let Some((start, index)) = name.rsplit_once('-') else { return false };
+        let is_in_range = |it: u16| it <= last - self.address.port() && it.to_string() == index;
+        start == self.name && index.parse().is_ok_and(is_in_range)
+    }
+}
+
+impl fmt::Display for NamedPort {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}={}", self.name, self.address)?;
+        if let Some(last) = self.last {
+            write!(f, "-{last}")?;
+        }
+        self.only.map_or(Ok(()), |only| write!(f, "/{}", only.as_str()))
+    }
+}
+
+/// Whether a port can have this name. It begins with a letter, so that a number is never taken for one.
+pub fn is_port_name(text: &str) -> bool {
+    text.len() <= NAME_BYTES
+        && text.starts_with(|first: char| first.is_ascii_lowercase())
+        && text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_reads_back_as_it_is_written() {
+        for text in ["ssh=0.0.0.0:2222", "a-1=[::1]:8443/tls", "spare=10.0.0.5:20000-20063/http"] {
+            assert_eq!(NamedPort::parse(text).unwrap().to_string(), text);
+        }
+        let too_long = format!("{}=[::]:1-20", "a".repeat(61));
+        let invalid =
+            ["[::]:1", "=[::]:1", "80=[::]:80", "Ssh=[::]:1", "default=[::]:1", "a=[::]:1/tcp"];
+        for text in
+            invalid.into_iter().chain(["a=[::]:9-8", "a=[::]:0-8", "a=[::]:1-70000", &too_long])
+        {
+            assert_eq!(NamedPort::parse(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_range_has_exactly_the_names_of_its_ports() {
+        let range = NamedPort::parse("spare=[::]:65534-65535/tls").unwrap();
+        let singles = Vec::from_iter(range.singles().map(|it| it.to_string()));
+        assert_eq!(singles, ["spare-0=[::]:65534/tls", "spare-1=[::]:65535/tls"]);
+        assert!(range.singles().all(|it| range.has_name(&it.name) && it.has_name(&it.name)));
+        assert!(!["spare", "spare-2", "spare-01", "other-1"].iter().any(|it| range.has_name(it)));
+    }
+}

@@ -1,0 +1,149 @@
+//! The rules that name ports: whether nodes have these ports, and whether the rules can share them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+
+use tradewind_engine::commits::write::Intent;
+use tradewind_engine::fleet::followers::Followers;
+use tradewind_engine::fleet::node_state::Severity;
+use tradewind_engine::fleet::problem::Finding;
+use tradewind_engine::protection::warnings::Warning;
+use tradewind_model::ids::RuleId;
+use tradewind_model::ledger::Ledger;
+use tradewind_model::ledger::record::Record;
+use tradewind_model::lock::Locked;
+use tradewind_model::rule::ports::Ports;
+use tradewind_rules::wire::port_claims::{PortClaim, PortConflict};
+use tradewind_rules::wire::protection::{is_site, newest, ports_of};
+
+use super::formats::{changed, held_data};
+use super::ledger_index::LedgerIndex;
+
+const UNKNOWN_REMEDY: &str =
+    "start nodes with --port NAME=ADDRESS, or use a name that `tradewind status` shows";
+/// How many problems of each kind are reported.
+const NAMED: usize = 20;
+
+#[derive(Default)]
+pub(crate) struct PortIndex(Mutex<LedgerIndex<Vec<PortClaim>>>);
+
+/// Why the ports of a write are refused. Nothing was written.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum PortError {
+    #[error(
+        "rule {0} names the port {1}, which none of its nodes has; {UNKNOWN_REMEDY}; --force writes it all the same"
+    )]
+    Unknown(RuleId, String),
+    #[error("{0}; {remedy}", remedy = PortConflict::REMEDY)]
+    Conflict(PortConflict),
+}
+
+impl PortIndex {
+    /// Checks that a write to `before` leaves each TCP rule alone at its ports. The index follows only the
+    /// `published` ledger, because later writes may never be stored.
+    pub(crate) fn check_conflicts(
+        &self,
+        published: &Ledger,
+        before: &Ledger,
+        intents: &[Intent],
+    ) -> Result<(), PortError> {
+        let held = || {
+            let mut claims = self.claims(published);
+            let later = before.changed_after(published.position().revision);
+            let ids: BTreeSet<&RuleId> = later.iter().map(|record| &record.id).collect();
+            claims.retain(|claim| !ids.contains(&claim.id));
+            claims.extend(later.iter().filter_map(|record| claims_of(record)).flatten());
+            claims
+        };
+        let written = intents.iter().map(|intent| (&intent.id, intent.body.data())).collect();
+        PortConflict::of_write(&written, held).map_or(Ok(()), |it| Err(PortError::Conflict(it)))
+    }
+
+    /// Ports that no node has, and conflicts that arose without an orchestrator.
+    pub(crate) fn problems(&self, ledger: &Ledger, followers: &Followers) -> Vec<Finding> {
+        let mut claims = self.claims(ledger);
+        let unknown = unknown_ports(&claims, followers).into_iter().map(|(rule, port)| {
+            let text = format!("rule {rule} names the port {port}, which none of its nodes has");
+            Finding::new(Severity::Warning, "port_unknown", text, UNKNOWN_REMEDY).with_rule(rule)
+        });
+        // A rollout may pass a port from one rule to another, so only the newest versions are compared.
+        claims.retain(|claim| {
+            held_data(ledger, &claim.id).is_some_and(|data| newest(data) == claim.data)
+        });
+        let conflicts = PortConflict::among(claims.iter()).into_iter().map(|it| {
+            Finding::new(Severity::Error, "port_conflict", it.to_string(), PortConflict::REMEDY)
+                .with_rule(it.other)
+        });
+        conflicts.take(NAMED).chain(unknown.take(NAMED)).collect()
+    }
+
+    fn claims(&self, ledger: &Ledger) -> Vec<PortClaim> {
+        let mut index = self.0.locked();
+        index.follow(ledger, claims_of);
+        // A deleted rule may have been forgotten before the index saw its deletion.
+        let live = index.rules.iter().filter(|(id, _)| ledger.record(id).is_some());
+        live.flat_map(|(_, claims)| claims).cloned().collect()
+    }
+}
+
+/// Checks that some node has each port that a write adds to a rule. A misspelt name would take a rule out
+/// of service, or lift the protection of a site.
+pub(crate) fn check_names(
+    ledger: &Ledger,
+    intents: &[Intent],
+    followers: &Followers,
+) -> Result<(), PortError> {
+    let added = changed(ledger, intents).filter_map(|(id, data)| {
+        let mut claim = PortClaim::of(id, &newest(data))?;
+        let held = held_data(ledger, id).map(|held| PortClaim::of_versions(id, held));
+        claim.ports.retain(|port| !held.iter().flatten().any(|it| it.ports.contains(port)));
+        Some(claim)
+    });
+    match unknown_ports(&added.collect::<Vec<_>>(), followers).pop() {
+        // After a restart, the node with the port may not have reported yet.
+        Some((rule, port)) if followers.iter().all(|node| node.ports().is_some()) => {
+            Err(PortError::Unknown(rule, port))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Warnings about the rules that a write brings from named ports to the ordinary ones.
+pub(crate) fn published_rules(ledger: &Ledger, intents: &[Intent]) -> Vec<Warning> {
+    let warnings = changed(ledger, intents).filter_map(|(id, data)| {
+        let before = ports_of(&newest(held_data(ledger, id)?));
+        if before.has(None) {
+            return None;
+        }
+        let after = ports_of(&newest(data));
+        let names = Vec::from_iter(before.names()).join(", ");
+        let text = format!(
+            "this change serves it at the ordinary ports; until now it was only at {names}"
+        );
+        (after != Ports::Every && after.has(None) && !is_site(data)).then(|| (id.clone(), text))
+    });
+    warnings.collect()
+}
+
+fn claims_of(record: &Record) -> Option<Vec<PortClaim>> {
+    let claims = PortClaim::of_versions(&record.id, record.body.data()?);
+    (record.is_live_rule() && !claims.is_empty()).then_some(claims)
+}
+
+/// Each port that none of a rule's nodes has, with the first such rule. Without nodes, nothing is known.
+fn unknown_ports(claims: &[PortClaim], followers: &Followers) -> Vec<(RuleId, String)> {
+    // Many rules have the same port and selector, and a fleet may have thousands of nodes.
+    let mut distinct = BTreeMap::new();
+    for claim in claims {
+        for port in &claim.ports {
+            distinct.entry((port, &claim.nodes.regions, &claim.nodes.labels)).or_insert(claim);
+        }
+    }
+    let unknown = distinct.into_iter().filter(|((port, ..), claim)| {
+        let selected =
+            followers.iter().filter(|it| claim.nodes.selects(&it.hello.region, &it.hello.labels));
+        let mut reported = selected.filter_map(|node| node.ports()).peekable();
+        reported.peek().is_some() && !reported.flatten().any(|own| own.has_name(port))
+    });
+    unknown.map(|((port, ..), claim)| (claim.id.clone(), port.clone())).collect()
+}

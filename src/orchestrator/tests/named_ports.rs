@@ -1,0 +1,94 @@
+//! Rules that name ports: conflicts, unknown names, and warnings.
+
+use serde_json::{Value, json};
+use tradewind_model::rule::RULE_FORMAT;
+
+use super::bed::{Node, eventually, start};
+use super::protection::{apply, problems_by_kind};
+
+fn tcp(port: &str, region: &str) -> Value {
+    json!({
+        "match": { "ports": [port] },
+        "nodes": { "regions": [region] },
+        "filters": [{ "tcp": {} }, { "access": { "allow": [{ "clientAddress": ["10.0.0.0/8"] }] } }],
+        "targets": ["tcp://10.0.0.1:22"],
+    })
+}
+
+fn web(port: &str) -> Value {
+    json!({ "match": { "hosts": ["a.example"], "ports": [port] }, "respond": {} })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tcp_rule_has_its_port_to_itself_at_each_node() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    apply(&orchestrator, json!({ "git": tcp("ssh", "eu"), "admin": web("internal") }))
+        .await
+        .unwrap();
+    let position = || orchestrator.shared().records.view().ledger.position();
+    let before = position();
+    for other in [tcp("ssh", "eu"), web("ssh"), tcp("internal", "eu")] {
+        let refused = apply(&orchestrator, json!({ "other": other, "fine": web("default") })).await;
+        assert!(refused.unwrap_err().message().contains("cannot share the port"), "{other}");
+    }
+    assert_eq!(position(), before);
+    for write in [
+        json!({ "git-us": tcp("ssh", "us"), "site": { "site": {}, "match": { "ports": ["ssh"] } } }),
+        json!({ "git": null, "renamed": tcp("ssh", "eu") }),
+        json!({ "git-us": null, "renamed": null }),
+    ] {
+        assert_eq!(apply(&orchestrator, write.clone()).await.unwrap(), "", "{write}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_port_that_no_node_has_is_a_warning_and_cannot_be_added_to_a_rule() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    apply(&orchestrator, json!({ "early": web("gone") })).await.unwrap();
+    let node = Node::join_with_format(&orchestrator, "eu1", RULE_FORMAT).await;
+    node.report_port("spare=127.0.0.1:20000-20001").await;
+    let is_warned = || problems_by_kind(&orchestrator).contains_key("port_unknown");
+    eventually(async {
+        while !is_warned() {
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
+    let refused = apply(&orchestrator, json!({ "admin": web("spare-2") })).await.unwrap_err();
+    assert!(refused.message().contains("spare-2, which none of its nodes has"), "{refused}");
+    apply(&orchestrator, json!({ "admin": web("spare-1"), "early": tcp("gone", "eu") }))
+        .await
+        .unwrap();
+    apply(&orchestrator, json!({ "early": null })).await.unwrap();
+    assert!(!is_warned());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rules_of_other_ports_neither_hide_nor_protect_each_other() {
+    let home = tempfile::tempdir().unwrap();
+    let orchestrator = start(home.path()).await;
+    let locked = |mut rule: Value| {
+        rule["filters"] = json!([{ "basicAuth": { "usersFile": "staff" } }]);
+        rule
+    };
+    let site = |matching: Value| locked(json!({ "site": {}, "match": matching }));
+    let removes = "this change removes authentication";
+    for (write, expected, hidden) in [
+        (json!({ "a": locked(web("default")), "b": web("internal") }), "", 0),
+        (json!({ "a": web("default"), "b": locked(web("internal")) }), removes, 0),
+        (json!({ "b": locked(web("partner")), "site": site(json!({})) }), "", 0),
+        (json!({ "site": site(json!({ "ports": ["default"] })) }), removes, 0),
+        (json!({ "b": locked(web("default")) }), "this change serves it at the ordinary ports", 1),
+    ] {
+        let warnings = apply(&orchestrator, write.clone()).await.unwrap();
+        assert!(
+            warnings.contains(expected) && warnings.is_empty() == expected.is_empty(),
+            "{write}: {warnings}"
+        );
+        let records = &orchestrator.shared().records;
+        let found = records.never_matching.clone().refresh(records.published.clone()).await;
+        assert_eq!(found.unwrap().len(), hidden, "{write}");
+    }
+}

@@ -1,0 +1,248 @@
+//! Named ports: a request gets only the rules of its own port.
+
+use std::collections::BTreeSet;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::sync::Arc;
+
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use rustls::{ClientConnection, StreamOwned};
+use serde_json::{Value, json};
+use tradewind_model::ids::RuleId;
+use tradewind_model::moment::WallTime;
+use tradewind_rules::wire::document::rule_data_from_json;
+use tradewind_rules::wire::readable_part::ReadablePart;
+use tradewind_test_support::seeds;
+
+use super::http3;
+use super::passthrough::rule;
+use super::tls::Wardrobe;
+use crate::routes::protection::RejectedVersion;
+use crate::tests::bed::{
+    Bed, Http3Setup, Origin, PATIENCE, Setup, field, read_all, read_until, status, with_runtime,
+};
+use crate::tests::relays::requests::{address, knowing, relay};
+
+const PORTS: [&str; 3] = ["default", "internal", "partner"];
+const HOSTS: [&str; 2] = ["a.shop.example", "b.shop.example"];
+const RULES: usize = 4;
+
+/// What a drawn rule or site matches.
+#[derive(Debug)]
+struct Drawn {
+    host: Option<&'static str>,
+    ports: Vec<&'static str>,
+}
+
+impl Drawn {
+    fn new(rng: &mut ChaCha8Rng) -> Drawn {
+        let host =
+            *[Some(HOSTS[0]), Some(HOSTS[1]), Some("*.shop.example"), None].choose(rng).unwrap();
+        Drawn { host, ports: PORTS.into_iter().filter(|_| rng.random_bool(0.35)).collect() }
+    }
+
+    fn matching(&self) -> Value {
+        let mut matching = self.host.map_or(json!({}), |host| json!({ "hosts": [host] }));
+        if !self.ports.is_empty() {
+            matching["ports"] = json!(self.ports);
+        }
+        matching
+    }
+
+    fn applies(&self, port: &str, host: &str, is_site: bool) -> bool {
+        let by_default = self.ports.is_empty() && (is_site || port == "default");
+        (by_default || self.ports.contains(&port))
+            && self.host.is_none_or(|own| own == host || own.starts_with('*'))
+    }
+}
+
+/// Names the rule that has sent the request, in a response that caches keep.
+fn name_rule(head: &str, stream: &mut TcpStream) -> bool {
+    let rule = field(head, "x-rule").unwrap_or_default();
+    let fields = format!("x-rule: {rule}\r\ncache-control: max-age=600\r\ncontent-length: 0");
+    stream.write_all(format!("HTTP/1.1 200 OK\r\n{fields}\r\n\r\n").as_bytes()).is_ok()
+}
+
+fn ask(mut stream: impl Read + Write, target: &str, host: &str) -> String {
+    stream.write_all(format!("GET {target} HTTP/1.1\r\nhost: {host}\r\n\r\n").as_bytes()).unwrap();
+    read_until(&mut stream, "\r\n\r\n").unwrap()
+}
+
+fn secured(wardrobe: &Wardrobe, name: &str, stream: TcpStream) -> impl Read + Write {
+    let connection =
+        ClientConnection::new(wardrobe.client(&[]), name.to_owned().try_into().unwrap());
+    StreamOwned::new(connection.unwrap(), stream)
+}
+
+/// Asks in a random way, and returns the head of the response.
+fn ask_somehow(
+    bed: &Bed,
+    wardrobe: &Wardrobe,
+    port: &str,
+    host: &str,
+    rng: &mut ChaCha8Rng,
+) -> String {
+    let other_port = bed.proxy.named_ports().choose(rng).unwrap().address.port();
+    let spellings =
+        [host.to_owned(), host.to_uppercase(), format!("{host}."), format!("{host}:{other_port}")];
+    let spelling = spellings.choose(rng).unwrap();
+    let server_name = [HOSTS[0], HOSTS[1], "A.Shop.example."].choose(rng).unwrap();
+    let is_usual = rng.random_bool(0.7);
+    if port == "default" && !is_usual {
+        return with_runtime(async {
+            let quic =
+                http3::Client::try_connect(wardrobe, address(bed), server_name).await.unwrap();
+            let (response, ..) =
+                quic.ask(http3::get(&format!("https://{spelling}/")), b"").await.unwrap();
+            let rule = response.headers().get("x-rule").map_or("", |it| it.to_str().unwrap());
+            format!("HTTP/3.0 {}\r\nx-rule: {rule}\r\n\r\n", response.status())
+        });
+    }
+    let (target, host) = if rng.random() {
+        ("/".to_owned(), spelling.as_str())
+    } else {
+        (format!("https://{spelling}/"), *server_name)
+    };
+    if is_usual {
+        ask(secured(wardrobe, server_name, bed.client_at(port)), &target, host)
+    } else {
+        ask(bed.client_at(port), &target, host)
+    }
+}
+
+#[test]
+fn no_request_reaches_a_rule_of_another_port_and_sites_protect_at_all_of_theirs() {
+    let (origin, wardrobe) = (Origin::start(name_rule), Wardrobe::new());
+    let nothing = || rule(&json!({ "site": {} }));
+    let mut sin = relay(nothing(), &Arc::default());
+    let setup = Setup {
+        ports: &["internal=127.0.0.1:0", "partner=127.0.0.1:0"],
+        certificates: Some(wardrobe.certificates.clone()),
+        http3: Some(Http3Setup { threads: 1, before: None }),
+        relaying: knowing(&[address(&sin)], &Arc::default()),
+        ..Setup::default()
+    };
+    // All seeds share the node, so rules move between ports while their responses are cached.
+    let mut bed = Bed::set_up(nothing(), setup);
+    let (mut statuses, mut hits) = (BTreeSet::new(), 0);
+    for seed in seeds(40, 1_000) {
+        let rng = &mut ChaCha8Rng::seed_from_u64(seed);
+        let rules: [Drawn; RULES] = std::array::from_fn(|_| Drawn::new(rng));
+        for (index, drawn) in rules.iter().enumerate() {
+            let mut target =
+                json!({ "url": format!("http://{}", origin.address), "region": "sin" });
+            let mut filters = vec![
+                json!({ "requestHeaders": { "set": [{ "name": "x-rule", "value": index.to_string() }] } }),
+            ];
+            if rng.random() {
+                target["via"] = json!("region");
+            }
+            if rng.random() {
+                filters.push(json!({ "cache": {} }));
+            }
+            let data =
+                json!({ "match": drawn.matching(), "filters": filters, "targets": [target] });
+            sin.put(&index.to_string(), rule(&data));
+            bed.put(&index.to_string(), rule(&data));
+        }
+        let site = Drawn::new(rng);
+        let filters = json!([{ "access": { "allow": [{ "clientAddress": ["10.0.0.0/8"] }] } }]);
+        bed.put("lock", rule(&json!({ "site": {}, "match": site.matching(), "filters": filters })));
+        for (port, host) in PORTS.into_iter().flat_map(|port| HOSTS.map(|host| (port, host))) {
+            let head = ask_somehow(&bed, &wardrobe, port, host, rng);
+            let case = format!("seed {seed}: {host} at {port}, {rules:?}, {site:?}: {head}");
+            if site.applies(port, host, true) {
+                assert_eq!(status(&head), 403, "{case}");
+            } else if rules.iter().any(|it| it.applies(port, host, false)) {
+                let taker: usize = field(&head, "x-rule").expect(&case).parse().expect(&case);
+                assert!(rules[taker].applies(port, host, false), "{case}");
+            } else {
+                assert_eq!(status(&head), 404, "{case}");
+            }
+            assert!(port == "default" || field(&head, "alt-svc").is_none(), "{case}");
+            statuses.insert(status(&head));
+            hits += usize::from(field(&head, "cache-status").is_some_and(|it| it.contains("hit")));
+        }
+    }
+    assert!(statuses.len() == 3 && hits > 0, "{statuses:?}, {hits} hits");
+}
+
+fn with_internal_port(data: &Value) -> Bed {
+    Bed::set_up(rule(data), Setup { ports: &["internal=127.0.0.1:0"], ..Setup::default() })
+}
+
+fn statuses(bed: &Bed) -> [u16; 2] {
+    ["default", "internal"].map(|port| status(&ask(bed.client_at(port), "/admin", HOSTS[0])))
+}
+
+#[test]
+fn a_rule_at_two_ports_has_a_cache_for_each_and_the_site_of_a_port_takes_precedence() {
+    let origin = Origin::start(name_rule);
+    let mut bed = with_internal_port(&json!({
+        "match": { "ports": ["default", "internal"] },
+        "filters": [{ "cache": {} }],
+        "targets": [format!("http://{}", origin.address)],
+    }));
+    for (id, matching) in [("all", json!({})), ("inner", json!({ "ports": ["internal"] }))] {
+        let filters = json!([{ "requestHeaders": { "set": [{ "name": "x-rule", "value": id }] } }]);
+        bed.put(id, rule(&json!({ "site": {}, "match": matching, "filters": filters })));
+    }
+    for (port, site) in [("internal", "inner"), ("default", "all")] {
+        assert_eq!(field(&ask(bed.client_at(port), "/", HOSTS[0]), "x-rule"), Some(site));
+    }
+}
+
+#[test]
+fn the_protection_of_a_rule_stays_at_its_port_and_maintenance_applies_at_all() {
+    let origin = Origin::start(name_rule);
+    let targets = json!([format!("http://{}", origin.address)]);
+    let mut bed =
+        with_internal_port(&json!({ "match": { "ports": ["internal"] }, "targets": targets }));
+    let admin = json!([{ "path": { "prefix": "/admin" } }]);
+    bed.put("public", rule(&json!({ "match": { "any": admin }, "filters": [{ "access": { "deny": admin } }], "targets": targets })));
+    assert_eq!(statuses(&bed), [403, 200]);
+    bed.put("pause", rule(&json!({ "maintenance": {} })));
+    assert_eq!(statuses(&bed), [503, 503]);
+    bed.put("pause", rule(&json!({ "match": { "ports": ["default"] }, "maintenance": {} })));
+    assert_eq!(statuses(&bed), [503, 200]);
+}
+
+#[test]
+fn a_rejected_version_closes_only_its_own_ports_and_those_that_it_has_left() {
+    let mut bed = with_internal_port(&json!({ "respond": {} }));
+    let filters = json!([{ "basicAuth": { "usersFile": "staff" } }]);
+    let moved = json!({ "match": { "ports": ["internal"] }, "filters": filters, "respond": {} });
+    for (id, expected) in [("new", [200, 503]), ("one", [503, 503])] {
+        let readable = ReadablePart::read(&rule_data_from_json(id, &moved).unwrap().data);
+        let newest = RejectedVersion { readable, created: WallTime(2), is_exposed: false };
+        bed.state.set_rejected(&RuleId::parse(id).unwrap(), newest);
+        bed.state.publish();
+        assert_eq!(statuses(&bed), expected);
+    }
+}
+
+#[test]
+fn a_port_can_be_limited_to_one_protocol_and_is_not_redirected_to_https() {
+    let wardrobe = Wardrobe::new();
+    let setup = Setup {
+        ports: &["plain=127.0.0.1:0/http", "secure=127.0.0.1:0/tls"],
+        certificates: Some(wardrobe.certificates.clone()),
+        redirect_port: Some(443),
+        ..Setup::default()
+    };
+    let data = json!({ "match": { "ports": ["default", "plain", "secure"] }, "respond": {} });
+    let bed = Bed::set_up(rule(&data), setup);
+    let in_clear =
+        ["plain", "secure", "default"].map(|port| status(&ask(bed.client_at(port), "/", HOSTS[0])));
+    assert_eq!(in_clear, [200, 400, 308]);
+    assert_eq!(bed.records.lock().unwrap().recv_timeout(PATIENCE).unwrap().port, Some("plain"));
+    assert_eq!(
+        status(&ask(secured(&wardrobe, HOSTS[0], bed.client_at("secure")), "/", HOSTS[0])),
+        200
+    );
+    let mut plain = bed.client_at("plain");
+    plain.write_all(b"\x16\x03\x01\0\0").unwrap();
+    assert_eq!(status(&read_all(&mut plain)), 400);
+}

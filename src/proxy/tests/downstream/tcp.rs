@@ -1,0 +1,241 @@
+//! TCP at a named port, and behind TLS that the node terminates.
+
+use std::io::{ErrorKind, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+
+use rustls::{ClientConnection, StreamOwned};
+use serde_json::{Value, json};
+use tradewind_model::network::Network;
+use tradewind_platform::telemetry::request_record::RequestRecord;
+
+use super::passthrough::{reset, rule};
+use super::tls::Wardrobe;
+use crate::tests::bed::{
+    Bed, PATIENCE, Setup, closed_port, eventually, read_all, read_until, status,
+};
+use crate::tests::relays::requests::{address, knowing, relay};
+
+const BROKER: &str = "mqtt.shop.example";
+
+/// A node with the port `ssh` and one TCP rule.
+struct Node {
+    bed: Bed,
+    target: TcpListener,
+    wardrobe: Wardrobe,
+    _relay: Option<Bed>,
+}
+
+impl Node {
+    fn start(is_relayed: bool, change: impl FnOnce(&mut Value, &mut Setup)) -> Node {
+        let (target, wardrobe) = (TcpListener::bind("127.0.0.1:0").unwrap(), Wardrobe::new());
+        // The timeout for reads also ends the wait for a connection.
+        socket2::SockRef::from(&target).set_read_timeout(Some(PATIENCE)).unwrap();
+        let mut data = json!({
+            "match": { "ports": ["ssh"] },
+            "filters": [{ "tcp": {} }],
+            "balance": { "policy": "first" },
+            "targets": [{ "url": format!("tcp://{}", target.local_addr().unwrap()) }],
+        });
+        let certificates = Some(wardrobe.certificates.clone());
+        let mut setup = Setup { ports: &["ssh=127.0.0.1:0"], certificates, ..Setup::default() };
+        change(&mut data, &mut setup);
+        let mut sin = None;
+        if is_relayed {
+            for target in data["targets"].as_array_mut().unwrap() {
+                target["region"] = json!("sin");
+                target["via"] = json!("region");
+            }
+            let bed = sin.insert(relay(rule(&data), &Arc::default()));
+            setup.relaying = knowing(&[address(bed)], &Arc::default());
+        }
+        Node { bed: Bed::set_up(rule(&data), setup), target, wardrobe, _relay: sin }
+    }
+
+    fn accept(&self) -> TcpStream {
+        let (server, _) = self.target.accept().unwrap();
+        server.set_read_timeout(Some(PATIENCE)).unwrap();
+        server
+    }
+
+    /// The two ends of a connection on which only the server has spoken.
+    fn establish(&self) -> (TcpStream, TcpStream) {
+        let (mut client, mut server) = (self.bed.client_at("ssh"), self.accept());
+        server.write_all(b"SSH-2.0\n").unwrap();
+        assert_eq!(read_until(&mut client, "\n").unwrap(), "SSH-2.0\n");
+        (client, server)
+    }
+
+    fn secured(
+        &self,
+        port: &str,
+        name: &str,
+        alpn: &[&str],
+    ) -> StreamOwned<ClientConnection, TcpStream> {
+        let connection =
+            ClientConnection::new(self.wardrobe.client(alpn), name.to_owned().try_into().unwrap());
+        StreamOwned::new(connection.unwrap(), self.bed.client_at(port))
+    }
+
+    /// The status in the record of a connection that is closed without a byte.
+    fn refused(&self) -> u16 {
+        assert_eq!(read_all(&mut self.bed.client_at("ssh")), "");
+        self.record().status
+    }
+
+    fn record(&self) -> RequestRecord {
+        self.bed.records.lock().unwrap().recv_timeout(PATIENCE).unwrap()
+    }
+}
+
+#[test]
+fn a_server_may_speak_first_and_a_fin_and_a_reset_are_passed_on() {
+    for is_relayed in [false, true] {
+        let node = Node::start(is_relayed, |_, _| ());
+        let (mut client, mut server) = node.establish();
+        server.shutdown(Shutdown::Write).unwrap();
+        assert_eq!(client.read(&mut [0]).unwrap(), 0);
+        client.write_all(b"last").unwrap();
+        drop(client);
+        assert_eq!(read_all(&mut server), "last");
+        let record = node.record();
+        assert_eq!(
+            (record.is_tcp, record.port, record.received, record.sent),
+            (true, Some("ssh"), 4, 8)
+        );
+        let (one, other) = (node.establish(), node.establish());
+        for (resetting, mut peer) in [(one.0, one.1), (other.1, other.0)] {
+            reset(resetting);
+            assert_eq!(peer.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+        }
+        eventually("nothing is open", || node.bed.metrics.in_flight.get() == 0);
+        let shown = node.bed.shown();
+        assert!(
+            shown.contains("protocol=\"tcp\"} 3") && shown.contains("target=\"tcp://127."),
+            "{shown}"
+        );
+    }
+}
+
+#[test]
+fn a_client_that_has_said_all_before_a_target_accepts_gets_its_answer() {
+    for is_relayed in [false, true] {
+        let node = Node::start(is_relayed, |data, _| {
+            let dead = json!({ "url": format!("tcp://{}", closed_port()) });
+            data["targets"].as_array_mut().unwrap().insert(0, dead);
+        });
+        let mut client = node.bed.client_at("ssh");
+        client.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
+        client.shutdown(Shutdown::Write).unwrap();
+        let mut server = node.accept();
+        assert_eq!(read_all(&mut server), "GET / HTTP/1.0\r\n\r\n");
+        server.write_all(b"answer").unwrap();
+        drop(server);
+        assert_eq!(read_all(&mut client), "answer");
+        assert_eq!(node.record().attempts, 2);
+    }
+}
+
+#[test]
+fn a_target_that_closes_without_a_word_is_neither_replaced_nor_ejected() {
+    let standby = TcpListener::bind("127.0.0.1:0").unwrap();
+    let node = Node::start(false, |data, _| {
+        let url = format!("tcp://{}", standby.local_addr().unwrap());
+        data["targets"].as_array_mut().unwrap().push(json!({ "url": url }));
+        data["health"] = json!({ "outlier": { "consecutive": 1 } });
+    });
+    for _ in 0..3 {
+        let mut client = node.bed.client_at("ssh");
+        client.write_all(b"event\n").unwrap();
+        assert_eq!(read_until(&mut node.accept(), "\n").unwrap(), "event\n");
+        assert_eq!(read_all(&mut client), "");
+        drop(client);
+        assert_eq!(node.record().attempts, 1);
+    }
+}
+
+#[test]
+fn only_a_proxy_header_is_read_first_and_the_target_gets_one_at_once() {
+    let node = Node::start(false, |data, setup| {
+        data["filters"][0]["tcp"]["proxyProtocol"] = json!(true);
+        setup.proxy_protocol_peers = vec![Network::parse("127.0.0.1/32").unwrap()];
+    });
+    let mut client = node.bed.client_at("ssh");
+    client.write_all(b"PROXY TCP4 192.0.2.7 192.0.2.1 4660 22\r\n").unwrap();
+    let mut header = [0; 26];
+    node.accept().read_exact(&mut header).unwrap();
+    assert_eq!(&header, b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xc0\0\x02\x07\x7f\0\0\x01\x12\x34");
+}
+
+#[test]
+fn sites_without_hosts_apply_and_the_node_is_not_its_own_target() {
+    let mut node = Node::start(false, |_, _| ());
+    let password = json!([{ "basicAuth": { "usersFile": "staff" } }]);
+    for filters in
+        [json!([{ "access": { "deny": [{ "clientAddress": ["127.0.0.1"] }] } }]), password.clone()]
+    {
+        node.bed.put("site", rule(&json!({ "site": {}, "filters": filters })));
+        assert_eq!(node.refused(), 403);
+    }
+    for matching in [json!({ "hosts": [BROKER] }), json!({ "ports": ["default"] })] {
+        node.bed.put("site", rule(&json!({ "site": {}, "match": matching, "filters": password })));
+        node.establish();
+        assert_eq!(node.record().status, 101);
+    }
+    for own in [node.bed.proxy.named_ports()[0].address, address(&node.bed)] {
+        let mut node_itself = json!({ "match": { "ports": ["ssh"] }, "filters": [{ "tcp": {} }] });
+        node_itself["targets"] = json!([format!("tcp://{own}")]);
+        node.bed.put("one", rule(&node_itself));
+        assert_eq!(node.refused(), 502);
+    }
+    assert!(node.bed.records.lock().unwrap().try_recv().is_err(), "none came back");
+}
+
+#[test]
+fn terminated_tls_is_chosen_by_its_name_or_its_port_and_may_end_without_close_notify() {
+    for (port, is_relayed) in [("default", false), ("ssh", false), ("default", true)] {
+        let node = Node::start(is_relayed, |data, _| {
+            data["filters"][0]["tcp"] = json!({ "terminateTls": true, "alpn": ["mqtt"] });
+            if port == "default" {
+                data["match"] = json!({ "hosts": [BROKER] });
+            }
+        });
+        let mut client = node.secured(port, BROKER, &["h2", "mqtt"]);
+        client.write_all(b"publish").unwrap();
+        assert_eq!(client.conn.alpn_protocol(), Some(&b"mqtt"[..]));
+        client.sock.shutdown(Shutdown::Write).unwrap();
+        let (mut server, mut received) = (node.accept(), String::new());
+        server.read_to_string(&mut received).unwrap();
+        assert_eq!(received, "publish");
+        server.write_all(b"done\n").unwrap();
+        assert_eq!(read_until(&mut client, "\n").unwrap(), "done\n");
+        let mut browser = node.secured("default", "www.shop.example", &[]);
+        write!(browser, "GET / HTTP/1.1\r\nhost: {BROKER}\r\n\r\n").unwrap();
+        let expected = if port == "default" { 421 } else { 404 };
+        assert_eq!(status(&read_until(&mut browser, "\r\n\r\n").unwrap()), expected);
+    }
+}
+
+#[test]
+fn the_client_certificate_of_a_site_applies_where_tls_is_terminated() {
+    let mut node = Node::start(false, |data, _| {
+        data["filters"][0]["tcp"]["terminateTls"] = json!(true);
+        data["match"]["hosts"] = json!([BROKER]);
+    });
+    let ca = rcgen::generate_simple_self_signed(["ca".to_owned()]).unwrap().cert.pem();
+    for is_optional in [false, true] {
+        let filters = json!([{ "clientCertificate": { "ca": ca, "optional": is_optional } }]);
+        node.bed.put(
+            "site",
+            rule(&json!({ "site": {}, "match": { "hosts": [BROKER] }, "filters": filters })),
+        );
+        let mut client = node.secured("ssh", BROKER, &[]);
+        let written = client.write_all(b"publish\n");
+        if is_optional {
+            written.unwrap();
+            assert_eq!(read_until(&mut node.accept(), "\n").unwrap(), "publish\n");
+        } else {
+            assert!(node.record().auth_failure.is_some());
+        }
+    }
+}

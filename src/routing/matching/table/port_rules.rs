@@ -1,0 +1,83 @@
+//! The rules of one port. A look-up sees no rule of another port, and does not pay for any.
+
+use std::sync::Arc;
+
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::passthrough::Passthrough;
+use tradewind_model::rule::{Action, Rule};
+
+use super::Route;
+use super::hosts::Hosts;
+use super::trie::Seed;
+use crate::matching::matcher::MatchInput;
+
+/// In the order of precedence. Most of these are empty, and then cost no look-up.
+#[derive(Debug)]
+pub(super) struct PortRules<T> {
+    pub(super) ready: Hosts<T>,
+    pub(super) maintenance: Hosts<T>,
+    /// TCP rules without hosts.
+    whole_port: Hosts<T>,
+    /// Rules that take all connections with TLS for their hosts.
+    by_server_name: Hosts<T>,
+    pub(super) hosts: Hosts<T>,
+    /// These take no request.
+    pub(super) sites: Hosts<T>,
+}
+
+impl<T> PortRules<T> {
+    /// Where a rule belongs; drains and pools match nothing.
+    pub(super) fn part_for(&mut self, rule: &Rule) -> Option<&mut Hosts<T>> {
+        Some(match rule.action {
+            Action::Maintenance(_) => &mut self.maintenance,
+            Action::Site => &mut self.sites,
+            Action::Ready(_) => &mut self.ready,
+            Action::Drain(_) | Action::Pool(_) => return None,
+            _ if Passthrough::takes_whole_ports(rule) => &mut self.whole_port,
+            _ if Passthrough::of(rule).is_some() => &mut self.by_server_name,
+            _ => &mut self.hosts,
+        })
+    }
+
+    #[inline]
+    pub(super) fn takes_connections(&self) -> bool {
+        !self.whole_port.is_empty() || !self.by_server_name.is_empty()
+    }
+
+    /// The rule that takes the whole connection. One with hosts does so unless a rule for HTTPS has a more
+    /// specific pattern.
+    pub(super) fn for_connection(
+        &self,
+        seed: Seed,
+        server_name: Option<&str>,
+    ) -> Option<&Arc<Route<T>>> {
+        let host = server_name.unwrap_or_default();
+        let connection = MatchInput { host, path: "/", ..MatchInput::default() };
+        let mut rules = &self.whole_port;
+        if rules.is_empty() {
+            rules = &self.by_server_name;
+            let specificity = rules.specificity(seed, host);
+            if specificity == 0 || specificity < self.hosts.specificity(seed, host) {
+                return None;
+            }
+        }
+        rules.find(seed, &connection, &|_, _| true, &|_| true).map(|found| found.route)
+    }
+
+    /// Pairs of rules that only age and id tell apart where both match.
+    pub(super) fn ties(&self) -> impl Iterator<Item = (RuleId, RuleId)> {
+        self.parts().into_iter().flat_map(Hosts::ties)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.parts().into_iter().all(Hosts::is_empty)
+    }
+
+    fn parts(&self) -> [&Hosts<T>; 6] {
+        let PortRules { ready, maintenance, whole_port, by_server_name, hosts, sites } = self;
+        [ready, maintenance, whole_port, by_server_name, hosts, sites]
+    }
+}
+
+impl_default!(PortRules { ready, maintenance, whole_port, by_server_name, hosts, sites });
+impl_clone!(PortRules { ready, maintenance, whole_port, by_server_name, hosts, sites });

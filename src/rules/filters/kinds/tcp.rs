@@ -1,0 +1,47 @@
+//! `tcp`: passthrough for connections without a hello, or behind TLS that the node terminates.
+
+use std::sync::Arc;
+
+use tradewind_model::limits::CONDITIONS;
+use tradewind_model::rule::Filter;
+use tradewind_model::rule::passthrough::{Carried, Passthrough};
+
+use super::passthrough;
+use crate::filters::{Kind, Reading};
+use crate::schema::problems::{Findings, Flaw, ProblemCode, quoted};
+use crate::schema::section::Section;
+
+pub const KIND: Kind = Kind {
+    name: "tcp",
+    format: 17,
+    read,
+    describe: |filter| passthrough::describe(filter, "tcp"),
+    ..passthrough::KIND
+};
+
+/// RFC 7301, section 3.1.
+const PROTOCOL_BYTES: usize = 255;
+
+fn read(
+    settings: &mut Section<'_>,
+    _: &mut Reading<'_>,
+    findings: &mut Findings,
+) -> Option<Filter> {
+    let proxy_protocol = settings.flag("proxyProtocol", findings).unwrap_or_default();
+    let terminates = settings.flag("terminateTls", findings).unwrap_or_default();
+    let alpn = settings.read_list("alpn", CONDITIONS, protocol, findings);
+    if !alpn.is_empty() && !terminates {
+        let flaw = Flaw::new("has no effect without TLS").code(ProblemCode::Conflict);
+        findings.add(&settings.pointer_to("alpn"), flaw.hint("add terminateTls: true"));
+    }
+    let carried = if terminates { Carried::TerminatedTls } else { Carried::Tcp };
+    Some(Filter::Other(Arc::new(Passthrough { carried, alpn, proxy_protocol })))
+}
+
+fn protocol(text: &str) -> Result<String, Flaw> {
+    if (1..=PROTOCOL_BYTES).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_graphic()) {
+        return Ok(text.to_owned());
+    }
+    let flaw = Flaw::new(format!("{} is not the name of a protocol", quoted(text)));
+    Err(flaw.hint("write it as clients offer it, such as mqtt or postgresql"))
+}

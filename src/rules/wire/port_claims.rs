@@ -1,0 +1,149 @@
+//! Finds rules that cannot share a named port, because one of them takes all of its connections.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use bytes::Bytes;
+use prost::Message;
+use tradewind_model::ids::RuleId;
+use tradewind_model::rule::NodeSelector;
+use tradewind_model::rule::ports::{DEFAULT_PORT, Ports};
+use tradewind_proto::v1 as proto;
+
+use super::pools::is_same_route;
+use super::protection::{has_tcp, newest, ports_of};
+use super::rollout_proto::versions;
+
+/// What one version of a rule wants of named ports.
+#[derive(Clone, Debug)]
+pub struct PortClaim {
+    pub id: RuleId,
+    /// Without the ordinary ports.
+    pub ports: Vec<String>,
+    pub nodes: NodeSelector,
+    share: Share,
+    home: String,
+    pub data: Bytes,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Share {
+    /// A site or maintenance, which applies to the other rules.
+    Nothing,
+    Part,
+    Whole,
+}
+
+/// Two rules of which a node can serve only one.
+#[derive(Clone, Debug)]
+pub struct PortConflict {
+    pub port: String,
+    /// The TCP rule.
+    pub owner: RuleId,
+    pub other: RuleId,
+}
+
+impl PortClaim {
+    /// None if this version names no port.
+    pub fn of(id: &RuleId, version: &Bytes) -> Option<PortClaim> {
+        let Ports::Named(mut ports) = ports_of(version) else { return None };
+        ports.retain(|name| name != DEFAULT_PORT);
+        let rule = proto::RuleData::decode(&version[..]).ok()?;
+        let share = if rule.site.is_some() || rule.maintenance.is_some() {
+            Share::Nothing
+        } else if has_tcp(version) && rule.r#match?.hosts.is_empty() {
+            Share::Whole
+        } else {
+            Share::Part
+        };
+        let nodes = rule.nodes.unwrap_or_default();
+        let nodes =
+            NodeSelector { regions: nodes.regions, labels: nodes.labels.into_iter().collect() };
+        Some(PortClaim {
+            id: id.clone(),
+            ports,
+            nodes,
+            share,
+            home: rule.home,
+            data: version.clone(),
+        })
+    }
+
+    /// Those of all versions of a rule, which has two in a rollout.
+    pub fn of_versions(id: &RuleId, data: &Bytes) -> Vec<PortClaim> {
+        versions(data).iter().filter_map(|version| PortClaim::of(id, version)).collect()
+    }
+
+    /// Whether this TCP rule leaves nothing to another rule of its port. Several clusters may write the
+    /// same route, each for its own region.
+    fn excludes(&self, other: &PortClaim) -> bool {
+        let has_other_home =
+            !self.home.is_empty() && !other.home.is_empty() && self.home != other.home;
+        let is_copy = || {
+            other.share == Share::Whole
+                && (has_other_home || is_same_route(&self.data, &other.data))
+        };
+        self.id != other.id
+            && other.share != Share::Nothing
+            && self.nodes.overlaps(&other.nodes)
+            && !is_copy()
+    }
+}
+
+impl PortConflict {
+    /// What to do about it.
+    pub const REMEDY: &str = "give one of them another port, or other `nodes`";
+
+    /// All conflicts among these claims.
+    pub fn among<'c>(claims: impl Iterator<Item = &'c PortClaim>) -> Vec<PortConflict> {
+        let mut by_port: BTreeMap<&String, Vec<&PortClaim>> = BTreeMap::new();
+        for claim in claims {
+            claim.ports.iter().for_each(|port| by_port.entry(port).or_default().push(claim));
+        }
+        let mut found = Vec::new();
+        for (port, mut claims) in by_port {
+            claims.sort_by_key(|claim| claim.share != Share::Whole);
+            let owners = claims.partition_point(|claim| claim.share == Share::Whole);
+            for (index, other) in claims.iter().enumerate() {
+                let owner = claims[..index.min(owners)].iter().find(|owner| owner.excludes(other));
+                found.extend(owner.map(|it| PortConflict {
+                    port: port.clone(),
+                    owner: it.id.clone(),
+                    other: other.id.clone(),
+                }));
+            }
+        }
+        found
+    }
+
+    /// The first conflict that a write adds to those of the `held` claims, which are read only if the write
+    /// names a port. A rule in `written` without data is deleted.
+    pub fn of_write(
+        written: &BTreeMap<&RuleId, Option<&Bytes>>,
+        held: impl FnOnce() -> Vec<PortClaim>,
+    ) -> Option<PortConflict> {
+        let new: Vec<_> =
+            written.iter().filter_map(|(id, data)| PortClaim::of(id, &newest((*data)?))).collect();
+        if new.is_empty() {
+            return None;
+        }
+        let held = held();
+        let known = PortConflict::among(held.iter());
+        let is_known = |port: &String, id: &RuleId| {
+            known.iter().any(|it| it.port == *port && (it.owner == *id || it.other == *id))
+        };
+        let kept = held.iter().filter(|claim| !written.contains_key(&claim.id));
+        let mut after = PortConflict::among(kept.chain(&new)).into_iter();
+        after.find(|it| !is_known(&it.port, &it.owner) || !is_known(&it.port, &it.other))
+    }
+}
+
+impl fmt::Display for PortConflict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let PortConflict { port, owner, other } = self;
+        write!(
+            f,
+            "rules {owner} and {other} cannot share the port {port}, because {owner} takes all of its connections for TCP"
+        )
+    }
+}
