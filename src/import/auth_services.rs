@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
+use super::choices::NodePort;
 use super::draft::Draft;
+use super::ids::at_port;
 use super::placement::Regions;
 use super::weights::Set;
 
@@ -17,14 +19,16 @@ pub(super) fn extract_rules(
     drafts: &mut [Draft],
     mut new_id: impl FnMut(&str) -> String,
 ) -> Vec<(String, Draft)> {
-    let mut rules: BTreeMap<(String, Regions), (String, Draft)> = BTreeMap::new();
+    let mut rules: BTreeMap<(String, Regions, NodePort), (String, Draft)> = BTreeMap::new();
     for draft in drafts {
         let settings = draft.filters.0.iter_mut().filter_map(|one| one.get_mut("forwardAuth"));
         for rule in settings.filter_map(|settings| settings.get_mut("rule")) {
             let url = rule.as_str().unwrap_or_default().to_owned();
-            let (id, service) = rules.entry((url.clone(), draft.regions)).or_insert_with(|| {
-                let service = service_draft(&url, draft.regions);
-                (new_id(&service.name), service)
+            let key = (url.clone(), draft.regions, draft.port.clone());
+            let (id, service) = rules.entry(key).or_insert_with(|| {
+                let service =
+                    Draft { port: draft.port.clone(), ..service_draft(&url, draft.regions) };
+                (new_id(&at_port(&service.name, service.port.as_deref())), service)
             });
             *rule = json!(id);
             service.source.extend([" ", &draft.source]);

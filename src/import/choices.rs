@@ -1,17 +1,26 @@
 //! Which entrances of another proxy this fleet serves: entry points, ingress classes and Gateways.
 //!
-//! Operators keep applications private by giving them a second entrance. Rules apply at every port of a
-//! node, so the user has to say which entrances are meant wherever there is more than one.
+//! Operators keep applications private by giving them a second entrance. Wherever there is more than
+//! one, the user has to say which are served at the ordinary ports, and which at named ones.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use super::kubernetes::api::gateway::Listener;
+use super::kubernetes::api::object::Gateway;
 use super::placement::Placement;
+
+/// A named port of the nodes. None stands for their ordinary ports.
+pub type NodePort = Option<String>;
 
 /// The entrances that the user has named. An empty list means that the flag was not given.
 #[derive(Clone, Debug, Default)]
 pub struct Choices {
     pub entry_points: Vec<String>,
+    /// `--map-entry-point`, by names in lower case.
+    pub mapped_entry_points: BTreeMap<String, NodePort>,
+    /// `--map-listener`, by the `NAMESPACE/NAME` of a Gateway and the port of its listeners.
+    pub mapped_listeners: BTreeMap<(String, u16), NodePort>,
     pub ingress_classes: Vec<String>,
     /// Each as `NAMESPACE/NAME` or `NAME`.
     pub gateways: Vec<String>,
@@ -44,6 +53,31 @@ pub struct MissingChoice {
     pub(crate) kind: Entrance,
     /// All entrances of this kind in the input.
     pub(crate) names: BTreeSet<String>,
+}
+
+impl Choices {
+    pub(crate) fn has_named_ports(&self) -> bool {
+        self.mapped_entry_points.values().chain(self.mapped_listeners.values()).any(Option::is_some)
+    }
+
+    /// Whether `--map-listener` names the Gateway with this `NAMESPACE/NAME`.
+    pub fn maps_gateway(&self, gateway: &str) -> bool {
+        self.mapped_listeners.keys().any(|(name, _)| name == gateway)
+    }
+
+    /// Where `--map-listener` puts a listener, if it names it.
+    pub fn mapping(&self, gateway: &Gateway, listener: &Listener) -> Option<&NodePort> {
+        self.mapped_listeners.get(&(gateway.full_name(), u16::try_from(listener.port?).ok()?))
+    }
+
+    /// The kinds of routes that a listener accepts; none if rules cannot serve it.
+    pub fn route_kinds(&self, gateway: &Gateway, listener: &Listener) -> &'static [&'static str] {
+        match self.mapping(gateway, listener) {
+            None if !listener.is_supported() => &[],
+            Some(None) if listener.route_kinds() == ["TCPRoute"] => &[],
+            _ => listener.route_kinds(),
+        }
+    }
 }
 
 impl MissingChoice {

@@ -1,11 +1,14 @@
 //! A rule in the making: what is known of it before it is checked.
 
 use serde_json::{Map, Value, json};
+use tradewind_model::rule::passthrough::Carried;
 use tradewind_model::rule::pool::NO_ENDPOINTS_HOST;
+use tradewind_model::rule::ports::DEFAULT_PORT;
 use tradewind_rules::schema::problems::Problems;
 use tradewind_rules::wire::document::{ParsedRule, rules_from_yaml_or_json};
 
 use super::alternative::Alternative;
+use super::choices::NodePort;
 use super::filters::Filters;
 use super::missing::Note;
 use super::order::Order;
@@ -21,10 +24,15 @@ pub(crate) struct Draft {
     pub(super) name: String,
     /// Where it comes from, for people.
     pub(super) source: String,
+    pub(super) port: NodePort,
+    /// Whether it names the ordinary ports. Otherwise a site without `port` applies at every port.
+    pub(super) names_ordinary_ports: bool,
     /// Sorted; none for all.
     pub(super) hosts: Vec<String>,
     pub(super) alternatives: Vec<Alternative>,
     pub(super) filters: Filters,
+    /// None if it is for requests.
+    pub(super) carried: Option<Carried>,
     /// `targets`, `redirect`, `respond` or `site`, and settings beside it.
     pub(super) data: Map<String, Value>,
     /// The services from which `targets` is made.
@@ -151,7 +159,7 @@ impl Draft {
             data.retain(|key, _| kept.contains(&key.as_str()));
             filters.0.retain(|one| is_site || !one.contains_key("requestHeaders"));
             filters.0.retain(|one| {
-                !one.contains_key("clientHeaders") && !one.contains_key("passthrough")
+                !["clientHeaders", "passthrough", "tcp"].iter().any(|key| one.contains_key(*key))
             });
         }
         if data.get("targets") == Some(&no_endpoints()) {
@@ -159,6 +167,11 @@ impl Draft {
             remove_in(&mut data, "health", "active");
         }
         let mut matching = Map::new();
+        if let Some(port) =
+            self.port.as_deref().or(self.names_ordinary_ports.then_some(DEFAULT_PORT))
+        {
+            matching.insert("ports".to_owned(), json!([port]));
+        }
         if !self.hosts.is_empty() {
             matching.insert("hosts".to_owned(), json!(self.hosts));
         }

@@ -5,6 +5,16 @@ use std::collections::BTreeSet;
 /// The longest id.
 const ID_BYTES: usize = 128;
 
+/// The name of a rule at a port. Each port has ids of its own, so no version of a rule is at another one.
+pub(super) fn at_port(name: &str, port: Option<&str>) -> String {
+    port.map_or_else(|| name.to_owned(), |port| format!("{name}.at-{port}"))
+}
+
+/// What the ids of one route have in common at all ports.
+pub fn without_port<'a>(id: &'a str, port: Option<&str>) -> &'a str {
+    id.strip_suffix(&at_port("", port)).unwrap_or(id)
+}
+
 /// An id that nobody else has. The same name gives the same id again; names that differ in nothing
 /// an id can have are told apart by a hash.
 pub(super) fn id(prefix: &str, name: &str, taken: &mut BTreeSet<String>) -> String {

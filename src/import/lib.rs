@@ -47,6 +47,7 @@ mod unset;
 mod weights;
 
 pub use self::filters::deny_all;
+pub use self::ids::without_port;
 
 #[cfg(test)]
 mod tests;

@@ -74,6 +74,7 @@ pub(super) enum Missing {
     GrpcWeb,
     Snippet,
     Tcp,
+    Udp,
 }
 
 impl Missing {
@@ -128,10 +129,11 @@ impl Missing {
                 true,
             ),
             Missing::Tcp => (
-                "rules are for HTTP, and for TLS passthrough by server name",
-                "keep a TCP balancer for it",
+                "TCP is translated only at a mapped port, by server name and client address",
+                "see docs/guides/ports.md#from-traefik-and-kubernetes",
                 false,
             ),
+            Missing::Udp => ("nodes do not forward UDP", "keep another proxy for it", false),
         }
     }
 }

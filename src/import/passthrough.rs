@@ -1,19 +1,21 @@
-//! Drafts for TLS passthrough. Each source makes them like drafts for requests, and this module reduces
+//! Drafts for TLS passthrough and TCP. Each source makes them like drafts for requests, and this module reduces
 //! them to what applies to connections.
 //!
 //! Invariant: no protecting filter is dropped. One that needs a request makes the rule invalid, which
 //! closes it.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
+use tradewind_model::rule::passthrough::Carried;
 use tradewind_rules::filters::{Kind, named};
 
 use super::alternative::Alternative;
 use super::draft::Draft;
 use super::missing::Note;
 
-/// A route's claim to the TLS connections of its hosts. At nodes, passthrough takes a host at every port,
+/// A route's claim to the TLS connections of its hosts. At nodes, passthrough takes a host at all ordinary ports,
 /// whereas other proxies can serve a website for the same host at another one.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HostClaim {
@@ -29,18 +31,53 @@ impl HostClaim {
 }
 
 impl Draft {
-    /// Makes it pass TLS through.
-    pub(super) fn pass_through(&mut self) {
-        self.filters.set("passthrough", json!({}));
+    /// Makes it give whole connections to its targets.
+    pub(super) fn carry(&mut self, carried: Carried) {
+        let terminates = carried == Carried::TerminatedTls;
+        let settings = if terminates { json!({ "terminateTls": true }) } else { json!({}) };
+        self.filters.set(carried.filter(), settings);
+        self.carried = Some(carried);
     }
 
     pub(super) fn passes(&self) -> bool {
-        self.filters.0.iter().any(|filter| filter.contains_key("passthrough"))
+        self.carried.is_some()
+    }
+
+    pub(super) fn is_tcp(&self) -> bool {
+        self.carried.is_some_and(Carried::is_tcp)
+    }
+
+    fn takes_whole_port(&self) -> bool {
+        self.is_tcp() && self.hosts.is_empty()
     }
 
     fn serves_https(&self) -> bool {
         self.all_alternatives().iter().any(|it| it.get("scheme").is_none_or(|it| it == "https"))
     }
+}
+
+/// Leaves a draft that takes all connections alone at its port, or else removes it. Returns the removed
+/// drafts, and the reason.
+pub(super) fn settle_whole_port(drafts: &mut Vec<Draft>) -> Option<(Vec<Draft>, Note)> {
+    let claimants = drafts.iter().enumerate().filter(|(_, it)| it.takes_whole_port());
+    let (index, first) =
+        claimants.min_by_key(|(_, it)| Reverse(it.order.as_ref().map(|it| &it.priority)))?;
+    // With TLS, it gets only the server names that no other route has, which a rule cannot say.
+    let has_name = |it: &Draft| {
+        !it.hosts.is_empty() && (it.passes() || it.claim.is_some() && it.serves_https())
+    };
+    let gives_way = first.carried == Some(Carried::TerminatedTls) && drafts.iter().any(has_name);
+    let instead =
+        "give it a named port of its own: docs/guides/ports.md#from-traefik-and-kubernetes";
+    if let Some(port) = &first.port
+        && !gives_way
+    {
+        let what = format!("it is left out, because {} takes the whole port {port}", first.source);
+        let owner = drafts.remove(index);
+        return Some((std::mem::replace(drafts, vec![owner]), Note::fault(what, instead)));
+    }
+    let what = "it is left out, because TCP without a server name cannot share a port";
+    Some((drafts.extract_if(.., |it| it.takes_whole_port()).collect(), Note::fault(what, instead)))
 }
 
 /// Reduces the drafts that pass TLS through. A host stays with a route that serves it over HTTPS, unless
@@ -51,7 +88,7 @@ pub(super) fn settle(drafts: &mut Vec<Draft>) -> Vec<Draft> {
     if passing.is_empty() {
         return Vec::new();
     }
-    passing.sort_by_cached_key(|it| std::cmp::Reverse(it.order.clone().map(|it| it.priority)));
+    passing.sort_by_cached_key(|it| Reverse(it.order.clone().map(|it| it.priority)));
     let websites = websites(drafts);
     let (mut taken, mut kept, mut shadowed) = (BTreeSet::new(), Vec::new(), Vec::new());
     for mut draft in passing {
@@ -101,7 +138,8 @@ fn websites(drafts: &[Draft]) -> BTreeMap<&str, (&HostClaim, &str)> {
 fn reduce(draft: &mut Draft) {
     draft.order = None;
     let is_kept = |key: &String| {
-        key == "passthrough" || key == "accessLog" || named(key).is_some_and(Kind::protects)
+        ["passthrough", "tcp", "accessLog"].contains(&key.as_str())
+            || named(key).is_some_and(Kind::protects)
     };
     draft.filters.0.retain(|filter| filter.keys().any(is_kept));
     // The other timeouts of the source are for requests, and would end connections.

@@ -2,16 +2,17 @@
 //!
 //! Invariant: each rule has passed the same checks as one from a file.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use tradewind_model::rule::Action;
+use tradewind_model::rule::ports::{DEFAULT_PORT, Ports};
+use tradewind_model::rule::{Action, Rule};
 use tradewind_model::text::invisible::is_invisible;
 use tradewind_rules::schema::problems::Problems;
 use tradewind_rules::wire::document::{ParsedRule, rule_to_yaml};
 
-use super::choices::{Choices, MissingChoice};
+use super::choices::{Choices, MissingChoice, NodePort};
 use super::draft::Draft;
-use super::ids::id;
+use super::ids::{at_port, id};
 use super::input_state::InputState;
 use super::missing::Note;
 use super::older_releases::{Substitute, substitute};
@@ -35,6 +36,14 @@ pub struct Translation {
     pub(super) input: InputState,
 }
 
+/// The source of a route, and one of the ports at which it is served.
+pub type SourceAtPort = (String, NodePort);
+
+/// The port of a translated rule, which never has several.
+pub fn port_of(rule: &Rule) -> NodePort {
+    Ports::of(rule).names().find(|name| *name != DEFAULT_PORT).map(str::to_owned)
+}
+
 /// A rule and what could not be expressed of its source.
 #[derive(Debug)]
 pub struct Imported {
@@ -52,6 +61,10 @@ impl Imported {
         Imported { rule, source, notes, substitute: None, redirecting_auth_path: None }
     }
 
+    pub fn source_at_port(&self) -> SourceAtPort {
+        (self.source.clone(), port_of(&self.rule.rule))
+    }
+
     pub fn is_pool(&self) -> bool {
         matches!(self.rule.rule.action, Action::Pool(_))
     }
@@ -62,6 +75,8 @@ impl Imported {
 pub struct Import {
     pub rules: Vec<Imported>,
     pub(crate) notes: Vec<(String, Note)>,
+    /// The routes that are left out at a port which they cannot share.
+    pub displaced: BTreeMap<SourceAtPort, Note>,
     pub missing_choices: Vec<MissingChoice>,
     pub summary: Summary,
     pub input: InputState,
@@ -92,23 +107,7 @@ impl Translation {
             .iter()
             .filter(|it| !it.is_site() || it.notes.iter().any(|note| !note.is_advice));
         let routes: BTreeSet<String> = routes.map(|it| it.source.clone()).collect();
-        let mut shadowed = passthrough::settle(&mut self.drafts);
-        // Conditions are copied into the `not` of other rules, which must not become invalid by that.
-        for draft in
-            self.drafts.iter_mut().filter(|it| it.order.is_some() && !it.alternatives.is_empty())
-        {
-            if let Err(problems) = closed::check_match(&[], &draft.alternatives) {
-                draft.note(invalid(&problems));
-                closed::widen(&mut draft.alternatives);
-            }
-        }
-        shadowed.extend(order::apply(&mut self.drafts));
-        self.note_shadowed(shadowed);
-        // A site would also apply to the routes of other sources, which may differ.
-        if !self.choices.placement.has_pools() {
-            shared_sites::gather(&mut self.drafts);
-        }
-        shared_sites::join_sites(&mut self.drafts);
+        let displaced = self.arrange_ports();
         let mut ids = BTreeSet::new();
         let mut drafts =
             auth_services::extract_rules(&mut self.drafts, |name| id(prefix, name, &mut ids));
@@ -121,11 +120,62 @@ impl Translation {
             rules,
             notes: self.notes.into_iter().collect(),
             missing_choices: self.missing_choices.into_iter().collect(),
+            displaced,
             summary: Summary::default(),
             input: self.input,
         };
         import.summary = Summary::of(routes.iter().map(String::as_str), import.all_notes());
         import
+    }
+
+    /// Arranges the drafts of each port apart from all others. Returns `Import::displaced`.
+    fn arrange_ports(&mut self) -> BTreeMap<SourceAtPort, Note> {
+        let mut by_port: BTreeMap<NodePort, Vec<Draft>> = BTreeMap::new();
+        for draft in self.drafts.drain(..) {
+            by_port.entry(draft.port.clone()).or_default().push(draft);
+        }
+        let mut displaced = BTreeMap::new();
+        let mut shadowed = Vec::new();
+        for (port, mut drafts) in by_port {
+            if let Some((removed, note)) = passthrough::settle_whole_port(&mut drafts) {
+                displaced
+                    .extend(removed.into_iter().map(|it| ((it.source, it.port), note.clone())));
+            }
+            shadowed.extend(self.arrange(&mut drafts));
+            for mut draft in drafts {
+                draft.name = at_port(&draft.name, port.as_deref());
+                draft.port.clone_from(&port);
+                draft.names_ordinary_ports = draft.is_site() && self.choices.has_named_ports();
+                self.drafts.push(draft);
+            }
+        }
+        self.note_shadowed(shadowed);
+        // A router that names no entry point is at all of them, and is not missed at one for TCP.
+        let served: BTreeSet<&String> = self.drafts.iter().map(|it| &it.source).collect();
+        let lost = displaced.iter().filter(|((source, _), _)| !served.contains(source));
+        self.notes.extend(lost.map(|((source, _), note)| (source.clone(), note.clone())));
+        displaced
+    }
+
+    /// Orders the drafts of one port, and makes their sites. Returns those that never get a request.
+    fn arrange(&self, drafts: &mut Vec<Draft>) -> Vec<Draft> {
+        let mut shadowed = passthrough::settle(drafts);
+        // Conditions are copied into the `not` of other rules, which must not become invalid by that.
+        for draft in
+            drafts.iter_mut().filter(|it| it.order.is_some() && !it.alternatives.is_empty())
+        {
+            if let Err(problems) = closed::check_match(&[], &draft.alternatives) {
+                draft.note(invalid(&problems));
+                closed::widen(&mut draft.alternatives);
+            }
+        }
+        shadowed.extend(order::apply(drafts));
+        // A site would also apply to the routes of other sources, which may differ.
+        if !self.choices.placement.has_pools() {
+            shared_sites::gather(drafts);
+        }
+        shared_sites::join_sites(drafts);
+        shadowed
     }
 
     /// Gives the targets their region. With `--pools`, moves them into pool rules, and returns those.

@@ -37,7 +37,7 @@ pub(super) struct Reference<'a> {
     pub(super) name: &'a str,
     pub(super) port: &'a Port,
     pub(super) weight: u64,
-    /// `http`, `https` or `h2c`, unless the service says something else.
+    /// `http`, `https` or `h2c`, unless the service says something else; or `tcp`.
     pub(super) scheme: &'a str,
     /// The name in the certificates of its pods. Invariant: only with `https`.
     pub(super) server_name: Option<&'a str>,
@@ -85,6 +85,10 @@ impl Backends {
         let policy = policies.backend_tls(plain.namespace, plain.name, plain.port);
         match policy.map(|policy| BackendTls::read(policy, cluster)) {
             None => self.add(plain, cluster),
+            Some(_) if plain.scheme == "tcp" => {
+                let why = "a BackendTLSPolicy requires TLS, but TCP reaches its targets without it";
+                self.fail("InvalidBackendTLS", why.to_owned());
+            }
             Some(Ok(BackendTls { hostname, authorities })) => {
                 self.authorities.extend(authorities);
                 self.add(
@@ -121,7 +125,7 @@ impl Backends {
             return self.fail("BackendNotFound", message);
         };
         let own_scheme = match own.and_then(|own| own.app_protocol.as_deref()) {
-            _ if server_name.is_some() => None,
+            _ if server_name.is_some() || scheme == "tcp" => None,
             Some("kubernetes.io/h2c") => Some("h2c"),
             Some("https") => Some("https"),
             _ => None,

@@ -99,6 +99,7 @@ impl Cluster {
         // Istio has a kind with the same name.
         let is_other_gateway = object.key.0 == "Gateway" && group != GATEWAY_GROUP;
         if KINDS.contains(&&*object.key.0) && !is_other_gateway
+            || object.key.0 == "TCPRoute" && !all.choices.mapped_listeners.is_empty()
             || is_traefik_object(group, &object.key.0)
         {
             if self.objects.contains_key(&object.key) {
@@ -106,7 +107,9 @@ impl Cluster {
                 return all.note(&object.source(), Note::new(what, "remove one of them"));
             }
             self.put(object);
-        } else if matches!(&*object.key.0, "TCPRoute" | "UDPRoute") {
+        } else if object.key.0 == "UDPRoute" {
+            all.note(&object.source(), Missing::Udp.note(&object.key.0));
+        } else if object.key.0 == "TCPRoute" {
             all.note(&object.source(), Missing::Tcp.note(&object.key.0));
         } else if GROUPS.contains(&group) {
             let what = format!("objects of {group} of this kind are not read");
@@ -163,9 +166,9 @@ impl Cluster {
         self.objects.range(first..).map(|(_, object)| object)
     }
 
-    /// All HTTPRoutes, GRPCRoutes and TLSRoutes.
+    /// The routes of all kinds.
     pub(super) fn routes(&self) -> impl Iterator<Item = &Route> {
-        ["HTTPRoute", "GRPCRoute", "TLSRoute"]
+        ["HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute"]
             .into_iter()
             .flat_map(|kind| self.of_kind(kind))
             .filter_map(AnyObject::typed)

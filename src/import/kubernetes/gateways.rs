@@ -73,13 +73,21 @@ impl Gateways {
         self.choices.gateways.iter().any(|chosen| is_named(gateway, chosen))
     }
 
-    /// Whether a listener of a Gateway takes new routes, which are served at the public ports of
-    /// the nodes. A Gateway that has only other ports is taken to be behind a port mapping.
+    /// Whether a listener of a Gateway takes new routes. A Gateway that has only other ports than
+    /// the public ones is taken to be behind a port mapping, unless `--map-listener` names it.
     pub fn serves_port(&self, listener: &Listener, gateway: &Gateway, cluster: &Cluster) -> bool {
         let named = &self.choices.listener_ports;
         let is_chosen = |listener: &Listener| {
             if named.is_empty() { listener.has_default_port() } else { listener.has_port(named) }
         };
+        if self.choices.maps_gateway(&gateway.full_name()) {
+            // If its port 443 is private, a listener that is added at port 80 is not public.
+            let is_private = self.choices.mapped_listeners.iter().any(|((name, number), port)| {
+                *name == gateway.full_name() && matches!(number, 80 | 443) && port.is_some()
+            });
+            return self.choices.mapping(gateway, listener).is_some()
+                || is_chosen(listener) && !is_private;
+        }
         let may_be_mapped = !cluster.is_live()
             || named.is_empty() && !self.choices.mixed_gateways.contains(&gateway.full_name());
         is_chosen(listener)
@@ -108,7 +116,9 @@ impl Gateways {
             all.missing_choices.insert(self.missing_choice());
             return;
         }
-        for name in self.names.iter().filter(|name| !self.serves(name)) {
+        for name in
+            self.names.iter().filter(|it| !self.serves(it) && !self.choices.maps_gateway(it))
+        {
             let routes = left_out.get(name).map_or_else(String::new, |routes| {
                 format!(", so these routes are left out: {}", routes.join(", "))
             });
@@ -121,6 +131,21 @@ impl Gateways {
                 let note = Note::fault("there is no such Gateway", "correct the name");
                 all.note(&format!("--gateway {chosen}"), note);
             }
+        }
+    }
+
+    /// Reports the values of `--map-listener` that name no listener.
+    pub(super) fn report_unknown_listeners(&self, cluster: &Cluster, all: &mut Translation) {
+        for (name, port) in self.choices.mapped_listeners.keys() {
+            let what = match cluster.gateways().find(|it| it.full_name() == *name) {
+                Some(gateway) if gateway.spec.listeners.iter().any(|it| it.has_port(&[*port])) => {
+                    continue;
+                }
+                Some(_) => "the Gateway has no listener at this port",
+                None => "there is no such Gateway",
+            };
+            let note = Note::fault(what, "correct the flag, or add the Gateway with this listener");
+            all.note(&format!("--map-listener {name}:{port}"), note);
         }
     }
 

@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::choices::NodePort;
 use crate::client_check::ClientCheck;
 use crate::missing::Note;
 
 /// A host that one listener serves for a route.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct ServedHost {
+    pub(super) port: NodePort,
     /// None for all hosts.
     pub(super) host: Option<String>,
     pub(super) is_tls: bool,
@@ -42,7 +44,7 @@ impl TlsHosts {
 }
 
 /// Groups the hosts of a route. A host gets the notes and the requirements of all listeners that serve it.
-pub(super) fn group(served: &[ServedHost], tls_hosts: &TlsHosts) -> Vec<HostGroup> {
+pub(super) fn group(served: &[&ServedHost], tls_hosts: &TlsHosts) -> Vec<HostGroup> {
     let mut by_host: BTreeMap<Option<&str>, Vec<&ServedHost>> = BTreeMap::new();
     for one in served {
         by_host.entry(one.host.as_deref()).or_default().push(one);

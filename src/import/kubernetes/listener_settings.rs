@@ -86,9 +86,12 @@ pub(super) fn client_check(
     })
 }
 
-/// The objects that hold the CAs for the clients of a Gateway.
-pub(super) fn ca_references(gateway: &Gateway) -> impl Iterator<Item = Key> {
-    let validations = gateway.spec.listeners.iter().filter_map(|it| validation(&gateway.spec, it));
+/// The objects that hold the CAs for the clients of a listener.
+pub(super) fn ca_references<'a>(
+    gateway: &'a Gateway,
+    listener: &'a Listener,
+) -> impl Iterator<Item = Key> {
+    let validations = validation(&gateway.spec, listener).into_iter();
     validations.flat_map(|validation| authorities(gateway, validation))
 }
 
@@ -103,5 +106,5 @@ fn validation<'a>(spec: &'a GatewaySpec, listener: &'a Listener) -> Option<&'a F
     let frontend = &spec.tls.frontend;
     let of_port = frontend.per_port.iter().find(|one| one.port == listener.port);
     let of_gateway = of_port.map_or(&frontend.default, |one| &one.tls).validation.as_ref();
-    listener.tls.frontend_validation.as_ref().or(of_gateway.filter(|_| listener.is_https()))
+    listener.tls.frontend_validation.as_ref().or(of_gateway.filter(|_| listener.terminates_tls()))
 }

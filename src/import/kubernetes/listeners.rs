@@ -14,8 +14,10 @@ use super::listener_settings;
 use super::policies::Policies;
 use super::route_rules::rule_names;
 use super::selectors::selects_namespace;
-use crate::client_check::ClientCheck;
+use crate::choices::NodePort;
 use crate::missing::Note;
+
+const NO_LISTENER: &str = "no listener has this name or port, and is served for this kind of route";
 
 /// A condition of a status: whether it holds, with reason and message.
 #[derive(Clone, Debug, PartialEq)]
@@ -43,6 +45,8 @@ pub struct Parent {
     pub gateway: String,
     /// The names of the listeners that the route is attached to.
     pub listeners: Vec<String>,
+    /// Where these listeners are served.
+    pub ports: BTreeSet<NodePort>,
     pub accepted: Condition,
 }
 
@@ -63,7 +67,7 @@ pub(super) struct Attachment {
     pub(super) hosts: Vec<ServedHost>,
     /// Why a listener or a parent does not serve the route.
     pub(super) notes: Vec<Note>,
-    /// The ports of the listeners that serve it.
+    /// The ports of the listeners that serve it without `--map-listener`.
     ports: BTreeSet<u64>,
 }
 
@@ -85,7 +89,8 @@ impl Attachment {
                 let what = "parentRefs: the route names no Gateway";
                 notes.push(Note::closing(what, "add the Gateway to parentRefs"));
             }
-            attachment.serve(common_hosts(route, None), false, None, &notes);
+            attachment
+                .serve(common_hosts(route, None), &ServedHost { notes, ..ServedHost::default() });
         }
         if cluster.is_live() {
             attachment.note_excluded_port(&gateways.choices.listener_ports);
@@ -118,7 +123,8 @@ impl Attachment {
             return;
         }
         let name = gateway.full_name();
-        let is_served = gateways.serves(&name);
+        let is_mapped = gateways.choices.maps_gateway(&name);
+        let is_served = is_mapped || gateways.serves(&name);
         if !is_served {
             self.unserved.push((name.clone(), reference.clone()));
             if !gateways.needs_choice() {
@@ -129,14 +135,22 @@ impl Attachment {
             reference: reference.clone(),
             gateway: name,
             listeners: Vec::new(),
+            ports: BTreeSet::new(),
             accepted: Condition::holds("Accepted"),
         };
         if gateway.object.is_some() {
             self.add_listeners(gateway, &mut parent, route, surroundings);
+        } else if is_mapped {
+            parent.accepted =
+                Condition::fails("NoMatchingParent", "its Gateway is not in the input");
         } else {
             let section = reference.section_name.as_deref();
             let notes = listener_settings::policy_notes(gateway, section, policies);
-            self.serve(common_hosts(route, None), names_tls_listener(reference), None, &notes);
+            let is_tls = names_tls_listener(reference) && route.key.0 != "TLSRoute";
+            self.serve(
+                common_hosts(route, None),
+                &ServedHost { is_tls, notes, ..ServedHost::default() },
+            );
         }
         if is_served {
             self.parents.push(parent);
@@ -150,15 +164,19 @@ impl Attachment {
         route: &Route,
         surroundings: &Surroundings<'_>,
     ) {
-        let Surroundings { cluster, policies, .. } = surroundings;
+        let Surroundings { cluster, gateways, policies } = surroundings;
         let Some(object) = gateway.object else { return };
-        let mut refusal = Condition::fails("NoMatchingParent", "no listener has this name or port");
+        let mut refusal = Condition::fails("NoMatchingParent", NO_LISTENER);
         for listener in &object.spec.listeners {
-            if !listener.route_kinds().contains(&&*route.key.0)
-                || !is_referenced(listener, &parent.reference)
-            {
+            let kinds = gateways.choices.route_kinds(object, listener);
+            if !kinds.contains(&&*route.key.0) || !is_referenced(listener, &parent.reference) {
                 continue;
             }
+            let mapping = gateways.choices.mapping(object, listener);
+            if mapping.is_none() && !gateways.serves(&parent.gateway) && !gateways.needs_choice() {
+                continue;
+            }
+            let port = mapping.cloned().flatten();
             let mut notes = Vec::new();
             let mut obstacle = port_obstacle(listener, object, surroundings);
             match allows(listener, gateway.namespace, route, cluster) {
@@ -170,14 +188,8 @@ impl Attachment {
                 }
                 // A closed rule would let a namespace that is not selected block the hosts of
                 // others.
-                None if cluster.is_live() => {
-                    let instead = "allow sync to list and watch namespaces: \
-                                   docs/guides/kubernetes.md#permissions";
-                    obstacle = Some(Note::new(unknown_labels(route), instead));
-                }
-                None => {
-                    notes.push(Note::closing(unknown_labels(route), "import the Namespace too"))
-                }
+                None if cluster.is_live() => obstacle = Some(unknown_labels(route, cluster)),
+                None => notes.push(unknown_labels(route, cluster)),
             }
             let mut hosts = common_hosts(route, listener.host().as_deref());
             if hosts.is_empty() {
@@ -187,7 +199,9 @@ impl Attachment {
             }
             if let Some(note) = obstacle {
                 let rules = rule_names(route);
-                hosts.retain(|host| cluster.published.has_host(&rules, host.as_ref()));
+                hosts.retain(|host| {
+                    cluster.published.has_host(&rules, host.as_ref(), port.as_deref())
+                });
                 if hosts.is_empty() {
                     let message = format!("{}; {}", note.what, note.instead);
                     refusal = Condition::fails("NotAllowedByListeners", message);
@@ -199,9 +213,13 @@ impl Attachment {
             notes.extend(listener_settings::notes(object, listener));
             notes.extend(listener_settings::policy_notes(gateway, name, policies));
             let check = listener_settings::client_check(object, listener, cluster);
-            let check = check.map_err(|note| notes.push(note)).ok().flatten();
-            self.serve(hosts, listener.is_https(), check.as_ref(), &notes);
-            self.ports.extend(listener.port);
+            let client_check = check.map_err(|note| notes.push(note)).ok().flatten();
+            let is_tls = listener.terminates_tls();
+            parent.ports.insert(port.clone());
+            self.serve(hosts, &ServedHost { port, host: None, is_tls, client_check, notes });
+            if mapping.is_none() {
+                self.ports.extend(listener.port);
+            }
             parent.listeners.push(name.unwrap_or_default().to_owned());
         }
         if parent.listeners.is_empty() {
@@ -218,19 +236,14 @@ impl Attachment {
         }
         let what = format!("parentRefs: a {kind} is not read, and may be private");
         let note = Note::closing(what, "attach the route to a Gateway");
-        self.serve(common_hosts(route, None), false, None, &[note]);
+        self.serve(
+            common_hosts(route, None),
+            &ServedHost { notes: vec![note], ..ServedHost::default() },
+        );
     }
 
-    fn serve(
-        &mut self,
-        hosts: Vec<Option<String>>,
-        is_tls: bool,
-        check: Option<&ClientCheck>,
-        notes: &[Note],
-    ) {
-        let served =
-            |host| ServedHost { host, is_tls, client_check: check.cloned(), notes: notes.to_vec() };
-        self.hosts.extend(hosts.into_iter().map(served));
+    fn serve(&mut self, hosts: Vec<Option<String>>, settings: &ServedHost) {
+        self.hosts.extend(hosts.into_iter().map(|host| ServedHost { host, ..settings.clone() }));
     }
 }
 
@@ -244,7 +257,10 @@ fn port_obstacle(
     (!gateways.serves_port(listener, gateway, cluster)).then(|| {
         let what =
             format!("this fleet does not serve the listener at port {}", json!(listener.port));
-        Note::new(what, "name each port whose routes are public with --listener-port")
+        Note::new(
+            what,
+            "name each port whose routes are public with --listener-port, or use --map-listener",
+        )
     })
 }
 
@@ -290,7 +306,15 @@ fn allows(listener: &Listener, namespace: &str, route: &Route, cluster: &Cluster
     }
 }
 
-fn unknown_labels(route: &Route) -> String {
+fn unknown_labels(route: &Route, cluster: &Cluster) -> Note {
     let namespace = route.namespace();
-    format!("a listener selects namespaces by their labels, and those of {namespace} are not known")
+    let what = format!(
+        "a listener selects namespaces by their labels, and those of {namespace} are not known"
+    );
+    if cluster.is_live() {
+        let instead =
+            "allow sync to list and watch namespaces: docs/guides/kubernetes.md#permissions";
+        return Note::new(what, instead);
+    }
+    Note::closing(what, "import the Namespace too")
 }

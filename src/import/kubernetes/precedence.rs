@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
+use crate::choices::NodePort;
 use crate::draft::Draft;
 use crate::order::Order;
 
@@ -21,8 +22,8 @@ pub(super) struct Candidate {
     pub(super) position: [usize; 2],
 }
 
-/// A host, a kind of path with its text, and a scheme.
-type Slot<'a> = (&'a str, (PathKind, &'a str), &'a str);
+/// A port, a host, a kind of path with its text, and a scheme.
+type Slot<'a> = (&'a NodePort, &'a str, (PathKind, &'a str), &'a str);
 
 /// The kinds of paths, from the lowest precedence to the highest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,7 +70,7 @@ fn slots(draft: &Draft) -> Vec<Slot<'_>> {
             let own = alternative.get("scheme").and_then(Value::as_str);
             let schemes = ["http", "https"].into_iter();
             let schemes = schemes.filter(|scheme| own.is_none_or(|own| own == *scheme));
-            slots.extend(schemes.map(|scheme| (host, path(alternative), scheme)));
+            slots.extend(schemes.map(|scheme| (&draft.port, host, path(alternative), scheme)));
         }
     }
     slots

@@ -16,8 +16,10 @@ use crate::input_state::StoredInput;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Published {
     pub prefix: String,
-    /// The hosts of each rule by its id; none for all hosts.
+    /// The hosts of each rule at the ordinary ports by its id; none for all hosts.
     pub rules: BTreeMap<String, Vec<String>>,
+    /// The same for each named port. These rules never justify one at another port.
+    pub at_ports: BTreeMap<String, BTreeMap<String, Vec<String>>>,
     /// The `Strict-Transport-Security` of each host that has a rule, even a closed one. The empty
     /// name stands for rules without hosts.
     pub hsts: BTreeMap<String, Option<String>>,
@@ -43,7 +45,7 @@ impl Published {
 
     /// Whether there is a rule for a draft of this name.
     pub(super) fn has(&self, name: &str) -> bool {
-        self.hosts_of(name).next().is_some()
+        self.hosts_of(name, None).next().is_some()
     }
 
     pub(super) fn has_any(&self, names: &[String]) -> bool {
@@ -51,10 +53,15 @@ impl Published {
     }
 
     /// Whether one of these drafts has a rule for this host; `None` stands for all hosts.
-    pub(super) fn has_host(&self, names: &[String], host: Option<&String>) -> bool {
+    pub(super) fn has_host(
+        &self,
+        names: &[String],
+        host: Option<&String>,
+        port: Option<&str>,
+    ) -> bool {
         let fits =
             |hosts: &Vec<String>| hosts.is_empty() || host.is_some_and(|it| hosts.contains(it));
-        names.iter().any(|name| self.hosts_of(name).any(fits))
+        names.iter().any(|name| self.hosts_of(name, port).any(fits))
     }
 
     /// What follows this name and a dot in the ids of rules.
@@ -64,10 +71,11 @@ impl Published {
     }
 
     /// A draft may have become several rules, whose ids have suffixes.
-    fn hosts_of(&self, name: &str) -> impl Iterator<Item = &Vec<String>> {
+    fn hosts_of(&self, name: &str, port: Option<&str>) -> impl Iterator<Item = &Vec<String>> {
         let first = id(&self.prefix, name, &mut BTreeSet::new());
         // A suffix begins with `-` or `.`, and `/` is the next character after these.
         let end = format!("{first}/");
-        self.rules.range(first..end).map(|(_, hosts)| hosts)
+        let rules = port.map_or(Some(&self.rules), |port| self.at_ports.get(port));
+        rules.map(|it| it.range(first..end)).unwrap_or_default().map(|(_, hosts)| hosts)
     }
 }

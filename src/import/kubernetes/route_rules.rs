@@ -23,6 +23,7 @@ pub(super) fn rule_name(rule: &RouteRule, number: usize, route: &Route) -> Strin
     let infix = match route.key.0.as_str() {
         "GRPCRoute" => "grpc.",
         "TLSRoute" => "tls.",
+        "TCPRoute" => "tcp.",
         _ => "",
     };
     format!("{}.{infix}{name}", route.id())

@@ -1,8 +1,9 @@
-//! HTTPRoute, GRPCRoute and TLSRoute: a rule for each of their rules.
+//! HTTPRoute, GRPCRoute, TLSRoute and TCPRoute: a rule for each of their rules.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use tradewind_model::rule::passthrough::Carried;
 
 use super::api::checked::Checked;
 use super::api::object::{Key, Route};
@@ -10,7 +11,7 @@ use super::api::route::{ParentReference, RouteRule};
 use super::backends::Backends;
 use super::cluster::Cluster;
 use super::gateways::Gateways;
-use super::hosts::{self, HostGroup, TlsHosts, intersection};
+use super::hosts::{self, HostGroup, ServedHost, TlsHosts, intersection};
 use super::http_route::Match;
 use super::listeners::{Attachment, Condition, Parent, Surroundings, hostnames};
 use super::own_filters::OwnFilters;
@@ -18,6 +19,7 @@ use super::policies::{Policies, Target};
 use super::precedence::{self, Candidate};
 use super::route_rules::{rule_name, rules};
 use super::{grpc_route, http_route, regions, route_filters};
+use crate::choices::NodePort;
 use crate::draft::Draft;
 use crate::missing::Note;
 use crate::order::Order;
@@ -36,6 +38,13 @@ pub struct RouteState {
     pub sources: Vec<String>,
 }
 
+/// One of the ways in which the listeners of a route serve it.
+struct Variant {
+    port: NodePort,
+    carried: Option<Carried>,
+    groups: Vec<HostGroup>,
+}
+
 /// Adds the rules of all routes.
 pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteState> {
     let gateways = Gateways::of(cluster, &all.choices);
@@ -52,10 +61,10 @@ pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteSt
     let mut left_out: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (route, attachment) in attached {
         report_unserved_hosts(route, &attachment, cluster, all);
-        let groups = hosts::group(&attachment.hosts, &tls_hosts);
+        let variants = variants(route, &attachment.hosts, &tls_hosts);
         let (unserved_names, unserved): (Vec<String>, Vec<ParentReference>) =
             attachment.unserved.into_iter().unzip();
-        if groups.is_empty() {
+        if attachment.hosts.is_empty() {
             for gateway in unserved_names {
                 left_out.entry(gateway).or_default().push(route.full_name());
             }
@@ -69,12 +78,18 @@ pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteSt
         };
         for (index, rule) in rules(route).iter().enumerate() {
             let position = [ages[&route.key], index];
-            let candidate = read_rule(rule, position, route, &surroundings, &mut state, all);
-            candidates.extend(for_each_group(&candidate, &groups));
+            for Variant { port, carried, groups } in &variants {
+                let mut candidate =
+                    read_rule(rule, position, route, *carried, &surroundings, &mut state, all);
+                candidate.draft.port.clone_from(port);
+                candidates.extend(for_each_group(&candidate, groups));
+            }
         }
+        state.sources.dedup();
         states.push(state);
     }
     surroundings.gateways.report(&left_out, all);
+    surroundings.gateways.report_unknown_listeners(cluster, all);
     for Candidate { mut draft, position, .. } in candidates.extract_if(.., |it| it.draft.passes()) {
         // The oldest route gets a host.
         let priority = position.iter().map(|it| -i64::try_from(*it).unwrap_or(i64::MAX)).collect();
@@ -85,16 +100,55 @@ pub(super) fn translate(cluster: &Cluster, all: &mut Translation) -> Vec<RouteSt
     states
 }
 
-/// The hosts whose HTTPS requests go to a listener of their own.
-fn tls_hosts(attached: &[(&Route, Attachment)], surroundings: &Surroundings<'_>) -> TlsHosts {
+/// Divides the hosts of a route by port, and those of a TLSRoute by the mode of their listeners.
+fn variants(
+    route: &Route,
+    hosts: &[ServedHost],
+    tls_hosts: &BTreeMap<NodePort, TlsHosts>,
+) -> Vec<Variant> {
+    let mut divided: BTreeMap<(NodePort, bool), Vec<&ServedHost>> = BTreeMap::new();
+    for host in hosts {
+        let terminates = host.is_tls && route.key.0 == "TLSRoute";
+        divided.entry((host.port.clone(), terminates)).or_default().push(host);
+    }
+    if divided.is_empty() {
+        // Its status still says whether its references are valid.
+        divided.insert((None, false), Vec::new());
+    }
+    let mut variants = Vec::new();
+    for ((port, terminates), hosts) in divided {
+        let carried = match route.key.0.as_str() {
+            "TLSRoute" if terminates => Some(Carried::TerminatedTls),
+            "TLSRoute" => Some(Carried::Tls),
+            "TCPRoute" => Some(Carried::Tcp),
+            _ => None,
+        };
+        let groups = hosts::group(&hosts, tls_hosts.get(&port).unwrap_or(&TlsHosts::default()));
+        variants.push(Variant { port, carried, groups });
+    }
+    variants
+}
+
+/// For each port, the hosts whose HTTPS requests go to a listener of their own.
+fn tls_hosts(
+    attached: &[(&Route, Attachment)],
+    surroundings: &Surroundings<'_>,
+) -> BTreeMap<NodePort, TlsHosts> {
     let Surroundings { cluster, gateways, .. } = surroundings;
-    let served = cluster.gateways().filter(|gateway| gateways.serves(&gateway.full_name()));
-    let listeners = served.flat_map(|gateway| &gateway.spec.listeners);
-    let of_listeners = listeners.filter(|one| one.is_https()).map(|one| one.host());
+    let mut by_port: BTreeMap<NodePort, TlsHosts> = BTreeMap::new();
+    for gateway in cluster.gateways() {
+        let unmapped = gateways.serves(&gateway.full_name()).then_some(&None);
+        for listener in gateway.spec.listeners.iter().filter(|one| one.is_https()) {
+            if let Some(port) = gateways.choices.mapping(gateway, listener).or(unmapped) {
+                by_port.entry(port.clone()).or_default().0.insert(listener.host());
+            }
+        }
+    }
     // These add the listeners of Gateways that are not in the input.
-    let of_routes = attached.iter().flat_map(|(_, attachment)| &attachment.hosts);
-    let of_routes = of_routes.filter(|one| one.is_tls).map(|one| one.host.clone());
-    TlsHosts(of_listeners.chain(of_routes).collect())
+    for one in attached.iter().flat_map(|(_, it)| &it.hosts).filter(|one| one.is_tls) {
+        by_port.entry(one.port.clone()).or_default().0.insert(one.host.clone());
+    }
+    by_port
 }
 
 /// The position of each route from the oldest to the newest, with ties in alphabetical order.
@@ -112,6 +166,7 @@ fn read_rule(
     rule: &Checked<RouteRule>,
     position: [usize; 2],
     route: &Route,
+    carried: Option<Carried>,
     surroundings: &Surroundings<'_>,
     state: &mut RouteState,
     all: &mut Translation,
@@ -125,8 +180,8 @@ fn read_rule(
         ..Draft::default()
     };
     state.sources.push(draft.source.clone());
-    if route.key.0 == "TLSRoute" {
-        draft.pass_through();
+    if let Some(carried) = carried {
+        draft.carry(carried);
     }
     let read_match =
         if is_grpc || draft.passes() { grpc_route::read_match } else { http_route::read_match };
@@ -153,12 +208,11 @@ fn read_rule(
     OwnFilters::of(route).apply(&mut draft);
     if !draft.data.contains_key("redirect") {
         route_filters::policies(rule, &mut draft);
-        let scheme = if draft.passes() {
-            "https"
-        } else if is_grpc {
-            "h2c"
-        } else {
-            "http"
+        let scheme = match carried {
+            Some(Carried::Tls) => "https",
+            Some(Carried::Tcp | Carried::TerminatedTls) => "tcp",
+            None if is_grpc => "h2c",
+            None => "http",
         };
         let backends = Backends::of_rule(rule, scheme, route, surroundings);
         if let Some(failure) = &backends.failure {

@@ -26,7 +26,10 @@ pub type SecretName = (String, String);
 pub struct Served<'a> {
     cluster: &'a Cluster,
     pub ingresses: Vec<&'a Ingress>,
+    /// Those that are reached at the ordinary ports.
     pub gateways: Vec<&'a Gateway>,
+    /// Their listeners, and those at named ports.
+    pub(super) listeners: Vec<(&'a Gateway, &'a Listener)>,
 }
 
 /// An object's wish that a Secret is served for its hosts.
@@ -57,12 +60,19 @@ impl<'a> Served<'a> {
         let mut ingresses: Vec<&Ingress> = cluster.all().collect();
         ingresses.retain(|ingress| matches!(classes.admit(*ingress), Admission::Served));
         let chosen = Gateways::of(cluster, choices);
-        let mut gateways: Vec<&Gateway> = cluster.all().collect();
-        gateways.retain(|gateway| {
-            let name = gateway.full_name();
-            chosen.names.contains(&name) && chosen.serves(&name)
-        });
-        Served { cluster, ingresses, gateways }
+        let mut served = Served { cluster, ingresses, gateways: Vec::new(), listeners: Vec::new() };
+        for gateway in cluster.gateways() {
+            let is_chosen = chosen.serves(&gateway.full_name());
+            let mut listeners = Vec::from_iter(gateway.spec.listeners.iter().map(|it| &**it));
+            listeners.retain(|it| {
+                is_chosen && it.is_supported() || choices.mapping(gateway, it).is_some()
+            });
+            if listeners.iter().any(|it| choices.mapping(gateway, it).is_none_or(Option::is_none)) {
+                served.gateways.push(gateway);
+            }
+            served.listeners.extend(listeners.into_iter().map(|listener| (gateway, listener)));
+        }
+        served
     }
 
     /// The ingress classes that have a published Ingress.
@@ -76,20 +86,18 @@ impl<'a> Served<'a> {
     /// All references to Secrets, those of the oldest objects first.
     pub fn tls_references(&self) -> Vec<TlsReference> {
         let mut references: Vec<(&Object, TlsReference)> = Vec::new();
-        for gateway in &self.gateways {
-            for listener in &gateway.spec.listeners {
-                let secrets = Served::secrets_of_listener(self.cluster, gateway, listener);
-                for secret in secrets.into_iter().flatten() {
-                    let reference = TlsReference {
-                        secret,
-                        namespace: gateway.namespace().to_owned(),
-                        object: format!("Gateway {}", gateway.full_name()),
-                        ignored: Vec::new(),
-                        is_default: false,
-                        hosts: Hosts::OfListener(listener.host()),
-                    };
-                    references.push((gateway, reference));
-                }
+        for (gateway, listener) in &self.listeners {
+            let secrets = Served::secrets_of_listener(self.cluster, gateway, listener);
+            for secret in secrets.into_iter().flatten() {
+                let reference = TlsReference {
+                    secret,
+                    namespace: gateway.namespace().to_owned(),
+                    object: format!("Gateway {}", gateway.full_name()),
+                    ignored: Vec::new(),
+                    is_default: false,
+                    hosts: Hosts::OfListener(listener.host()),
+                };
+                references.push((gateway, reference));
             }
         }
         for ingress in &self.ingresses {
@@ -107,7 +115,7 @@ impl<'a> Served<'a> {
         gateway: &Object,
         listener: &Listener,
     ) -> Vec<Result<SecretName, Condition>> {
-        if !listener.is_https() {
+        if !listener.terminates_tls() {
             return Vec::new();
         }
         let resolve = |reference: &ObjectReference| {

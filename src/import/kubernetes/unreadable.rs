@@ -15,7 +15,10 @@ pub(super) fn report(cluster: &Cluster, all: &mut Translation) {
             "Secret" | "Ingress" | "IngressClass" | "Gateway" | "GatewayClass" => true,
             "Namespace" => listeners()
                 .any(|it| it.allowed_routes.namespaces.from == Some(FromNamespaces::Selector)),
-            "TLSRoute" => listeners().any(|it| it.route_kinds().contains(kind)),
+            "TLSRoute" | "TCPRoute" => cluster.gateways().any(|gateway| {
+                let mut listeners = gateway.spec.listeners.iter();
+                listeners.any(|it| all.choices.route_kinds(gateway, it).contains(kind))
+            }),
             _ => cluster.gateways().next().is_some(),
         };
         if matters {

@@ -7,7 +7,7 @@ use super::ingress::ingress;
 use crate::documents::Documents;
 use crate::host::MemoryHost;
 
-const CA: &str = "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n";
+pub(super) const CA: &str = "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n";
 const SECRET: (&str, &str) = ("auth-tls-secret", "default/ca");
 
 /// The data of the rules and sites for these documents.

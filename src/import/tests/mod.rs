@@ -12,6 +12,7 @@ mod order;
 mod ordinary_ingresses;
 mod passthrough;
 mod pools;
+mod ports;
 mod sticky;
 mod traefik;
 mod traefik_options;

@@ -71,7 +71,7 @@ impl Configuration {
             further_servers: Vec::new(),
         };
         for name in section("udp").entries("routers").keys() {
-            all.note(source, Missing::Tcp.note(&format!("udp router {name}")));
+            all.note(source, Missing::Udp.note(&format!("udp router {name}")));
         }
         let mut tcp = tcp::as_http(section("tcp"), source, all);
         let mut tls = section("tls");

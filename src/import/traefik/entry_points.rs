@@ -1,6 +1,6 @@
 //! Decides which entry points this fleet serves, and over which scheme each router is reached.
 //!
-//! A node has one set of rules for all its ports, so the served entry points become two: HTTP and
+//! The entry points at the ordinary ports, and those at each named port, become two: HTTP and
 //! HTTPS. In Traefik, a router with TLS gets only HTTPS, and a router without TLS only HTTP.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::static_settings::{EntryPoint, Redirection, StaticSettings};
 use super::tls::Tls;
-use crate::choices::{Entrance, MissingChoice};
+use crate::choices::{Entrance, MissingChoice, NodePort};
 use crate::client_check::ClientCheck;
 use crate::draft::Draft;
 use crate::missing::Note;
@@ -29,13 +29,16 @@ pub(super) enum Scheme {
     Https,
 }
 
-/// The entry points of the input.
+/// The entry points of the input, and those that are served at one port of the nodes.
+#[derive(Clone)]
 pub(super) struct EntryPoints {
     /// Without a static configuration, these are the ones that routers name.
     all: BTreeMap<String, EntryPoint>,
     /// Whether a static configuration defines them.
     are_defined: bool,
     served: BTreeSet<String>,
+    pub(super) port: NodePort,
+    mapped: BTreeMap<String, NodePort>,
     /// The entry points of routers that name none.
     defaults: Vec<String>,
 }
@@ -117,11 +120,51 @@ impl EntryPoints {
                 served.extend(own.clone());
             }
         }
+        let mapped = translation.choices.mapped_entry_points.clone();
+        for name in mapped.keys().filter(|name| !all.contains_key(*name)) {
+            let known = Vec::from_iter(all.keys().map(String::as_str)).join(", ");
+            let what = format!("Traefik has no entry point of this name, only [{known}]");
+            let note =
+                Note::fault(what, "correct the name, or give Traefik's static configuration");
+            translation.note(&format!("--map-entry-point {name}"), note);
+        }
+        served.extend(mapped.keys().cloned());
         let mut defaults = own;
         if all.values().any(|entry_point| entry_point.is_default) {
             defaults.retain(|name| all[name].is_default);
         }
-        EntryPoints { all, are_defined, served, defaults }
+        EntryPoints { all, are_defined, served, port: None, mapped, defaults }
+    }
+
+    /// Divides the served entry points among the ordinary ports and the named ones.
+    pub(super) fn by_port(&self) -> Vec<EntryPoints> {
+        let ports: BTreeSet<&NodePort> = self.mapped.values().chain([&None]).collect();
+        let at = |port: &NodePort| {
+            let mut own = EntryPoints { port: port.clone(), ..self.clone() };
+            own.served.retain(|name| self.mapped.get(name).unwrap_or(&None) == port);
+            own
+        };
+        ports.into_iter().map(at).collect()
+    }
+
+    /// The ports to which the entry points of a router are mapped.
+    pub(super) fn mapped_ports(&self, names: &[String]) -> Vec<&NodePort> {
+        self.or_defaults(names).iter().filter_map(|name| self.mapped.get(*name)).collect()
+    }
+
+    /// Whether a router that names these entry points belongs to this port. Without any mapped
+    /// entry point it belongs to the ordinary ports, even if it is closed or left out there.
+    pub(super) fn includes(&self, names: &[String]) -> bool {
+        self.or_defaults(names).iter().any(|name| self.served.contains(*name))
+            || self.port.is_none() && self.mapped_ports(names).is_empty()
+    }
+
+    fn or_defaults<'a>(&'a self, names: &'a [String]) -> Vec<&'a str> {
+        match names {
+            [] if !self.are_defined => PUBLIC.to_vec(),
+            [] => self.defaults.iter().map(String::as_str).collect(),
+            _ => names.iter().map(String::as_str).collect(),
+        }
     }
 
     /// Places a router that names these entry points, and has these TLS settings of its own.
@@ -200,8 +243,11 @@ impl EntryPoints {
             if self.scheme(name).is_some_and(|own| own != from) {
                 continue;
             }
-            if redirection.scheme == from.name() {
-                let what = "redirections: rules apply at every port, so the redirect would loop";
+            let mapping = self.mapped.get(&redirection.to).unwrap_or(&None);
+            let changes_port = self.all.contains_key(&redirection.to) && *mapping != self.port;
+            if redirection.scheme == from.name() && !changes_port {
+                let what =
+                    "redirections: both ports have the same rules, so the redirect would loop";
                 let note = Note::new(what, "leave this entry point out of --entry-point");
                 translation.note(&entry_point.source, note);
                 continue;
@@ -209,7 +255,12 @@ impl EntryPoints {
             let status = if redirection.is_permanent { 308 } else { 307 };
             let mut redirect = json!({ "scheme": redirection.scheme, "status": status });
             let port = redirection.to.strip_prefix(':').and_then(|port| port.parse::<u16>().ok());
-            if let Some(port) = port.filter(|port| *port != 443) {
+            let port =
+                port.or(mapping.as_ref().and(self.all.get(&redirection.to)).and_then(|it| it.port));
+            // Within one scheme, a redirect that names no port keeps that of the request.
+            let usual = if from == Scheme::Https { 443 } else { 80 };
+            let port = port.filter(|port| *port != 443);
+            if let Some(port) = port.or((redirection.scheme == from.name()).then_some(usual)) {
                 redirect["port"] = json!(port);
             }
             let mut draft = Draft {

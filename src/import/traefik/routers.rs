@@ -3,6 +3,7 @@
 //! Invariant: a router that gets requests takes them, even if nothing else of it can be translated.
 
 use serde_json::{Map, Value, json};
+use tradewind_model::rule::passthrough::Carried;
 
 use super::conditions::{Conditions, conditions};
 use super::configuration::{Configuration, FILE_PROVIDER, Part, conflict};
@@ -13,7 +14,7 @@ use super::settings::Settings;
 use super::tls::{Tls, read_options};
 use super::{middlewares, services, tcp};
 use crate::draft::Draft;
-use crate::missing::Note;
+use crate::missing::{Missing, Note};
 use crate::passthrough::HostClaim;
 use crate::translation::Translation;
 
@@ -21,6 +22,7 @@ use crate::translation::Translation;
 const NO_SERVICE: &str = "noop@internal";
 
 /// The settings of a router.
+#[derive(Clone)]
 struct Router {
     name: String,
     source: String,
@@ -32,6 +34,8 @@ struct Router {
     middlewares: Vec<String>,
     service: Option<String>,
     tls: Option<Tls>,
+    /// None for a router of `http`.
+    carried: Option<Carried>,
     /// None if its entry points decide.
     access_logs: Option<bool>,
     notes: Vec<Note>,
@@ -42,9 +46,36 @@ pub(crate) fn translate(configuration: &Configuration, all: &mut Translation) {
     let routers = read_all(configuration, all);
     let named = routers.iter().flat_map(|router| &router.entry_points).map(String::as_str);
     let entry_points = EntryPoints::new(&configuration.static_settings, named.collect(), all);
+    for router in &routers {
+        if router.is_tcp() && entry_points.mapped_ports(&router.entry_points).is_empty() {
+            all.note(&router.source, Missing::Tcp.note("entryPoints"));
+        }
+    }
+    for entry_points in entry_points.by_port() {
+        let first = all.drafts.len();
+        add_port(&routers, &entry_points, configuration, all);
+        all.drafts[first..].iter_mut().for_each(|it| it.port.clone_from(&entry_points.port));
+    }
+    used_by_nobody(configuration, all);
+}
+
+/// Adds the rules for the entry points at one port of the nodes.
+fn add_port(
+    routers: &[Router],
+    entry_points: &EntryPoints,
+    configuration: &Configuration,
+    all: &mut Translation,
+) {
     let mut https_hosts = HttpsHosts::default();
     let mut placed = Vec::new();
-    for mut router in routers {
+    for mut router in routers.iter().filter(|it| entry_points.includes(&it.entry_points)).cloned() {
+        if router.is_tcp() {
+            if entry_points.mapped_ports(&router.entry_points).contains(&&entry_points.port) {
+                let tls = Vec::from_iter(router.tls.clone());
+                placed.push((router, vec![Listener { tls, ..Listener::default() }]));
+            }
+            continue;
+        }
         let listeners = match entry_points.assign(&router.entry_points, router.tls.as_ref(), all) {
             // What an entry point does with requests does not apply to connections.
             Placement::Served(_) if router.passes() => vec![Listener::default()],
@@ -91,7 +122,6 @@ pub(crate) fn translate(configuration: &Configuration, all: &mut Translation) {
     }
     all.drafts.extend(https_hosts.protected_hosts(configuration));
     entry_points.add_redirections(all);
-    used_by_nobody(configuration, all);
 }
 
 /// `ClientIP` and `ipAllowList` mean the address of the connection. That is the client's, unless the
@@ -173,8 +203,20 @@ impl Router {
             service: settings.text("service"),
             access_logs: settings.access_logs(),
             tls: settings.section("tls").map(|tls| Tls::read(tls, "tls", &mut notes)),
+            carried: None,
             notes,
         };
+        if name.starts_with(tcp::PREFIX) {
+            // The only path is the one that stands for `HostSNI(*)`.
+            for alternative in router.groups.iter_mut().flat_map(|it| &mut it.alternatives) {
+                alternative.remove("path");
+            }
+            router.carried = Some(match router.tls {
+                _ if settings.flag(tcp::PASSES_BY_NAME) => Carried::Tls,
+                Some(_) => Carried::TerminatedTls,
+                None => Carried::Tcp,
+            });
+        }
         router.entry_points.iter_mut().for_each(|name| name.make_ascii_lowercase());
         let is_older = settings.text("ruleSyntax").is_some_and(|syntax| syntax == "v2");
         if !is_older && !rule.contains("${") && super::conditions::has_placeholders(&rule) {
@@ -190,7 +232,11 @@ impl Router {
     }
 
     fn passes(&self) -> bool {
-        self.name.starts_with(tcp::PREFIX)
+        self.carried.is_some()
+    }
+
+    fn is_tcp(&self) -> bool {
+        self.carried.is_some_and(Carried::is_tcp)
     }
 
     /// Its host patterns, with an empty one for conditions without hosts.
@@ -263,8 +309,8 @@ impl Router {
 
     fn route(&self, listener: &Listener, configuration: &Configuration) -> Route {
         let mut route = Route::new(&self.name, &self.source, listener.scheme);
-        if self.passes() {
-            route.draft.pass_through();
+        if let Some(carried) = self.carried {
+            route.draft.carry(carried);
         }
         route.add_notes(self.notes.iter().chain(&listener.notes).cloned());
         listener.client_checks.iter().for_each(|check| check.apply(&mut route.draft, false));

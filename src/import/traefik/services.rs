@@ -88,7 +88,11 @@ fn collect(
     }
     // A service has one kind. Traefik refuses a second one, which remains as an unknown key.
     let short_name = name.split('@').next().unwrap_or_default();
-    let identity = identity(short_name, &part.provider);
+    let mut identity = identity(short_name, &part.provider);
+    if route.draft.is_tcp() {
+        // Its targets have another scheme than for passthrough, so they need a pool of their own.
+        identity.push_str("/tcp");
+    }
     if let Some(mut balancer) = service.section("loadBalancer") {
         sticky(&mut balancer, &identity, route);
         let targets = servers(balancer, reference, part, configuration, route);
@@ -188,6 +192,7 @@ fn servers(
             route.close_for_unknown(server, &format!("service {name}, server"));
             continue;
         };
+        let url = if route.draft.is_tcp() { url.replacen("https://", "tcp://", 1) } else { url };
         let (address, path) = split_url(&url);
         // Traefik ignores the path of a server unless it is told to preserve it.
         if server.flag("preservePath") && !matches!(path, "" | "/") {
@@ -284,10 +289,14 @@ fn find_transport<'a>(
 
 /// A TCP service or its transport can have `proxyProtocol`.
 fn proxy_protocol(settings: &mut Settings, location: &str, route: &mut Route) {
-    if route.draft.passes()
+    if let Some(carried) = route.draft.carried
         && let Some(mut header) = settings.section("proxyProtocol")
     {
-        route.draft.filters.set("passthrough", json!({ "proxyProtocol": true }));
+        let filters = &mut route.draft.filters;
+        let own = filters.0.iter().find_map(|it| it.get(carried.filter()));
+        let mut own = own.cloned().unwrap_or_default();
+        own["proxyProtocol"] = json!(true);
+        filters.set(carried.filter(), own);
         if header.number("version") == Some(1) {
             let what = format!("{location}, proxyProtocol: nodes send version 2");
             route.draft.note(Note::new(what, "check that the servers accept it"));

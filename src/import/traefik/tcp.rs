@@ -1,7 +1,8 @@
-//! Rewrites the TCP routers that pass TLS through by server name, with their services and middlewares,
-//! in the terms of `http`, so that they are translated in the same way.
+//! Rewrites the TCP routers, with their services and middlewares, in the terms of `http`, so that
+//! they are translated in the same way.
 
 use serde_json::{Map, Value, json};
+use tradewind_model::rule::passthrough::Carried;
 
 use super::rule_syntax::{Matcher, conjunctions};
 use super::settings::Settings;
@@ -10,6 +11,8 @@ use crate::translation::Translation;
 
 /// Begins their names, because `tcp` and `http` may use the same ones.
 pub(crate) const PREFIX: &str = "tcp/";
+/// The setting of a rewritten router that says whether it passes TLS through by server name.
+pub(super) const PASSES_BY_NAME: &str = "passesByName";
 
 /// The routers, middlewares, services and transports of a section `tcp`. Other routers get a note.
 pub(super) fn as_http(mut tcp: Settings, source: &str, all: &mut Translation) -> Settings {
@@ -19,7 +22,7 @@ pub(super) fn as_http(mut tcp: Settings, source: &str, all: &mut Translation) ->
         tcp.entries(key).into_iter().filter_map(one).collect::<Map<_, _>>()
     };
     let routers = rewritten("routers", &mut |name, settings| {
-        let translated = router(settings);
+        let translated = router(settings, !all.choices.mapped_entry_points.is_empty());
         if translated.is_none() {
             all.note(source, Missing::Tcp.note(&format!("tcp router {name}")));
         }
@@ -36,27 +39,43 @@ pub(super) fn as_http(mut tcp: Settings, source: &str, all: &mut Translation) ->
     }))
 }
 
-/// None unless it passes TLS through for certain names.
-fn router(settings: Value) -> Option<Value> {
-    let mut settings = Settings::of(settings);
-    let rule = settings.text("rule")?;
-    let is_name = |it: &Matcher| {
-        it.name == "HostSNI" && !it.is_negated && !it.arguments.iter().any(|host| host == "*")
+/// What the connections of a router are; none if no rule can select them.
+fn carried(rule: &str, tls: Option<&mut Settings>) -> Option<Carried> {
+    let is_server_name = |it: &Matcher| it.name == "HostSNI" && !it.is_negated;
+    let is_name = |it: &Matcher| is_server_name(it) && !it.arguments.iter().any(|host| host == "*");
+    let is_known = |it: &Matcher| {
+        is_name(it) || is_server_name(it) && it.arguments == ["*"] || it.name == "ClientIP"
     };
-    let fits = |all: &Vec<Matcher>| {
-        all.iter().any(is_name) && all.iter().all(|it| is_name(it) || it.name == "ClientIP")
-    };
-    if !settings.section("tls")?.flag("passthrough") || !conjunctions(&rule).ok()?.iter().all(fits)
-    {
+    let alternatives = conjunctions(rule).ok()?;
+    if !alternatives.iter().flatten().all(is_known) {
         return None;
     }
+    match tls.map(|tls| tls.flag("passthrough")) {
+        Some(false) => Some(Carried::TerminatedTls),
+        Some(true) if alternatives.iter().all(|all| all.iter().any(is_name)) => Some(Carried::Tls),
+        _ => (!alternatives.iter().flatten().any(is_name)).then_some(Carried::Tcp),
+    }
+}
+
+/// None if it cannot be translated. Only passthrough by server name needs no mapped entry point.
+fn router(settings: Value, has_mapping: bool) -> Option<Value> {
+    let mut settings = Settings::of(settings);
+    let rule = settings.text("rule")?;
+    let mut tls = settings.section("tls");
+    let carried = carried(&rule, tls.as_mut()).filter(|it| has_mapping || !it.is_tcp())?;
     let service = settings.text("service").map(|name| format!("{PREFIX}{name}"));
     let middlewares = settings.texts("middlewares").into_iter().map(|it| format!("{PREFIX}{it}"));
     let middlewares = Vec::from_iter(middlewares);
     let mut router = Value::Object(settings.switched_on().into_iter().collect());
+    let rule = rule.replace("\"*\"", "`*`").replace("HostSNI(`*`)", "PathPrefix(`/`)");
     router["rule"] = json!(rule.replace("HostSNI", "Host"));
     (router["service"], router["middlewares"]) = (json!(service), json!(middlewares));
-    router["tls"] = json!({});
+    router[PASSES_BY_NAME] = json!(carried == Carried::Tls);
+    match carried {
+        Carried::Tls => router["tls"] = json!({}),
+        Carried::TerminatedTls => router["tls"] = tls?.switched_on().into_iter().collect(),
+        Carried::Tcp => {}
+    }
     Some(router)
 }
 

@@ -1,4 +1,4 @@
-//! What `sync` writes in place of the rules that its token does not allow.
+//! What `sync` writes in place of the rules that its token does not allow, or whose port is refused.
 //!
 //! Leaving such a rule out is not enough, because its former version or a more general rule would
 //! serve its requests. Invariant: no write opens requests that the source protects, and none deletes
@@ -11,9 +11,11 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use tradewind_import::deny_all;
+use tradewind_import::translation::port_of;
 use tradewind_model::ids::RuleId;
 use tradewind_model::network::without_brackets;
 use tradewind_model::rule::pool::PoolName;
+use tradewind_model::rule::ports::Ports;
 use tradewind_model::rule::{Action, Filter, HostPattern, Rule};
 use tradewind_platform::identity::hosts::{covers, overlap};
 use tradewind_rules::filters::ForwardAuth;
@@ -22,7 +24,7 @@ use tradewind_rules::wire::document::{
     ParsedRule, decode_rule_data, rule_data_from_json, rule_data_to_json,
 };
 use tradewind_rules::wire::pools::{is_pool, named_pools};
-use tradewind_rules::wire::protection::has_passthrough;
+use tradewind_rules::wire::protection::{has_passthrough, has_tcp};
 
 use crate::console::client::{Stored, Write};
 
@@ -68,10 +70,18 @@ struct Gaps {
     denied: Vec<(RuleId, HostPattern)>,
     /// A site or a protecting route is missing, though other routes can be written. No patterns
     /// means all hosts.
-    unguarded: Vec<(RuleId, Vec<HostPattern>)>,
+    unguarded: Vec<(RuleId, Ports, Vec<HostPattern>)>,
 }
 
 impl Refusal {
+    pub(super) fn left_out(why: &str) -> Refusal {
+        Refusal { why: why.to_owned(), fallback: Fallback::Absent }
+    }
+
+    pub(super) fn is_left_out(&self) -> bool {
+        self.fallback == Fallback::Absent
+    }
+
     /// Whether the rule works as its source says for some of its hosts.
     pub(super) fn is_partial(&self) -> bool {
         self.fallback == Fallback::Narrowed
@@ -154,7 +164,7 @@ impl Denied {
         gaps.denied.extend(denied.iter().map(|host| (id.clone(), host.clone())));
         let is_site = matches!(rule.action, Action::Site);
         if is_site && (rule.hosts.is_empty() || rule.protects() && !denied.is_empty()) {
-            gaps.unguarded.push((id.clone(), denied));
+            gaps.unguarded.push((id.clone(), Ports::of(&rule), denied));
         }
         let can_stay = change.former_rule().is_some_and(|former| protects_alike(&former, &rule));
         if allowed.is_empty() {
@@ -175,7 +185,7 @@ impl Denied {
             return change.set(closed, Fallback::Closed, why);
         }
         if is_site || rule.protects() && !can_stay {
-            gaps.unguarded.push((id, allowed));
+            gaps.unguarded.push((id, Ports::of(&rule), allowed));
         }
         change.keep(why);
     }
@@ -213,8 +223,9 @@ impl Gaps {
 
     fn unguarded_for(&self, rule: &Rule) -> Option<&RuleId> {
         let is_shared = |host: &HostPattern| rule.hosts.iter().any(|own| overlap(own, host));
-        let mut all = self.unguarded.iter();
-        all.find(|(_, hosts)| hosts.is_empty() || hosts.iter().any(is_shared)).map(|(id, _)| id)
+        let mut all =
+            self.unguarded.iter().filter(|(_, ports, _)| ports.overlaps(&Ports::of(rule)));
+        all.find(|(.., hosts)| hosts.is_empty() || hosts.iter().any(is_shared)).map(|(id, ..)| id)
     }
 }
 
@@ -295,9 +306,9 @@ fn with_hosts(id: &RuleId, data: &Bytes, hosts: &[HostPattern]) -> Option<Bytes>
 
 /// A rule or site that takes the same requests, and refuses them.
 pub(super) fn closed(id: &RuleId, data: &Bytes) -> Option<Bytes> {
-    let has_passthrough = has_passthrough(data);
+    let takes_connections = has_passthrough(data) || has_tcp(data);
     let close = |data: &mut Value| {
-        if has_passthrough {
+        if takes_connections {
             data["match"]["any"] = json!([{ "scheme": "https" }]);
         }
         if let Some(fields) = data.as_object_mut() {
@@ -326,7 +337,9 @@ pub(super) fn route_or_site(data: &Bytes) -> Option<Rule> {
 }
 
 fn matches_alike(one: &Rule, other: &Rule) -> bool {
-    one.hosts == other.hosts && one.alternatives == other.alternatives
+    one.hosts == other.hosts
+        && one.alternatives == other.alternatives
+        && port_of(one) == port_of(other)
 }
 
 /// Whether two rules take the same requests, and let the same clients in.

@@ -1,7 +1,7 @@
 //! Keeps the rules and the protection that come from a part of the source that cannot be read, and
 //! of which `sync` has no stored copy.
 //!
-//! A route is recognised by its host and path, because its id is a position that an edit can shift.
+//! A route is recognised by its port, host and path, because its id is a position that an edit can shift.
 //! Invariant: a rule is inherited until the readable part has explained it once. From then on it is
 //! changed and deleted as usual, so a role that lacks a permission does not freeze the other routes.
 
@@ -9,13 +9,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde_json::{Value, json};
-use tradewind_import::deny_all;
 use tradewind_import::input_state::InputState;
 use tradewind_import::kubernetes::{Published, host_path, hsts_of_rule};
+use tradewind_import::translation::port_of;
+use tradewind_import::{deny_all, without_port};
 use tradewind_model::ids::RuleId;
+use tradewind_model::rule::ports::DEFAULT_PORT;
 use tradewind_model::rule::{Action, Alternative, HostPattern, Rule};
 use tradewind_rules::filters::{ForwardAuth, KINDS, KeptBySync, Kind};
 use tradewind_rules::wire::document::rule_data_to_json;
+use tradewind_rules::wire::protection::ports_of;
 
 use super::fallbacks::{closed, edited, route_or_site, without_addresses};
 use super::node_writer::Documents;
@@ -65,12 +68,19 @@ impl Inherited {
                 by_host.entry(host).or_default().insert(index);
             }
         }
+        let ids: BTreeSet<&RuleId> = wanted.iter().map(|it| it.id).collect();
         let mut routes = Vec::new();
         for one in wanted.iter_mut().filter(|it| is_route(it.rule)) {
-            let beside: BTreeSet<usize> =
+            let mut beside: BTreeSet<usize> =
                 hosts(one.rule).filter_map(|it| by_host.get(&it)).flatten().copied().collect();
+            let has_moved = |it: &Former| !ids.contains(&it.id) && it.is_at_other_port(one);
+            let has_port = |it: &Former| it.route().and_then(port_of) == port_of(one.rule);
+            beside.retain(|it| has_port(&formers[*it]) || has_moved(&formers[*it]));
             let mut own = beside.clone();
-            own.retain(|it| formers[*it].route().is_some_and(|it| shares_path(it, one.rule)));
+            own.retain(|it| {
+                has_moved(&formers[*it])
+                    || formers[*it].route().is_some_and(|it| shares_path(it, one.rule))
+            });
             for index in &own {
                 let former = &mut formers[*index];
                 former.was_seen = true;
@@ -100,6 +110,15 @@ impl Former {
     fn of(stored: &Stored) -> Option<Former> {
         let (id, data) = (RuleId::parse(&stored.id)?, stored.data.clone()?);
         Some(Former { id, rule: route_or_site(&data), data, was_seen: false, is_explained: false })
+    }
+
+    /// Whether it is the same route as a wanted one, but at another port.
+    fn is_at_other_port(&self, wanted: &Wanted<'_>) -> bool {
+        let before = self.route().and_then(port_of);
+        let after = port_of(wanted.rule);
+        before != after
+            && without_port(self.id.as_str(), before.as_deref())
+                == without_port(wanted.id.as_str(), after.as_deref())
     }
 
     fn route(&self) -> Option<&Rule> {
@@ -156,11 +175,13 @@ fn shares_path(one: &Rule, other: &Rule) -> bool {
 
 /// The new version with the protection that only the former one has; none if there is no such
 /// protection. If both do not fit into one rule, or the new one has lost TLS to its targets, the
-/// former version stays.
+/// former version stays. At another port, the route is closed instead.
 fn with_protection(new: &Wanted<'_>, former: &Bytes, is_same_route: bool) -> Option<Bytes> {
     let (after, before) = (rule_data_to_json(&new.data).ok()?, rule_data_to_json(former).ok()?);
+    let can_stay = is_same_route && ports_of(former) == ports_of(&new.data);
+    let fallback = || if can_stay { Some(former.clone()) } else { closed(new.id, &new.data) };
     if is_same_route && uses_tls(&before) && !uses_tls(&after) {
-        return Some(former.clone());
+        return fallback();
     }
     let mut filters = list(&after["filters"]).to_vec();
     // The route was closed for lack of a Secret, whose contents the former version has.
@@ -191,8 +212,7 @@ fn with_protection(new: &Wanted<'_>, former: &Bytes, is_same_route: bool) -> Opt
     }
     (filters.len() > count).then(|| {
         let both = edited(new.id, &new.data, |data| data["filters"] = json!(filters));
-        let closed = || closed(new.id, &new.data).filter(|_| !is_same_route);
-        both.map(|it| it.data).or_else(closed).unwrap_or_else(|| former.clone())
+        both.map(|it| it.data).or_else(fallback).unwrap_or_else(|| former.clone())
     })
 }
 
@@ -218,6 +238,12 @@ pub(super) fn published(prefix: &str, documents: Documents) -> Published {
         let is_closed = list(&data["filters"]).iter().any(|filter| filter["access"] == deny_all());
         let hosts = list(&data["match"]["hosts"]).iter().filter_map(Value::as_str);
         let hosts: Vec<String> = hosts.map(str::to_owned).collect();
+        if let Some(port) = data["match"]["ports"][0].as_str().filter(|it| *it != DEFAULT_PORT) {
+            if !is_closed {
+                published.at_ports.entry(port.to_owned()).or_default().insert(id, hosts);
+            }
+            continue;
+        }
         let is_for_all_hosts = hosts.is_empty() && data["pool"].is_null();
         for host in hosts.iter().cloned().chain(is_for_all_hosts.then(String::new)) {
             if !is_closed && data["site"].is_null() {

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 use tradewind_control::wire::sync_source::{fingerprint, marker_rule};
 use tradewind_import::kubernetes::Published;
-use tradewind_import::translation::{Import, Imported};
+use tradewind_import::translation::{Import, Imported, SourceAtPort};
 use tradewind_model::ids::RuleId;
 use tradewind_model::protocol::sync_source::{Marker, SourceKind, SyncSource};
 use tradewind_model::readiness::is_drain_rule_id;
@@ -27,7 +27,7 @@ use super::health::Health;
 use super::held_rules::HeldRules;
 use super::inherited::{Inherited, Wanted, published};
 use super::node_writer::{Documents, NodeWriter};
-use super::refusals::Refusals;
+use super::refusals::{Refusals, is_refusal};
 use super::releases::Releases;
 use super::stored_input;
 use crate::console::client::{Applied, Client, Stored, Write};
@@ -201,7 +201,7 @@ impl Prefix {
     }
 
     /// The sources whose rules the last commit could not write as they are.
-    pub(super) fn refused_sources(&self, import: &Import) -> BTreeMap<String, Refusal> {
+    pub(super) fn refused_sources(&self, import: &Import) -> BTreeMap<SourceAtPort, Refusal> {
         self.refusals.by_source(import)
     }
 
@@ -240,7 +240,8 @@ impl Prefix {
         for retry in 0..MAX_DENIED_RETRIES {
             // Mostly a replica was faster: then there is nothing left to write.
             let Err(NotWritten::Failed(failure)) = &written else { break };
-            if retry >= MAX_RETRIES && !(failure.is_denied() && self.refusals.has_denials()) {
+            let is_refused = failure.is_denied() || failure.is_configuration();
+            if retry >= MAX_RETRIES && !(is_refused && self.refusals.has_denials()) {
                 break;
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -312,10 +313,10 @@ impl Prefix {
         Write::new(self.mark.id.clone(), Some(self.mark.data.clone()))
     }
 
-    /// Commits the writes. If the token does not allow them, the next plan avoids the cause.
+    /// Commits the writes. If some of them are refused, the next plan avoids the cause.
     async fn apply(&mut self, writes: &[Write]) -> Result<Applied, Failure> {
         let applied = self.shared.client.apply(writes, false).await;
-        if applied.as_ref().is_err_and(Failure::is_denied) {
+        if applied.as_ref().is_err_and(|failure| is_refusal(failure, writes)) {
             let mark = self.mark_write();
             self.refusals.find(&self.shared, writes, mark).await?;
         }
@@ -356,6 +357,7 @@ impl Prefix {
         let is_due =
             |data: Option<&Bytes>| scope == Scope::All || data.is_some_and(|data| is_pool(data));
         let source = self.shared.source.kind;
+        let left_out = self.releases.left_out(import);
         let rules = import.rules.iter().map(|one| (&one.rule, self.releases.data_of(one, source)));
         let marker = self.input_marker.iter().map(|rule| (rule, rule.data.clone()));
         let mut wanted: Vec<Wanted<'_>> = rules
@@ -364,8 +366,11 @@ impl Prefix {
             .collect();
         let own: Vec<&Stored> = held.iter().filter(|it| it.id != self.mark.id.as_str()).collect();
         let kept = self.inherited.preserve(&import.input, &own, &mut wanted);
-        let wanted = wanted.into_iter().map(|it| (it.id.clone(), it.data)).chain(kept).collect();
-        self.refusals.denied.plan(self.differences(wanted, &own), held, is_due)
+        let wanted = wanted.into_iter().map(|it| (it.id.clone(), it.data)).chain(kept);
+        let wanted = wanted.filter(|(id, _)| !left_out.contains_key(id)).collect();
+        let mut plan = self.refusals.denied.plan(self.differences(wanted, &own), held, is_due);
+        plan.refused.extend(left_out);
+        plan
     }
 
     /// The writes that make the held rules equal to the wanted ones.

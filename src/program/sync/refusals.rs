@@ -1,4 +1,5 @@
-//! The writes and hosts that the token of `sync` does not allow, and their report.
+//! The writes and hosts that the token of `sync` does not allow, the rules whose named port is
+//! unknown or taken, and their report.
 //!
 //! An orchestrator refuses a commit as a whole, and names no rule. Dry runs of its halves find the
 //! rules, which works with every release and with every kind of limit that a token has.
@@ -9,12 +10,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde_json::json;
 use tokio::time::Instant;
-use tradewind_import::translation::Import;
+use tradewind_import::translation::{Import, SourceAtPort};
 use tradewind_model::ids::RuleId;
 use tradewind_model::protocol::sync_source::MARKER;
 use tradewind_model::rule::HostPattern;
 use tradewind_rules::schema::section::Normal;
 use tradewind_rules::wire::document::hosts_of;
+use tradewind_rules::wire::port_claims::PortClaim;
 
 use super::fallbacks::{Denied, Refusal};
 use super::health::Activity;
@@ -28,7 +30,7 @@ const LIFETIME: Duration = Duration::from_secs(60);
 /// How many rules a heartbeat names.
 const MAX_NAMED: usize = 3;
 const NEXT_STEP: &str = "correct the routes that the log of `sync` names, or give it a token with \
-                         their --host and --pool";
+                         their --host, --pool and --port";
 
 /// What the orchestrator has refused recently.
 #[derive(Default)]
@@ -99,25 +101,27 @@ impl Refusals {
             let text = format!("{}: {refusal}", rule.map_or(id.as_str(), |one| &one.source));
             tracing::warn!(rule = id.as_str(), "a rule was refused: {}", one_line(&text));
         }
-        if refused.is_empty() {
-            prefix.health.works(Activity::Authorizing);
-        } else {
+        if let Some((first, refusal)) = refused.first_key_value() {
             let ids: Vec<&str> = refused.keys().take(MAX_NAMED).map(RuleId::as_str).collect();
             let more = if refused.len() > MAX_NAMED { " and more" } else { "" };
             let cause = format!(
-                "its token does not allow {}{more}; only those are affected",
+                "it cannot write {}{more}; only those are affected; {first}: {refusal}",
                 ids.join(", ")
             );
             prefix.health.fails(Activity::Authorizing, &Failure::failed(cause).next(NEXT_STEP));
+        } else {
+            prefix.health.works(Activity::Authorizing);
         }
         self.reported = refused;
     }
 
     /// The refusals of the last write, by the sources of their rules.
-    pub(super) fn by_source(&self, import: &Import) -> BTreeMap<String, Refusal> {
+    pub(super) fn by_source(&self, import: &Import) -> BTreeMap<SourceAtPort, Refusal> {
         let rules = import.rules.iter();
         rules
-            .filter_map(|one| Some((one.source.clone(), self.reported.get(&one.rule.id)?.clone())))
+            .filter_map(|one| {
+                self.reported.get(&one.rule.id).map(|it| (one.source_at_port(), it.clone()))
+            })
             .collect()
     }
 
@@ -127,7 +131,14 @@ impl Refusals {
     }
 }
 
-/// Why the token does not allow these writes, if it does not.
+/// Whether a commit can succeed without some of its writes. Translated rules are valid, but only the
+/// orchestrator knows whether nodes have a named port, and whether it is free.
+pub(super) fn is_refusal(failure: &Failure, writes: &[Write]) -> bool {
+    let mut claims = writes.iter().filter_map(|it| PortClaim::of(&it.id, it.data.as_ref()?));
+    failure.is_denied() || failure.is_configuration() && claims.any(|it| !it.ports.is_empty())
+}
+
+/// Why these writes are refused, if they are.
 async fn denial(prefix: &SharedPrefix, writes: &[Write]) -> Result<Option<String>, Failure> {
     if writes.is_empty() {
         return Ok(None);
@@ -136,7 +147,7 @@ async fn denial(prefix: &SharedPrefix, writes: &[Write]) -> Result<Option<String
     let writes: Vec<Write> = writes.iter().map(plain).collect();
     match prefix.client.apply(&writes, true).await {
         Ok(_) => Ok(None),
-        Err(failure) if failure.is_denied() => Ok(Some(failure.summary())),
+        Err(failure) if is_refusal(&failure, &writes) => Ok(Some(failure.summary())),
         // Rules are judged only after the rights of their author.
         Err(failure) if failure.is_usage() || failure.is_configuration() => Ok(None),
         Err(failure) => Err(failure),

@@ -11,19 +11,22 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tradewind_import::deny_all;
-use tradewind_import::translation::{Import, Imported};
+use tradewind_import::translation::{Import, Imported, port_of};
+use tradewind_model::ids::RuleId;
 use tradewind_model::network::Party;
 use tradewind_model::protocol::sync_source::{MARKER, SourceKind, SyncFailure};
 use tradewind_model::rule::extensions::RuleExtensions;
 use tradewind_model::rule::passthrough::Passthrough;
 use tradewind_model::rule::pool::POOLS_FORMAT;
+use tradewind_model::rule::ports::DEFAULT_PORT;
 use tradewind_model::rule::target_trust::TargetTrust;
-use tradewind_model::rule::{Alternative, FilterSettings, Rule};
+use tradewind_model::rule::{Action, Alternative, FilterSettings, Rule};
 use tradewind_rules::filters::kinds::access_log::AccessLog;
 use tradewind_rules::filters::kinds::client_headers::ClientHeaders;
 use tradewind_rules::filters::{CertificateAuth, ForwardAuth, kinds};
+use tradewind_rules::wire::document::ParsedRule;
 
-use super::fallbacks::{closed, edited};
+use super::fallbacks::{Refusal, closed, edited};
 use super::health::Activity;
 use super::prefix::SharedPrefix;
 use crate::console::client::Write;
@@ -43,6 +46,8 @@ const ACCESS_LOG: u32 = kinds::access_log::KIND.format;
 const CHECK_OPTIONS: u32 = CLIENT_HEADERS;
 /// The format of `forwardAuth.signInUrl` and `clientCertificate.commonNames`.
 const AUTH_FIELDS: u32 = 16;
+/// Named ports came with this filter.
+const PORTS: u32 = kinds::tcp::KIND.format;
 
 /// What is known about the releases in the fleet.
 #[derive(Default)]
@@ -120,8 +125,26 @@ impl Releases {
         Ok(())
     }
 
-    /// Why a rule has no form that the whole fleet knows, if that is so.
+    /// The rules that cannot even be written closed, because that would move them to the ordinary ports.
+    pub(super) fn left_out(&self, import: &Import) -> BTreeMap<RuleId, Refusal> {
+        let why = "named ports and TCP need the current release at the orchestrator and at all \
+                   nodes; upgrade them, or `tradewind forget` nodes that are gone";
+        let is_left_out = |one: &&Imported| {
+            self.lacks(PORTS)
+                && (port_of(&one.rule.rule).is_some() || one.is_pool() && needs_ports(one))
+        };
+        let rules = import.rules.iter().filter(is_left_out);
+        rules.map(|one| (one.rule.id.clone(), Refusal::left_out(why))).collect()
+    }
+
+    /// Why a rule is closed: it has no form that the whole fleet knows, and is not `left_out`.
     fn obstacle(&self, rule: &Rule) -> Option<&'static str> {
+        if self.lacks(PORTS) && port_of(rule).is_some() {
+            return None;
+        }
+        if self.lacks(PORTS) && Passthrough::of(rule).is_some_and(|it| it.carried.is_tcp()) {
+            return Some("it needs tcp");
+        }
         if self.lacks(CLIENT_HEADERS) && rule.uses_groups_of_when() {
             return Some("a template uses a group of its filter's `when`");
         }
@@ -138,6 +161,8 @@ impl Releases {
             Some(substitute) if self.has_older() => &substitute.rule,
             _ => &one.rule,
         };
+        let everywhere = if self.lacks(PORTS) { site_for_every_port(rule) } else { None };
+        let rule = everywhere.as_ref().unwrap_or(rule);
         let lacks_headers = self.lacks(CLIENT_HEADERS);
         let lacks_tls = self.lacks(TARGET_TLS) && TargetTrust::of(&rule.rule).is_some();
         let lacks_log = self.lacks(ACCESS_LOG) && has_filter::<AccessLog>(one);
@@ -202,8 +227,25 @@ fn needed_formats(one: &Imported) -> impl Iterator<Item = u32> {
         (ACCESS_LOG, has_filter::<AccessLog>(one)),
         (CHECK_OPTIONS, has_check_options(rule)),
         (AUTH_FIELDS, has_auth_fields(rule)),
+        (PORTS, needs_ports(one)),
     ];
     needs.into_iter().filter_map(|(format, is_needed)| is_needed.then_some(format))
+}
+
+fn needs_ports(one: &Imported) -> bool {
+    let rule = &one.rule.rule;
+    let targets = if let Action::Pool(pool) = &rule.action { &pool.targets[..] } else { &[] };
+    !RuleExtensions::of(rule).ports.is_empty()
+        || Passthrough::of(rule).is_some_and(|it| it.carried.is_tcp())
+        || targets.iter().any(|target| target.address.is_tcp())
+}
+
+/// A site that names only the ordinary ports, in the form that earlier releases know.
+fn site_for_every_port(site: &ParsedRule) -> Option<ParsedRule> {
+    if RuleExtensions::of(&site.rule).ports != [DEFAULT_PORT] {
+        return None;
+    }
+    edited(&site.id, &site.data, |data| drop(take(&mut data["match"], "ports")))
 }
 
 fn has_check_options(rule: &Rule) -> bool {
@@ -308,6 +350,7 @@ async fn dry_run(format: u32, prefix: &SharedPrefix) -> Result<Option<String>, F
 
 #[cfg(test)]
 mod tests {
+    use tradewind_import::choices::Choices;
     use tradewind_import::documents::Documents;
     use tradewind_rules::wire::document::rule_data_to_json;
     use tradewind_rules::wire::protection::StoredRules;
@@ -365,6 +408,39 @@ stringData: { ca.crt: "-----BEGIN CERTIFICATE----- MAA= -----END CERTIFICATE----
             assert_eq!(field(&older, "/clientCertificate/names"), Some(json!(["a"])));
             assert_eq!(field(&older, "/access"), None);
         }
+    }
+
+    #[test]
+    fn earlier_releases_get_nothing_of_a_named_port_and_keep_the_other_rules() {
+        let text = r#"
+entryPoints:
+  web: { address: ":80", http: { redirections: { entryPoint: { to: websecure } } } }
+  websecure: { address: ":443" }
+  lan: { address: ":81" }
+tcp:
+  routers: { db: { rule: "HostSNI(`db.example`)", tls: {}, service: db } }
+  services: { db: { loadBalancer: { servers: [{ address: "db:1" }] } } }
+"#;
+        let mapped_entry_points =
+            [("lan".into(), Some("lan".into())), ("websecure".into(), None)].into();
+        let mut choices = Choices { mapped_entry_points, ..Choices::default() };
+        choices.placement.pools = Some("prod".to_owned());
+        let mut documents = Documents::new(choices);
+        documents.read("traefik.yaml", text, &|_| None).unwrap();
+        let import = documents.translate_on(&Disk).unwrap().translation.finish("");
+        assert!(import.rules.iter().all(needs_ports));
+        assert!(Releases::default().left_out(&import).is_empty());
+        let unknown = Answer { is_known: false, asked_at: Instant::now() };
+        let older = Releases { answers: [(PORTS, unknown)].into() };
+        let left_out = older.left_out(&import);
+        let mut written = Vec::new();
+        for one in import.rules.iter().filter(|one| !left_out.contains_key(&one.rule.id)) {
+            let data = older.data_of(one, SourceKind::Docker);
+            assert!(StoredRules.outline(&data).unwrap().format < PORTS, "{}", one.source);
+            written.push(one.rule.id.as_str());
+        }
+        assert_eq!(written, ["tcp-db", "entry-point-web"]);
+        assert_eq!(left_out.len(), 2);
     }
 
     #[test]

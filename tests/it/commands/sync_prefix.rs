@@ -15,6 +15,7 @@ use crate::harness::{Fleet, Process, eventually, http, ok};
 
 mod heartbeats;
 mod pools;
+mod ports;
 mod tokens;
 mod traefik;
 

@@ -122,17 +122,29 @@ impl Listener {
         (!self.hostname.is_empty()).then(|| self.hostname.to_ascii_lowercase())
     }
 
-    /// The kinds of routes that it accepts; none if rules cannot serve it.
-    pub fn route_kinds(&self) -> &'static [&'static str] {
-        match (self.protocol.as_deref(), self.tls.mode == Some(TlsMode::Passthrough)) {
-            (None | Some("HTTP" | "HTTPS"), _) => &["HTTPRoute", "GRPCRoute"],
-            (Some("TLS"), true) => &["TLSRoute"],
+    /// The kinds of routes for its protocol.
+    pub(crate) fn route_kinds(&self) -> &'static [&'static str] {
+        match self.protocol.as_deref() {
+            None | Some("HTTP" | "HTTPS") => &["HTTPRoute", "GRPCRoute"],
+            Some("TLS") => &["TLSRoute"],
+            Some("TCP") => &["TCPRoute"],
             _ => &[],
         }
     }
 
+    /// Whether rules can serve it without `--map-listener`.
     pub fn is_supported(&self) -> bool {
-        !self.route_kinds().is_empty()
+        match self.protocol.as_deref() {
+            None | Some("HTTP" | "HTTPS") => true,
+            Some("TLS") => !self.terminates_tls(),
+            _ => false,
+        }
+    }
+
+    pub(crate) fn terminates_tls(&self) -> bool {
+        self.is_https()
+            || self.protocol.as_deref() == Some("TLS")
+                && self.tls.mode != Some(TlsMode::Passthrough)
     }
 
     pub(crate) fn is_https(&self) -> bool {

@@ -61,7 +61,7 @@ macro_rules! kinds {
         fn decode(object: Object, spec: Value) -> AnyObject {
             match object.key.0.as_str() {
                 $(stringify!($kind) => AnyObject::new::<$spec>(object, spec),)*
-                "HTTPRoute" | "GRPCRoute" | "TLSRoute" => AnyObject::new::<route::RouteSpec>(object, spec),
+                "HTTPRoute" | "GRPCRoute" | "TLSRoute" | "TCPRoute" => AnyObject::new::<route::RouteSpec>(object, spec),
                 "IngressRouteTCP" => AnyObject::new::<traefik::IngressRouteSpec>(object, spec),
                 "MiddlewareTCP" => AnyObject::new::<traefik::MiddlewareSpec>(object, spec),
                 _ => AnyObject::new::<policy::PolicySpec>(object, spec),
@@ -87,7 +87,7 @@ kinds! {
     TraefikService: traefik::TraefikServiceSpec,
 }
 
-/// An HTTPRoute, a GRPCRoute or a TLSRoute.
+/// An HTTPRoute, a GRPCRoute, a TLSRoute or a TCPRoute.
 pub type Route = Resource<route::RouteSpec>;
 /// An object of any other kind. It is a policy if it has targets.
 pub type Policy = Resource<policy::PolicySpec>;

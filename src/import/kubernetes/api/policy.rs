@@ -7,8 +7,16 @@ use super::references::{ObjectReference, Selector};
 use crate::fields::text_of;
 
 /// The kinds of targets through which a policy can affect a route.
-const TARGET_KINDS: [&str; 7] =
-    ["GatewayClass", "Gateway", "HTTPRoute", "GRPCRoute", "TLSRoute", "Service", "Namespace"];
+const TARGET_KINDS: [&str; 8] = [
+    "GatewayClass",
+    "Gateway",
+    "HTTPRoute",
+    "GRPCRoute",
+    "TLSRoute",
+    "TCPRoute",
+    "Service",
+    "Namespace",
+];
 
 /// The labels with which Istio's policies select the pods of a Gateway.
 const GATEWAY_LABELS: [&str; 2] =

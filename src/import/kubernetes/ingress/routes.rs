@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, json};
+use tradewind_model::rule::passthrough::Carried;
 
 use super::classes::{Admission, Classes};
 use super::hosts::{Hosts, add_https_redirect, keep_older_websites, specificity};
@@ -288,7 +289,7 @@ impl<'a> Context<'a> {
         draft.data.clear();
         draft.notes.retain(|note| note.closes);
         draft.notes.extend(ingress.annotations.plain_pods_note());
-        draft.pass_through();
+        draft.carry(Carried::Tls);
         draft.claim = Some(ingress.object.claim());
         let mut backends = Backends::default();
         if let Some(service) = &entry.service {

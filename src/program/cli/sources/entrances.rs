@@ -1,7 +1,12 @@
 //! The flags of `import` and `sync` that say which entrances of another proxy this fleet serves.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
-use tradewind_import::choices::Choices;
+use tradewind_import::choices::{Choices, NodePort};
+use tradewind_model::rule::ports::{DEFAULT_PORT, PORT_NAME_FORM, is_port_name};
+
+use crate::console::failure::Failure;
 
 #[derive(Debug, Args)]
 pub(crate) struct TraefikEntrances {
@@ -9,6 +14,10 @@ pub(crate) struct TraefikEntrances {
     /// and websecure]
     #[arg(long, env = "TRADEWIND_ENTRY_POINT", value_name = "NAME", value_delimiter = ',')]
     entry_point: Vec<String>,
+    /// Serve an entry point of Traefik, with its TCP routers, only at this named port of the nodes
+    /// (repeatable)
+    #[arg(long, env = "TRADEWIND_MAP_ENTRY_POINT", value_name = "ENTRY_POINT=NAME", value_delimiter = ',', value_parser = mapped_entry_point)]
+    map_entry_point: Vec<(String, NodePort)>,
 }
 
 #[derive(Debug, Args)]
@@ -23,6 +32,10 @@ pub(crate) struct KubernetesEntrances {
     /// 443, or all ports of a Gateway that has neither]
     #[arg(long, env = "TRADEWIND_LISTENER_PORT", value_name = "PORT", value_delimiter = ',')]
     listener_port: Vec<u16>,
+    /// Serve the listeners at one port of a Gateway, also those for TCP, only at this named port
+    /// of the nodes (repeatable)
+    #[arg(long, env = "TRADEWIND_MAP_LISTENER", value_name = "NAMESPACE/GATEWAY:PORT=NAME", value_delimiter = ',', value_parser = mapped_listener)]
+    map_listener: Vec<((String, u16), NodePort)>,
     /// The ConfigMap with the settings of ingress-nginx, for all served Ingresses [default: for
     /// nginx classes, the one with a usual name]
     #[arg(long, env = "TRADEWIND_NGINX_CONFIG_MAP", value_name = "NAMESPACE/NAME", value_parser = object_name)]
@@ -33,23 +46,64 @@ pub(crate) struct KubernetesEntrances {
 }
 
 impl TraefikEntrances {
-    pub(crate) fn choices(&self) -> Choices {
-        Choices { entry_points: self.entry_point.clone(), ..Choices::default() }
+    pub(crate) fn choices(&self) -> Result<Choices, Failure> {
+        Ok(Choices {
+            entry_points: self.entry_point.clone(),
+            mapped_entry_points: unambiguous("--map-entry-point", &self.map_entry_point)?,
+            ..Choices::default()
+        })
     }
 }
 
 impl KubernetesEntrances {
     /// Adds these flags to other choices.
-    pub(crate) fn added_to(&self, choices: Choices) -> Choices {
-        Choices {
+    pub(crate) fn added_to(&self, choices: Choices) -> Result<Choices, Failure> {
+        Ok(Choices {
             ingress_classes: self.ingress_class.clone(),
             gateways: self.gateway.clone(),
             listener_ports: self.listener_port.clone(),
             nginx_config_map: self.nginx_config_map.clone(),
             ignores_ssl_passthrough: self.ignore_ssl_passthrough,
+            mapped_listeners: unambiguous("--map-listener", &self.map_listener)?,
             ..choices
-        }
+        })
     }
+}
+
+/// The values of a flag, unless two of them contradict each other.
+fn unambiguous<K: Clone + Ord>(
+    flag: &str,
+    values: &[(K, NodePort)],
+) -> Result<BTreeMap<K, NodePort>, Failure> {
+    let ports = BTreeMap::from_iter(values.iter().cloned());
+    let Some((key, port)) = values.iter().find(|(key, port)| ports[key] != *port) else {
+        return Ok(ports);
+    };
+    let [one, other] = [port, &ports[key]].map(|it| it.as_deref().unwrap_or(DEFAULT_PORT));
+    let cause = format!("{flag} maps the same name to both {one} and {other}");
+    Err(Failure::usage(cause).next("remove one of the two values"))
+}
+
+fn mapped_entry_point(text: &str) -> Result<(String, NodePort), String> {
+    let form = "write the entry point and the name of a --port of the nodes, such as lan=internal";
+    let (name, port) = text.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or(form)?;
+    Ok((name.to_ascii_lowercase(), node_port(port)?))
+}
+
+fn mapped_listener(text: &str) -> Result<((String, u16), NodePort), String> {
+    let form = "write the Gateway, the port of its listeners, and the name of a --port of the \
+                nodes, such as infra/edge:22=ssh";
+    let (listener, port) = text.split_once('=').ok_or(form)?;
+    let (gateway, number) = listener.split_once(':').ok_or(form)?;
+    object_name(gateway).map_err(|_| form)?;
+    Ok(((gateway.to_owned(), number.parse().map_err(|_| form)?), node_port(port)?))
+}
+
+fn node_port(name: &str) -> Result<NodePort, String> {
+    if !is_port_name(name) {
+        return Err(format!("after =, write the name of a --port of the nodes: {PORT_NAME_FORM}"));
+    }
+    Ok((name != DEFAULT_PORT).then(|| name.to_owned()))
 }
 
 /// Reads `NAMESPACE/NAME`.
@@ -63,5 +117,21 @@ pub(super) fn object_name(text: &str) -> Result<(String, String), &'static str> 
             Ok((namespace.to_owned(), name.to_owned()))
         }
         _ => Err("write the namespace and the name of the object, such as tradewind/nodes"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mapping_names_one_valid_port() {
+        assert_eq!(mapped_listener("a/b:443=default"), Ok((("a/b".to_owned(), 443), None)));
+        for text in ["b:22=ssh", "a/b=ssh", "a/b:ssh=ssh", "a/b:22", "a/b:22=2222"] {
+            assert!(mapped_listener(text).is_err(), "{text}");
+        }
+        let values = ["Lan=a", "lan=a", "lan=default"].map(|it| mapped_entry_point(it).unwrap());
+        assert_eq!(unambiguous("", &values[..2]).unwrap().len(), 1);
+        assert!(unambiguous("", &values).unwrap_err().summary().contains("both a and default"));
     }
 }

@@ -41,7 +41,8 @@ pub(crate) struct ImportArguments {
 
 /// `tradewind import FILE…`: prints the rules, and on standard error what they leave out.
 pub(crate) fn run(arguments: &ImportArguments) -> Result<(), Failure> {
-    let mut documents = Documents::new(arguments.kubernetes.added_to(arguments.traefik.choices()));
+    let mut documents =
+        Documents::new(arguments.kubernetes.added_to(arguments.traefik.choices()?)?);
     let mut wrong = Vec::new();
     for InputFile { path: file, is_nested } in files(&arguments.files)? {
         let (name, text) = read(&file)?;

@@ -134,7 +134,7 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
                 docker.addressing.network.clone_from(network);
                 docker.addressing.published_at.clone_from(published_at);
                 docker.files = TraefikFiles::read(traefik_config.as_deref(), traefik_dynamic)?;
-                docker.choices = entrances.choices();
+                docker.choices = entrances.choices()?;
                 docker.choices.placement = what.pools.placement();
                 let (mut prefix, ids) = what.prefix(docker.source().await?).await?;
                 Err(Heartbeats::new(&prefix).send_during(docker.follow(&mut prefix, &ids)).await)
@@ -148,7 +148,7 @@ pub(crate) async fn run(command: &SyncCommand) -> Result<(), Failure> {
                 what,
             } => {
                 let mut kubernetes = Kubernetes::find(kubeconfig.as_deref(), controller)?;
-                kubernetes.choices = entrances.added_to(Choices::default());
+                kubernetes.choices = entrances.added_to(Choices::default())?;
                 kubernetes.duties = ingress.duties();
                 kubernetes.allows_external_names = ingress.external_names;
                 kubernetes.choices.placement = what.pools.placement();

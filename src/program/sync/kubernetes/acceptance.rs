@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tradewind_import::kubernetes::RouteState;
+use tradewind_import::kubernetes::{Parent, RouteState};
 use tradewind_import::missing::Note;
-use tradewind_import::translation::Import;
+use tradewind_import::translation::{Import, Imported, SourceAtPort};
 
 use crate::sync::fallbacks::Refusal;
 
@@ -14,8 +14,11 @@ pub(super) struct ClosedRules<'a> {
     /// The first note that closes each source.
     closed: BTreeMap<&'a str, &'a Note>,
     /// The sources that serve at least one host.
-    working: BTreeSet<&'a str>,
-    refused: &'a BTreeMap<String, Refusal>,
+    working: BTreeSet<SourceAtPort>,
+    /// Those that have a closed rule.
+    impaired: BTreeSet<SourceAtPort>,
+    displaced: &'a BTreeMap<SourceAtPort, Note>,
+    refused: &'a BTreeMap<SourceAtPort, Refusal>,
 }
 
 /// How much of a route works, with a message about the rest.
@@ -28,31 +31,48 @@ pub(super) enum Acceptance {
 impl<'a> ClosedRules<'a> {
     pub(super) fn of(
         import: &'a Import,
-        refused: &'a BTreeMap<String, Refusal>,
+        refused: &'a BTreeMap<SourceAtPort, Refusal>,
     ) -> ClosedRules<'a> {
         let mut closed = BTreeMap::new();
         for (source, note) in import.all_notes().filter(|(_, note)| note.closes) {
             closed.entry(source).or_insert(note);
         }
-        let open = import.rules.iter().filter(|rule| !rule.notes.iter().any(|note| note.closes));
-        ClosedRules { closed, working: open.map(|rule| rule.source.as_str()).collect(), refused }
+        let (impaired, working): (Vec<_>, Vec<_>) =
+            import.rules.iter().partition(|rule| rule.notes.iter().any(|note| note.closes));
+        ClosedRules {
+            closed,
+            working: working.into_iter().map(Imported::source_at_port).collect(),
+            impaired: impaired.into_iter().map(Imported::source_at_port).collect(),
+            displaced: &import.displaced,
+            refused,
+        }
     }
 
-    pub(super) fn acceptance(&self, route: &RouteState) -> Acceptance {
+    /// How much of a route works at the ports of one parent.
+    pub(super) fn acceptance(&self, route: &RouteState, parent: &Parent) -> Acceptance {
         let mut reasons = Vec::new();
         let mut has_working_rule = false;
         for (index, source) in route.sources.iter().enumerate() {
-            let note = self.closed.get(source.as_str());
-            let refusal = self.refused.get(source);
-            has_working_rule |= (note.is_none() || self.working.contains(source.as_str()))
-                && refusal.is_none_or(Refusal::is_partial);
-            if let Some(refusal) = refusal {
-                reasons.push(format!("Rule {} was refused: {refusal}", index + 1));
-            }
-            if let Some(Note { what, instead, .. }) = note {
-                reasons.push(format!("Rule {} responds 403: {what} ({instead})", index + 1));
+            for key in parent.ports.iter().map(|port| (source.clone(), port.clone())) {
+                if let Some(Note { what, instead, .. }) = self.displaced.get(&key) {
+                    reasons.push(format!("Rule {}: {what} ({instead})", index + 1));
+                    continue;
+                }
+                let is_working = self.working.contains(&key);
+                let is_whole = is_working && !self.impaired.contains(&key);
+                let note = if is_whole { None } else { self.closed.get(source.as_str()) };
+                let refusal = self.refused.get(&key);
+                has_working_rule |=
+                    (note.is_none() || is_working) && refusal.is_none_or(Refusal::is_partial);
+                if let Some(refusal) = refusal {
+                    reasons.push(format!("Rule {} was refused: {refusal}", index + 1));
+                }
+                if let Some(Note { what, instead, .. }) = note {
+                    reasons.push(format!("Rule {} responds 403: {what} ({instead})", index + 1));
+                }
             }
         }
+        reasons.dedup();
         let message: String = reasons.join("; ").chars().take(MAX_MESSAGE_CHARS).collect();
         if reasons.is_empty() {
             Acceptance::Whole

@@ -79,7 +79,9 @@ impl Entrances {
             let listeners = &gateway.spec.listeners;
             if !listeners.iter().any(|it| it.is_supported() && !it.has_default_port()) {
                 self.mixed_gateways.remove(&gateway.full_name());
-            } else if listeners.iter().any(|it| it.has_default_port()) || has_private_mark(gateway)
+            } else if listeners.iter().any(|it| it.has_default_port())
+                || has_private_mark(gateway)
+                || self.flags.maps_gateway(&gateway.full_name())
             {
                 self.mixed_gateways.insert(gateway.full_name());
             }

@@ -15,7 +15,7 @@ use super::duties::RunningDuties;
 use super::entrances::Entrances;
 use super::events::{self, Events};
 use super::objects::Objects;
-use super::resources::{RESOURCES, SECRETS};
+use super::resources::{RESOURCES, SECRETS, TCP_ROUTES};
 use super::status::{Outcome, Patch, patches};
 use super::status_writer::StatusWriter;
 use super::warnings::Warnings;
@@ -93,6 +93,7 @@ impl Kubernetes {
     ) -> Follower {
         let mut watched = RESOURCES.to_vec();
         watched.extend(self.duties.serves_secrets.then_some(SECRETS));
+        watched.extend((!self.choices.mapped_listeners.is_empty()).then_some(TCP_ROUTES));
         for resource in &watched {
             tasks.spawn(watch(
                 self.api.clone(),

@@ -9,9 +9,11 @@ use tradewind_import::kubernetes::api::status::{ListenerStatus, StatusCondition}
 use tradewind_import::kubernetes::{
     Cluster, Condition, GATEWAY_GROUP, Gateways, RouteState, Served, has_unknown_parameters,
 };
+use tradewind_import::translation::{Imported, SourceAtPort};
 
 use super::certificates::SecretFaults;
 use super::status::{Outcome, Patch, conditions_patch, merged};
+use crate::sync::fallbacks::Refusal;
 
 const NOT_CHOSEN_REASON: &str = "NotChosen";
 /// The cause and the next step for a Gateway that no fleet serves.
@@ -46,8 +48,7 @@ pub(super) fn add_patches(
     let context = Context { cluster, outcome, attached: attached_routes(routes), is_in_force, now };
     for gateway in cluster.gateways() {
         let name = gateway.full_name();
-        // A Gateway without a supported listener needs no choice.
-        if gateways.serves(&name) || !gateways.names.contains(&name) {
+        if !is_left_out(&name, gateways) {
             patches.extend(context.gateway_patch(gateway));
         } else if is_unclaimed(gateway, gateways) {
             let conditions = [("Accepted", not_chosen()), ("Programmed", not_chosen())];
@@ -62,7 +63,8 @@ pub(super) fn not_chosen() -> Condition {
 
 /// Whether a `sync` has marked a Gateway as not chosen.
 pub(super) fn was_not_chosen(gateway: &Gateway) -> bool {
-    gateway.status.conditions.iter().any(|one| one.reason == NOT_CHOSEN_REASON)
+    let of_listeners = gateway.status.listeners.iter().flat_map(|it| &it.conditions);
+    gateway.status.conditions.iter().chain(of_listeners).any(|one| one.reason == NOT_CHOSEN_REASON)
 }
 
 /// Whether a `sync` has marked a listener of a Gateway as possibly private.
@@ -78,8 +80,12 @@ pub(super) fn has_private_mark(gateway: &Gateway) -> bool {
 /// Whether neither this fleet nor another one serves a Gateway. A fleet that does so writes the
 /// status of its listeners.
 pub(super) fn is_unclaimed(gateway: &Gateway, gateways: &Gateways) -> bool {
-    let name = gateway.full_name();
-    gateways.names.contains(&name) && !gateways.serves(&name) && gateway.status.listeners.is_empty()
+    is_left_out(&gateway.full_name(), gateways) && gateway.status.listeners.is_empty()
+}
+
+/// A Gateway without a supported listener needs no choice, and neither do mapped listeners.
+fn is_left_out(name: &str, gateways: &Gateways) -> bool {
+    gateways.names.contains(name) && !gateways.serves(name) && !gateways.choices.maps_gateway(name)
 }
 
 impl Context<'_> {
@@ -118,7 +124,8 @@ impl Context<'_> {
             faults.and_then(|faults| unresolved_secret(self.cluster, gateway, listener, faults));
         let secrets = secrets.unwrap_or_else(|| Condition::holds("ResolvedRefs"));
         let programmed = self.programmed(gateway, &[of_gateway, &accepted, &secrets]);
-        let kinds = supported_kinds(listener);
+        let choices = &self.outcome.gateways.choices;
+        let kinds = supported_kinds(listener, choices.route_kinds(gateway, listener));
         let resolved = if kinds.len() < listener.allowed_routes.kinds.len() {
             Condition::fails(
                 "InvalidRouteKinds",
@@ -131,10 +138,12 @@ impl Context<'_> {
         let held = gateway.status.listeners.iter().find(|held| held.name == name);
         let mut conditions =
             vec![("Accepted", accepted), ("ResolvedRefs", resolved), ("Programmed", programmed)];
-        let is_mixed = self.outcome.gateways.choices.mixed_gateways.contains(&gateway.full_name());
+        let is_mixed = choices.mixed_gateways.contains(&gateway.full_name());
         let may_be_private = is_mixed && listener.is_supported() && !listener.has_default_port();
         if may_be_private {
-            let message = "this port takes new routes only if --listener-port names it".to_owned();
+            let message =
+                "this port takes new routes only if --listener-port or --map-listener names it"
+                    .to_owned();
             let mark = Condition { holds: true, reason: "BesideDefaultPort", message };
             conditions.push((MAY_BE_PRIVATE, mark));
         }
@@ -146,21 +155,40 @@ impl Context<'_> {
     }
 
     fn acceptance(&self, gateway: &Gateway, listener: &Listener) -> Condition {
-        if !listener.is_supported() {
+        let gateways = &self.outcome.gateways;
+        if gateways.choices.route_kinds(gateway, listener).is_empty() {
             return Condition::fails(
                 "UnsupportedProtocol",
-                "rules are for HTTP, HTTPS, and TLS in the mode Passthrough",
+                "rules are for HTTP, HTTPS and TLS passthrough; TCP and TLS in the mode Terminate \
+                 need a named port in --map-listener of sync",
             );
         }
-        if !self.outcome.gateways.serves_port(listener, gateway, self.cluster)
+        let mapping = gateways.choices.mapping(gateway, listener);
+        if mapping.is_none() && !gateways.serves(&gateway.full_name()) {
+            return not_chosen();
+        }
+        if let Some(why) = mapping.and_then(|port| self.port_refusal(port.as_ref()?)) {
+            return Condition::fails("PortUnavailable", why);
+        }
+        if !gateways.serves_port(listener, gateway, self.cluster)
             && self.routes(gateway, listener) == 0
         {
             return Condition::fails(
                 "PortUnavailable",
-                "this port is not a --listener-port of sync",
+                "this port is not a --listener-port of sync, or needs --map-listener",
             );
         }
         Condition::holds("Accepted")
+    }
+
+    /// Why no rule of a named port could be written, if that is so.
+    fn port_refusal(&self, port: &String) -> Option<String> {
+        let Outcome { import, refused, .. } = self.outcome;
+        let is_here = |(_, own): &SourceAtPort| own.as_ref() == Some(port);
+        let (_, first) = refused.iter().find(|(key, _)| is_here(key))?;
+        let mut sources = import.rules.iter().map(Imported::source_at_port).filter(is_here);
+        let is_unused = sources.all(|key| refused.get(&key).is_some_and(Refusal::is_left_out));
+        is_unused.then(|| format!("each rule for the port {port} was refused: {first}"))
     }
 
     fn programmed(&self, gateway: &Gateway, required: &[&Condition]) -> Condition {
@@ -182,7 +210,7 @@ impl Context<'_> {
     }
 }
 
-fn supported_kinds(listener: &Listener) -> Vec<RouteKind> {
+fn supported_kinds(listener: &Listener, kinds: &[&str]) -> Vec<RouteKind> {
     let wanted = &listener.allowed_routes.kinds;
     let is_wanted = |kind: &&str| {
         let names_it = |it: &RouteKind| {
@@ -190,8 +218,7 @@ fn supported_kinds(listener: &Listener) -> Vec<RouteKind> {
         };
         wanted.is_empty() || wanted.iter().any(names_it)
     };
-    listener
-        .route_kinds()
+    kinds
         .iter()
         .copied()
         .filter(is_wanted)

@@ -7,7 +7,7 @@ const NETWORKING: &str = "/apis/networking.k8s.io/v1";
 const GATEWAY: &str = "/apis/gateway.networking.k8s.io/v1";
 const ENVOY: &str = "/apis/gateway.envoyproxy.io/v1alpha1";
 
-/// Everything that rules are made from, apart from Secrets.
+/// Everything that rules are made from, apart from TCPRoutes and Secrets.
 pub(super) const RESOURCES: &[Resource] = &[
     Resource::new("Service", &[CORE], Need::Always),
     Resource::new("EndpointSlice", &["/apis/discovery.k8s.io/v1"], Need::Always),
@@ -43,6 +43,13 @@ pub(super) const RESOURCES: &[Resource] = &[
     Resource::new("EnvoyExtensionPolicy", &[ENVOY], Need::IfInstalled),
     Resource::new("AuthPolicy", &["/apis/kuadrant.io/v1"], Need::IfInstalled),
 ];
+
+/// They are read only with `--map-listener`, so no other role needs them.
+pub(super) const TCP_ROUTES: Resource = Resource::new(
+    "TCPRoute",
+    &[GATEWAY, "/apis/gateway.networking.k8s.io/v1alpha2"],
+    Need::IfInstalled,
+);
 
 /// Without them, pod addresses are still updated, but certificates are not renewed.
 pub(super) const SECRETS: Resource = Resource::new("Secret", &[CORE], Need::IfAllowed);
@@ -85,7 +92,11 @@ pub(super) fn plural(kind: &str) -> String {
 
 /// The path of the API version of a kind that has a status, or whose contents are fetched.
 pub(super) fn version_path(kind: &str) -> &'static str {
-    RESOURCES.iter().find(|one| one.kind == kind).map_or(CORE, |one| one.versions[0])
+    RESOURCES
+        .iter()
+        .chain([&TCP_ROUTES])
+        .find(|one| one.kind == kind)
+        .map_or(CORE, |one| one.versions[0])
 }
 
 pub(super) fn object_path(key: &Key) -> String {

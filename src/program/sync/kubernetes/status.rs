@@ -4,7 +4,7 @@
 //! Invariant: a patch changes only entries of this controller, and only in the version of the
 //! object that it was computed from.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use tradewind_import::kubernetes::api::object::{GatewayClass, Object};
@@ -12,7 +12,7 @@ use tradewind_import::kubernetes::api::status::{ParentStatus, StatusCondition};
 use tradewind_import::kubernetes::{
     Cluster, Condition, Gateways, Parent, RouteState, TlsReference,
 };
-use tradewind_import::translation::Import;
+use tradewind_import::translation::{Import, SourceAtPort};
 
 use super::acceptance::{Acceptance, ClosedRules};
 use super::certificates::SecretFaults;
@@ -50,8 +50,8 @@ pub(super) struct Outcome {
     pub(super) tls_references: Vec<TlsReference>,
     /// The Secrets that cannot be used; none without `--secrets`.
     pub(super) secret_faults: Option<SecretFaults>,
-    /// The sources whose rules the token does not allow.
-    pub(super) refused: BTreeMap<String, Refusal>,
+    /// The sources whose rules were refused.
+    pub(super) refused: BTreeMap<SourceAtPort, Refusal>,
 }
 
 /// The patches after which every status is right.
@@ -75,7 +75,7 @@ pub(super) fn patches(
     for state in &outcome.routes {
         let (kind, namespace, name) = &state.route;
         let Some(route) = cluster.get(kind, namespace, name) else { continue };
-        let parents = route_parents(route, state, &closed.acceptance(state), controller, now);
+        let parents = route_parents(route, state, &closed, controller, now);
         if parents != route.status.parents {
             patches.push(Patch::of(route, json!({ "parents": parents })));
         }
@@ -99,11 +99,12 @@ pub(super) fn conditions_patch(
 fn route_parents(
     route: &Object,
     state: &RouteState,
-    acceptance: &Acceptance,
+    closed: &ClosedRules<'_>,
     controller: &str,
     now: &str,
 ) -> Vec<ParentStatus> {
     let entry = |parent: &Parent, held: &[StatusCondition]| {
+        let acceptance = &closed.acceptance(state, parent);
         let conditions = route_conditions(parent, state, acceptance);
         let mut conditions = merged(route, held, &conditions, now);
         if !parent.accepted.holds || !matches!(acceptance, Acceptance::Partial(_)) {
@@ -130,6 +131,7 @@ fn route_parents(
                 reference: reference.clone(),
                 gateway: String::new(),
                 listeners: Vec::new(),
+                ports: BTreeSet::new(),
                 accepted: not_chosen(),
             };
             entries.push(entry(&parent, &[]));

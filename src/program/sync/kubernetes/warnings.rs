@@ -27,7 +27,7 @@ impl Warnings {
             warnings.add(location, note.clone());
         }
         // The heartbeats report these as a failure.
-        for (location, refusal) in &outcome.refused {
+        for ((location, _), refusal) in &outcome.refused {
             let note =
                 Note::new(format!("its rule was refused: {refusal}"), "see `tradewind check`");
             warnings.add(location, note);
@@ -71,7 +71,8 @@ pub(super) fn cause(note: &Note) -> String {
 pub(super) fn closed_objects(outcome: &Outcome) -> BTreeSet<&str> {
     let closed =
         outcome.import.all_notes().filter(|(_, note)| note.closes).map(|(location, _)| location);
-    let closed: BTreeSet<&str> = closed.chain(outcome.refused.keys().map(String::as_str)).collect();
+    let closed: BTreeSet<&str> =
+        closed.chain(outcome.refused.keys().map(|(source, _)| source.as_str())).collect();
     let rules =
         || outcome.import.rules.iter().map(|one| (one.source.as_str(), &one.rule.rule.hosts));
     let hosts: BTreeSet<_> = rules()

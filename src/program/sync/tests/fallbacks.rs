@@ -1,8 +1,10 @@
 //! What `sync` writes in place of the rules that its token does not allow.
 
+use tradewind_import::input_state::InputState;
 use tradewind_rules::wire::document::rules_from_yaml_or_json;
 
 use super::*;
+use crate::sync::inherited::{Inherited, Wanted};
 
 const OPEN: &str = "targets: [{ pool: prod/web }]";
 const PROTECTED: &str = "targets: [{ pool: prod/web }], \
@@ -31,14 +33,8 @@ fn rules(all: &[(&str, &str, &str)]) -> Rules {
     all.iter().map(rule).collect()
 }
 
-/// The rules after a commit for which the wanted versions of `ids` and the host `x.org` are denied.
-fn after(held: &Rules, wanted: &Rules, ids: &[&str], has_routes: bool) -> Rules {
-    let write = |text: &&str| ((id(text), wanted.get(&id(text)).cloned()), "denied".to_owned());
-    let denied = Denied {
-        writes: ids.iter().map(write).collect(),
-        hosts: [(HostPattern::Exact("x.org".to_owned()), "denied".to_owned())].into(),
-    };
-    let stored = |(id, data): (&RuleId, &Bytes)| Stored {
+fn stored((id, data): (&RuleId, &Bytes)) -> Stored {
+    Stored {
         id: id.to_string(),
         data: Some(data.clone()),
         version: 1,
@@ -51,6 +47,15 @@ fn after(held: &Rules, wanted: &Rules, ids: &[&str], has_routes: bool) -> Rules 
         author: String::new(),
         message: String::new(),
         rollout: None,
+    }
+}
+
+/// The rules after a commit for which the wanted versions of `ids` and the host `x.org` are denied.
+fn after(held: &Rules, wanted: &Rules, ids: &[&str], has_routes: bool) -> Rules {
+    let write = |text: &&str| ((id(text), wanted.get(&id(text)).cloned()), "denied".to_owned());
+    let denied = Denied {
+        writes: ids.iter().map(write).collect(),
+        hosts: [(HostPattern::Exact("x.org".to_owned()), "denied".to_owned())].into(),
     };
     let all: BTreeSet<&RuleId> = held.keys().chain(wanted.keys()).collect();
     let changed = all.into_iter().filter(|id| held.get(*id) != wanted.get(*id));
@@ -132,4 +137,36 @@ fn pools_and_auth_services_stay_while_a_rule_uses_them() {
     assert_eq!(after(&held, &Rules::new(), &["route"], true), expected);
     assert_eq!(after(&held, &Rules::new(), &[], false), expected);
     assert_eq!(after(&held, &Rules::new(), &[], true), Rules::new());
+}
+
+#[test]
+fn a_route_whose_new_port_is_refused_leaves_the_ordinary_ports_and_closes_nothing_there() {
+    let private = |rest: &str| format!("match: {{ ports: [in] }}, {rest}");
+    let held = rules(&[("admin", "a.test", PROTECTED)]);
+    let public = ("shop", "b.test", OPEN);
+    let wanted = rules(&[
+        ("admin.at-in", "", &private(PROTECTED)),
+        ("site", "", &private(PROTECTING_SITE)),
+        public,
+    ]);
+    assert_eq!(after(&held, &wanted, &["admin.at-in", "site"], true), rules(&[public]));
+}
+
+#[test]
+fn with_an_incomplete_source_a_route_takes_its_protection_to_its_new_port() {
+    let with_tls = "targets: [{ url: 'https://web' }]";
+    let input = InputState { is_incomplete: true, hides_routes: true, ..InputState::default() };
+    for (former, expected) in [(PROTECTED, "192.0.2.0/24"), (with_tls, "403")] {
+        let held = rules(&[("admin", "a.test", former), ("hidden", "a.test", OPEN)]);
+        let held = Vec::from_iter(held.iter().map(stored));
+        let moved = format!("match: {{ ports: [in], hosts: [a.test] }}, {OPEN}");
+        let (new_id, data) = rules(&[("admin.at-in", "", &moved)]).pop_first().unwrap();
+        let rule = route_or_site(&data).unwrap();
+        let mut wanted = [Wanted { id: &new_id, rule: &rule, data }];
+        let kept = Inherited::default().preserve(&input, &Vec::from_iter(&held), &mut wanted);
+        assert_eq!(Vec::from_iter(kept.iter().map(|(id, _)| id.as_str())), ["hidden"]);
+        let written = rule_data_to_json(&wanted[0].data).unwrap();
+        assert_eq!(written["match"]["ports"], json!(["in"]));
+        assert!(written.to_string().contains(expected), "{written}");
+    }
 }

@@ -12,6 +12,8 @@ use super::status_writer::StatusWriter;
 use super::tests::{serve, state};
 use super::translator::outcome;
 use super::warnings::Warnings;
+use crate::sync::fallbacks::Refusal;
+use crate::sync::inherited::published;
 
 const CONTROLLER: &str = "example.com/edge";
 
@@ -319,6 +321,73 @@ fn check_names_a_route_that_stays_public_at_a_port_that_the_flag_leaves_out() {
         let is_about_port = |cause: &str| cause.contains("still public") && cause.contains("9000");
         assert_eq!(warnings.iter().any(|it| is_about_port(&it.cause)), is_named, "{choices:?}");
     }
+}
+
+fn mapping(gateway: &str, number: u16) -> Choices {
+    let mapped_listeners = [((format!("default/{gateway}"), number), Some("in".to_owned()))].into();
+    Choices { mapped_listeners, gateways: vec!["public".to_owned()], ..Choices::default() }
+}
+
+#[test]
+fn a_rule_at_a_named_port_does_not_count_as_public_once_the_flag_is_gone() {
+    let mut cluster = cluster();
+    listen_at(&mut cluster, &[9000], &Value::Null);
+    put(&mut cluster, "HTTPRoute", "web", route_at(9000));
+    let choices = Entrances::new(mapping("public", 9000)).update(&cluster);
+    assert!(rules(&cluster, &choices).contains("id: default.web.01.at-in"));
+    let status = gateway_status(&cluster, &choices, "public");
+    listen_at(&mut cluster, &[9000], &status);
+    let rule = ("default.web.01.at-in".to_owned(), json!({ "match": { "ports": ["in"] } }));
+    cluster.published = published("", [rule].into());
+    assert!(!rules(&cluster, &Entrances::new(Choices::default()).update(&cluster)).contains("id:"));
+}
+
+#[test]
+fn a_refused_port_shows_only_at_its_own_listener_and_parent() {
+    let mut cluster = cluster();
+    add_gateway(&mut cluster, "internal", &Value::Null);
+    put(&mut cluster, "HTTPRoute", "web", route(&["public", "internal"]));
+    let mut outcome = outcome(&cluster, &mapping("internal", 80), "");
+    outcome.refused.insert(outcome.import.rules[1].source_at_port(), Refusal::left_out("no node"));
+    let all = patches(&cluster, &outcome, true, "2026-01-01T00:00:00Z");
+    for (path, pointer, expected) in [
+        ("/public/", "/listeners/0", "True Accepted"),
+        ("/internal/", "/listeners/0", "False PortUnavailable"),
+        ("/web/", "/parents/0", "True Accepted"),
+        ("/web/", "/parents/1", "False UnsupportedValue"),
+    ] {
+        let status = &all.iter().find(|it| it.path.contains(path)).unwrap().status;
+        assert_eq!(state(status.pointer(pointer).unwrap(), "Accepted"), expected, "{status}");
+    }
+}
+
+#[test]
+fn a_mapped_tcp_listener_accepts_one_route_and_opens_no_other_listener() {
+    let mut cluster = cluster();
+    let listeners =
+        json!([{ "name": "ssh", "port": 22, "protocol": "TCP" }, { "name": "http", "port": 80 }]);
+    let spec = json!({ "gatewayClassName": "edge", "listeners": listeners });
+    put(&mut cluster, "Gateway", "internal", json!({ "spec": spec }));
+    for (kind, name) in [("TCPRoute", "a"), ("TCPRoute", "b"), ("HTTPRoute", "c")] {
+        put(&mut cluster, kind, name, route(&["internal"]));
+    }
+    let choices = mapping("internal", 22);
+    let translated = outcome(&cluster, &choices, "");
+    assert_eq!(translated.import.rules.len(), 1);
+    let all = patches(&cluster, &translated, true, "2026-01-01T00:00:00Z");
+    for (path, pointer, expected) in [
+        ("/internal/", "/listeners/0", "True Accepted"),
+        ("/internal/", "/listeners/1", "False NotChosen"),
+        ("/tcproutes/a/", "/parents/0", "True Accepted"),
+        ("/tcproutes/b/", "/parents/0", "False UnsupportedValue"),
+        ("/httproutes/c/", "/parents/0", "False NoMatchingParent"),
+    ] {
+        let status = &all.iter().find(|it| it.path.contains(path)).unwrap().status;
+        assert_eq!(state(status.pointer(pointer).unwrap(), "Accepted"), expected, "{status}");
+    }
+    cluster.unreadable.insert("TCPRoute");
+    assert!(rules(&cluster, &choices).contains("TCPRoute objects: the account may not list"));
+    assert!(!outcome(&cluster, &mapping("internal", 80), "").import.input.is_incomplete);
 }
 
 #[test]
